@@ -1,6 +1,7 @@
-//! The agent's configuration, from one TOML file.
+//! The agent's configuration, loaded from one TOML file.
 //!
-//! What does not live here: the command line and the environment (`cli`), and the proxy's file (`template`).
+//! The command line and the environment are handled in `cli`, and the proxy's config file in
+//! `proxy_file`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -29,73 +30,78 @@ pub use pools::{PoolNames, WithoutReplica};
 pub(super) use to_toml::digest;
 
 const STATE_DIR: &str = "cfgserver-agent";
-/// Where every program looks for the addresses of host names first.
+/// The system hosts file, which resolvers consult first.
 pub(crate) const HOSTS_FILE: &str = "/etc/hosts";
 const HOUR_MS: u64 = 3_600_000;
-/// BDRP needs a file of this name beside its list of clients.
+/// Name of a file that BDRP requires next to its client allowlist.
 pub(super) const BDRP_SERVICES: &str = "bns";
-/// Placeholder in a command for the path of the proxy's file.
+/// Placeholder in a configured command that is replaced with the path of the proxy's config file.
 pub const FILE_PLACEHOLDER: &str = "{file}";
 
-/// The checked configuration of an agent. Paths are absolute or relative to the working directory.
+/// The agent's validated configuration. Paths are absolute or relative to the working directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
+    /// Path of the TOML file that this configuration was loaded from.
     pub file: PathBuf,
-    /// All nodes of the cluster. Host names are resolved for each connection.
+    /// Addresses of all cfgserver nodes. Host names are resolved on every connection attempt.
     pub nodes: Vec<HostPort>,
-    /// Id of the cluster to follow; `None`: the cluster of the first node that replies.
+    /// ID of the cfgserver cluster to track; `None` accepts the cluster of the first node that
+    /// replies.
     pub cluster: Option<String>,
-    /// User name on the nodes; `None`: the default user.
+    /// User name for authenticating to the nodes; `None` for the default user.
     pub user: Option<String>,
     /// File with the password for the nodes.
     pub password_file: Option<PathBuf>,
-    /// How to speak TLS with the nodes; `None` for plain connections.
+    /// TLS settings for connections to the nodes; `None` for plaintext.
     pub tls: Option<TlsOptions>,
-    /// The region of this host; `None`: that of its address.
+    /// The region of this host; `None` derives it from the host's IP address.
     pub region: Option<String>,
     pub state_dir: PathBuf,
     pub log_level: LogLevel,
     pub log_format: LogFormat,
     pub proxy: Option<Proxy>,
-    /// Server in the proxy's file (`server` or `pool/server`) -> name of its group, where the names differ.
+    /// Maps a server in the proxy's config (`server` or `pool/server`) to its group, where the two
+    /// names differ.
     pub groups: BTreeMap<String, String>,
-    /// Which pools of the proxy's file follow pools of the cluster.
+    /// Which pools in the proxy's config track which pools of the cluster.
     pub pools: PoolNames,
     /// Command to run for each change.
     pub hook: Option<Hook>,
-    /// Times that decide when a change is applied.
+    /// Debounce and rate-limit timings for applying changes.
     pub pace: Pace,
 }
 
-/// The proxy whose file is written.
+/// The `[proxy]` section: the proxy whose config file the agent writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proxy {
-    /// Its kind, which decides the format of the file.
+    /// The proxy implementation, which determines the config file format.
     pub kind: ProxyKind,
-    /// The file that the operator maintains.
+    /// The proxy config that the operator maintains.
     pub template: PathBuf,
-    /// The file that the proxy reads. May be the template itself, except for BDRP.
+    /// The config file that the agent writes and the proxy reads. May be the template itself,
+    /// except for BDRP.
     pub output: PathBuf,
-    /// The list of clients that BDRP serves (`-w`); `None`: the agent writes none.
+    /// Path of BDRP's client allowlist (`-w`); `None` if the agent does not write one.
     pub clients_file: Option<PathBuf>,
-    /// Command that checks a new file; empty: files are not checked.
+    /// Command that validates a new config file; empty disables validation.
     pub check: Vec<String>,
-    /// How the proxy is restarted with a new file.
+    /// How the proxy is restarted to load a new config file.
     pub process: Process,
-    /// Servers have host names in the file, so that the proxy follows without a restart; `None`: they have addresses.
+    /// Host-name mode: servers are written as host names, so the proxy picks up a new primary
+    /// without a restart. With `None`, servers are written as IP addresses.
     pub names: Option<Names>,
-    /// Where its statistics are; `None`: they are not read.
+    /// Address of the proxy's stats port; `None` if stats are not read.
     pub stats: Option<HostPort>,
 }
 
-/// Host names of servers.
+/// Settings for host-name mode, in which the proxy's config refers to servers by host name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Names {
-    /// The hosts file of the proxy, where it finds what they mean.
+    /// The hosts file from which the proxy resolves these names.
     pub hosts: PathBuf,
 }
 
-/// How the proxy is restarted with a new file. The command is never empty.
+/// How the proxy is restarted to load a new config file. The command is never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Process {
     /// A service manager runs the proxy; this command restarts it.
@@ -104,26 +110,27 @@ pub enum Process {
     Run(Vec<String>),
 }
 
-/// A command that the agent runs for each change.
+/// The `[hook]` section: a command that the agent runs on every change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hook {
-    /// Reads a JSON document with the change from standard input. Never empty.
+    /// Program and arguments; never empty. The program receives the change as JSON on standard
+    /// input.
     pub command: Vec<String>,
-    /// Groups whose changes run the command; `None`: those of the proxy's file.
+    /// Groups whose changes trigger the command; `None` for the groups in the proxy's config.
     pub groups: Option<BTreeSet<String>>,
     pub timeout: Duration,
 }
 
-/// Times that decide when a change is applied.
+/// The `[pace]` section: debounce and rate-limit timings for applying changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
-    /// A change is applied when no other one followed for this long,
+    /// Quiet period: a change is applied once no further change has arrived for this long.
     pub debounce_ms: Age,
-    /// or at the latest after this time.
+    /// Upper bound on how long debouncing may delay a change.
     pub debounce_max_ms: Age,
-    /// Shortest pause between two restarts of the proxy.
+    /// Minimum interval between two proxy restarts.
     pub restart_pause_ms: Age,
-    /// Changed replicas are applied when they have been the same for this long.
+    /// How long a changed replica set must be stable before it is applied.
     pub settle_ms: Age,
     /// Interval at which all groups are looked up again.
     pub refresh_ms: Age,
@@ -142,7 +149,7 @@ impl Default for Pace {
 }
 
 impl Config {
-    /// An error is one line that says what to change.
+    /// Reads and validates the configuration file. Errors are single lines that say what to change.
     pub fn load(path: &Path) -> anyhow::Result<Self> {
         let content = fs::read(path).map_err(cannot("read", path))?;
         // `agent status` shows this path, and may run in another folder than the agent.
@@ -151,8 +158,9 @@ impl Config {
         Self::parse(&text, &path)
     }
 
-    /// Checks the text of a file. Relative paths are relative to the folder of `path`, so that the agent and `agent status`
-    /// use the same files in any working directory.
+    /// Parses and validates configuration text. Relative paths are resolved against the directory
+    /// of `path`, so that the agent and `agent status` use the same files from any working
+    /// directory.
     pub fn parse(text: &str, path: &Path) -> anyhow::Result<Self> {
         let refuse = |bytes: Option<Range<usize>>, fault: &str| {
             let before = |bytes: Range<usize>| text[..bytes.start.min(text.len())].matches('\n').count();
@@ -172,12 +180,13 @@ impl Config {
             .map_err(|fault| anyhow!("{}: {fault}", path.display()))
     }
 
-    /// Whether the proxy is BDRP, which follows its primaries by itself and has read replicas.
+    /// Whether the proxy is BDRP, which tracks primaries on its own and supports read replicas.
     pub fn is_for_bdrp(&self) -> bool {
         self.proxy.as_ref().is_some_and(|proxy| proxy.kind == ProxyKind::Bdrp)
     }
 
-    /// The folder of the configuration file. Relative paths in it, those of commands included, start here.
+    /// Returns the directory of the configuration file. Relative paths, including those in
+    /// commands, are resolved against it.
     pub fn folder(&self) -> &Path {
         folder(&self.file)
     }
@@ -190,7 +199,7 @@ fn folder(file: &Path) -> &Path {
     }
 }
 
-/// The content of the file, before it is checked.
+/// The configuration file as deserialized, before validation.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 struct ConfigFile {

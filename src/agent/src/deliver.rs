@@ -1,6 +1,7 @@
-//! Applies the learned table to the proxy and the hook, at the pace that [`super::pace`] sets.
+//! The delivery loop: applies the routing table to the proxy and the hook, at the times that
+//! [`super::pace`] allows.
 //!
-//! What does not live here: how a change is applied (`output`).
+//! Writing files and restarting the proxy is in `output`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,30 +19,31 @@ use crate::run::{Board, publish};
 use crate::{Config, Outcome, OutputStatus, ProxyOutput, Table};
 
 const TEMPLATE_CHECK_MS: u64 = 1_000;
-/// Time limit for the first lookup before the proxy is started with the saved addresses. Without the wait, a proxy with
-/// outdated addresses would be restarted at once.
+/// How long to wait for the first lookup before starting the proxy with the saved addresses.
+/// Without this wait, a proxy started with stale addresses would be restarted immediately.
 const FIRST_LOOKUP_LIMIT: Duration = Duration::from_millis(1_000);
 const COMPARE_AGAIN: Duration = Duration::from_millis(50);
 
-/// Whether the proxy and the hook have the newest table.
+/// Progress of applying the latest routing table to the proxy and the hook.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DeliveryStatus {
-    /// The first table was applied.
+    /// Whether the first routing table has been applied.
     #[serde(rename = "begun")]
     pub started: bool,
-    /// Since when a change waits to settle or to be applied.
+    /// Since when a change has been waiting to settle or to be applied.
     pub pending_since: Option<Timestamp>,
     /// Why the last attempt was refused.
     pub refused: Option<String>,
-    /// State of the proxy's file, the proxy and the hook.
+    /// Status of the proxy's config file, the proxy process and the hook.
     #[serde(rename = "outlet")]
     pub output: OutputStatus,
-    /// The last table that was taken in: a newer one is pending too.
+    /// The last routing table that the delivery loop received. Any newer table also counts as
+    /// pending.
     #[serde(skip)]
     pub seen: Option<Arc<Table>>,
 }
 
-/// Applies the learned table.
+/// The task that applies routing table changes to the proxy and the hook.
 pub struct Delivery {
     board: Arc<Board>,
     table: watch::Receiver<Arc<Table>>,
@@ -51,7 +53,7 @@ pub struct Delivery {
     pacer: Pacer,
     status: DeliveryStatus,
     next_template_check: Instant,
-    /// The permission that was used for the last restart: it is for one.
+    /// The permit consumed by the last restart. A permit is valid for one restart only.
     used_permission: Permission,
     clock: Clock,
 }
@@ -89,8 +91,9 @@ impl Delivery {
         output.stop().await;
     }
 
-    /// Waits for the addresses, and for the members by which a pool begins to follow the cluster's: after the start, that would cost
-    /// a restart.
+    /// Waits for the initial primary addresses, and for the group members that a pool needs to
+    /// start tracking a cluster pool. Learning them after the proxy has started would cost a
+    /// restart.
     async fn first_lookups(&mut self, output: &mut ProxyOutput) {
         let mut following = self.board.following.subscribe();
         let _ = following.wait_for(|following| following.complete).await;

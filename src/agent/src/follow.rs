@@ -1,13 +1,13 @@
-//! Follows the groups on one node at a time, and records where their primaries are.
+//! Tracks the groups through one node at a time, and records the addresses of their primaries.
 //!
 //! ```text
 //! all nodes --INFO raft--> best node: subscribe, then look up every group
 //!           <--connection lost, silent, not ready, malformed reply, or only another node has a leader--
 //! ```
 //!
-//! An event has no version, so it only triggers a lookup of its group. The subscription is confirmed before the first
-//! lookup: a change between the two would be missed otherwise. All groups are looked up again at the refresh interval,
-//! in case an event was lost.
+//! Events carry no version, so an event only triggers a lookup of its group. The subscription is
+//! confirmed before the first lookup; otherwise a change between the two would be missed. All
+//! groups are looked up again at the refresh interval, in case an event was lost.
 
 mod connection;
 mod pools;
@@ -38,40 +38,44 @@ use crate::run::Board;
 use crate::state::{SavedState, StateDir};
 use crate::{Config, NeededGroups};
 
-/// Time limit for connecting to a node, and again for its first reply.
+/// Timeout for connecting to a node, and separately for its first reply.
 const HANDSHAKE_LIMIT: Duration = Duration::from_millis(1_000);
-/// For this long after a failure, a node is only chosen when there is no other.
+/// How long after a failure a node is chosen only as a last resort.
 const AVOID_MS: u64 = 5_000;
-/// A node counts as cut off when its last contact with a leader is older than this. Longer than an election takes.
+/// A node counts as partitioned once its last contact with a leader is older than this. Longer than
+/// an election takes.
 const CONTACT_MS_MAX: u64 = 3_000;
-/// First pause after a round without a usable node, or after a node that failed at once; it doubles.
+/// Initial backoff after a round without a usable node, or after a node that failed immediately.
+/// Doubles on each retry.
 const RETRY_MS: u64 = 50;
 const RETRY_MS_MAX: u64 = 1_000;
 
-/// Groups whose failover or planned switch has begun and not ended.
+/// Failovers and switchovers in progress, by group name.
 pub type Switching = BTreeMap<String, OpenSwitch>;
 
-/// A change of a primary that has begun.
+/// A failover or switchover that is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpenSwitch {
     pub kind: SwitchKind,
     pub began_at: Instant,
 }
 
+/// Whether a change of primary is an unplanned failover or a coordinated switchover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SwitchKind {
     Failover,
-    /// By plan, from a primary that serves its clients until then.
+    /// A planned switchover: the old primary keeps serving clients until the switch.
     Coordinated,
 }
 
-/// Follows the groups.
+/// The task that tracks the needed groups and pools through one node, and moves to another node
+/// when that one fails.
 pub struct Follower {
     nodes: Vec<HostPort>,
     connector: Arc<Connector>,
-    /// Index in `nodes` -> until when other nodes are preferred.
+    /// Maps an index in `nodes` to the time until which other nodes are preferred.
     avoided: BTreeMap<usize, Instant>,
-    /// Healthy replicas are needed too.
+    /// Whether healthy replicas must be tracked as well as primaries.
     needs_replicas: bool,
     /// Interval at which all groups are looked up again.
     refresh_ms: u64,
@@ -81,7 +85,7 @@ pub struct Follower {
     clock: Clock,
 }
 
-/// A connected node that can be followed.
+/// A connected node that the agent may choose to track.
 struct Candidate {
     /// Index in `nodes`.
     index: usize,
@@ -104,7 +108,7 @@ impl Follower {
         }
     }
 
-    /// Follows the groups until the future is dropped.
+    /// Tracks the groups until the future is dropped.
     pub async fn run(mut self) {
         let mut retry_ms = RETRY_MS;
         let mut better = None;
@@ -139,14 +143,15 @@ impl Follower {
         }
     }
 
-    /// Waits, and returns the next pause.
+    /// Sleeps for the backoff, and returns the next backoff.
     async fn pause(&self, retry_ms: u64) -> u64 {
         tokio::time::sleep(Duration::from_millis(retry_ms)).await;
         (retry_ms * 2).min(RETRY_MS_MAX)
     }
 
-    /// Connects to all nodes but `except` at the same time. Returns the first one that has a leader and has not failed
-    /// lately. If there is none, returns the best of the others once all have replied or failed.
+    /// Connects to all nodes but `except` concurrently. Returns the first one that is in contact
+    /// with a leader and has not failed recently. If there is none, returns the best of the rest
+    /// once all have replied or failed.
     async fn choose(&mut self, except: Option<usize>) -> Option<Candidate> {
         let indices = (0..self.nodes.len()).filter(|index| Some(*index) != except);
         let mut connecting: FuturesUnordered<_> = indices

@@ -1,13 +1,16 @@
-//! The agent of a proxy without Sentinel support: follows the groups on any node, and keeps the proxy's file up to date.
+//! The sidecar for a proxy without Sentinel support: tracks groups through any node and keeps the
+//! proxy's config file up to date.
 //!
 //! ```text
 //! nodes --follow--> Table (newest version of each group, saved on disk) --deliver--> output: file, check, restart | hook
 //! ```
 //!
-//! Pools of the file follow the cluster's: the topology of a pool decides about its servers, and a restart for a planned change
-//! waits until the cluster permits it (`report`).
+//! Pools in the proxy's config can track pools of the cluster. The cluster's topology then
+//! determines their servers, and a restart for a planned change waits for the cluster's permit
+//! (`report`).
 //!
-//! [`proxy_file`] reads and edits that file. The agent must not give orders to Redis instances, or depend on the crates of a running node.
+//! [`proxy_file`] parses and edits the config file. The agent must not send commands to Redis
+//! instances or depend on the crates of a running node.
 
 pub mod config;
 pub mod deliver;

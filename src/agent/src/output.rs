@@ -1,11 +1,11 @@
-//! Applies the table to the proxy's file, the proxy's process, and the hook.
+//! Applies the routing table to the proxy's config file, the proxy process, and the hook.
 //!
 //! ```text
 //! Table --plan--> text --pending file--> check --rename--> restart command | supervised child
 //!       --------> hook (repeated until it succeeds with the newest table)
 //! ```
 //!
-//! What does not live here: where the table comes from (`follow`), and when it is applied (`deliver`).
+//! The table is built in `follow`, and `deliver` decides when it is applied.
 
 mod check;
 mod clients;
@@ -49,17 +49,20 @@ use crate::proxy_file::Template;
 use crate::state::cannot;
 use crate::{Config, NeededGroups, PoolDocument, Proxy, Table};
 
-/// Time limit for all tasks to stop. Longer than the supervisor takes to end a proxy that ignores SIGTERM.
+/// Timeout for all tasks to stop. Longer than the supervisor needs to kill a proxy that ignores
+/// SIGTERM.
 const STOP_LIMIT: Duration = Duration::from_secs(12);
 
-/// The proxy's file, the proxy's process, and the hook.
+/// Everything that the routing table is applied to: the proxy's config file, the proxy process, and
+/// the hook.
 pub struct ProxyOutput {
     proxy: Option<proxy::ProxyFile>,
     clients: Option<ClientList>,
-    /// The clients have a fault, and the last change was applied all the same.
+    /// Whether the client allowlist still needs a retry: it had an error, but the last change was
+    /// applied anyway.
     clients_wait: bool,
     hook: Option<hook::HookRunner>,
-    /// Notified when the status changes between two calls.
+    /// Notified when the status changes in the background.
     status_changed: Arc<Notify>,
     tasks: Tasks,
 }
@@ -87,7 +90,8 @@ impl ProxyOutput {
         })
     }
 
-    /// The groups that the proxy's file and the hook need. Changes with the template.
+    /// Returns the groups and pools that the proxy's config and the hook need. The result changes
+    /// with the template.
     pub fn needed(&self) -> NeededGroups {
         let mut needed = self.proxy.as_ref().map(proxy::ProxyFile::needed).unwrap_or_default();
         let of_hook = self.hook.iter().flat_map(|hook| &hook.groups);
@@ -95,31 +99,32 @@ impl ProxyOutput {
         needed
     }
 
-    /// Sets whether the cluster permits a restart for a planned change. It does not at first.
+    /// Sets whether the cluster permits a restart for a planned change. Initially it does not.
     pub fn permit_restart(&mut self, permitted: bool) {
         if let Some(proxy) = &mut self.proxy {
             proxy.permitted = permitted;
         }
     }
 
-    /// Shortest pause before the next restart, for which `[pace]` may have a longer one.
+    /// Returns the minimum delay before the next restart. `[pace]` may impose a longer one.
     pub fn restart_pause(&self) -> Duration {
         let proxy = self.proxy.as_ref();
         proxy.map_or(Duration::ZERO, |proxy| proxy.service.start_limit.pause)
     }
 
-    /// The topologies that the proxy's file is made from. A node is asked for later ones only.
+    /// Returns the pool topologies that the proxy's config was generated from. Nodes are queried
+    /// only for newer ones.
     pub fn documents(&self) -> impl Iterator<Item = &PoolDocument> {
         self.proxy.iter().flat_map(|proxy| proxy.pools.documents())
     }
 
-    /// What the proxy runs; `None` without a proxy.
+    /// Returns the proxy's state for reporting to the cluster; `None` without a proxy.
     pub fn report(&self) -> Option<ProxyReport> {
         self.proxy.as_ref()?.report()
     }
 
-    /// Compares the pools of the file with those of a table, before the start. Returns whether one of them needs more lookups:
-    /// [`ProxyOutput::needed`] has them then.
+    /// Compares the proxy's pools with those in `table` before startup. Returns whether a pool
+    /// needs further lookups, which [`ProxyOutput::needed`] then includes.
     pub async fn lacks_lookups(&mut self, table: &Table) -> bool {
         let Some(proxy) = &mut self.proxy else { return false };
         proxy.resolve_hosts().await;
@@ -127,8 +132,8 @@ impl ProxyOutput {
         proxy.pools.lacks_lookups
     }
 
-    /// Applies the first table. A proxy that the agent runs is started in any case: with its last file when a new one
-    /// cannot be written.
+    /// Applies the first routing table. A supervised proxy is always started, with its previous
+    /// config if a new one cannot be written.
     pub async fn start(&mut self, table: &Table) -> Outcome {
         self.pass_on(table).await;
         let outcome = match &mut self.proxy {
@@ -138,13 +143,14 @@ impl ProxyOutput {
         self.with_clients(outcome)
     }
 
-    /// Leads the host names of servers to new primaries, at once. Returns whether the proxy needs no restart for anything else.
+    /// Immediately points the servers' host names at their new primaries. Returns whether nothing
+    /// else requires a proxy restart.
     pub fn follow_names(&mut self, table: &Table) -> bool {
         self.proxy.as_mut().is_some_and(|proxy| proxy.follow_names(table))
     }
 
-    /// Updates the proxy's file and restarts the proxy, if the table requires it. After a refusal, the next call tries
-    /// again.
+    /// Updates the proxy's config and restarts the proxy if the routing table requires it. After a
+    /// refusal, the next call retries.
     pub async fn apply(&mut self, table: &Table) -> Outcome {
         self.pass_on(table).await;
         let outcome = match &mut self.proxy {
@@ -154,7 +160,8 @@ impl ProxyOutput {
         self.with_clients(outcome)
     }
 
-    /// Has clients that were not written tried again. They never keep the proxy from its new addresses.
+    /// Folds a client allowlist error into the outcome so that the write is retried. Such an error
+    /// never blocks new addresses from reaching the proxy.
     fn with_clients(&mut self, outcome: Outcome) -> Outcome {
         let fault = self.clients.as_ref().and_then(ClientList::fault);
         self.clients_wait = fault.is_some() && matches!(outcome, Outcome::Applied { .. });
@@ -164,8 +171,9 @@ impl ProxyOutput {
         }
     }
 
-    /// Reads the template again if the operator has changed it; returns whether that made a difference, or whether the
-    /// table must be applied again for another reason. Waits until the edit is complete.
+    /// Reloads the template if the operator has changed it, waiting until the edit is complete.
+    /// Returns whether the routing table must be applied again, because of the edit or for another
+    /// reason.
     pub async fn template_changed(&mut self) -> bool {
         let clients_wait = std::mem::take(&mut self.clients_wait);
         match &mut self.proxy {
@@ -174,7 +182,7 @@ impl ProxyOutput {
         }
     }
 
-    /// Waits until the status has changed between two calls, for example because the proxy exited.
+    /// Waits until the status changes in the background, for example because the proxy exited.
     pub async fn status_changed(&self) {
         self.status_changed.notified().await;
     }
@@ -187,7 +195,7 @@ impl ProxyOutput {
         status
     }
 
-    /// Stops the proxy that the agent runs, and the hook.
+    /// Stops the supervised proxy, if any, and the hook.
     pub async fn stop(self) {
         if let Some(proxy) = self.proxy {
             proxy.stop().await;
@@ -195,8 +203,8 @@ impl ProxyOutput {
         self.tasks.shut_down(STOP_LIMIT).await;
     }
 
-    /// Passes the table on to the hook. Called before the proxy is restarted, so that a slow restart does not delay the
-    /// hook.
+    /// Updates the tracked pools, the client allowlist and the hook from `table`. Called before the
+    /// proxy is restarted, so that a slow restart does not delay the hook.
     async fn pass_on(&mut self, table: &Table) {
         if let Some(proxy) = &mut self.proxy {
             proxy.resolve_hosts().await;
@@ -217,7 +225,7 @@ fn read_template(proxy: &Proxy, path: &Path) -> anyhow::Result<Template> {
     Template::read(&bytes, proxy.kind).map_err(|error| anyhow!("{} {error}", path.display()))
 }
 
-/// A template with the cluster's servers in the pools that follow.
+/// Returns the template with the servers of each tracking pool replaced by the cluster's.
 fn reshaped(source: &Template, pools: &FollowedPools, path: &Path) -> anyhow::Result<Template> {
     let shaped = source.reshaped(&pools.shapes());
     shaped.map_err(|error| anyhow!("{} {error}", path.display()))

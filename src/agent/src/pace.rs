@@ -1,7 +1,8 @@
 //! Decides when changes reach the proxy. Pure: every method takes `now`.
 //!
-//! A change passes two stages. [`Settling`] holds back addresses that may soon change back, such as those of a replica that
-//! restarts. [`Pacer`] combines a burst of changes into one restart of the proxy, and keeps a pause between restarts.
+//! A change passes through two stages. [`Settling`] delays addresses that may soon change back,
+//! such as those of a restarting replica. [`Pacer`] debounces a burst of changes into one proxy
+//! restart, and enforces a minimum interval between restarts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,26 +13,27 @@ use cfgserver_state::proxies::REST_MS_MAX;
 use crate::follow::{OpenSwitch, SwitchKind};
 use crate::{Pace, Route, Table};
 
-/// First pause after a refused change; it doubles with each further refusal.
+/// Initial backoff after a refused change. Doubles with each further refusal.
 const BACKOFF_MS: u64 = 1_000;
-/// Longest pause after a refused change.
+/// Maximum backoff after a refused change.
 const BACKOFF_MAX_MS: u64 = 60_000;
 
-/// For this long at most, a change waits for coordinated switches of other groups: when a region is left, all groups of a pool move
-/// together. Their clients lose nothing by that, as they would by a wait for the failover of a dead primary.
+/// Maximum time that a change waits for switchovers of other groups: when a region is drained, all
+/// groups of a pool move together. The wait costs their clients nothing, unlike waiting during the
+/// failover of a dead primary.
 const COORDINATED_MS_MAX: u64 = 2_000;
 
-/// Which changes are held back until they have settled.
+/// Which changes are delayed until they have been stable for `settle-ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settle {
-    /// Changes of replicas. A new primary is passed on at once.
+    /// Only replica changes. A new primary is passed on immediately.
     Replicas,
-    /// All changes, because the proxy follows its primaries by itself.
+    /// All changes, because the proxy tracks its primaries on its own.
     All,
 }
 
-/// Holds back changed addresses until they have been the same for `settle-ms`. Each group settles alone, so that one
-/// unstable replica does not delay the other groups.
+/// Delays changed addresses until they have been stable for `settle-ms`. Each group settles
+/// independently, so that one flapping replica does not delay other groups.
 #[derive(Debug)]
 pub struct Settling {
     rule: Settle,
@@ -56,8 +58,10 @@ impl Settling {
         }
     }
 
-    /// The table to apply now: the settled addresses, and all new primaries. A new primary is included even if it has not
-    /// settled: a restart with the old address would move back a proxy that has already followed the new one by itself.
+    /// Returns the routing table to apply now: the settled addresses plus all new primaries.
+    ///
+    /// A new primary is included even if it has not settled, because a restart with the old address
+    /// would roll back a proxy that has already switched on its own.
     pub fn take(&mut self) -> &Table {
         let settled = &mut self.settled.routes;
         self.held.retain(|group, held| {
@@ -71,7 +75,7 @@ impl Settling {
         &self.settled
     }
 
-    /// Takes in the latest table; returns whether there is something new to apply.
+    /// Ingests the latest routing table. Returns whether there is something new to apply.
     pub fn update(&mut self, table: &Table, now: Instant) -> bool {
         self.settled.cluster.clone_from(&table.cluster);
         // Members do not settle: they only decide which servers belong to a group, and are never written to a file.
@@ -93,7 +97,7 @@ impl Settling {
         self.release(now) || members_changed || pools_changed
     }
 
-    /// Passes on what has settled; returns whether an address changed.
+    /// Releases the routes that have settled. Returns whether an address changed.
     pub fn release(&mut self, now: Instant) -> bool {
         let mut changed = false;
         let (rule, settle_ms) = (self.rule, self.settle_ms);
@@ -133,13 +137,14 @@ fn has_same_addresses(one: &Route, other: &Route) -> bool {
 #[derive(Debug, Default)]
 pub struct Pacer {
     pace: Pace,
-    /// Shortest pause between two restarts that the proxy's service manager permits.
+    /// Minimum interval between restarts that the proxy's service manager allows.
     service_pause: Duration,
-    /// Times of the first and the last change that were not applied yet.
+    /// Times of the first and the last unapplied change.
     changes: Option<(Instant, Instant)>,
-    /// Until when changes wait for switches that have begun, and for how long at most.
+    /// The deadline for waiting on switches in progress, and the maximum wait.
     expected: Option<(Instant, u64)>,
-    /// The changes cost no restart: they wait for no switch, and for no pause.
+    /// Whether the pending changes need no restart, and so skip waiting for switches and for the
+    /// restart interval.
     is_free: bool,
     refused_at: Option<Instant>,
     applied_at: Option<Instant>,
@@ -154,7 +159,7 @@ impl Pacer {
         }
     }
 
-    /// Records a change. It can remove the reason of earlier refusals, so their long pause ends.
+    /// Records a change. It may remove the cause of earlier refusals, so the backoff is reset.
     pub fn changed(&mut self, now: Instant) {
         let waiting = self.changes.filter(|_| self.refusals == 0);
         let first = waiting.map_or(now, |(first, _)| first);
@@ -163,13 +168,13 @@ impl Pacer {
         self.is_free = false;
     }
 
-    /// The changes that are recorded so far need no restart.
+    /// Records that the changes so far need no restart.
     pub fn needs_no_restart(&mut self) {
         self.is_free = true;
     }
 
-    /// Records the switches that have begun and not ended. Changes wait for them: the proxy may not restart again soon, and the
-    /// clients of the group that switches last would wait for that.
+    /// Records the switches in progress. Changes wait for them: the proxy cannot restart again
+    /// soon, so the clients of the last group to switch would otherwise be delayed.
     pub fn expect<'a>(&mut self, open: impl Iterator<Item = &'a OpenSwitch>) {
         let limits = open.map(|switch| {
             let max_ms = match switch.kind {
@@ -182,8 +187,8 @@ impl Pacer {
         self.expected = limits.max();
     }
 
-    /// Records that the changes were applied and the proxy was restarted. `service_pause`: the shortest pause before the next
-    /// restart that its service manager permits.
+    /// Records that the changes were applied and the proxy was restarted. `service_pause` is the
+    /// minimum interval before the next restart that its service manager allows.
     pub fn applied(&mut self, now: Instant, service_pause: Duration) {
         self.unchanged();
         self.service_pause = service_pause;
@@ -206,8 +211,10 @@ impl Pacer {
         self.changes.is_some()
     }
 
-    /// From when the cluster may count what was applied last; `None`: now. It then moves the next primaries by plan, and a proxy
-    /// that may not restart yet would cut their clients off.
+    /// Returns when the cooldown after the last restart ends; `None` if it is over.
+    ///
+    /// The cluster counts the applied versions only from then on, and proceeds to switch over the
+    /// next primaries. A proxy that could not restart yet would cut off their clients.
     pub fn rests_until(&self, now: Instant) -> Option<Instant> {
         let pause_ms = self.restart_pause_ms().min(REST_MS_MAX);
         let at = self.applied_at?.plus(pause_ms);
@@ -218,7 +225,7 @@ impl Pacer {
         self.pace.restart_pause_ms.max(self.service_pause.as_millis() as u64)
     }
 
-    /// When to apply the changes; `None` without changes.
+    /// Returns when to apply the pending changes; `None` if there are none.
     pub fn due(&self) -> Option<Instant> {
         let (first, last) = self.changes?;
         let quiet = last.plus(self.pace.debounce_ms);

@@ -1,12 +1,12 @@
-//! The configuration files of twemproxy and its forks: finds the servers and changes only their addresses, gives pools another
-//! ring ([`Shape`]), or reads whole pools ([`read_pools`]).
+//! Parses and edits the config files of twemproxy and its forks: changes server addresses in place,
+//! replaces a pool's hash ring ([`Shape`]), or reads whole pools ([`read_pools`]).
 //!
 //! ```text
 //! text --parse--> servers (pool, name, address, position in the text) --render with placements--> text
 //! ```
 //!
-//! All other bytes stay as they are, including comments, order and quotes.
-//! What does not live here: reading and writing the file, and choosing the addresses (`output`).
+//! All other bytes are preserved, including comments, order and quoting. File I/O and the choice of
+//! addresses are in `output`.
 
 mod edit;
 pub mod encoding;
@@ -31,21 +31,22 @@ pub use pools::{FilePool, read_pools};
 use serde::{Deserialize, Serialize};
 pub use shape::{Shape, ShapeServer, is_same_ring};
 
-/// Which proxy reads the file. It decides about the form of the server lines.
+/// The proxy implementation, which determines the syntax of server entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ProxyKind {
     /// twemproxy 0.5.0: `- host:port:weight name`.
     Nutcracker,
-    /// BDRP's nutcracker 0.2.4: `- name`, and below it `ip:port:weight` of the primary and of its replicas. The proxy rewrites its
-    /// own file.
+    /// BDRP's nutcracker 0.2.4: `- name`, followed by `ip:port:weight` lines for the primary and
+    /// its replicas. The proxy rewrites its own config.
     Bdrp,
-    /// NetEase's twemproxy: a list of groups, whose addresses the proxy asks of a Sentinel.
+    /// NetEase's twemproxy: a list of group names, whose addresses the proxy queries from a
+    /// Sentinel.
     Netease,
 }
 
 impl ProxyKind {
-    /// Its name in configurations and reports.
+    /// Returns the name used in configuration files and reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Nutcracker => "nutcracker",
@@ -55,24 +56,26 @@ impl ProxyKind {
     }
 }
 
+/// A server entry in a proxy's config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
     pub pool: String,
-    /// Its name. For a server without one, the proxy places keys by the address, so that a new address would move the keys.
+    /// The server's name. Without one the proxy hashes by address, so changing the address would
+    /// remap keys.
     pub name: Option<String>,
     /// `host:port`, or the path of a Unix socket. Empty for NetEase's proxy.
     pub address: String,
     pub weight: String,
     /// `host:port` of the replicas that serve reads (BDRP only).
     pub replicas: Vec<String>,
-    /// Number of its first line, from 1.
+    /// The 1-based number of the entry's first line.
     pub line: usize,
-    /// The server whose keys it shares.
+    /// The server whose share of the keys this server splits with it.
     pub part_of: Option<String>,
 }
 
 impl Server {
-    /// The IP address and port; `None` for a host name or the path of a socket.
+    /// Returns the server's IP address and port; `None` for a host name or a socket path.
     pub fn primary(&self) -> Option<Address> {
         server::parse_address(&self.address)
     }
@@ -85,7 +88,7 @@ impl Server {
             .collect()
     }
 
-    /// Why the address of this server must not change; `None` if it may.
+    /// Returns why this server's address must not be changed; `None` if it may be.
     pub fn fixed_reason(&self) -> Option<String> {
         let (address, name) = (&self.address, self.implied_name());
         match (address.starts_with('/'), &self.name) {
@@ -102,24 +105,26 @@ impl Server {
         }
     }
 
-    /// The name that twemproxy uses to place the keys of a server without a name.
+    /// Returns the name under which twemproxy hashes an unnamed server.
     fn implied_name(&self) -> String {
         unnamed(&self.address)
     }
 
-    /// The name by which the proxy places the keys of this server.
+    /// Returns the server's name in the hash ring.
     pub fn ring_name(&self) -> String {
         self.name.clone().unwrap_or_else(|| self.implied_name())
     }
 }
 
+/// The addresses to write into a server entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
     pub primary: Address,
-    /// The replicas for reading (BDRP); `None` keeps those of the file.
+    /// The read replicas (BDRP only); `None` keeps those in the file.
     pub replicas: Option<Vec<Address>>,
 }
 
+/// A parsed proxy config that keeps its original text, so that it can be edited in place.
 #[derive(Debug)]
 pub struct Template {
     text: String,
@@ -127,7 +132,7 @@ pub struct Template {
     kind: ProxyKind,
     scan: scan::Scan,
     servers: Vec<Server>,
-    /// The host names that stood in place of addresses.
+    /// The agent-assigned host names that the file had instead of addresses.
     names: Vec<String>,
 }
 
@@ -150,12 +155,14 @@ impl Template {
         })
     }
 
-    /// Parses a text. Refuses everything that [`Template::render`] could not edit safely, with its line.
+    /// Parses config text. Rejects, with a line number, anything that [`Template::render`] could
+    /// not edit safely.
     pub fn parse(text: &str, kind: ProxyKind) -> Result<Self, TemplateError> {
         Self::parse_servers(text, kind).map_err(|error| error.with_cause(text))
     }
 
-    /// The content of the proxy's file with this text, and with names in place of addresses.
+    /// Serializes `text` as the proxy must read it: in this file's encoding, with host names
+    /// substituted for addresses and with nested pools for split servers.
     pub fn to_bytes(&self, text: &str, names: &ServerNames) -> Result<Vec<u8>, TemplateError> {
         let template = Self::parse(&self.with_names(text, names)?, self.kind)?;
         Ok(self.encoding.encode(&template.nested()?))
@@ -189,7 +196,7 @@ impl Template {
         })
     }
 
-    /// The host names of agents that the proxy's file had in place of addresses.
+    /// Returns the agent-assigned host names that the file had instead of addresses.
     pub fn names(&self) -> &[String] {
         &self.names
     }
@@ -205,8 +212,8 @@ impl Template {
         &self.servers
     }
 
-    /// Likely reasons why the proxy refuses the file, with their lines: invisible characters and placeholders on lines
-    /// without a server, and pools without servers.
+    /// Returns likely reasons for the proxy to reject the file, with line numbers: invisible
+    /// characters or placeholders on non-server lines, and pools without servers.
     pub fn remarks(&self) -> Vec<(usize, String)> {
         let servers: BTreeSet<usize> = self.servers.iter().map(|server| server.line).collect();
         let others = (1..).zip(self.text.lines()).filter(|(line, _)| !servers.contains(line));
@@ -214,7 +221,8 @@ impl Template {
         overlooked.chain(self.scan.empty_pools.iter().cloned()).collect()
     }
 
-    /// Pools whose proxy moves keys by itself, with their lines and what to say of them.
+    /// Returns a line number and a warning for each pool in which the proxy remaps keys on its own
+    /// (`auto_eject_hosts`).
     pub fn ejecting_pools(&self) -> Vec<(usize, String)> {
         let pools = read_pools(self.text.as_bytes()).unwrap_or_default();
         let remark = |pool: &FilePool| Some((pool.line, format!("pool {} {}", pool.name, pool.ejects()?)));
@@ -225,8 +233,9 @@ impl Template {
         &self.text
     }
 
-    /// The text with new addresses for servers, by their index in [`Template::servers`]. An address that is the same in
-    /// another spelling stays. The result is parsed again, and refused if it has any other change.
+    /// Returns the text with new addresses for the servers at these indices in
+    /// [`Template::servers`]. An equivalent address in another spelling is left as is. The result
+    /// is parsed again, and rejected if anything else changed.
     pub fn render(&self, placements: &BTreeMap<usize, Placement>) -> Result<String, TemplateError> {
         let mut edits = Vec::new();
         for (index, placement) in placements {

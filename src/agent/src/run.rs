@@ -1,4 +1,5 @@
-//! Starts and stops an agent: connects its tasks by a board, where they publish for each other, and writes its status.
+//! Starts and stops an agent: wires its tasks together through a board of watch channels, and
+//! writes its status file.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,23 +16,26 @@ use crate::state::{cannot, read_status};
 use crate::status::{Status, WRITE_INTERVAL_MS, groups};
 use crate::{Config, FollowStatus, NeededGroups, Process, Proxy, ProxyOutput, SavedState, StateDir, Table};
 
-/// Shortest pause between two writes of the status.
+/// Minimum interval between two writes of the status file.
 const STATUS_PAUSE: Duration = Duration::from_millis(25);
-/// Time limit for the delivery to stop, which also stops a proxy that the agent runs.
+/// Timeout for the delivery task to stop, which includes stopping a supervised proxy.
 const DELIVERY_STOP_LIMIT: Duration = Duration::from_millis(15_000);
 const STOP_LIMIT: Duration = Duration::from_millis(1_000);
 
+/// A running agent, which owns its background tasks.
 pub struct Agent {
     delivery: Tasks,
-    /// Goes on until the proxy has ended, and ends before that is signed off.
+    /// The reporting task. Runs until the proxy has stopped, and stops before the proxy is
+    /// deregistered.
     reports: Tasks,
     tasks: Tasks,
     board: Arc<Board>,
-    /// Signs off a proxy that ends with the agent.
+    /// Connector for deregistering a proxy that stops together with the agent.
     sign_off: Option<Connector>,
 }
 
-/// Locks the state directory and reads the saved state. Changes over to the configured cluster if it is another one.
+/// Locks the state directory and loads the saved state. Switches to the configured cluster if it
+/// differs from the saved one.
 pub fn open_state(config: &Config) -> anyhow::Result<(StateDir, SavedState)> {
     let dir = StateDir::open(&config.state_dir)?;
     let mut saved = dir.load()?;
@@ -46,6 +50,7 @@ pub fn open_state(config: &Config) -> anyhow::Result<(StateDir, SavedState)> {
 }
 
 impl Agent {
+    /// Opens the proxy output and spawns the tracking, delivery, reporting and status tasks.
     pub async fn start(config: &Config, state: (StateDir, SavedState), clock: Clock) -> anyhow::Result<Self> {
         let (dir, mut saved) = state;
         // Replaces the status of the last run, which `agent status` would take for this one's. If that fails now, the
@@ -89,7 +94,7 @@ impl Agent {
         })
     }
 
-    /// Stops the delivery first, so that the last status has the end of the proxy.
+    /// Stops the agent. Delivery stops first, so that the final status records the proxy's exit.
     pub async fn stop(self) {
         let last = self.board.report.borrow().clone();
         self.delivery.shut_down(DELIVERY_STOP_LIMIT).await;
@@ -172,22 +177,23 @@ impl StatusWriter {
     }
 }
 
+/// The watch channels through which the agent's tasks share state.
 #[derive(Debug, Default)]
 pub struct Board {
     /// The groups and pools that the output needs.
     pub needed: watch::Sender<NeededGroups>,
     pub table: watch::Sender<Arc<Table>>,
     pub following: watch::Sender<FollowStatus>,
-    /// Which primaries are about to be replaced.
+    /// The failovers and switchovers in progress.
     pub switching: watch::Sender<Switching>,
-    /// What the proxy runs; `None`: there is no proxy yet.
+    /// The proxy's state for the cluster; `None` while there is no proxy.
     pub report: watch::Sender<Option<ProxyReport>>,
     /// Whether the cluster permits a restart for a planned change.
     pub permission: watch::Sender<Permission>,
     pub delivering: watch::Sender<DeliveryStatus>,
 }
 
-/// Publishes a value. Wakes the receivers only if it is another one than before.
+/// Publishes a value, waking the receivers only if it has changed.
 pub(super) fn publish<T: Clone + PartialEq>(sender: &watch::Sender<T>, value: &T) {
     sender.send_if_modified(|published| {
         let differs = *published != *value;

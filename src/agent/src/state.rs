@@ -1,9 +1,11 @@
-//! The agent's state directory: `state.json` (the table of groups), `status.json` (for `agent status`), and `lock`, which
-//! is locked while an agent runs.
+//! The agent's state directory: `state.json` (the routing table), `status.json` (for `agent
+//! status`), and `lock`, which a running agent holds.
 //!
-//! A file is replaced as a whole: a new one is written, then renamed. An unreadable `state.json` stays unchanged, and the
-//! agent does not start: without the known versions, a node that lags behind could move the proxy back to an old primary.
-//! What does not live here: the content of the status.
+//! Files are replaced atomically by write and rename. If `state.json` is unreadable it is left
+//! untouched and the agent does not start: without the known versions, a lagging node could move
+//! the proxy back to an old primary.
+//!
+//! The content of the status is defined in `status`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -44,14 +46,14 @@ pub struct StateDir {
     _lock: File,
 }
 
-/// What the agent needs again after a restart: the content of `state.json`.
+/// The state that survives an agent restart: the content of `state.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedState {
     #[serde(rename = "cfgserver-agent-state")]
     format: u32,
     pub table: Table,
-    /// Group -> when the agent learned of its last change of primary.
+    /// When the agent learned of each group's last change of primary.
     pub moved: BTreeMap<String, Timestamp>,
 }
 
@@ -65,7 +67,7 @@ impl Default for SavedState {
     }
 }
 
-/// The error of an operation on a file, in one line.
+/// Returns a closure that turns an I/O error into the one-line message "cannot WHAT PATH: ERROR".
 pub(super) fn cannot(what: &str, path: &Path) -> impl Fn(io::Error) -> anyhow::Error {
     move |error| anyhow!("cannot {what} {}: {error}", path.display())
 }
@@ -95,7 +97,7 @@ impl StateDir {
         read_state(&self.folder)
     }
 
-    /// Saves the state, so that it survives a power cut.
+    /// Saves the state durably, with fsync.
     pub fn save(&self, state: &SavedState) -> io::Result<()> {
         let path = self.folder.join(STATE);
         write_new(&path, text_of(state)?.as_bytes(), PRIVATE)?.sync_all()?;
@@ -103,7 +105,7 @@ impl StateDir {
         File::open(&self.folder)?.sync_all()
     }
 
-    /// Writes the status for `agent status`. A power cut can lose it.
+    /// Writes the status for `agent status`, without fsync.
     pub fn save_status(&self, status: &impl Serialize) -> io::Result<()> {
         let path = self.folder.join(STATUS);
         write_new(&path, text_of(status)?.as_bytes(), PUBLIC)?;
@@ -111,7 +113,7 @@ impl StateDir {
     }
 }
 
-/// JSON for people.
+/// Serializes to pretty-printed JSON with a trailing newline.
 pub(super) fn text_of(document: &impl Serialize) -> serde_json::Result<String> {
     Ok(serde_json::to_string_pretty(document)? + "\n")
 }
@@ -146,6 +148,7 @@ pub fn read_status(folder: &Path) -> io::Result<Option<String>> {
     }
 }
 
+/// Whether an agent holds the lock on this state directory.
 pub fn is_running(folder: &Path) -> io::Result<bool> {
     let lock = match OpenOptions::new().read(true).open(folder.join(LOCK)) {
         Ok(lock) => lock,
@@ -160,7 +163,8 @@ pub fn is_running(folder: &Path) -> io::Result<bool> {
     }
 }
 
-/// Tries several times, because [`is_running`] in another process holds the lock for a moment.
+/// Takes the exclusive lock, with retries because [`is_running`] in another process holds it
+/// briefly.
 fn lock_exclusively(lock: &File) -> Result<(), Errno> {
     for _ in 0..LOCK_ATTEMPTS {
         match flock(lock, FlockOperation::NonBlockingLockExclusive) {
@@ -184,9 +188,11 @@ fn read_bounded(path: &Path) -> io::Result<String> {
     text::read(&fs::read(path)?).map_err(|fault| io::Error::new(io::ErrorKind::InvalidData, fault))
 }
 
-/// A JSON file in the state directory. It survives the agent, but not a power cut: a sync would delay each change on its way to the
-/// proxy, which has to start again anyway. One that cannot be read counts as missing. At worst, the proxy is restarted or the hook runs
-/// once more than necessary.
+/// A best-effort JSON file in the state directory.
+///
+/// The file survives an agent restart but not a power loss: an fsync would delay every change on
+/// its way to the proxy, which has to restart after a power loss anyway. An unreadable file counts
+/// as missing, which at worst costs one extra proxy restart or hook run.
 #[derive(Clone, Debug)]
 pub(super) struct SavedFile(PathBuf);
 
@@ -220,13 +226,13 @@ impl SavedFile {
     }
 }
 
-/// Replaces a file of the state directory as a whole. A power cut can lose the new content.
+/// Atomically replaces a file in the state directory, without fsync.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     write_new(path, bytes, PRIVATE)?;
     install_new(path)
 }
 
-/// Writes the future content of `path` to a file beside it.
+/// Writes the new content of `path` to a temporary file next to it.
 fn write_new(path: &Path, bytes: &[u8], mode: u32) -> io::Result<File> {
     let path = path.with_extension("new");
     // Removed first, because a file that a killed agent left behind may have another mode.

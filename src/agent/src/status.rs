@@ -1,6 +1,6 @@
-//! The status of an agent: the JSON document that it writes, and the text that `agent status` prints.
+//! The agent's status: the JSON document that it writes, and the text that `agent status` prints.
 //!
-//! What does not live here: reading and writing the file (`state`).
+//! File I/O is in `state`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -16,11 +16,13 @@ use crate::{FollowStatus, Table};
 
 /// A running agent writes its status at least this often.
 pub const WRITE_INTERVAL_MS: u64 = 1_000;
-/// An agent whose status is older than this hangs.
+/// An agent whose status is older than this counts as hung.
 const STALE_MS: u64 = 5 * WRITE_INTERVAL_MS;
-/// The agent sends a request to its node twice a second. After this time without a reply, the addresses may be outdated.
+/// After this long without a reply from the node, which is polled twice a second, the addresses may
+/// be stale.
 const SILENT_MS: u64 = 1_200;
 
+/// The content of `status.json`, which a running agent writes for `agent status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     pub written: Timestamp,
@@ -30,20 +32,21 @@ pub struct Status {
     pub config: String,
     /// Digest of the configuration that the agent runs with.
     pub config_digest: String,
-    /// The configuration file has changed since. Set by `agent status`.
+    /// Whether the configuration file has changed since the agent started. Set by `agent status`.
     #[serde(skip)]
     pub reconfigured: bool,
-    /// Id of the followed cluster.
+    /// ID of the tracked cluster.
     pub cluster: Option<String>,
     pub following: FollowStatus,
     pub groups: BTreeMap<String, GroupStatus>,
-    /// Whether the proxy and the hook have the newest addresses.
+    /// Progress of applying the latest addresses to the proxy and the hook.
     pub delivering: DeliveryStatus,
 }
 
+/// The agent's view of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupStatus {
-    /// Address of its primary; `None`: the group was never found.
+    /// The primary's address; `None` if the group was never found.
     pub primary: Option<String>,
     /// Version of the group that this address comes from.
     pub version: Revision,
@@ -51,11 +54,11 @@ pub struct GroupStatus {
     pub replicas: Vec<String>,
     /// When the agent learned of the last change of primary.
     pub moved: Option<Timestamp>,
-    /// The cluster does not have this group.
+    /// Whether the cluster lacks this group.
     pub missing: bool,
 }
 
-/// Collects what is known about these groups.
+/// Builds the status of each named group.
 pub fn groups(names: &BTreeSet<String>, table: &Table, following: &FollowStatus) -> BTreeMap<String, GroupStatus> {
     let group = |name: &String| {
         let route = table.routes.get(name);
@@ -73,7 +76,8 @@ pub fn groups(names: &BTreeSet<String>, table: &Table, following: &FollowStatus)
 }
 
 impl Status {
-    /// Why the agent is not up to date; empty if it is. `running`: its process runs.
+    /// Returns the reasons why the agent is not up to date; empty if it is. `running` says whether
+    /// its process is alive.
     pub fn faults(&self, running: bool, now: Timestamp) -> Vec<String> {
         let mut faults = Vec::new();
         let age_ms = now.0.saturating_sub(self.written.0);
@@ -164,7 +168,7 @@ impl Status {
         }
     }
 
-    /// The status as JSON, with the faults that follow from it now.
+    /// Renders the status as JSON, including the problems derived from it at `now`.
     pub fn to_json(&self, running: bool, now: Timestamp) -> String {
         #[derive(Serialize)]
         struct Document<'s> {
@@ -182,7 +186,7 @@ impl Status {
         text_of(&document).unwrap_or_default()
     }
 
-    /// The status as text, with the faults that follow from it now.
+    /// Renders the status as text, including the problems derived from it at `now`.
     pub fn to_text(&self, running: bool, now: Timestamp) -> String {
         let mut text = String::new();
         let ago = |then: Timestamp| format!("{} ago", span(now.0.saturating_sub(then.0)));

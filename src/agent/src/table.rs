@@ -1,10 +1,11 @@
-//! The table of groups: the primary of each, with the version of the group that it comes from.
+//! The routing table: each group's primary with the group version that it comes from, and the pool
+//! topologies from which the proxy's pools are generated.
 //!
-//! A reply only replaces what is known when its version is not older. Versions are revisions of the cluster's state, so
-//! they also rise when a name is removed and monitored again. The health of replicas has no version, because each node
-//! judges it itself: the latest reply counts.
-//! The topology of a pool is what the agent makes a pool of the proxy's file from.
-//! What does not live here: the disk (`state`), and connections (`follow`).
+//! A reply replaces an entry only if its version is not older. Versions are revisions of the
+//! cluster's state, so they keep rising when a group is removed and monitored again. Replica health
+//! is not versioned, because each node judges it independently, so the latest reply wins.
+//!
+//! Persistence is in `state`, and network I/O in `follow`.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,56 +19,61 @@ use serde::{Deserialize, Serialize};
 
 use crate::proxy_file::{Shape, ShapeServer};
 
-/// Addresses of a group.
+/// A group's primary and healthy replicas, with the group's version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "WrittenRoute", into = "WrittenRoute")]
 pub struct Route {
     pub primary: Address,
-    /// Revision of the group's last change; 0 when the address comes from a cluster that is no longer followed.
+    /// Revision of the group's last change; 0 if the address comes from a cluster that is no longer
+    /// tracked.
     pub version: Revision,
     /// The healthy replicas.
     pub replicas: BTreeSet<Address>,
 }
 
-/// Addresses of all groups that were ever found.
+/// The last known addresses of every group that the agent has found, plus pool topologies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Table {
-    /// Id of the followed cluster; `None` before the first connection.
+    /// ID of the tracked cluster; `None` before the first connection.
     pub cluster: Option<String>,
-    /// Group -> its addresses.
+    /// The addresses of each group, by name.
     pub routes: BTreeMap<String, Route>,
-    /// Group -> all its members, healthy or not, as the last node listed them. Only for the groups of
-    /// [`NeededGroups::members`], and never on disk.
+    /// All members of each group, healthy or not, as last listed by a node. Covers only the groups
+    /// in [`NeededGroups::members`], and is not persisted.
     #[serde(skip)]
     pub members: BTreeMap<String, BTreeSet<Address>>,
-    /// Instance -> the group that has it; `None`: none has. As the last node said it, for [`NeededGroups::servers`].
+    /// The group that each instance of [`NeededGroups::servers`] belongs to, as last reported by a
+    /// node; `None` if it is in no group.
     #[serde(skip)]
     pub owners: BTreeMap<Address, Option<String>>,
-    /// Pool of the cluster -> its newest topology. The output saves those that it has applied.
+    /// The latest topology of each cluster pool. Not persisted here; the output saves those that it
+    /// has applied.
     #[serde(skip)]
     pub pools: BTreeMap<String, Arc<PoolDocument>>,
 }
 
+/// The groups and pools that the agent must look up for its proxy and hook.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NeededGroups {
     pub groups: BTreeSet<String>,
-    /// Those whose members are needed too, healthy or not.
+    /// Groups whose full member list is needed too, healthy or not.
     pub members: BTreeSet<String>,
     /// Pools of the cluster whose topology is needed.
     pub pools: BTreeSet<String>,
-    /// Groups that only the names of servers lead to, with the addresses of these servers. Another group may have them.
+    /// Groups that servers are matched to by name alone, with those servers' addresses, which may
+    /// belong to other groups.
     pub servers: BTreeMap<String, BTreeSet<Address>>,
 }
 
 impl NeededGroups {
-    /// The instances whose groups are to be found.
+    /// Returns the instances whose owning group must be looked up.
     pub fn instances(&self) -> BTreeSet<Address> {
         self.servers.values().flatten().copied().collect()
     }
 }
 
-/// How a reply changed the table.
+/// How a node's reply changed a group's entry in the routing table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Learned {
     New,
@@ -81,31 +87,32 @@ pub enum Learned {
     Older {
         known: Revision,
     },
-    /// Ignored: the reply has the known version with another primary, so that one of two nodes is wrong.
+    /// Ignored: the reply has the known version but a different primary, so one of two nodes is
+    /// wrong.
     Contradicts {
         /// The known primary of this version.
         known: Address,
     },
 }
 
-/// The node belongs to another cluster than the followed one.
+/// Error for a node that belongs to a different cluster than the tracked one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the node belongs to cluster {met}, this agent follows {followed}")]
 pub struct ForeignCluster {
-    /// The cluster of the node.
+    /// The node's cluster ID.
     pub met: String,
     pub followed: String,
 }
 
 impl Table {
-    /// Refuses a cluster other than the followed one. The first cluster becomes the followed one.
+    /// Rejects any cluster but the tracked one. The first cluster seen becomes the tracked one.
     pub fn accept_cluster(&mut self, cluster: &str) -> Result<(), ForeignCluster> {
         self.check_cluster(cluster)?;
         self.cluster.get_or_insert_with(|| cluster.to_owned());
         Ok(())
     }
 
-    /// Refuses a cluster other than the followed one, if one is followed.
+    /// Rejects any cluster but the tracked one, if one is tracked.
     pub fn check_cluster(&self, cluster: &str) -> Result<(), ForeignCluster> {
         match &self.cluster {
             Some(followed) if followed != cluster => Err(ForeignCluster {
@@ -116,8 +123,10 @@ impl Table {
         }
     }
 
-    /// Follows the cluster that the operator configured; returns whether this is a change. The known addresses stay until
-    /// the new cluster has others. Their versions are reset, because they cannot be compared between clusters.
+    /// Switches to the cluster that the operator configured, and returns whether that is a change.
+    ///
+    /// Known addresses are kept until the new cluster supplies others. Their versions are reset,
+    /// because versions are not comparable across clusters.
     pub fn follow_cluster(&mut self, cluster: &str) -> bool {
         if self.cluster.as_deref() == Some(cluster) {
             return false;
@@ -129,14 +138,15 @@ impl Table {
         true
     }
 
-    /// Whether another group has one of these instances, so that no group of the name of their server is missed.
+    /// Whether some group owns one of these instances, in which case no group named after their
+    /// server is reported missing.
     pub fn has_owner(&self, instances: &BTreeSet<Address>) -> bool {
         instances
             .iter()
             .any(|address| matches!(self.owners.get(address), Some(Some(_))))
     }
 
-    /// Whether a member of a group has this address, as far as nodes have listed them.
+    /// Whether `address` is a known member of the group.
     pub fn has_member(&self, group: &str, address: Address) -> bool {
         let route = self.routes.get(group);
         let is_routed = route.is_some_and(|route| route.primary == address || route.replicas.contains(&address));
@@ -144,7 +154,7 @@ impl Table {
         is_routed || members.is_some_and(|members| members.contains(&address))
     }
 
-    /// Takes over the topology of a pool, unless the known one is newer; returns whether it is news.
+    /// Stores a pool's topology if it is newer than the known one, and returns whether it was.
     pub fn learn_pool(&mut self, document: PoolDocument) -> bool {
         let is_news = self
             .pools
@@ -156,7 +166,8 @@ impl Table {
         is_news
     }
 
-    /// Takes over the topology that a proxy runs. Of several proxies' pools that follow this one, the oldest counts.
+    /// Seeds the table with a topology that the proxy already runs. If several proxy pools track
+    /// the same cluster pool, the oldest topology wins.
     pub fn runs_pool(&mut self, document: &PoolDocument) {
         let known = self.pools.get(&document.pool);
         let is_oldest = known.is_none_or(|known| known.is_newer(document));
@@ -220,14 +231,15 @@ impl TryFrom<WrittenRoute> for Route {
     }
 }
 
-/// The topology of a pool. One version is one document, except for the replicas that serve reads.
+/// A cluster pool's topology as the agent stores it. The version identifies the content, except for
+/// the read replicas, which have their own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolDocument {
-    /// Id of its cluster.
+    /// ID of the cluster that the pool belongs to.
     pub cluster: String,
     /// Name of the pool in the cluster.
     pub pool: String,
-    /// If that is the name of joined pools: the one of them in the region of the proxy.
+    /// If `pool` names joined pools, the one in the proxy's region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub side: Option<String>,
     pub version: Revision,
@@ -235,19 +247,20 @@ pub struct PoolDocument {
     #[serde(flatten)]
     pub rules: Rules,
     pub servers: Vec<TopologyServer>,
-    /// Which clients the proxies serve; empty: all.
+    /// The client allowlist for the proxies; empty allows all.
     #[serde(default, skip_serializing_if = "Clients::is_empty")]
     pub clients: Clients,
-    /// Which replicas may serve reads; `None`: the cluster does not say.
+    /// The replicas that may serve reads; `None` if the cluster does not specify them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reads: Option<ReadReplicas>,
 }
 
+/// The read replicas of a pool, selected for this proxy's region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadReplicas {
-    /// The version of this part.
+    /// Version of the replica list, separate from the topology's.
     pub version: Revision,
-    /// Server -> its replicas that this proxy reads from.
+    /// The replicas that this proxy reads from, by server name.
     pub replicas: BTreeMap<String, BTreeSet<Address>>,
     /// The region of the proxy, empty if it is unknown; `None`: the fleet has no regions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -255,18 +268,18 @@ pub struct ReadReplicas {
 }
 
 impl PoolDocument {
-    /// The pool that the nodes know it as.
+    /// Returns the pool's name on the nodes: for joined pools, that of the local side.
     pub fn own_pool(&self) -> &str {
         self.side.as_deref().unwrap_or(&self.pool)
     }
 
-    /// The versions of the document and of its replicas.
+    /// Returns the versions of the topology and of its read replicas.
     pub fn versions(&self) -> (Revision, Revision) {
         (self.version, self.reads.as_ref().map_or(0, |reads| reads.version))
     }
 
-    /// Whether this is from a later state of the cluster than `other`, or from the same for a proxy that is in another region
-    /// now. Versions of two clusters cannot be compared.
+    /// Whether this topology is newer than `other`, or equally new but selected for a different
+    /// region. Versions from different clusters are not comparable.
     pub fn is_newer(&self, other: &Self) -> bool {
         let region = |document: &Self| document.reads.as_ref().and_then(|reads| reads.region.clone());
         match self.versions().cmp(&other.versions()) {
@@ -276,7 +289,8 @@ impl PoolDocument {
         }
     }
 
-    /// Takes over the clients of a newer topology, the rest of which has to wait: they need no restart of the proxy.
+    /// Adopts only the client allowlist from a newer topology whose other changes must wait. The
+    /// allowlist needs no proxy restart.
     pub fn take_clients(&mut self, newer: &Self) {
         if (&self.cluster, &self.pool) == (&newer.cluster, &newer.pool) {
             self.clients.clone_from(&newer.clients);
@@ -296,7 +310,7 @@ impl PoolDocument {
         }
     }
 
-    /// The id of its ring, which a cluster compares with its own after a restore.
+    /// Returns the ID of the hash ring, which the cluster compares with its own after a restore.
     pub fn ring_id(&self) -> String {
         ring_id_of_document(&self.rules, &self.servers)
     }

@@ -1,12 +1,13 @@
-//! What a request of a client means: `(Session, View, args) -> Effect`, one file per request family.
+//! Client command handling as pure functions, `(Session, View, args) -> Effect`, with one file per
+//! command family.
 //!
 //! ```text
 //! args -> TABLE (name, arity) -> family -> Effect
 //! ```
 //!
-//! A request reads a [`View`](crate::view::View) of the node and changes only its [`Session`]. Everything else that it
-//! does is in its [`Effect`], which the server carries out.
-//! What does not live here: the socket, the queue of a subscriber, Raft.
+//! A command reads a [`View`](crate::view::View) of the node and mutates only its [`Session`]. All
+//! other side effects are described by its [`Effect`], which the server executes. Sockets,
+//! subscriber queues and Raft are outside this crate.
 
 mod access;
 mod acl;

@@ -1,5 +1,5 @@
-//! HTTP for monitoring: which request of a client a path stands for, and its reply in the words of HTTP. And a page for
-//! browsers, which shows these replies.
+//! HTTP monitoring API: maps paths to RESP commands and their replies to HTTP responses. Also
+//! serves the web UI that displays them.
 //!
 //! ```text
 //! bytes -> HttpRequest -> Route -> Request -> commands::dispatch -> Reply -> HttpResponse -> bytes
@@ -7,9 +7,9 @@
 //!                           \-> a file of page/ ---------------------------/
 //! ```
 //!
-//! All is read-only, and every path beyond the state of the node is a request that clients can send by RESP too: so users
-//! and their permissions are the same.
-//! What does not live here: sockets and time limits.
+//! Everything is read-only. Apart from the node's own state, every path maps to a command that is
+//! also available over RESP, so the same users and permissions apply. Sockets and timeouts are
+//! handled by the `node` crate.
 
 mod manual;
 mod page;

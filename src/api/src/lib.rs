@@ -1,4 +1,4 @@
-//! What clients see: the reply to each request, given a view of the node.
+//! The client-facing API: computes the reply to each request from a view of the node.
 //!
 //! - [`commands`]: RESP commands
 //! - [`http`], [`metrics`]: HTTP routes, the web page, and Prometheus metrics

@@ -1,4 +1,4 @@
-//! The text that Prometheus reads: what one node knows of its fleet, its cluster, its clients and itself.
+//! Prometheus metrics of one node: its fleet, cluster, clients and process.
 //!
 //! ```text
 //! history  -> switches     counted from one reading to the next: records of the history are removed, counters must not fall
@@ -6,8 +6,8 @@
 //! status, counters -> node
 //! ```
 //!
-//! The names and labels of metrics are part of the surface: boards and alert rules use them.
-//! What does not live here: HTTP, and the permission to read this.
+//! Metric names and labels are a public interface: dashboards and alert rules depend on them. HTTP
+//! and authorization are handled in `http` and `commands`.
 
 mod exposition;
 mod fleet;
@@ -22,7 +22,7 @@ use exposition::Exposition;
 use crate::status::{Sources, Survey};
 use crate::view::{SwitchCounts, View};
 
-/// All metrics of a node. `counts` has what was counted before.
+/// Renders all metrics of a node. `counts` carries the switch counters between scrapes.
 pub fn render(view: &View<'_>, sources: &Sources<'_>, counts: &mut SwitchCounts) -> String {
     let mut text = Exposition::default();
     let up_ms = view.now.since(view.node.started);
@@ -37,13 +37,13 @@ pub fn render(view: &View<'_>, sources: &Sources<'_>, counts: &mut SwitchCounts)
     text
 }
 
-/// Makes the metrics of a large fleet in advance.
+/// Precomputes the metrics of a large fleet before they are scraped.
 pub fn prepare(view: &View<'_>, sources: &Sources<'_>) {
     let lists = view.knowledge.lists();
     lists.renew_metrics(view, Box::new(|| of_fleet(view, sources)));
 }
 
-/// Metrics for which every group has to be looked at.
+/// Renders the metrics that require a pass over all groups.
 fn of_fleet(view: &View<'_>, sources: &Sources<'_>) -> String {
     let mut text = Exposition::default();
     let mut survey = Survey::new(sources);

@@ -1,23 +1,24 @@
-//! The picture that a node has of the whole fleet, and all about one group. `CFG STATUS` sends it, `cfgserver status` shows it.
+//! One node's status snapshot of the fleet or of a single group. Served by `CFG STATUS` and
+//! displayed by `cfgserver status`.
 //!
 //! ```text
-//! replicated state \  judge, hosts   each group, each host
-//! sightings        /  findings       what needs attention, worst first
-//!                     nodes          the same of the nodes
-//!                     recent         what went wrong lately, and may be over
-//!                     self_check     what a node says is wrong with itself
-//!                     gathered       the same of all groups
-//!                     requests       pools that get too many
-//!                     survey         the picture: pools, zones, hosts, nodes
-//!                     group, groups  one group with its instances; groups of a host, a pool, or a search
-//!                     redis_clusters one Redis Cluster with its nodes, and all of them in the picture
-//!                     load           requests, clients and memory, for an hour
-//!                     map            every instance in its place, for the web page
+//! replicated state \  judge, hosts   health of each group and host
+//! sightings        /  findings       problems and notes, worst first
+//!                     nodes          findings about nodes
+//!                     recent         recent incidents, possibly over
+//!                     self_check     problems that a node reports about itself
+//!                     gathered       data collected in one pass over all groups
+//!                     requests       pools over their request limit
+//!                     survey         the snapshot: pools, zones, hosts, nodes
+//!                     group, groups  one group in detail; groups by host, pool or search
+//!                     redis_clusters one Redis Cluster in detail, and a row for each
+//!                     load           requests, clients and memory over the last hour
+//!                     map            placement of every instance, for the web UI
 //! ```
 //!
-//! Every node makes it from what it has applied and sees itself, also without a leader; [`Source`] says how old that is.
-//! [`Document`] adds what only the leader knows.
-//! What does not live here: how it is sent, and the tables in which people read it.
+//! Any node can build a snapshot from its applied state and its own observations, even without a
+//! leader; [`Source`] tells how stale it may be. [`Document`] adds data that only the leader has.
+//! Transport is in `commands` and `http`, and table output is in the `cli` crate.
 
 mod document;
 mod drains;
@@ -67,26 +68,26 @@ pub use self_check::{ClientLoad, SelfCheck};
 pub use survey::Survey;
 pub use whole::{Document, NamedStatus, Whole};
 
-/// What a picture is made from: one node at one moment.
+/// The inputs of a status snapshot: one node's knowledge at one moment.
 #[derive(Clone, Copy)]
 pub struct Sources<'a> {
     pub state: &'a State,
-    /// What the node sees of instances.
+    /// The node's observations of instances.
     pub sightings: &'a dyn Sightings,
-    /// The node and its place in the cluster.
+    /// The node's own status and Raft role.
     pub node: &'a NodeStatus,
     pub now: Instant,
-    /// The date; the log's time is not behind the state.
+    /// Wall-clock and log time. The log time is never earlier than that of the state.
     pub times: Times,
-    /// Whether it may say which user did something.
+    /// Whether the snapshot may reveal which user made a change.
     pub names_users: bool,
 }
 
-/// The sightings are locked for so many groups at a time.
+/// Number of groups read per lock of the sightings.
 const PART_GROUPS: usize = 50;
 
 impl<'a> Sources<'a> {
-    /// Visits all groups in the order of their names, each with what the node sees of its members.
+    /// Visits all groups in name order, each with the sightings of its members.
     fn each_group(&self, mut visit: impl FnMut(&'a Group, &BTreeMap<Address, Sighting>)) {
         for part in Vec::from_iter(self.state.groups_by_name()).chunks(PART_GROUPS) {
             self.each_of(part, &mut visit);
@@ -116,12 +117,13 @@ impl<'a> Sources<'a> {
     }
 }
 
-/// Since when an instance is down. One that refuses the login of this node answers, and may well serve others.
+/// Returns since when an instance has been down. One that rejects this node's credentials is not
+/// down: it responds and may well serve other clients.
 fn down_since(sighting: &Sighting) -> Option<Instant> {
     sighting.last_sign().filter(|_| !sighting.locked)
 }
 
-/// How much there is to look at: the groups, and one for every two nodes of Redis Clusters.
+/// Returns a measure of the fleet's size: its groups, plus one per two Redis Cluster nodes.
 fn fleet_size(state: &State) -> u64 {
     let nodes: usize = state.redis_clusters().map(|cluster| cluster.nodes.len()).sum();
     (state.group_count() + nodes / 2) as u64

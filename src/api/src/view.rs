@@ -1,6 +1,7 @@
-//! One node as one request sees it: its state, what it knows of the fleet, its clients, and the time.
+//! A request's view of a node: replicated state, observations of the fleet, clients and time.
 //!
-//! What does not live here: what requests mean, and what a node knows; its board implements [`Knowledge`].
+//! Commands are interpreted in `commands`. The observations are held by the node's board, which
+//! implements [`Knowledge`].
 
 mod listener_mode;
 mod lists;
@@ -23,12 +24,12 @@ pub use switch_counts::SwitchCounts;
 
 use crate::status::{KnownMap, Loads};
 
-/// The world as one request sees it: one state, one moment.
+/// Everything that a request can read: one state revision, at one moment.
 pub struct View<'a> {
     pub state: Arc<State>,
-    /// What this node sees and knows of its fleet.
+    /// This node's observations of the fleet, and its caches.
     pub knowledge: &'a dyn Knowledge,
-    /// This node and its place in the cluster.
+    /// This node's own status and Raft role.
     pub node: &'a NodeStatus,
     pub clients: &'a dyn Clients,
     pub runtime_settings: Arc<RuntimeSettings>,
@@ -36,7 +37,7 @@ pub struct View<'a> {
     pub files: &'a dyn Files,
     pub stats: &'a Stats,
     pub now: Instant,
-    /// The date.
+    /// Wall-clock and log time.
     pub times: Times,
 }
 
@@ -47,7 +48,8 @@ impl View<'_> {
         self.state.nodes().iter().filter(move |(id, _)| **id != me)
     }
 
-    /// How a client is told where instances are. Old proxies understand nothing but IP addresses.
+    /// Returns whether a client is given IP addresses or host names. Sentinel-aware proxies accept
+    /// only IP addresses.
     pub fn naming(&self, listener_mode: ListenerMode) -> Naming {
         match listener_mode {
             ListenerMode::LegacyProxy => Naming::Addresses,
@@ -59,42 +61,43 @@ impl View<'_> {
         self.node.peers.iter().find(|peer| peer.id == id)
     }
 
-    /// Whether another node is silent: every node asks every other one for a sign of life.
+    /// Whether a peer is unreachable, according to the heartbeats that all nodes exchange.
     pub fn peer_is_down(&self, id: NodeId) -> bool {
         self.peer(id).is_some_and(|peer| peer.down)
     }
 
-    /// Whether it is known of every other node if it is up. A node that has just started, or whose cluster is new, has to
-    /// hear them first.
+    /// Whether the up/down state of every peer is known. A node that just started, or whose cluster
+    /// is new, must hear from them first.
     pub fn knows_nodes(&self) -> bool {
         self.node.knows_peers() && self.state.electorate().next().is_some()
     }
 
-    /// How many nodes judge; a node that has not heard of its cluster counts itself.
+    /// Returns the number of nodes whose verdicts count. A node that does not know its cluster yet
+    /// counts itself.
     pub fn electorate_size(&self) -> usize {
         self.state.electorate().count().max(1)
     }
 }
 
-/// What this node knows besides the replicated state, and replies that it keeps. What a node does not have, tests for example,
-/// is empty.
+/// A node's non-replicated knowledge and its reply caches. The default methods return empty values,
+/// for example for tests.
 pub trait Knowledge: Sightings {
-    /// Lists of all groups, which are kept for a moment.
+    /// Returns the short-lived cache for listings of all groups.
     fn lists(&self) -> &dyn Lists {
         &NotKept
     }
 
-    /// Passes the changes of primaries that were counted for metrics.
+    /// Calls `with` on the primary switch counters for metrics.
     fn switch_counts(&self, with: &mut dyn FnMut(&mut SwitchCounts)) {
         with(&mut SwitchCounts::default());
     }
 
-    /// Passes the load that was measured.
+    /// Calls `with` on the load time series.
     fn loads(&self, with: &mut dyn FnMut(&mut Loads)) {
         with(&mut Loads::default());
     }
 
-    /// Passes the map that was made last, and a number that changes with each verdict.
+    /// Calls `with` on the cached map and a number that changes with each verdict.
     fn map(&self, with: &mut dyn FnMut(&mut KnownMap, u64)) {
         with(&mut KnownMap::default(), 0);
     }
@@ -104,35 +107,38 @@ pub trait Knowledge: Sightings {
         Vec::new()
     }
 
-    /// How many proxies the whole cluster has whose agents are silent.
+    /// Returns the cluster-wide number of proxies whose agents are unreachable.
     fn silent_proxies(&self, _now: Instant) -> usize {
         0
     }
 
-    /// What only the leader knows of the fleet; `None` on other nodes.
+    /// Returns the fleet data that only the leader has; `None` on other nodes.
     fn as_leader(&self, _state: &State, _times: Times, _now: Instant) -> Option<LeaderView> {
         None
     }
 }
 
-/// What only the leader knows of the fleet.
+/// Fleet data that only the leader has.
 #[derive(Clone, Debug, Default)]
 pub struct LeaderView {
     pub proxies: Vec<ProxyRow>,
     pub keepers: Vec<KeeperRow>,
-    /// How far a roll-out of Redis settings is, and which instances differ.
+    /// Progress of the Redis settings rollout, and the instances that differ.
     pub settings: SettingsReport,
 }
 
+/// File system access needed by commands.
 pub trait Files: Send + Sync {
     /// Whether there is a file at `path` that this process may execute.
     fn is_executable(&self, path: &str) -> bool;
-    /// A part of a file with lost writes, from `offset` on; empty at its end. The error is for people.
+    /// Reads a chunk of a lost-writes file from `offset`; empty at end of file. The error is a
+    /// human-readable message.
     fn lost_writes(&self, _file: &str, _offset: u64) -> Result<Vec<u8>, String> {
         Err("this node has saved none".to_owned())
     }
 }
 
+/// A `Files` implementation without any files.
 pub struct NoFiles;
 
 impl Files for NoFiles {
@@ -145,19 +151,19 @@ impl Files for NoFiles {
 pub trait Clients: Send + Sync {
     /// One line per connection, in the order of their ids, each ending with a line feed.
     fn list(&self) -> String;
-    /// How many connections there are.
+    /// Returns the number of connections.
     fn count(&self) -> u64;
-    /// How many there may be.
+    /// Returns the connection limit.
     fn max(&self) -> u64;
-    /// How many of them subscribe to something.
+    /// Returns the number of connections with subscriptions.
     fn subscribers(&self) -> u64;
-    /// What was denied to them, the latest first; at most `count` entries.
+    /// Returns up to `count` ACL log entries, newest first.
     fn denials(&self, _count: usize) -> Vec<LoggedDenial> {
         Vec::new()
     }
 }
 
-/// Counters of this node since its start. Read from the server's atomics when INFO asks.
+/// This node's counters since startup, read from the server's atomics for INFO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     pub connections_received: u64,
@@ -181,9 +187,9 @@ pub struct Stats {
     pub cpu_us: (u64, u64),
     /// Wrong passwords.
     pub denied_logins: u64,
-    /// Commands that a user may not send.
+    /// Commands denied by ACL rules.
     pub denied_commands: u64,
-    /// Channels that a user may not use.
+    /// Channel accesses denied by ACL rules.
     pub denied_channels: u64,
     /// Revision of the applied state.
     pub revision: Revision,

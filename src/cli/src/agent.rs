@@ -103,7 +103,8 @@ pub enum AgentVerb {
     Check,
 }
 
-/// Reads the configuration file that the options or the environment name.
+/// Loads the agent's configuration file, named by `--config` or the environment, and applies the
+/// log overrides.
 pub(super) fn read(
     mut line: AgentLine,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
@@ -139,7 +140,7 @@ fn keyword<T: ValueEnum>(variable: &str, value: &OsString) -> Result<T, UsageErr
     })
 }
 
-/// Runs a subcommand; returns the exit code.
+/// Runs the agent, or its `check` or `status` subcommand. Returns the exit code.
 pub(super) fn run(verb: Option<&AgentVerb>, config: &Config) -> u8 {
     let ended = match verb {
         None => return run_agent(config),

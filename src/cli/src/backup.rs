@@ -10,7 +10,7 @@ use crate::nodes::{NodesLine, OperatorLine, ask, nodes, operator};
 use crate::tools::backup;
 use crate::{Invocation, UsageError, Variables, Whole};
 
-/// A shorter key can be guessed.
+/// Minimum length of a backup encryption key. A shorter key could be guessed.
 const KEY_BYTES_MIN: usize = 16;
 
 pub(super) const HELP: &str = "\

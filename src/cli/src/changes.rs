@@ -1,4 +1,5 @@
-//! Options of the commands that begin planned work or show it: `changes`, `drain`, `region` and `apply`.
+//! Options of the subcommands that start or show planned work: `changes`, `drain`, `region`,
+//! `redis-cluster` and `apply`.
 
 use cfgserver_model::Age;
 use clap::{Args, Subcommand};

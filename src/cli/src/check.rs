@@ -1,4 +1,5 @@
-//! Turns merged settings into the configuration of a node: adds defaults, and refuses contradictions.
+//! Builds a node's configuration from the merged settings: fills in defaults and rejects
+//! contradictory settings.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -15,10 +16,11 @@ use crate::{Layer, Peers, Whole, YesNo};
 
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), HostPort::OF_NODES);
 const DATA_DIR: &str = "./cfgserver-data";
-/// Size of all files with lost writes together.
+/// Default limit for the total size of all lost-writes files.
 const LOST_WRITES_BYTES: u64 = 1 << 30;
 
-/// Checks merged settings. Reads no files but those with secrets and certificates.
+/// Validates the merged settings and builds the node's configuration. Reads only secret and
+/// certificate files.
 pub(super) fn config_of(mut layer: Layer) -> anyhow::Result<ServeConfig> {
     let node_id = layer.node_id.map_or(1, Whole::get);
     let listen = layer.listen.or(layer.tls_listen).unwrap_or(LISTEN);
@@ -96,7 +98,8 @@ fn founding(node_id: NodeId, peers: Option<Peers>, join: Option<HostPort>) -> an
     }
 }
 
-/// Finds the address for peers and clients: the `advertise` setting, or the own entry of `peers`, or the `listen` address.
+/// Returns the address advertised to peers and clients: the `advertise` setting, this node's entry
+/// in `peers`, or the `listen` address.
 fn advertise(
     node_id: NodeId,
     listen: SocketAddr,
@@ -162,7 +165,8 @@ fn own_entry(node_id: NodeId, listen: SocketAddr, own: &HostPort) -> anyhow::Res
     Ok(own.clone())
 }
 
-/// The address of a single node: where it listens, or loopback if it listens on every interface.
+/// Returns the advertised address of a single-node cluster: the listen address, or loopback if it
+/// listens on all interfaces.
 fn alone(listen: SocketAddr) -> HostPort {
     let host = match listen.ip().to_canonical() {
         IpAddr::V4(ip) if ip.is_unspecified() => "127.0.0.1".to_owned(),
@@ -175,7 +179,7 @@ fn alone(listen: SocketAddr) -> HostPort {
     }
 }
 
-/// Refuses addresses beyond loopback for a cluster of several nodes without a secret.
+/// Rejects non-loopback addresses in a multi-node cluster. Called when no cluster secret is set.
 fn check_loopback_only(listen: SocketAddr, advertise: &HostPort, founding: &Founding) -> anyhow::Result<()> {
     let others: Vec<&HostPort> = match founding {
         Founding::Alone => return Ok(()),

@@ -7,7 +7,7 @@ use clap::error::{ContextKind, ContextValue};
 
 use crate::{EXIT_CANNOT_START, EXIT_USAGE};
 
-/// An error text for standard error, and the exit code.
+/// An invalid command line or configuration: the message for stderr, and the exit code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UsageError {
     pub code: u8,
@@ -22,7 +22,7 @@ impl UsageError {
         }
     }
 
-    /// An invalid command line that clap accepts.
+    /// Creates an error for a command line that clap accepts but that is still invalid.
     pub(super) fn misused(fault: impl fmt::Display) -> Self {
         Self {
             code: EXIT_USAGE,
@@ -30,7 +30,7 @@ impl UsageError {
         }
     }
 
-    /// An unusable configuration.
+    /// Creates an error for an unusable configuration.
     pub(super) fn cannot_start(fault: impl fmt::Display) -> Self {
         Self {
             code: EXIT_CANNOT_START,
@@ -39,7 +39,8 @@ impl UsageError {
     }
 }
 
-/// Every error of a configuration is one line that says what to change.
+/// Converts any error into a configuration error. Each such message is one line that says what to
+/// change.
 impl<E: Into<anyhow::Error>> From<E> for UsageError {
     fn from(error: E) -> Self {
         Self::cannot_start(error.into())
@@ -52,7 +53,7 @@ impl fmt::Display for UsageError {
     }
 }
 
-/// The error text of clap, which repeats a refused value.
+/// Returns clap's error message, with credentials removed from the rejected value that it echoes.
 fn text_of(error: &clap::Error) -> String {
     let text = error.to_string();
     match error.get(ContextKind::InvalidValue) {
@@ -61,7 +62,7 @@ fn text_of(error: &clap::Error) -> String {
     }
 }
 
-/// The error text of clap in one line, without the usage lines.
+/// Returns clap's error message as a single line, without the usage text.
 pub(super) fn one_line(error: &clap::Error) -> String {
     let text = text_of(error);
     let lines = text.lines().take_while(|line| !line.is_empty());

@@ -1,5 +1,5 @@
-//! Reads the configuration of a node, with its file: TOML with the names of the options. Options win over the environment, and the
-//! environment over the file.
+//! Loads a node's configuration, including its TOML file, whose keys are the option names.
+//! Command-line options override the environment, which overrides the file.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
@@ -14,10 +14,10 @@ use crate::Layer;
 use crate::check::config_of;
 
 impl Layer {
-    /// Reads the settings from the content of a file. `path` is for error messages.
+    /// Parses settings from the content of a TOML file. `path` is only used in error messages.
     ///
-    /// Values are parsed as on the command line, so that quotes around a number make no difference. Letter case and `_` for
-    /// `-` in names make none either.
+    /// Values are parsed as on the command line, so a number may be quoted. Keys are
+    /// case-insensitive and may use `_` for `-`.
     pub fn from_toml(content: &[u8], path: &Path) -> anyhow::Result<Self> {
         let refuse = |line: usize, fault: String| anyhow!("{} line {line}: {fault}", path.display());
         let text = text::read(content).map_err(|error| refuse(error.line, error.to_string()))?;
@@ -56,7 +56,7 @@ impl Layer {
     }
 }
 
-/// The value as a command line argument; `None` for an unsupported type.
+/// Converts a TOML value to a command-line argument. Returns `None` for an unsupported type.
 fn argument(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.to_string()),
@@ -69,7 +69,8 @@ fn argument(value: &DeValue<'_>) -> Option<String> {
     }
 }
 
-/// Merges the options, the environment and the file that one of them names, and checks the result.
+/// Merges the command-line options, the environment and the configuration file (if one is named),
+/// and validates the result.
 pub(super) fn load(
     flags: Layer,
     environment: impl IntoIterator<Item = (OsString, OsString)>,

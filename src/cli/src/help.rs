@@ -1,4 +1,4 @@
-//! The overview of all commands, and the words that people try for them.
+//! The subcommand overview in `--help`, and "did you mean" suggestions for unknown subcommands.
 
 use std::ffi::OsString;
 use std::fmt::Write;
@@ -8,7 +8,7 @@ use clap::{Command, CommandFactory};
 
 use crate::{CommandLine, UsageError};
 
-/// The commands by what they are for.
+/// The sections of the `--help` overview, each with its subcommands.
 const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Look",
@@ -47,7 +47,8 @@ const GROUPS: [(&str, &[&str]); 4] = [
     ("Repair", &["backup", "restore", "recover", "reset-password"]),
 ];
 
-/// What is meant by words that are no commands. Other tools have some of them.
+/// Commands to suggest, each with the unknown subcommand names that trigger it. Some of these names
+/// come from other tools.
 const MEANT: &[(&str, &[&str])] = &[
     ("cfgserver --version", &["version"]),
     ("cfgserver status", &["check", "get", "health", "info", "show", "state"]),
@@ -86,7 +87,7 @@ const MEANT: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The command line, with its commands in groups.
+/// Returns the clap command, with a help template that lists the subcommands by section.
 pub(super) fn program() -> Command {
     let mut program = CommandLine::command();
     let commands = overview(&program);
@@ -113,7 +114,8 @@ fn overview(program: &Command) -> String {
     text
 }
 
-/// The error for a command line that clap refuses.
+/// Converts a clap parse error into a usage error, with a suggestion for an unknown subcommand if
+/// there is one.
 pub(super) fn refusal(error: &clap::Error, argv: &[OsString]) -> UsageError {
     let word = match error.get(ContextKind::InvalidSubcommand) {
         Some(ContextValue::String(word)) if error.kind() == ErrorKind::InvalidSubcommand => word,

@@ -168,7 +168,7 @@ pub(super) struct ExportLine {
     nodes: NodesLine,
 }
 
-/// The words of `--mode`.
+/// Returns the value parser for `--mode`.
 fn mode() -> impl TypedValueParser<Value = Mode> {
     let words = [Mode::Observe, Mode::Manage].map(mode_name);
     PossibleValuesParser::new(words).map(|word| match word == mode_name(Mode::Manage) {
@@ -177,7 +177,7 @@ fn mode() -> impl TypedValueParser<Value = Mode> {
     })
 }
 
-/// Merges the options and the environment, and reads the file with the password.
+/// Builds the `export` invocation from the options and the environment. Reads the password file.
 pub(super) fn read_export(line: ExportLine, variables: Variables) -> Result<Invocation, UsageError> {
     let mut named = line.nodes;
     named.node.extend(line.from);
@@ -202,7 +202,8 @@ pub(super) fn default_node() -> HostPort {
     }
 }
 
-/// Merges the options and the environment, checks them, and reads the files with passwords.
+/// Builds and validates the `import` invocation from the options and the environment. Reads the
+/// password files.
 pub(super) fn read_import(line: ImportLine, variables: Variables) -> Result<Invocation, UsageError> {
     if let Some(node) = line.redis_cluster.clone() {
         let mut login = server_login(&line, &variables)?;
@@ -290,7 +291,8 @@ pub(super) fn read_import(line: ImportLine, variables: Variables) -> Result<Invo
     Ok(Invocation::tool(move || import::run(&import)))
 }
 
-/// `--format toml`: the files are read, and the cluster only tells its groups.
+/// Builds the invocation for `import --format toml`, which reads proxy files and only queries the
+/// cluster for its groups.
 fn read_proxy_files(line: ImportLine, variables: Variables) -> Result<Invocation, UsageError> {
     if line.files.is_empty() {
         let fault = "import --format toml needs the files of the proxies, such as nutcracker.yml";
@@ -309,7 +311,7 @@ fn read_proxy_files(line: ImportLine, variables: Variables) -> Result<Invocation
     }))
 }
 
-/// The login at the servers that are imported, without TLS.
+/// Returns the credentials for the Redis servers being imported, without TLS.
 fn server_login(line: &ImportLine, variables: &Variables) -> Result<Login, UsageError> {
     let mut of_import = Environment::read("CFGSERVER_IMPORT_", variables.iter().cloned())?;
     let user = line.auth_user.clone().or_else(|| of_import.take("AUTH_USER"));
@@ -320,8 +322,9 @@ fn server_login(line: &ImportLine, variables: &Variables) -> Result<Login, Usage
     })
 }
 
-/// The variables that name the nodes. `CFGSERVER_IMPORT_TO` and its login replace those of all commands: a password for one cluster
-/// is not sent to another.
+/// Returns the environment with `CFGSERVER_IMPORT_TO*` overriding `CFGSERVER_NODES*`. If any of the
+/// former is set, the general credentials are dropped, so that one cluster's password is never sent
+/// to another.
 fn node_variables(variables: &Variables) -> Variables {
     const OF_IMPORT: &str = "CFGSERVER_IMPORT_TO";
     let renamed = |(name, value): &(OsString, OsString)| {
@@ -338,7 +341,7 @@ fn node_variables(variables: &Variables) -> Variables {
     others.chain(own.clone()).collect()
 }
 
-/// The environment variables of one subcommand, under their names without its prefix.
+/// The non-empty environment variables that share a prefix, keyed by name without the prefix.
 pub(super) struct Environment {
     variables: BTreeMap<String, String>,
 }
@@ -367,7 +370,8 @@ impl Environment {
         self.variables.remove(name)
     }
 
-    /// The login on a server. The variables for it begin with `of`; `option` names the file with the password.
+    /// Returns the credentials for a server, from the options or the variables prefixed with `of`.
+    /// `option` is the name of the password-file option.
     fn login(
         &mut self,
         user: Option<String>,
@@ -380,7 +384,7 @@ impl Environment {
         Ok(Login { user, password, tls })
     }
 
-    /// The login on a node: a user has a password.
+    /// Returns the credentials for a node. A user name without a password is an error.
     pub(super) fn node_login(
         &mut self,
         user: Option<String>,
@@ -397,7 +401,8 @@ impl Environment {
         Ok(login)
     }
 
-    /// Reads a password: from the file of the option, or the file of the environment, or the environment itself.
+    /// Reads a password from the first of: the file given as an option, the file named by
+    /// `{variable}_FILE`, the variable itself.
     fn password(
         &mut self,
         file: Option<PathBuf>,
@@ -412,7 +417,8 @@ impl Environment {
     }
 }
 
-/// Checks a text that is sent to the cluster. The error does not contain the text, which may be a password.
+/// Validates that a value sent to the cluster is UTF-8 without control characters. The error omits
+/// the value, which may be a password.
 fn text(option: &str, bytes: &[u8]) -> Result<String, UsageError> {
     let text = std::str::from_utf8(bytes).ok();
     let good = text.filter(|text| !text.bytes().any(|byte| byte.is_ascii_control()));

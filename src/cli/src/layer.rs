@@ -1,6 +1,7 @@
-//! The settings of one source: the options, the environment or the file.
+//! One layer of node settings: from the command line, the environment or the configuration file.
 //!
-//! All three sources use the same type, so that each setting exists in all of them, and its value has the same text.
+//! All three sources share one type, so every setting exists in each of them with the same value
+//! syntax.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -200,7 +201,7 @@ impl Layer {
         Ok(layer)
     }
 
-    /// Names of the settings that a file may have.
+    /// Returns the setting names that are allowed in a configuration file.
     pub(super) fn names() -> Vec<String> {
         let options = options();
         let names = options.get_arguments().filter_map(Arg::get_long);
@@ -251,7 +252,7 @@ fn ip_port(text: &str) -> Result<SocketAddr, String> {
         .map_err(|_| format!("'{text}' is not IP:PORT, such as 127.0.0.1:26379 or [::1]:26379"))
 }
 
-/// A whole number from `MIN` to `MAX`.
+/// An integer option value in the range `MIN..=MAX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Whole<const MIN: u64, const MAX: u64>(u64);
 
@@ -272,12 +273,13 @@ impl<const MIN: u64, const MAX: u64> FromStr for Whole<MIN, MAX> {
     }
 }
 
-/// The founding nodes of a cluster: `1=host:port,2=host:port`.
+/// The nodes that bootstrap a cluster, parsed from `1=host:port,2=host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peers(pub BTreeMap<NodeId, HostPort>);
 
 impl Peers {
-    /// Most founding nodes. More than five are hardly ever useful, so a longer list is probably a mistake.
+    /// Maximum number of bootstrap nodes. More than five are rarely useful, so a longer list is
+    /// probably a mistake.
     const COUNT_MAX: usize = 15;
 }
 

@@ -1,7 +1,9 @@
-//! The command line: reads arguments, environment and configuration file into one checked value, and runs it.
+//! The command line: parses arguments, environment and configuration file into one validated value,
+//! and runs it.
 //!
-//! [`read`] opens no socket and no data directory, starts no task and logs nothing. It reads only the configuration file and
-//! files with secrets. [`tools`] has the subcommands for operators. Only the binary and tests may depend on this crate.
+//! [`read`] opens no socket or data directory, starts no task and logs nothing. It reads only the
+//! configuration file and secret files. The operator subcommands are in [`tools`]. Only the binary
+//! and tests may depend on this crate.
 
 mod agent;
 mod backup;
@@ -46,6 +48,7 @@ use crate::tools::redis_config::ConfigOptions;
 use crate::tools::split::SplitOptions;
 use crate::tools::status::StatusOptions;
 
+/// The process environment, as name-value pairs.
 type Variables = Vec<(OsString, OsString)>;
 
 /// Exit code for success.
@@ -172,20 +175,21 @@ enum Verb {
     },
 }
 
-/// What the program has to do, with its checked configuration.
+/// The action selected by the command line, with its validated configuration.
 #[derive(Debug)]
 pub enum Invocation {
     Serve(Box<ServeConfig>),
-    /// Run the agent, or what is asked of it instead.
+    /// Run the agent, or one of its subcommands.
     Agent(Option<AgentVerb>, Box<Config>),
-    /// A command that needs no node here.
+    /// Run a subcommand that does not start a node in this process.
     Tool(Tool),
-    /// Print the configuration of a node, and its warnings.
+    /// Print a node's effective configuration and its warnings.
     Check(Box<ServeConfig>),
+    /// Print this text, such as the help or the version, and exit.
     Print(String),
 }
 
-/// What a tool has to do; returns the exit code.
+/// A subcommand that is ready to run. The closure returns the exit code.
 pub struct Tool(Box<dyn FnOnce() -> anyhow::Result<u8>>);
 
 impl fmt::Debug for Tool {
@@ -200,7 +204,8 @@ impl Invocation {
     }
 }
 
-/// Reads the arguments (the first one is the name of the program), the environment, and the files that they name.
+/// Parses the arguments (the first is the program name), the environment and the files they name
+/// into an invocation.
 pub fn read(
     argv: impl IntoIterator<Item = OsString>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,

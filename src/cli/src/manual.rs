@@ -1,4 +1,4 @@
-//! Manual pages and completions for shells, made from the definition of the command line.
+//! Man pages and shell completions, generated from the command-line definition.
 
 use std::path::Path;
 use std::{fs, io};
@@ -13,10 +13,10 @@ use crate::CommandLine;
 
 const NAME: &str = "cfgserver";
 
-/// An empty argument: the same program always has the same pages.
+/// An empty roff argument for the date, which keeps the man pages reproducible.
 const NO_DATE: &str = "\"\"";
 
-/// Files of the Debian package, and what they are.
+/// Paths installed by the Debian package, with descriptions, for the FILES section.
 const FILES: &[(&str, &str)] = &[
     (
         "/etc/cfgserver/node.toml",
@@ -30,7 +30,7 @@ const FILES: &[(&str, &str)] = &[
     ("/usr/share/doc/cfgserver", "The whole manual."),
 ];
 
-/// The exit codes of a node. Other commands have theirs in their help.
+/// Exit codes of `serve`. Other subcommands list theirs in their help text.
 const NODE_EXIT_CODES: &[(&str, &str)] = &[
     ("0", "Ended on request."),
     (
@@ -44,14 +44,14 @@ const NODE_EXIT_CODES: &[(&str, &str)] = &[
     ),
 ];
 
-/// The script that completes commands and options in `shell`.
+/// Returns the completion script for `shell`.
 pub(super) fn completions(shell: Shell) -> String {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut CommandLine::command(), NAME, &mut script);
     String::from_utf8_lossy(&script).into_owned()
 }
 
-/// Writes one page for the program and one for each command.
+/// Writes one man page for the program and one for each subcommand.
 pub(super) fn write(folder: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     for (name, page) in pages()? {
@@ -61,7 +61,7 @@ pub(super) fn write(folder: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The pages, with the names of their files.
+/// Returns the file name and content of each man page.
 fn pages() -> io::Result<Vec<(String, Vec<u8>)>> {
     let mut program = CommandLine::command().disable_help_subcommand(true);
     program.build();
@@ -72,7 +72,7 @@ fn pages() -> io::Result<Vec<(String, Vec<u8>)>> {
         .collect()
 }
 
-/// A command, and all below it.
+/// Returns `command` and all its subcommands, recursively.
 fn with_subcommands(command: &Command) -> Vec<&Command> {
     let below = command.get_subcommands().flat_map(with_subcommands);
     std::iter::once(command).chain(below).collect()
@@ -150,7 +150,8 @@ fn write_table(page: &mut Roff, title: &str, rows: &[(&str, &str)]) {
     }
 }
 
-/// The program's page names all others, and each of them the program's and those below and above it.
+/// Returns the SEE ALSO list of a page. The main page lists all others; any other page lists the
+/// main page and its own parent and child commands.
 fn see_also(own: &str, pages: &[String]) -> String {
     let related = |page: &&String| {
         let (page, own) = (page.as_str(), own);

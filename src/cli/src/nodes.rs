@@ -1,4 +1,5 @@
-//! The options that commands share: which nodes to ask, TLS and the login there, and the operator, for the history of the cluster.
+//! Options shared by subcommands: the nodes to connect to, TLS, credentials, and the operator
+//! recorded in the audit log.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -15,7 +16,7 @@ use crate::import::Environment;
 use crate::{CommandLine, Invocation, UsageError, Variables};
 
 pub(super) const NODES: &str = "CFGSERVER_NODES";
-/// The option of most commands that says the same.
+/// Name of the command-line option that corresponds to `CFGSERVER_NODES`.
 const NODE: &str = "node";
 
 #[derive(Debug, Args)]
@@ -34,7 +35,7 @@ pub(super) struct NodesLine {
 }
 
 impl NodesLine {
-    /// The options that were typed, each with its value if it takes one.
+    /// Returns the options given on the command line, each with its value if it takes one.
     fn given(&self) -> Vec<(&'static str, Option<String>)> {
         let nodes: Vec<String> = self.node.iter().map(ToString::to_string).collect();
         let nodes = (!nodes.is_empty()).then(|| nodes.join(","));
@@ -76,7 +77,7 @@ pub(super) struct Changing<T: Args> {
 }
 
 impl<T: Args + 'static> Asking<T> {
-    /// Has a tool ask the nodes.
+    /// Builds an invocation that runs the read-only subcommand `tool` against the nodes.
     pub(super) fn read(
         self,
         variables: Variables,
@@ -88,7 +89,8 @@ impl<T: Args + 'static> Asking<T> {
 }
 
 impl<T: Args + 'static> Changing<T> {
-    /// Has a tool send the change.
+    /// Builds an invocation that runs the mutating subcommand `tool` against the nodes, on behalf
+    /// of the operator.
     pub(super) fn read(
         self,
         variables: Variables,
@@ -100,7 +102,8 @@ impl<T: Args + 'static> Changing<T> {
     }
 }
 
-/// The nodes to ask with the login there, and whether they were named.
+/// Returns the nodes to connect to with their credentials, and whether they were given explicitly
+/// rather than defaulted.
 pub(super) fn nodes(line: NodesLine, variables: Variables) -> Result<(Nodes, bool), UsageError> {
     let mut environment = Environment::read(NODES, variables)?;
     let typed_for = typed_for(&line);
@@ -115,13 +118,14 @@ pub(super) fn nodes(line: NodesLine, variables: Variables) -> Result<(Nodes, boo
     Ok((nodes, named))
 }
 
-/// Has a tool ask the nodes. Commands in the text of its error ask the same ones.
+/// Builds an invocation that runs `tool` against the nodes. Commands suggested in its error message
+/// get the same connection options.
 pub(super) fn ask(nodes: Nodes, tool: impl FnOnce(&Nodes) -> anyhow::Result<u8> + 'static) -> Invocation {
     Invocation::tool(move || tool(&nodes).map_err(|fault| anyhow::Error::msg(nodes.typed(&format!("{fault:#}")))))
 }
 
-/// The options of this line that name nodes and the login there, as each command takes them. What the environment says, every
-/// command finds itself.
+/// Renders the given connection options in each subcommand's syntax, for use in suggested commands.
+/// Settings from the environment are left out, because every command reads them itself.
 fn typed_for(line: &NodesLine) -> BTreeMap<String, String> {
     fn add(found: &mut BTreeMap<String, String>, of: &Command, path: &str, given: &[(&str, Option<String>)]) {
         for command in of.get_subcommands() {
@@ -140,7 +144,7 @@ fn typed_for(line: &NodesLine) -> BTreeMap<String, String> {
     found
 }
 
-/// An option as this command takes it; `None` if it has none for that.
+/// Renders an option in the syntax of `command`. Returns `None` if the command has no such option.
 fn typed(command: &Command, (option, value): &(&str, Option<String>)) -> Option<String> {
     let (name, argument) = argument(command, option)?;
     let value = value.as_deref().map(|value| match argument.get_value_delimiter() {
@@ -152,7 +156,8 @@ fn typed(command: &Command, (option, value): &(&str, Option<String>)) -> Option<
     Some(format!(" --{name}{value}"))
 }
 
-/// The option of a command for the same, and its name there: the import calls the nodes to which it writes otherwise.
+/// Finds the equivalent of `option` in `command`, and its name there: `import` also spells
+/// `--node*` as `--to*`.
 fn argument<'a>(command: &'a Command, option: &str) -> Option<(String, &'a Arg)> {
     let names = [option.to_owned(), option.replacen(NODE, "to", 1)];
     names.into_iter().find_map(|name| {
@@ -165,7 +170,7 @@ fn argument<'a>(command: &'a Command, option: &str) -> Option<(String, &'a Arg)>
     })
 }
 
-/// A word as a shell takes it.
+/// Quotes an argument for the shell if necessary.
 fn in_shell(word: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:,@%+=".contains(letter);
     match word.chars().all(is_plain) && !word.is_empty() {
@@ -208,7 +213,8 @@ pub(super) struct TlsLine {
 }
 
 impl TlsLine {
-    /// The files of a program that accepts connections itself. It has them also where it speaks no TLS with the nodes.
+    /// Loads the TLS files for a process that accepts connections itself. They apply even if it
+    /// connects to the nodes without TLS.
     pub(super) fn own(&mut self) -> Result<Tls, UsageError> {
         let pair = pair(self.tls_cert_file.clone(), self.tls_key_file.clone());
         let pair = pair.map_err(UsageError::misused)?;
@@ -229,8 +235,8 @@ impl TlsLine {
         self.client_if(with_nodes)
     }
 
-    /// Reads the files for the nodes, and for another server that is spoken to by TLS if `with_other`. Any name may stand in
-    /// its certificate.
+    /// Returns the TLS clients for the nodes and, if `with_other`, for another server. The name in
+    /// that server's certificate is not checked.
     pub(super) fn clients(self, with_other: bool) -> Result<(Option<TlsClient>, Option<TlsClient>), UsageError> {
         let with_nodes = self.tls;
         let client = self.client_if(with_nodes || with_other)?;
@@ -252,7 +258,7 @@ impl TlsLine {
     }
 }
 
-/// The longest reason and the longest name that nodes accept, in bytes.
+/// Maximum lengths of the reason and the operator name that nodes accept, in bytes.
 const REASON_BYTES_MAX: usize = 512;
 const NAME_BYTES_MAX: usize = 128;
 
@@ -271,7 +277,8 @@ fn reason(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// The user of this machine, and the machine. Behind `sudo` it is the user who called that.
+/// Identifies the operator as `user@host`, with the given reason. Under `sudo`, the user is the one
+/// who invoked it.
 pub(super) fn operator(line: OperatorLine, environment: &[(OsString, OsString)]) -> Operator {
     let variable = |name: &str| {
         let found = environment.iter().find(|(known, _)| known == name)?;

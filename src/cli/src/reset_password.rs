@@ -40,7 +40,8 @@ pub(super) struct ResetLine {
     operator: OperatorLine,
 }
 
-/// Only a password that is made here goes to standard output.
+/// Builds the `reset-password` invocation. Only a generated password is printed to stdout, never a
+/// supplied one.
 pub(super) fn read(line: ResetLine, environment: &[(OsString, OsString)]) -> Result<Invocation, UsageError> {
     let user = UserName::new(&line.user).map_err(|fault| UsageError::misused(format!("--user: {fault}")))?;
     let by = operator(line.operator, environment).author();

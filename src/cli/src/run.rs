@@ -23,10 +23,10 @@ use crate::{EXIT_CANNOT_START, EXIT_OK, Invocation};
 const DESCRIPTORS_PER_INSTANCE: usize = 7;
 
 const FLEET_STOP_LIMIT: Duration = Duration::from_secs(5);
-/// Enough for two connections of each group in a large fleet.
+/// File descriptors for a keeper: enough for two connections per group in a large fleet.
 const KEEPER_DESCRIPTORS: usize = 16_000;
 
-/// Runs the program. The first argument is its name.
+/// Runs the program. The first element of `argv` is the program name.
 pub fn run(
     argv: impl IntoIterator<Item = OsString>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
@@ -50,7 +50,7 @@ pub fn run(
     ExitCode::from(checked_output(code))
 }
 
-/// The exit code, unless a part of the output is missing.
+/// Returns `code`, or a failure code if writing to stdout failed.
 fn checked_output(code: u8) -> u8 {
     match output::fault() {
         None => code,
@@ -61,8 +61,8 @@ fn checked_output(code: u8) -> u8 {
     }
 }
 
-/// Runs a simulated fleet until the process is signalled; returns the exit code. Uses one thread, so that the fleet takes at
-/// most one core from what is measured with it.
+/// Runs a simulated fleet until the process is signalled, and returns the exit code. Uses a single
+/// thread, so that it takes at most one core away from the system under test.
 pub(super) fn run_fleet(config: &fake_fleet::Config, level: LogLevel) -> u8 {
     let mut runtime = runtime::Builder::new_current_thread();
     run_on(&mut runtime, level, LogFormat::Text, async {
@@ -99,14 +99,15 @@ pub(super) fn run_keeper(config: &KeeperConfig, level: LogLevel, format: LogForm
     })
 }
 
-/// The signals that stop the program.
+/// Listeners for SIGTERM and SIGINT, which stop the program.
 pub(super) struct StopSignals {
     terminate: Signal,
     interrupt: Signal,
 }
 
 impl StopSignals {
-    /// From now on the signals do not end the process by themselves.
+    /// Installs the signal handlers. From then on, the signals no longer terminate the process by
+    /// default.
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
@@ -114,7 +115,7 @@ impl StopSignals {
         })
     }
 
-    /// Waits for a signal; returns its name. May be dropped while it waits, and called again.
+    /// Waits for a signal and returns its name. Cancel-safe.
     pub(super) async fn received(&mut self) -> &'static str {
         tokio::select! {
             biased;
@@ -129,12 +130,13 @@ pub(super) fn print(text: &str) -> u8 {
     EXIT_OK
 }
 
+/// Prints the error to stderr and returns `EXIT_CANNOT_START`.
 pub(super) fn cannot_start(fault: &anyhow::Error) -> u8 {
     complain!("cfgserver: {fault:#}");
     EXIT_CANNOT_START
 }
 
-/// Starts the log and the runtime, and runs a program on it; returns the exit code.
+/// Initialises logging, builds the runtime and runs `program` on it. Returns the exit code.
 pub(super) fn run_on(
     runtime: &mut runtime::Builder,
     level: LogLevel,

@@ -1,6 +1,7 @@
-//! Runs `cfgserver serve`: opens the data directory, runs the node until it is stopped or fails, and drains it.
+//! Runs `cfgserver serve`: opens the data directory, runs the node until it is stopped or fails,
+//! and shuts it down.
 //!
-//! What does not live here: the services of a node (`node`).
+//! The node's services are in the `node` crate.
 
 use std::convert::Infallible;
 use std::io;
@@ -21,11 +22,11 @@ use tracing::{error, info, warn};
 use super::run::{StopSignals, run_on};
 use crate::{EXIT_CANNOT_START, EXIT_FATAL, EXIT_OK};
 
-/// Pause between two attempts to open the data directory on a full disk.
+/// Interval between attempts to open the data directory on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
-/// Pause between two log lines about the full disk.
+/// Minimum interval between log lines about the full disk.
 const FULL_DISK_LOG_MS: Age = 60_000;
-/// How often a starting node looks whether it answers lookups.
+/// Interval at which a starting node checks whether it serves lookups yet.
 const READY_TICK: Duration = Duration::from_millis(20);
 
 /// Runs a node; returns the exit code.
@@ -82,9 +83,9 @@ async fn serve_until_stopped(config: &ServeConfig) -> anyhow::Result<u8> {
     Ok(EXIT_OK)
 }
 
-/// Reports to the service manager when the node answers lookups, so that `systemctl restart` returns then, and nodes can be
-/// restarted one after the other. A node that waits for its cluster to be founded counts as started: the start of the first
-/// host would otherwise wait for the others, and the others for the first one.
+/// Notifies the service manager once the node serves lookups, so that `systemctl restart` returns
+/// only then and rolling restarts work. A node that is waiting for its cluster to bootstrap counts
+/// as ready: otherwise the first host would wait for the others, and the others for the first.
 async fn report_ready(node: &Node) -> Infallible {
     if node.handle().identity().await.cluster.is_none() {
         service_manager::report("READY=1\nSTATUS=Waiting for the other nodes of a new cluster");
@@ -139,15 +140,16 @@ async fn open_store(config: &ServeConfig) -> anyhow::Result<RocksStore> {
     }
 }
 
-/// Whether the next start may succeed: the disk became full, or this host did not have an address yet. A service manager then starts
-/// the node again.
+/// Whether a startup error is transient: the disk is full, or this host does not have its address
+/// yet. A service manager then restarts the node.
 fn may_pass(fault: &anyhow::Error) -> bool {
     let is_full = |error: &io::Error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
     let mut causes = fault.chain().filter_map(|cause| cause.downcast_ref());
     causes.any(|error| is_full(error) || is_missing(error))
 }
 
-/// Reports why the node ended; returns the exit code. Nothing is drained, because the state of the disk or of Raft is unknown.
+/// Reports why the node failed and returns the exit code. There is no graceful shutdown, because
+/// the state of the disk or of Raft is unknown.
 fn report(failure: &Failure) -> u8 {
     match failure {
         Failure::Refused(_) | Failure::Removed => {

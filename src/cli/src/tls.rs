@@ -1,4 +1,4 @@
-//! Checks the options for TLS.
+//! Validates a node's TLS options.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,8 @@ use cfgserver_node::{Founding, TlsConfig};
 
 use crate::{Layer, YesNo};
 
-/// Takes the options for TLS out of the merged settings, and reads the files that they name. Returns warnings as well.
+/// Takes the TLS options out of the merged settings, validates them and loads the files they name.
+/// Also returns warnings about expired certificates.
 pub(super) fn take(layer: &mut Layer, founding: &Founding) -> anyhow::Result<(TlsConfig, Vec<String>)> {
     let server = (layer.tls_cert_file.take(), layer.tls_key_file.take());
     let client = (layer.tls_client_cert_file.take(), layer.tls_client_key_file.take());
@@ -55,8 +56,8 @@ pub(super) fn take(layer: &mut Layer, founding: &Founding) -> anyhow::Result<(Tl
     Ok((config, warnings.collect()))
 }
 
-/// Checks that a further listener has a port number of its own, also with another IP address. Error replies send clients
-/// from one listener to the other by the port number alone.
+/// Checks that an additional listener has its own non-zero port number, even on a different IP
+/// address. Error replies redirect clients between listeners by port number alone.
 pub(super) fn check_port(
     (option, address): (&str, Option<SocketAddr>),
     (other_option, other): (&str, Option<SocketAddr>),

@@ -8,7 +8,7 @@ use toml_edit::{Table, Value};
 
 use crate::{Peers, YesNo};
 
-/// The configuration as TOML. It has the paths of files with secrets, but not the secrets.
+/// Renders the configuration as TOML. Includes the paths of secret files, but not the secrets.
 pub(super) fn to_toml(config: &ServeConfig) -> String {
     let yes_no = |yes: bool| keyword(if yes { &YesNo::Yes } else { &YesNo::No });
     let path = |path: &PathBuf| text(path.display());

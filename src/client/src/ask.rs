@@ -1,4 +1,5 @@
-//! How tools ask nodes: one request to the first node that answers, or a talk with one.
+//! Requests from tools to nodes: a single request to the first responsive node, or several on one
+//! connection.
 
 use std::time::Duration;
 
@@ -14,36 +15,39 @@ use serde::de::DeserializeOwned;
 use crate::login::{Login, Nodes};
 use crate::operator::Operator;
 
-/// Longest wait for a connection while another node may answer.
+/// Connect timeout when there are several nodes to try.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
-/// The same for the only node.
+/// Connect timeout when there is only one node.
 const ONLY_NODE_LIMIT: Duration = Duration::from_secs(5);
-/// Longer than a node looks for a leader.
+/// Default request timeout. Longer than a node waits for a leader.
 const CALL_LIMIT: Duration = Duration::from_secs(15);
-/// Longer than the leader may need to ask thousands of instances.
+/// Timeout for fleet-wide requests. Longer than the leader may need to query thousands of
+/// instances.
 pub const FLEET_LIMIT: Duration = Duration::from_secs(100);
-/// How long a node may take to know its cluster, and how often it is asked.
+/// How long to keep retrying while a node catches up with its cluster.
 const READY_MS: Age = 10_000;
+/// Interval between retries while a node catches up.
 const AGAIN_MS: Age = 500;
 
-/// Exit codes of the tools.
+/// Exit code for success.
 pub const DONE: u8 = 0;
+/// Exit code for a failure.
 pub const FAILED: u8 = 1;
-/// Something is left to do, or needs attention.
+/// Exit code when work remains or something needs attention.
 pub const LEFT: u8 = 2;
-/// An option is missing.
+/// Exit code for a usage error, such as a missing option.
 pub const USAGE: u8 = 64;
 
-/// What a node replies, or why it refuses the request, as it says that.
+/// A node's reply, or the verbatim text of its error reply.
 pub type Answer<T> = Result<T, String>;
 
-/// Runs the work of a tool to its end.
+/// Runs a tool's future to completion on a single-threaded runtime.
 pub fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime?.block_on(work)
 }
 
-/// The document in a reply.
+/// Deserializes the JSON document in a reply. An error reply is passed through.
 pub fn document<T: DeserializeOwned>(answer: Answer<Reply>) -> anyhow::Result<Answer<T>> {
     match answer {
         Ok(Reply::Bulk(text)) => Ok(Ok(serde_json::from_slice(&text).context("its reply makes no sense")?)),
@@ -52,19 +56,19 @@ pub fn document<T: DeserializeOwned>(answer: Answer<Reply>) -> anyhow::Result<An
     }
 }
 
-/// A refusal without the code that all errors of Redis have.
+/// Strips the generic `ERR ` prefix from an error reply.
 pub fn plain(refusal: &str) -> &str {
     refusal.strip_prefix("ERR ").unwrap_or(refusal)
 }
 
 impl Nodes {
-    /// Prints a refusal; returns the exit code.
+    /// Prints an error reply and returns the failure exit code.
     pub fn refused(&self, refusal: &str) -> u8 {
         self.complain(&format!("cfgserver: {}", plain(refusal)));
         FAILED
     }
 
-    /// Longest wait for a connection to one of them.
+    /// Returns the connect timeout per node, which is longer if there is only one.
     pub(crate) fn connect_limit(&self) -> Duration {
         match self.places.len() {
             1 => ONLY_NODE_LIMIT,
@@ -72,23 +76,25 @@ impl Nodes {
         }
     }
 
-    /// The reply of the first node that answers.
+    /// Sends a request to each node in turn and returns the first usable reply.
     pub async fn ask(&self, words: &[&str]) -> anyhow::Result<Answer<Reply>> {
         self.ask_within(CALL_LIMIT, words).await
     }
 
+    /// Sends a request to each node in turn, with the given timeout, and returns the first usable
+    /// reply.
     pub async fn ask_within(&self, limit: Duration, words: &[&str]) -> anyhow::Result<Answer<Reply>> {
         let ask = async |place: &HostPort| Node::reach(self, place).await?.answer(words, limit).await;
         self.first(ask).await
     }
 
-    /// The document that the first node replies with that answers.
+    /// Queries the first responsive node and deserializes its JSON reply.
     pub async fn document<T: DeserializeOwned>(&self, words: &[&str]) -> anyhow::Result<Answer<T>> {
         document(self.ask(words).await?)
     }
 
-    /// The reply to a change, which the history has with its author. It may have been carried out when there is none: no other node
-    /// is asked.
+    /// Sends a change, attributed to `operator` in the history, to the first reachable node. It is
+    /// never retried on another node, because it may have been applied even without a reply.
     pub async fn change(&self, operator: &Operator, words: &[&str]) -> anyhow::Result<Answer<Reply>> {
         let mut node = Node::meet(self).await?;
         operator.introduce(&mut node.link, CALL_LIMIT).await;
@@ -97,7 +103,7 @@ impl Nodes {
     }
 }
 
-/// A request of any number of words.
+/// Builds a request from its arguments.
 pub fn request(words: &[&str]) -> Vec<Bytes> {
     words
         .iter()
@@ -112,26 +118,27 @@ fn answer(reply: Reply) -> Answer<Reply> {
     }
 }
 
-/// A node that is asked several times.
+/// A connection to one node, for several requests.
 pub struct Node {
     pub place: HostPort,
     pub login: Login,
-    /// Names the file with the password, for messages.
+    /// Name of the password file option, for error messages.
     pub(crate) password_option: &'static str,
     pub link: Link,
 }
 
 impl Node {
-    /// The first node that answers.
+    /// Connects to the first reachable node.
     pub async fn meet(nodes: &Nodes) -> anyhow::Result<Self> {
         nodes.first(async |place| Self::reach(nodes, place).await).await
     }
 
+    /// Connects to one of `nodes`, using their credentials and connect timeout.
     pub async fn reach(nodes: &Nodes, place: &HostPort) -> anyhow::Result<Self> {
         Self::connect(&nodes.login, place, nodes.connect_limit()).await
     }
 
-    /// The node at this place, and no other.
+    /// Connects to the node at this address, with no fallback.
     pub async fn at(login: &Login, place: &HostPort) -> anyhow::Result<Self> {
         let node = Self::connect(login, place, ONLY_NODE_LIMIT).await;
         node.with_context(|| format!("the node at {place}"))
@@ -153,7 +160,8 @@ impl Node {
         replies.into_iter().next().context("it sent no reply")
     }
 
-    /// The replies to requests; an error when the node refuses one because of the login.
+    /// Pipelines requests and returns their replies. Fails if the node rejects any for
+    /// authentication or permission reasons.
     pub async fn ask_all(&mut self, requests: &[Vec<Bytes>], limit: Duration) -> anyhow::Result<Vec<Reply>> {
         let replies = self.link.call(requests, limit).await;
         if let Some(reason) = self.login.refused(&replies, requests.len(), self.password_option) {
@@ -162,7 +170,7 @@ impl Node {
         Ok(replies?)
     }
 
-    /// The reply to a question. An error: another node may know the answer.
+    /// Sends a read-only request. An outer error means that another node may be able to answer.
     pub async fn answer(&mut self, words: &[&str], limit: Duration) -> anyhow::Result<Answer<Reply>> {
         match answer(self.ask(request(words), limit).await?) {
             Err(refusal) if ReplyKind::of(&refusal) == ReplyKind::Loading => bail!(refusal),
@@ -174,7 +182,8 @@ impl Node {
         }
     }
 
-    /// The document that it replies with, once it knows its cluster. `what` names the document in a fault.
+    /// Sends a request, retrying while the node catches up, and deserializes the JSON reply. `what`
+    /// is the context for parse errors.
     pub async fn read<T: DeserializeOwned>(
         &mut self,
         words: Vec<Bytes>,
@@ -186,7 +195,7 @@ impl Node {
         })
     }
 
-    /// The text that it replies with, once it knows its cluster.
+    /// Sends a request, retrying while the node catches up, and returns the bulk reply.
     pub async fn call(&mut self, words: Vec<Bytes>) -> anyhow::Result<Answer<Bytes>> {
         let clock = Clock::start();
         let until = clock.now().plus(READY_MS);

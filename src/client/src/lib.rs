@@ -1,7 +1,8 @@
-//! What the agent, the keeper and the operator's subcommands share: connections and logins to nodes, terminal
-//! output, and atomic file replacement.
+//! Client-side code shared by the agent, the keeper and the operator subcommands: connecting and
+//! authenticating to nodes, terminal output, and atomic file replacement.
 //!
-//! It reaches nodes over the network only, and must not depend on the crates of a running node.
+//! This crate reaches nodes only over the network, and must not depend on the crates of a running
+//! node.
 
 pub mod ask;
 pub mod login;

@@ -1,4 +1,4 @@
-//! Connects a tool to a node or a Sentinel, logs it in there, and explains replies that refuse its login.
+//! Connects and authenticates a tool to a node or Sentinel, and explains authentication errors.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,27 +16,29 @@ use cfgserver_state::sentinel::errors::ReplyKind;
 use crate::replies::{OF_NODES, OF_REDIS, OF_SENTINELS, ReplyError, check_kind};
 use crate::terminal::say_plainly;
 
+/// Credentials and TLS settings for connecting to a node or Sentinel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Login {
     /// User name; empty for the default user.
     pub user: String,
     pub password: Option<Secret>,
-    /// How to connect by TLS; `None` for a plain connection.
+    /// TLS configuration; `None` for plaintext.
     pub tls: Option<TlsClient>,
 }
 
-/// Nodes of one cluster: the first one that answers is asked.
+/// The node addresses and credentials of one cluster. Requests go to the first node that responds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Nodes {
     pub places: Vec<HostPort>,
-    /// The commands that ask nodes, each with the options by which it asks these ones. None if the shell of the operator names
-    /// them: there, every command finds them.
+    /// For each subcommand that contacts nodes, the options that select these nodes. Empty if the
+    /// operator's environment selects them, since every command then finds them.
     pub typed_for: BTreeMap<String, String>,
     pub login: Login,
 }
 
 impl Nodes {
-    /// A text whose commands ask the same nodes as this one did. One that does so already stays as it is.
+    /// Adds the options that select these nodes to each `cfgserver` command suggested in `text`.
+    /// Commands that already have them are unchanged.
     pub fn typed(&self, text: &str) -> String {
         const PROGRAM: &str = "cfgserver ";
         let mut parts = text.split(PROGRAM);
@@ -61,17 +63,18 @@ impl Nodes {
         typed
     }
 
-    /// Prints a text for people, with commands that can be typed.
+    /// Prints a message to stdout, with node options added to suggested commands so that they can
+    /// be pasted.
     pub fn say(&self, text: &str) {
         say_plainly(&self.typed(text));
     }
 
-    /// The same on standard error.
+    /// Prints a message to stderr, with node options added to suggested commands.
     pub fn complain(&self, text: &str) {
         complain!("{}", self.typed(text));
     }
 
-    /// What the first node gives for which `ask` has no error.
+    /// Calls `ask` on each node in turn and returns the first success, or all errors combined.
     pub async fn first<T>(&self, ask: impl AsyncFn(&HostPort) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let (mut faults, mut is_stranger) = (Vec::new(), false);
         for place in &self.places {
@@ -94,7 +97,8 @@ impl Login {
         auth(&self.user, self.password.as_ref()?.bytes())
     }
 
-    /// What is wrong with the login, if a node has refused a request because of it. `option` names the password's file.
+    /// Explains an error reply if it is about authentication or permissions. `option` is the name
+    /// of the password file option.
     pub fn explain(&self, refusal: &str, option: &str) -> Option<String> {
         let user = match self.user.as_str() {
             "" => "default",
@@ -115,12 +119,14 @@ impl Login {
         })
     }
 
-    /// Connects to a node. Another server is sent no login, and nothing else. The login goes with the first request.
+    /// Connects to a node. The server is identified first, so that other servers get no credentials
+    /// or further requests. AUTH is sent with the first request.
     pub async fn dial(&self, place: &HostPort, limit: Duration) -> anyhow::Result<Link> {
         self.dial_kind(OF_NODES, place, limit).await
     }
 
-    /// The same with a server that knows this word, such as [`OF_SENTINELS`].
+    /// Connects like `dial`, but to a server identified by the command `word`, such as
+    /// [`OF_SENTINELS`].
     pub async fn dial_kind(&self, word: &'static str, place: &HostPort, limit: Duration) -> anyhow::Result<Link> {
         let mut link = Link::dial(place, self.tls.as_ref(), None, limit).await?;
         let replies = link.call(&[request([word])], limit).await;
@@ -137,8 +143,8 @@ impl Login {
         Ok(link)
     }
 
-    /// What is wrong with the login, if a node has refused one of the first `needed` requests because of it. `option` names
-    /// the password's file.
+    /// Explains an authentication or permission error on the connection or in the first `needed`
+    /// replies, if any. `option` is the name of the password file option.
     pub fn refused(&self, answers: &Result<Vec<Reply>, LinkError>, needed: usize, option: &str) -> Option<String> {
         match answers {
             Ok(answers) => {
@@ -151,7 +157,8 @@ impl Login {
     }
 }
 
-/// Names a server that does not know the request of nodes: a Redis server does not know that of Sentinels either.
+/// Determines whether a server that does not know CFG is a Sentinel or a Redis server, which does
+/// not know SENTINEL either.
 async fn kind_of_redis(link: &mut Link, limit: Duration) -> ReplyError {
     let replies = link.call(&[request([OF_SENTINELS])], limit).await;
     let is_sentinel = matches!(replies.as_deref(), Ok([reply]) if check_kind(OF_SENTINELS, reply).is_ok());

@@ -1,10 +1,10 @@
-//! The operator who runs a tool: nodes keep the author of every change.
+//! Identifies the operator who runs a tool, because nodes record the author of every change.
 
 use cfgserver_model::Author;
 
 use crate::ask::request;
 
-/// By whom a tool is run, and why.
+/// The person running a tool, and the reason for their change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Operator {
     /// User and machine: `admin1@laptop`.
@@ -13,7 +13,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// For a change that no connection carries.
+    /// Returns the author for a change that is not sent over a connection.
     pub fn author(&self) -> Author {
         Author {
             operator: self.name.as_str().into(),
@@ -22,8 +22,8 @@ impl Operator {
         }
     }
 
-    /// Names the operator on a connection, before the first change. Nodes of earlier versions refuse the request, and carry
-    /// out the changes all the same.
+    /// Sends CFG BY on a connection, before the first change. Older nodes reject the command but
+    /// still apply the changes.
     pub async fn introduce(&self, link: &mut cfgserver_redis::Link, limit: std::time::Duration) {
         let mut words = vec!["CFG", "BY", &self.name];
         if !self.reason.is_empty() {

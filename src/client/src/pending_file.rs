@@ -1,18 +1,20 @@
-//! Replaces a file as a whole: writes a pending file beside it, syncs it, and renames it.
+//! Atomic file replacement: writes a temporary file in the same directory, syncs it, and renames
+//! it.
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-/// Most symbolic links that are followed, one after the other.
+/// Maximum length of a chain of symbolic links.
 const LINKS_MAX: usize = 16;
 /// User id of root, whose processes can read every file.
 const ROOT: u32 = 0;
 /// One byte more than a template may have, so that parsing it reports a larger file.
 const BYTES_MAX: u64 = (1 << 20) + 1;
 
-/// Device, inode, size and times of a file: they change with every edit. `None`: the file does not exist.
+/// A file's device, inode, size and timestamps, used to detect edits. Holds `None` if the file does
+/// not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Signature(Option<[i128; 5]>);
 
@@ -36,7 +38,8 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The future content of a file, in the same folder. Removed when it is dropped before [`PendingFile::install`].
+/// A temporary file with the new content of a target file, in the same directory. Deleted if
+/// dropped before [`PendingFile::install`].
 #[derive(Debug)]
 pub struct PendingFile {
     path: PathBuf,
@@ -83,6 +86,8 @@ impl PendingFile {
         &self.path
     }
 
+    /// Atomically renames the temporary file over the target and syncs the directory. Fails if
+    /// another process has replaced the temporary file.
     pub fn install(mut self) -> io::Result<()> {
         let data = fs::symlink_metadata(&self.path)?;
         if (data.dev(), data.ino()) != self.identity {

@@ -1,6 +1,6 @@
-//! Reads the replies of nodes and Sentinels, for the agent, the import and the status.
+//! Parses replies from nodes and Sentinels, for the agent, import and status.
 //!
-//! Any program may listen at a configured address: a reply is checked before its values are used.
+//! Any program may be listening at a configured address, so replies are validated before use.
 
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, GroupName};
@@ -13,24 +13,25 @@ pub enum ReplyError {
     /// The server is still starting; the same request may succeed soon.
     #[error("not ready: {0}")]
     NotReady(String),
-    /// The server is something else than a node of cfgserver.
+    /// The server is not a cfgserver node.
     #[error("not a cfgserver node: {0}")]
     NotANode(&'static str),
-    /// The reply has another form than its request has.
+    /// The reply does not have the expected form.
     #[error("{0}")]
     Malformed(&'static str),
 }
 
-/// The request by which a node is recognised before it is sent a login or a document. Every version replies to it before a login.
+/// The command that identifies a node before credentials or documents are sent. Every version
+/// replies to it without authentication.
 pub const OF_NODES: &str = "CFG";
-/// The same of Sentinels.
+/// The command that identifies a Sentinel.
 pub const OF_SENTINELS: &str = "SENTINEL";
 
-/// What replies at an address, if it does not know the request of nodes.
+/// Error detail for a server that does not know the CFG command.
 pub(crate) const OF_REDIS: &str = "a Redis server or a Sentinel replies there";
 
-/// Whether a server knows a request that only its kind has, by the reply to the bare word. Servers of the other kinds may have the
-/// same port.
+/// Checks the kind of a server by its reply to the bare command `word`, which only that kind knows.
+/// Other kinds of server may use the same port.
 pub fn check_kind(word: &str, reply: &Reply) -> Result<(), ReplyError> {
     match reply {
         reply if *reply == errors::arity(&word.to_ascii_lowercase()) => Ok(()),
@@ -68,7 +69,8 @@ impl<'a> Fields<'a> {
         ))
     }
 
-    /// Address of the instance. With `announce-hostnames`, `ip` is a host name, and `address` has the address.
+    /// Returns the instance's address. With `announce-hostnames`, the `ip` field has a host name
+    /// and `address` has the IP address.
     pub fn address(&self) -> Option<Address> {
         let ip = self.get("address").or_else(|| self.get("ip"))?;
         Address::parse(ip, self.get("port")?).ok()
@@ -109,6 +111,7 @@ impl<'a> Info<'a> {
     }
 }
 
+/// Returns the items of an array reply. `what` is the error text for any other non-error reply.
 pub fn list<'a>(reply: &'a Reply, what: &'static str) -> Result<&'a [Reply], ReplyError> {
     match reply {
         Reply::Array(items) => Ok(items),
@@ -117,6 +120,7 @@ pub fn list<'a>(reply: &'a Reply, what: &'static str) -> Result<&'a [Reply], Rep
     }
 }
 
+/// Converts an error reply to `NotReady` if the server is loading, otherwise to `Refused`.
 pub fn refusal(text: &str) -> ReplyError {
     match ReplyKind::of(text) {
         ReplyKind::Loading => ReplyError::NotReady(printable(text)),
@@ -124,7 +128,8 @@ pub fn refusal(text: &str) -> ReplyError {
     }
 }
 
-/// Text from another server, shortened and without control characters, so that it fits into one line of output.
+/// Truncates text from another server and blanks its control characters, so that it fits on one
+/// output line.
 pub fn printable(text: &str) -> String {
     const LETTERS_MAX: usize = 160;
     let shown = |letter: char| if letter.is_control() { ' ' } else { letter };

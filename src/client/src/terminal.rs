@@ -1,4 +1,4 @@
-//! Output to the operator, prompts for confirmation, and files that the operator names.
+//! Terminal output, confirmation prompts, and reading of files named by the operator.
 
 use std::fs;
 use std::path::Path;
@@ -7,16 +7,17 @@ use anyhow::{Context, bail};
 use cfgserver_io::output;
 use serde::Serialize;
 
-/// What is said when a change was refused, or not wanted.
+/// The message printed when a change is rejected or declined.
 pub const NOTHING_DONE: &str = "Nothing was done.";
 
-/// Asks the operator at the terminal.
+/// Prompts for a yes/no confirmation; the default is no.
 pub fn is_agreed(question: &str) -> std::io::Result<bool> {
     let is_yes = |answer: &str| matches!(answer.to_ascii_lowercase().as_str(), "y" | "yes");
     is_answered(&format!("{question} [y/N] "), is_yes)
 }
 
-/// Asks the operator; whether the answer is the wanted one.
+/// Prompts the operator and returns whether `is_wanted` accepts the answer. Otherwise prints that
+/// nothing was done.
 pub fn is_answered(question: &str, is_wanted: impl FnOnce(&str) -> bool) -> std::io::Result<bool> {
     use std::io::BufRead;
 
@@ -30,11 +31,13 @@ pub fn is_answered(question: &str, is_wanted: impl FnOnce(&str) -> bool) -> std:
     Ok(is_answered)
 }
 
+/// Prints text to stdout unchanged.
 pub fn say(text: &str) {
     output::print(text);
 }
 
-/// Prints a text without control characters: texts of instances and operators may have any.
+/// Prints text with control characters other than newline blanked, since text from instances and
+/// operators may contain any.
 pub fn say_plainly(text: &str) {
     let shown = |letter: char| {
         if letter.is_control() && letter != '\n' {
@@ -47,7 +50,7 @@ pub fn say_plainly(text: &str) {
     say(&text);
 }
 
-/// Prints a document as JSON, or as a text for people.
+/// Prints a document as JSON or as human-readable text.
 pub fn say_document(json: bool, document: &impl Serialize, text: impl FnOnce() -> String) -> anyhow::Result<()> {
     match json {
         true => say_plainly(&format!("{}\n", serde_json::to_string(document)?)),
@@ -56,7 +59,7 @@ pub fn say_document(json: bool, document: &impl Serialize, text: impl FnOnce() -
     Ok(())
 }
 
-/// A text about a number; empty for 0.
+/// Returns `text(number)`, or an empty string for 0.
 pub fn unless_zero(number: u64, text: impl FnOnce(u64) -> String) -> String {
     match number {
         0 => String::new(),
@@ -64,9 +67,10 @@ pub fn unless_zero(number: u64, text: impl FnOnce(u64) -> String) -> String {
     }
 }
 
-/// Reads a configuration file. One of another kind may be too large for the memory: `largest` says what it cannot be.
+/// Reads a configuration file, rejecting one that is too large to be one and might exhaust memory.
+/// `largest` completes the error "larger than ...".
 pub fn read_file(path: &Path, largest: &str) -> anyhow::Result<Vec<u8>> {
-    /// Ten thousand groups have two megabytes.
+    /// Size limit. A file with ten thousand groups has about two megabytes.
     const BYTES_MAX: u64 = 64 << 20;
     let context = || format!("cannot read {}", path.display());
     let facts = fs::metadata(path).with_context(context)?;

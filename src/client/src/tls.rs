@@ -1,10 +1,10 @@
-//! How a tool speaks TLS with the nodes.
+//! TLS options for a tool's connections to nodes.
 
 use std::path::PathBuf;
 
 use cfgserver_io::tls::{CertificateFiles, Tls, TlsClient, TlsFileError, TlsFiles};
 
-/// A certificate and its key, or neither. The error names what is missing.
+/// Combines a certificate and its key. Fails if only one of them is given.
 pub fn pair(certificate: Option<PathBuf>, key: Option<PathBuf>) -> Result<Option<CertificateFiles>, &'static str> {
     match (certificate, key) {
         (None, None) => Ok(None),
@@ -17,14 +17,14 @@ pub fn pair(certificate: Option<PathBuf>, key: Option<PathBuf>) -> Result<Option
 pub struct TlsOptions {
     /// Certificates of the trusted CAs.
     pub ca: PathBuf,
-    /// Certificate and key of the tool, if the nodes ask for one.
+    /// Client certificate and key, if the nodes require one.
     pub certificate: Option<CertificateFiles>,
-    /// Name that the certificates of the nodes must have; empty for any.
+    /// The name required in the nodes' certificates; empty accepts any.
     pub name: String,
 }
 
 impl TlsOptions {
-    /// The options, when TLS is asked for. The error names what is missing.
+    /// Validates the TLS options; `None` if TLS is off. The error names the missing option.
     pub fn checked(
         tls: bool,
         ca: Option<PathBuf>,

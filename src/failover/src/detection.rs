@@ -1,12 +1,14 @@
-//! Failure detection: the verdict of one node about an instance, and the count of all nodes' votes on the leader.
+//! Failure detection: one node's verdict about an instance, and the leader's tally of all nodes'
+//! votes.
 //!
 //! ```text
-//! probe history, INFO text -> FailureDetector, parse_info -> verdict, Facts   (every node)
-//! verdicts -> Voter -> VoteReport                                             (every node)
-//! VoteReport of every node -> VoteTable -> Tally                              (the leader)
+//! probe history, INFO text -> FailureDetector, parse_info -> verdict, InstanceInfo   (every node)
+//! verdicts -> Voter -> VoteReport                                                    (every node)
+//! VoteReport of every node -> VoteTable -> Tally                                     (the leader)
 //! ```
 //!
-//! Pure: every method takes `now`. Not here: sockets, timers, and what follows from a tally (that is `planner`).
+//! Pure: methods take `now`, and there are no sockets or timers. Acting on a tally is up to
+//! `planner`.
 
 mod ask_error;
 mod cluster_replies;

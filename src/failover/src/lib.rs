@@ -1,8 +1,9 @@
 //! Failure detection and failover planning for one group.
 //!
-//! - [`probing`]: when to probe an instance, and what its replies mean to this node
-//! - [`detection`]: the failure detector of one instance, the parser of INFO, and the leader's vote table
-//! - [`planner`]: the next log entries and orders, given a group's state and what is seen of it
+//! - [`probing`]: schedules probes of an instance and interprets its replies
+//! - [`detection`]: the per-instance failure detector, the INFO parser, and the leader's vote table
+//! - [`planner`]: derives the next log entries and orders from a group's replicated and observed
+//!   state
 //!
 //! Pure code: no clock, socket, disk, task or random number. It returns plans and must not carry them out.
 #![warn(clippy::float_arithmetic)] // rounding may differ between machines

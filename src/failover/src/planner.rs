@@ -1,20 +1,20 @@
-//! The planner: the next actions for one group.
+//! The planner: decides the next actions for one group.
 //!
 //! ```text
-//! Scene  (replicated group, this node's sightings, votes) \
-//! Memory (what this leader did and saw since it took over)   > plan -> Plan
-//! now                                                        /
+//! PlannerInput (replicated group, this node's sightings, votes) \
+//! PlannerState (this leader's history since it took over)        > plan -> FailoverPlan
+//! now                                                           /
 //!
-//! always, first      host_names   look names up; move the members whose names have moved
+//! always, first      host_names   resolve host names; move members whose names resolve elsewhere
 //! no failover open   no_failover  outage? -> select -> commit 1; record members; repair; adopt
 //! stage Promote      promote      fence, offsets, order, proof -> commit 2; or abort
-//! stage Undo         undo         a coordinated failover was given up: restore the old primary -> abort
+//! stage Undo         undo         a coordinated failover failed: restore the old primary -> abort
 //! stage Reconfigure  reconfigure  the old primary first, then the other replicas, a few at a time -> end
 //! ```
 //!
-//! Pure, one group at a time: called twice without news it returns the same actions. The executor records in [`PlannerState`]
-//! what was sent and what was replied. Not here: execution of actions (`node::leader`), and changes of the state
-//! (`state`).
+//! Pure: the same input yields the same actions. The executor (`node::leader`) runs the actions and
+//! records requests and replies in [`PlannerState`]. Changes to the replicated state are applied in
+//! `state`.
 
 mod adopt;
 mod after_restore;
@@ -70,7 +70,7 @@ pub use safety::promoted_abroad::is_promoted_abroad;
 pub use safety::sync_source::has_the_only_keys;
 pub use state::{LinkFault, OrderFault, PlannerState};
 
-/// Plans the next actions for the group of `scene`.
+/// Plans the next actions for one group.
 pub fn plan(scene: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> FailoverPlan {
     let mut builder = PlanBuilder::new(scene, memory, now);
     host_names::plan(&mut builder);

@@ -1,14 +1,16 @@
-//! How one node watches Redis instances: when it connects and sends requests, and what the answers mean to it.
+//! Probing of Redis instances by one node: when to connect and send requests, and how to interpret
+//! the replies.
 //!
 //! ```text
-//! State, leader            -> Roster        -> which instances are watched, and how closely
-//! answers, context, time   -> InstanceProbe -> connections, requests, a sighting, events
+//! State, leader            -> Roster        -> which instances are probed, and how closely
+//! replies, context, time   -> InstanceProbe -> connections, requests, a sighting, events
 //! sightings, leader's acks -> VoteReporter  -> reports to the leader
 //! time                     -> NodeHealth    -> stalls, +tilt and -tilt
 //! ```
 //!
-//! Pure: what happened and `now` go in, actions come out. The tasks of `node::probe` and the fast simulator carry the
-//! actions out. What does not live here: the rules of a verdict (they are in `detection`), and what follows from one.
+//! Pure: events and `now` go in, actions come out. The tasks of `node::probe` and the fast
+//! simulator execute the actions. The rules for verdicts are in `detection`, and acting on them is
+//! up to `planner`.
 
 mod connection;
 mod group_context;
@@ -34,11 +36,12 @@ pub use vote_reporter::{REPORT_LIMIT_MS, VoteReporter};
 
 use super::detection::Probing;
 
+/// Node-wide settings for probing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbeSettings {
-    /// Fastest period of PING.
+    /// Minimum PING interval.
     pub floor_ms: Age,
-    /// Period of INFO while nothing is going on.
+    /// INFO interval in a healthy group.
     pub info_every_ms: Age,
     /// A pause of this node longer than this is a stall.
     pub stall_ms: Age,

@@ -1,4 +1,4 @@
-//! Clocks: the only place that reads time.
+//! Monotonic, wall and cluster time. No other module reads the system clock.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,17 +9,18 @@ use tracing::warn;
 /// A warning is logged when the cluster's time is further ahead of this machine's clock than this.
 const AHEAD_MS: Age = 60_000;
 
-/// The clocks of a node: monotonic time since its start, the wall clock, and the cluster's time. Cheap to copy. Create
-/// it only once per process, because what the copies share is never freed.
+/// The clocks of a node: monotonic time since startup, the wall clock, and cluster time. Cheap to
+/// copy. Create only one per process, because the state shared by its copies is never freed.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     base: tokio::time::Instant,
-    /// The cluster's time is at least this far ahead of the monotonic clock.
+    /// Minimum offset of cluster time from the monotonic clock.
     lead_ms: &'static AtomicU64,
 }
 
 impl Clock {
-    /// A clock that starts now. Its instants begin at one hour, so that ages before the start can be expressed.
+    /// Starts a clock. Its instants begin at one hour, so that times before startup can be
+    /// represented.
     #[expect(clippy::disallowed_methods, reason = "this is the one place")]
     pub fn start() -> Self {
         Self {
@@ -28,24 +29,26 @@ impl Clock {
         }
     }
 
+    /// Returns the current monotonic time.
     #[expect(clippy::disallowed_methods, reason = "this is the one place")]
     pub fn now(&self) -> Instant {
         let elapsed = tokio::time::Instant::now().saturating_duration_since(self.base);
         Instant(Self::HEAD_START_MS + elapsed.as_millis() as u64)
     }
 
+    /// Returns this machine's wall-clock time.
     pub fn wall(&self) -> Timestamp {
         Timestamp(wall_ms())
     }
 
-    /// The cluster's time: the wall clock, or a later time if a log entry was ahead of the wall clock. It never goes
-    /// back.
+    /// Returns cluster time: the wall clock, or a later time if a Raft log entry was ahead of it.
+    /// That lower bound advances with the monotonic clock and never goes back.
     pub fn time(&self) -> Timestamp {
         let at_least = self.now().0.saturating_add(self.lead_ms.load(Ordering::Relaxed));
         Timestamp(at_least.max(wall_ms()))
     }
 
-    /// The wall clock of this machine and the cluster's time.
+    /// Returns this machine's wall-clock time together with cluster time.
     pub fn times(&self) -> Times {
         Times {
             wall: self.wall(),
@@ -53,7 +56,8 @@ impl Clock {
         }
     }
 
-    /// Advances the cluster's time to that of a log entry. The entry can be from a node whose clock was wrong.
+    /// Advances cluster time to the timestamp of a Raft log entry. The entry may come from a node
+    /// whose clock was wrong.
     pub fn reached(&self, time: Timestamp) {
         let ahead_ms = time.0.saturating_sub(self.time().0);
         let lead_ms = time.0.saturating_sub(self.now().0);

@@ -1,7 +1,8 @@
 //! Access to the clock, sockets, tasks, threads, random numbers, secret files, standard output and the log.
 //!
-//! No other crate reads time, opens a socket, spawns a task or draws a random number. So a simulation only has to
-//! replace these modules. It must not know about Redis, Raft or fleets.
+//! No other crate reads the time, opens a socket, spawns a task or generates random numbers, so a
+//! simulation only has to replace these modules. This crate must not know about Redis, Raft or
+//! fleets.
 #![allow(clippy::disallowed_types, reason = "this crate wraps them")]
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,7 +20,7 @@ pub mod testing;
 pub mod tls;
 pub mod watch;
 
-/// Prints a line to standard error. A reader that had enough (`2>&1 | head`) is no fault.
+/// Like `eprintln!`, but ignores write errors such as a closed pipe (`2>&1 | head`).
 #[macro_export]
 macro_rules! complain {
     ($($text:tt)*) => {{
@@ -28,7 +29,7 @@ macro_rules! complain {
     }};
 }
 
-/// Locks `mutex`, poisoned or not: for data that no code leaves half changed when it panics.
+/// Locks `mutex`, ignoring poisoning. Use only for data that a panic cannot leave half updated.
 pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

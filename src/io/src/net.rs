@@ -1,4 +1,5 @@
-//! Sockets: the only place that opens them. They are the kernel's, or in a simulation those of a simulated network.
+//! TCP and TLS connections, over kernel sockets or a simulated network. No other module opens
+//! sockets.
 //!
 //! ```text
 //! Listener -> Stream <- connect      what the rest of the program uses

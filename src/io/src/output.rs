@@ -1,15 +1,17 @@
-//! Standard output of the commands that print something and end.
+//! Standard output for one-shot CLI commands.
 //!
-//! A command goes on when its output cannot be written: an `apply` must not stop halfway because of a full disk. Its end says that, so
-//! that nobody takes a file that was cut off for the whole one.
+//! A command continues when its output cannot be written: `apply` must not stop halfway because of
+//! a full disk. The error is reported on exit, so that truncated output is not mistaken for
+//! complete output.
 
 use std::io::{self, ErrorKind, Write};
 use std::sync::OnceLock;
 
-/// The first text that could not be written, and why.
+/// The first error that occurred while writing to standard output.
 static FAULT: OnceLock<io::Error> = OnceLock::new();
 
-/// Prints a text. A reader that had enough (`| head`) is no fault.
+/// Writes `text` to standard output, recording the first error. A broken pipe (`| head`) is not an
+/// error.
 pub fn print(text: impl AsRef<[u8]>) {
     let mut out = io::stdout().lock();
     if let Err(error) = out.write_all(text.as_ref()).and_then(|()| out.flush())
@@ -19,7 +21,7 @@ pub fn print(text: impl AsRef<[u8]>) {
     }
 }
 
-/// Why not everything was printed, if so.
+/// Returns the first error that occurred while writing to standard output, if any.
 pub fn fault() -> Option<&'static io::Error> {
     FAULT.get()
 }

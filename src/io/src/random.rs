@@ -1,4 +1,4 @@
-//! Random bytes: the only place that draws them.
+//! Random bytes. No other module uses the system's random number generator.
 
 use std::io;
 
@@ -8,7 +8,7 @@ pub fn bytes<const COUNT: usize>() -> io::Result<[u8; COUNT]> {
     Ok(bytes)
 }
 
-/// An id of twice `BYTES` hex digits.
+/// Returns `BYTES` random bytes as a hex string, for use as an id.
 pub fn hex<const BYTES: usize>() -> io::Result<String> {
     Ok(bytes::<BYTES>()?.iter().map(|byte| format!("{byte:02x}")).collect())
 }

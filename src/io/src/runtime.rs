@@ -1,5 +1,6 @@
-//! Runtimes with a thread of their own, for services that must not delay each other: clients, the Raft core with its
-//! peers, and the probe. In a simulation all of them use the runtime of their machine.
+//! Runtimes on dedicated threads, for services that must not delay each other: client handling, the
+//! Raft core with its peers, and the probe. In a simulation they all share the runtime of their
+//! simulated machine.
 
 #[cfg(feature = "sim")]
 mod simulated;

@@ -23,7 +23,7 @@ pub enum SecretError {
 
 const TOO_LONG: &str = "is longer than 4096 bytes";
 
-/// The content of a secret file. `Debug` does not show it.
+/// The contents of a secret file. Redacted in `Debug` output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
     bytes: Arc<[u8]>,
@@ -31,12 +31,13 @@ pub struct Secret {
 }
 
 impl Secret {
-    /// A longer file is probably the wrong one.
+    /// Maximum file size. A larger file is probably the wrong one.
     pub const BYTES_MAX: u64 = 4_096;
     const OTHERS: u32 = 0o007;
 
-    /// Reads the secret file that `option` names. Surrounding white space, byte order marks and the kind of line ends
-    /// are ignored: otherwise the same secret would differ between nodes on which different editors saved it.
+    /// Reads the secret file given by `option`. Surrounding whitespace, byte order marks and
+    /// line-ending style are ignored, so that the secret is the same on every node whichever editor
+    /// saved it.
     pub fn read(path: &Path, option: &'static str) -> Result<Self, SecretError> {
         let unreadable = |error| SecretError::Unreadable {
             path: path.to_owned(),
@@ -62,7 +63,7 @@ impl Secret {
         Self::parse(&fs::read(path).map_err(unreadable)?).map_err(refuse)
     }
 
-    /// The secret in the content of a file. The error says what is wrong with it.
+    /// Parses the contents of a secret file. The error describes why they are unusable.
     pub fn parse(content: &[u8]) -> Result<Self, &'static str> {
         if content.len() as u64 > Self::BYTES_MAX {
             return Err(TOO_LONG);
@@ -77,7 +78,7 @@ impl Secret {
         })
     }
 
-    /// A secret that is not from a file.
+    /// Creates a secret from raw bytes, without normalization.
     pub fn new(bytes: &[u8]) -> Self {
         Self {
             bytes: bytes.into(),
@@ -85,18 +86,19 @@ impl Secret {
         }
     }
 
-    /// The secret, the same on every node.
+    /// Returns the normalized secret, which is the same on every node.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// The bytes of the file without surrounding white space: earlier versions of this program use these as the secret.
+    /// Returns the file's bytes with only surrounding whitespace trimmed. Nodes running older
+    /// versions use these as the secret.
     pub fn as_saved(&self) -> &[u8] {
         &self.as_saved
     }
 }
 
-/// The secret in a file: text in one form, whichever editor has saved it, and random bytes unchanged.
+/// Normalizes the encoding and line endings of a text secret. Binary secrets are only trimmed.
 fn as_text(content: &[u8]) -> Vec<u8> {
     let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
     let marked = marks.iter().any(|mark| content.starts_with(mark));

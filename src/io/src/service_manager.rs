@@ -1,4 +1,4 @@
-//! Reports the state of the program to systemd: one datagram to the socket that `NOTIFY_SOCKET` names.
+//! systemd status notifications (`sd_notify`): one datagram to the socket named by `NOTIFY_SOCKET`.
 
 use std::ffi::OsStr;
 use std::io;
@@ -6,10 +6,11 @@ use std::os::unix::net::UnixDatagram;
 
 use tracing::warn;
 
-/// Where systemd listens. Not set without systemd, and for services that report nothing.
+/// Environment variable with the path of systemd's socket. Unset without systemd, and for services
+/// that do not notify.
 const VARIABLE: &str = "NOTIFY_SOCKET";
 
-/// Sends lines such as `READY=1`, if a service manager waits for them.
+/// Sends status lines such as `READY=1` to the service manager, if one is listening.
 pub fn report(lines: &str) {
     let Some(socket) = std::env::var_os(VARIABLE).filter(|socket| !socket.is_empty()) else {
         return;

@@ -1,4 +1,4 @@
-//! Spawns tasks: the only place that does. Tasks have names, are traced, and are joined at shutdown.
+//! Task spawning. Tasks are named, traced, and joined at shutdown. No other module spawns tasks.
 
 use std::future::Future;
 use std::time::Duration;
@@ -24,12 +24,14 @@ impl Tasks {
             .spawn(placed(task.instrument(debug_span!("task", of = name))));
     }
 
-    /// Spawns a task that is dropped where it waits when [`Tasks::stopping`] resolves, and does nothing more.
+    /// Spawns a task that is cancelled at its current await point when [`Tasks::stopping`]
+    /// resolves.
     pub fn spawn_until_stopped(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn(name, self.until_stopped(task));
     }
 
-    /// The same work, dropped where it waits when [`Tasks::stopping`] resolves.
+    /// Wraps `work` so that it is cancelled at its current await point when [`Tasks::stopping`]
+    /// resolves.
     pub fn until_stopped<F: Future<Output = ()>>(&self, work: F) -> impl Future<Output = ()> + use<F> {
         let stop = self.stopping();
         async move {
@@ -41,7 +43,7 @@ impl Tasks {
         }
     }
 
-    /// Spawns a task on another runtime than the current one.
+    /// Spawns a task on the given runtime instead of the current one.
     pub fn spawn_on(
         &self,
         name: &'static str,
@@ -52,11 +54,12 @@ impl Tasks {
             .spawn_on(placed(task.instrument(debug_span!("task", of = name))), runtime);
     }
 
+    /// Returns the token that is cancelled when these tasks must stop.
     pub fn stopping(&self) -> CancellationToken {
         self.stop.clone()
     }
 
-    /// A group of tasks that can be stopped alone. It stops with its parent, too.
+    /// Creates a child task set that can be stopped on its own, and also stops with its parent.
     pub fn child(&self) -> Self {
         Self {
             tracker: TaskTracker::new(),
@@ -68,7 +71,7 @@ impl Tasks {
         self.stop.cancel();
     }
 
-    /// Asks all tasks to end and waits for them, at most `limit`.
+    /// Signals all tasks to stop and waits up to `limit` for them to finish.
     pub async fn shut_down(&self, limit: Duration) {
         self.stop();
         self.tracker.close();

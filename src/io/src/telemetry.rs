@@ -27,7 +27,7 @@ named_enum! {
 }
 
 impl LogLevel {
-    /// The nearest log level of Sentinel.
+    /// Returns the closest Sentinel log level.
     pub fn word(self) -> LogWord {
         match self {
             Self::Error | Self::Warn => LogWord::Warning,
@@ -52,7 +52,7 @@ pub enum LogError {
     /// The level is neither a level nor a filter.
     #[error("log level '{0}' is not one of error, warn, info, debug, trace, nor a filter such as info,openraft=debug")]
     Level(String),
-    /// Logging was set up before.
+    /// Logging was already initialized.
     #[error("logging is already set up")]
     Twice,
 }
@@ -60,8 +60,8 @@ pub enum LogError {
 /// Replaces the filter; set when logging is set up.
 static FILTER: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
 
-/// The filter for a level, or for an explicit filter. A plain level only holds for cfgserver; libraries log from `warn`
-/// on.
+/// Builds the filter string for a plain level or an explicit filter. A plain level applies only to
+/// cfgserver; libraries log at `warn` and above.
 fn filter(level: &str) -> String {
     let plain = ["error", "warn", "info", "debug", "trace"].contains(&level);
     if plain {
@@ -71,6 +71,7 @@ fn filter(level: &str) -> String {
     }
 }
 
+/// Initializes logging. `level` is a plain level or a `tracing` filter.
 pub fn start(level: &str, format: LogFormat) -> Result<(), LogError> {
     let filter = EnvFilter::try_new(filter(level)).map_err(|_| LogError::Level(level.to_owned()))?;
     let lines = tracing_subscriber::fmt()

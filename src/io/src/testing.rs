@@ -1,4 +1,4 @@
-//! Parts of the program for tests: fail points, and a simulated network with its hosts.
+//! Test support: fail points, and a simulated network with its hosts.
 
 pub mod fail_points;
 #[cfg(feature = "sim")]

@@ -6,7 +6,7 @@
 //!                       \--- reload: when a file has changed
 //! ```
 //!
-//! Certificates are verified against the CA file, and against a name if one is given. What does not live here: sockets.
+//! Certificates are verified against the CA file, and against a server name if one is given.
 
 mod fault;
 mod files;
@@ -30,11 +30,14 @@ use reload::Stamp;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, ServerConfig};
 
+/// Paths of the TLS certificates, keys and CAs, and the client authentication mode.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// `tls-cert-file` and `tls-key-file`: shown to clients, and to servers as well without `client`.
+    /// `tls-cert-file` and `tls-key-file`: presented to clients, and also to servers if `client` is
+    /// unset.
     pub server: Option<CertificateFiles>,
-    /// `tls-client-cert-file` and `tls-client-key-file`: shown to Redis instances and other nodes.
+    /// `tls-client-cert-file` and `tls-client-key-file`: presented to Redis instances and other
+    /// nodes.
     pub client: Option<CertificateFiles>,
     /// `tls-ca-cert-file`: the certificates of the CAs that are trusted.
     pub ca: Option<PathBuf>,
@@ -43,7 +46,7 @@ pub struct TlsFiles {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// File of the certificate, followed by those of intermediate CAs.
+    /// PEM file with the certificate, followed by any intermediate CA certificates.
     pub certificate: PathBuf,
     pub key: PathBuf,
 }
@@ -59,30 +62,31 @@ pub enum AuthClients {
 }
 
 impl AuthClients {
-    /// What holds where nobody has said it: who trusts a CA asks for its certificates.
+    /// Returns the default mode: client certificates are required if a CA file is configured.
     pub fn usual(ca: Option<&Path>) -> Self {
         if ca.is_some() { Self::Yes } else { Self::No }
     }
 }
 
-/// When a client is refused that speaks no TLS, or has no certificate, although it must.
+/// The point at which a client that lacks the required TLS or client certificate is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsCheck {
-    /// Before it can send a request.
+    /// During the handshake, before the client can send a request.
     Handshake,
-    /// At each request that needs it: the server asks [`Stream::unmet`](crate::net::Stream::unmet).
+    /// On each request that requires them: the server checks
+    /// [`Stream::unmet`](crate::net::Stream::unmet).
     EachRequest,
 }
 
-/// Certificates, keys and trusted CAs. They follow their files, so new connections use the current ones. Cheap to clone;
-/// the default has no files.
+/// Loaded certificates, keys and trusted CAs. They are reloaded when their files change, so new
+/// connections use the current ones. Cheap to clone; the default value has no files.
 #[derive(Clone, Default)]
 pub struct Tls(Option<Arc<TlsState>>);
 
 struct TlsState {
     files: TlsFiles,
     loaded: ArcSwapOption<Loaded>,
-    /// The files as they were when they were loaded.
+    /// Metadata of the files at the last load attempt, used to detect changes.
     stamps: std::sync::Mutex<Vec<Option<Stamp>>>,
 }
 
@@ -97,6 +101,7 @@ impl Tls {
         }))))
     }
 
+    /// Whether a server certificate is loaded, so that TLS connections can be accepted.
     pub fn can_accept(&self) -> bool {
         self.server(TlsCheck::Handshake).is_some()
     }
@@ -132,13 +137,14 @@ impl fmt::Debug for Tls {
     }
 }
 
+/// TLS settings for outgoing connections: the process's certificates and the expected server name.
 #[derive(Clone, Debug)]
 pub struct TlsClient {
     tls: Tls,
     name: String,
 }
 
-/// The files are those of the whole process: only the name makes a difference.
+/// Compares only the server name, because the files are shared by the whole process.
 impl PartialEq for TlsClient {
     fn eq(&self, other: &Self) -> bool {
         self.name == other.name
@@ -148,13 +154,13 @@ impl PartialEq for TlsClient {
 impl Eq for TlsClient {}
 
 impl TlsClient {
-    /// A client with the certificate and the trusted CAs of `tls`. The certificate of the server must be valid for
-    /// `name`; if that is empty, a trusted CA is enough.
+    /// Creates a client with the certificate and trusted CAs of `tls`. The server's certificate
+    /// must be valid for `name`; if `name` is empty, any certificate from a trusted CA is accepted.
     pub fn new(tls: Tls, name: impl Into<String>) -> Self {
         Self { tls, name: name.into() }
     }
 
-    /// The same with other files.
+    /// Replaces the certificates and CAs, keeping the server name.
     #[must_use]
     pub fn with(self, tls: &Tls) -> Self {
         Self {
@@ -163,7 +169,7 @@ impl TlsClient {
         }
     }
 
-    /// The same for a server whose certificate may have any name.
+    /// Returns a copy that does not verify the server name.
     #[must_use]
     pub fn with_any_name(&self) -> Self {
         Self::new(self.tls.clone(), "")

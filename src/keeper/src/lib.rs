@@ -1,19 +1,20 @@
-//! A keeper: stands between the region of a primary and another one, and keeps the replication history of its groups on disk.
-//! After a cut of hours the other region goes on from there, and needs no copy of all data.
+//! The keeper: an on-disk replication backlog between a primary's region and the other regions.
+//!
+//! After a partition of hours, remote replicas resume with a partial resync instead of a full one.
 //!
 //! ```text
-//! nodes --cluster--> groups   which ones, with their passwords
+//! nodes --cluster--> groups   the assigned groups, with their credentials
 //!
-//! instance --source--> History --server--> replicas in other regions
+//! instance --source--> history --server--> replicas in other regions
 //!     |                   |                    ^
-//!     |                  disk --> Log          |
-//!     \----------------- copy ----------------/    a copy of all data is passed on, and not kept
+//!     |                  disk --> log          |
+//!     \----------------- copy ----------------/    a full resync is forwarded, not stored
 //! ```
 //!
-//! It also runs the relays of joined pools: `process/joined`.
+//! The keeper also runs the relays of joined pools (`process/joined`).
 //!
-//! A keeper has no state that matters: an empty one begins with what an instance still has in memory. It must not decide
-//! which replicas get their data through it: the leader does.
+//! A keeper holds no essential state: an empty one starts from an instance's in-memory backlog. It
+//! must not decide which replicas replicate through it; the leader does.
 
 mod process;
 
@@ -25,17 +26,18 @@ use cfgserver_io::tls::Tls;
 use cfgserver_model::{Address, Age};
 pub use process::Keeper;
 
+/// The settings of a keeper process.
 #[derive(Clone, Debug)]
 pub struct KeeperConfig {
     pub listen: SocketAddr,
-    /// Where replicas connect.
+    /// The advertised address that replicas connect to.
     pub address: Address,
     pub dir: PathBuf,
-    /// For how long the history is kept.
+    /// How long replication history is retained.
     pub keep_ms: Age,
-    /// Most bytes of all groups on disk.
+    /// Maximum total size of all groups' histories on disk.
     pub disk_bytes: u64,
     pub nodes: Nodes,
-    /// For the groups that speak TLS.
+    /// TLS settings for groups that use TLS.
     pub tls: Tls,
 }

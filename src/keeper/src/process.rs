@@ -1,4 +1,4 @@
-//! A running keeper: its groups, and who may have their data.
+//! A running keeper: its groups, its tasks, and the state for admitting replicas.
 
 mod admission;
 mod cluster;
@@ -39,7 +39,7 @@ use tokio::sync::Semaphore;
 
 use crate::KeeperConfig;
 
-/// Copies of all data that are passed on at the same time.
+/// Maximum number of full resyncs forwarded concurrently.
 const COPIES_AT_ONCE: usize = 2;
 const STOP_LIMIT: Duration = Duration::from_secs(2);
 
@@ -48,33 +48,37 @@ pub struct Keeper {
     config: KeeperConfig,
     clock: Clock,
     tasks: Tasks,
-    /// What the nodes want; `None` until one has said it.
+    /// The assignment from the nodes; `None` until the first one arrives.
     wanted: watch::Sender<Option<Arc<KeptGroups>>>,
     groups: Mutex<Groups>,
-    /// Logins of replicas that an instance of their group has accepted.
+    /// Cache of replica credentials that an instance of their group has accepted.
     accepted: Mutex<BTreeSet<(GroupName, Option<Vec<Bytes>>)>>,
-    /// The replicas that had data of a group, and those of them that come in vain: when, and of which group.
+    /// The group of each replica that this keeper has admitted.
     served: Mutex<BTreeMap<Address, GroupName>>,
+    /// Previously admitted replicas that now get refused, with the time of their last attempt and
+    /// their former group.
     strays: Mutex<BTreeMap<Address, (Instant, GroupName)>>,
-    /// What was found of writes that a switch has lost.
+    /// The lost writes recovered for each group after a switch.
     lost: Mutex<BTreeMap<GroupName, KeptLoss>>,
     copies: Semaphore,
-    /// What is wrong with the disk.
+    /// The current disk error, if any.
     disk_fault: Mutex<Option<String>>,
-    /// The primaries that take this keeper for a replica.
+    /// Counts the primaries that this keeper replicates from directly.
     followed: Followed,
-    /// When a copy for each replica was begun last.
+    /// When each replica's last full resync began.
     copied: Mutex<BTreeMap<Address, Instant>>,
-    /// Replicas, with an instance whose data they cannot load, and since when.
+    /// Pairs of a replica and an instance whose RDB it cannot load, with the time of detection.
     unloadable: Mutex<BTreeMap<(Address, Address), Instant>>,
-    /// Addresses from which replicas come, with those at which they are known.
+    /// Maps the source address of a multi-homed replica to the address under which its group knows
+    /// it.
     other_addresses: Mutex<BTreeMap<Address, Address>>,
     joined: JoinedWork,
-    /// No other keeper may write to the folder.
+    /// Lock that keeps other keepers out of the data directory.
     _lock: File,
 }
 
 impl Keeper {
+    /// Locks the data directory, binds the listener and spawns the keeper's tasks.
     pub fn start(config: KeeperConfig, clock: Clock) -> anyhow::Result<Arc<Self>> {
         let folder = config.dir.display().to_string();
         let lock = lock_folder(&config.dir).with_context(|| format!("cannot use the folder {folder}"))?;
@@ -121,7 +125,8 @@ impl Keeper {
         lock(&self.groups).all()
     }
 
-    /// `INFO`, also for monitors of Redis that take it for a replica.
+    /// Renders the `INFO` reply. Includes a replication section for monitoring tools that take the
+    /// keeper for a replica.
     fn info(&self) -> String {
         let groups = self.groups();
         let report = self.report().unwrap_or_else(|| KeeperReport::new(self.config.address));
@@ -156,7 +161,8 @@ impl Keeper {
     }
 }
 
-/// A name for files: group names may have any printable character.
+/// Percent-encodes a group name for use in file names, since it may contain any printable
+/// character.
 fn folder_of(name: &GroupName) -> String {
     let letter = |letter: char| match letter {
         'a'..='z' | 'A'..='Z' | '0'..='9' | '-' | '_' => letter.to_string(),
@@ -165,7 +171,8 @@ fn folder_of(name: &GroupName) -> String {
     name.as_str().chars().map(letter).collect()
 }
 
-/// Creates the folder for this user alone, and locks it; `None` if another process has locked it.
+/// Creates the data directory with mode 0700 and locks it; `None` if another process holds the
+/// lock.
 fn lock_folder(folder: &Path) -> std::io::Result<Option<File>> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let file = File::create(folder.join("keeper.lock"))?;

@@ -1,13 +1,17 @@
-//! What the leader says to Redis instances, step by step, and the requests of operators for which it does.
+//! Conversations: the leader's multi-step exchanges with Redis instances, and the operator requests
+//! that start them.
 //!
 //! ```text
-//! request, action of the engine -> conversation: questions, checks, a command for the log
-//!                                               changes -> Fence -> InstanceConnection
+//! request or engine action -> conversation: queries, checks, a command for the log
+//!                                           changes -> Fence -> InstanceConnection
 //! ```
 //!
-//! A conversation is an async function over [`LeaderContext`]: it knows neither sockets nor tasks nor clocks. So the node and the
-//! simulators run the same code. All that changes an instance goes through a [`Fence`], which checks the same things each time.
-//! What does not live here: which order is given when (`crate::leadership`), and what follows from the replies.
+//! A conversation is an async function over [`LeaderContext`] and uses no sockets, tasks or clocks
+//! directly, so the node and the simulators run the same code. Every change to an instance goes
+//! through a [`Fence`], which applies the same checks each time.
+//!
+//! `crate::leadership` decides which order is sent when. The decisions that follow from the replies
+//! are also made outside this module.
 
 mod access;
 mod balance;
@@ -66,12 +70,13 @@ pub use visits::visit;
 use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::PlannedRequest;
 
-/// Instances that are asked at the same time.
+/// Maximum number of instances that are queried concurrently.
 const ASKED_AT_ONCE: usize = 128;
-/// Longest wait for the replies of an instance.
+/// Timeout for an instance's replies to a query.
 const ASK_LIMIT: Duration = Duration::from_secs(2);
 
-/// Carries out a request about planned work.
+/// Dispatches an operator's planned-work request (drain, balance, region switch, ...) to its
+/// conversation.
 pub async fn plan_work(
     context: &dyn LeaderContext,
     request: &PlannedRequest,
@@ -90,7 +95,7 @@ pub async fn plan_work(
     }
 }
 
-/// The author of a request that names its reason itself, and not before by `CFG BY`.
+/// Adds the request's own `reason` to its author, unless `CFG BY` has already supplied one.
 fn with_reason(by: By, reason: &str) -> By {
     let by = by?;
     if reason.is_empty() || !by.reason.is_empty() {
@@ -103,15 +108,16 @@ fn with_reason(by: By, reason: &str) -> By {
     }))
 }
 
-/// Answers to questions that are asked at the same time, a bounded number of them.
+/// Future that runs queries with bounded concurrency and collects their results.
 type Answers<F, C> = Collect<BufferUnordered<Iter<std::vec::IntoIter<F>>>, C>;
 
-/// Waits for the answers to all questions.
+/// Runs the queries concurrently, up to the default limit at a time, and collects the results in
+/// order of completion.
 fn all<F: Future, C: Default + Extend<F::Output>>(questions: impl IntoIterator<Item = F>) -> Answers<F, C> {
     at_once(ASKED_AT_ONCE, questions)
 }
 
-/// The same with another number of questions at a time.
+/// Runs up to `number` queries at a time, and collects the results in order of completion.
 fn at_once<F: Future, C: Default + Extend<F::Output>>(
     number: usize,
     questions: impl IntoIterator<Item = F>,
@@ -120,7 +126,7 @@ fn at_once<F: Future, C: Default + Extend<F::Output>>(
     stream::iter(questions).buffer_unordered(number).collect()
 }
 
-/// The result of some work; `None` if it takes longer.
+/// Runs `work` with a timeout. Returns `None` if it times out.
 async fn within<T>(context: &dyn LeaderContext, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
     match select(Box::pin(work), context.sleep(limit)).await {
         Either::Left((done, _)) => Some(done),

@@ -1,13 +1,15 @@
-//! The fleet as its file describes it, compared value by value with what the last `apply` set and with what is there.
+//! Fleet files: a three-way comparison, value by value, of the file, the last `apply` and the live
+//! fleet.
 //!
 //! ```text
-//! file                -- FleetRequest --\
-//! last apply, present -- State ----------> plan --> Plan for people, FleetChange for the log
-//! INFO of instances   -- form -----------/
+//! file                    -- FleetRequest ---\
+//! last apply, live fleet  -- State -----------> plan --> FleetPlan (shown), FleetChange (committed)
+//! INFO of instances       -- infer_topology -/
 //! ```
 //!
-//! A value that was changed since the last `apply` is left alone as long as the file does not change it, too
-//! ([`ValueVerdict`]). Not here: the text of the file, questions to instances, and the change itself (`cfgserver_state`).
+//! A value that was changed since the last `apply` is left alone unless the file changes it too
+//! ([`ValueVerdict`]). This module does not parse the file or query instances; `cfgserver_state`
+//! applies the change.
 
 mod cancelled;
 mod clients;

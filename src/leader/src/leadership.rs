@@ -1,13 +1,15 @@
-//! What a leader does with the plans of all groups, as an engine: news and the time go in, actions come out.
+//! The leader engine: a state machine that schedules the planner for all groups. Events and time go
+//! in, actions come out.
 //!
 //! ```text
 //! votes, sightings, log, timers -> due -> plan -> LeaderAction -> the driver carries them out
 //!              results of actions, requests of operators -> due again
 //! ```
 //!
-//! Two drivers: `node::leader` with real sockets and tasks, and the fast simulator. Everything is volatile and belongs to
-//! one term: the next leader begins with an empty engine.
-//! What does not live here: rules about a group. Every one of them is in [`planner`](cfgserver_failover::planner) and
+//! It has two drivers: `node::leader`, with real sockets and tasks, and the fast simulator. All its
+//! state is volatile and belongs to one term, so each new leader starts with an empty engine.
+//!
+//! The rules about a group are all in [`planner`](cfgserver_failover::planner) and
 //! [`state`](cfgserver_state).
 
 mod action;

@@ -1,7 +1,8 @@
-//! What the Raft leader does for the whole fleet.
+//! The Raft leader's fleet-wide logic.
 //!
 //! - [`leadership`]: runs the failover planner for all groups
-//! - [`planned_work`], [`rollout`]: drains, splits, membership changes, and the roll-out of Redis settings
+//! - [`planned_work`], [`rollout`]: drains, splits, membership changes, and rollouts of Redis
+//!   settings
 //! - [`fleet`]: compares a fleet file with the live fleet
 //! - [`conversations`]: the exchanges with Redis instances, step by step
 //! - [`messages`]: the requests and replies between the API, the leader and consensus

@@ -1,6 +1,8 @@
-//! What the layers exchange: writes that only the leader can carry out, their replies and errors, and the status of a node.
+//! Messages between the API, the leader and consensus: leader-only writes, their replies and
+//! errors, and node status.
 //!
-//! Writes and their replies travel between nodes: their names and fields are part of the format.
+//! Writes and their replies are sent between nodes, so their names and fields are part of the wire
+//! format.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -19,13 +21,14 @@ use crate::fleet::FleetRequest;
 use crate::planned_work::PlannedRequest;
 use crate::rollout::SettingsQuery;
 
-/// Something only the leader can do. A follower forwards it, one hop.
+/// A request that only the leader can carry out. A follower forwards it, at most one hop.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Write {
     Command(Command),
-    /// `SENTINEL REMOVE` right behind a lookup: one that was monitored after the client saw it stays. Between nodes it
-    /// is a command with a condition, because older ones know only that.
+    /// `SENTINEL REMOVE` directly after a lookup. A group that was created after that lookup is not
+    /// removed. Between nodes it is sent as a conditional command, the only form that older nodes
+    /// understand.
     #[serde(skip)]
     RemoveSeen {
         name: GroupName,
@@ -35,13 +38,13 @@ pub enum Write {
     Failover {
         name: GroupName,
     },
-    /// `SENTINEL FAILOVER` with COORDINATED or TO. A write of its own: a leader that does not know it must refuse it, not do
-    /// the half that it knows.
+    /// `SENTINEL FAILOVER` with `COORDINATED` or `TO`. A separate variant, so that an older leader
+    /// rejects the request instead of ignoring the options.
     FailoverWith {
         name: GroupName,
         coordinated: bool,
         to: Option<Address>,
-        /// ALLOW-OLD-DATA. A leader that does not know it refuses old data.
+        /// `ALLOW-OLD-DATA`. An older leader ignores it, and so refuses to promote stale data.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         old_data: bool,
     },
@@ -52,50 +55,51 @@ pub enum Write {
     },
     /// `CFG`: membership and leadership.
     Admin(AdminRequest),
-    /// `SENTINEL MONITOR` or `CFG MONITOR` of a host name: the leader finds out where that is.
+    /// `SENTINEL MONITOR` or `CFG MONITOR` with a host name, which the leader resolves.
     Monitor(Monitoring),
-    /// `CFG EXPLAIN`: changes nothing; the leader knows the votes.
+    /// `CFG EXPLAIN`. Read-only, but only the leader has the votes.
     Explain {
         name: GroupName,
     },
-    /// `CFG PLAN` and `CFG APPLY`: the leader asks the instances of new groups.
+    /// `CFG PLAN` and `CFG APPLY`. The leader queries the instances of new groups.
     Fleet(Box<FleetRequest>),
-    /// About proxies: changes nothing that is replicated.
+    /// A request about proxies. Changes no replicated state.
     Proxies(Box<ProxyRequest>),
-    /// About keepers: changes nothing that is replicated.
+    /// A request about keepers. Changes no replicated state.
     Keeper(Box<KeeperRequest>),
-    /// About planned work: the leader checks the instances.
+    /// A request about planned work. The leader runs the preflight checks.
     Planned(Box<PlannedRequest>),
-    /// `CFG ROLLOUT` and `CFG CONFIG`: changes nothing; the leader asks the instances.
+    /// `CFG ROLLOUT` and `CFG CONFIG`. Read-only; the leader queries the instances.
     RedisSettings(SettingsQuery),
 }
 
-/// On whose behalf a write is carried out. The default is the node itself.
+/// The client on whose behalf a write is carried out. The default is the node itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Requester {
-    /// The last change of users that was known when the write was permitted to a client. It is refused if users have changed
-    /// since.
+    /// Revision of the last change to users when the write was authorized. The write is refused if
+    /// users have changed since.
     pub users: Option<Revision>,
-    /// By whom the write was asked for.
+    /// The author of the write.
     pub by: By,
 }
 
-/// A group that is to be monitored by the host name of its primary.
+/// A request to monitor a group whose primary is given by host name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Monitoring {
     pub name: GroupName,
     pub host: HostName,
-    /// Its port, not 0.
+    /// The primary's port; never 0.
     pub port: u16,
-    /// Down votes that a failover asks for, at least 1.
+    /// Number of Down votes that a failover requires; at least 1.
     pub quorum: u32,
     pub settings: Vec<Setting>,
-    /// It came as `CFG MONITOR`: the settings are those that the group is to have, not only to begin with.
+    /// Whether the request came as `CFG MONITOR`, whose settings also apply to an existing group
+    /// instead of only being initial values.
     pub configures: bool,
 }
 
 impl Monitoring {
-    /// The command, when the primary is at this IP address.
+    /// Converts the request into a command, with the primary resolved to `ip`.
     pub fn at(self, ip: IpAddr) -> Command {
         let primary = Address {
             ip: ip.to_canonical(),
@@ -126,7 +130,8 @@ impl Monitoring {
 }
 
 impl Write {
-    /// As nodes of every version know it; and, for REMOVE, the revision at which the client saw the group.
+    /// Converts the write to a form that nodes of every version understand. For `REMOVE`, also
+    /// returns the revision at which the client saw the group.
     pub fn into_known(self) -> (Self, Option<Revision>) {
         match self {
             Self::RemoveSeen { name, seen } => (Self::Command(Command::Remove { name }), Some(seen)),
@@ -134,8 +139,9 @@ impl Write {
         }
     }
 
-    /// The group whose `+monitor` follows the reply on a connection that gets both. Sentinel publishes events while it
-    /// carries out a request, and replies last; only MONITOR is answered first.
+    /// Returns the group whose `+monitor` event must be sent after the reply, on a connection that
+    /// gets both. Sentinel normally publishes a request's events before its reply; only `MONITOR`
+    /// is answered first.
     pub fn monitors(&self) -> Option<&GroupName> {
         match self {
             Self::Command(Command::Monitor { name, .. }) => Some(name),
@@ -145,15 +151,15 @@ impl Write {
     }
 }
 
-/// A change of the cluster itself.
+/// A change to the cfgserver cluster's own membership or leadership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AdminRequest {
     /// `CFG NODE ADD id host:port`
     AddNode {
-        /// Its id; never used before.
+        /// The new node's id, which must never have been used before.
         id: NodeId,
-        /// `host:port` at which it waits, started with `--join`.
+        /// The `host:port` at which the node, started with `--join`, is waiting.
         address: String,
     },
     /// `CFG NODE REMOVE id`
@@ -161,7 +167,7 @@ pub enum AdminRequest {
     /// `CFG NODE MOVE id host:port`
     MoveNode {
         id: NodeId,
-        /// `host:port` at which it runs now.
+        /// The node's new `host:port`.
         address: String,
     },
     /// `CFG LEADER TRANSFER [id]`
@@ -171,36 +177,36 @@ pub enum AdminRequest {
     },
 }
 
-/// A write that was carried out, and applied on this node.
+/// The reply to a write that was carried out, and applied on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WriteReply {
-    /// The result of the replicated state.
+    /// The result of applying a command to the replicated state.
     Outcome {
-        /// Its answer; may be a rejection.
+        /// The state machine's result, which may be a rejection.
         outcome: Outcome,
-        /// The state's revision after it.
+        /// The state's revision after the command.
         revision: Revision,
     },
-    /// An order that needs no answer but that it was taken.
+    /// The request was accepted, and has no further result.
     Accepted,
-    /// Lines for a person.
+    /// Lines of text, or a single JSON document.
     Told(Vec<String>),
 }
 
 impl WriteReply {
-    /// A document as JSON.
+    /// Builds a reply that holds `document` as JSON.
     pub fn document(document: &impl Serialize) -> Result<Self, WriteError> {
         let text = serde_json::to_string(document).map_err(|error| WriteError::Refused(error.to_string()))?;
         Ok(Self::Told(vec![text]))
     }
 
-    /// Whether the replicated state has carried out a command.
+    /// Whether the reply is that of a command which the state machine accepted.
     pub fn is_done(&self) -> bool {
         self.done_at().is_some()
     }
 
-    /// The revision that a command has made, or found, if it was carried out.
+    /// Returns the revision that an accepted command produced, or found already in place.
     pub fn done_at(&self) -> Option<Revision> {
         match self {
             Self::Outcome {
@@ -211,7 +217,7 @@ impl WriteReply {
         }
     }
 
-    /// Why the replicated state refused a command, if it did.
+    /// Returns why the state machine rejected the command, if it did.
     pub fn rejection(&self) -> Option<&Rejection> {
         match self {
             Self::Outcome {
@@ -223,20 +229,22 @@ impl WriteReply {
     }
 }
 
-/// Why a write was not carried out, or why that is not known.
+/// Why a write failed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum WriteError {
     /// Nothing was done: the cluster has no leader, or it cannot be reached.
     #[error("no leader")]
     NoLeader,
-    /// It may or may not have been done: the deadline passed, or the connection broke after it was sent.
+    /// The write may or may not have been applied: it timed out, or the connection broke after it
+    /// was sent.
     #[error("outcome unknown")]
     Unknown,
-    /// FAILOVER: no replica may be promoted; per replica, why.
+    /// `FAILOVER`: no replica is eligible for promotion. Holds each replica's address and reason.
     #[error("no suitable replica to promote")]
     NoGoodReplica(Vec<(String, String)>),
-    /// FAILOVER COORDINATED: the primary cannot take part; why, or nothing when its version says it.
+    /// `FAILOVER COORDINATED`: the primary cannot take part. Holds the reason, which is empty if
+    /// its Redis version is too old.
     #[error("no suitable primary")]
     NoGoodPrimary(String),
     /// FAILOVER, RESET: a failover is in progress.
@@ -245,18 +253,18 @@ pub enum WriteError {
     /// FAILOVER: no group of that name.
     #[error("no such group")]
     NoSuchGroup,
-    /// MONITOR: the host name does not resolve, or none is taken.
+    /// `MONITOR`: the host name does not resolve, or host name resolution is disabled.
     #[error("the host name cannot be resolved")]
     Unresolved,
-    /// Refused, nothing was done; the text is for the client.
+    /// The write was refused and nothing changed. Holds the message for the client.
     #[error("{0}")]
     Refused(String),
-    /// The same; the text begins with an error code of its own.
+    /// Like `Refused`, but the message starts with its own error code.
     #[error("{0}")]
     RefusedWithCode(String),
 }
 
-/// What a node does in Raft.
+/// A node's role in Raft.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RaftRole {
     Leader,
@@ -268,73 +276,74 @@ pub enum RaftRole {
     Learner,
 }
 
-/// This node and its place in the cluster.
+/// Status of this node, and its view of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct NodeStatus {
     pub id: NodeId,
-    /// Its `SENTINEL MYID`.
+    /// The id returned by `SENTINEL MYID`.
     pub my_id: MyId,
-    /// Its run id: another one at each start, 40 hex digits.
+    /// The node's run id: 40 hex digits, new at each start.
     pub run_id: String,
-    /// Where it listens: `ip:port`.
+    /// The listen address, as `ip:port`.
     pub listen: String,
     pub process_id: u32,
     /// Configuration file; empty when there is none.
     pub config_file: String,
     pub executable: String,
-    /// Clients may not set scripts.
+    /// Whether clients are forbidden to configure scripts.
     pub denies_scripts: bool,
-    /// Clients on other machines may only read until they have logged in with a password.
+    /// Whether remote clients are read-only until they authenticate with a password.
     pub protected: bool,
-    /// How long a change may wait for a leader.
+    /// How long a write may wait for a leader.
     pub write_ms: Age,
     pub role: RaftRole,
-    /// The leader, as far as it knows.
+    /// The current leader, if this node knows one.
     pub leader: Option<NodeId>,
     pub term: Term,
     /// Index of the last applied entry; 0 when there is none.
     pub last_applied: u64,
     /// Index of the last entry in the log.
     pub last_log: u64,
-    /// Milliseconds since a majority was known to be in contact with the leader: on the leader its own, on a
-    /// follower the time since the leader's last message. `None`: never.
+    /// Milliseconds since the leader was last known to be in contact with a majority. On a
+    /// follower, this is the time since the leader's last message. `None` if never.
     pub contact_ms: Option<Age>,
     /// The other nodes, as far as this one knows them. Acks are known on the leader only.
     pub peers: Vec<PeerStatus>,
-    /// Lookups may be answered: the node has applied the commit index that the first leader reported, or no leader has
-    /// reported one for the grace period.
+    /// Whether the node is ready for lookups: it has applied the commit index that the first leader
+    /// reported, or no leader has reported one within the grace period.
     pub ready: bool,
-    /// Lookups are refused since this moment: the operator wants none answered while no majority is known to be in
-    /// contact.
+    /// Since when lookups have been refused, because the node is configured not to answer without
+    /// contact to a majority.
     pub out_of_contact: Option<Instant>,
-    /// No majority is known to be in contact with a leader: the state may be old.
+    /// Whether the node knows of no leader with a majority, so that its state may be stale.
     pub cut_off: bool,
-    /// This node has stalled lately and does not judge (`sentinel_tilt`), since this moment.
+    /// Since when this node has withheld verdicts after a recent stall (`sentinel_tilt`).
     pub stalled_since: Option<Instant>,
-    /// How long instances took to answer PING, since the start.
+    /// Latency of the instances' PING replies since this node started.
     pub probe_latency: Histogram,
     /// When the process started.
     pub started: Instant,
     pub certificates: CertificateExpiry,
-    /// Free space for the data directory, in bytes; `None` while it is not known.
+    /// Free space for the data directory, in bytes; `None` while unknown.
     pub disk_free: Option<u64>,
-    /// That is too little: it takes no changes of clients, or not even entries of the log.
+    /// Whether disk space is too low, so that the node refuses client writes, or even log entries.
     pub lacks_room: bool,
     pub complaints: Complaints,
 }
 
 impl NodeStatus {
-    /// Whether it leads, with a majority: without one it can change nothing.
+    /// Whether this node is the leader and has a majority, without which it can change nothing.
     pub fn leads(&self) -> bool {
         self.role == RaftRole::Leader && self.leader == Some(self.id)
     }
 
-    /// Lookups are answered now.
+    /// Whether this node currently answers lookups.
     pub fn answers(&self) -> bool {
         self.ready && self.out_of_contact.is_none()
     }
 
-    /// The version of a node's program, this one included; `None` while it has not reported one.
+    /// Returns the cfgserver version of a node, including this one; `None` until it has reported
+    /// one.
     pub fn release_of(&self, id: NodeId) -> Option<Release> {
         let is_peer = |peer: &&PeerStatus| peer.id == id;
         if id == self.id {
@@ -344,7 +353,8 @@ impl NodeStatus {
         }
     }
 
-    /// What clients on other machines may do without a password, as a warning: `None` while they cannot connect, or need one.
+    /// Returns a warning about what remote clients may do without a password. `None` if they cannot
+    /// connect or must authenticate.
     pub fn exposure(&self, users: &Users) -> Option<&'static str> {
         let listen = self.listen.parse::<SocketAddr>();
         let is_reachable = listen.is_ok_and(|listen| !listen.ip().to_canonical().is_loopback());
@@ -358,7 +368,7 @@ impl NodeStatus {
         })
     }
 
-    /// Every other node has answered, or has been silent for too long.
+    /// Whether every peer has either answered or been marked down.
     pub fn knows_peers(&self) -> bool {
         self.peers.iter().all(|peer| peer.contact_ms.is_some() || peer.down)
     }
@@ -367,19 +377,20 @@ impl NodeStatus {
 /// Another node as this node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// Its number.
+    /// The peer's node id.
     pub id: NodeId,
-    /// Index of the last entry it is known to have; leader only.
+    /// Index of the last log entry that the peer is known to have. Set on the leader only.
     pub matched: Option<u64>,
-    /// Milliseconds since its last message; `None`: never.
+    /// Milliseconds since the peer's last message; `None` if it never sent one.
     pub contact_ms: Option<Age>,
-    /// It has been silent for too long. A node that never answered has been silent since this node knows it.
+    /// Whether the peer has been unreachable for too long. For one that never answered, the time
+    /// counts from when this node learned of it.
     pub down: bool,
-    /// The version of its program; `None` while it has not reported one.
+    /// The peer's cfgserver version; `None` until it has reported one.
     pub release: Option<Release>,
-    /// Its disk has too little free space.
+    /// Whether the peer is low on disk space.
     pub lacks_room: bool,
-    /// What it says of itself; nothing from versions before 0.4.0.
+    /// Problems that the peer reports about itself. Empty for versions before 0.4.0.
     pub complaints: Complaints,
 }
 

@@ -1,12 +1,14 @@
-//! Planned work: what operators want done to a fleet that is well.
+//! Planned work: maintenance operations that operators run on a healthy fleet.
 //!
 //! ```text
-//! request  -> check: everything that speaks against it, at once -> replicated state: what is wanted
-//! what is wanted, what the leader sees -> watch: the next steps -> failovers and commands like any other
+//! request -> preflight check, listing all blockers at once -> desired state, in the Raft log
+//! desired state + observed state -> watch: the next steps -> ordinary failovers and commands
 //! ```
 //!
-//! There are no tasks: a new leader compares what is wanted with what it sees, and goes on. A failover always goes first.
-//! What does not live here: how a primary moves (`cfgserver_failover::planner`), and when the leader looks (`crate::leadership`).
+//! There are no long-running tasks: a new leader compares the desired state with what it observes,
+//! and continues. A failover always takes precedence.
+//!
+//! `cfgserver_failover::planner` moves the primaries, and `crate::leadership` schedules the polls.
 
 mod balance;
 mod check;
@@ -43,7 +45,7 @@ pub use split::{CleanOrder, Cleaned, KeyFate, ScanPlace, SplitPhase, SplitRow, k
 pub use waits::{Waits, waits, waits_for_group};
 pub use watch::{MOVES_AT_ONCE, Observed, PlannedStep, PlannedWatch};
 
-/// What nodes ask of the leader about planned work.
+/// A planned-work request that a node forwards to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PlannedRequest {
@@ -58,14 +60,15 @@ pub enum PlannedRequest {
     /// `CFG REDIS-CLUSTER`
     RedisCluster(ClusterRequest),
     Joined(JoinedRequest),
-    /// The primaries of Redis Clusters that a node misses: changes nothing that is replicated.
+    /// A node's report of Redis Cluster primaries that it cannot reach. Changes no replicated
+    /// state.
     Missing(MissingReport),
-    /// `CFG CHANGES`: changes nothing; the leader knows what the next step waits for.
+    /// `CFG CHANGES`. Read-only, but only the leader knows what the next step is waiting for.
     Status,
 }
 
 impl PlannedRequest {
-    /// The text behind REASON, for the history.
+    /// Returns the text given after `REASON`, for the history.
     pub fn reason(&self) -> &str {
         match self {
             Self::Drain(request) => &request.reason,

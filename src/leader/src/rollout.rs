@@ -1,13 +1,16 @@
-//! How Redis instances get the settings that are wanted of them, and where they differ.
+//! Rollouts: applies the desired Redis settings to instances, and reports drift.
 //!
 //! ```text
-//! wanted of each group, what instances have, what this node sees -> RolloutEngine -> change these groups, note this
-//!                                                                -> SettingsReport -> people
+//! desired settings, observed settings, sightings -> RolloutEngine -> change groups, commit progress
+//!                                                -> SettingsReport -> operators
 //! ```
 //!
-//! One group comes first, then the others, a bounded number at a time. It stops at the first instance that refuses, or is not
-//! well after its change. What differs later is shown, and only a new roll-out changes it. What does not live here: which
-//! settings there are (`cfgserver_model::redis_settings`), what is wanted of which group (`cfgserver_state`), and how instances are asked.
+//! One canary group goes first, then the others, a bounded number at a time. A rollout stops at the
+//! first instance that refuses the change or is unhealthy after it. Later drift is reported, and
+//! only a new rollout corrects it.
+//!
+//! The settings are defined in `cfgserver_model::redis_settings`, and each group's desired values
+//! in `cfgserver_state`. The conversations query the instances.
 
 mod engine;
 mod fleet_config;
@@ -26,22 +29,24 @@ pub use permit::{Permit, is_paused, of_group};
 pub use report::{LeftAlone, SettingDifference, SettingsReport};
 use serde::{Deserialize, Serialize};
 
-/// The settings that are wanted of the instances of a group, by name.
+/// The desired Redis settings of a group's instances, by name.
 pub type WantedSettings = BTreeMap<String, String>;
 
-/// What the leader is asked about settings of Redis instances. It changes nothing.
+/// A read-only query to the leader about the instances' Redis settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SettingsQuery {
-    /// `CFG ROLLOUT`: how far the roll-out is, and which instances are not as wanted.
+    /// `CFG ROLLOUT`: the rollout's progress, and the instances that differ from the desired
+    /// settings.
     Rollout,
-    /// `CFG CONFIG`: where instances differ in any setting.
+    /// `CFG CONFIG`: the settings on which instances differ from each other.
     Config {
-        /// Which settings, as CONFIG GET takes it.
+        /// A glob pattern of setting names, as for `CONFIG GET`.
         pattern: String,
     },
 }
 
+/// Returns the desired Redis settings of a group's instances.
 pub fn wanted(state: &State, group: &Group) -> WantedSettings {
     let all = state.wanted_redis(group).into_iter();
     all.map(|(name, (value, _))| (name.to_owned(), value.to_owned()))

@@ -1,13 +1,15 @@
-//! Users and what they may do, in the syntax of Redis 7.
+//! ACL users and their permissions, in Redis 7 syntax.
 //!
 //! ```text
-//! ACL SETUSER arguments -> merge -> Rule (no cleartext) -> User::apply -> Users
-//! request + User -> User::check -> allowed, or the Denial
+//! ACL SETUSER arguments -> merge_selectors -> AclRule (no cleartext) -> User::apply -> Users
+//! request + User -> User::check -> allowed, or a Denial
 //! ```
 //!
-//! Permissions are an ordered list of rules in text form. They are evaluated against the commands of the node that asks,
-//! so that nodes of different versions hold the same state.
-//! What does not live here: the table of commands (`cfgserver_api::commands`), and the log entries that change users (`cfgserver_state`).
+//! Permissions are stored as an ordered list of rules in text form. Each node evaluates them
+//! against its own command table, so that nodes of different versions hold the same state.
+//!
+//! The command table is in `cfgserver_api::commands`, and the log entries that change users are in
+//! `cfgserver_state`.
 
 mod denial_log;
 mod login;

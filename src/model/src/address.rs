@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 
 /// The network of placeholders: 0.255.0.0/16.
 const PLACEHOLDER_PREFIX: u32 = 0x00ff;
-/// The network of names that are not resolved yet: 100::/64, the discard prefix.
+/// The network for unresolved host names: 100::/64, the IPv6 discard prefix.
 const UNRESOLVED_PREFIX: u128 = 0x0100 << 48;
 
-/// Where a Redis instance listens. An IPv4-mapped IPv6 address is kept as IPv4, so that one instance
-/// has one address.
+/// The IP address and port of a Redis instance. An IPv4-mapped IPv6 address is stored as IPv4, so
+/// that each instance has one canonical address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Parts")]
 pub struct Address {
@@ -29,7 +29,8 @@ pub struct Address {
 pub struct AddressError;
 
 impl Address {
-    /// Below every real address: the start of ranges over the instances of a group.
+    /// Sorts below every real address. Used as the lower bound of range queries over a group's
+    /// instances.
     pub const MIN: Self = Self {
         ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         port: 0,
@@ -46,7 +47,8 @@ impl Address {
         })
     }
 
-    /// The stand-ins for members that have no address. They are in 0.0.0.0/8, which is never a valid destination.
+    /// Returns placeholder addresses for members that have no address. They are in 0.0.0.0/8, which
+    /// is never a valid destination.
     pub fn placeholders(port: u16) -> impl Iterator<Item = Self> {
         (1..=u16::MAX).map(move |number| {
             let ip = Ipv4Addr::from_bits(PLACEHOLDER_PREFIX << 16 | u32::from(number)).into();
@@ -54,7 +56,8 @@ impl Address {
         })
     }
 
-    /// The stand-in for a host name in a request, until the leader has resolved it. Equal names get equal stand-ins.
+    /// Returns the placeholder that represents a host name in a request until the leader resolves
+    /// it. Equal names get equal placeholders.
     pub fn unresolved(host: &str, port: u16) -> Self {
         let digest = Md5::digest(host).into_iter().take(8);
         let ip = digest.fold(UNRESOLVED_PREFIX, |bits, byte| bits << 8 | u128::from(byte));
@@ -62,7 +65,7 @@ impl Address {
         Self { ip, port }
     }
 
-    /// Whether this is the stand-in of a host name that has no address yet.
+    /// Whether this is the placeholder of a host name that has not been resolved yet.
     pub fn is_unresolved(self) -> bool {
         matches!(self.ip, IpAddr::V6(ip) if ip.to_bits() >> 64 == UNRESOLVED_PREFIX)
     }
@@ -72,7 +75,7 @@ impl Address {
         self.is_unresolved() || matches!(self.ip, IpAddr::V4(ip) if ip.to_bits() >> 16 == PLACEHOLDER_PREFIX)
     }
 
-    /// An address from host and port as texts.
+    /// Parses an address from separate IP and port strings.
     pub fn parse(ip: &str, port: &str) -> Result<Self, AddressError> {
         let ip = IpAddr::from_str(ip).map_err(|_| AddressError)?;
         let port = port.parse::<u16>().map_err(|_| AddressError)?;
@@ -99,7 +102,7 @@ impl PartialOrd for Address {
     }
 }
 
-/// The encoded form of an address, which may be invalid.
+/// The serialized form of an address, before validation.
 #[derive(Deserialize)]
 struct Parts {
     ip: IpAddr,

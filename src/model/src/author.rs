@@ -1,4 +1,4 @@
-//! By whom a change was asked for, and why.
+//! Audit information: who requested a change, and why.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,13 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::is_default;
 
-/// By whom something is done; `None`: the nodes did it by themselves, or the operator is unknown.
+/// The author of a change. `None` if the change was automatic or the operator is unknown.
 pub type By = Option<Arc<Author>>;
 
+/// The operator and client that requested a change, and the reason given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Author {
-    /// The operator, as the client names him: `admin1@laptop`. Empty if the client has named none.
+    /// The operator name reported by the client, such as `admin1@laptop`. Empty if the client gave
+    /// none.
     #[serde(skip_serializing_if = "is_default")]
     pub operator: Arc<str>,
     /// The ACL user of the connection.
@@ -22,13 +24,13 @@ pub struct Author {
     /// The IP address of the client.
     #[serde(skip_serializing_if = "is_default")]
     pub client: Arc<str>,
-    /// Why, for people.
+    /// Free-text reason for the change.
     #[serde(skip_serializing_if = "is_default")]
     pub reason: Arc<str>,
 }
 
 impl Author {
-    /// The name without the machine, where the client has named an operator.
+    /// Returns the operator name without its `@host` part, falling back to the `Display` form.
     pub fn short_name(&self) -> String {
         match self.operator.split_once('@') {
             Some((name, _)) if !name.is_empty() => name.to_owned(),

@@ -1,4 +1,4 @@
-//! Maintenance: the group setting `failover`.
+//! The group setting `failover`, which disables automatic failover for maintenance.
 
 use std::fmt;
 
@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Age, Timestamp};
 
-/// Whether failovers and repairs of a group are automatic. While they are off, detection, votes and events go on,
-/// operators' failovers are carried out, and a failover whose candidate is committed is finished.
+/// Whether a group's failovers and repairs are automatic. While off, failure detection, votes and
+/// events continue, manual failovers still work, and a failover whose candidate is already
+/// committed runs to completion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Automatic {
@@ -19,7 +20,8 @@ pub enum Automatic {
 }
 
 impl Automatic {
-    /// Whether automatic failover is off at `now`, by the wall clock: operators set the end by it.
+    /// Whether automatic failover is off at `now`. Takes wall-clock time, because operators specify
+    /// the end that way.
     pub fn is_off(self, now: Timestamp) -> bool {
         match self {
             Self::On => false,

@@ -2,7 +2,7 @@
 
 use crate::Timestamp;
 
-/// When the certificates of a node expire. `None`: there is none.
+/// Expiry times of a node's TLS certificates. A field is `None` if there is no such certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CertificateExpiry {
     /// `tls-cert-file`
@@ -14,7 +14,7 @@ pub struct CertificateExpiry {
 }
 
 impl CertificateExpiry {
-    /// Those that there are, with the options that name their files.
+    /// Returns each known expiry time with the name of the option that configures its file.
     pub fn all(&self) -> Vec<(&'static str, Timestamp)> {
         let all = [
             ("tls-cert-file", self.server),

@@ -1,10 +1,12 @@
-//! Replicas that copy another replica: the bridge of their region.
+//! Chained replication: replicas that replicate from their region's bridge or from a keeper instead
+//! of the primary.
 
 use crate::{Address, Group, HostName, InstanceInfo, Role};
 
 impl Group {
-    /// The replica that a member is to copy instead of the primary: the bridge of its region. `region_of` is empty for an address
-    /// that is in none.
+    /// Returns the bridge that the member at `address` should replicate from instead of the
+    /// primary, if its region has one. `region_of` returns an empty string for an address outside
+    /// any region.
     pub fn bridge_for<'a>(&self, address: Address, region_of: impl Fn(Address) -> &'a str) -> Option<Address> {
         if self.bridges.is_empty() {
             return None;
@@ -20,37 +22,40 @@ impl Group {
         self.bridges.iter().find(is_its).copied().filter(|_| is_abroad)
     }
 
-    /// The member that a replica follows, if that is another replica.
+    /// Returns the member that a replica replicates from, if that member is itself a replica.
     pub fn followed_replica(&self, facts: &InstanceInfo) -> Option<Address> {
         let named = || self.member_named(&HostName::new(&facts.primary_host).ok()?, facts.primary_port);
         let followed = facts.primary.or_else(named).filter(|_| facts.role == Role::Replica)?;
         (followed != self.primary && self.members.contains_key(&followed)).then_some(followed)
     }
 
-    /// The bridge that a replica follows.
+    /// Returns the bridge that a replica replicates from, if any.
     pub fn followed_bridge(&self, facts: &InstanceInfo) -> Option<Address> {
         self.followed_replica(facts)
             .filter(|followed| self.bridges.contains(followed))
     }
 
-    /// Whether a replica is told to copy the keeper, linked or not.
+    /// Whether a replica is configured to replicate from the keeper, regardless of link state.
     pub fn follows_keeper(&self, facts: &InstanceInfo) -> bool {
         facts.role == Role::Replica && self.keeper.is_some_and(|keeper| facts.is_set_to_follow(keeper))
     }
 
-    /// The address that a replica is told to copy, if neither a member nor the present keeper has it. A keeper that has left may.
+    /// Returns the address that a replica is configured to replicate from, if it belongs to neither
+    /// a member nor the current keeper. It may be that of a former keeper.
     pub fn source_outside(&self, facts: &InstanceInfo) -> Option<Address> {
         let is_present = |followed| self.has_address(followed) || self.keeper == Some(followed);
         facts.primary.filter(|followed| !is_present(*followed))
     }
 
-    /// Whether a replica gets what the primary writes, itself or through a bridge. `facts_of` has the last INFO of each member.
+    /// Whether a replica receives the primary's writes, directly or through a bridge. `facts_of`
+    /// returns the latest INFO of a member.
     pub fn is_linked<'a>(&self, facts: &InstanceInfo, facts_of: impl Fn(Address) -> Option<&'a InstanceInfo>) -> bool {
         let bridge = self.followed_bridge(facts).and_then(facts_of);
         facts.primary_link_up && bridge.is_none_or(|bridge| !bridge.is_cut_off())
     }
 
-    /// How many bytes a replica lacks, by what the primary knows of it, or of its bridge: numbers from one reply belong together.
+    /// Returns a replica's replication lag in bytes as reported by the primary, or summed over both
+    /// hops if it is behind a bridge. Only offsets from the same INFO reply are compared.
     pub fn behind<'a>(&self, address: Address, facts_of: impl Fn(Address) -> Option<&'a InstanceInfo>) -> Option<u64> {
         let primary = facts_of(self.primary)?;
         let to = |source: &InstanceInfo, replica| {
@@ -65,22 +70,23 @@ impl Group {
 }
 
 impl InstanceInfo {
-    /// Whether it receives a full copy, or loads one.
+    /// Whether the instance is receiving a full resync or loading its dataset.
     pub fn is_copying(&self) -> bool {
         self.sync_in_progress || self.loading
     }
 
-    /// Whether this is a replica that has a whole copy, and gets what is written.
+    /// Whether this is a replica that has finished its sync and is receiving the replication
+    /// stream.
     pub fn is_receiving(&self) -> bool {
         self.role == Role::Replica && self.primary_link_up && !self.is_copying()
     }
 
-    /// Whether its setting `replicaof` has this address, linked or not.
+    /// Whether the instance's `replicaof` setting points to `address`, regardless of link state.
     pub fn is_set_to_follow(&self, address: Address) -> bool {
         self.primary_host.parse() == Ok(address.ip) && self.primary_port == address.port
     }
 
-    /// Whether this is a replica that gets nothing.
+    /// Whether this is a replica whose replication link is down.
     pub fn is_cut_off(&self) -> bool {
         self.role == Role::Replica && !self.primary_link_up
     }

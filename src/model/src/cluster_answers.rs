@@ -1,11 +1,11 @@
-//! The answers of one node of a Redis Cluster: about itself, and what it believes of the others.
+//! Parsed replies from one Redis Cluster node: its own state, and its view of the other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Address, Age, ClusterNodeId, InstanceInfo, Instant, Slots};
 
-/// Everything that was read from a node at one moment.
+/// Everything read from one Redis Cluster node in one poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeAnswers {
     pub at: Instant,
@@ -13,28 +13,28 @@ pub struct NodeAnswers {
     pub info: ClusterInfo,
     pub view: ClusterView,
     pub settings: ClusterSettings,
-    /// The ages of the youngest and of the oldest connection of its replicas.
+    /// Ages of the newest and the oldest connection from its replicas.
     pub replica_ages: Option<(Age, Age)>,
-    /// It takes part in an atomic migration of slots.
+    /// Whether the node takes part in an atomic slot migration.
     pub migrates: bool,
-    /// Its atomic migrations, also those that have ended, the newest first.
+    /// The node's atomic slot migrations, including finished ones, newest first.
     pub migrations: Vec<Migration>,
 }
 
-/// An atomic migration of slots, as one of its two nodes shows it.
+/// An atomic slot migration, as reported by one of its two nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Migration {
     pub slots: Slots,
     pub is_running: bool,
-    /// It was begun at this node, and can be cancelled here.
+    /// Whether the migration was started on this node, and so can be cancelled here.
     pub is_led_here: bool,
-    /// It has failed at least once.
+    /// Whether the migration has failed at least once.
     pub has_failed: bool,
-    /// The words of the server about that.
+    /// The server's error message for the failure.
     pub fault: String,
 }
 
-/// A node's mark on a slot that moves key by key.
+/// A node's `IMPORTING` or `MIGRATING` state for a slot that is migrated key by key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SlotMark {
     Importing,
@@ -48,23 +48,25 @@ pub struct ClusterInfo {
     pub current_epoch: u64,
     /// The epoch of its shard's primary.
     pub own_epoch: u64,
-    /// It has asked for votes since its start.
+    /// Whether the node has requested failover votes since it started.
     pub has_stood: bool,
-    /// Atomic migrations of Redis 8.4 that it takes part in.
+    /// Number of Redis 8.4 atomic migrations that the node takes part in.
     pub migrations: u64,
-    /// The numbers of slots and nodes in each state. When one changes, so has the view.
+    /// Numbers of slots and nodes in each state. A change in any of them means that the node's view
+    /// has changed.
     pub counts: Vec<u64>,
 }
 
-/// The reply to `CLUSTER NODES`. Nodes in a handshake are left out: their ids are made up.
+/// The parsed reply to `CLUSTER NODES`. Nodes still in handshake are omitted, because their ids are
+/// temporary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterView {
     pub id: ClusterNodeId,
     pub own: NodeLine,
     pub others: BTreeMap<ClusterNodeId, NodeLine>,
-    /// The slots that it imports or gives away key by key.
+    /// Slots that the node is importing or migrating key by key.
     pub marks: BTreeMap<u16, SlotMark>,
-    /// It is being introduced to another node.
+    /// Whether a handshake with another node is in progress.
     pub has_handshake: bool,
 }
 
@@ -74,25 +76,27 @@ pub struct NodeLine {
     /// `None` for a node without a known IP address.
     pub address: Option<Address>,
     pub bus_port: Option<u16>,
-    /// The node that it copies.
+    /// The node that this one replicates from.
     pub primary: Option<ClusterNodeId>,
     pub epoch: u64,
     pub failing: Failing,
     pub slots: Slots,
 }
 
-/// What a node thinks of another one.
+/// The failure flag that one Redis Cluster node has set for another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Failing {
     #[default]
     No,
-    /// It has been silent for `cluster-node-timeout` (`fail?`), or another node answers at its address (`noaddr`).
+    /// The node has been unreachable for `cluster-node-timeout` (`fail?`), or a different node
+    /// answers at its address (`noaddr`).
     Suspected,
-    /// A majority of the primaries agrees (`fail`).
+    /// A majority of the primaries agrees that the node is down (`fail`).
     Failed,
 }
 
-/// The settings that matter here; `None` where the node does not show them.
+/// The Redis Cluster settings that cfgserver depends on. A field is `None` if the node does not
+/// report it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSettings {
     /// `cluster-node-timeout`
@@ -108,7 +112,7 @@ pub struct ClusterSettings {
 }
 
 impl ClusterView {
-    /// The line of any node, its own included.
+    /// Returns the `CLUSTER NODES` line for `id`, which may be the reporting node itself.
     pub fn line(&self, id: &ClusterNodeId) -> Option<&NodeLine> {
         if *id == self.id {
             Some(&self.own)
@@ -121,11 +125,12 @@ impl ClusterView {
         std::iter::once((&self.id, &self.own)).chain(&self.others)
     }
 
+    /// Returns the slots that this node is importing or migrating.
     pub fn open(&self) -> Slots {
         Slots::of(self.marks.keys().copied())
     }
 
-    /// Whether it knows an owner of any slot.
+    /// Whether any slot has an owner in this view.
     pub fn knows_slots(&self) -> bool {
         self.lines().any(|(_, line)| !line.slots.is_empty())
     }

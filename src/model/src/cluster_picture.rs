@@ -1,83 +1,89 @@
-//! A Redis Cluster as one node of cfgserver sees it, from the answers of all its nodes. Volatile and local, never in the log.
+//! A snapshot of a Redis Cluster, assembled by one cfgserver node from the replies of all Redis
+//! nodes. Volatile and local; never written to the Raft log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Address, Age, ClusterNodeId, InstanceInfo, Instant, NodeAnswers, NotableSlots, Role, ShardNumber, Slots};
 
+/// The observed topology and health of a Redis Cluster at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterPicture {
     pub at: Instant,
     pub nodes: BTreeMap<ClusterNodeId, PictureNode>,
     pub shards: BTreeMap<ShardNumber, Shard>,
-    /// No node has these slots.
+    /// Slots that have no owner.
     pub uncovered: Slots,
-    /// Several nodes that answer claim these slots.
+    /// Slots claimed by more than one reachable node.
     pub disputed: Slots,
-    /// A primary imports these slots or gives them away.
+    /// Slots that a primary is importing or migrating.
     pub open: Slots,
-    /// Nodes that lack a node, or name another owner of a slot than the owner does.
+    /// Nodes whose view lacks a node, or disagrees with a slot's owner about who owns it.
     pub disagreeing: BTreeSet<ClusterNodeId>,
-    /// For how long there have been such nodes.
+    /// How long `disagreeing` has been non-empty.
     pub disagree_ms: Age,
-    /// For how long the first of these slots has been open.
+    /// How long the first of the `open` slots has been open.
     pub open_ms: Age,
-    /// How long ago another program was last seen moving slots.
+    /// Time since another tool was last observed migrating slots.
     pub others_migrated_ms: Option<Age>,
     /// The largest and the hottest slot of each primary.
     pub notable: BTreeMap<ClusterNodeId, NotableSlots>,
-    /// What answers at the addresses of spares and of retired nodes, or why nothing does.
+    /// Replies from the addresses of spares and retired nodes, or the reason why there is no reply.
     pub outside: BTreeMap<Address, Result<Arc<NodeAnswers>, Arc<str>>>,
-    /// Spares that cannot get the logins of the primaries, each with the reason.
+    /// Spares that cannot be given the primaries' ACL users, each with the reason.
     pub unadmitted: BTreeMap<Address, String>,
     /// The longest `cluster-node-timeout` of its nodes.
     pub node_timeout_ms: Age,
-    /// What the next step waits for. Only the leader knows that.
+    /// The conditions that block the next step. Known only on the leader.
     pub waits: Vec<String>,
-    /// For how long no step was taken while something waits.
+    /// How long work has been blocked without a step being taken.
     pub waits_ms: Age,
 }
 
+/// One node of a Redis Cluster snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PictureNode {
     pub address: Address,
     pub presence: Presence,
     pub shard: Option<ShardNumber>,
-    /// Its slots: by its own word if it answers, else by that of the others.
+    /// The node's slots: as it reports them if reachable, otherwise as the other nodes report them.
     pub slots: Slots,
-    /// Its last answers, also while it is silent.
+    /// The node's latest replies, retained while it is unreachable.
     pub last: Option<Arc<NodeAnswers>>,
-    /// It was seen in its present role, and with the present primary of its shard, for so long.
+    /// How long the node has been observed in its current role and with its shard's current
+    /// primary.
     pub role_ms: Age,
-    /// Another node takes it for failed.
+    /// Whether another node flags this one as failing.
     pub is_suspected: bool,
 }
 
-/// Whether a node answers.
+/// Whether a Redis Cluster node replies to cfgserver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Presence {
     Up,
-    /// It has not answered for so long, and the other nodes have not given it up.
+    /// The node has not replied for this long, but the other nodes do not consider it failed.
     Silent(Age),
-    /// It has not answered for so long, and the other nodes agree.
+    /// The node has not replied for this long, and the other nodes agree that it is down.
     Down(Age),
-    /// It replies, but refuses the questions or answers what cannot be read.
+    /// The node replies, but rejects the queries or sends replies that cannot be parsed.
     Unknown(Arc<str>),
 }
 
+/// A Redis Cluster primary and its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shard {
     pub primary: ClusterNodeId,
-    /// Its other nodes, also those that are down.
+    /// The shard's other nodes, including those that are down.
     pub replicas: Vec<ClusterNodeId>,
 }
 
 impl PictureNode {
-    /// Its answers, while it gives any.
+    /// Returns the node's latest replies, or `None` unless it is up.
     pub fn answers(&self) -> Option<&NodeAnswers> {
         self.last.as_deref().filter(|_| self.is_up())
     }
 
+    /// Returns the node's latest INFO, or `None` unless it is up.
     pub fn facts(&self) -> Option<&InstanceInfo> {
         self.answers().map(|answers| answers.facts.as_ref())
     }
@@ -93,7 +99,7 @@ impl PictureNode {
         }
     }
 
-    /// For how long it has not answered.
+    /// Returns how long the node has not replied, or `None` if it replies.
     pub fn missing_ms(&self) -> Option<Age> {
         match self.presence {
             Presence::Silent(ms) | Presence::Down(ms) => Some(ms),
@@ -101,7 +107,7 @@ impl PictureNode {
         }
     }
 
-    /// Whether it has the data of `primary`, and gets what is written there.
+    /// Whether this node is a replica that has the data of `primary` and receives its writes.
     pub fn copies(&self, primary: &Self) -> bool {
         let Some((own, its)) = self.facts().zip(primary.facts()) else {
             return false;
@@ -117,7 +123,7 @@ impl ClusterPicture {
         self.nodes.iter().find(|(_, node)| node.address == address)
     }
 
-    /// The nodes that answer, with their answers.
+    /// Returns the nodes that are up, with their replies.
     pub fn answering(&self) -> impl Iterator<Item = (&PictureNode, &NodeAnswers)> {
         self.nodes.values().filter_map(|node| Some((node, node.answers()?)))
     }
@@ -148,25 +154,27 @@ impl ClusterPicture {
             .filter(move |(_, node)| primary.is_some_and(|(_, primary)| node.copies(primary)))
     }
 
-    /// Whether more than half of the primaries are left without those that `is_away` selects.
+    /// Whether more than half of the primaries remain after excluding those selected by `is_away`.
     pub fn has_majority_without(&self, is_away: impl Fn(ShardNumber, &PictureNode) -> bool) -> bool {
         let left = self.primaries().filter(|(shard, _, node)| !is_away(*shard, node));
         left.count() > self.shards.len() / 2
     }
 
-    /// Whether the primaries that are not known to be down can elect another one.
+    /// Whether the primaries not known to be down form a majority, and so can elect a new primary.
     pub fn has_majority(&self) -> bool {
         self.has_majority_without(|_, node| node.down_ms().is_some())
     }
 
-    /// A node of which it is not known whether it works. Nothing is repaired then.
+    /// Returns a node that is neither up nor confirmed down. No repairs are made while there is
+    /// one.
     pub fn unknown_node(&self) -> Option<&PictureNode> {
         self.nodes
             .values()
             .find(|node| !node.is_up() && node.down_ms().is_none())
     }
 
-    /// Whether all nodes answer and agree, and all replicas are in sync.
+    /// Whether all nodes are up and agree, every slot has exactly one owner, and all replicas are
+    /// in sync.
     pub fn is_calm(&self) -> bool {
         let is_whole = |(number, shard): (&ShardNumber, &Shard)| self.copies(*number).count() == shard.replicas.len();
         let is_served = self.uncovered.is_empty() && self.disputed.is_empty() && self.disagreeing.is_empty();

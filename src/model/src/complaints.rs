@@ -1,22 +1,23 @@
-//! What is wrong with a node, as it says itself. Nodes tell each other, so that each can say it of all.
+//! Health warnings that a node reports about itself. Nodes exchange them, so that any node can
+//! report on all.
 
 use serde::{Deserialize, Serialize};
 
-/// An alert fires for the same reasons.
+/// A node's self-reported health problems. Alerts fire on the same conditions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Complaints {
-    /// It has not answered lookups for a while.
+    /// The node has not been serving lookups for a while.
     pub not_ready: bool,
-    /// It stands still again and again.
+    /// The node stalls repeatedly.
     pub stalls: bool,
-    /// Its disk is nearly full.
+    /// The node's disk is nearly full.
     pub little_space: bool,
     /// A certificate has expired, or will soon.
     pub certificate: bool,
     pub many_clients: bool,
-    /// It has disconnected subscribers that did not read their events.
+    /// The node has disconnected subscribers that did not read their events.
     pub slow_subscribers: bool,
-    /// Many wrong passwords.
+    /// Many authentication attempts have failed.
     pub denied_logins: bool,
 }

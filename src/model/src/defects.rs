@@ -1,8 +1,10 @@
-//! Seeded defects: a test build switches on one at a time, to prove that the simulators find it.
+//! Seeded defects for mutation testing: a test build enables one at a time, to prove that the
+//! simulators detect it.
 //!
 //! In every other build [`is_on`] is a constant `false`.
 
 listed_enum! {
+    /// A deliberate bug that a test build can enable.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     #[repr(u8)]
     pub enum Mutation {
@@ -22,15 +24,15 @@ listed_enum! {
         OrderAfterLease,
         /// A repair does not check the primary first.
         CarelessRepair,
-        /// A member stays marked as in sync although its data has another lineage.
+        /// A member stays marked as in sync although its data has a different lineage.
         SyncedForEver,
         /// An address that was pushed to a subscriber is not recorded as sent.
         RepeatedSwitch,
-        /// A stall of the node counts as silence of the instances.
+        /// A stall of the node counts as time in which the instances were unreachable.
         StallJudged,
         /// An empty node forms a cluster without the nodes that have data.
         EmptyNodeFounds,
-        /// Offsets are compared before the writes of the old primary are paused.
+        /// Offsets are compared before writes on the old primary are paused.
         UnpausedOffsets,
         /// The brake on flapping waits from the start of the leadership, not from the last switch.
         BrakeOfLeader,
@@ -46,7 +48,8 @@ listed_enum! {
         PriorityZeroChosen,
         /// The replica with the smallest run id is promoted, however little data it has.
         OffsetIgnored,
-        /// A node that is started on an older copy of its data does not compare it with what its peers remember.
+        /// A node started from an outdated copy of its data directory does not check it against
+        /// what its peers remember.
         OlderCopyServes,
         /// A node that was restarted votes at once, although a leader may rely on what it promised before.
         VotesAtOnce,
@@ -54,9 +57,10 @@ listed_enum! {
         LateVoteDropped,
         /// Log entries are acknowledged before they are on the disk.
         AcknowledgedUnsynced,
-        /// An answer that takes longer than a heartbeat's interval is dropped, as openraft does by itself.
+        /// A reply that takes longer than the heartbeat interval is dropped, as openraft does by
+        /// default.
         SlowAnswersDropped,
-        /// The document that proxies route by stays as it was when a primary gets another address.
+        /// The topology document for proxies is not updated when a primary's address changes.
         TopologyKept,
         /// A server of a pool is named after the address of its primary, so that a switch moves keys.
         ServerNamedByAddress,
@@ -64,15 +68,15 @@ listed_enum! {
         LastCopyDrained,
         /// Planned work does not wait while it is paused.
         PlannedWorkNeverWaits,
-        /// Planned work moves primaries without holding their writes back.
+        /// Planned work moves primaries without pausing their writes.
         PlannedMoveLosesWrites,
         /// A drain does not end although its host is back.
         DrainForgotten,
-        /// An instance that joins loses its data although no operator gave that up.
+        /// A joining instance loses its data although no operator allowed it to be discarded.
         JoinsWithOtherData,
-        /// An instance becomes a member while it still copies.
+        /// An instance becomes a member while its full resync is still running.
         JoinsBeforeItsCopy,
-        /// An instance becomes a member with a copy of data that is not known to be the group's.
+        /// An instance becomes a member after syncing data that is not known to be the group's.
         JoinsWithAnyCopy,
         /// Instances leave although others are not in sync.
         LeavesTheLastCopy,
@@ -86,11 +90,11 @@ listed_enum! {
         OldSnapshotStays,
         /// Planned work does not wait for proxies that use a former primary.
         ProxiesLeftBehind,
-        /// A keeper goes on behind a new primary with what that does not have.
+        /// After a switch, a keeper retains writes that the new primary does not have.
         KeeperKeepsAll,
         /// The primary of a shard moves to a replica that was the primary less than four timeouts ago.
         ShardMovesBackTooSoon,
-        /// The primary of a shard moves less than two timeouts after it became that.
+        /// The primary of a shard moves less than two timeouts after it was promoted.
         ShardMovesOnTooSoon,
         /// The next promotion in a Redis Cluster does not wait for the end of the last one.
         ShardsMoveTogether,
@@ -108,17 +112,17 @@ listed_enum! {
         BatchesComeBack,
         /// A write of the follower is not compared with the writes of the decider that are on their way to it.
         CrossingWritesUnnoticed,
-        /// The follower's writes in flight do not run again behind a copy.
+        /// The follower's in-flight writes are not replayed after a key is copied to it.
         CopyHidesWrites,
-        /// A new relay takes it that the last one knew all conflicts.
+        /// A new relay assumes that its predecessor knew of all conflicts.
         RestartTrustsLastRelay,
-        /// A batch that a new decider has in part is sent again as a whole.
+        /// A batch that a new decider has partly applied is resent in full.
         PartOfBatchSentAgain,
-        /// A write that was held up replaces a younger one.
+        /// A delayed write overwrites a newer one.
         OlderWriteWins,
-        /// An expiry is passed on as a deletion.
+        /// A key expiry is relayed as a deletion.
         ExpiryPassedOn,
-        /// A decider that has lost its mark goes on deciding.
+        /// A decider that has lost its mark continues to act as the decider.
         CopiedFromEmptySide,
     }
 }
@@ -126,7 +130,7 @@ listed_enum! {
 #[cfg(feature = "mutations")]
 static ON: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
 
-/// Switches one defect on for the whole process, and all others off.
+/// Enables one defect for the whole process and disables all others.
 #[cfg(feature = "mutations")]
 pub fn switch(mutation: Option<Mutation>) {
     let number = mutation.map_or(0, |mutation| mutation as u8);

@@ -1,4 +1,4 @@
-//! A host that is drained: its primaries are elsewhere while it is rebooted.
+//! Host drains: moving primaries off a host so that it can be rebooted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,55 +7,59 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Address, GroupId, Revision, RunId, Timestamp};
 
+/// The replicated record of one host's drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
-    /// The revision of its last change. A step that was planned on an earlier one is refused.
+    /// Revision of the last change to this record. A step planned against an earlier revision is
+    /// rejected.
     pub version: Revision,
     pub since: Timestamp,
     /// When the host is expected back, by the wall clock.
     pub until: Timestamp,
     pub reason: Arc<str>,
-    /// How far it is.
+    /// The current stage.
     pub stage: DrainStage,
-    /// Groups whose primary cannot move are left as they are: the host must not be rebooted then.
+    /// Skip groups whose primary cannot move. The host must then not be rebooted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partly: bool,
-    /// Primaries older than Redis 6.2 may lose their last writes when they move.
+    /// Allow primaries older than Redis 6.2 to lose their last writes when they move.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub write_loss: bool,
     /// Proxies that no step waits for.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub ignored_proxies: BTreeSet<String>,
-    /// The primaries that the host had when the drain began, and has not got back.
+    /// The primaries that the host had when the drain began and that have not moved back yet.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub primaries: BTreeMap<GroupId, TakenPrimary>,
 }
 
-/// A primary that moves away from a drained host, and back at the end.
+/// A primary that is moved off a drained host, and moved back when the drain ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakenPrimary {
     pub address: Address,
-    /// The revision at which it was the primary. Where several drained hosts had the same group, the first one gets it back.
+    /// The revision at which this instance was the primary. If several drained hosts held the same
+    /// group's primary, the earliest gets it back.
     pub at: Revision,
 }
 
-/// How far a drain is.
+/// The stage of a drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DrainStage {
-    /// The primaries move away.
+    /// Primaries are being moved off the host.
     Moving,
     /// The host may be rebooted.
     Ready {
-        /// The processes that ran there then: others show that the host was rebooted.
+        /// Run ids of the host's instances when it became ready. Different run ids show that it was
+        /// rebooted.
         processes: BTreeMap<Address, Option<RunId>>,
     },
-    /// The drain is over; the host gets its primaries back.
+    /// The drain has ended; primaries are moving back to the host.
     Returning,
 }
 
 impl Drain {
-    /// Whether the host is to have no primary now.
+    /// Whether the host must currently hold no primaries.
     pub fn is_in_force(&self) -> bool {
         self.stage != DrainStage::Returning
     }

@@ -1,11 +1,11 @@
-//! The address or host name of an instance, as clients get it.
+//! The address or host name under which an instance is advertised to clients.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::{Address, AddressError, Group, HostName};
 
-/// Whether clients get IP addresses or host names.
+/// Whether instances are advertised to clients by IP address or by host name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Naming {
     #[default]
@@ -14,8 +14,9 @@ pub enum Naming {
     Names,
 }
 
-/// The endpoint of an instance as clients get it: its host name if it has one and names are used, else its address. Two
-/// endpoints with the same host name are equal, also if the instance has moved.
+/// An instance as advertised to clients: by host name if it has one and names are enabled,
+/// otherwise by address. Two endpoints with the same host name and port are equal even if the IP
+/// address has changed.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     pub address: Address,
@@ -24,14 +25,15 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// A host name that is not resolved yet.
+    /// Creates an endpoint for a host name that has not been resolved yet.
     pub fn named(host: HostName, port: u16) -> Self {
         let address = Address::unresolved(host.as_str(), port);
         let host = Some(host);
         Self { address, host }
     }
 
-    /// The address that is meant in a group: the one given, or that of the member with this name.
+    /// Resolves this endpoint within `group`: the address of the member with this host name, or the
+    /// endpoint's own address if it has no name.
     pub fn address_in(&self, group: &Group) -> Option<Address> {
         match &self.host {
             Some(host) => group.member_named(host, self.address.port),
@@ -39,12 +41,12 @@ impl Endpoint {
         }
     }
 
-    /// The same place without a host name, for clients that accept IP addresses only.
+    /// Returns this endpoint without its host name, for clients that accept only IP addresses.
     pub fn by_address(&self) -> Self {
         self.address.into()
     }
 
-    /// The host as clients get it.
+    /// Returns the host name, or else the IP address, as sent to clients.
     pub fn host(&self) -> String {
         match &self.host {
             Some(host) => host.to_string(),

@@ -1,4 +1,4 @@
-//! Events that subscribers receive. `sentinel::events` renders them; nothing else knows their bytes.
+//! Pub/Sub events for subscribers. Only `sentinel::events` knows their wire format.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// An observation of this node.
+    /// Creates an event for a local observation that does not come from the Raft log.
     pub fn seen_here(group: Option<GroupId>, kind: EventKind) -> Self {
         let revision = None;
         Self { revision, group, kind }
@@ -42,7 +42,7 @@ pub enum InstanceRef {
     },
 }
 
-/// What happened. The comment of each kind is its channel.
+/// The type and payload of an event. Each variant's comment gives its Pub/Sub channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EventKind {
     /// `+monitor`
@@ -123,9 +123,9 @@ pub enum EventKind {
     NodeMoved {
         primary: InstanceRef,
         my_id: MyId,
-        /// Its host now.
+        /// The node's new host.
         host: Arc<str>,
-        /// Its port now.
+        /// The node's new port.
         port: Arc<str>,
     },
     /// `+reboot`
@@ -133,38 +133,40 @@ pub enum EventKind {
     /// `+role-change` (`agrees`) or `-role-change`
     RoleChange {
         instance: InstanceRef,
-        /// It now reports `role:master`.
+        /// Whether the instance now reports `role:master`.
         to_primary: bool,
-        /// The new role is that of the replicated state.
+        /// Whether the new role matches the replicated state.
         agrees: bool,
     },
     /// `+convert-to-slave`
     ConvertToReplica(InstanceRef),
     /// `+fix-slave-config`
     FixReplica(InstanceRef),
-    /// `+lost-writes`: an instance had writes alone, or may have had, when it became a replica.
+    /// `+lost-writes`: an instance had, or may have had, unreplicated writes when it became a
+    /// replica.
     LostWrites { instance: InstanceRef, loss: Loss },
-    /// `-script-error`: a script failed for good, or could not be started.
+    /// `-script-error`: a script failed permanently, or could not be started.
     ScriptError {
         path: Arc<str>,
-        /// The signal that ended it; 0 for none, 99 when no process could be made.
+        /// The signal that killed the script; 0 for none, 99 if the process could not be spawned.
         signal: i32,
         /// Its exit code; 0 after a signal.
         code: i32,
     },
     /// `-script-timeout`: a script ran for too long and is killed.
     ScriptTimeout { path: Arc<str>, process: u32 },
-    /// `+topology`: the document that proxies route by has a new version. Sentinel has no pools.
+    /// `+topology`: a pool's topology document, which proxies route by, has a new version. Not a
+    /// Sentinel event.
     Topology { pool: Arc<str>, version: Revision },
-    /// `+reads`: other replicas may serve reads of a pool.
+    /// `+reads`: the set of replicas that may serve a pool's reads has changed.
     Reads {
         pool: Arc<str>,
-        /// The version of what may serve reads.
+        /// Version of the set of read replicas.
         version: Revision,
     },
     /// `+tilt` (this node stalled) or `-tilt`
     Tilt {
-        /// Entered, not exited.
+        /// `true` for `+tilt`, `false` for `-tilt`.
         entered: bool,
     },
 }

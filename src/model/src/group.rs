@@ -12,18 +12,18 @@ use crate::{
     Switch, Timestamp, VoteKey,
 };
 
-/// One monitored name with its replicated state.
+/// The replicated state of one monitored primary and its replicas (a Sentinel "master").
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
     /// Id of the group, never reused.
     pub id: GroupId,
-    /// The name that clients ask for.
+    /// The name by which clients look up the group.
     pub name: GroupName,
     /// Arguments of the first MONITOR: a MONITOR that repeats them is answered with OK.
     pub monitored: Monitored,
-    /// Settings, with the inherited ones.
+    /// Effective settings, including inherited ones.
     pub config: GroupConfig,
-    /// Which of them are its own, and what is wanted of its Redis instances.
+    /// Which settings the group overrides, and the desired Redis configuration of its instances.
     #[serde(default, skip_serializing_if = "GroupOwn::is_unknown")]
     pub own: GroupOwn,
     /// The current primary: the address that clients get.
@@ -33,15 +33,18 @@ pub struct Group {
     /// Host names of members. A member moves when its name resolves to another address.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts: BTreeMap<Address, HostName>,
-    /// Further addresses at which the process of a member answers, each with the address of that member.
+    /// Alias addresses at which a member's process also answers, each mapped to that member's
+    /// canonical address.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub other_addresses: BTreeMap<Address, Address>,
-    /// Epoch of the last failover that was opened. Every new one takes the next number, also after an abort.
+    /// Epoch of the most recently started failover. Each new failover takes the next number, even
+    /// after an abort.
     pub epoch: Epoch,
     /// Epoch of the last completed switch.
     pub config_epoch: Epoch,
+    /// The failover in progress, if any.
     pub failover: Option<Failover>,
-    /// The primary is down by agreement of enough nodes (Sentinel's ODOWN).
+    /// Set while enough nodes agree that the primary is down (Sentinel's ODOWN).
     pub outage: Option<Outage>,
     /// The recent switches, oldest first, at most [`Group::SWITCHES_MAX`].
     pub switches: Vec<Switch>,
@@ -50,32 +53,36 @@ pub struct Group {
     pub histories: Vec<Arc<str>>,
     /// Why the last attempt ended without a switch; cleared by the next switch.
     pub abort: Option<Abort>,
-    /// In each region without the primary, the replica that the others there copy. The data crosses the link between the regions
-    /// once.
+    /// For each remote region, the replica from which the others in that region replicate, so that
+    /// data crosses the inter-region link only once.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub bridges: BTreeSet<Address>,
-    /// The keeper that passes the writes of the primary on to other regions; `None`: replicas there copy the primary itself.
+    /// The keeper that forwards the primary's writes to other regions. If `None`, replicas there
+    /// replicate from the primary directly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keeper: Option<Address>,
-    /// Candidates of failovers that were given up, and primaries that had stepped down for one, with the time: the order that makes
-    /// them a primary may still take effect. Kept only where there are regions.
+    /// Candidates of aborted failovers, and primaries that had stepped down for one, with the time
+    /// of the abort. A delayed command to promote them may still take effect. Recorded only if
+    /// regions are configured.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub given_up: BTreeMap<Address, Timestamp>,
-    /// What the last switch has lost, once its former primary was met again.
+    /// The writes lost by the last switch, known once its former primary is reachable again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<Arc<LostWrites>>,
-    /// Where its primary is to be, if that is somewhere else.
+    /// The desired placement of the primary, if it should move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wish: Option<Arc<PrimaryWish>>,
-    /// The group is from a backup, and its primary has not been seen since: lookups do not name it.
+    /// The group was restored from a backup and its primary has not been observed since. Lookups do
+    /// not return that primary.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unproven: bool,
     /// The revision of the group's last change.
     pub version: Revision,
+    /// The revision at which the group was created.
     pub created: Revision,
 }
 
-/// The arguments of the MONITOR that created the group.
+/// The arguments of the `SENTINEL MONITOR` command that created the group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Monitored {
     /// Address as given, or what the host name resolved to then.
@@ -87,14 +94,14 @@ pub struct Monitored {
     pub quorum: u32,
 }
 
-/// Whether cfgserver acts on a group.
+/// Whether cfgserver manages a group or only observes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
     /// Fails over and repairs.
     #[default]
     Manage,
-    /// Sends no orders; adopts a switch that others made.
+    /// Sends no orders; adopts switches made by other tools.
     Observe,
 }
 
@@ -109,16 +116,18 @@ pub enum Identity {
     Strict,
 }
 
-/// An instance of the group, with the facts that a new leader needs, also after a power cut.
+/// The replicated record of one instance of a group. Holds what a new leader needs to know about
+/// it, even after a power failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Member {
-    /// The process that was seen last.
+    /// Run id of the most recently observed process.
     pub run_id: Option<RunId>,
+    /// The most recently recorded replication ids.
     pub lineage: Option<Lineage>,
     /// The instance was in sync with the data of this group, and its data still descends from that.
     pub synced: bool,
-    /// The instance had keys when it was last seen.
+    /// The instance had keys when it was last observed.
     pub non_empty: bool,
     /// Why the instance is quarantined: it is reported, and gets no orders.
     pub quarantine: Option<Quarantine>,
@@ -126,54 +135,59 @@ pub struct Member {
     /// master.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u32>,
-    /// The instance was found empty when the group was made from its instances, and has not been in sync yet. It is made a
-    /// replica at once, but only while it is empty: what it has was never data of the group.
+    /// The instance was empty when the group was created from its instances, and has not been in
+    /// sync yet. It is made a replica immediately, but only while it is still empty: any data that
+    /// it holds was never the group's.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub joining: bool,
-    /// What an operator has decided about its reads.
+    /// An operator's override of whether the instance serves reads.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reads: Option<ReadOverride>,
-    /// Why its data is older than that of the group, until it is in sync again. A primary has it while another one may have more.
+    /// Why the instance's data is stale; cleared once it is in sync again. Set on a primary while
+    /// another member may have newer data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub old: Option<OldCopy>,
-    /// It was promoted in another region by others than this cluster: what it has accepted since is nowhere else.
+    /// The instance was promoted in another region, and not by this cluster. Writes that it has
+    /// accepted since exist nowhere else.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub promoted: bool,
-    /// It has neither an append-only file nor save points: its data ends with its process.
+    /// The instance has neither AOF nor RDB save points, so its data is lost when its process
+    /// exits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ephemeral: bool,
 }
 
-/// Why the data of a replica is older than that of its group.
+/// Why a replica's data is older than its group's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OldCopy {
-    /// Its process was restarted, and has what the former one had saved: nobody knows how old that is.
+    /// The process restarted and loaded a dataset of unknown age from disk.
     Restarted,
-    /// It has received nothing since then, because it was cut off or detached, or is a former primary.
+    /// The instance has received no writes since this time, because it was partitioned or detached,
+    /// or is a former primary.
     Since(Timestamp),
 }
 
 impl Member {
-    /// Whether another process than that on record is at its address.
+    /// Whether the run id in `facts` differs from the recorded one.
     pub fn was_restarted(&self, facts: &InstanceInfo) -> bool {
         self.run_id.as_ref().is_some_and(|known| *known != facts.run_id)
     }
 
-    /// Whether the instance has a copy of the group's data that is kept up to date.
+    /// Whether the instance is recorded as in sync with the group and not stale.
     pub fn has_copy(&self) -> bool {
         self.synced && self.old.is_none()
     }
 }
 
-/// The replicated fact that a primary is down.
+/// The replicated record that enough nodes see a primary as down (Sentinel's ODOWN).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
-    /// When it was agreed.
+    /// When the quorum was reached.
     pub since: Timestamp,
     /// Down votes at that moment.
     pub votes: u32,
-    /// For how long the leader had had no sign of life of the primary then; `None`: unknown.
+    /// How long the primary had been unreachable from the leader at that moment, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<Age>,
 }
@@ -183,31 +197,32 @@ pub struct Outage {
 pub struct Failover {
     pub epoch: Epoch,
     pub kind: FailoverKind,
-    /// The replica to promote. One candidate per (group, epoch), for ever.
+    /// The replica to promote. Never changes for a given group and epoch.
     pub candidate: Address,
     /// The run id of the candidate when it was committed. Another process at that address is not the candidate.
     pub candidate_run_id: RunId,
     pub old_primary: Address,
-    /// Its run id, when known.
+    /// Run id of the old primary, if known.
     pub old_run_id: Option<RunId>,
     pub opened_at: Timestamp,
-    /// How far the failover is.
+    /// The current stage.
     pub stage: Stage,
-    /// The operator who asked for it.
+    /// The operator who requested the failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: By,
-    /// A coordinated failover that makes two groups out of one promotes this one as well.
+    /// A second replica to promote, when a coordinated failover splits one group into two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub twin: Option<Twin>,
 }
 
-/// The second candidate of a failover.
+/// The second replica promoted by a failover that splits a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Twin {
     pub address: Address,
     pub run_id: RunId,
 }
 
+/// The trigger of a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FailoverKind {
@@ -228,13 +243,14 @@ impl FailoverKind {
     }
 }
 
-/// How far a failover is. Committed, so that a new leader continues from here.
+/// The stage of a failover. Committed to the Raft log, so that a new leader can resume from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stage {
     /// The candidate is committed; the order to promote may have been sent.
     Promote,
-    /// A coordinated failover was given up: the old primary gets its role and its writes back, then the failover ends.
+    /// A coordinated failover was aborted: the old primary gets its role back and accepts writes
+    /// again, then the failover ends.
     Undo { fault: Fault },
     /// The switch is committed; the other instances are made replicas of the new primary.
     Reconfigure {
@@ -243,7 +259,7 @@ pub enum Stage {
     },
 }
 
-/// How far the reconfiguration of a replica is.
+/// Progress of repointing one replica at the new primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ReconfStep {
@@ -255,7 +271,7 @@ pub enum ReconfStep {
     InProgress,
     /// Its link to the new primary is up (`reconf_done`).
     Done,
-    /// Given up for this failover; a later repair reconfigures the replica.
+    /// Abandoned for this failover; a later repair reconfigures the replica.
     GivenUp,
 }
 
@@ -266,11 +282,11 @@ pub struct Abort {
     pub epoch: Epoch,
     pub at: Timestamp,
     pub fault: Fault,
-    /// Reason against each replica; filled for `NoGoodReplica`.
+    /// Why each replica was ineligible. Filled for `NoGoodReplica`.
     pub replicas: BTreeMap<Address, Arc<str>>,
 }
 
-/// Why a failover was given up.
+/// Why a failover was aborted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
@@ -287,7 +303,7 @@ pub enum Fault {
 }
 
 impl Failover {
-    /// The instances that are promoted.
+    /// Returns the instances to promote: the candidate, and the second one in a split.
     pub fn candidates(&self) -> impl Iterator<Item = (Address, &RunId)> {
         let twin = self.twin.iter().map(|twin| (twin.address, &twin.run_id));
         [(self.candidate, &self.candidate_run_id)].into_iter().chain(twin)
@@ -300,8 +316,8 @@ impl Failover {
 }
 
 impl Monitored {
-    /// Whether both MONITORs mean the same instance and quorum. Equal host names match wherever they resolve to, and
-    /// equal addresses match under any name.
+    /// Whether two `MONITOR` commands name the same instance and quorum. Equal host names match
+    /// whatever they resolve to, and equal addresses match under any name.
     pub fn same_as(&self, other: &Self) -> bool {
         let same_host = self.host.is_some() && self.host == other.host;
         let same_place = self.address == other.address || (same_host && self.address.port == other.address.port);
@@ -313,12 +329,12 @@ impl Group {
     /// How many switches a group remembers.
     pub const SWITCHES_MAX: usize = 32;
 
-    /// The recorded facts of the current primary.
+    /// Returns the member record of the current primary.
     pub fn primary_member(&self) -> Option<&Member> {
         self.members.get(&self.primary)
     }
 
-    /// The role of the member at an address.
+    /// Returns the role that the replicated state assigns to the member at `address`.
     pub fn recorded_role(&self, address: Address) -> Role {
         if self.counted_at(address) == self.primary {
             Role::Primary
@@ -339,7 +355,8 @@ impl Group {
         found.map(|(address, _)| *address)
     }
 
-    /// The offset up to which a primary knows that a replica has its data.
+    /// Returns the replication offset that `replica` has acknowledged, according to the INFO of
+    /// `primary`.
     pub fn acknowledged(&self, primary: &InstanceInfo, replica: Address) -> Option<u64> {
         let by_address = primary.replicas.iter().find(|line| line.address == replica);
         let is_named = |line: &&NamedReplica| self.member_named(&line.host, line.port) == Some(replica);
@@ -347,17 +364,18 @@ impl Group {
         by_address.map(|line| line.offset).or_else(by_name)
     }
 
-    /// The address of the member that answers at `address`.
+    /// Maps an alias address to its member's canonical address. Any other address is returned
+    /// unchanged.
     pub fn counted_at(&self, address: Address) -> Address {
         self.other_addresses.get(&address).copied().unwrap_or(address)
     }
 
-    /// Every address at which an instance of the group may answer.
+    /// Returns all member addresses, including aliases.
     pub fn addresses(&self) -> impl Iterator<Item = &Address> {
         self.members.keys().chain(self.other_addresses.keys())
     }
 
-    /// Whether an instance of the group may answer at `address`.
+    /// Whether `address` is a member's address or one of its aliases.
     pub fn has_address(&self, address: Address) -> bool {
         self.members.contains_key(&address) || self.other_addresses.contains_key(&address)
     }
@@ -369,7 +387,7 @@ impl Group {
             .filter(move |switch| self.replaced_by(switch) == member)
     }
 
-    /// The present address of the member that a switch replaced.
+    /// Returns the current address of the primary that `switch` replaced.
     pub fn replaced_by(&self, switch: &Switch) -> Address {
         let named = switch
             .from_host
@@ -378,14 +396,15 @@ impl Group {
         named.unwrap_or(switch.from)
     }
 
-    /// Whether a member has an address on one of these hosts.
+    /// Whether the member's address, or one of its aliases, has an IP selected by `is_meant`.
     pub fn is_on(&self, member: Address, is_meant: impl Fn(IpAddr) -> bool) -> bool {
         let others = self.other_addresses.iter().filter(|(_, its)| **its == member);
         is_meant(member.ip) || others.into_iter().any(|(other, _)| is_meant(other.ip))
     }
 
-    /// The facts with host names and further addresses of members replaced by the addresses at which these count; `None` when
-    /// there is nothing to replace.
+    /// Returns a copy of `facts` with members' host names and aliases replaced by their canonical
+    /// addresses, and a link to the keeper shown as one to the primary. Returns `None` if there is
+    /// nothing to replace.
     pub fn with_names_found(&self, facts: &InstanceInfo) -> Option<InstanceInfo> {
         if self.hosts.is_empty() && self.other_addresses.is_empty() && self.keeper.is_none() {
             return None;
@@ -422,8 +441,8 @@ impl Group {
         Some(facts)
     }
 
-    /// Adds a `slaveN:` line under the address at which the replica counts. A primary lists a replica twice while it has not
-    /// noticed that the former connection is gone.
+    /// Adds a `slaveN:` line under the replica's canonical address, merging duplicates. A primary
+    /// lists a replica twice until it notices that the old connection is gone.
     fn add_line(&self, facts: &mut InstanceInfo, line: ReplicaLine) {
         let address = self.counted_at(line.address);
         match facts.replicas.iter_mut().find(|known| known.address == address) {
@@ -442,13 +461,13 @@ impl Group {
         }
     }
 
-    /// The revision at which the primary got its address.
+    /// Returns the revision of the last switch, or of the group's creation if there was none.
     pub fn moved_at(&self) -> Revision {
         let switched = self.switches.last().map_or(0, |switch| switch.revision);
         self.created.max(switched)
     }
 
-    /// The place of a member as clients get it.
+    /// Returns a member's endpoint as advertised to clients.
     pub fn place(&self, address: Address, naming: Naming) -> Endpoint {
         let host = match naming {
             Naming::Addresses => None,
@@ -461,8 +480,9 @@ impl Group {
         self.place(self.primary, naming)
     }
 
-    /// The place of the primary as clients got it at `revision`; `None` if the group did not exist then. Before the
-    /// remembered switches it is the oldest remembered one.
+    /// Returns the primary's endpoint as advertised at `revision`, or `None` if the group did not
+    /// exist then. For a revision before the retained switches, returns the oldest retained
+    /// endpoint.
     pub fn primary_place_at(&self, revision: Revision, naming: Naming) -> Option<Endpoint> {
         if revision < self.created {
             return None;
@@ -479,7 +499,7 @@ impl Group {
     }
 }
 
-/// Why a broken candidate is given up, as the reason of an abort.
+/// Wraps the reason why a candidate failed as an abort reason.
 impl From<&str> for Fault {
     fn from(text: &str) -> Self {
         Self::Candidate(Arc::from(text))

@@ -13,8 +13,8 @@ use crate::{Automatic, FailoverRegion, Identity, Mode, Password, ReplicasListed,
 pub struct GroupConfig {
     /// Down votes that an automatic failover needs.
     pub quorum: u32,
-    /// Silence after which an instance is Down, in milliseconds, as it was set. [`GroupConfig::silence_ms`] is the
-    /// value in effect.
+    /// Configured time without a reply after which an instance is Down, in milliseconds.
+    /// [`GroupConfig::silence_ms`] returns the effective value.
     pub down_after_ms: u64,
     /// Upper bound, in milliseconds, of each waiting stage of a failover.
     pub failover_timeout_ms: u64,
@@ -25,15 +25,15 @@ pub struct GroupConfig {
     /// A primary whose process was restarted and that keeps answering LOADING for this long counts as Down;
     /// 0 turns it off.
     pub reboot_down_after_ms: u64,
-    /// Whether cfgserver acts, or only watches.
+    /// Whether cfgserver manages the group or only observes it.
     pub mode: Mode,
     /// How to treat an unknown run id.
     pub identity: Identity,
-    /// User name towards the instances; empty for the default user.
+    /// User name for authenticating to the instances; empty for the default user.
     pub auth_user: String,
-    /// Password towards the instances; empty for none.
+    /// Password for authenticating to the instances; empty for none.
     pub auth_pass: Password,
-    /// Renamed commands of the instances, by their usual names in lower case.
+    /// Commands renamed on the instances, keyed by their standard lowercase names.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub renamed: BTreeMap<String, String>,
     /// Program that is run for events; empty for none.
@@ -45,19 +45,19 @@ pub struct GroupConfig {
     /// Whether failovers and repairs are automatic.
     #[serde(skip_serializing_if = "is_default")]
     pub automatic: Automatic,
-    /// Whether the nodes speak TLS with the instances.
+    /// Whether the nodes connect to the instances over TLS.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub tls: bool,
     /// Name that the certificates of the instances must have; empty for any.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub tls_name: String,
-    /// Another password that the instances may have, while theirs is exchanged; empty for none.
+    /// A second password that the instances may have during a password rotation; empty for none.
     #[serde(skip_serializing_if = "Password::is_none")]
     pub other_auth_pass: Password,
     /// Whether an automatic failover may leave the region of the primary.
     #[serde(skip_serializing_if = "is_default")]
     pub failover_region: FailoverRegion,
-    /// Which replicas clients of Sentinel are shown.
+    /// Which replicas are listed to Sentinel clients.
     #[serde(skip_serializing_if = "is_default")]
     pub replicas_listed: ReplicasListed,
     /// How long a failover waits for an instance that may have more data than any candidate; `None`: until an operator decides.
@@ -74,16 +74,18 @@ impl GroupConfig {
     pub const ACCEPT_LOSS_AFTER_MS: u64 = 120_000;
     /// The smallest `down-after-milliseconds` that is accepted. A smaller number was probably meant as seconds.
     pub const DOWN_AFTER_MS_MIN: u64 = 10;
-    /// The shortest silence that counts as a failure: a busy machine may answer only every few tens of milliseconds.
+    /// The shortest time without a reply that counts as a failure. A busy machine may answer only
+    /// every few tens of milliseconds.
     pub const SILENCE_MS_MIN: u64 = 100;
 
-    /// Silence after which an instance is Down, in milliseconds: the setting, but at least
-    /// [`GroupConfig::SILENCE_MS_MIN`].
+    /// Returns the time without a reply after which an instance is Down, in milliseconds: the
+    /// setting, but at least [`GroupConfig::SILENCE_MS_MIN`].
     pub fn silence_ms(&self) -> u64 {
         self.down_after_ms.max(Self::SILENCE_MS_MIN)
     }
 
-    /// Why the group is left to its operators at `wall`; `None` if it is not.
+    /// Returns why cfgserver takes no automatic action on the group at wall-clock time `wall`, or
+    /// `None` if it does.
     pub fn left_alone(&self, wall: Timestamp) -> Option<LeftAlone> {
         match self.mode {
             Mode::Observe => Some(LeftAlone::Observed),
@@ -94,19 +96,20 @@ impl GroupConfig {
         }
     }
 
-    /// What a connection to an instance is made with: user, passwords, TLS and its name. With others it is made anew.
+    /// Returns the settings that a connection to an instance depends on: user, passwords, TLS flag
+    /// and TLS name. A change to any of them requires a reconnect.
     pub fn access(&self) -> (&str, [&Password; 2], bool, &str) {
         let passwords = [&self.auth_pass, &self.other_auth_pass];
         (&self.auth_user, passwords, self.tls, &self.tls_name)
     }
 }
 
-/// Why a group is left to its operators.
+/// Why cfgserver takes no automatic action on a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeftAlone {
-    /// In mode `observe` its instances get no orders.
+    /// The group is in `observe` mode, so its instances get no orders.
     Observed,
-    /// Only operators open failovers, and nothing is repaired.
+    /// Automatic failover is off: only operators start failovers, and nothing is repaired.
     FailoverOff(Automatic),
 }
 
@@ -149,13 +152,13 @@ pub enum Setting {
     FailoverTimeoutMs(u64),
     /// `parallel-syncs`
     ParallelSyncs(u32),
-    /// `refused-after-milliseconds` (own)
+    /// `refused-after-milliseconds` (cfgserver extension)
     RefusedAfterMs(u64),
     /// `master-reboot-down-after-period`
     RebootDownAfterMs(u64),
-    /// `mode` (own)
+    /// `mode` (cfgserver extension)
     Mode(Mode),
-    /// `identity` (own)
+    /// `identity` (cfgserver extension)
     Identity(Identity),
     /// `auth-user`
     AuthUser(String),
@@ -172,20 +175,20 @@ pub enum Setting {
     NotificationScript(String),
     /// `client-reconfig-script`
     ClientReconfigScript(String),
-    /// `failover` (own)
+    /// `failover` (cfgserver extension)
     Automatic(Automatic),
     /// `tls`
     Tls(bool),
     /// `tls-name`
     TlsName(String),
-    /// `other-auth-pass` (own)
+    /// `other-auth-pass` (cfgserver extension)
     OtherAuthPass(Password),
-    /// `failover-region` (own)
+    /// `failover-region` (cfgserver extension)
     FailoverRegion(FailoverRegion),
-    /// `replicas-listed` (own)
+    /// `replicas-listed` (cfgserver extension)
     ReplicasListed(ReplicasListed),
-    /// `accept-loss-after-milliseconds` (own); `None` is `never`.
+    /// `accept-loss-after-milliseconds` (cfgserver extension); `None` is `never`.
     AcceptLossAfterMs(Option<u64>),
-    /// The setting of this name is inherited again.
+    /// Removes the override of the named setting, so that it is inherited again.
     Inherit(Arc<str>),
 }

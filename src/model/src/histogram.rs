@@ -1,4 +1,4 @@
-//! Durations, counted by how long they are.
+//! A fixed-bucket histogram of durations.
 
 use crate::Age;
 
@@ -19,7 +19,8 @@ impl Histogram {
         self.sum_ms = self.sum_ms.saturating_add(ms);
     }
 
-    /// The upper bound of each bucket, and how many durations were not longer; `None`: the number of all.
+    /// Returns each bucket's upper bound and cumulative count. The last bound is `None` (infinity),
+    /// with the total count.
     pub fn cumulative(&self) -> impl Iterator<Item = (Option<Age>, u64)> {
         let bounds = BOUNDS_MS.iter().copied().map(Some).chain([None]);
         let mut count = 0;
@@ -29,7 +30,7 @@ impl Histogram {
         })
     }
 
-    /// All durations together.
+    /// Returns the sum of all observed durations.
     pub fn sum_ms(&self) -> Age {
         self.sum_ms
     }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// The host name of an instance, in lower case because case does not matter. Names are resolved outside `core`, and
-/// only a committed address counts.
+/// The host name of an instance, normalized to lowercase. Names are resolved outside the pure
+/// crates, and only the committed address is used for decisions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct HostName(Arc<str>);

@@ -21,7 +21,8 @@ pub struct HostPort {
 #[error("'{0}' is not HOST:PORT")]
 pub struct HostPortError(String);
 
-/// A text without what stands before the last `@`: addresses of Redis servers may have a password there.
+/// Replaces everything before the last `@` with `***`, because Redis addresses may carry a password
+/// there.
 pub fn without_login(text: &str) -> String {
     match text.rsplit_once('@') {
         Some((_, place)) => format!("***@{place}"),
@@ -31,10 +32,11 @@ pub fn without_login(text: &str) -> String {
 
 impl HostPort {
     const HOST_BYTES_MAX: usize = 253;
-    /// The port of nodes, unless another one is named. Sentinels have the same.
+    /// The default port of a node, the same as Sentinel's.
     pub const OF_NODES: u16 = 26_379;
 
-    /// Reads the address of a node as people type it. Without a port it is that of nodes, and an IPv6 address then needs no brackets.
+    /// Parses a node address as typed by a user. The port is optional; without one, an IPv6 address
+    /// needs no brackets.
     pub fn of_node(text: &str) -> Result<Self, HostPortError> {
         let port = Self::OF_NODES;
         if let Ok(ip) = text.parse::<Ipv6Addr>() {
@@ -97,7 +99,7 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// In configuration files.
+/// Parses the form used in configuration files, where the port is optional.
 impl TryFrom<String> for HostPort {
     type Error = HostPortError;
 

@@ -64,8 +64,8 @@ impl From<GroupName> for String {
     }
 }
 
-/// The run id of one Redis process (40 hex digits in every known version). A restart draws a new one. Servers that have
-/// none (Dragonfly) are known by a [substitute](RunId::substitute).
+/// The run id of one Redis process (40 hex digits in every known version). It changes on every
+/// restart. Servers without one (Dragonfly) are identified by a [substitute](RunId::substitute).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RunId(Arc<str>);
@@ -86,12 +86,12 @@ impl RunId {
         Self(format!("{SUBSTITUTE}{port}{process_id}").into())
     }
 
-    /// Whether this is a real run id, which no other process has.
+    /// Whether this is a real, unique run id rather than a substitute.
     pub fn is_drawn(&self) -> bool {
         !self.0.starts_with(SUBSTITUTE)
     }
 
-    /// The text itself, without a copy.
+    /// Returns the text as a shared string, without copying it.
     pub fn shared(&self) -> Arc<str> {
         self.0.clone()
     }
@@ -100,14 +100,15 @@ impl RunId {
 /// Prefix of substitutes. Run ids have no dash.
 const SUBSTITUTE: &str = "no-run-id-port-";
 
-/// Identifies a cluster of cfgserver nodes: 32 hex digits, drawn when the cluster is formed.
+/// Identifies a cluster of cfgserver nodes: 32 random hex digits, generated at bootstrap.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterId(pub Arc<str>);
 
 text_type!(ClusterId);
 
-/// The reply to `SENTINEL MYID`: 40 hex digits, drawn when the data directory is created, and never changed.
+/// The reply to `SENTINEL MYID`: 40 random hex digits, generated when the data directory is created
+/// and never changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct MyId(pub Arc<str>);

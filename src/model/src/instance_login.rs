@@ -1,11 +1,12 @@
-//! How a node logs in at an instance.
+//! Connection parameters and credentials for a Redis instance.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::{Address, GroupConfig};
 
-/// The address of an instance, its login and its renamed commands.
+/// Everything needed to connect to an instance: address, credentials, TLS name and renamed
+/// commands.
 #[derive(Clone, PartialEq, Eq)]
 pub struct InstanceLogin {
     pub address: Address,
@@ -13,16 +14,17 @@ pub struct InstanceLogin {
     pub user: String,
     /// Password; empty for none.
     pub password: String,
-    /// Another password that the instance may have, while it is exchanged; empty for none.
+    /// A second password that the instance may have during a password rotation; empty for none.
     pub other_password: String,
     /// Names of renamed commands, by the usual name in lower case.
     pub renamed: BTreeMap<String, String>,
-    /// The name that its certificate must have, empty for any; `None` for a connection without TLS.
+    /// The name that the instance's certificate must have, empty for any; `None` for a plaintext
+    /// connection.
     pub tls_name: Option<String>,
 }
 
 impl InstanceLogin {
-    /// The login of the nodes at an instance of a group with these settings.
+    /// Builds the connection parameters for an instance from its group's settings.
     pub fn new(address: Address, config: &GroupConfig) -> Self {
         Self {
             address,
@@ -34,7 +36,7 @@ impl InstanceLogin {
         }
     }
 
-    /// The same instance, with the login of another user; empty texts for none.
+    /// Replaces the credentials with those of another user. Empty strings mean none.
     #[must_use]
     pub fn as_user(self, user: &str, password: &str) -> Self {
         Self {
@@ -46,7 +48,7 @@ impl InstanceLogin {
     }
 }
 
-/// No password gets into a log.
+/// Omits the passwords, so that they never reach a log.
 impl fmt::Debug for InstanceLogin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("InstanceLogin")

@@ -1,26 +1,26 @@
-//! How many keys an instance had at places of its replication stream. At one place a primary and its replicas have the same keys,
-//! whenever each of them was asked.
+//! Samples of an instance's key count by replication offset. At the same offset a primary and its
+//! replicas hold the same keys, regardless of when each was queried.
 
 use std::sync::Arc;
 
 use crate::{Age, InstanceInfo, Instant};
 
-/// Places that are kept, the last ones.
+/// Number of most recent samples that are kept.
 const PLACES_MAX: usize = 8;
 const EVERY_MS: Age = 2_000;
 
-/// How many keys an instance had at one place of its stream.
+/// An instance's key counts at one replication offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyCount {
     pub offset: u64,
     pub keys: u64,
-    /// How many of them expire.
+    /// Number of keys with a TTL.
     pub volatile_keys: u64,
     /// How many keys the process had evicted by then.
     pub evicted_keys: u64,
 }
 
-/// The key counts of the present stream of an instance, the oldest first.
+/// Recent key count samples for an instance's current replication id, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyCounts {
     replid: Option<Arc<str>>,
@@ -29,12 +29,13 @@ pub struct KeyCounts {
 }
 
 impl KeyCount {
-    /// What an INFO shows; `None` while the data is incomplete, or has no place in a stream.
+    /// Takes a sample from an INFO reply. Returns `None` while the dataset is incomplete or has no
+    /// replication offset.
     pub fn of(facts: &InstanceInfo) -> Option<Self> {
         (!facts.is_copying() && facts.offset() > InstanceInfo::NO_OFFSET).then(|| Self::shown(facts))
     }
 
-    /// The numbers of an INFO, whether or not they can be compared.
+    /// Takes a sample from an INFO reply without checking that it is comparable.
     pub fn shown(facts: &InstanceInfo) -> Self {
         Self {
             offset: facts.offset(),
@@ -46,7 +47,7 @@ impl KeyCount {
 }
 
 impl KeyCounts {
-    /// Whether an INFO shows something to [note](Self::note).
+    /// Whether an INFO reply has a new sample to [record](Self::note).
     pub fn lacks(&self, facts: &InstanceInfo, now: Instant) -> bool {
         let replid = facts.lineage.as_ref().map(|lineage| &lineage.replid);
         let Some(count) = KeyCount::of(facts).filter(|_| replid.is_some()) else {
@@ -56,8 +57,9 @@ impl KeyCounts {
         is_due || replid != self.replid.as_ref()
     }
 
-    /// Adds what an INFO shows, and returns the counts of another stream that it had before. A place that is known has its last
-    /// count: after the end of a stream nothing older is forgotten.
+    /// Records a sample from an INFO reply. If the replication id has changed, returns the samples
+    /// of the previous one. A sample at a known offset replaces the earlier one, so an idle stream
+    /// does not evict older samples.
     pub fn note(&mut self, facts: &InstanceInfo, now: Instant) -> Option<Self> {
         let lineage = facts.lineage.as_ref()?;
         let count = KeyCount::of(facts)?;
@@ -85,7 +87,8 @@ impl KeyCounts {
         &self.places
     }
 
-    /// The counts of a stream, the oldest first.
+    /// Returns the samples for `replid`, oldest first; empty if it is not the current replication
+    /// id.
     pub fn of_stream(&self, replid: &str) -> &[KeyCount] {
         match self.replid.as_deref() == Some(replid) {
             true => &self.places,

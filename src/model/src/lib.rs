@@ -144,7 +144,8 @@ pub use timeline::{Position, Relation, Timelines};
 pub use value_change::ValueChange;
 pub use write_refusal::WriteRefusal;
 
-/// Records leave out fields that have their default.
+/// Whether `value` is the default. Used with `skip_serializing_if` to omit default fields from
+/// records.
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

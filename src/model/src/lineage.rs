@@ -1,4 +1,5 @@
-//! Replication ids: they say which data set an instance has, and which ones a group had.
+//! Replication ids, which identify the dataset that an instance holds and those that a group has
+//! held.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ impl Lineage {
 }
 
 impl Group {
-    /// So many former ids are kept. Each restart and each switch draws a new one.
+    /// Number of former replication ids that are kept. Every restart and every switch generates a
+    /// new one.
     const HISTORIES_MAX: usize = 16;
 
     /// The recorded replication ids of the primary.
@@ -36,7 +38,8 @@ impl Group {
         self.primary_member()?.lineage.as_ref()
     }
 
-    /// Whether the data of an instance descends from a timeline that the primary is on, or was.
+    /// Whether an instance's data descends from one of the primary's current or former replication
+    /// ids.
     pub fn has_history_of(&self, facts: &InstanceInfo) -> bool {
         let present = self.primary_lineage().into_iter().flat_map(Lineage::ids);
         let left = self
@@ -47,7 +50,8 @@ impl Group {
         known.any(|id| facts.lineage.iter().flat_map(Lineage::ids).any(|its| its == id))
     }
 
-    /// Keeps the former ids of `before`, and those that its primary had on record and has not now.
+    /// Carries over the former replication ids of `before`, and adds the ids that its primary had
+    /// and this group's primary no longer has.
     pub fn keep_histories(&mut self, before: &Self) {
         if self.histories != before.histories {
             // One entry of the log may put a group twice, each time from what it was before.

@@ -1,12 +1,14 @@
-//! Who may log in at an instance. Redis does not replicate its users: a replica that lacks one refuses clients after a failover.
+//! The ACL users of a Redis instance. Redis does not replicate users, so a replica that lacks one
+//! rejects its clients after a failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Stands for the passwords of a user that needs none.
+/// Stored in place of password hashes for a user that needs no password.
 const NO_PASSWORD: &str = "nopass";
 
-/// The users that may log in, each with the hashes of its passwords. Its `Debug` form has only their number.
+/// The users that can authenticate to a Redis instance, each with its password hashes. `Debug`
+/// shows only their number.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Logins(BTreeMap<String, BTreeSet<String>>);
 
@@ -17,10 +19,10 @@ impl fmt::Debug for Logins {
 }
 
 impl Logins {
-    /// The user of clients that name none.
+    /// The user of clients that give no user name.
     pub const DEFAULT_USER: &str = "default";
 
-    /// Reads the lines of `ACL LIST`: `user NAME on #HASH RULES`.
+    /// Parses the lines of `ACL LIST`: `user NAME on #HASH RULES`.
     pub fn read<'a>(lines: impl IntoIterator<Item = &'a str>) -> Self {
         let user = |line: &'a str| {
             let (name, rules) = line.strip_prefix("user ")?.split_once(' ')?;
@@ -34,13 +36,13 @@ impl Logins {
         Self(lines.into_iter().filter_map(user).collect())
     }
 
-    /// Whether clients that do not log in are served.
+    /// Whether the instance serves clients that do not authenticate.
     pub fn let_everybody_in(&self) -> bool {
         let default = self.0.get(Self::DEFAULT_USER);
         default.is_some_and(|passwords| passwords.contains(NO_PASSWORD))
     }
 
-    /// The users that can log in at the other instance, and not here with the same password.
+    /// Returns the users of `other` that cannot authenticate here with the same passwords.
     pub fn lacks<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
         let may_log_in = |(name, passwords): &(&String, &BTreeSet<String>)| {
             let own = self.0.get(*name);

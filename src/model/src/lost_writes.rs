@@ -1,4 +1,4 @@
-//! What a switch has lost: writes that a former primary had alone when it became a replica.
+//! Writes lost in a switch: those that only the former primary had when it became a replica.
 
 use std::sync::Arc;
 
@@ -6,63 +6,66 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Address, InstanceInfo, NodeId, Revision, RunId, Timestamp};
 
-/// Where two histories part: a new primary goes on under another replication id than the former one.
+/// The point at which a new primary's replication history diverges from its predecessor's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fork {
-    /// The replication id of both up to there.
+    /// The replication id that both shared up to this point.
     pub replid: Arc<str>,
     /// Offset of the first byte that they do not share.
     pub first: u64,
 }
 
-/// Writes that an instance had alone: the group does not have them since it became a replica.
+/// A record of unreplicated writes that the group lost when the instance holding them became a
+/// replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct LostWrites {
-    /// The instance that had them.
+    /// The instance that held the writes.
     pub instance: Address,
     pub at: Timestamp,
     pub loss: Loss,
-    /// Where the commands are.
+    /// The file on a node in which the lost commands were saved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved: Option<SavedWrites>,
-    /// They were found with a keeper, which has saved them.
+    /// The file on a keeper, if the writes were found in its backlog and saved there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<KeptWrites>,
-    /// The switch that left them behind; `None` if the instance was not a primary of the group.
+    /// Revision of the switch that lost the writes; `None` if the instance was not a primary of the
+    /// group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switch: Option<Revision>,
-    /// The master that had taken them. The next process at its address may lose just as many.
+    /// The primary process that accepted the writes. Distinguishes this loss from one of the same
+    /// size by a later process at that address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_id: Option<RunId>,
 }
 
-/// A file with lost writes.
+/// A file of lost writes on a cfgserver node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedWrites {
-    /// The node that has it.
+    /// The node that stores the file.
     pub node: NodeId,
     pub file: Arc<str>,
 }
 
-/// A file of a keeper with lost writes.
+/// A file of lost writes on a keeper.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptWrites {
     pub keeper: Address,
-    /// On the host of the keeper.
+    /// Path on the keeper's host.
     pub file: Arc<str>,
 }
 
-/// How much was lost.
+/// The amount of lost writes, or the reason why it is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Loss {
     Counted(LossCount),
     #[serde(rename_all = "kebab-case")]
     Unknown {
-        /// The reason, for people: `it was restarted`.
+        /// A human-readable reason, such as `it was restarted`.
         why: Arc<str>,
-        /// At most so many bytes of its replication stream, if that is known.
+        /// Upper bound in bytes of replication stream, if known.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         bytes_max: Option<u64>,
     },
@@ -71,17 +74,17 @@ pub enum Loss {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LossCount {
     pub writes: u64,
-    /// How many keys they changed.
+    /// Number of keys that the writes changed.
     pub keys: u64,
-    /// Their size in the replication stream.
+    /// Size of the writes in the replication stream.
     pub bytes: u64,
-    /// The former primary may have had more: it is gone, and a keeper was asked.
+    /// The counts are a lower bound: the former primary is gone, so they come from a keeper.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_least: bool,
 }
 
 impl Fork {
-    /// Where a primary has left the history of its predecessor.
+    /// Returns the point at which a primary diverged from its predecessor, according to its INFO.
     pub fn of(facts: &InstanceInfo) -> Option<Self> {
         let replid = facts.lineage.as_ref()?.replid2.clone()?;
         let first = facts.second_offset;

@@ -1,6 +1,7 @@
-//! Definitions that many types share.
+//! Macros for string newtypes and for enums that list their variants.
 
-/// A type that is a text: it is shown as that. With an error, `new` checks the text of a record.
+/// Implements `as_str` and `Display` for a string newtype. Given an error type, also implements
+/// `TryFrom<String>` through `new`, so that deserialized values are validated.
 macro_rules! text_type {
     ($name:ident) => {
         impl $name {
@@ -28,7 +29,7 @@ macro_rules! text_type {
     };
 }
 
-/// An enum, and `ALL`: its values in their order.
+/// Defines an enum with a constant `ALL` that lists its variants in order.
 #[macro_export]
 macro_rules! listed_enum {
     (
@@ -49,7 +50,7 @@ macro_rules! listed_enum {
     };
 }
 
-/// The same for an enum whose values have names, and the function that returns them.
+/// Like `listed_enum!`, and also defines a function that returns each variant's name.
 #[macro_export]
 macro_rules! named_enum {
     (

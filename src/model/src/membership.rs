@@ -1,4 +1,4 @@
-//! Instances that join and leave a group by plan.
+//! Planned changes to a group's membership: instances that join, leave or have left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,14 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Address, HostName, Lineage, Revision, RunId, Timestamp};
 
-/// What planned work changes about the instances of a group, and the instances that have left it. None of those that join or
-/// have left are members, whatever a primary lists.
+/// The pending membership changes of a group, and its former members. Instances that are joining or
+/// have left are not members, even if the primary lists them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Membership {
-    /// The revision of its last change. A step that was planned on an earlier one is refused.
+    /// Revision of the last change to this record. A step planned against an earlier revision is
+    /// rejected.
     pub version: Revision,
-    /// When the present change began.
+    /// When the current change began.
     pub since: Timestamp,
     /// Instances that become members once they are in sync.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -22,10 +23,10 @@ pub struct Membership {
     /// Members that leave once the others are in sync.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub leaving: BTreeSet<Address>,
-    /// Why there is no further step until an operator resumes the group.
+    /// Why the change is paused until an operator resumes the group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<Arc<str>>,
-    /// Instances that have left, until an operator forgets them.
+    /// Former members, kept until an operator removes the record.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub left: BTreeMap<Address, FormerMember>,
     /// Host names of the instances that join or have left.
@@ -33,14 +34,16 @@ pub struct Membership {
     pub hosts: BTreeMap<Address, HostName>,
 }
 
+/// An instance that is being added to a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joining {
-    /// The process that was checked: data is discarded in no other one.
+    /// The process that was checked. Data is never discarded in any other process.
     pub run_id: RunId,
-    /// An operator has named the address: the data of this process may be discarded.
+    /// An operator explicitly allowed this process's data to be discarded, by naming its address.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_discard: bool,
-    /// This process has begun to copy the group: what it holds is no other data.
+    /// This process has started to replicate from the group, so its data no longer counts as
+    /// unrelated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub copies: bool,
 }
@@ -48,18 +51,18 @@ pub struct Joining {
 /// An instance that has left a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerMember {
-    /// Its last process.
+    /// Run id of its last known process.
     pub run_id: Option<RunId>,
     /// The replication ids of its data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lineage: Option<Lineage>,
-    /// It was a member, and not only on its way to become one.
+    /// Whether the instance had become a full member, rather than leaving while still joining.
     pub was_member: bool,
     pub at: Timestamp,
 }
 
 impl Membership {
-    /// The instance with this host name and port that joins or has left.
+    /// Returns the address of the joining or former instance with this host name and port.
     pub fn named(&self, host: &HostName, port: u16) -> Option<Address> {
         let mut named = self.hosts.iter();
         named.find_map(|(address, its)| (address.port == port && its == host).then_some(*address))
@@ -77,7 +80,7 @@ impl Membership {
         !self.joining.is_empty() || !self.leaving.is_empty()
     }
 
-    /// Whether nothing is on record.
+    /// Whether there are no pending changes and no former members.
     pub fn is_empty(&self) -> bool {
         !self.is_active() && self.left.is_empty()
     }

@@ -17,25 +17,25 @@ pub struct Networks(Vec<Network>);
 /// Why a text is not a list of networks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NetworkError {
-    /// It has another form.
+    /// The text is neither an IP address nor CIDR notation.
     #[error("'{0}' is neither an IP address nor a network such as 10.0.0.0/8 or fd00::/8")]
     Form(String),
-    /// The address has bits behind the prefix, so the prefix or the address is probably wrong.
+    /// The address has host bits set, so the prefix or the address is probably wrong.
     #[error("'{given}' is not the first address of its network, {network}")]
     NotFirst {
         given: String,
-        /// The network that has this address.
+        /// The network that contains the address.
         network: Network,
     },
 }
 
 impl Network {
-    /// Whether the network has this address, which is in its canonical form.
+    /// Whether the network contains `address`, which must be in canonical form.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address)
     }
 
-    /// Its first address, and how many bits all addresses share; `None` for IPv6.
+    /// Returns the network address and prefix length, or `None` for IPv6.
     pub fn ipv4(&self) -> Option<(Ipv4Addr, u32)> {
         match self.0 {
             IpNet::V4(network) => Some((network.addr(), network.prefix_len().into())),

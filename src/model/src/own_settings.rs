@@ -1,4 +1,5 @@
-//! Settings that a part of the fleet has of its own, and passes on to what is in it.
+//! Setting overrides at the fleet, pool and group levels. Each level inherits from the one above
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Revision, Setting, is_default};
 
-/// What the whole fleet, a pool or a group sets. What it leaves out is inherited.
+/// The settings defined at one level: the fleet, a pool or a group. Anything omitted is inherited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OwnSettings {
@@ -19,7 +20,6 @@ pub struct OwnSettings {
 }
 
 impl OwnSettings {
-    /// Nothing is set.
     pub fn is_empty(&self) -> bool {
         self.settings.is_empty() && self.redis.is_empty()
     }
@@ -32,23 +32,26 @@ impl From<Vec<Setting>> for OwnSettings {
     }
 }
 
-/// Which settings of a group are its own. The values are in its configuration, together with the inherited ones.
+/// Records which settings a group overrides. Their values are in the group's configuration,
+/// together with the inherited ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupOwn {
-    /// Names of the settings that it does not inherit. `None`: it inherits none, as groups that are older than inheritance.
+    /// Names of the overridden settings. `None` means that nothing is inherited, as for groups that
+    /// predate inheritance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub names: Option<BTreeSet<Arc<str>>>,
     /// Settings of its Redis instances, by their names.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub redis: BTreeMap<String, String>,
-    /// The revision at which an operator changed its settings last; 0 if none has since it knows.
+    /// The revision at which an operator last changed the group's settings; 0 if no change was
+    /// recorded.
     #[serde(skip_serializing_if = "is_default")]
     pub changed: Revision,
 }
 
 impl GroupOwn {
-    /// Of a group that inherits everything.
+    /// Returns the overrides of a group that inherits everything.
     pub fn nothing() -> Self {
         Self {
             names: Some(BTreeSet::new()),
@@ -56,12 +59,12 @@ impl GroupOwn {
         }
     }
 
-    /// Nothing is known, as of groups that are older than inheritance.
+    /// Whether nothing is recorded, as for groups that predate inheritance.
     pub fn is_unknown(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Whether the group has a setting of its own.
+    /// Whether the group overrides the setting `name`.
     pub fn has(&self, name: &str) -> bool {
         self.names.as_ref().is_none_or(|names| names.contains(name))
     }

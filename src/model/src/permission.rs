@@ -1,14 +1,15 @@
-//! Redis commands that cfgserver needs on the instances. An instance may refuse one to the user of the nodes (ACL), or
-//! to all users because it is disabled or renamed.
+//! The Redis commands that cfgserver needs on the instances. An instance may deny one to
+//! cfgserver's user through its ACL, or to all users because the command is disabled or renamed.
 
 use crate::Logins;
 
-/// How an instance treats the nodes and its clients.
+/// The result of checking access to an instance: the commands that it denies to cfgserver, and its
+/// ACL users.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reception {
-    /// What it refuses to the nodes.
+    /// The commands that the instance denies to the nodes.
     pub refused: Vec<Permission>,
-    /// Who may log in; `None` if that was not asked, or may not be read.
+    /// The instance's ACL users; `None` if they were not queried or may not be read.
     pub logins: Option<Logins>,
 }
 
@@ -19,16 +20,17 @@ pub struct Permission {
     pub command: &'static str,
     /// A harmless request that shows whether the command is permitted.
     pub trial: &'static str,
-    /// What does not work without the command, if that matters.
+    /// What stops working without the command, if that matters.
     pub loss: Option<&'static str>,
 }
 
 impl Permission {
-    /// Orders are sent as transactions. Without MULTI no other command can be tried.
+    /// Needed because orders are sent as transactions. Without `MULTI` no other command can be
+    /// probed.
     pub const MULTI: Self = Self::new("MULTI", "MULTI", Some("orders are not atomic"));
-    /// Without it no instance changes its role.
+    /// Needed to change an instance's role.
     pub const SLAVEOF: Self = Self::new("SLAVEOF", "SLAVEOF nobody nowhere", Some("no failover is possible"));
-    /// Holds back writes before a planned failover.
+    /// Needed to pause writes before a switchover.
     pub const PAUSE: Self = Self::new(
         "CLIENT PAUSE",
         "CLIENT PAUSE 0 WRITE",
@@ -37,7 +39,7 @@ impl Permission {
     /// Redis before 6.2 has no FAILOVER, and cfgserver does not need it there.
     pub const FAILOVER: Self = Self::new("FAILOVER", "FAILOVER ABORT", None);
 
-    /// All but MULTI, the most important first.
+    /// All required commands except `MULTI`, most important first.
     pub const TRIED: [Self; 12] = [
         Self::SLAVEOF,
         Self::PAUSE,

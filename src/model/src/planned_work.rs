@@ -1,4 +1,4 @@
-//! The switch for all planned work.
+//! The cluster-wide on/off/pause setting for planned work.
 
 use std::fmt;
 
@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Age, Timestamp};
 
-/// Whether the cluster does planned work: drains of hosts, moves of groups, roll-outs of settings. Failovers and repairs do
-/// not depend on it.
+/// Whether the cluster runs planned work: host drains, group moves and settings rollouts. Failovers
+/// and repairs do not depend on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PlannedWork {
@@ -34,12 +34,13 @@ impl fmt::Display for PlannedWork {
 }
 
 impl PlannedWork {
-    /// Whether planned work goes on at `now`, by the wall clock: operators set the end of a pause by it.
+    /// Whether planned work may run at `now`. Takes wall-clock time, because operators specify the
+    /// end of a pause that way.
     pub fn goes_on(self, now: Timestamp) -> bool {
         self.at(now) == Self::On
     }
 
-    /// What holds at `now`: `On` after the end of a pause has passed.
+    /// Returns the mode in effect at `now`: `On` once a timed pause has expired.
     #[must_use]
     pub fn at(self, now: Timestamp) -> Self {
         match self {
@@ -48,7 +49,7 @@ impl PlannedWork {
         }
     }
 
-    /// A pause that begins at `now`.
+    /// Returns a pause that starts at `now` and lasts `ms`, or indefinitely if `ms` is `None`.
     pub fn paused_for(ms: Option<Age>, now: Timestamp) -> Self {
         match ms {
             Some(ms) => Self::PausedUntil(Timestamp(now.0.saturating_add(ms))),

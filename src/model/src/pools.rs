@@ -1,7 +1,8 @@
-//! Pools: what proxies route by. A pool is a keyspace that proxies shard over servers; a server has a fixed name, its place
-//! in the [ring](crate::ring), and a group.
+//! Pools: the routing configuration of proxies. A pool is a keyspace that proxies shard across
+//! servers. Each server has a fixed name, which determines its position in the [ring](crate::ring),
+//! and is backed by a group.
 //!
-//! Not here: how pools change (`cfgserver_state`), and how operators describe them.
+//! Changes to pools are applied in `cfgserver_state`.
 
 mod clients;
 mod differences;

@@ -1,4 +1,4 @@
-//! Where the primary of a group is to be.
+//! A request to move a group's primary.
 
 use std::sync::Arc;
 
@@ -6,13 +6,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Address, Timestamp};
 
-/// The place that the primary of a group is to take once. Any switch ends the wish, so that a later failover does not revive it.
+/// A one-time request to move a group's primary to a given instance. Any switch clears it, so that
+/// a later failover does not revive it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrimaryWish {
-    /// The next primary.
+    /// The instance that should become the primary.
     pub to: Address,
-    /// The wish ends unfulfilled at this time.
+    /// When the request expires if it is still unfulfilled.
     pub until: Timestamp,
-    /// Why.
+    /// Why the move was requested.
     pub reason: Arc<str>,
 }

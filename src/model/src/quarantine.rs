@@ -1,4 +1,4 @@
-//! Why a member gets no orders.
+//! Quarantine reasons. A quarantined member is reported but never sent orders.
 
 use std::fmt;
 use std::ops::Deref;
@@ -16,7 +16,7 @@ pub struct Quarantine {
     message: Arc<str>,
 }
 
-/// The reasons that a decision depends on.
+/// The categories of quarantine that decisions distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuarantineKind {
     /// The instance is a node of a Redis Cluster.

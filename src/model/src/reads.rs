@@ -1,4 +1,4 @@
-//! What an operator has decided about the reads of a replica.
+//! Operator overrides of whether a replica serves reads.
 
 use std::sync::Arc;
 
@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Timestamp, is_default};
 
-/// `CFG READS group address on|off`: holds instead of what the leader finds.
+/// Set by `CFG READS group address on|off`; takes precedence over the leader's own assessment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadOverride {
     /// Whether the replica may serve reads.
     pub serves: bool,
-    /// Until when this holds, by the wall clock; `None`: until it is taken back.
+    /// Wall-clock expiry time; `None` means until it is revoked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Timestamp>,
-    /// Why, for people.
+    /// Free-text reason for the override.
     #[serde(default, skip_serializing_if = "is_default")]
     pub reason: Arc<str>,
 }

@@ -1,6 +1,8 @@
-//! The record of a Redis Cluster: what is wanted of it, which nodes it has, and the work that is under way.
+//! The replicated record of a Redis Cluster: its desired configuration, its known nodes, and work
+//! in progress.
 //!
-//! The Redis Cluster itself is the only record of its slots and roles. No order goes by what stands here about them.
+//! The Redis Cluster itself is the only source of truth for its slots and roles. No order is based
+//! on what this record says about them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,9 +15,10 @@ use super::{
     ValueChange, is_default,
 };
 
-/// Redis Clusters share their names with groups: a name is one or the other.
+/// The name of a Redis Cluster. Shares a namespace with group names.
 pub type RedisClusterName = GroupName;
-/// The number of a shard, from 1. It stays as long as one of the shard's nodes does.
+/// The number of a shard, starting at 1. Stable as long as at least one of the shard's nodes
+/// remains.
 pub type ShardNumber = u32;
 
 /// The id of a node of a Redis Cluster. It survives restarts and new addresses, but not `CLUSTER RESET HARD`.
@@ -26,17 +29,19 @@ pub struct ClusterNodeId(Arc<str>);
 text_type!(ClusterNodeId);
 
 impl ClusterNodeId {
-    /// `None` unless the text has 40 hexadecimal digits.
+    /// Parses a node id. Returns `None` unless `text` is 40 hex digits.
     pub fn new(text: &str) -> Option<Self> {
         let is_id = text.len() == 40 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         is_id.then(|| Self(text.into()))
     }
 }
 
+/// The replicated record of one managed Redis Cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RedisCluster {
     pub name: RedisClusterName,
-    /// The revision of its last change. A step that was planned on an earlier one is refused.
+    /// Revision of the last change to this record. A step planned against an earlier revision is
+    /// rejected.
     pub version: Revision,
     /// The revision of the last `apply` that changed it.
     pub changed: Revision,
@@ -46,7 +51,7 @@ pub struct RedisCluster {
     pub work: ClusterWork,
 }
 
-/// The section of the fleet file.
+/// A Redis Cluster's section of the fleet file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default, deny_unknown_fields)]
 pub struct RedisClusterConfig {
@@ -59,13 +64,13 @@ pub struct RedisClusterConfig {
     pub replace_after: ReplaceAfter,
     #[serde(skip_serializing_if = "is_default")]
     pub shape: ClusterShape,
-    /// The settings that it does not inherit from the defaults of the fleet.
+    /// Settings that override the fleet defaults.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<Setting>,
 }
 
 impl RedisClusterConfig {
-    /// The settings of groups that a Redis Cluster has too.
+    /// The group settings that also apply to a Redis Cluster.
     pub const SETTINGS: [&'static str; 7] = [
         "mode",
         "auth-user",
@@ -76,7 +81,7 @@ impl RedisClusterConfig {
         "down-after-milliseconds",
     ];
 
-    /// What differs in another section, apart from the settings.
+    /// Lists the values that differ in `new`, excluding `settings`.
     pub fn differences(&self, new: &Self) -> Vec<ValueChange> {
         let number = |number: Option<u16>| number.map(|number| number.to_string()).unwrap_or_default();
         let values = |config: &Self| {
@@ -109,13 +114,13 @@ pub enum ReplaceAfter {
 }
 
 impl Default for ReplaceAfter {
-    /// Longer than a reboot takes.
+    /// Ten minutes, which is longer than a reboot takes.
     fn default() -> Self {
         Self::Ms(10 * 60_000)
     }
 }
 
-/// As the fleet file has it: `10m`, `never`.
+/// Formats the value as in the fleet file: `10m`, `never`.
 impl std::fmt::Display for ReplaceAfter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self::Ms(ms) = self else {
@@ -130,27 +135,29 @@ impl std::fmt::Display for ReplaceAfter {
 
 pub type KnownNodes = BTreeMap<ClusterNodeId, KnownNode>;
 
-/// A node as the leader saw it last: to know which one is missing, and for the history.
+/// A Redis Cluster node as the leader last observed it. Used to identify missing nodes, and for the
+/// history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownNode {
     pub address: Address,
-    /// `None` for a node that neither has slots nor copies any.
+    /// `None` for a node that neither owns slots nor replicates from a node that does.
     pub shard: Option<ShardNumber>,
     pub is_primary: bool,
     pub run_id: Option<RunId>,
 }
 
-/// The work that is wanted or under way. A new leader goes on from it and from what it sees.
+/// Requested and in-progress work on a Redis Cluster. A new leader resumes from this record and its
+/// own observations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterWork {
-    /// Where primaries are to be, once.
+    /// One-time requests to move a shard's primary.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub wishes: BTreeMap<ShardNumber, ShardWish>,
-    /// The nodes that lost their role to a drain, and get it back after it.
+    /// Nodes that were demoted by a drain and become primaries again after it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub taken: BTreeMap<ShardNumber, ClusterNodeId>,
-    /// The one promotion that may have been ordered. It is committed before the order.
+    /// The single promotion that may be in flight. Committed before the order is sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moving: Option<ShardMove>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -159,10 +166,11 @@ pub struct ClusterWork {
     pub replacing: Option<Replacement>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
-    /// Nodes that were replaced while they were down, the oldest first. One that returns would try to join again.
+    /// Nodes that were replaced while down, oldest first. One that returns would try to rejoin.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub retired: Vec<(ClusterNodeId, Address)>,
-    /// Former nodes that were reset: spares, beside those of the fleet file.
+    /// Former nodes that were reset and now serve as spares, in addition to those in the fleet
+    /// file.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub freed: BTreeSet<Address>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -174,15 +182,17 @@ pub struct ClusterWork {
     pub absent: BTreeMap<ClusterNodeId, ShardNumber>,
 }
 
+/// A one-time request to make a node the primary of its shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardWish {
     pub to: ClusterNodeId,
-    /// The wish ends unfulfilled at this time.
+    /// When the request expires if it is still unfulfilled.
     pub until: Timestamp,
-    /// It is part of a balance, and ends with that.
+    /// The request is part of a rebalance, and ends with it.
     pub spreads: bool,
 }
 
+/// A promotion in progress in one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardMove {
     pub shard: ShardNumber,
@@ -197,15 +207,15 @@ pub struct ShardMove {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PromotionKind {
-    /// The primary holds writes until the replica has them all.
+    /// The primary pauses writes until the replica has caught up.
     Planned,
-    /// The primary is dead, and the other primaries vote.
+    /// `FORCE`: the primary is down, and the other primaries vote.
     Force,
-    /// The primary is dead, and nobody votes.
+    /// `TAKEOVER`: the primary is down, and there is no vote.
     Takeover,
 }
 
-/// Planned moves that failed one after the other. Each try holds writes for five seconds.
+/// Backoff state after consecutive failed switchovers. Each attempt pauses writes for five seconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GivenUpMove {
     pub count: u32,
@@ -214,7 +224,7 @@ pub struct GivenUpMove {
     pub why: String,
 }
 
-/// A spare takes the place of a node.
+/// The replacement of a Redis Cluster node by a spare.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
     pub shard: ShardNumber,
@@ -222,27 +232,27 @@ pub struct Replacement {
     pub old_address: Address,
     pub spare: ClusterNodeId,
     pub spare_address: Address,
-    /// An operator asked for it: it goes on although the old node is up.
+    /// Requested by an operator, so it continues even if the old node is up.
     pub is_asked: bool,
 }
 
-/// An operator brings a Redis Cluster back.
+/// An operator-requested recovery of a Redis Cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// The primaries that the operator has given up.
+    /// The primaries that the operator has declared dead.
     pub dead: BTreeSet<ClusterNodeId>,
-    /// Where nodes with new addresses are.
+    /// New addresses of nodes that have moved.
     pub at: BTreeSet<Address>,
-    /// The operator's word counts until this time.
+    /// When the operator's request expires.
     pub until: Timestamp,
-    /// When the last promotion of it ended.
+    /// When the recovery's latest promotion ended.
     pub promoted_at: Option<Timestamp>,
 }
 
 impl RedisCluster {
-    /// Most nodes of a Redis Cluster: as many as Redis recommends.
+    /// Maximum number of nodes in a Redis Cluster, as recommended by Redis.
     pub const NODES_MAX: usize = 1_000;
-    /// Why an instance with `cluster-enabled` is no member of a group.
+    /// Message that explains why an instance with `cluster-enabled` cannot be a member of a group.
     pub const NO_GROUP: &str = "is a node of a Redis Cluster: put it into [redis-clusters.NAME] of the fleet file";
 
     pub fn node_at(&self, address: Address) -> Option<(&ClusterNodeId, &KnownNode)> {
@@ -253,7 +263,8 @@ impl RedisCluster {
         self.nodes.iter().filter(move |(_, node)| node.address.ip == host)
     }
 
-    /// The spares that are no nodes yet, those of the fleet file first.
+    /// Returns the spares that have not joined the Redis Cluster yet, those from the fleet file
+    /// first.
     pub fn spares(&self) -> impl Iterator<Item = Address> + '_ {
         let freed = self.work.freed.iter();
         let freed = freed.filter(|address| !self.config.spares.contains(address));
@@ -261,7 +272,8 @@ impl RedisCluster {
         all.filter(|address| self.node_at(*address).is_none())
     }
 
-    /// The addresses that are watched although no node is there: spares, nodes that were replaced, and what an operator has named.
+    /// Returns the addresses that are monitored in addition to the nodes: spares, joining and
+    /// replaced nodes, and addresses given for a recovery.
     pub fn outsiders(&self) -> impl Iterator<Item = Address> + '_ {
         let replacing = self.work.replacing.iter();
         let replacing = replacing.flat_map(|replacing| [replacing.spare_address, replacing.old_address]);
@@ -274,7 +286,8 @@ impl RedisCluster {
             .chain(named)
     }
 
-    /// Its section with the shards and replicas that it has, where the section names them and no work leads there.
+    /// Returns the configuration with `shards` and `replicas`, where set, replaced by the actual
+    /// counts, unless work in progress is changing them.
     pub fn present_config(&self) -> RedisClusterConfig {
         let mut nodes = BTreeMap::<ShardNumber, u16>::new();
         for shard in self.nodes.values().filter_map(|node| node.shard) {
@@ -296,7 +309,7 @@ impl RedisCluster {
         config
     }
 
-    /// The shards whose primaries a drain took from this host.
+    /// Returns the shards whose primaries a drain moved off `host`.
     pub fn taken_from(&self, host: IpAddr) -> impl Iterator<Item = ShardNumber> + '_ {
         let is_there = move |id: &ClusterNodeId| self.nodes.get(id).is_some_and(|node| node.address.ip == host);
         let taken = self.work.taken.iter();
@@ -305,12 +318,13 @@ impl RedisCluster {
 }
 
 impl ClusterWork {
-    /// Whether anything is left to do that an operator can cancel.
+    /// Whether any work remains that an operator can cancel.
     pub fn is_open(&self) -> bool {
         !self.wishes.is_empty() || self.replacing.is_some() || self.recovery.is_some() || self.slots.is_some()
     }
 
-    /// Ends what is wanted. A promotion that was ordered takes its course, and open slots are closed first.
+    /// Cancels the requested work. A promotion that was already ordered runs to completion, and
+    /// open slots are closed first.
     pub fn cancel(&mut self) {
         self.wishes.clear();
         (self.replacing, self.recovery) = (None, None);
@@ -319,7 +333,7 @@ impl ClusterWork {
         }
     }
 
-    /// Begins work on slots.
+    /// Starts slot work and clears the record of any halted work.
     pub fn begin(&mut self, slots: SlotWork) {
         (self.slots, self.halted) = (Some(slots), None);
     }

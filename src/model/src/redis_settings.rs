@@ -1,12 +1,12 @@
-//! The settings of Redis instances that a fleet file may have.
+//! The Redis settings that a fleet file may manage.
 //!
 //! ```text
-//! name, value -> check -> normal form, or what is wrong and what to do instead
-//! wanted value, reply to CONFIG GET -> RedisSetting::holds
+//! name, value -> check -> normalized form, or an error with advice
+//! desired value, reply to CONFIG GET -> RedisSetting::matches
 //! ```
 //!
-//! Only settings that can be changed while Redis runs, and that mean the same on every instance of a group. What does not
-//! live here: what is wanted of which group, and how instances get it.
+//! Covers only settings that can be changed at run time and that mean the same on every instance of
+//! a group. Per-group desired values and their rollout are elsewhere.
 
 mod refused;
 mod stops;
@@ -20,41 +20,44 @@ pub use value::Kind;
 
 use crate::text::closest;
 
+/// Describes one Redis setting that a fleet file may manage.
 #[derive(Debug, PartialEq, Eq)]
 pub struct RedisSetting {
-    /// Its name, as the present version of Redis has it.
+    /// The setting's name in current Redis versions.
     pub name: &'static str,
-    /// Its name on the wire: the oldest one, which every version understands.
+    /// The name sent to Redis: the oldest one, which every version understands.
     pub first_name: &'static str,
     pub kind: Kind,
-    /// The first version of Redis that has it.
+    /// The first Redis version that has the setting.
     pub since: &'static str,
-    /// What else a change does.
+    /// The side effect of changing the setting.
     pub effect: Effect,
 }
 
-/// What a change of a setting may do at once.
+/// The immediate side effect that changing a setting may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing that needs a word.
+    /// No side effect that needs a warning.
     Plain,
-    /// An instance may delete keys, if it uses more memory than it may.
+    /// An instance that is over its memory limit may evict keys.
     DeletesKeys,
 }
 
 impl RedisSetting {
-    /// Whether an instance has what is wanted of it. `wanted` is a normal form, `present` the reply to CONFIG GET.
+    /// Whether an instance has the desired value. `wanted` must be normalized; `present` is the
+    /// reply to `CONFIG GET`.
     pub fn holds(&self, wanted: &str, present: &str) -> bool {
         self.kind.holds(wanted, present)
     }
 
-    /// Whether an instance that [`holds`](Self::holds) the wanted value may have another one, which CONFIG GET shows the same way.
+    /// Whether an instance that appears to [match](Self::holds) the desired value may really have
+    /// another, which `CONFIG GET` shows identically.
     pub fn is_unsure(&self, wanted: &str, present: &str) -> bool {
         self.kind.is_unsure(wanted, present)
     }
 }
 
-/// The setting of this name, or of one of its names.
+/// Looks up a setting by its current or its oldest name, ignoring case.
 pub fn find(name: &str) -> Option<&'static RedisSetting> {
     let is_named = |row: &&RedisSetting| {
         [row.name, row.first_name]
@@ -64,7 +67,8 @@ pub fn find(name: &str) -> Option<&'static RedisSetting> {
     TABLE.iter().find(is_named)
 }
 
-/// The name and the value in their normal forms. The error says what is wrong, and what to do instead.
+/// Validates a setting and returns its normalized name and value. The error says what is wrong and
+/// what to do instead.
 pub fn check(name: &str, value: &str) -> Result<(&'static str, String), String> {
     let Some(row) = find(name) else {
         if let Some(instead) = refused::instead(name) {

@@ -1,4 +1,4 @@
-//! Regions: data centres, each with zones of its own.
+//! Policies for regions: data centres, each with its own zones.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,11 +27,12 @@ pub enum ReplicasListed {
     Near,
 }
 
-/// A region that operators have given up: the groups whose primaries are down there fail over to another one.
+/// An operator's decision to abandon a region: groups whose primaries are down there fail over to
+/// another region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Takeover {
     /// The region that takes over.
     pub to: String,
-    /// From then on the groups that are still there stay.
+    /// When the takeover expires. Groups that are still in the region then stay there.
     pub until: Timestamp,
 }

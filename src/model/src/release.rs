@@ -1,4 +1,4 @@
-//! Versions of the program. Nodes exchange them, so that operators see how far an upgrade is.
+//! Release versions. Nodes exchange them, so that operators can follow the progress of an upgrade.
 
 use std::fmt;
 
@@ -9,12 +9,13 @@ use serde::{Deserialize, Serialize};
 pub struct Release(u16, u16, u16);
 
 impl Release {
+    /// The version of this build.
     pub const THIS: Self = Self(
         number(env!("CARGO_PKG_VERSION_MAJOR")),
         number(env!("CARGO_PKG_VERSION_MINOR")),
         number(env!("CARGO_PKG_VERSION_PATCH")),
     );
-    /// The first one, whose nodes do not report their version.
+    /// The first release, whose nodes do not report their version.
     pub const FIRST: Self = Self(0, 1, 0);
 }
 

@@ -1,12 +1,12 @@
 //! The RESP codec, for clients (requests in, replies out) and for instances and peers (requests out, replies in).
 //!
 //! ```text
-//! bytes -> Decoder (boundaries, limits, inline commands) -> Request -> commands::dispatch -> Reply -> encode -> bytes
-//! encode_request -> bytes .. bytes -> AnswerDecoder (boundary guard, then redis-protocol) -> Reply
+//! bytes -> RequestDecoder (boundaries, limits, inline commands) -> Request -> commands::dispatch -> Reply -> encode -> bytes
+//! encode_request -> bytes .. bytes -> ReplyDecoder (boundary guard, then redis-protocol) -> Reply
 //! ```
 //!
-//! Input is bounded before memory is allocated for it, scanned once, and never parsed by recursion. Not here: sockets,
-//! and the meaning of requests.
+//! Input is bounded before memory is allocated for it, scanned once, and never parsed with
+//! unbounded recursion. The codec does no I/O and does not interpret requests.
 
 mod answer;
 mod boundary;

@@ -1,13 +1,17 @@
-//! Where a key goes: the rings of twemproxy and its forks, computed exactly as they do.
+//! Key distribution: the hash rings of twemproxy and its forks, computed exactly as they compute
+//! them.
 //!
 //! ```text
 //! key -> the part in its hash tag -> hash -> distribution -> server
 //! ```
 //!
-//! A proxy puts its servers into an order of its own (by length of the name, then by its bytes), so that the order in its
-//! file makes no difference. A server that has no name there is called by its address ([`unnamed`]).
-//! A server of a `ketama` pool can have parts: `modula` spreads its keys over it and them, in a second pool of the proxy.
-//! What does not live here: servers that a proxy leaves out because they fail (`auto_eject_hosts`).
+//! A proxy sorts its servers by name length, then by name bytes, so their order in its file does
+//! not matter. A server without a name in the file is named after its address ([`unnamed`]).
+//!
+//! A server of a `ketama` pool can have parts: a second proxy pool spreads its keys over it and its
+//! parts with `modula`.
+//!
+//! Ejection of failing servers (`auto_eject_hosts`) is not modelled.
 
 mod hash;
 mod ketama;
@@ -27,7 +31,7 @@ const SLOTS: u32 = 16_384;
 const MEMCACHED_PORT: u16 = 11_211;
 
 named_enum! {
-    /// How a hash becomes a server.
+    /// The algorithm that maps a hash to a server.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
     pub enum Distribution {
@@ -36,13 +40,13 @@ named_enum! {
         Ketama = "ketama",
         /// The hash modulo the sum of the weights.
         Modula = "modula",
-        /// Any server: a key has no place.
+        /// Any server: keys have no fixed owner.
         Random = "random",
         /// BDRP: the hash modulo 16384, and then as `modula`.
         Slot = "slot",
     }
 
-    /// Its name in a proxy's file.
+    /// Returns the name used in a proxy's configuration file.
     pub fn name;
 }
 
@@ -83,19 +87,20 @@ impl HashTag {
     }
 }
 
-/// What a ring is computed from, besides its servers.
+/// The parameters of a hash ring, apart from its servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Rules {
     pub hash: KeyHash,
-    /// How a hash becomes a server.
+    /// The algorithm that maps a hash to a server.
     pub distribution: Distribution,
-    /// Only this part of a key counts.
+    /// Delimiters of the part of a key that is hashed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hash_tag: Option<HashTag>,
 }
 
-/// The name in the ring of a server that has none in a proxy's file; `address` is `host:port`, or the path of a socket.
+/// Returns the ring name of a server that has no name in the proxy's file. `address` is `host:port`
+/// or a socket path.
 pub fn unnamed(address: &str) -> String {
     match address.rsplit_once(':') {
         _ if address.starts_with('/') => format!("{address}:"),
@@ -108,10 +113,11 @@ pub fn unnamed(address: &str) -> String {
 #[derive(Clone, Debug)]
 pub struct Ring {
     rules: Rules,
-    /// The places in the pool of the servers, in the order of the proxy.
+    /// Indices of the pool's servers, in the proxy's sort order.
     order: Vec<usize>,
     table: Table,
-    /// The servers that have parts -> those among which their keys are spread, themselves included, in the order of the proxy.
+    /// Maps each server that has parts to the servers that share its keys, itself included, in the
+    /// proxy's sort order.
     parts: BTreeMap<usize, Vec<usize>>,
 }
 
@@ -119,9 +125,9 @@ pub struct Ring {
 #[derive(Clone, Copy, Debug)]
 pub struct RingServer<'a> {
     pub name: &'a str,
-    /// 1 or more.
+    /// The server's weight, at least 1.
     pub weight: u32,
-    /// The server whose keys it shares.
+    /// The server whose keys this part shares.
     pub part_of: Option<&'a str>,
 }
 
@@ -136,7 +142,8 @@ enum Table {
 }
 
 impl Ring {
-    /// The ring of servers with these names and weights. The weights are 1 or more, and so is their number.
+    /// Builds the ring for servers with these names and weights. There must be at least one server,
+    /// and each weight must be at least 1.
     pub fn new<'a>(rules: &Rules, servers: impl IntoIterator<Item = (&'a str, u32)>) -> Self {
         let whole = |(name, weight)| RingServer {
             name,
@@ -146,7 +153,7 @@ impl Ring {
         Self::with_parts(rules, servers.into_iter().map(whole))
     }
 
-    /// The same for servers that may be parts of others.
+    /// Builds the ring for servers that may be parts of other servers.
     pub fn with_parts<'a>(rules: &Rules, servers: impl IntoIterator<Item = RingServer<'a>>) -> Self {
         let mut servers: Vec<(usize, RingServer<'_>)> = servers.into_iter().enumerate().collect();
         servers.sort_by_key(|(_, server)| (server.name.len(), server.name));
@@ -188,12 +195,14 @@ impl Ring {
         }
     }
 
-    /// The place in the pool of the server that has this key for proxies on x86-64; `None` when that may be any.
+    /// Returns the index of the server that owns `key` for proxies on x86-64, or `None` if it can
+    /// be any server.
     pub fn server_of(&self, key: &[u8]) -> Option<usize> {
         self.server_for(CharSign::Signed, key)
     }
 
-    /// The same for proxies on processors with such a `char`.
+    /// Returns the index of the server that owns `key` for proxies whose C `char` has the given
+    /// signedness.
     pub fn server_for(&self, chars: CharSign, key: &[u8]) -> Option<usize> {
         let key = self.rules.hash_tag.as_ref().map_or(key, |tag| tag.part(key));
         let hash = if key.is_empty() {
@@ -204,7 +213,7 @@ impl Ring {
         self.server_at(hash)
     }
 
-    /// The place in the pool of the server that has the keys with this hash.
+    /// Returns the index of the server that owns keys with this hash.
     fn server_at(&self, hash: u32) -> Option<usize> {
         let server = self.whole_at(hash)?;
         let Some(parts) = self.parts.get(&server) else {
@@ -213,7 +222,7 @@ impl Ring {
         parts.get(hash as usize % parts.len()).copied()
     }
 
-    /// The same, with the keys of all parts at the server that they belong to.
+    /// Like `server_at`, but attributes the keys of a part to the server that it belongs to.
     fn whole_at(&self, hash: u32) -> Option<usize> {
         if let [only] = self.order.as_slice() {
             return Some(*only);

@@ -1,4 +1,4 @@
-//! Settings of one running node, which are forgotten with its process.
+//! Run-time settings of a single node. They are not persisted or replicated.
 
 use std::collections::BTreeMap;
 
@@ -6,57 +6,58 @@ use crate::Age;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuntimeSettings {
-    /// How much is logged, in Sentinel's words.
+    /// The log level, under Sentinel's names.
     pub log: LogWord,
     pub simulated: Simulated,
-    /// Periods that were configured when the node started; others are Sentinel's.
+    /// Periods configured at startup; the others have Sentinel's defaults.
     configured: BTreeMap<Period, Age>,
-    /// Periods that were set since.
+    /// Periods changed at run time.
     changed: BTreeMap<Period, Age>,
 }
 
+/// A change to one run-time setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RuntimeSetting {
     /// `SENTINEL CONFIG SET loglevel`
     Log(LogWord),
     /// `SENTINEL SIMULATE-FAILURE`
     Simulate(Simulated),
-    /// `SENTINEL DEBUG`: so many milliseconds.
+    /// `SENTINEL DEBUG`: sets a period, in milliseconds.
     Period(Period, Age),
 }
 
-/// The places at which this node is to end, once it comes there.
+/// The `SENTINEL SIMULATE-FAILURE` flags: the points of a failover at which this node exits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Simulated {
-    /// When a failover and its candidate are committed.
+    /// Exit once a failover and its candidate are committed.
     pub after_election: bool,
-    /// When the candidate has confirmed the order to become master.
+    /// Exit once the candidate has acknowledged its promotion.
     pub after_promotion: bool,
 }
 
 impl Simulated {
-    /// As INFO shows it.
+    /// Returns the bit mask shown in INFO.
     pub fn flags(self) -> u8 {
         u8::from(self.after_election) | u8::from(self.after_promotion) << 1
     }
 }
 
 named_enum! {
-    /// How much is logged.
+    /// A log level as Sentinel names it.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub enum LogWord {
-        /// And why.
+        /// Also logs the reasons for decisions.
         Debug = "debug",
         Verbose = "verbose",
-        /// What happened: we know no level between this and verbose.
+        /// Logs important events. Same as `verbose` in cfgserver.
         #[default]
         Notice = "notice",
-        /// What may become bad.
+        /// Logs only errors and conditions that can lead to them.
         Warning = "warning",
         Nothing = "nothing",
     }
 
-    /// As Sentinel writes it.
+    /// Returns Sentinel's name for the level.
     pub fn as_str;
 }
 
@@ -69,34 +70,36 @@ impl LogWord {
 }
 
 named_enum! {
-    /// In Sentinel's order.
+    /// A timing parameter of `SENTINEL DEBUG`, in Sentinel's order.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum Period {
-        /// Of INFO while nothing is going on.
+        /// Interval between INFO requests in normal operation.
         Info = "INFO-PERIOD",
-        /// The longest between two PING.
+        /// Maximum interval between two PINGs.
         Ping = "PING-PERIOD",
-        /// Without effect: nodes of a cluster do not poll each other.
+        /// No effect: the nodes of a cluster do not poll each other.
         Ask = "ASK-PERIOD",
-        /// Kept for hellos, which are not sent here; a foreign Sentinel is forgotten after thirty of them.
+        /// Sentinel's hello interval. cfgserver sends no hellos, but forgets a foreign Sentinel
+        /// after thirty such periods.
         Publish = "PUBLISH-PERIOD",
-        /// down-after-milliseconds of a group that is monitored from now on.
+        /// Default `down-after-milliseconds` for groups monitored from now on.
         DownAfter = "DEFAULT-DOWN-AFTER",
-        /// failover-timeout of a group that is monitored from now on.
+        /// Default `failover-timeout` for groups monitored from now on.
         FailoverTimeout = "DEFAULT-FAILOVER-TIMEOUT",
-        /// A pause of this node from which on it is a stall.
+        /// Minimum pause of this node that counts as a stall.
         TiltTrigger = "TILT-TRIGGER",
-        /// Kept: a stall is subtracted, and not followed by blindness.
+        /// Stored but unused: a stall is subtracted from observed silences instead of suspending
+        /// failure detection.
         Tilt = "TILT-PERIOD",
-        /// Kept.
+        /// Stored but unused.
         ReplicaReconf = "SLAVE-RECONF-TIMEOUT",
-        /// Kept: a link is made again at once.
+        /// Stored but unused: links reconnect immediately.
         LinkReconnect = "MIN-LINK-RECONNECT-PERIOD",
-        /// Kept: there is no election per failover.
+        /// Stored but unused: there is no election per failover.
         Election = "ELECTION-TIMEOUT",
         /// How long a script may run.
         ScriptRuntime = "SCRIPT-MAX-RUNTIME",
-        /// How long a script that failed waits for its next try.
+        /// Delay before a failed script is retried.
         ScriptRetry = "SCRIPT-RETRY-DELAY",
     }
 
@@ -104,7 +107,7 @@ named_enum! {
 }
 
 impl Period {
-    /// The period of that name, in any case.
+    /// Looks up a period by name, ignoring case.
     pub fn parse(name: &[u8]) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -125,25 +128,25 @@ impl Period {
 }
 
 impl RuntimeSettings {
-    /// Has it that the node was started with another period than Sentinel's.
+    /// Records a period configured at startup, overriding Sentinel's default.
     #[must_use]
     pub fn configured(mut self, period: Period, ms: Age) -> Self {
         self.configured.insert(period, ms);
         self
     }
 
-    /// How a period stands, in milliseconds.
+    /// Returns the effective value of a period, in milliseconds.
     pub fn period_ms(&self, period: Period) -> Age {
         let started = || self.configured.get(&period).copied();
         self.changed_ms(period).or_else(started).unwrap_or(period.default_ms())
     }
 
-    /// What a period was set to since the start, if it was.
+    /// Returns the value to which a period was set at run time, if any.
     pub fn changed_ms(&self, period: Period) -> Option<Age> {
         self.changed.get(&period).copied()
     }
 
-    /// Changes one.
+    /// Applies one setting change.
     pub fn set(&mut self, setting: RuntimeSetting) {
         match setting {
             RuntimeSetting::Log(word) => self.log = word,

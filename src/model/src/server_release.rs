@@ -10,8 +10,8 @@ pub struct ServerRelease {
     version: String,
 }
 
-/// Products with release numbers and data files of their own. Others, such as Dragonfly, report the Redis release that they
-/// are compatible with.
+/// Products with their own version numbers and RDB formats. Others, such as Dragonfly, report the
+/// Redis release that they are compatible with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Product {
     #[default]
@@ -19,19 +19,18 @@ enum Product {
     Valkey,
 }
 
-/// The commands for atomic migrations of slots. Both nodes must have the same.
+/// The command set used for atomic slot migration. Both nodes must support the same one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AtomicWay {
-    /// `CLUSTER MIGRATION`, at the node that takes the slots.
+    /// `CLUSTER MIGRATION`, sent to the destination node.
     Redis,
-    /// `CLUSTER MIGRATESLOTS`, at the node that gives them.
+    /// `CLUSTER MIGRATESLOTS`, sent to the source node.
     Valkey,
 }
 
-/// Major and minor number.
 type Numbers = (u32, u32);
 
-/// Versions of data files (`RDB_VERSION`) with the first release that writes them, the newest first.
+/// RDB versions (`RDB_VERSION`), each with the first Redis release that writes it, newest first.
 const REDIS_FILES: [(Numbers, u32); 9] = [
     ((8, 8), 14),
     ((8, 6), 13),
@@ -43,11 +42,11 @@ const REDIS_FILES: [(Numbers, u32); 9] = [
     ((3, 2), 7),
     ((0, 0), 6),
 ];
-/// The same for Valkey, which began as Redis 7.2.
+/// RDB versions of Valkey, which forked from Redis 7.2, in the same form.
 const VALKEY_FILES: [(Numbers, u32); 4] = [((10, 0), 82), ((9, 2), 81), ((9, 0), 80), ((0, 0), 11)];
-/// The last version of data files that Redis and Valkey share.
+/// The last RDB version that Redis and Valkey share.
 const SHARED_FILES: u32 = 11;
-/// Valkey counts its own versions from here on.
+/// The first of Valkey's own RDB versions.
 const VALKEYS_FIRST_FILES: u32 = 80;
 
 impl ServerRelease {
@@ -72,7 +71,8 @@ impl ServerRelease {
         &self.version
     }
 
-    /// The version for a table of instances: of Redis the number alone. Empty when unknown.
+    /// Returns the version for an instance table: the bare number for Redis, with the product name
+    /// for Valkey. Empty if unknown.
     pub fn label(&self) -> String {
         match self.product {
             Product::Valkey if !self.version.is_empty() => self.to_string(),
@@ -80,17 +80,17 @@ impl ServerRelease {
         }
     }
 
-    /// Whether the instance can hold back writes alone (`CLIENT PAUSE WRITE`), and has `FAILOVER`.
+    /// Whether the instance supports `CLIENT PAUSE WRITE` and `FAILOVER`.
     pub fn pauses_writes(&self) -> bool {
         self.product == Product::Valkey || self.numbers().unwrap_or_default() >= (6, 2)
     }
 
-    /// Whether a node of a Redis Cluster can be elected right after the last election of its shard.
+    /// Whether a Redis Cluster node can be elected immediately after its shard's previous election.
     pub fn elects_at_any_time(&self) -> bool {
         self.product == Product::Valkey && self.numbers().unwrap_or_default() >= (9, 0)
     }
 
-    /// How a node of a Redis Cluster moves many slots at once, if it can.
+    /// Returns the release's protocol for atomic slot migration, if it has one.
     pub fn atomic_way(&self) -> Option<AtomicWay> {
         let way = match self.product {
             Product::Redis => AtomicWay::Redis,
@@ -117,14 +117,16 @@ impl ServerRelease {
         self.numbers().unwrap_or_default() >= if self.product == Product::Redis { redis } else { valkey }
     }
 
-    /// Whether the instance closes the connections of its replicas when it becomes a replica.
+    /// Whether the instance disconnects its replicas when it becomes a replica itself.
     pub fn closes_replicas(&self) -> bool {
         self.product == Product::Redis && self.numbers().unwrap_or_default() < (7, 0)
     }
 
-    /// Whether the instance can load everything that `other` can have as data. Nothing speaks against an unknown release.
+    /// Whether this release can load any dataset that `other` can hold. True if either release is
+    /// unknown.
     ///
-    /// Valkey 9 sends older instances an older kind of file, but refuses to when a field of a hash expires.
+    /// Valkey 9 sends older instances an older RDB format, but refuses to if a hash field has an
+    /// expiry.
     pub fn can_load_data_of(&self, other: &Self) -> bool {
         let (Some(own), Some(others)) = (self.data_files(), other.data_files()) else {
             return true;
@@ -133,7 +135,8 @@ impl ServerRelease {
         own >= others && !is_foreign
     }
 
-    /// Whether the instance can load a data file of this version (`RDB_VERSION`). Nothing speaks against an unknown release.
+    /// Whether this release can load an RDB file of this version (`RDB_VERSION`). True if the
+    /// release is unknown.
     pub fn can_load_file(&self, version: u32) -> bool {
         let Some((own, unknown_numbers)) = self.data_files() else {
             return true;
@@ -146,8 +149,8 @@ impl ServerRelease {
         !is_foreign && (own >= version || unknown_numbers != Numbers::default())
     }
 
-    /// Whether the instance can be a replica of `primary`. An older release of the same product may load the data and still
-    /// lack commands that the primary sends, and then differs from it without an error.
+    /// Whether this release can be a replica of `primary`. An older release of the same product may
+    /// load the data yet lack commands that the primary sends, and would then diverge silently.
     pub fn can_follow(&self, primary: &Self) -> bool {
         let is_older = match (self.numbers(), primary.numbers()) {
             (Some(own), Some(primarys)) => self.product == primary.product && own < primarys,
@@ -156,7 +159,8 @@ impl ServerRelease {
         self.can_load_data_of(primary) && !is_older
     }
 
-    /// The release beside `other`: without the name of the product if that is the same.
+    /// Formats this release for display next to `other`, omitting the product name if it is the
+    /// same.
     pub fn beside(&self, other: &Self) -> String {
         if self.product == other.product && !self.version.is_empty() {
             self.version.clone()
@@ -171,8 +175,9 @@ impl ServerRelease {
         Some((parts.next()?, parts.next().unwrap_or(0)))
     }
 
-    /// The version of the data files that the instance writes. A release after the last one in the table may write newer ones,
-    /// and counts as newer than all before it: its numbers stand beside the version.
+    /// Returns the RDB version that this release writes. A release newer than the table may write a
+    /// newer format, so its own numbers are returned as a tie-breaker that ranks it above all
+    /// earlier ones.
     fn data_files(&self) -> Option<(u32, Numbers)> {
         let files = match self.product {
             Product::Redis => &REDIS_FILES[..],

@@ -1,13 +1,15 @@
-//! The table of group settings: one row per setting. Everything that takes, shows or moves settings reads it.
+//! The table of group settings, one row per setting. All code that parses, displays, imports or
+//! exports settings is driven by it.
 //!
 //! ```text
-//! SENTINEL SET, CFG MONITOR --- kind --> Setting --- put --> GroupConfig --- value --> MASTER, CFG GROUPS
+//! SENTINEL SET, CFG MONITOR --- kind --> Setting --- apply --> GroupConfig --- value --> MASTER, CFG GROUPS
 //! sentinel.conf, a live Sentinel <--- in_sentinel ---> import, export
 //! ```
 //!
-//! The configuration of a group is the defaults with [`Setting`]s put on them, one after another. So settings that a group
-//! inherits are more of the same, put before its own, and the last one of a row is where its value comes from.
-//! What does not live here: what a setting does.
+//! A group's configuration is the defaults with a sequence of [`Setting`]s applied. Inherited
+//! settings are applied before the group's own, and the last one for each row wins.
+//!
+//! The behaviour that each setting controls is implemented elsewhere.
 
 mod change;
 mod inherit;
@@ -26,36 +28,39 @@ use crate::{Automatic, FailoverRegion, GroupConfig, Identity, Mode, Password, Re
 const NO_NOTIFICATION_SCRIPT: &str = "ERR Notification script seems non existing or non executable";
 const NO_RECONFIG_SCRIPT: &str = "ERR Client reconfiguration script seems non existing or non executable";
 
-/// What is shown of a secret.
+/// The text displayed in place of a secret.
 pub const MASK: &str = "******";
 
-/// The value of a time limit that is turned off.
+/// The value that disables a timeout.
 pub const NEVER: &str = "never";
 
+/// One row of the settings table: a group setting's names, value type and presentation.
 pub struct Row {
-    /// Its name, in requests, replies and events.
+    /// The setting's name in requests, replies and events.
     pub name: &'static str,
     /// Other names by which it can be set.
     pub aliases: &'static [&'static str],
-    /// The level that the cluster must have: older nodes cannot read the setting. See `cfgserver_state::LEVEL`.
+    /// The feature level that the cluster must have, because older nodes cannot read the setting.
+    /// See `cfgserver_state::LEVEL`.
     pub level: u32,
     pub kind: Kind,
-    /// Its value in a configuration, at a moment.
+    /// Reads the setting's value from a configuration, as of the given time.
     pub value: fn(&GroupConfig, Timestamp) -> Shown<'_>,
-    /// Its value is never shown.
+    /// Whether the value must never be displayed.
     pub is_secret: bool,
     /// How SENTINEL MASTER shows it.
     pub in_master: InMaster,
+    /// How Redis Sentinel represents the setting.
     pub in_sentinel: InSentinel,
 }
 
-/// The values that a setting takes, and the change that each one means.
+/// The values that a setting accepts, with the constructor of the corresponding change.
 pub enum Kind {
-    /// Milliseconds, so many or more.
+    /// Milliseconds, at least `least`.
     Ms { least: u64, set: fn(u64) -> Setting },
     /// Milliseconds, or [`NEVER`].
     MsOrNever(fn(Option<u64>) -> Setting),
-    /// A number of things, 1 or more.
+    /// A count, at least 1.
     Count(fn(u32) -> Setting),
     /// A text; empty for none.
     Text(fn(String) -> Setting),
@@ -67,41 +72,41 @@ pub enum Kind {
         /// The error when a node has no such program.
         missing: &'static str,
     },
-    /// A command, and what the instances call it.
+    /// A command and its new name on the instances.
     Renamed,
     /// `on`, `off`, or `until` and a time.
     Automatic,
 }
 
-/// How SENTINEL MASTER shows a setting.
+/// Where a setting appears in the reply to `SENTINEL MASTER`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InMaster {
-    /// Not at all.
+    /// Not shown.
     Hidden,
-    /// Between other fields, where clients know it: `sentinel::instance` has the place.
+    /// At the position where clients expect it, which `sentinel::instance` defines.
     Placed,
-    /// Behind those, under this name.
+    /// After all other fields, under this name.
     Last(&'static str),
 }
 
-/// How a Redis Sentinel has a setting.
+/// How Redis Sentinel represents a setting, for import and export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InSentinel {
-    /// It has none like it.
+    /// Sentinel has no such setting.
     Unknown,
-    /// In the `monitor` line of its file.
+    /// Part of the `monitor` line in `sentinel.conf`.
     Monitor,
-    /// A number, in its file and in SENTINEL MASTER.
+    /// A number, in `sentinel.conf` and in `SENTINEL MASTER`.
     Number,
-    /// A text, in its file and in SENTINEL MASTER.
+    /// A string, in `sentinel.conf` and in `SENTINEL MASTER`.
     Text,
-    /// A text, in its file only.
+    /// A string, in `sentinel.conf` only.
     HiddenText,
-    /// A line per renamed command, in its file only.
+    /// One line per renamed command, in `sentinel.conf` only.
     Renamed,
 }
 
-/// The value of a setting, as it may be shown.
+/// A setting's value in displayable form, with secrets masked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shown<'a> {
     Number(u64),
@@ -109,11 +114,11 @@ pub enum Shown<'a> {
     Text(&'a str),
     /// `command=name`, joined by commas.
     Renamed(&'a BTreeMap<String, String>),
-    /// As SENTINEL SET takes it.
+    /// Displayed as `SENTINEL SET` accepts it.
     Automatic(Automatic),
 }
 
-/// Each row has its own name, kind and value.
+/// Default field values for rows. Every row overrides the name, kind and value.
 const ROW: Row = Row {
     name: "",
     aliases: &[],
@@ -348,12 +353,13 @@ pub fn mode_name(mode: Mode) -> &'static str {
     word(MODES, &Setting::Mode(mode))
 }
 
-/// The word that means this value.
+/// Returns the keyword for `value`.
 fn word(choices: &'static [(&'static str, Setting)], value: &Setting) -> &'static str {
     let chosen = choices.iter().find(|(_, setting)| setting == value);
     chosen.map_or("", |(word, _)| word)
 }
 
+/// Looks up a setting by its name or an alias, ignoring case.
 pub fn find(name: &[u8]) -> Option<&'static Row> {
     let is_it = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
     let mut rows = TABLE.iter().copied();
@@ -361,7 +367,7 @@ pub fn find(name: &[u8]) -> Option<&'static Row> {
 }
 
 impl Row {
-    /// The value of a group that was never given one.
+    /// Returns the value for a group that never set this setting.
     pub fn default_value(&self) -> Shown<'static> {
         static DEFAULTS: LazyLock<GroupConfig> = LazyLock::new(GroupConfig::default);
         (self.value)(&DEFAULTS, Timestamp(0))

@@ -1,4 +1,5 @@
-//! What one node currently sees of an instance: volatile and local, never in the log.
+//! One node's current observations of an instance. Volatile and local; never written to the Raft
+//! log.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ pub enum Verdict {
     Unknown,
     /// Replies acceptably.
     Up,
-    /// Silent, or unacceptable, for longer than its group allows.
+    /// No acceptable reply for longer than the group allows.
     Down {
         /// When the verdict became Down.
         since: Instant,
@@ -49,14 +50,14 @@ pub struct ReplicaLine {
     pub offset: u64,
 }
 
-/// A `slaveN:` line of a replica that announced a host name.
+/// A `slaveN:` line for a replica that announced a host name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedReplica {
-    /// Host name that it announced.
+    /// The host name that the replica announced.
     pub host: HostName,
     /// Port, never 0.
     pub port: u16,
-    /// As for [`ReplicaLine`].
+    /// The offset that the primary has seen acknowledged.
     pub offset: u64,
 }
 
@@ -69,18 +70,18 @@ pub struct InstanceInfo {
     pub release: ServerRelease,
     /// `role`.
     pub role: Role,
-    /// `role:active-replica` (KeyDB): the instance is a replica, and accepts writes like a master.
+    /// `role:active-replica` (KeyDB): the instance is a replica that also accepts writes.
     pub takes_writes: bool,
     /// `cluster_enabled:1`: the instance is a node of a Redis Cluster, or waits to become one.
     pub cluster_enabled: bool,
     /// `master_replid` and `master_replid2`; `None` before Redis 4.
     pub lineage: Option<Lineage>,
-    /// `second_repl_offset`: the first offset at which the second replication id does not hold any more. 0 when there is
-    /// none.
+    /// `second_repl_offset`: the first offset to which the second replication id no longer applies.
+    /// 0 if there is none.
     pub second_offset: u64,
-    /// `master_repl_offset`: what a primary has written to its stream.
+    /// `master_repl_offset`: the offset up to which a primary has written its replication stream.
     pub primary_offset: u64,
-    /// `slave_repl_offset`: what a replica has processed. 0 when absent.
+    /// `slave_repl_offset`: the offset up to which a replica has processed the stream. 0 if absent.
     pub replica_offset: u64,
     /// `master_host` and `master_port` of a replica, when they are an IP address and a port.
     pub primary: Option<Address>,
@@ -95,7 +96,7 @@ pub struct InstanceInfo {
     pub primary_link_down_ms: Option<Age>,
     /// `master_sync_in_progress:1`.
     pub sync_in_progress: bool,
-    /// How much of a copy in progress is there.
+    /// Progress of the running full resync.
     pub copied: Copied,
     /// `loading_loaded_perc` in whole percent, while the instance loads its data.
     pub loaded_percent: Option<u8>,
@@ -107,9 +108,9 @@ pub struct InstanceInfo {
     pub loading: bool,
     /// Number of keys over all databases, from the keyspace section.
     pub keys: u64,
-    /// How many of them expire.
+    /// Number of keys with a TTL.
     pub volatile_keys: u64,
-    /// How many keys it loaded last.
+    /// Number of keys in the dataset that the instance last loaded.
     pub loaded: Loaded,
     /// `aof_enabled` and `aof_base_size`.
     pub aof: Aof,
@@ -124,9 +125,9 @@ pub struct InstanceInfo {
     pub memory: MemorySizes,
     /// `rdb_last_bgsave_status:err`
     pub snapshot_failed: bool,
-    /// `aof_last_write_status:err` of a file that is in use.
+    /// `aof_last_write_status:err`, while AOF is enabled.
     pub log_failed: bool,
-    /// `min_slaves_good_slaves` is there: writes need a replica in sync.
+    /// `min_slaves_good_slaves` is present: writes require a replica in sync.
     pub needs_replicas: bool,
     /// A `module:` line lacks the option `handle-atomic-slot-migration`.
     pub has_module_against_atomic: bool,
@@ -136,7 +137,8 @@ pub struct InstanceInfo {
     pub replicas: Vec<ReplicaLine>,
     /// The `slaveN:` lines with a host name.
     pub named_replicas: Vec<NamedReplica>,
-    /// Which of them have acknowledged nothing for seconds: maybe they are gone, and a primary lists them for a minute.
+    /// Listed replicas that have acknowledged nothing for seconds. They may be gone: a primary
+    /// keeps listing them for a minute.
     pub silent_replicas: Vec<Address>,
 }
 
@@ -149,42 +151,43 @@ pub struct RequestCounts {
     pub per_second: u64,
 }
 
-/// What INFO reports about memory, in bytes. 0 stands for unknown.
+/// Memory figures from INFO, in bytes. 0 means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemorySizes {
     /// `used_memory`.
     pub used: u64,
     /// `maxmemory`; also 0 if there is no limit.
     pub limit: u64,
-    /// `total_system_memory`: what the host has.
+    /// `total_system_memory`: the host's RAM.
     pub installed: u64,
     /// `mem_not_counted_for_evict`: buffers that do not count for the limit.
     pub uncounted: u64,
-    /// `maxmemory_policy` is another one than `noeviction`.
+    /// `maxmemory_policy` is not `noeviction`.
     pub evicts: bool,
 }
 
-/// How much of a copy an instance has received, as far as its version shows that.
+/// How much of a full resync an instance has received, as far as its version reports it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Copied {
-    /// No copy is in progress, or its source is still preparing it.
+    /// No full resync is running, or the source is still preparing the RDB.
     #[default]
     Nothing,
     /// `master_sync_read_bytes`, of `master_sync_total_bytes` (Redis 6.2 and later).
     Part {
         /// Bytes received.
         read: u64,
-        /// Bytes of the whole copy.
+        /// Total size of the RDB.
         total: u64,
     },
-    /// The same while the source does not know the size: it sends the copy without writing it to its disk first.
+    /// Bytes received in a diskless sync, whose total size is unknown.
     Read(u64),
     /// `master_sync_left_bytes` (Redis before 6.2).
     AllBut(u64),
 }
 
 impl Copied {
-    /// The copied part of so much data. A copy is smaller than the data in memory.
+    /// Estimates how many of `data` bytes of in-memory data have been transferred. The RDB is
+    /// smaller than the data in memory.
     pub fn of(self, data: u64) -> u64 {
         match self {
             Self::Nothing => 0,
@@ -199,10 +202,12 @@ impl Copied {
 }
 
 impl InstanceInfo {
-    /// What an old primary follows, with port 0, from when it steps down until its successor is promoted: nothing.
+    /// The dummy host (with port 0) that an old primary replicates from between stepping down and
+    /// its successor's promotion.
     pub const NO_PRIMARY: &str = "0.0.0.0";
 
-    /// How two nodes of a Redis Cluster move many slots at once, if both can. Valkey refuses unless all its modules say that they cope.
+    /// Returns the atomic slot migration protocol that both nodes support, if any. Valkey refuses
+    /// unless all of its modules declare support.
     pub fn atomic_way_with(&self, other: &Self) -> Option<AtomicWay> {
         let [own, others] = [self, other].map(|node| {
             let way = node.release.atomic_way();
@@ -216,29 +221,34 @@ impl InstanceInfo {
         self.role == Role::Replica && self.primary_host == Self::NO_PRIMARY && self.primary_port == 0
     }
 
-    /// The hosts that a detached instance follows, at port 0. Which one it is says whether it served stale data before
-    /// (`replica-serve-stale-data`): the instance itself remembers that, also after a restart and in another cluster.
+    /// The dummy host (with port 0) that a detached instance replicates from if it had
+    /// `replica-serve-stale-data` enabled before. Encoding that in the host makes the instance
+    /// itself remember it, even after a restart or in another cluster.
     pub const DETACHED_SERVED: Ipv4Addr = Ipv4Addr::LOCALHOST;
-    /// It did not, and keeps that when it joins a group again.
+    /// The dummy host for a detached instance that had `replica-serve-stale-data` disabled. It
+    /// keeps that setting when it rejoins a group.
     pub const DETACHED_SILENT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
-    /// The setting under the name that every version of Redis knows.
+    /// `replica-serve-stale-data`, under the name that every Redis version knows.
     pub const STALE_READS: &str = "slave-serve-stale-data";
 
-    /// Whether an instance that is to follow this address must serve no reads any more, and did so before.
+    /// Whether replicating from `primary` detaches an instance that served stale reads before and
+    /// must now stop.
     pub fn is_detached_from_reads(primary: Address) -> bool {
         primary.port == 0 && primary.ip == IpAddr::V4(Self::DETACHED_SERVED)
     }
 
-    /// Whether the instance was taken out of its group by plan. It follows port 0, and serves neither reads nor writes.
+    /// Whether planned work removed the instance from its group. It replicates from a dummy host at
+    /// port 0, and serves neither reads nor writes.
     pub fn is_detached(&self) -> bool {
         let host = self.primary_host.parse::<Ipv4Addr>();
         let is_nowhere = host.is_ok_and(|host| [Self::DETACHED_SERVED, Self::DETACHED_SILENT].contains(&host));
         self.role == Role::Replica && is_nowhere && self.primary_port == 0
     }
 
-    /// The facts of an instance that is recorded as primary. Two KeyDB servers may follow each other and both accept
-    /// writes: the recorded one then counts as a master, not as a primary that was made a replica.
+    /// Adjusts the INFO of an instance that is recorded as the primary. Two KeyDB servers may
+    /// replicate from each other and both accept writes; the recorded one then counts as a primary,
+    /// not as one that was demoted.
     pub fn of_primary(mut self) -> Self {
         if self.takes_writes {
             self.role = Role::Primary;
@@ -256,13 +266,13 @@ pub enum LinkState {
     Connected,
 }
 
-/// What this node currently sees of one instance.
+/// This node's current observation of one instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sighting {
     /// Up, Down or not judged yet.
     pub verdict: Verdict,
-    /// The instance replies, but refuses the login of this node, or has too many clients. A Down verdict then does not
-    /// show whether it serves others.
+    /// The instance replies, but rejects this node's credentials or has too many clients. A Down
+    /// verdict then does not show whether it serves other clients.
     pub locked: bool,
     /// The instance is recorded as primary, was restarted, and has not replied PONG since (Sentinel's `master_reboot`).
     /// Set only if reboot-down-after is in use.
@@ -273,7 +283,8 @@ pub struct Sighting {
     pub refused: bool,
     /// `CONFIG GET save` is not empty; `None` if the instance has not answered that.
     pub has_save_points: Option<bool>,
-    /// The last reply of a process at this address while it was a replica in sync. It outlasts that process.
+    /// When a process at this address last replied as a replica in sync. Retained after that
+    /// process exits.
     pub in_sync_at: Option<Instant>,
     /// The probe's connection.
     pub link: LinkState,
@@ -289,13 +300,13 @@ pub struct Sighting {
     pub reply_at: Instant,
     /// Last INFO, parsed.
     pub facts: Option<Arc<InstanceInfo>>,
-    /// When that INFO arrived.
+    /// When the last INFO arrived.
     pub facts_at: Option<Instant>,
-    /// What it had written at earlier moments, if it is a primary.
+    /// Earlier replication offsets of the instance while it was a primary, and its key counts.
     pub written: Arc<StreamHistory>,
-    /// That INFO as text, cut at [`Sighting::INFO_BYTES_MAX`].
+    /// The text of the last INFO, truncated to [`Sighting::INFO_BYTES_MAX`].
     pub info: Option<Arc<[u8]>>,
-    /// Why it refuses writes, if it reports that it is a master.
+    /// Reasons why the instance rejects writes, if it reports that it is a primary.
     pub refuses_writes: Vec<WriteRefusal>,
     /// When the reported role last changed.
     pub role_since: Instant,
@@ -304,20 +315,21 @@ pub struct Sighting {
 }
 
 impl Sighting {
-    /// Why nothing is known of an instance that is [`locked`](Self::locked).
+    /// Message that explains why nothing is known about a [`locked`](Self::locked) instance.
     pub const LOCKED: &str = "refuses the login of the nodes, or has too many clients";
 
-    /// Bytes that are kept of an INFO. Redis writes about 5 KB.
+    /// Maximum stored size of an INFO reply. Redis sends about 5 KB.
     pub const INFO_BYTES_MAX: usize = 16 << 10;
 
-    /// Why no INFO of an instance that replies to PING was ever usable. Then nothing is known about it; of a primary,
-    /// not even its replicas.
+    /// Returns the error of an instance that answers PING but has never returned a usable INFO.
+    /// Nothing is known about such an instance, not even a primary's replicas.
     pub fn info_fault(&self) -> Option<&str> {
         let answers_only = self.verdict == Verdict::Up && self.facts.is_none();
         self.error.as_deref().filter(|_| answers_only)
     }
 
-    /// The last sign of life of an instance that is down: outages begin there, and not with the verdict.
+    /// Returns when an instance that is down last replied acceptably. An outage starts then, not at
+    /// the verdict.
     pub fn last_sign(&self) -> Option<Instant> {
         match self.verdict {
             Verdict::Down { since } => Some(since.min(self.ok_reply_at)),
@@ -331,7 +343,7 @@ impl Sighting {
     }
 }
 
-/// What a vote is about. A vote counts for its own key only.
+/// Identifies the primary process that a vote is about. A vote counts only for its own key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct VoteKey {
     pub group: GroupId,

@@ -1,4 +1,4 @@
-//! What one node sees of all Redis instances.
+//! Read access to one node's observations of all Redis instances.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::sync::Arc;
 use super::{ClusterPicture, RedisClusterName};
 use crate::{Address, Group, GroupId, Instant, Permission, Sighting};
 
-/// A part of the work for a long reply.
+/// One unit of work in building a large reply.
 pub type Work<'a> = Box<dyn FnOnce() + Send + 'a>;
 
-/// The sightings of the members of a group, found one by one.
+/// Collects the sightings of a group's members by calling `find` for each.
 pub fn sightings_of(group: &Group, find: impl Fn(Address) -> Option<Sighting>) -> BTreeMap<Address, Sighting> {
     // Faster than collect, which sorts the members first.
     let mut seen = BTreeMap::new();
@@ -21,41 +21,43 @@ pub fn sightings_of(group: &Group, find: impl Fn(Address) -> Option<Sighting>) -
     seen
 }
 
-/// What this node sees of instances.
+/// A source of this node's observations of instances.
 pub trait Sightings: Send + Sync {
-    /// Its sighting of one instance; `None` when it does not watch it.
+    /// Returns the sighting of one instance, or `None` if this node does not monitor it.
     fn sighting(&self, group: GroupId, address: Address) -> Option<Sighting>;
 
     fn of_members(&self, group: &Group) -> BTreeMap<Address, Sighting> {
         sightings_of(group, |address| self.sighting(group.id, address))
     }
 
-    /// Its sightings of the members of several groups, in the order of the groups. The board locks its sightings once for all.
+    /// Returns the sightings of several groups' members, in the order of the groups. The board
+    /// takes its lock only once for all of them.
     fn of_groups(&self, groups: &[&Arc<Group>]) -> Vec<BTreeMap<Address, Sighting>> {
         groups.iter().map(|group| self.of_members(group)).collect()
     }
 
-    /// Does some work, by default one thing after the other.
+    /// Runs the jobs to completion; sequentially by default.
     fn run_all(&self, works: Vec<Work<'_>>) {
         works.into_iter().for_each(|work| work());
     }
 
-    /// Which commands the members of a group refuse to this node, as far as they refuse any.
+    /// Returns the commands that each member denies to this node, omitting members that deny none.
     fn refused(&self, _group: &Group) -> BTreeMap<Address, Vec<Permission>> {
         BTreeMap::new()
     }
 
-    /// The users of the primary that could not log in at replicas of a group.
+    /// Returns, per replica, the primary's ACL users that could not authenticate there.
     fn lacking_logins(&self, _group: &Group) -> BTreeMap<Address, Vec<String>> {
         BTreeMap::new()
     }
 
-    /// Its picture of a Redis Cluster; `None` before the first one.
+    /// Returns the latest snapshot of a Redis Cluster, or `None` before the first one.
     fn redis_cluster(&self, _name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
         None
     }
 
-    /// Where Sentinels listen that are not ours and watch this group, as far as they said so lately.
+    /// Returns the addresses of foreign Sentinels that recently announced that they monitor this
+    /// group.
     fn foreign_sentinels(&self, _group: GroupId, _now: Instant) -> Vec<Address> {
         Vec::new()
     }

@@ -1,4 +1,4 @@
-//! How large and how busy the slots of a Redis Cluster are. Volatile and local, never in the log.
+//! Size and load of a Redis Cluster's slots. Volatile and local; never written to the Raft log.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,17 @@ use serde::{Deserialize, Serialize};
 pub struct SlotSize {
     pub keys: u64,
     pub bytes: u64,
-    /// The bytes of the largest key that was looked at.
+    /// Size in bytes of the largest key that was inspected.
     pub largest_key: u64,
-    /// The time of its commands, where the server measures that.
+    /// CPU time spent on the slot's commands, if the server measures it.
     pub cpu_us: Option<u64>,
 }
 
-/// A slot that is missing is empty.
+/// Sizes by slot number. A missing slot is empty.
 pub type SlotSizes = BTreeMap<u16, SlotSize>;
 
-/// The largest and the hottest slot of a primary. Programs read the fields: they keep their names and meanings.
+/// The largest and the hottest slot of a primary. The fields are machine-readable output, so their
+/// names and meanings are stable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct NotableSlots {
@@ -28,6 +29,6 @@ pub struct NotableSlots {
     pub largest_slot_bytes: u64,
     /// `None` where the server does not measure the time of each slot.
     pub hottest_slot: Option<u16>,
-    /// The time of its commands since the statistics of the server were reset.
+    /// CPU time of the slot's commands since the server's statistics were reset.
     pub hottest_slot_cpu_ms: u64,
 }

@@ -1,6 +1,8 @@
-//! The record of work on the slots of a Redis Cluster: what is wanted, the plan, and the slots that are on their way.
+//! The replicated record of resharding work on a Redis Cluster: the goal, the plan, and the slots
+//! in flight.
 //!
-//! No step believes it about the owner of a slot: it only says where a slot is to go, and from where.
+//! No step trusts this record for a slot's current owner. It only says where a slot should move,
+//! and from where.
 
 use std::collections::BTreeMap;
 
@@ -8,91 +10,97 @@ use serde::{Deserialize, Serialize};
 
 use super::{Address, ClusterNodeId, RunId, ShardNumber, Slots, Timestamp, is_default};
 
-/// How many shards and replicas the fleet file asks for; `None` where it does not say.
+/// The numbers of shards and replicas that the fleet file asks for; `None` where unspecified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClusterShape {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<u16>,
-    /// Of each shard.
+    /// Replicas per shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u16>,
 }
 
-/// What is the same in shards that are even.
+/// The quantity that resharding equalizes across shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Measure {
     #[default]
     Memory,
-    /// The time that commands take.
+    /// CPU time spent on commands.
     Load,
 }
 
+/// The goal of work on the slots of a Redis Cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SlotGoal {
-    /// No slot is open.
+    /// Close all open slots.
     Close,
-    /// The shards are even.
+    /// Balance the shards by this metric.
     Even(Measure),
-    /// The only node gets all slots; then [`SlotGoal::Shape`].
+    /// Bootstrap: assign all slots to the only node, then continue with [`SlotGoal::Shape`].
     Found,
-    /// The Redis Cluster has the shape of the fleet file.
+    /// Reach the numbers of shards and replicas in the fleet file.
     Shape,
-    /// The same, after the number of shards has changed: they are made even too.
+    /// Like `Shape`, and also balance the shards because their number has changed.
     EvenShape,
 }
 
+/// The state of one resharding operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotWork {
     pub goal: SlotGoal,
     pub since: Timestamp,
-    /// How many plans were made. Sizes are estimates, so each plan is followed by another look.
+    /// Number of plans made so far. Sizes are estimates, so they are measured again after each
+    /// plan.
     pub rounds: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     pub plan: SlotPlan,
-    /// The slots that may be open. They are committed before the first order.
+    /// The slots that may currently be open. Committed before the first order is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch: Option<SlotBatch>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub moved: Slots,
     pub moved_bytes: u64,
-    /// Slots that cannot move, and the reason of the last one.
+    /// Slots that cannot be moved, with the most recent reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pinned: Option<(Slots, String)>,
-    /// Why the work ends before its goal, once its slots are closed.
+    /// Why the work will stop short of its goal, once its open slots are closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends: Option<EarlyEnd>,
 }
 
-/// What is left to do, in this order.
+/// The remaining steps of a resharding, in field order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SlotPlan {
     pub joining: Vec<JoiningNode>,
     pub moves: Vec<SlotMove>,
-    /// Nodes that become spares: when this shard has no slots left, or without one as replicas that are too many.
+    /// Nodes that become spares: once the given shard has no slots left, or, with `None`, because
+    /// they are surplus replicas.
     pub leaving: BTreeMap<ClusterNodeId, Option<ShardNumber>>,
 }
 
-/// A spare that becomes a node.
+/// A spare that is joining the Redis Cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoiningNode {
     pub id: ClusterNodeId,
     pub address: Address,
-    /// A node of the shard that it copies; `None` for the primary of a new shard.
+    /// A node of the shard that this one replicates; `None` for the primary of a new shard.
     pub copies: Option<ClusterNodeId>,
 }
 
-/// From where slots go, and to where. A new shard has no number yet.
+/// Source and destination of a slot move. The destination is a node id, because a new shard has no
+/// number yet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SlotRoute {
     pub from: ShardNumber,
-    /// A node of the shard that gets them.
+    /// A node of the destination shard.
     pub to: ClusterNodeId,
 }
 
+/// A planned move of slots from one shard to another, with their estimated size.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotMove {
     pub route: SlotRoute,
@@ -100,29 +108,31 @@ pub struct SlotMove {
     pub bytes: u64,
 }
 
+/// The slots that are currently being migrated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotBatch {
     pub slots: Slots,
-    /// `None` for slots that others have left open.
+    /// `None` for slots that another tool left open.
     pub route: Option<SlotRoute>,
-    /// The servers move all of them at once; else they move key by key.
+    /// Whether the slots move by atomic migration rather than key by key.
     pub is_atomic: bool,
-    /// When it began, or was tried last.
+    /// When the batch started or was last retried.
     pub at: Timestamp,
     pub tries: u32,
-    /// The words of the server about the last try.
+    /// The server's error message from the last attempt.
     pub fault: String,
-    /// The process that has had the slots, and has sent clients on, since before the first key left. Where a key is on both sides, its
-    /// copy is the right one.
+    /// The process that has owned the slots, and redirected clients, since before the first key
+    /// moved. If a key exists on both sides, this process has the correct copy.
     pub source: Option<RunId>,
-    /// An operator has chosen the copies of this node.
+    /// The node whose copies of duplicate keys an operator has chosen to keep.
     pub keep: Option<Address>,
-    /// The keys cannot go on: those that have left come back.
+    /// The migration cannot proceed, and the keys already moved are moved back.
     pub turns_back: bool,
-    /// Replicas of a dead source were told to hold writes.
+    /// The replicas of a dead source were told to pause writes.
     pub holds_writes: bool,
 }
 
+/// Why slot work ended before reaching its goal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EarlyEnd {
@@ -130,7 +140,7 @@ pub enum EarlyEnd {
     Failed(String),
 }
 
-/// Work on slots that has ended before its goal. It is shown until other work on slots begins.
+/// Slot work that ended before reaching its goal. Displayed until new slot work starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HaltedWork {
     pub goal: SlotGoal,
@@ -138,7 +148,7 @@ pub struct HaltedWork {
 }
 
 impl ClusterShape {
-    /// How many nodes it takes at least.
+    /// Returns the minimum number of nodes that this shape needs.
     pub fn nodes(self) -> usize {
         usize::from(self.shards.unwrap_or(1)) * (usize::from(self.replicas.unwrap_or(0)) + 1)
     }
@@ -168,12 +178,12 @@ impl SlotWork {
         self.plan.moves.iter().map(|one| one.bytes).sum()
     }
 
-    /// The first reason stays.
+    /// Marks the work as failed, unless it is already ending for another reason.
     pub fn fail(&mut self, why: String) {
         self.ends.get_or_insert(EarlyEnd::Failed(why));
     }
 
-    /// Takes slots out of the plan. Returns their part of its bytes.
+    /// Removes slots from the plan and returns their estimated size in bytes.
     pub fn take_out(&mut self, slots: &Slots) -> u64 {
         let mut taken = 0;
         for one in &mut self.plan.moves {
@@ -185,14 +195,14 @@ impl SlotWork {
         taken
     }
 
-    /// These slots stay where they are, also in later plans.
+    /// Excludes slots from this plan and all later ones.
     pub fn pin(&mut self, slots: &Slots, why: String) {
         self.take_out(slots);
         let before = self.pinned.take().map(|(slots, _)| slots).unwrap_or_default();
         self.pinned = Some((Slots::union([&before, slots]), why));
     }
 
-    /// These slots of the batch are dealt with, and some of them have arrived.
+    /// Removes `slots` from the batch and the plan, and counts `arrived` as moved.
     pub fn finish(&mut self, slots: &Slots, arrived: &Slots) {
         self.moved_bytes += self.take_out(arrived);
         self.moved = Slots::union([&self.moved, arrived]);
@@ -211,7 +221,8 @@ impl SlotPlan {
 }
 
 impl SlotMove {
-    /// The bytes in those of these slots that it has, as if all were alike.
+    /// Estimates the size of those of `slots` that belong to this move, assuming equally sized
+    /// slots.
     pub fn bytes_of(&self, slots: &Slots) -> u64 {
         let part = u128::from(self.slots.common(slots).count());
         let bytes = u128::from(self.bytes) * part / u128::from(self.slots.count().max(1));

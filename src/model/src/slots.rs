@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// How many ranges are shown.
 const SHOWN: usize = 4;
 
-/// A set of slots, as ordered ranges that do not touch each other. Both ends belong to a range.
+/// A set of hash slots, stored as sorted, non-adjacent, inclusive ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<(u16, u16)>")]
 pub struct Slots(Vec<(u16, u16)>);
@@ -33,7 +33,7 @@ impl Slots {
         self.0.get(reaching).is_some_and(|(first, _)| *first <= slot)
     }
 
-    /// The lowest ones, at most so many.
+    /// Returns at most `number` of the lowest slots.
     #[must_use]
     pub fn first_ones(&self, number: u64) -> Self {
         Self::of(self.iter().take(usize::try_from(number).unwrap_or(usize::MAX)))
@@ -60,7 +60,7 @@ impl Slots {
         self.0.iter().copied()
     }
 
-    /// The slots of several sets together.
+    /// Returns the slots that are in any of the sets.
     pub fn union<'a>(sets: impl IntoIterator<Item = &'a Self>) -> Self {
         sets.into_iter().flat_map(Self::ranges).collect()
     }

@@ -1,4 +1,5 @@
-//! Whether a cluster gives orders, and how the names of its connections to instances show that.
+//! Whether a cluster may send orders to instances, and how its connection names advertise that to
+//! other clusters.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::MyId;
 use crate::ClusterId;
 
-/// Whether a cluster gives orders to instances.
+/// Whether a cluster may send orders to instances.
 ///
 /// ```text
 /// restored or recovered -> Watches -> no other cluster acts -> Ready -> first order -> Acts
@@ -19,17 +20,17 @@ use crate::ClusterId;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Standing {
-    /// It does.
+    /// The cluster sends orders.
     #[default]
     Acts,
-    /// It only watches: another cluster may act on the instances.
+    /// The cluster only observes, because another cluster may be managing the instances.
     Watches {
-        /// The nodes that were seen; empty while none was.
+        /// The other cluster's nodes that were observed; empty if none.
         others: Arc<str>,
     },
-    /// No other cluster acts. Before its first order, the cluster looks once more.
+    /// No other cluster was found. The cluster checks once more before its first order.
     Ready,
-    /// A later generation of the same cluster acts, and this one gives no orders any more.
+    /// A later generation of the same cluster has taken over, and this one no longer sends orders.
     Replaced {
         /// Nodes of that generation.
         others: Arc<str>,
@@ -38,12 +39,14 @@ pub enum Standing {
 }
 
 impl Standing {
-    /// Whether the cluster leaves the instances alone. One that is `Ready` plans, and acts with its first order.
+    /// Whether the cluster leaves the instances alone. False for `Ready`, which plans and becomes
+    /// `Acts` with its first order.
     pub fn only_watches(&self) -> bool {
         matches!(self, Self::Watches { .. } | Self::Replaced { .. })
     }
 
-    /// The hosts of nodes that act instead; empty while none was seen.
+    /// Returns the hosts of the nodes that manage the instances instead: empty if none was
+    /// observed, `None` unless this cluster only observes.
     pub fn others(&self) -> Option<&str> {
         match self {
             Self::Acts | Self::Ready => None,
@@ -51,7 +54,7 @@ impl Standing {
         }
     }
 
-    /// One word for the history.
+    /// Returns a short label for the history, saying whether orders are given.
     pub fn word(&self) -> &'static str {
         match self {
             Self::Acts | Self::Ready => "given",
@@ -80,15 +83,15 @@ impl fmt::Display for Standing {
     }
 }
 
-/// The cluster of a node, as the names of its connections to instances have it: `<8 characters of the id>.<generation>`, and
-/// `.watches` while it gives no orders.
+/// Identifies a node's cluster in the names of its connections to instances: `<8 characters of the
+/// id>.<generation>`, plus `.watches` while it sends no orders.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Side {
-    /// The beginning of the cluster's id.
+    /// Prefix of the cluster id.
     pub cluster: Arc<str>,
-    /// Its generation: it rises with each restore and each recovery.
+    /// The cluster's generation, which increases with each restore and each recovery.
     pub generation: u64,
-    /// Whether it gives orders.
+    /// Whether the cluster sends orders.
     pub acts: bool,
 }
 
@@ -112,7 +115,8 @@ impl Side {
         }
     }
 
-    /// The name of the connections on which a node watches instances: `cfgserver-<first 8 characters of the id>/<side>-probe`.
+    /// Returns the client name of a node's probe connections: `cfgserver-<first 8 characters of the
+    /// node's id>/<tag>-probe`.
     pub fn probe_name(&self, node: &MyId) -> String {
         let node = node.0.get(..NODE_CHARS).unwrap_or(&node.0);
         match self.cluster.as_ref() {
@@ -121,7 +125,7 @@ impl Side {
         }
     }
 
-    /// Reads a part of a name; `None` if it is something else.
+    /// Parses the tag part of a connection name. Returns `None` if `text` is not a tag.
     pub fn parse(text: &str) -> Option<Self> {
         let (rest, acts) = match text.strip_suffix(WATCHES) {
             Some(rest) => (rest, false),
@@ -144,14 +148,15 @@ impl fmt::Display for Side {
     }
 }
 
-/// How many characters of a node's id its connections have.
+/// Number of characters of a node's id that appear in its connection names.
 pub const NODE_CHARS: usize = 8;
 
-/// What a node knows of its own cluster.
+/// Identifies a node's own cluster, to tell its connections to an instance from those of other
+/// clusters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnCluster {
     pub side: Side,
-    /// The beginnings of the ids of its nodes.
+    /// Id prefixes of the cluster's nodes.
     pub nodes: BTreeSet<Arc<str>>,
     /// Whether connections of other leaders may be closed.
     pub may_close: bool,

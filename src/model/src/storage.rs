@@ -1,20 +1,23 @@
-//! What an instance keeps on disk, and what its process found there at startup.
+//! An instance's persistence state, and the data that its process loaded at startup.
 
 use crate::{InstanceInfo, Sighting};
 
-/// How many keys an instance loaded last, as far as its version shows that. For a master these are the keys that it started with.
+/// Number of keys in the dataset that an instance last loaded, as far as its version reports it.
+/// For a primary, these are the keys that it started with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Loaded {
-    /// Not shown, or the instance has an append-only file.
+    /// Not reported, or the instance uses AOF.
     #[default]
     Unknown,
-    /// This many from its snapshot; 0 also if there was none (`rdb_last_load_keys_loaded`, Redis 7.0 and later).
+    /// Exactly this many, from its RDB file; 0 also if there was no file
+    /// (`rdb_last_load_keys_loaded`, Redis 7.0 and later).
     Snapshot(u64),
-    /// At least this many: all others may be newer (`rdb_changes_since_last_save`).
+    /// At least this many; all other keys may have been written since
+    /// (`rdb_changes_since_last_save`).
     AtLeast(u64),
 }
 
-/// The append-only file of a process.
+/// The state of a process's append-only file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Aof {
     /// Turned off, or not shown.

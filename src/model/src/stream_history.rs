@@ -1,21 +1,22 @@
-//! How much a primary had written at earlier moments. So it is known how old the data of a replica is, whatever that says of its link.
+//! A primary's replication offset over time. Gives the age of a replica's data regardless of what
+//! the replica reports about its link.
 
 use std::sync::Arc;
 
 use crate::{Age, InstanceInfo, Instant, KeyCount, KeyCounts, Role};
 
-/// Moments that are kept: the longer ago, the further apart.
+/// Maximum number of offset samples. Older samples are spaced further apart.
 const MOMENTS_MAX: usize = 64;
 const EVERY_MS: Age = 2_000;
 
-/// The offsets of a primary at earlier moments, and how many keys an instance had.
+/// Recent samples of a primary's replication offset, and of an instance's key counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamHistory {
     counts: KeyCounts,
-    /// Those of the stream before, which replicas still have until they follow another one.
+    /// Key counts of the previous stream, which replicas still hold until they switch to another.
     former_counts: KeyCounts,
     present: Stream,
-    /// The stream before its last restart, which its replicas still have until they follow it again.
+    /// The stream before the last restart, which replicas still hold until they resync.
     former: Stream,
 }
 
@@ -23,12 +24,12 @@ pub struct StreamHistory {
 struct Stream {
     /// The replication id that the offsets belong to.
     replid: Option<Arc<str>>,
-    /// The oldest first.
+    /// (time, offset) samples, oldest first.
     moments: Vec<(Instant, u64)>,
 }
 
 impl StreamHistory {
-    /// Whether an INFO shows something to [note](Self::note).
+    /// Whether an INFO reply has anything new to [record](Self::note).
     pub fn lacks(&self, facts: &InstanceInfo, now: Instant) -> bool {
         if self.counts.lacks(facts, now) {
             return true;
@@ -39,7 +40,7 @@ impl StreamHistory {
         self.present.replid.as_ref() != Some(&lineage.replid) || self.present.is_due(now)
     }
 
-    /// Adds what an INFO shows.
+    /// Records the offset and key counts from an INFO reply.
     pub fn note(&mut self, facts: &InstanceInfo, now: Instant) {
         self.count_keys(facts, now);
         let Some(lineage) = facts.lineage.as_ref().filter(|_| facts.role == Role::Primary) else {
@@ -67,7 +68,7 @@ impl StreamHistory {
         }
     }
 
-    /// How many keys the instance had at places of a stream, the oldest first.
+    /// Returns the key count samples for `replid`, oldest first.
     pub fn key_counts(&self, replid: &str) -> &[KeyCount] {
         match self.counts.of_stream(replid) {
             [] => self.former_counts.of_stream(replid),
@@ -80,13 +81,14 @@ impl StreamHistory {
         self.former_counts.all().iter().chain(self.counts.all())
     }
 
-    /// When the instance was last seen as the primary of a stream that has ended with a restart.
+    /// Returns when the instance was last observed as the primary of `replid`, if that stream ended
+    /// with a restart.
     pub fn ended_at(&self, replid: &str) -> Option<Instant> {
         let is_former = self.former.replid.as_deref() == Some(replid);
         self.former.moments.last().filter(|_| is_former).map(|(at, _)| *at)
     }
 
-    /// How much of this stream the primary had last been seen to have at a moment.
+    /// Returns the latest offset of `replid` sampled at or before `moment`.
     pub fn until(&self, replid: &str, moment: Instant) -> Option<u64> {
         let mut moments = self.stream(replid)?.moments.iter().rev();
         moments.find(|(at, _)| *at <= moment).map(|(_, written)| *written)
@@ -99,7 +101,7 @@ impl StreamHistory {
             .find(|stream| stream.replid.as_deref() == Some(replid))
     }
 
-    /// When the primary was first seen to have more than `offset` of this stream.
+    /// Returns the time of the first sample in which the offset of `replid` exceeded `offset`.
     pub fn beyond(&self, replid: &str, offset: u64) -> Option<Instant> {
         let mut moments = self.stream(replid)?.moments.iter();
         moments.find(|(_, written)| *written > offset).map(|(at, _)| *at)

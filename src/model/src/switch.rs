@@ -17,7 +17,7 @@ pub struct Switch {
     pub at: Timestamp,
     /// The failover was automatic.
     pub automatic: bool,
-    /// Where the new primary left the history of the former one.
+    /// The point at which the new primary's history diverged from the former primary's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fork: Option<Fork>,
     /// The process that was the primary.

@@ -1,4 +1,4 @@
-//! Literals for unit tests: a group, its members, and what is seen of them.
+//! Unit test fixtures: a group, its members, and their sightings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -78,7 +78,7 @@ pub fn group() -> Group {
     }
 }
 
-/// An instance that has just answered.
+/// Returns the sighting of an instance that has just replied.
 pub fn seen_up(facts: InstanceInfo, now: Instant) -> Sighting {
     Sighting {
         verdict: Verdict::Up,

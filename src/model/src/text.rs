@@ -1,4 +1,5 @@
-//! Text that people write and read: decoder of their files, numbers in words, and what a misspelt word was meant to be.
+//! Helpers for human-facing text: decoding of configuration files, formatting of quantities, and
+//! spelling suggestions.
 
 mod file;
 mod phrases;

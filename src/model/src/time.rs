@@ -1,13 +1,14 @@
-//! Time as data. `core` reads no clock; these values are arguments.
+//! Time values. The pure crates read no clock; they receive these as arguments.
 
 use serde::{Deserialize, Serialize};
 
-/// A length of time in milliseconds.
+/// A duration in milliseconds.
 pub type Age = u64;
 
 pub const DAY_MS: Age = 86_400_000;
 
-/// Wall-clock time in milliseconds since 1970, as in log entries. Never used to measure silence.
+/// Wall-clock time in Unix milliseconds, as stored in log entries. Never used for failure
+/// detection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Timestamp(pub u64);
@@ -34,18 +35,19 @@ impl Timestamp {
     }
 }
 
-/// One moment by the wall clock and by the cluster's time.
+/// One moment, read from both the wall clock and cluster time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Times {
-    /// The wall clock of this machine, by which operators set times. It may jump, also back.
+    /// This machine's wall clock, against which operators specify times. It may jump, even
+    /// backwards.
     pub wall: Timestamp,
-    /// The cluster's time, which is in log entries. It never goes back, so it stays ahead after a leader whose clock
-    /// was ahead. Used only against other times in the log.
+    /// Cluster time, as stored in Raft log entries. It never goes back, so it stays ahead after a
+    /// leader whose clock was ahead. Compare it only with other times from the log.
     pub log: Timestamp,
 }
 
 impl Times {
-    /// The same time by both clocks.
+    /// Returns a reading in which both clocks show `time`.
     pub fn both(time: Timestamp) -> Self {
         Self { wall: time, log: time }
     }
@@ -72,7 +74,8 @@ impl Instant {
     }
 }
 
-/// A length of time such as `90s`, `30m`, `1h` or `2d`, as operators write it; a bare number is seconds.
+/// Parses a positive duration such as `90s`, `30m`, `1h` or `2d` into milliseconds. A bare number
+/// is seconds.
 pub fn parse_time(text: &str) -> Option<Age> {
     let end = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
     let seconds: u64 = match &text[end..] {

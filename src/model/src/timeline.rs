@@ -6,24 +6,26 @@
 //! third                   +--->     the same instance, restarted from a snapshot
 //! ```
 //!
-//! Offsets continue across a fork. They count PINGs too, and stand still on a master without a backlog.
+//! Offsets continue across a fork. They include PINGs, and do not advance on a primary without a
+//! backlog.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::{Fork, Group, InstanceInfo, Lineage, Role};
 
-/// The end of a data set: the last byte that it has of a timeline.
+/// The position of a dataset: a replication id and the offset of the last byte applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
     pub replid: Arc<str>,
     pub offset: u64,
 }
 
-/// One data set compared with another.
+/// The result of comparing two datasets' replication histories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
-    /// Both have the history up to a fork, and each has this many bytes after it. `own == 0` is behind, `other == 0` is ahead.
+    /// The histories share a prefix, and each has this many bytes after it. `own == 0` means
+    /// behind, `other == 0` means ahead.
     Related { own: u64, other: u64 },
     /// No common ancestor is known: unrelated data, an append-only file, a restart before Redis 7, or a gap in the record.
     Unknown,
@@ -46,7 +48,8 @@ impl InstanceInfo {
         }
     }
 
-    /// How much of the stream the data has. A replica that lost its position keeps its master offset.
+    /// Returns the replication offset of the instance's data. A replica that lost its position
+    /// falls back to its master offset.
     pub fn data_offset(&self) -> u64 {
         match self.offset() {
             0 | Self::NO_OFFSET => self.primary_offset,
@@ -54,7 +57,7 @@ impl InstanceInfo {
         }
     }
 
-    /// The end of the data; `None` without replication ids.
+    /// Returns the position of the instance's data, or `None` without replication ids.
     pub fn position(&self) -> Option<Position> {
         Some(Position {
             replid: self.lineage.as_ref()?.replid.clone(),
@@ -62,7 +65,7 @@ impl InstanceInfo {
         })
     }
 
-    /// Where the present timeline branched off, if the instance still shows that.
+    /// Returns where the current timeline branched off, if the instance still reports that.
     pub fn fork_position(&self) -> Option<Position> {
         Fork::of(self).map(|fork| fork.position())
     }
@@ -96,7 +99,7 @@ impl Timelines {
         timelines
     }
 
-    /// Adds that a timeline branched off at `parent`.
+    /// Records that timeline `replid` branched off at `parent`.
     pub fn add(&mut self, replid: Arc<str>, parent: Position) {
         self.0.insert(replid, parent);
     }

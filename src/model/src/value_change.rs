@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+/// One changed configuration value, for display in a diff.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ValueChange {
     pub name: String,

@@ -1,11 +1,12 @@
-//! Why a primary that replies refuses writes.
+//! Reasons why a reachable primary rejects writes.
 
-/// A reason that INFO shows. `NOREPLICAS` and the like begin the error replies that clients get.
+/// A reason, visible in INFO, why a primary rejects writes. `OOM`, `MISCONF` and `NOREPLICAS` are
+/// the error prefixes that clients receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteRefusal {
     /// `OOM`: `maxmemory` is reached, and nothing can be evicted.
     Memory {
-        /// Bytes that count.
+        /// Bytes that count against the limit.
         used: u64,
         /// `maxmemory`.
         limit: u64,
@@ -16,7 +17,7 @@ pub enum WriteRefusal {
     Snapshot,
     /// `NOREPLICAS`: fewer replicas are in sync than `min-replicas-to-write`.
     Replicas {
-        /// How many are.
+        /// Number of replicas in sync.
         in_sync: u64,
     },
     /// `maxclients` is reached: new connections are refused, open ones work.

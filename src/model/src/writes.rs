@@ -1,8 +1,8 @@
-//! What the commands of a replication stream do to keys.
+//! Classifies the commands of a replication stream by their effect on keys.
 //!
 //! ```text
-//! Effect   whether a command is a write, and which keys it changes
-//! Write    which parts of them it replaces, adds to or changes
+//! CommandEffect   whether a command is a write, and which keys it modifies
+//! WriteCommand    which parts of those keys it replaces, adds to or modifies
 //! ```
 
 mod effect;

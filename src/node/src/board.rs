@@ -1,23 +1,23 @@
-//! The board: state that the services of a node share.
+//! The board: in-memory state shared by the services of a node.
 //!
 //! ```text
-//! written by                     |           | read by
-//! -------------------------------+-----------+------------------------------------------
-//! events: applied states         | state     | server, probe, leader, script_runner
-//! probe: what it observes        | sightings | server, leader; changes mark a group dirty
-//! status: Raft and the peers     | status    | server
-//! server: SENTINEL CONFIG SET    | settings  | probe, leader, script_runner
-//! script_runner: its queue       | scripts   | server
-//! server: proxies, their agents  | proxies   | proxies, which sends them to the leader
-//! server: what it finds wrong    | complaints| status
-//! server: samples, the last map  | loads, map| server
-//! leader: on every node          | redis_clusters | server, witness
-//! leader: all proxies, settings  | registry, | server, for metrics
-//!                                | redis_settings
+//! written by                       | field          | read by
+//! ---------------------------------+----------------+------------------------------------
+//! events: applied states           | state          | server, probe, leader, script_runner
+//! probe: observations              | sightings      | server, leader (via dirty groups)
+//! status: Raft and the peers       | status         | server
+//! server: SENTINEL CONFIG SET      | settings       | probe, leader, script_runner
+//! script_runner: its queue         | scripts        | server
+//! server: proxies and their agents | proxies        | proxies, for reports to the leader
+//! server: self-check problems      | complaints     | status
+//! server: samples, the last map    | loads, map     | server
+//! leader: on every node            | redis_clusters | server, witness
+//! leader: all proxies, settings    | registry,      | server, for metrics
+//!                                  | redis_settings |
 //! ```
 //!
-//! Reads are frequent and never wait: most take a pointer to an immutable value. What does not live here: decisions,
-//! and queues whose entries must not be lost.
+//! Reads are frequent and never wait: most take a pointer to an immutable value. The board makes no
+//! decisions and holds no queues whose entries must not be lost.
 
 mod lists;
 mod receptions;
@@ -49,15 +49,16 @@ use tokio::sync::{Notify, broadcast};
 
 use crate::LostWritesFolder;
 
-/// Capacity of the channel for INFO requests. When it is full the oldest are dropped: INFO then comes at its usual
-/// time.
+/// Capacity of the channel for immediate INFO requests. On overflow the oldest are dropped, and
+/// those groups get INFO at their regular interval.
 const INFO_REQUESTS_MAX: usize = 4096;
 
-/// Progress of a starting node, as far as requests wait for it.
+/// Startup milestones of a node that client requests may have to wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settled {
+    /// Whether the node is ready to answer lookups.
     pub answers: bool,
-    /// The node knows of every other node whether it is up.
+    /// Whether the node has determined for every peer if it is up or down.
     pub knows_peers: bool,
 }
 
@@ -70,11 +71,12 @@ impl Settled {
     }
 }
 
-/// State that the services of a node share.
+/// In-memory state shared by the services of a node: the applied replicated state, sightings, node
+/// status and caches.
 pub struct Board {
     state: ArcSwap<State>,
     status: ArcSwap<NodeStatus>,
-    /// What is wrong with this node.
+    /// Problems detected on this node.
     pub complaints: Mutex<Complaints>,
     settled: watch::Sender<Settled>,
     runtime_settings: ArcSwap<RuntimeSettings>,
@@ -82,13 +84,14 @@ pub struct Board {
     foreigners: Mutex<Foreigners>,
     pub lists: CachedLists,
     pub known_proxies: Arc<Mutex<KnownProxies>>,
-    /// The proxies of all nodes, while this node leads.
+    /// The proxies reported by all nodes. Maintained only on the leader.
     pub registry: Mutex<Registry>,
-    /// The keepers, on the leader.
+    /// The keepers that have reported. Maintained only on the leader.
     pub keepers: Mutex<Keepers>,
-    /// What Redis instances have of the settings that are wanted of them, while this node leads.
+    /// Observed values of the managed Redis settings on each instance. Maintained only on the
+    /// leader.
     pub redis_settings: Mutex<KnownSettings>,
-    /// The pictures of Redis Clusters.
+    /// The latest topology snapshot of each Redis Cluster.
     pub redis_clusters: Mutex<KnownClusters>,
     switch_counts: Mutex<SwitchCounts>,
     loads: Mutex<Loads>,
@@ -132,17 +135,17 @@ impl Board {
         }
     }
 
-    /// The folder for lost writes, if this node has one.
+    /// Returns the directory for lost writes, if this node has one.
     pub fn lost_writes(&self) -> Option<&LostWritesFolder> {
         self.lost_writes.get()
     }
 
-    /// Saves lost writes in this folder from now on.
+    /// Sets the directory in which lost writes are saved. Only the first call has an effect.
     pub fn save_lost_writes(&self, folder: LostWritesFolder) {
         _ = self.lost_writes.set(folder);
     }
 
-    /// The replicated state that this node has applied.
+    /// Returns the latest replicated state that this node has applied.
     pub fn state(&self) -> Arc<State> {
         self.state.load_full()
     }
@@ -162,7 +165,8 @@ impl Board {
         self.status.load_full()
     }
 
-    /// Replaces the status and notifies the receivers of [`Board::watch_settled`], if that has changed.
+    /// Replaces the node status, and notifies the receivers of [`Board::watch_settled`] if startup
+    /// progress changed.
     pub fn set_status(&self, status: NodeStatus) {
         let settled = Settled::of(&status);
         self.status.store(Arc::new(status));
@@ -170,7 +174,7 @@ impl Board {
             .send_if_modified(|before| std::mem::replace(before, settled) != settled);
     }
 
-    /// Progress of the start. When it changes, requests that were held back should be tried again.
+    /// Subscribes to startup progress. Deferred requests should be retried when it changes.
     pub fn watch_settled(&self) -> watch::Receiver<Settled> {
         self.settled.subscribe()
     }
@@ -183,6 +187,7 @@ impl Board {
         self.runtime_settings.store(Arc::new(runtime_settings));
     }
 
+    /// Atomically applies changes to the node's runtime settings (`SENTINEL CONFIG SET`).
     pub fn configure(&self, changes: &[RuntimeSetting]) {
         self.runtime_settings.rcu(|runtime_settings| {
             let mut runtime_settings = runtime_settings.as_ref().clone();
@@ -191,6 +196,7 @@ impl Board {
         });
     }
 
+    /// Returns the queued and running scripts, as last published by the script runner.
     pub fn scripts(&self) -> Arc<Vec<Pending>> {
         self.scripts.load_full()
     }
@@ -209,7 +215,7 @@ impl Board {
         is_new
     }
 
-    /// What this node currently observes of the members of a group.
+    /// Returns this node's current sightings of a group's members.
     pub fn sightings(&self, group: GroupId) -> BTreeMap<Address, Sighting> {
         let sightings = lock(&self.sightings);
         let from_here = sightings.range((group, Address::MIN)..);
@@ -236,14 +242,15 @@ impl Board {
         self.lists.verdict_changed();
     }
 
-    /// Records how an instance treats this node with this login, and its clients.
+    /// Records the result of an instance's access check with the given credentials: the commands it
+    /// denies to this node, and its ACL users.
     pub fn put_reception(&self, group: GroupId, login: InstanceLogin, reception: Reception) {
         if lock(&self.receptions).put(group, login, reception) {
             self.permissions_changed(group);
         }
     }
 
-    /// Removes that record.
+    /// Removes the recorded access check (denied commands and ACL users) of an instance.
     pub fn forget_reception(&self, group: GroupId, address: Address) {
         if lock(&self.receptions).forget(group, address) {
             self.permissions_changed(group);
@@ -255,12 +262,14 @@ impl Board {
         self.mark_dirty(group);
     }
 
+    /// Marks a group as needing to be replanned, and wakes the leader service.
     pub fn mark_dirty(&self, group: GroupId) {
         if lock(&self.dirty).insert(group) {
             self.dirty_notify.notify_one();
         }
     }
 
+    /// Returns and clears the set of groups that need to be replanned.
     pub fn take_dirty(&self) -> BTreeSet<GroupId> {
         std::mem::take(&mut *lock(&self.dirty))
     }
@@ -270,19 +279,19 @@ impl Board {
         self.dirty_notify.notified().await;
     }
 
-    /// Lets the probe send INFO to a group's instances at once.
+    /// Makes the probe send INFO to a group's instances immediately.
     pub fn request_info(&self, group: GroupId) {
         // An error means that there is no receiver, and so no probe.
         let _ = self.info_requests.send(group);
     }
 
-    /// Receives the groups of [`Board::request_info`].
+    /// Subscribes to the groups passed to [`Board::request_info`].
     pub fn info_requests(&self) -> broadcast::Receiver<GroupId> {
         self.info_requests.subscribe()
     }
 }
 
-/// The part of a sighting that the cached lists show: when it changes, they have to be built again at once.
+/// Returns the parts of a sighting whose change must invalidate the cached lists immediately.
 fn judgement(sighting: &Sighting) -> (Verdict, bool, Option<Role>) {
     let role = sighting.facts.as_ref().map(|facts| facts.role);
     (sighting.verdict, sighting.locked, role)

@@ -1,6 +1,4 @@
-//! The checked configuration of a node.
-//!
-//! What does not live here: reading and checking it (`cli`).
+//! The validated configuration of a node. Parsing and validation are in the `cli` crate.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,92 +16,100 @@ use clap::ValueEnum;
 use crate::LostWritesFolder;
 use crate::events::QUEUE_BYTES_MAX;
 
-/// The configuration of `cfgserver serve`, free of contradictions.
+/// The validated configuration of `cfgserver serve`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServeConfig {
     /// Id of this node, at least 1.
     pub node_id: NodeId,
     /// Address to listen on; the port is never 0.
     pub listen: SocketAddr,
-    /// Second address to listen on, for old proxies; another port than that of `listen`.
+    /// Additional listen address for Sentinel-aware proxies. Its port differs from that of
+    /// `listen`.
     pub proxy_listen: Option<SocketAddr>,
-    /// Clients that may connect to `proxy_listen`; `None`: all.
+    /// Networks that may connect to `proxy_listen`; `None` allows all.
     pub proxy_allow: Option<Networks>,
-    /// Address for monitoring by HTTP; another port than the others.
+    /// Listen address for HTTP monitoring. Its port differs from all the others.
     pub http_listen: Option<SocketAddr>,
     pub data_dir: PathBuf,
-    /// Folder for lost writes.
+    /// Directory in which writes lost in a switch are saved.
     pub lost_writes: Option<LostWritesFolder>,
-    /// How a node with an empty data directory gets into a cluster. A node with data ignores it.
+    /// How a node with an empty data directory bootstraps or joins a cluster. Ignored once the node
+    /// has data.
     pub founding: Founding,
-    /// Address that other nodes and clients get for this node.
+    /// Address of this node as advertised to peers and clients.
     pub advertise: HostPort,
-    /// File of the cluster secret; only shown.
+    /// Path of the cluster secret, for display only.
     pub cluster_secret_file: Option<PathBuf>,
     /// The cluster secret; without one only nodes on the same machine are accepted.
     pub secret: Option<Secret>,
-    /// File of the former cluster secret; only shown.
+    /// Path of the previous cluster secret, for display only.
     pub previous_cluster_secret_file: Option<PathBuf>,
-    /// The former cluster secret, which is accepted too.
+    /// The previous cluster secret, still accepted during rotation.
     pub previous_secret: Option<Secret>,
     pub log_level: LogLevel,
     pub log_format: LogFormat,
-    /// Every subscriber gets the events that Sentinel would send; events are not filtered by what its client looked up.
+    /// Whether every subscriber gets all events that Sentinel would send, instead of events
+    /// filtered by what the client looked up.
     pub strict_sentinel: bool,
     pub protected: Protection,
     pub read_policy: ReadPolicy,
-    /// How many nodes watch a primary closely.
+    /// How many nodes probe each primary at the full rate.
     pub probed_by: Probing,
-    /// Clients cannot set scripts, and this node runs none.
+    /// Whether scripts are disabled: clients cannot set them, and this node runs none.
     pub deny_scripts_reconfig: bool,
     pub run_scripts: RunScripts,
     pub tls: TlsConfig,
     pub limits: Limits,
     pub config_file: Option<PathBuf>,
+    /// Warnings collected while the configuration was read.
     pub remarks: Vec<String>,
 }
 
-/// Where a node speaks TLS, and with which files.
+/// TLS settings of a node: which connections use TLS, and the certificate files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsConfig {
-    /// Clients of [`ServeConfig::listen`] must speak TLS. Otherwise they may, if there is a certificate.
+    /// Whether clients of [`ServeConfig::listen`] must use TLS. Otherwise TLS is optional, provided
+    /// there is a certificate.
     pub is_required: bool,
-    /// Another address, where clients must speak TLS.
+    /// Additional TLS-only listen address.
     pub listen: Option<SocketAddr>,
-    /// Whether this node connects to the others by TLS.
+    /// Whether this node uses TLS to connect to its peers.
     pub towards_peers: bool,
     pub files: TlsFiles,
 }
 
-/// How a node without data gets into a cluster.
+/// How a node without data bootstraps or joins a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Founding {
+    /// Bootstraps a single-node cluster.
     Alone,
-    /// It founds a cluster with these nodes, itself included.
+    /// Bootstraps a cluster with these nodes, including itself.
     Peers(BTreeMap<NodeId, HostPort>),
-    /// It waits until it is added to the cluster of this node.
+    /// Waits to be added to the cluster of the node at this address.
     Join(HostPort),
 }
 
+/// Resource limits, timeouts and probe intervals of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The longest round trip between nodes that the timeouts of Raft allow for.
+    /// Maximum round-trip time between nodes that the Raft timeouts allow for.
     pub round_trip: RoundTrip,
-    /// Client connections at the same time, those of other nodes included.
+    /// Maximum number of concurrent inbound connections, including those from peers.
     pub connections_max: usize,
-    /// How many of them are kept for other nodes and operators.
+    /// Number of connections, out of `connections_max`, reserved for peers and operators.
     pub connections_reserve: usize,
-    /// Bytes of events that may wait for one subscriber.
+    /// Maximum bytes of events queued for one subscriber.
     pub subscriber_queue_bytes: usize,
-    /// How long a request may stay incomplete.
+    /// Timeout for the rest of a partially received request.
     pub half_frame: Duration,
-    /// How long a write may take, forwarding included.
+    /// Timeout for a write, including forwarding to the leader.
     pub forward: Duration,
-    /// Shortest pause between two probes of an instance.
+    /// Minimum interval between two probes of an instance.
     pub probe_floor: Duration,
-    /// Pause between two INFO of a healthy instance.
+    /// Interval between INFO requests to a healthy instance.
     pub info_every: Duration,
-    /// A stall of this node from this length on is subtracted from the silences that it measured.
+    /// Minimum duration for a pause of this node to count as a stall, which is subtracted from the
+    /// time that instances were unreachable.
     pub stall: Duration,
 }
 
@@ -124,6 +130,7 @@ impl Default for Limits {
 }
 
 impl ServeConfig {
+    /// Returns warnings about settings that are valid but probably unintended.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.remarks.clone();
         if let Founding::Peers(peers) = &self.founding
@@ -156,13 +163,13 @@ impl ServeConfig {
     }
 }
 
-/// Whether clients on other machines can only read until they have logged in with a password.
+/// Whether remote clients are read-only until they authenticate with a password.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protection {
     #[default]
     Off,
     On,
-    /// On if this node has founded its cluster with this setting.
+    /// On if this node bootstrapped its cluster with this setting.
     OfNewCluster,
 }
 

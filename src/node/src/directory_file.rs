@@ -1,5 +1,5 @@
-//! Small files in the data directory of a node, beside the database. Their names begin with `CFGSERVER`: a new directory may
-//! have such files.
+//! Small JSON files in a node's data directory, next to the database. Their names start with
+//! `CFGSERVER`, which is allowed in an otherwise empty data directory.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -9,7 +9,8 @@ use std::path::Path;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Writes a file for the owner of the directory, in one step.
+/// Atomically writes a JSON file that belongs to the directory's owner and that only the owner can
+/// read.
 pub(super) fn put(dir: &Path, name: &str, content: &impl Serialize) -> io::Result<()> {
     let draft = dir.join(format!("{name}.new"));
     match fs::remove_file(&draft) {
@@ -31,7 +32,7 @@ pub(super) fn put(dir: &Path, name: &str, content: &impl Serialize) -> io::Resul
     fs::rename(&draft, dir.join(name))
 }
 
-/// Reads a file. `None`: there is none.
+/// Reads a JSON file. Returns `None` if it does not exist.
 pub(super) fn get<T: DeserializeOwned>(dir: &Path, name: &str) -> io::Result<Option<T>> {
     match fs::read(dir.join(name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -39,7 +40,8 @@ pub(super) fn get<T: DeserializeOwned>(dir: &Path, name: &str) -> io::Result<Opt
     }
 }
 
-/// Reads a file and removes it, also if it has something else. `None`: there is none.
+/// Reads a JSON file and removes it, even if it cannot be parsed. Returns `None` if it does not
+/// exist.
 #[cfg(feature = "rocksdb")]
 pub(super) fn take<T: DeserializeOwned>(dir: &Path, name: &str) -> io::Result<Option<T>> {
     let content = get(dir, name);

@@ -1,13 +1,14 @@
-//! The hub: publishes events of the log and of this node's own observations to every subscriber.
+//! The event hub: fans out events from the Raft log and from this node's own observations to all
+//! subscribers.
 //!
 //! ```text
-//! state + events -> Hub::publish: 1. events into every queue  2. state onto the board  3. wake -> Subscription
+//! EventHub::publish: 1. enqueue the events  2. publish the state on the board  3. wake subscribers
 //! ```
 //!
-//! Because of that order a connection that has loaded the board's state finds every event up to the revision of this
-//! state in its queue. It delivers these before it answers from the state, so that its client never sees an older
-//! address after a newer one. An event is encoded once and shared. The session decides which events its client gets.
-//! What does not live here: channels, patterns, sockets.
+//! This order guarantees that a connection that has loaded the board's state finds every event up
+//! to that revision in its queue. It delivers them before replying from that state, so a client
+//! never sees an older address after a newer one. Each event is encoded once and shared. Filtering
+//! by channel or pattern and socket I/O are left to the session.
 
 mod queue;
 mod thread_waker;
@@ -29,14 +30,16 @@ use tracing::info;
 
 use crate::board::Board;
 
-/// Bytes of events that may wait for one subscriber, as in Redis: several times those of ten thousand new groups. The
-/// queues share the events, so that many slow subscribers need little more memory than one.
+/// Default limit on the bytes of events queued for one subscriber, as in Redis: several times the
+/// events of ten thousand new groups. Queues share their events, so many slow subscribers need
+/// little more memory than one.
 pub const QUEUE_BYTES_MAX: usize = 32 << 20;
-/// Batches of events that may wait for all subscribers together. Each costs a queue 8 to 16 bytes.
+/// Maximum number of queued event batches across all subscribers. Each costs a queue 8 to 16 bytes.
 const BATCHES_MAX: usize = 8 << 20;
 
-/// Publishes states and events. A subscription whose queue is full is closed and counted: a subscriber can lose its
-/// connection, but never a single event. If all queues together are full, the longest ones are closed.
+/// Publishes applied states to the board and events to subscribers. A subscription whose queue
+/// overflows is closed and counted, so a subscriber may lose its connection but never silently
+/// misses an event. When the total limit is exceeded, the longest queues are closed.
 pub struct Hub {
     shared: Arc<HubState>,
 }
@@ -48,7 +51,7 @@ struct HubState {
     batches_max: usize,
     /// Locked while events are enqueued and their state is published, so that a new subscriber gets both or neither.
     queues: Mutex<Queues>,
-    /// One for each runtime whose subscribers are woken together.
+    /// One waker for each runtime whose subscribers are woken together.
     wakers: Mutex<Vec<Arc<ThreadWaker>>>,
     next_id: AtomicU64,
     overflows: AtomicU64,
@@ -61,12 +64,12 @@ type Queues = BTreeMap<SubscriptionId, Arc<Queue>>;
 type SubscriptionId = (Option<usize>, u64);
 
 impl Hub {
-    /// A hub that publishes states on `board`.
+    /// Creates a hub that publishes states on `board`.
     pub fn new(board: Arc<Board>) -> Self {
         Self::with_bound(board, QUEUE_BYTES_MAX)
     }
 
-    /// A hub whose subscriptions hold at most `queue_bytes_max` bytes.
+    /// Creates a hub whose subscriptions each queue at most `queue_bytes_max` bytes.
     pub fn with_bound(board: Arc<Board>, queue_bytes_max: usize) -> Self {
         Self::with_bounds(board, queue_bytes_max, BATCHES_MAX)
     }
@@ -100,7 +103,7 @@ impl Hub {
         }
     }
 
-    /// Publishes an applied state, and the events between the state before and this one.
+    /// Publishes a newly applied state, with the events that occurred since the previous one.
     pub fn publish(&self, state: Arc<State>, events: Vec<Event>) {
         self.send(&events, Some(state));
     }
@@ -110,7 +113,7 @@ impl Hub {
         self.send(&[event], None);
     }
 
-    /// Publishes events, and the state after them if that is another one.
+    /// Publishes events, and the resulting state if it changed.
     fn send(&self, events: &[Event], state: Option<Arc<State>>) {
         let before = self.shared.board.state();
         let around = Around {
@@ -128,8 +131,8 @@ impl Hub {
         log(&publication);
     }
 
-    /// Wakes the subscribers of the runtime on which it runs, as long as it runs. It covers subscriptions that are made
-    /// there after its first poll. A publisher then wakes only this task.
+    /// Returns a task that wakes the subscribers of the runtime it runs on, so that a publisher has
+    /// to wake only this task. It covers subscriptions made on that runtime after its first poll.
     pub fn wake_here(&self) -> impl Future<Output = ()> + Send + use<> {
         let shared = self.shared.clone();
         async move {
@@ -166,7 +169,7 @@ impl HubState {
         (wakers.len() - 1, waker)
     }
 
-    /// The waker of the current runtime, with its index.
+    /// Returns the waker of the current runtime, with its index.
     fn waker_here(&self) -> Option<(usize, Arc<ThreadWaker>)> {
         let wakers = lock(&self.wakers);
         let index = wakers.iter().position(|waker| waker.is_here())?;
@@ -201,7 +204,8 @@ impl HubState {
         }
     }
 
-    /// Wakes the subscriber of a closed queue directly: it leaves the list, where the task of its thread would find it.
+    /// Counts an overflow and wakes the subscriber directly: the closed queue is removed from the
+    /// map, so its thread's waker task would not find it.
     fn count_closed(&self, queue: &Queue) {
         self.overflows.fetch_add(1, Ordering::Relaxed);
         queue.wake();
@@ -227,7 +231,7 @@ fn wake(queues: &Queues, publication: &Publication) {
     }
 }
 
-/// The events of one subscriber, in order. Dropping it ends the subscription.
+/// The ordered event stream of one subscriber. Dropping it unsubscribes.
 pub struct Subscription {
     id: SubscriptionId,
     queue: Arc<Queue>,
@@ -236,7 +240,8 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Sets which events are queued from now on. Like [`Hub::subscribe`], call it before loading the state.
+    /// Sets which events are queued from now on. Like [`Hub::subscribe`], call it before loading
+    /// the state.
     pub fn want(&mut self, wanted: Wanted) {
         if self.wanted != wanted {
             // The lock keeps this from happening between the events and their state.
@@ -246,8 +251,8 @@ impl Subscription {
         }
     }
 
-    /// Takes the next event, if it belongs to a state of at most the revision `up_to`. An event without a revision only
-    /// waits for the events before it.
+    /// Takes the next event if its revision is at most `up_to`. An event without a revision only
+    /// waits for the events ahead of it.
     pub fn try_next(&mut self, up_to: Revision) -> Option<Arc<Published>> {
         self.queue.pop(up_to)
     }
@@ -280,6 +285,7 @@ impl Subscription {
         }
     }
 
+    /// Waits until the subscription is closed because its queue overflowed.
     pub async fn closed(&mut self) {
         let closed = |context: &mut Context<'_>| {
             self.queue.register_waiter(context.waker());

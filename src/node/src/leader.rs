@@ -1,17 +1,17 @@
-//! The leader's service: drives the engine of [`cfgserver_leader::leadership`] while this node leads. On every
-//! node, finds out which orders instances refuse.
+//! The leader service: drives the engine of [`cfgserver_leader::leadership`] while this node is the
+//! leader. On every node, it also checks which commands instances deny.
 //!
 //! ```text
-//! leadership  news of sightings, votes, commits, timers, operators -> engine
-//! act         engine -> proposals, order connections, host names, replies -> engine
+//! leadership  sighting changes, votes, commits, timers, operator requests -> engine
+//! act         engine -> proposals, order connections, DNS lookups, replies -> engine
 //! ```
 //!
-//! All groups at the same time: a host that dies with a thousand primaries is one burst. When leadership ends everything
-//! volatile goes with it: memory, connections, orders on their way.
-//! What does not live here: which group is planned when, and what follows from a plan. That is the engine's.
+//! All groups are handled concurrently, so losing a host with a thousand primaries is a single
+//! burst. When leadership ends, all volatile state is dropped: planner state, connections and
+//! in-flight orders. The engine decides when each group is planned and what a plan leads to.
 //!
-//! Bounds: one order connection per instance that may need orders, closed when idle; one proposal per group; requests
-//! of operators wait in a bounded queue.
+//! Bounds: one order connection per instance that may need orders, closed when idle; one proposal
+//! per group; operator requests wait in a bounded queue.
 
 mod act;
 mod context;
@@ -53,28 +53,28 @@ pub use wiring::{RedisLinks, Resolver};
 
 use crate::board::Board;
 
-/// What the control is made of.
+/// Dependencies of the leader service.
 pub struct LeaderParts {
-    /// State and sightings of this node.
+    /// This node's applied state and sightings.
     pub board: Arc<Board>,
-    /// The log and the leadership.
+    /// Access to the Raft log and leadership.
     pub proposals: Arc<dyn Proposals>,
-    /// The way to the instances.
+    /// Opens connections to Redis instances.
     pub links: Arc<dyn OrderLinks>,
-    /// Where host names are.
+    /// Resolves host names.
     pub names: Arc<dyn Names>,
-    /// Time.
     pub clock: Clock,
-    /// Where the service runs.
+    /// Spawns the service's tasks.
     pub tasks: Tasks,
-    /// This node.
+    /// Id of this node.
     pub node: NodeId,
 }
 
-/// The leader's service. Sleeps while this node does not lead.
+/// The service that runs failovers and planned work. It makes no changes while this node is not the
+/// leader.
 pub struct LeaderService;
 
-/// What the service and its desk share.
+/// State shared by the leader service's tasks and its request handler.
 struct LeaderState {
     board: Arc<Board>,
     proposals: Arc<dyn Proposals>,
@@ -83,10 +83,10 @@ struct LeaderState {
     clock: Clock,
     node: NodeId,
     votes: Mutex<TermVotes>,
-    /// Planned work that is left to do, as the engine saw it last.
+    /// The engine's latest status of outstanding planned work.
     planned: Mutex<PlannedStatus>,
     former_clients: Mutex<FormerClients>,
-    /// Orders that were sent and not answered yet.
+    /// Number of in-flight orders.
     orders: AtomicUsize,
 }
 
@@ -99,7 +99,7 @@ impl LeaderState {
         lock(&self.votes)
     }
 
-    /// Ends the process when a test or an operator wants it to end here.
+    /// Exits the process if a test or an operator has armed this fail point.
     fn stop_at(&self, point: FailPoint) {
         fail_points::here(point);
         fail_points::simulated(point, self.board.runtime_settings().simulated);
@@ -107,7 +107,7 @@ impl LeaderState {
 }
 
 impl LeaderService {
-    /// Starts the service. What it gives back answers the requests that only a leader can carry out.
+    /// Starts the service. Returns the handler for requests that only the leader can execute.
     pub fn start(parts: LeaderParts) -> Arc<dyn LeaderApi> {
         let shared = Arc::new(LeaderState {
             board: parts.board,
@@ -160,7 +160,8 @@ impl LeaderService {
     }
 }
 
-/// Leads whenever this node does.
+/// Runs the leader loop during each term that this node leads, and rejects requests with `NoLeader`
+/// in between.
 async fn serve(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<OperatorRequest>) {
     let mut leadership = shared.proposals.leadership();
     loop {

@@ -1,4 +1,4 @@
-//! One running node: its services, their start and their stop.
+//! A running cfgserver node: its services, startup and shutdown.
 //!
 //! ```text
 //! server          client connections            probe          watches Redis instances
@@ -6,10 +6,11 @@
 //!                 leader only                   script_runner  runs the operators' scripts
 //! ```
 //!
-//! The services never import each other: they meet through [`board`] and [`events`], and `start` puts them together.
+//! The services never import each other: they communicate through [`board`] and [`events`], and
+//! `start` wires them together.
 //!
-//! This crate connects the pure crates to sockets and timers. It must not make decisions of its own: the simulators
-//! would not see them.
+//! This crate connects the pure crates to sockets and timers. It must not make decisions of its
+//! own, because the simulators would not cover them.
 
 pub mod board;
 mod config;

@@ -1,7 +1,7 @@
-//! The writes that switches have lost, as files: `--lost-writes-dir`.
+//! Saves the writes lost in a switch as files in `--lost-writes-dir`.
 //!
-//! They may have passwords and personal data, so only the user of the node can read them. When all files together exceed their
-//! limit, the oldest ones go.
+//! The files may contain passwords and personal data, so only the node's user can read them. When
+//! their total size exceeds the limit, the oldest are deleted.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -14,31 +14,32 @@ use cfgserver_model::{Address, Fork, Group};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-/// Parts that may wait for the disk. Whoever reads the writes then waits, too, for a second at most.
+/// Maximum number of chunks queued for the disk. When the queue is full, the reader blocks for at
+/// most a second.
 const WAITING_MAX: usize = 16;
 const ENDING: &str = ".resp";
 const UNFINISHED: &str = ".part";
-/// Letters of the name of a group in the name of a file.
+/// Maximum number of characters of the group name in a file name.
 const NAME_MAX: usize = 100;
 
-/// The folder for lost writes.
+/// The directory in which lost writes are saved, with its size limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostWritesFolder {
     pub path: PathBuf,
-    /// Size of all files together.
+    /// Maximum total size of all files.
     pub bytes_max: u64,
 }
 
-/// A file that is being written.
+/// A lost-writes file that is being written.
 pub(super) struct Saving {
     pub(super) file: String,
-    /// Takes the commands.
+    /// Accepts the lost commands, as chunks of RESP.
     pub(super) parts: mpsc::Sender<Bytes>,
     written: JoinHandle<io::Result<bool>>,
 }
 
 impl LostWritesFolder {
-    /// Makes the folder if it is missing, and checks that this node can write there.
+    /// Creates the directory if it is missing, and checks that it is writable.
     pub fn prepare(&self) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
         let probe = self.path.join(format!("probe{UNFINISHED}"));
@@ -46,7 +47,8 @@ impl LostWritesFolder {
         fs::remove_file(probe)
     }
 
-    /// Begins a file for what `address` has written from the fork on. The same writes get the same name.
+    /// Starts a file for the writes that `address` accepted after diverging at `fork`. The same
+    /// writes always get the same file name.
     pub(super) fn save(&self, group: &Group, address: Address, fork: &Fork) -> Saving {
         let letter = |letter: char| {
             if letter.is_ascii_alphanumeric() || letter == '-' {
@@ -64,7 +66,7 @@ impl LostWritesFolder {
         Saving { file, parts, written }
     }
 
-    /// Writes what comes until an empty part ends it. False: nothing came.
+    /// Writes chunks to a file until an empty chunk ends it. Returns false if there was no data.
     fn write(&self, name: &str, mut parts: mpsc::Receiver<Bytes>) -> io::Result<bool> {
         let Some(first) = parts.blocking_recv().filter(|part| !part.is_empty()) else {
             return Ok(false);
@@ -98,7 +100,7 @@ impl LostWritesFolder {
         Ok(())
     }
 
-    /// Removes the oldest files until one of this size fits beside the others.
+    /// Deletes the oldest files until `size` more bytes fit within the limit.
     fn make_room(&self, size: u64, own: &Path) -> io::Result<()> {
         let mut files: Vec<(SystemTime, u64, PathBuf)> = Vec::new();
         for entry in fs::read_dir(&self.path)? {
@@ -131,7 +133,8 @@ impl LostWritesFolder {
         Ok(())
     }
 
-    /// A part of a file, from `offset` on; empty at its end.
+    /// Reads up to `bytes_max` bytes of a saved file from `offset`. The result is empty at the end
+    /// of the file.
     pub fn read(&self, name: &str, offset: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
         if name.contains('/') || !name.ends_with(ENDING) {
             return Err(io::ErrorKind::NotFound.into());
@@ -145,7 +148,7 @@ impl LostWritesFolder {
 }
 
 impl Saving {
-    /// Waits until everything is written. `None`: there was nothing.
+    /// Waits until everything is written. Returns the file name, or `None` if there was no data.
     pub(super) async fn finish(self) -> io::Result<Option<String>> {
         // A writer that has ended has an error to report.
         _ = self.parts.send(Bytes::new()).await;

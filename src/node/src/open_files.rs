@@ -1,7 +1,7 @@
-//! Divides the open files that the system allows between the database, other nodes, Redis instances and clients.
+//! Budgets the process's file descriptors between the database, peers, Redis instances and clients.
 //!
-//! Clients get the rest: a node ends when its database cannot open a file, and a probe that cannot open a socket would
-//! take its instance for down.
+//! Clients get the remainder: a node exits if its database cannot open a file, and a probe that
+//! cannot open a socket would consider its instance down.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -15,35 +15,38 @@ use super::config::{Limits, ServeConfig};
 use super::start::Node;
 use crate::server::{HTTP_CONNECTIONS_MAX, SLOTS_PER_WAITING};
 
-/// Descriptors of the process itself: threads, listeners, logs, the database's other files than tables, starting
-/// scripts.
+/// Descriptors reserved for the process itself: threads, listeners, logs, database files other than
+/// tables, and spawning scripts.
 const OWN: u64 = 88;
-/// Connections to another node, one for each purpose.
+/// Connections per peer, one for each purpose.
 const PER_NODE: u64 = 9;
-/// Connections to an instance: one for the probe, and a second one while it does not reply or gets orders.
+/// Connections per instance: one for the probe, and a second while it is unresponsive or receives
+/// orders.
 const PER_INSTANCE: u64 = 2;
-/// Descriptors are kept for this number of additional instances.
+/// Number of additional instances for which descriptors are reserved.
 const SPARE_INSTANCES: u64 = 8;
-/// Connections that are always accepted, however few files are allowed, so that other nodes and operators can connect.
+/// Minimum number of connections accepted regardless of the descriptor limit, so that peers and
+/// operators can connect.
 const CONNECTIONS_MIN: u64 = 16;
-/// One in this number of allowed files may be used by connections beyond the limit, which wait for their refusal.
+/// One in this many descriptors may be used by over-limit connections that are waiting to be
+/// rejected.
 const OVER_LIMIT_SHARE: u64 = 64;
 const OVER_LIMIT_MAX: u64 = 256;
 /// How often the number of instances is checked.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 
-/// Numbers of nodes and instances, which need connections besides clients.
+/// Numbers of nodes and instances, whose connections compete with clients for descriptors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Fleet {
     nodes: u64,
     instances: u64,
 }
 
-/// Divides the open files of the process.
+/// The process's file descriptor budget, from which the client connection limit is derived.
 pub struct OpenFiles {
     configured: Limits,
     http: u64,
-    /// The soft limit of the process, without those.
+    /// The process's soft descriptor limit, minus the descriptors reserved for HTTP.
     allowed: u64,
     /// A warning is logged when fewer connections than this are accepted.
     logged: usize,
@@ -66,12 +69,14 @@ impl OpenFiles {
         files
     }
 
-    /// Connections beyond the limit whose first request is awaited.
+    /// Returns how many over-limit connections may be kept open while waiting for their first
+    /// request.
     pub fn over_limit_max(&self) -> usize {
         over_limit_max(self.allowed) as usize
     }
 
-    /// The configured limits, with fewer connections if the process cannot have as many besides the database.
+    /// Returns the configured limits, with the connection limit reduced if there are too few
+    /// descriptors.
     pub fn limits(&self) -> Limits {
         let (connections_max, connections_reserve) = self.connections(Fleet::default());
         Limits {
@@ -81,7 +86,7 @@ impl OpenFiles {
         }
     }
 
-    /// Adjusts the number of client connections to the number of instances, as long as the node runs.
+    /// Keeps adjusting the client connection limit to the number of instances while the node runs.
     pub async fn follow(&mut self, node: &Node) -> Infallible {
         let (board, connection_limit) = (node.board(), node.connection_limit());
         let mut counted = None;
@@ -106,7 +111,8 @@ impl OpenFiles {
         self.allowed = allow(wanted + self.http).saturating_sub(self.http);
     }
 
-    /// How many connections are accepted, and how many of them are kept for other nodes and operators.
+    /// Returns the connection limit, and how many of those connections are reserved for peers and
+    /// operators.
     fn connections(&self, fleet: Fleet) -> (usize, usize) {
         let (configured, reserve) = (self.configured.connections_max, self.configured.connections_reserve);
         let count = connections(self.allowed, fleet).min(configured as u64) as usize;
@@ -195,7 +201,7 @@ fn without_instances(over_limit_max: u64, fleet: Fleet) -> u64 {
     OWN + u64::from(storage::OPEN_TABLES_MAX) + over_limit + PER_NODE * fleet.nodes
 }
 
-/// How many client connections the process can have besides a fleet.
+/// Returns how many client connections fit into `allowed` descriptors alongside the fleet.
 fn connections(allowed: u64, fleet: Fleet) -> u64 {
     let over_limit_max = over_limit_max(allowed);
     let rest = allowed.saturating_sub(besides_clients(over_limit_max, fleet));

@@ -5,7 +5,8 @@
 //!                          <-- CFGSERVER.password-reply   <--
 //! ```
 //!
-//! Only the owner of the data directory and root can write there. The request has the hash of the password alone.
+//! Only root and the owner of the data directory can write there. The request contains only a hash
+//! of the password.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -27,19 +28,20 @@ use crate::directory_file::{put, take};
 const REQUEST: &str = "CFGSERVER.password-request";
 const REPLY: &str = "CFGSERVER.password-reply";
 const MARKER: &str = "CFGSERVER";
-/// How often the node looks for a request.
+/// Interval at which the node polls for a request file.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How often the command looks for the reply.
+/// Interval at which `reset-password` polls for the reply file.
 const REPLY_EVERY: Duration = Duration::from_millis(50);
-/// A running node takes a request within this time.
+/// Time within which a running node picks up a request.
 const TAKEN_MS_MAX: Age = 5_000;
 const CHANGED_MS_MAX: Age = 30_000;
-/// An older request is from a command that has ended: nobody knows its password.
+/// Maximum age of a request. An older one was left by a command that has exited, so its password is
+/// unknown.
 const REQUEST_MS_MAX: Age = 60_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Request {
-    /// Random. The reply has it, too.
+    /// Random id, echoed in the reply.
     id: String,
     at: Timestamp,
     user: UserName,
@@ -54,26 +56,27 @@ struct Reply {
     fault: Option<String>,
 }
 
+/// Why `reset_password` failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ResetError {
-    /// The folder is something else.
+    /// The path is not a cfgserver data directory.
     #[error("{} is no data directory of cfgserver: give the --data-dir of the node", .0.display())]
     NoDataDirectory(PathBuf),
-    /// The request cannot be left there.
+    /// The request file cannot be written.
     #[error("cannot write in {}: {error} (run this as the user of the node, or as root)", dir.display())]
     Unwritable { dir: PathBuf, error: io::Error },
-    /// The request was not taken.
+    /// No node picked up the request.
     #[error("no node runs with the data directory {}: nothing was changed", .0.display())]
     NotRunning(PathBuf),
-    /// The request was taken, and no reply came.
+    /// The node picked up the request but did not reply, so the outcome is unknown.
     #[error("the node has not replied: whether the password was replaced is not known, run the command again")]
     NoReply,
     #[error("{0}")]
     Refused(String),
 }
 
-/// Has the running node of this data directory replace the password of a user, and waits for that. A new user gets all
-/// permissions.
+/// Makes the node running on this data directory replace a user's password, and waits for the
+/// result. A user that does not exist is created with all permissions.
 pub fn reset_password(dir: &Path, user: UserName, password: PasswordHash, by: Author) -> Result<(), ResetError> {
     let unwritable = |error| ResetError::Unwritable {
         dir: dir.to_owned(),
@@ -112,7 +115,7 @@ pub fn reset_password(dir: &Path, user: UserName, password: PasswordHash, by: Au
     }
 }
 
-/// Carries out requests as long as the node runs.
+/// Polls the data directory for password reset requests and executes them while the node runs.
 pub async fn follow(node: &Node, dir: &Path) -> Infallible {
     let clock = Clock::start();
     loop {

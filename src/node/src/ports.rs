@@ -1,5 +1,6 @@
-//! The addresses on which a node listens. They are bound before the node starts, and listen only when it serves: nodes that start
-//! together connect to each other before, and a refused connect is faster than a timeout.
+//! A node's listen addresses. They are bound before the node starts but listen only once it serves:
+//! nodes that start together dial each other earlier, and a refused connection fails faster than a
+//! timeout.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,10 +14,12 @@ use tracing::warn;
 
 use super::config::ServeConfig;
 
-/// How long an address is awaited that this host does not have. At boot it can come seconds after the network counts as up.
+/// How long to wait for a listen address that is not yet assigned to this host. At boot it can
+/// appear seconds after the network is reported up.
 const WAIT_MS: Age = 10_000;
 const AGAIN_MS: Age = 100;
 
+/// A node's sockets, bound but not yet listening.
 pub struct Ports {
     pub(super) main: Port,
     pub(super) proxy: Option<Port>,
@@ -24,15 +27,15 @@ pub struct Ports {
     pub(super) http: Option<Port>,
 }
 
-/// A bound address that does not listen yet.
+/// A socket that is bound but not yet listening.
 pub(super) struct Port {
-    /// For errors: the option and the address.
+    /// Error context that names the option and the address.
     name: String,
     bound: Bound,
 }
 
 impl Ports {
-    /// Binds all addresses, and waits for those that this host does not have yet.
+    /// Binds all listen addresses, waiting for those not yet assigned to this host.
     pub async fn bind(config: &ServeConfig) -> anyhow::Result<Self> {
         let clock = Clock::start();
         let until = clock.now().plus(WAIT_MS);
@@ -76,7 +79,7 @@ impl Port {
     }
 }
 
-/// Whether this host does not have the address that was to be bound.
+/// Whether a bind failed because the address is not assigned to this host.
 pub fn is_missing(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable
 }

@@ -5,8 +5,8 @@
 //!                                    \-> verdicts -> voter -> VoteReport -> the leader
 //! ```
 //!
-//! These tasks carry out what `cfgserver_failover::probing` decides. The fast simulator drives the same code in its own world.
-//! Bounds: one task, at most two connections and at most a handful of requests on their way per instance.
+//! These tasks execute the decisions of `cfgserver_failover::probing`, which the fast simulator
+//! also drives. Bounds per instance: one task, two connections and a handful of in-flight requests.
 
 mod connection;
 mod instance;
@@ -37,46 +37,50 @@ use voter::Changes;
 
 use crate::board::Board;
 
-/// The connection to the leader.
+/// Delivers this node's vote reports to the leader.
 pub trait Votes: Send + Sync + 'static {
-    /// Sends a report to the leader, also when that is this node.
+    /// Sends a report to the leader, which may be this node.
     fn report(&self, report: VoteReport) -> BoxFuture<'_, Result<VoteAck, WriteError>>;
+    /// Subscribes to the current leader and term, if known.
     fn leadership(&self) -> watch::Receiver<Option<(NodeId, Term)>>;
 }
 
-/// The way to this node's subscribers.
+/// Publishes the probe's events to this node's subscribers.
 pub trait Announce: Send + Sync + 'static {
-    /// Publishes an event of this node's own sighting.
+    /// Publishes an event that this node observed locally.
     fn announce(&self, event: Event);
 }
 
+/// Dependencies of the probe service.
 pub struct ProbeParts {
     /// Source of groups, destination of sightings.
     pub board: Arc<Board>,
     pub clock: Clock,
     pub tasks: Tasks,
     pub node: NodeId,
-    /// Names its links.
+    /// This node's id, used in the client name of probe connections.
     pub my_id: MyId,
     pub votes: Arc<dyn Votes>,
     pub announce: Arc<dyn Announce>,
-    /// Lends the probe's connections to orders.
+    /// Lends probe connections to the leader for sending orders.
     pub lender: Arc<ConnectionLender>,
     pub tls: Tls,
     pub settings: ProbeSettings,
 }
 
+/// Handle of the service that probes all monitored instances.
 #[derive(Clone)]
 pub struct Probe {
     shared: Arc<ProbeState>,
 }
 
-/// Thousands of answers come one by one, a few microseconds apart: this long they are let come.
+/// How long the probe thread lets replies accumulate. Thousands would otherwise arrive one by one,
+/// microseconds apart.
 const DOZE: Duration = Duration::from_millis(1);
 
 struct ProbeState {
-    /// One thread for all probes: requests that are due together are sent before the first answer is read, and no client of
-    /// this node delays them. It lives as long as the tasks on it.
+    /// The dedicated thread for all probes: requests that are due together are sent before the
+    /// first reply is read, and client traffic cannot delay them. It lives as long as its tasks.
     runtime: Runtime,
     board: Arc<Board>,
     clock: Clock,
@@ -86,16 +90,17 @@ struct ProbeState {
     handshakes: Arc<Semaphore>,
     settings: ProbeSettings,
     my_id: MyId,
-    /// The name of the connections, and its number.
+    /// A generation counter and the client name for probe connections.
     link_name: Mutex<(u64, Arc<str>)>,
     health: Mutex<NodeHealth>,
     changes: Changes,
-    /// Empty between two turns: its memory is kept.
+    /// Scratch buffer, empty between steps and kept to reuse its allocation.
     actions: Mutex<Vec<Action>>,
 }
 
 impl ProbeState {
-    /// Names the connections after the node and its cluster, as that is now.
+    /// Updates the client name of probe connections from the node's id and current cluster
+    /// identity.
     fn name_links(&self, state: &State) {
         let name = state.own_cluster().side.probe_name(&self.my_id);
         let mut known = lock(&self.link_name);
@@ -104,7 +109,7 @@ impl ProbeState {
         }
     }
 
-    /// Gives a probe what it needs for a turn.
+    /// Calls `take` with the context for one step of an instance's probe.
     fn turn<T>(&self, address: Address, actions: &mut Vec<Action>, take: impl FnOnce(&mut Turn<'_>) -> T) -> T {
         let is_borrowing = self.lender.is_wanted(address);
         take(&mut Turn {
@@ -121,10 +126,10 @@ impl ProbeState {
 }
 
 impl Probe {
-    /// Starts to watch the instances of the applied state. Ends with the tasks.
+    /// Starts probing the instances in the applied state, until `parts.tasks` is stopped.
     ///
     /// # Errors
-    /// The system has no more threads or descriptors.
+    /// Fails if the system is out of threads or file descriptors.
     pub fn start(parts: ProbeParts) -> io::Result<Self> {
         let shared = Arc::new(ProbeState {
             runtime: Runtime::start_batching("cfgserver-probe", DOZE)?,
@@ -157,12 +162,12 @@ impl Probe {
         Ok(Self { shared })
     }
 
-    /// Since when this node is known to have stalled lately (`sentinel_tilt`).
+    /// Returns when this node's recent stall began, if there was one (`sentinel_tilt`).
     pub fn stalled_since(&self) -> Option<Instant> {
         lock(&self.shared.health).stalled_since(self.shared.clock.now())
     }
 
-    /// How long instances took to answer PING.
+    /// Returns the histogram of the instances' PING latencies.
     pub fn latency(&self) -> Histogram {
         lock(&self.shared.health).latency()
     }

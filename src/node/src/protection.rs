@@ -1,4 +1,5 @@
-//! Whether clients on other machines need a password for changes, in a cluster that this node has founded.
+//! Protected mode: whether remote clients need a password to make changes in a cluster that this
+//! node bootstrapped.
 
 use std::path::Path;
 use std::{fs, io};
@@ -9,10 +10,11 @@ use tracing::info;
 use crate::directory_file::put;
 use crate::{Founding, Protection, ServeConfig};
 
-/// Beside the database since this node has founded a protected cluster.
+/// Marker file in the data directory, present if this node bootstrapped a protected cluster.
 const NOTE: &str = "CFGSERVER.protected";
 
-/// Whether the node is protected. Must be asked before the node founds a cluster: the data directory notes it for later starts.
+/// Whether the node runs in protected mode. Call it before bootstrapping a cluster: it records the
+/// result in the data directory for later starts.
 pub(super) fn is_protected(config: &ServeConfig, store: &dyn Store, dir: Option<&Path>) -> io::Result<bool> {
     let dir = match (config.protected, dir) {
         (Protection::On, _) => return Ok(true),

@@ -1,4 +1,5 @@
-//! The proxies that this node knows: sends them to the leader, which lists those of all nodes, and remembers them.
+//! Reports the proxies known to this node to the leader, which aggregates those of all nodes, and
+//! persists them across restarts.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -16,11 +17,12 @@ use tracing::warn;
 use crate::board::Board;
 use crate::directory_file;
 
-/// How often the leader is sent what has changed, and asked for what it knows while agents report to this node, or pools are split.
+/// Interval for reporting changes to the leader. Also the interval for polling the leader while
+/// agents report to this node or a split is in progress.
 const SEND_EVERY: Duration = Duration::from_secs(1);
-/// How often the leader is asked while none do.
+/// Interval for polling the leader while no agent reports to this node and no split is in progress.
 const ASK_EVERY_MS: Age = 5_000;
-/// In the data directory.
+/// File in the data directory that stores the known proxies.
 const FILE: &str = "CFGSERVER.proxies";
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -29,14 +31,14 @@ struct Saved {
     proxies: Vec<SeenProxy>,
 }
 
-/// The old proxy of one connection. It is listed until this is dropped.
+/// Guard that keeps a connected Sentinel-aware proxy listed until it is dropped.
 pub(super) struct ConnectedProxy {
     proxies: Arc<Mutex<KnownProxies>>,
     connection: u64,
 }
 
 impl ConnectedProxy {
-    /// Lists the proxy of a connection, in place of what was listed of it before.
+    /// Lists the proxy on a connection, replacing that connection's previous entry.
     pub(super) fn note(board: &Board, connection: u64, report: ProxyReport) -> Self {
         let proxies = board.known_proxies.clone();
         lock(&proxies).connect(connection, report);
@@ -50,7 +52,8 @@ impl Drop for ConnectedProxy {
     }
 }
 
-/// Sends what is known to the leader, and takes over what it knows, until the node stops.
+/// Reports this node's proxies to the leader and fetches the leader's updates, until the node
+/// stops.
 pub(super) async fn send(board: Arc<Board>, handle: Handle, node: NodeId, clock: Clock) {
     let mut leadership = handle.leadership();
     let mut leader = None;
@@ -88,7 +91,7 @@ pub(super) async fn send(board: Arc<Board>, handle: Handle, node: NodeId, clock:
     }
 }
 
-/// Remembers what is known in a data directory, until the node stops.
+/// Periodically saves the known proxies in the data directory, until the node stops.
 pub(super) async fn save(board: Arc<Board>, dir: PathBuf, clock: Clock) {
     let mut is_faulty = false;
     loop {
@@ -113,7 +116,7 @@ pub(super) async fn save(board: Arc<Board>, dir: PathBuf, clock: Clock) {
     }
 }
 
-/// Knows again what was saved before a restart.
+/// Loads the proxies that were saved before a restart.
 pub(super) fn remember(board: &Board, dir: &std::path::Path, clock: Clock) {
     match directory_file::get::<Saved>(dir, FILE) {
         Ok(Some(Saved { at, proxies })) => {

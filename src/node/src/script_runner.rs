@@ -1,17 +1,17 @@
-//! Runs the scripts of the groups.
+//! Runs the groups' notification and client-reconfig scripts.
 //!
 //! ```text
 //! events of the hub -> filter by leadership -> scripts -> Queue -> processes -> exit codes -> Queue
 //!                                                                 \-> board, -script-error, -script-timeout
 //! ```
 //!
-//! Only the leader runs scripts, unless the operator wants every node to run them. The queue is local and ends with the
-//! node, so a notification-script runs at most once for an event. A client-reconfig-script runs at least once for a
-//! switch: a new leader runs it again for the switches of the last minute, except those for which it has run it itself.
-//! What does not live here: the rules of the queue.
+//! Only the leader runs scripts, unless every node is configured to. The queue is local and not
+//! persisted, so a notification-script runs at most once per event. A client-reconfig-script runs
+//! at least once per switch: a new leader repeats it for the switches of the last minute, except
+//! those it has already handled itself.
 //!
-//! Full: the queue drops its oldest waiting script. When events arrive faster than they are handled, the hub closes the
-//! subscription; the runner logs that and subscribes again.
+//! A full queue drops its oldest waiting script. If events arrive faster than they are handled, the
+//! hub closes the subscription; the runner logs this and resubscribes.
 
 mod process;
 mod run_loop;
@@ -27,14 +27,16 @@ use run_loop::RunLoop;
 use crate::board::Board;
 use crate::events::Hub;
 
+/// When this node runs scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Runs {
-    /// None: the operator does not allow clients to set programs.
+    /// Scripts are disabled, because the operator does not allow clients to configure them.
     Never,
     WhenLeading,
     Always,
 }
 
+/// Dependencies of the script runner.
 pub struct RunnerParts {
     /// Source of events, and destination of the service's own events.
     pub hub: Arc<Hub>,
@@ -46,10 +48,11 @@ pub struct RunnerParts {
     pub runs: Runs,
 }
 
+/// The service that runs notification and client-reconfig scripts.
 pub struct Runner;
 
 impl Runner {
-    /// Starts the service. When the tasks stop, it kills the scripts that still run.
+    /// Starts the service. On shutdown it kills the scripts that are still running.
     pub fn start(parts: RunnerParts) {
         let tasks = parts.tasks.clone();
         tasks.clone().spawn("scripts", async move {

@@ -1,16 +1,18 @@
-//! Client connections: one port and one protocol for clients, operators and other nodes, and optionally a second port
-//! for old proxies, and one for monitoring by HTTP.
+//! The network server: one port and one protocol for clients, operators and peers, plus optional
+//! ports for Sentinel-aware proxies and HTTP monitoring.
 //!
 //! ```text
 //! listener -> registry -> connection: bytes -> requests -> Effect -> bytes, one write per batch
-//!     |    \-> over_limit                                    | Write -> Writes (Raft)    ^ events <- Subscription
-//!     \-> http: a path -> request -> Effect -> response       | RAFT.* -> Peers (the whole connection)
+//!     |    \-> over_limit                        writes -> WriteExecutor (Raft)
+//!     |                                          RAFT.* -> PeerConnectionHandler
+//!     |                                          events <- Subscription
+//!     \-> http: path -> request -> Effect -> response
 //! ```
 //!
-//! A connection is one task at a time, on one of the threads that only serve clients. It is never closed because it is
-//! idle or because the cluster changed. A refusal is an error reply to a request that was read; a connection on which
-//! nothing arrived is reset instead, which looks like a refused connect.
-//! What does not live here: what a request means (`cfgserver_api::commands`), and which events a session wants.
+//! Each connection is served by one task on a dedicated client thread. It is never closed for being
+//! idle or because the cluster changed. A connection is refused with an error reply to its first
+//! request; one that has sent nothing is reset instead, which looks like a refused connect. Command
+//! semantics are in `cfgserver_api::commands`, and the session filters events.
 
 mod classify;
 mod close_signal;
@@ -72,29 +74,30 @@ use tokio_util::sync::CancellationToken;
 use crate::board::Board;
 use crate::events::Hub;
 
-/// How long connections have at shutdown to receive the replies to requests that were read.
+/// Time allowed at shutdown for delivering the replies to requests already read.
 const DRAIN: Duration = Duration::from_millis(1000);
 
-/// Carries out writes, which only the cluster can do: the Raft handle in a node, a fake in tests.
+/// Executes writes through the cluster: the Raft handle in a node, a fake in tests.
 pub trait Writes: Send + Sync {
     /// Resolves when the write is applied on this node, was refused, or its outcome is unknown.
     fn write(&self, write: Write, requester: Requester) -> BoxFuture<'static, Result<WriteReply, WriteError>>;
 }
 
-/// Takes over the connections of other nodes.
+/// Takes over inbound connections from other nodes.
 pub trait Peers: Send + Sync {
-    /// Whether a request of this name begins a connection between nodes.
+    /// Whether a request with this name opens a peer connection.
     fn is_peer_request(&self, name: &[u8]) -> bool;
 
-    /// Serves `stream` until it is closed. `first` was read from it, and then `buffered`.
+    /// Serves `stream` until it closes. `first` and then `buffered` were already read from it.
     fn serve(&self, stream: Stream, buffered: BytesMut, first: Request) -> BoxFuture<'static, ()>;
 }
 
+/// Dependencies of the server.
 pub struct ServerParts {
-    /// Listeners, each with the way in which it treats its clients. They share all limits.
+    /// The RESP listeners, each with its mode. They share all limits.
     pub listeners: Vec<(Listener, ListenerMode)>,
     pub http: Option<Listener>,
-    /// Clients that may use the port for old proxies; `None`: all.
+    /// Networks that may use the port for Sentinel-aware proxies; `None` allows all.
     pub proxy_allow: Option<Networks>,
     /// State, sightings and status that requests are answered from.
     pub board: Arc<Board>,
@@ -108,23 +111,26 @@ pub struct ServerParts {
     pub options: ServerOptions,
 }
 
-/// The limits of a server. The size of a subscriber's event queue is a limit of the hub.
+/// Limits and timeouts of the server. The subscriber queue limit belongs to the event hub.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerOptions {
-    /// Connections, those of other nodes included.
+    /// Maximum number of connections, including those from peers.
     pub connections_max: usize,
-    /// How many of them are kept for other nodes and operators; operators get at most half of these.
+    /// Number of connections reserved for peers and operators. Operators get at most half of them.
     pub reserve: usize,
-    /// Connections beyond the limit whose first request is awaited; one more ends the oldest wait.
+    /// Maximum number of over-limit connections waiting for their first request. One more evicts
+    /// the oldest.
     pub over_limit_max: usize,
-    /// How long such a connection may take to send its first request, in milliseconds.
+    /// Timeout for an over-limit connection to send its first request, in milliseconds.
     pub over_limit_ms: u64,
-    /// How long a request may be incomplete, in milliseconds.
+    /// Timeout for the rest of a partially received request, in milliseconds.
     pub half_frame_ms: u64,
-    /// How long a client may take for a TLS handshake, in milliseconds.
+    /// Timeout for a client's TLS handshake, in milliseconds.
     pub handshake_ms: u64,
-    /// Unsent bytes of replies from which on a connection is not read and its events wait in the hub.
+    /// High watermark for unsent output. At or above it, a connection is not read and its events
+    /// stay in the hub.
     pub output_bytes_high: usize,
+    /// Size limits for RESP requests.
     pub limits: Limits,
     pub threads: ThreadCounts,
 }
@@ -151,10 +157,10 @@ struct ServerState {
     writes: Arc<dyn Writes>,
     peers: Arc<dyn Peers>,
     clock: Clock,
-    /// Tasks of the server: a drain ends them.
+    /// The server's own tasks, which end when it drains.
     tasks: Tasks,
     threads: Threads,
-    /// The thread for replies that take long.
+    /// The thread that renders expensive replies.
     surveys: Runtime,
     /// Tasks of the node: connections of other nodes continue while clients are drained.
     node_tasks: Tasks,
@@ -163,10 +169,11 @@ struct ServerState {
     registry: Arc<Registry>,
     over_limit_slots: Arc<Slots>,
     http_slots: Arc<Slots>,
-    /// What web pages ask for every two seconds.
+    /// Fleet status replies shared between concurrent requests. The web UI polls them every two
+    /// seconds.
     fleet_statuses: SharedReplies,
     prefix_warnings: PrefixWarnings,
-    /// Clients with which there was no TLS connection.
+    /// Rate limiter for warnings about failed TLS connections.
     tls_warnings: LoggedHosts,
     proxy_clients: ProxyClients,
     pauses: Pauses,
@@ -176,14 +183,14 @@ struct ServerState {
 }
 
 impl ServerState {
-    /// The status and the state of this node. A node that is ready has published the state that made it so: the status is
-    /// loaded first.
+    /// Returns the node's current status and state. The status is loaded first, so that a ready
+    /// status always comes with the state that made the node ready.
     fn present(&self) -> (Arc<NodeStatus>, Arc<State>) {
         let node = self.board.status();
         (node, self.board.state())
     }
 
-    /// What requests are answered from.
+    /// Builds the view from which requests are answered.
     fn view<'a>(&'a self, state: Arc<State>, node: &'a NodeStatus, stats: &'a Stats, now: Instant) -> View<'a> {
         View {
             state,
@@ -200,6 +207,7 @@ impl ServerState {
     }
 }
 
+/// The running server for RESP and HTTP connections. Dropping it stops its tasks.
 pub struct Server {
     shared: Arc<ServerState>,
     addresses: Vec<SocketAddr>,
@@ -261,12 +269,12 @@ impl Server {
         Ok(Self { shared, addresses })
     }
 
-    /// The addresses of its listeners, in their order, that for monitoring last.
+    /// Returns the listeners' addresses in order, with the HTTP listener last.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// Changes the number of connections while the server runs.
+    /// Returns a handle for changing the connection limit at runtime.
     pub fn connection_limit(&self) -> ConnectionLimit {
         ConnectionLimit(self.shared.registry.clone())
     }
@@ -283,11 +291,12 @@ impl Server {
     }
 }
 
+/// Handle for changing a running server's connection limit.
 pub struct ConnectionLimit(Arc<Registry>);
 
 impl ConnectionLimit {
-    /// Accepts up to `count` connections from now on, and keeps `reserve` of them for other nodes and operators. Open
-    /// connections stay open.
+    /// Sets the limit to `count` connections, of which `reserve` are reserved for peers and
+    /// operators. Open connections stay open.
     pub fn set(&self, count: usize, reserve: usize) {
         self.0.set_limit(count, reserve);
     }

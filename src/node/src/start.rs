@@ -33,30 +33,34 @@ use crate::probe::{Probe, ProbeParts, ProbeSettings};
 use crate::script_runner::{Runner, RunnerParts, Runs};
 use crate::server::{ConnectionLimit, Server, ServerOptions, ServerParts};
 
-/// How long a stopping leader waits until another node has taken over leadership. That takes four round trips between nodes,
-/// which have up to 200 ms each without any option.
+/// Timeout for the leadership transfer when the leader stops. It takes four round trips between
+/// nodes, of up to 200 ms each by default.
 const HAND_OVER_LIMIT: Duration = Duration::from_millis(900);
-/// How long tasks may take to end after client connections are closed.
+/// Timeout for tasks to finish after client connections are closed.
 const TASKS_LIMIT: Duration = Duration::from_millis(200);
-/// How long the whole stop may take. Then the process ends anyway: nothing acknowledged is lost, as with kill -9.
+/// Timeout for the whole shutdown. The process then exits anyway; as with `kill -9`, nothing
+/// acknowledged is lost.
 const STOP_LIMIT: Duration = Duration::from_millis(1_900);
 
+/// The configuration and resources needed to start a node.
 pub struct NodeParts {
     pub config: ServeConfig,
     pub ports: Ports,
     pub store: Arc<dyn Store>,
-    /// Where this node remembers the proxies that it knows; `None`: nowhere.
+    /// Directory for the saved proxies and the protected-mode marker; `None` persists neither.
     pub directory: Option<PathBuf>,
-    /// Random id of its data directory.
+    /// Random id of the node's data directory.
     pub incarnation: String,
-    /// Timeouts and limits of Raft. The limit for writes is taken from the configuration instead.
+    /// Raft timeouts and limits. The write timeout and the round-trip time are taken from `config`
+    /// instead.
     pub tuning: Tuning,
-    /// Connections beyond the limit whose first request is awaited.
+    /// Maximum number of over-limit connections waiting for their first request.
     pub over_limit_max: usize,
-    /// Receives everything that is applied, in addition to the node's own services: for simulations.
+    /// Additional receiver of every applied entry, for simulations.
     pub witness: Option<Arc<dyn ApplySink>>,
 }
 
+/// A running cfgserver node: Raft, the services and the server.
 pub struct Node {
     tasks: Tasks,
     board: Arc<Board>,
@@ -232,11 +236,12 @@ impl Node {
         &self.board
     }
 
-    /// Changes the number of connections while the node runs.
+    /// Returns a handle for changing the connection limit at runtime.
     pub fn connection_limit(&self) -> ConnectionLimit {
         self.server.connection_limit()
     }
 
+    /// Returns the node's Raft handle.
     pub fn handle(&self) -> &Handle {
         &self.handle
     }
@@ -251,7 +256,8 @@ impl Node {
         self.server.stop_requested().await;
     }
 
-    /// Hands leadership over, answers the requests that were read, and ends all tasks.
+    /// Shuts down gracefully: transfers leadership, answers the requests already read, and stops
+    /// all tasks.
     pub async fn stop(self) {
         let down = async {
             if self.handle.leadership().borrow().me {
@@ -269,7 +275,7 @@ impl Node {
     }
 }
 
-/// Works until the node stops.
+/// Runs `work` until `stop` is cancelled.
 async fn until(stop: CancellationToken, work: impl Future<Output = ()>) {
     stop.run_until_cancelled(work).await;
 }
@@ -289,7 +295,7 @@ fn formation(config: &ServeConfig) -> Formation {
     }
 }
 
-/// The secret in all forms that peers may have, the former secret included.
+/// Returns the cluster secret in all forms that peers may use, including the previous secret.
 fn cluster_secret(config: &ServeConfig) -> Option<Secret> {
     let secrets = [&config.secret, &config.previous_secret].into_iter().flatten();
     secrets
@@ -315,8 +321,8 @@ fn runtime_settings(config: &ServeConfig) -> RuntimeSettings {
     runtime_settings
 }
 
-/// When this node runs scripts. A node that refuses to set them does not run them either: they are replicated settings,
-/// and a client can have set them on another node.
+/// Returns when this node runs scripts. A node that refuses to set scripts does not run them
+/// either: they are replicated settings, so a client could have set them on another node.
 fn runs(config: &ServeConfig) -> Runs {
     match config.run_scripts {
         _ if config.deny_scripts_reconfig => Runs::Never,

@@ -1,4 +1,4 @@
-//! The status of this node on the board, and the events when other nodes stop or resume responding.
+//! Publishes this node's status on the board, and events when peers go down or come back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use crate::probe::Probe;
 /// How often the status is updated. A change of leadership updates it at once.
 const STATUS_EVERY: Duration = Duration::from_millis(50);
 
+/// The task that periodically refreshes the node status on the board.
 pub(super) struct StatusKeeper {
     pub(super) board: Arc<Board>,
     pub(super) handle: Handle,

@@ -1,4 +1,4 @@
-//! Connects the services: implements the traits that one layer requires with the services of another.
+//! Adapters that wire the services together by implementing one service's traits with another.
 
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ use crate::events::Hub;
 use crate::probe::{Announce, Votes};
 use crate::server::{Peers, Writes};
 
-/// Publishes applied states and events through the hub, and passes them to a witness, if there is one.
+/// Publishes applied states and events through the event hub, and forwards them to an optional
+/// observer.
 pub(super) struct ToHub {
     hub: Arc<Hub>,
     witness: Option<Arc<dyn ApplySink>>,

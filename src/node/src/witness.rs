@@ -1,4 +1,5 @@
-//! Sends the leader the primaries of Redis Clusters that this node misses: a takeover needs more than the leader's own view.
+//! Reports to the leader which Redis Cluster primaries this node cannot reach, because a takeover
+//! needs more than the leader's own view.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use super::board::Board;
 
 const SEND_EVERY: Duration = Duration::from_millis(500);
 
-/// Runs until the node stops.
+/// Periodically reports unreachable Redis Cluster primaries to the leader, until the node stops.
 pub(super) async fn send(board: Arc<Board>, handle: Handle, node: NodeId, clock: Clock) {
     loop {
         tokio::time::sleep(SEND_EVERY).await;

@@ -1,12 +1,12 @@
-//! Consensus: the only place that names openraft.
+//! Raft consensus: the only module that uses openraft.
 //!
 //! ```text
-//! Handle::write -> (leader) log -> committed -> StateMachine -> state::apply -> Feed -> ApplySink
-//!               -> (follower) forwarded, one hop, and answered when the entry is applied here too
+//! write on the leader: log -> commit -> StateMachine -> state::apply -> ApplyFeed -> ApplySink
+//! write on a follower: forwarded in one hop, answered once the entry is applied locally too
 //! ```
 //!
-//! The Raft core and everything between nodes runs on a thread of its own (`runtime`).
-//! What does not live here: the disk (`storage`), connections (`peers`), what a command does (`cfgserver_state`), subscribers.
+//! The Raft core and all peer traffic run on a dedicated thread (`runtime`). Disk I/O is in
+//! `storage`, connections are in `peers`, and command semantics are in `cfgserver_state`.
 
 mod acknowledged;
 #[cfg(test)]

@@ -1,13 +1,15 @@
-//! Connections between nodes: RESP requests named `RAFT.*` on the port for clients.
+//! Connections between nodes, as RESP requests named `RAFT.*` on the client port.
 //!
 //! ```text
-//! Link      one per node and purpose: HELLO, PROOF, then RAFT.<CALL> <number> <body> ... -> <number> <reply> ...
-//! Acceptor  the other side: HELLO, PROOF, then Service::call; requests start in order and are answered as they finish
+//! Link      one per peer and purpose: HELLO, PROOF, then
+//!           RAFT.<CALL> <number> <body> ... -> <number> <reply> ...
+//! Acceptor  the receiving side: HELLO, PROOF, then PeerService::call;
+//!           requests start in order and are answered as they finish
 //! ```
 //!
-//! Both sides prove that they know the cluster secret, and name their data directory; see `handshake`. Frames have no
-//! checksum besides that of TCP. Only a snapshot, the one large body, has a digest.
-//! What does not live here: what a body means (`crate::consensus`), and which node to call.
+//! Both sides prove that they know the cluster secret and identify their data directory; see
+//! `handshake`. Frames rely on TCP's checksum; only snapshots, the one large body, carry a digest.
+//! `crate::consensus` interprets the bodies and decides which node to call.
 
 mod acceptor;
 mod codec;
@@ -29,34 +31,41 @@ pub use link::{CallError, Link, LinkParts, Links, Pending, Purpose};
 pub use local::{Local, Secret};
 pub use round_trip::RoundTrip;
 
-/// Version of the requests between nodes. Nodes of different versions refuse each other.
+/// Version of the peer protocol. Nodes with different versions refuse each other.
 pub const PROTOCOL: u32 = 1;
 
 named_enum! {
+    /// The RPCs between nodes.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum Call {
         /// Log entries, or a heartbeat.
         Append = "RAFT.APPEND",
+        /// Raft's vote request in an election.
         Vote = "RAFT.VOTE",
-        /// Whether the node would vote for the caller.
+        /// Asks whether the node would vote for the caller.
         PreVote = "RAFT.PREVOTE",
+        /// One chunk of a snapshot.
         Snapshot = "RAFT.SNAPSHOT",
-        /// Take over leadership.
+        /// Asks the node to take over leadership.
         Transfer = "RAFT.TRANSFER",
+        /// A client's write, forwarded to the leader.
         Write = "RAFT.WRITE",
+        /// The caller's up/down verdicts on primaries, reported to the leader.
         Votes = "RAFT.VOTES",
-        /// Identity and log position of a node. The only request that a node without a cluster may send.
+        /// Queries a node's identity and bootstrap status. The only request that a node without a
+        /// cluster may send.
         Probe = "RAFT.PROBE",
+        /// Assigns the cluster id to an initial peer during bootstrap.
         Form = "RAFT.FORM",
-        /// Join the caller's cluster, for a node that waits for that.
+        /// Assigns the caller's cluster id to a node that is waiting to join.
         Adopt = "RAFT.ADOPT",
-        /// Stop, because the node was removed from the cluster.
+        /// Notifies a node that it was removed from the cluster and must stop.
         Retire = "RAFT.RETIRE",
-        /// Reply, to show that the node is alive.
+        /// Liveness check, optionally exchanging status reports.
         Ping = "RAFT.PING",
     }
 
-    /// Its name on the wire.
+    /// Returns the RPC's command name on the wire.
     pub fn name;
 }
 

@@ -1,8 +1,7 @@
-//! The disk of a node: Raft log, vote, applied state and identity, all as bytes.
+//! A node's persistent storage: Raft log, vote, applied state and identity, all as opaque bytes.
 //!
-//! There is one database with one write-ahead log. So writes become durable in their order, and after a crash the state
-//! is never ahead of the log. Only this folder names rocksdb.
-//! What does not live here: Raft, and what the bytes mean.
+//! There is one database with one write-ahead log, so writes become durable in order, and after a
+//! crash the state is never ahead of the log. Only this module uses rocksdb.
 
 mod bounds;
 #[cfg(any(test, feature = "test-support"))]
@@ -20,7 +19,8 @@ pub(crate) use memory::MemoryStore;
 #[cfg(feature = "rocksdb")]
 pub use rocks::{OpenError, RocksStore};
 
-/// Table files that the database keeps open. It usually has one or two dozen, and opens others when it needs them.
+/// Maximum number of table files that the database keeps open. It usually has one or two dozen, and
+/// opens others on demand.
 pub const OPEN_TABLES_MAX: u16 = 48;
 
 /// Called once, when a write is durable or has failed. A store calls its callbacks in the order of the writes, one at a
@@ -28,9 +28,10 @@ pub const OPEN_TABLES_MAX: u16 = 48;
 /// itself.
 pub type OnDurable = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// The disk of a node: `RocksStore` in production, `MemoryStore` in tests.
+/// A node's persistent storage: `RocksStore` in production, `MemoryStore` in tests.
 ///
-/// Every method may block for a short disk write. An error is final: the caller has to end the process.
+/// Every method may block for a short disk write. Errors are fatal: the caller must exit the
+/// process.
 pub trait Store: Send + Sync + 'static {
     /// Appends log entries, in ascending order without gaps. They can be read when this returns; `done` is called when
     /// they are durable.
@@ -40,6 +41,7 @@ pub trait Store: Send + Sync + 'static {
     /// least one entry.
     fn read(&self, from: u64, until: u64, bytes_max: usize) -> io::Result<Vec<(u64, Vec<u8>)>>;
 
+    /// Returns the last log entry with its index.
     fn last(&self) -> io::Result<Option<(u64, Vec<u8>)>>;
 
     /// Removes the entries from `index` on. Becomes durable with the next durable write.
@@ -62,25 +64,27 @@ pub trait Store: Send + Sync + 'static {
     /// Replaces the whole state and its metadata as one write, which is durable when this returns.
     fn replace_state(&self, records: &[Record], meta: Vec<(Meta, Vec<u8>)>) -> io::Result<()>;
 
+    /// Returns all state records as key-value pairs.
     fn state(&self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>>;
 
-    /// How much room the disk has.
+    /// Returns whether the disk has enough free space, is low, or is full.
     fn room(&self) -> Room {
         Room::Enough
     }
 
+    /// Returns the free disk space in bytes, if known.
     fn free_bytes(&self) -> Option<u64> {
         None
     }
 }
 
-/// How much room a disk has. A store does not refuse writes because of it: the caller decides which ones are necessary.
+/// Level of free disk space. The store only reports it; the caller decides which writes to reject.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Room {
     /// Enough for all writes.
     #[default]
     Enough,
-    /// Changes by clients must be refused.
+    /// Client writes must be rejected.
     Short,
     /// Only votes may be written.
     Full,

@@ -1,4 +1,5 @@
-//! The shards on a drained host: how many are left to move, whether the host may be rebooted, and whether it is back.
+//! Drain progress of the Redis Cluster nodes on a host: how many primaries are left to move,
+//! whether the host may be rebooted, and whether it is back.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -6,20 +7,22 @@ use std::sync::Arc;
 use cfgserver_model::{ClusterNodeId, ClusterPicture, Drain, DrainStage, PictureNode, RedisCluster, RedisClusterName};
 use cfgserver_state::State;
 
-/// The last picture of each Redis Cluster.
+/// Looks up the latest snapshot of a Redis Cluster by name.
 pub type Pictures<'a> = &'a dyn Fn(&RedisClusterName) -> Option<Arc<ClusterPicture>>;
 
+/// The drain progress of all Redis Cluster nodes on one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostShards {
-    /// The nodes of Redis Clusters on the host.
+    /// Number of Redis Cluster nodes on the host.
     pub nodes: usize,
-    /// How many of them are down.
+    /// Number of the host's nodes that are down.
     pub down: usize,
-    /// How many are other processes than before the reboot, and in sync.
+    /// Number of the host's nodes that have restarted since the drain became ready, and are in
+    /// sync.
     pub back: usize,
-    /// The primaries that are left to move away, or back.
+    /// Number of primaries still to move away, or back.
     pub left: u64,
-    /// What keeps the host from the next stage of its drain: where, and why.
+    /// Blockers for the next stage of the drain, each as a cluster name or address with a reason.
     pub waits: Vec<(String, String)>,
 }
 
@@ -73,7 +76,7 @@ impl HostShards {
     }
 }
 
-/// Why a node is not as it should be.
+/// Returns why a node is unreachable or out of sync.
 fn out_of_sync(picture: &ClusterPicture, id: &ClusterNodeId, node: &PictureNode) -> Option<&'static str> {
     let Some(facts) = node.facts() else {
         return Some("it does not answer");

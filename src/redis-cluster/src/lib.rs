@@ -1,15 +1,17 @@
-//! Redis Clusters: the picture from the answers of their nodes, and the next step of the work that is wanted.
+//! Redis Cluster management: builds a topology snapshot from the nodes' replies, and plans the next
+//! step towards the desired state.
 //!
 //! ```text
-//! answers of all nodes -> sightings -> picture -> next_step -> a change of the record, and orders
-//!                                                   recovery   the majority is lost, or all addresses are new
-//!                                                   primary    a primary moves
-//!                                                   replace    a spare takes the place of a node
-//!                                                   slots      slots move, and shards and replicas come and go
+//! replies of all nodes -> sightings -> snapshot -> next_step -> a change of the record, and orders
+//!                                                    recovery   the majority is lost, or all addresses are new
+//!                                                    primary    a primary moves
+//!                                                    replace    a spare replaces a node
+//!                                                    slots      slots move; shards and replicas are added or removed
 //! ```
 //!
-//! Redis keeps its own failover. There are no tasks: going on after a new leader, and repairing, are both the next step.
-//! This crate must not query or order nodes (`cfgserver_leader::conversations`), or format status (`cfgserver_api::status`).
+//! Redis keeps its own failover. There are no long-running tasks: resuming under a new leader and
+//! repairing are both just the next step. This crate must not send commands to nodes
+//! (`cfgserver_leader::conversations`), or format status (`cfgserver_api::status`).
 //!
 //! Pure code: no clock, socket, disk, task or random number.
 #![warn(clippy::float_arithmetic)] // rounding may differ between machines

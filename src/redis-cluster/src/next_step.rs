@@ -1,16 +1,16 @@
-//! The next step in a Redis Cluster: the first of these that applies.
+//! Plans the next step in a Redis Cluster. The first row that applies wins.
 //!
-//! | seen | next |
+//! | observed | next |
 //! |---|---|
-//! | a promotion was ordered | wait for its end |
-//! | something is wanted that is done, or impossible | take it off the record |
-//! | nodes answer at other addresses than the others know | introduce them |
-//! | an operator has given dead primaries up | promote their replicas |
-//! | slots are on their way | go on with them |
+//! | a promotion was ordered | wait for it to end |
+//! | recorded work is done, or impossible | remove it from the record |
+//! | nodes answer at other addresses than their peers know | introduce them (`CLUSTER MEET`) |
+//! | an operator has declared primaries dead | promote their replicas |
+//! | slots are migrating | continue the migration |
 //! | a primary is down, an election is open, nodes disagree | wait |
 //! | a primary is to move | move it |
-//! | a node is to be replaced, or was | replace it, and have it forgotten |
-//! | slots are to move | add nodes, begin the next slots, take nodes away |
+//! | a node is to be replaced, or was | replace it, and have the others forget it |
+//! | slots are to move | add nodes, start the next slots, remove nodes |
 
 use std::fmt;
 
@@ -21,16 +21,19 @@ use cfgserver_model::{
 
 use super::{ClusterScene, SlotJob, primary, recovery, replace, slots};
 
-/// The successor of a dead source holds writes for so long after each order, unless its slots are marked sooner.
+/// How long the successor of a dead migration source pauses writes after each order, unless its
+/// slots are marked sooner.
 const HOLD_MS: Age = 3_000;
 
+/// The planner's decision for a Redis Cluster: nothing to do, wait, or take a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
     /// Nothing is left to do.
     Rest,
-    /// What the work waits for.
+    /// The work is blocked, for this reason.
     Wait(String),
-    /// The same, for something that is under way and ends by itself: a copy, a promotion, the pause after one.
+    /// The work waits for something that ends by itself: a full resync, a promotion, or the
+    /// cool-down after one.
     Await(String),
     Step(ClusterStep),
 }
@@ -40,11 +43,11 @@ pub enum Next {
 pub struct ClusterStep {
     pub work: Option<Box<ClusterWork>>,
     pub orders: Vec<ClusterOrder>,
-    /// Instead of both: what finds the change and the orders by further questions.
+    /// A job that runs instead of `work` and `orders`, and determines them by querying the nodes.
     pub job: Option<Box<SlotJob>>,
 }
 
-/// An order to one process.
+/// A command for one Redis Cluster node, bound to its run id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterOrder {
     pub address: Address,
@@ -52,6 +55,7 @@ pub struct ClusterOrder {
     pub kind: OrderKind,
 }
 
+/// The commands that can be sent to a Redis Cluster node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrderKind {
     /// `CLUSTER FAILOVER` to a replica of `primary`.
@@ -59,7 +63,7 @@ pub enum OrderKind {
         kind: PromotionKind,
         primary: Address,
     },
-    /// A spare gets the passwords and users of this primary, and meets it.
+    /// Copies this primary's passwords and users to a spare, then sends the spare `CLUSTER MEET`.
     Join {
         primary: Address,
         bus_port: Option<u16>,
@@ -71,7 +75,7 @@ pub enum OrderKind {
     },
     /// `CLUSTER REPLICATE` to a spare.
     Copy(ClusterNodeId),
-    /// `CLUSTER REPLICATE` to a replica that asks a former address of this node for data.
+    /// `CLUSTER REPLICATE` to a replica that still replicates from a former address of this node.
     CopyAgain(ClusterNodeId),
     Forget(ClusterNodeId),
     /// `CLUSTER RESET HARD`, which deletes the data of a replica.
@@ -81,7 +85,7 @@ pub enum OrderKind {
     /// `SAVE` and `BGREWRITEAOF`, to a node without keys.
     SaveEmpty,
     RewriteEmpty,
-    /// `CLUSTER ADDSLOTS` of all slots, to the first node of a new Redis Cluster.
+    /// Bootstraps a new Redis Cluster: `CLUSTER ADDSLOTS` of all slots, to its first node.
     Found,
     /// Begins an atomic migration.
     Migrate {
@@ -102,7 +106,7 @@ impl ClusterOrder {
 }
 
 impl OrderKind {
-    /// The command, word by word.
+    /// Returns the command and its arguments.
     pub fn words(&self) -> Vec<String> {
         let meet = |other: &Address, bus_port: &Option<u16>| {
             let place = ["MEET".to_owned(), other.ip.to_string(), other.port.to_string()];
@@ -148,7 +152,8 @@ impl OrderKind {
         std::iter::once("CLUSTER".to_owned()).chain(rest).collect()
     }
 
-    /// Whether the process is still as the order needs it, by the INFO on the connection that carries the order.
+    /// Whether the node still meets the order's preconditions, by INFO from the connection that
+    /// carries the order.
     pub fn fits(&self, facts: &InstanceInfo) -> bool {
         let is_replica = facts.role == Role::Replica;
         facts.cluster_enabled
@@ -178,6 +183,7 @@ impl fmt::Display for OrderKind {
 }
 
 impl Next {
+    /// Returns a step that only updates the record.
     pub(super) fn record(work: ClusterWork) -> Self {
         Self::record_and_order(work, Vec::new())
     }
@@ -206,7 +212,8 @@ impl Next {
         })
     }
 
-    /// The same, unless it is a step and something speaks against all steps.
+    /// Replaces this decision with the blocker that `against` returns, if any, unless there is
+    /// nothing to do.
     fn unless(self, against: impl FnOnce() -> Option<String>) -> Self {
         match self {
             Self::Rest => Self::Rest,
@@ -214,7 +221,8 @@ impl Next {
         }
     }
 
-    /// This, or else the other one. What waits keeps no step of the other one back.
+    /// Falls back to `other` if there is nothing to do, or if this decision waits and `other` has a
+    /// step.
     fn or_else(self, other: impl FnOnce() -> Self) -> Self {
         match self {
             Self::Step(_) => self,
@@ -226,7 +234,8 @@ impl Next {
     }
 }
 
-/// `was_ordered`: this leader has sent the order of the promotion that is on record.
+/// Plans the next step for a Redis Cluster. `was_ordered` is whether this leader has sent the order
+/// for the recorded promotion.
 pub fn next_step(scene: &ClusterScene<'_>, was_ordered: bool) -> Next {
     if let Some(moving) = &scene.cluster.work.moving {
         return primary::follow_up(scene, moving, was_ordered);

@@ -1,4 +1,5 @@
-//! Draws the picture of a Redis Cluster. Each node is believed about itself; about a silent one, the others are.
+//! Builds the snapshot of a Redis Cluster. Each node is trusted about itself; an unreachable one is
+//! described by its peers.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +15,10 @@ use super::{ClusterSightings, NoAnswer};
 /// Redis's default, for nodes that do not show their settings.
 const NODE_TIMEOUT_MS: Age = 15_000;
 
-/// Where each node answers. One may answer at several addresses.
+/// The addresses at which each node answers, with its replies. A node may answer at several.
 type Found<'a> = BTreeMap<&'a ClusterNodeId, Vec<(Address, &'a Arc<NodeAnswers>)>>;
 
-/// The picture at `now`. Notes in the sightings since when nodes are missing.
+/// Builds the snapshot at `now`, and records in the sightings since when nodes have been missing.
 pub fn draw(cluster: &RedisCluster, sightings: &mut ClusterSightings, now: Instant) -> ClusterPicture {
     let seen = sightings.clone();
     let mut found = Found::new();
@@ -75,10 +76,10 @@ fn view_of<'a>(found: &Found<'a>, id: &ClusterNodeId) -> Option<&'a ClusterView>
     Some(&found.get(id)?.first()?.1.view)
 }
 
-/// The nodes that belong to the Redis Cluster: those that its known nodes list.
+/// Returns the nodes that belong to the Redis Cluster: those that its known nodes list.
 ///
-/// A node that was reset, or has joined another Redis Cluster, must not speak for this one. So a view counts only if it has slots and
-/// at least half of the known nodes.
+/// A node that was reset, or has joined another Redis Cluster, must not speak for this one. So a
+/// view counts only if it has slots and at least half of the known nodes.
 fn members(cluster: &RedisCluster, found: &Found<'_>) -> BTreeSet<ClusterNodeId> {
     let known: Vec<&ClusterView> = cluster.nodes.keys().filter_map(|id| view_of(found, id)).collect();
     let speaks = |view: &&ClusterView| {
@@ -100,7 +101,8 @@ fn members(cluster: &RedisCluster, found: &Found<'_>) -> BTreeSet<ClusterNodeId>
     members.take(RedisCluster::NODES_MAX).cloned().collect()
 }
 
-/// Where a node answers, best at the address that the others know. Of a silent one: where they look for it.
+/// Returns the address at which a node answers, preferring the one that its peers know. For an
+/// unreachable node, returns the address that they or the record have.
 fn address_of(cluster: &RedisCluster, found: &Found<'_>, id: &ClusterNodeId, others: &[&NodeLine]) -> Option<Address> {
     let recorded = cluster.nodes.get(id).map(|node| node.address);
     let reached = others.iter().filter(|line| line.failing == Failing::No);
@@ -185,7 +187,8 @@ fn add_shards(picture: &mut ClusterPicture, cluster: &RedisCluster, lines: &BTre
     }
 }
 
-/// Each primary keeps the number of its shard. New shards are numbered in the order of their slots.
+/// Assigns shard numbers to primaries. Existing shards keep theirs; new ones are numbered in the
+/// order of their slots.
 fn number_primaries(
     picture: &ClusterPicture,
     cluster: &RedisCluster,
@@ -219,7 +222,7 @@ fn number_primaries(
         .collect()
 }
 
-/// The nodes as the record is to have them.
+/// Returns the node records that the replicated state should have for this snapshot.
 pub fn known_nodes(cluster: &RedisCluster, picture: &ClusterPicture) -> KnownNodes {
     let known = |(id, node): (&ClusterNodeId, &PictureNode)| {
         let recorded = cluster.nodes.get(id);

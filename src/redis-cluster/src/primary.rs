@@ -1,4 +1,5 @@
-//! Moves the primary of a shard to a replica: where it should be, whether a replica may lead, and when.
+//! Switchovers within a shard: where the primary should be, which replicas are eligible, and when
+//! it may move.
 
 use std::cmp::Reverse;
 
@@ -12,24 +13,24 @@ use cfgserver_model::{
 
 use super::{ClusterOrder, ClusterScene, Next, OrderKind};
 
-/// A replica that lacks more would hold writes for too long.
+/// Maximum replication lag of a candidate. More would pause writes for too long.
 const BEHIND_BYTES_MAX: u64 = 64 << 20;
-/// Redis gives a promotion up after five seconds.
+/// How long to wait for a promotion. Redis aborts one after five seconds.
 const MOVE_MS_MAX: Age = 10_000;
-/// The pause after a move that was given up. It doubles with each one.
+/// Backoff after an aborted switchover. Doubles with each one.
 const GIVEN_UP_MS: Age = 60_000;
 const GIVEN_UP_MS_MAX: Age = 3_600_000;
 
 /// Why a primary moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// The present primary goes away, and may come back with a newer release.
+    /// The current primary goes away, and may come back with a newer release.
     Leave,
-    /// The present primary stays, and has to follow.
+    /// The current primary stays, and must be able to replicate from the new one.
     Stay,
 }
 
-/// The replicas of a shard, the best first, each with what speaks against it as the primary.
+/// Returns the replicas of a shard, best first, each with its blocker to promotion, if any.
 pub fn successors<'a>(
     scene: &ClusterScene<'a>,
     shard: ShardNumber,
@@ -55,7 +56,7 @@ pub fn successors<'a>(
     all
 }
 
-/// What speaks against a replica as the primary, apart from the time.
+/// Returns why a replica cannot be promoted, apart from the cool-down.
 pub(super) fn against(
     scene: &ClusterScene<'_>,
     shard: ShardNumber,
@@ -65,7 +66,7 @@ pub(super) fn against(
     unfit(scene, shard, id, purpose).or_else(|| late_gossip(scene, shard, id).map(str::to_owned))
 }
 
-/// What the nodes have yet to tell each other before a replica can be elected.
+/// Returns what gossip has yet to propagate before a replica can be elected.
 fn late_gossip(scene: &ClusterScene<'_>, shard: ShardNumber, id: &ClusterNodeId) -> Option<&'static str> {
     let picture = scene.picture;
     let ((primary_id, primary), node) = (picture.primary(shard)?, picture.nodes.get(id)?);
@@ -84,7 +85,8 @@ fn late_gossip(scene: &ClusterScene<'_>, shard: ShardNumber, id: &ClusterNodeId)
     has_other_slots.then_some("has not heard of the last slots that have moved")
 }
 
-/// What speaks against a replica that gossip does not cure in a moment. A move that is asked for waits for gossip.
+/// Returns why a replica is ineligible, ignoring pending gossip. A requested switchover waits for
+/// that.
 pub(super) fn unfit(
     scene: &ClusterScene<'_>,
     shard: ShardNumber,
@@ -120,7 +122,7 @@ pub(super) fn unfit(
     }
 }
 
-/// What speaks against a replica that waiting does not cure.
+/// Returns a blocker to promotion that waiting does not resolve.
 fn lasting_fault(scene: &ClusterScene<'_>, shard: ShardNumber, id: &ClusterNodeId, purpose: Purpose) -> Option<String> {
     let (facts, of_primary) = (
         scene.picture.nodes.get(id)?.facts()?,
@@ -146,17 +148,19 @@ fn lasting_fault(scene: &ClusterScene<'_>, shard: ShardNumber, id: &ClusterNodeI
     unfit.map(|unfit| unfit.to_string()).or_else(too_new)
 }
 
-/// Another replica that could not follow this one.
+/// Returns another replica whose release is too old to replicate from this one.
 fn left_behind<'a>(scene: &ClusterScene<'a>, shard: ShardNumber, id: &ClusterNodeId) -> Option<&'a PictureNode> {
     let release = &scene.picture.nodes.get(id)?.facts()?.release;
     let mut replicas = scene.picture.replicas(shard).map(|(_, node)| node);
     replicas.find(|node| node.facts().is_some_and(|facts| !facts.release.can_follow(release)))
 }
 
-/// How long a move to this replica has to wait since the last change of roles in its shard.
+/// Returns how long a switchover to this replica must still wait after the last role change in its
+/// shard.
 ///
-/// A replica of Redis keeps its votes for four timeouts. Within two it wins by them again without the others knowing, and loses what
-/// clients write there; within four it does not stand, and writes are held for five seconds. Primaries vote once in two timeouts for a
+/// A Redis replica keeps its votes for four node timeouts. Within two, it wins with them again
+/// without the others knowing, and loses what clients write to it; within four, it starts no
+/// election, and writes are paused for five seconds. Primaries vote once per two timeouts for a
 /// shard.
 pub(super) fn too_soon_ms(scene: &ClusterScene<'_>, shard: ShardNumber, replica: &PictureNode) -> Age {
     let Some((_, primary)) = scene.picture.primary(shard) else {
@@ -184,7 +188,7 @@ pub(super) fn too_soon_ms(scene: &ClusterScene<'_>, shard: ShardNumber, replica:
     of_replica.max(left(2, primary.role_ms.max(oldest_ms), Mutation::ShardMovesOnTooSoon))
 }
 
-/// Why the move to a replica that may lead does not begin now.
+/// Returns why a switchover to an eligible replica cannot begin yet.
 pub(super) fn not_now(scene: &ClusterScene<'_>, shard: ShardNumber, replica: &PictureNode) -> Option<Next> {
     let (_, primary) = scene.picture.primary(shard)?;
     let migrates = |answers: &NodeAnswers| answers.migrates || !answers.view.marks.is_empty();
@@ -213,7 +217,8 @@ pub(super) fn not_now(scene: &ClusterScene<'_>, shard: ShardNumber, replica: &Pi
     })
 }
 
-/// The next primary of a shard by the strongest wish, or why there is none; `None` if the primary is where it should be.
+/// Returns a shard's next primary by the highest-priority goal, or why there is none; `None` if the
+/// primary is where it should be.
 fn destination<'a>(scene: &ClusterScene<'a>, shard: ShardNumber) -> Option<Result<&'a ClusterNodeId, String>> {
     let work = &scene.cluster.work;
     let (id, primary) = scene.picture.primary(shard)?;
@@ -242,7 +247,7 @@ fn destination<'a>(scene: &ClusterScene<'a>, shard: ShardNumber) -> Option<Resul
     })
 }
 
-/// Why none of the replicas can lead.
+/// Describes why none of the replicas can be promoted.
 pub fn reasons(replicas: &[(&ClusterNodeId, &PictureNode, Option<String>)]) -> String {
     let reason =
         |(_, node, why): &(_, &PictureNode, Option<String>)| Some(format!("{} {}", node.address, why.as_ref()?));
@@ -254,7 +259,7 @@ pub fn reasons(replicas: &[(&ClusterNodeId, &PictureNode, Option<String>)]) -> S
     }
 }
 
-/// Begins the first move that can begin.
+/// Begins the first switchover that is ready.
 pub(super) fn next(scene: &ClusterScene<'_>) -> Next {
     let mut waits = None;
     for (shard, from, primary) in scene.picture.primaries() {
@@ -279,7 +284,7 @@ pub(super) fn next(scene: &ClusterScene<'_>) -> Next {
     waits.unwrap_or(Next::Rest)
 }
 
-/// Puts a promotion on record, and orders it.
+/// Records a promotion, and orders it.
 pub(super) fn begin(
     scene: &ClusterScene<'_>,
     mut work: ClusterWork,
@@ -303,7 +308,8 @@ pub(super) fn begin(
     Next::record_and_order(work, vec![order])
 }
 
-/// Ends the promotion on record when all primaries name the new one, or when Redis has given it up.
+/// Ends the recorded promotion when all primaries acknowledge the new one, or when Redis has
+/// aborted it.
 pub(super) fn follow_up(scene: &ClusterScene<'_>, moving: &ShardMove, was_ordered: bool) -> Next {
     let picture = scene.picture;
     let node = picture.nodes.get(&moving.to);
@@ -342,7 +348,7 @@ pub(super) fn follow_up(scene: &ClusterScene<'_>, moving: &ShardMove, was_ordere
     Next::record(work)
 }
 
-/// Takes wishes off the record that are fulfilled, or never will be.
+/// Removes placement goals that are fulfilled, or never will be.
 pub(super) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
     let picture = scene.picture;
     // While slots have no owner, a node can seem to have left its shard.

@@ -1,4 +1,5 @@
-//! Brings a Redis Cluster back that cannot heal itself: most of its primaries are dead, or its nodes have new addresses.
+//! Recovers a Redis Cluster that cannot heal itself: most of its primaries are dead, or its nodes
+//! have new addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +16,11 @@ const ELECTIONS_MS: Age = 2_000;
 /// `repl-ping-replica-period`, which Redis adds to the age that the data of a candidate may have.
 const PING_PERIOD_MS: Age = 10_000;
 const VALIDITY_FACTOR: u64 = 10;
-/// An older report says nothing about now.
+/// Maximum age of a node's report of unreachable primaries.
 const REPORT_MS_MAX: Age = 3_000;
 
-/// The primaries that each node of cfgserver misses, and for how long.
+/// Each cfgserver node's latest report of the shard primaries that it cannot reach, and for how
+/// long.
 #[derive(Debug, Default)]
 pub struct Witnesses(BTreeMap<NodeId, (Instant, BTreeMap<ClusterNodeId, Age>)>);
 
@@ -27,14 +29,14 @@ impl Witnesses {
         self.0.insert(node, (now, missing));
     }
 
-    /// The present report of a node; `None` without one.
+    /// Returns a node's report, if it has a recent one.
     pub(super) fn of(&self, node: NodeId, now: Instant) -> Option<&BTreeMap<ClusterNodeId, Age>> {
         let (at, missing) = self.0.get(&node)?;
         (now.since(*at) <= REPORT_MS_MAX).then_some(missing)
     }
 }
 
-/// The replica of a dead primary with the most data. One that never had a copy is none.
+/// Returns the dead primary's replica with the most data. Replicas that never synced are excluded.
 pub(super) fn best_replica(picture: &ClusterPicture, shard: ShardNumber) -> Option<(&ClusterNodeId, &NodeAnswers)> {
     let (id, primary) = picture.primary(shard)?;
     let was_empty = primary.last.as_ref().is_some_and(|last| last.facts.keys == 0);
@@ -50,7 +52,8 @@ pub(super) fn best_replica(picture: &ClusterPicture, shard: ShardNumber) -> Opti
     usable.max_by_key(|(_, answers)| (answers.facts.replica_offset, answers.facts.keys))
 }
 
-/// The shards whose primaries an operator has given up, that are still down, and that have a replica.
+/// Returns the shards whose primaries an operator has declared dead, that are still down, and that
+/// have a replica.
 fn left<'a>(scene: &ClusterScene<'a>, wanted: &Recovery) -> Vec<(ShardNumber, &'a ClusterNodeId, &'a NodeAnswers)> {
     let picture = scene.picture;
     let primaries = picture.primaries();
@@ -60,7 +63,7 @@ fn left<'a>(scene: &ClusterScene<'a>, wanted: &Recovery) -> Vec<(ShardNumber, &'
     replaceable.collect()
 }
 
-/// Whether a replica stands for election by itself.
+/// Whether a replica starts an election by itself.
 fn stands(scene: &ClusterScene<'_>, replica: &NodeAnswers) -> bool {
     let timeout_ms = scene.picture.node_timeout_ms;
     let factor = replica.settings.validity_factor.unwrap_or(VALIDITY_FACTOR);
@@ -71,7 +74,8 @@ fn stands(scene: &ClusterScene<'_>, replica: &NodeAnswers) -> bool {
     replica.settings.never_stands != Some(true) && (factor == 0 || is_recent)
 }
 
-/// As few promotions without a vote as bring the majority back; then elections; then promotions with a vote.
+/// Plans the next recovery promotion: as few `TAKEOVER`s as restore the majority, then time for
+/// elections, then `FORCE`.
 pub(super) fn promote(scene: &ClusterScene<'_>, wanted: &Recovery) -> Next {
     let left = left(scene, wanted);
     let Some((shard, to, _)) = left.first().copied() else {
@@ -109,7 +113,7 @@ pub(super) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
     }
 }
 
-/// The nodes that a node looks for at other addresses than where they answer.
+/// Returns the nodes for which `seeker` has a stale address.
 fn lost_by<'a>(picture: &'a ClusterPicture, seeker: &'a NodeAnswers) -> impl Iterator<Item = &'a PictureNode> {
     let lines = seeker.view.others.iter();
     let known = lines.filter_map(|(id, line)| Some((picture.nodes.get(id)?, line)));
@@ -118,13 +122,14 @@ fn lost_by<'a>(picture: &'a ClusterPicture, seeker: &'a NodeAnswers) -> impl Ite
     lost.map(|(node, _)| node)
 }
 
-/// The present addresses of the nodes that any other one looks for elsewhere.
+/// Returns the current addresses of the nodes for which any peer has a stale address.
 pub fn lost_nodes(picture: &ClusterPicture) -> BTreeSet<Address> {
     let lost = picture.answering().flat_map(|(_, answers)| lost_by(picture, answers));
     lost.map(|node| node.address).collect()
 }
 
-/// The replicas that ask another address for data than that of their primary, each with its primary.
+/// Returns the replicas that replicate from an address other than their primary's, each with that
+/// primary.
 pub fn strayed_replicas(
     picture: &ClusterPicture,
 ) -> impl Iterator<Item = (&PictureNode, &ClusterNodeId, &PictureNode)> {
@@ -137,7 +142,8 @@ pub fn strayed_replicas(
     })
 }
 
-/// One node meets those that it has lost; the others hear of them. Then replicas are told their primaries again.
+/// Repairs stale addresses: one node meets those that it has lost, and gossip informs the rest.
+/// Then replicas are pointed at their primaries again.
 pub(super) fn mend_addresses(scene: &ClusterScene<'_>) -> Next {
     let picture = scene.picture;
     let seeker = picture

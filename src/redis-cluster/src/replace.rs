@@ -1,7 +1,7 @@
-//! A spare takes the place of a node.
+//! Replaces a node with a spare.
 //!
 //! ```text
-//! the spare is alone -> it meets the primary -> it copies it -> the old node is reset if it runs -> all nodes forget it
+//! the spare is alone -> it meets the primary -> it syncs -> the old node is reset if it runs -> all nodes forget it
 //! ```
 //!
 //! A primary that is down is never replaced: Redis elects one of its replicas, and without one no other node has its data.
@@ -17,7 +17,8 @@ use super::{ClusterOrder, ClusterScene, Next, OrderKind, choose_spare, spare_fau
 const RETIRED_MAX: usize = 32;
 
 impl ClusterScene<'_> {
-    /// In how long a node that is down is replaced; `None` if it is not.
+    /// Returns the time until a node that is down is replaced automatically; `None` if it will not
+    /// be.
     pub fn replaced_in_ms(&self, id: &ClusterNodeId) -> Option<Age> {
         let ReplaceAfter::Ms(after_ms) = self.cluster.config.replace_after else {
             return None;
@@ -32,7 +33,7 @@ impl ClusterScene<'_> {
         Some(after_ms.saturating_sub(down_ms))
     }
 
-    /// The record of a replacement that begins now.
+    /// Builds the record of a replacement that begins now.
     pub(super) fn replacement(&self, old: &ClusterNodeId, spare: Address, is_asked: bool) -> Option<Replacement> {
         let (node, answers) = (self.picture.nodes.get(old)?, self.outside(spare)?);
         Some(Replacement {
@@ -58,7 +59,8 @@ pub(super) fn next(scene: &ClusterScene<'_>) -> Next {
     }
 }
 
-/// Begins to replace the replica that has been down for too long. Shards with the fewest copies go first.
+/// Begins to replace a replica that has been down for too long. Shards with the fewest synced
+/// replicas go first.
 fn begin(scene: &ClusterScene<'_>) -> Next {
     let picture = scene.picture;
     let due = picture
@@ -126,6 +128,7 @@ fn go_on(scene: &ClusterScene<'_>, replacing: &Replacement) -> Next {
     Next::record(work)
 }
 
+/// Records a node as retired, so that it is reset and forgotten.
 pub(super) fn retire(work: &mut ClusterWork, id: &ClusterNodeId, address: Address) {
     work.retired.push((id.clone(), address));
     let excess = work.retired.len().saturating_sub(RETIRED_MAX);
@@ -156,8 +159,9 @@ fn clear_retired(scene: &ClusterScene<'_>) -> Option<Next> {
     })
 }
 
-/// Whether a replaced node has nothing that is needed: it is a replica whose primary has another copy in sync, or a node without
-/// keys and slots. One that leaves by plan needs no other copy if its shard is to have none.
+/// Whether a replaced node holds nothing that is needed: it is a replica whose shard has another
+/// synced replica, or has neither keys nor slots. A node that leaves by plan needs no other replica
+/// if its shard is to have none.
 fn may_reset(scene: &ClusterScene<'_>, retired: &NodeAnswers) -> bool {
     let picture = scene.picture;
     let primary = retired.view.own.primary.as_ref();
@@ -172,7 +176,7 @@ fn may_reset(scene: &ClusterScene<'_>, retired: &NodeAnswers) -> bool {
     }
 }
 
-/// Ends a replacement that cannot go on, or is not needed any more.
+/// Ends a replacement that cannot continue, or is no longer needed.
 pub(super) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
     let picture = scene.picture;
     work.freed

@@ -1,4 +1,5 @@
-//! What operators ask of a Redis Cluster: everything that speaks against it, what it costs, and the work that it becomes.
+//! Operator requests for a Redis Cluster: preflight checks, the expected impact, and the resulting
+//! work.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,21 +16,23 @@ use super::{
     strayed_replicas, successors,
 };
 
-/// A promotion that could not begin within this time is no longer wanted.
+/// A requested promotion expires if it cannot begin within this time.
 const WISH_MS: Age = 10 * 60_000;
-/// For so long an operator's word that primaries are dead counts.
+/// How long an operator's declaration that primaries are dead stays valid.
 const RECOVERY_MS: Age = 2 * 60_000;
 
+/// An operator's request for work on a Redis Cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ClusterRequest {
     pub name: RedisClusterName,
     pub action: ClusterAction,
     pub reason: String,
-    /// Only look.
+    /// Dry run: only report the plan.
     pub check: bool,
 }
 
+/// An operation that an operator can request for a Redis Cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClusterAction {
@@ -37,15 +40,18 @@ pub enum ClusterAction {
     Promote(Address),
     /// A spare takes the place of a node.
     Replace { old: Address, by: Option<Address> },
-    /// Replicas replace the dead primaries, and nodes with new addresses, which are `at`, find each other.
+    /// Replicas replace the dead primaries, and nodes with new addresses, listed in `at`, are
+    /// introduced to each other.
     Takeover { at: BTreeSet<Address> },
-    /// Open and disputed slots are closed. Of keys that two nodes have, the copies on `keep` stay.
+    /// Open and disputed slots are closed. For keys that exist on two nodes, the values on `keep`
+    /// win.
     Close { keep: Option<Address> },
-    /// Slots move until the shards are even.
+    /// Slots move until the shards are balanced.
     Reshard(Measure),
 }
 
-/// The primaries that a node of cfgserver misses, and for how long: it sends that to the leader.
+/// A cfgserver node's report to the leader: the shard primaries that it cannot reach, and for how
+/// long.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingReport {
     pub node: NodeId,
@@ -57,15 +63,16 @@ pub struct MissingReport {
 #[serde(rename_all = "kebab-case", default)]
 pub struct ClusterPlan {
     pub name: String,
-    /// All reasons why it cannot be done.
+    /// All blockers; empty if the request can be carried out.
     pub refused: Vec<String>,
-    /// What happens, and what it costs.
+    /// A description of the steps and their impact.
     pub lines: Vec<String>,
     /// Whether there is anything to do.
     pub changes: bool,
 }
 
-/// The plan, and the work that carries it out. `me` is the leader.
+/// Runs the preflight checks for a request. Returns the plan, and the work that carries it out.
+/// `me` is the leader.
 pub fn check_request(
     scene: &ClusterScene<'_>,
     action: &ClusterAction,
@@ -90,6 +97,7 @@ pub fn check_request(
     (plan, work)
 }
 
+/// Collects the blockers, the description and the work for one request.
 pub(super) struct Check<'a> {
     pub(super) scene: &'a ClusterScene<'a>,
     plan: ClusterPlan,
@@ -113,7 +121,7 @@ impl<'a> Check<'a> {
         found
     }
 
-    /// What speaks against any planned work now.
+    /// Adds the blockers that currently apply to all planned work.
     pub(super) fn refuse_if_busy(&mut self) {
         let (scene, work) = (self.scene, &self.scene.cluster.work);
         let is_busy = work.is_open() || work.moving.is_some();
@@ -240,7 +248,7 @@ impl<'a> Check<'a> {
         });
     }
 
-    /// The primaries that are given up, with what that loses.
+    /// Returns the primaries to declare dead, and describes the resulting data loss.
     fn dead_primaries(&mut self, me: NodeId, witnesses: &Witnesses) -> BTreeSet<ClusterNodeId> {
         let (scene, picture) = (self.scene, self.scene.picture);
         let (name, all) = (&scene.cluster.name, picture.shards.len());
@@ -321,7 +329,8 @@ impl<'a> Check<'a> {
         best.is_some()
     }
 
-    /// A primary that only some nodes of cfgserver miss may live, and take writes beside its successor.
+    /// Checks that no cfgserver node reaches the dead primaries. One that only some nodes cannot
+    /// reach may be alive, and accept writes alongside its successor.
     fn ask_witnesses(&mut self, dead: &BTreeSet<ClusterNodeId>, me: NodeId, witnesses: &Witnesses) {
         let (scene, picture) = (self.scene, self.scene.picture);
         let own = picture

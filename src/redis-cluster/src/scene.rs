@@ -1,4 +1,4 @@
-//! Everything that a decision about one Redis Cluster goes by.
+//! The input for decisions about one Redis Cluster.
 
 use cfgserver_model::{
     Address, Age, ClusterNodeId, ClusterPicture, ClusterWork, NodeAnswers, PictureNode, PlannedWork, RedisCluster,
@@ -6,22 +6,24 @@ use cfgserver_model::{
 };
 use cfgserver_state::State;
 
+/// The replicated record and the observed snapshot of one Redis Cluster, from which its next step
+/// is planned.
 #[derive(Clone, Copy)]
 pub struct ClusterScene<'a> {
     pub state: &'a State,
     pub cluster: &'a RedisCluster,
     pub picture: &'a ClusterPicture,
-    /// The log's time is not behind the state.
+    /// The current wall-clock and log time. The log time is not behind the state.
     pub times: Times,
 }
 
 impl<'a> ClusterScene<'a> {
-    /// A copy of the work, to change.
+    /// Returns a clone of the recorded work, for modification.
     pub(super) fn work(&self) -> ClusterWork {
         self.cluster.work.clone()
     }
 
-    /// A copy of the work with a change of that on slots.
+    /// Returns a clone of the recorded work, with `change` applied to its slot work.
     pub(super) fn work_with(&self, change: impl FnOnce(&mut SlotWork)) -> ClusterWork {
         let mut work = self.work();
         if let Some(slots) = &mut work.slots {
@@ -30,12 +32,13 @@ impl<'a> ClusterScene<'a> {
         work
     }
 
-    /// The answers of a spare, or of a former node.
+    /// Returns the replies of a spare, or of a former node.
     pub(super) fn outside(&self, address: Address) -> Option<&'a NodeAnswers> {
         self.picture.outside.get(&address)?.as_deref().ok()
     }
 
-    /// The answers of a spare, before and after it has joined. Then it may get another address.
+    /// Returns the replies of a spare, before or after it has joined. After joining, its address
+    /// may change.
     pub(super) fn newcomer(&self, id: &ClusterNodeId, address: Address) -> Option<&'a NodeAnswers> {
         let joined = self.picture.nodes.get(id).and_then(PictureNode::answers);
         joined.or_else(|| self.outside(address).filter(|answers| answers.view.id == *id))
@@ -47,7 +50,8 @@ impl<'a> ClusterScene<'a> {
         self.picture.nodes.contains_key(id) || self.newcomer(id, address).is_some_and(knows_others)
     }
 
-    /// Why keys do not move: that takes the word of every primary.
+    /// Returns why keys cannot move now. That needs a reply from every primary, and no former
+    /// primary that still claims its slots.
     pub(super) fn missing_primary(&self) -> Option<String> {
         // A former primary that is back has old keys, and claims their slots.
         let mut nodes = self
@@ -75,12 +79,12 @@ impl<'a> ClusterScene<'a> {
         self.state.is_drained(address.ip)
     }
 
-    /// `cluster-node-timeout` as elections go by it: they never take less than a second.
+    /// Returns `cluster-node-timeout` as elections use it: at least a second.
     pub(super) fn election_ms(&self) -> Age {
         self.picture.node_timeout_ms.max(1_000)
     }
 
-    /// The log's time after so long.
+    /// Returns the log time `ms` from now.
     pub(super) fn log_time_in(&self, ms: Age) -> Timestamp {
         Timestamp(self.times.log.0.saturating_add(ms))
     }
@@ -89,19 +93,20 @@ impl<'a> ClusterScene<'a> {
         self.times.log.0.saturating_sub(at.0)
     }
 
-    /// Why no order at all is given, not even in an emergency.
+    /// Returns why no order may be sent at all, not even in an emergency.
     pub fn forbidden(&self) -> Option<String> {
         self.state.forbids_orders(self.cluster, self.times.wall)
     }
 
-    /// Why no planned work is done.
+    /// Returns why planned work is disabled.
     pub fn held(&self) -> Option<String> {
         let is_off = self.state.header().planned_work == PlannedWork::Off;
         let off = || is_off.then(|| "planned work is off: cfgserver changes resume".to_owned());
         self.forbidden().or_else(off)
     }
 
-    /// Why the Redis Cluster is left to itself for now: an order could meet an election of its own.
+    /// Returns why the Redis Cluster is too unstable for orders, which could collide with one of
+    /// its own elections.
     pub fn unrest(&self) -> Option<String> {
         let picture = self.picture;
         // A node that has just died looks like one that only cfgserver cannot reach, until its neighbours suspect it.
@@ -130,13 +135,13 @@ impl<'a> ClusterScene<'a> {
             .then(|| "an election is open: the nodes have different epochs".to_owned())
     }
 
-    /// The highest `cluster_current_epoch` of the nodes that answer.
+    /// Returns the highest `cluster_current_epoch` of the nodes that answer.
     pub(super) fn epoch(&self) -> u64 {
         let epochs = self.picture.answering().map(|(_, answers)| answers.info.current_epoch);
         epochs.max().unwrap_or(0)
     }
 
-    /// Why nothing is repaired: that needs the word of every node that is not down.
+    /// Returns why repairs must wait: they need a reply from every node that is not down.
     pub(super) fn incomplete(&self) -> Option<String> {
         let node = self.picture.unknown_node()?;
         Some(format!("nothing is known of {}", node.address))

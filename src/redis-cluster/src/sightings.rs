@@ -1,4 +1,4 @@
-//! What one node of cfgserver remembers of the answers of a Redis Cluster's nodes.
+//! One cfgserver node's record of the latest replies from a Redis Cluster's nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use cfgserver_model::{
 
 use super::Witnesses;
 
-/// Why an address gave no answers.
+/// Why polling an address gave no usable replies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NoAnswer {
     /// No node of a Redis Cluster replies there.
     Missing(Arc<str>),
-    /// A process replies, and what it is cannot be found out.
+    /// A process replies, but cannot be identified.
     Unreadable(Arc<str>),
 }
 
@@ -25,16 +25,17 @@ impl NoAnswer {
     }
 }
 
+/// The latest poll results for one Redis Cluster, and since when its anomalies have lasted.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterSightings {
-    /// The result of the last question to each address.
+    /// The result of the last poll of each address.
     addresses: BTreeMap<Address, Result<Arc<NodeAnswers>, NoAnswer>>,
     nodes: BTreeMap<ClusterNodeId, LastAnswers>,
     missing_since: BTreeMap<ClusterNodeId, Instant>,
     disagree_since: Option<Instant>,
-    /// The first open slot, and since when it is.
+    /// The first open slot, and since when it has been open.
     open_since: Option<(u16, Instant)>,
-    /// When slots were last on their way that cfgserver had not sent.
+    /// When a migration that cfgserver did not start was last observed.
     others_migrated_at: Option<Instant>,
 }
 
@@ -45,7 +46,7 @@ struct LastAnswers {
 }
 
 impl ClusterSightings {
-    /// Notes the result of asking an address everything.
+    /// Records the result of a full poll of an address.
     pub fn put(&mut self, address: Address, result: Result<NodeAnswers, NoAnswer>) {
         let result = result.map(Arc::new);
         if let Ok(answers) = &result {
@@ -62,7 +63,7 @@ impl ClusterSightings {
         self.addresses.insert(address, result);
     }
 
-    /// Whether an address has replied the same to `CLUSTER INFO` before.
+    /// Whether `info` equals the last `CLUSTER INFO` reply from this address.
     pub fn is_unchanged(&self, address: Address, info: &ClusterInfo) -> bool {
         self.answers_at(address).is_some_and(|answers| answers.info == *info)
     }
@@ -75,24 +76,25 @@ impl ClusterSightings {
         self.at(address)?.as_ref().ok()
     }
 
-    /// The addresses at which nodes answer now.
+    /// Returns the addresses at which nodes currently answer, with their replies.
     pub fn answering(&self) -> impl Iterator<Item = (Address, &Arc<NodeAnswers>)> {
         let all = self.addresses.iter();
         all.filter_map(|(address, result)| Some((*address, result.as_ref().ok()?)))
     }
 
-    /// The last answers of a node, and for how long it has had its role by then.
+    /// Returns a node's last replies, and how long it had had its role by then.
     pub(super) fn last(&self, id: &ClusterNodeId) -> Option<(&Arc<NodeAnswers>, Age)> {
         let last = self.nodes.get(id)?;
         Some((&last.answers, last.answers.at.since(last.role_since)))
     }
 
-    /// Forgets the addresses that are no longer asked.
+    /// Forgets the addresses that are no longer polled.
     pub fn keep_addresses(&mut self, asked: &BTreeSet<Address>) {
         self.addresses.retain(|address, _| asked.contains(address));
     }
 
-    /// Notes which nodes there are, and which of them are missing. Returns for how long each of these is.
+    /// Updates the members, and which of them are missing. Returns how long each of those has been
+    /// missing.
     pub(super) fn note_missing(
         &mut self,
         members: &BTreeSet<ClusterNodeId>,
@@ -106,7 +108,8 @@ impl ClusterSightings {
         missing.map(|(id, since)| (id.clone(), now.since(*since))).collect()
     }
 
-    /// Adds to a picture for how long nodes have disagreed, and a slot has been open. cfgserver moves the slots `own`.
+    /// Adds to a snapshot how long nodes have disagreed, how long a slot has been open, and when an
+    /// external migration was last observed. `own` are the slots that cfgserver is moving.
     pub(super) fn add_ages(&mut self, picture: &mut ClusterPicture, own: &Slots) {
         let now = picture.at;
         let migrations = || picture.answering().flat_map(|(_, answers)| &answers.migrations);
@@ -127,18 +130,19 @@ impl ClusterSightings {
     }
 }
 
-/// What one node of cfgserver knows of all Redis Clusters.
+/// One cfgserver node's snapshots and sightings of all Redis Clusters.
 #[derive(Debug, Default)]
 pub struct KnownClusters {
     seen: BTreeMap<RedisClusterName, (Arc<ClusterPicture>, ClusterSightings)>,
-    /// What the other nodes of cfgserver miss, while this one leads.
+    /// The other cfgserver nodes' reports of unreachable primaries, while this node leads.
     pub witnesses: Witnesses,
-    /// The last turn that was given for counting keys.
+    /// The start of the last reserved turn for counting keys.
     last_count: Option<Instant>,
 }
 
 impl KnownClusters {
-    /// Counting the keys of a Redis Cluster slot by slot takes 16,384 requests: a hundred at once would take 500 MiB.
+    /// Minimum interval between key counts. Counting a Redis Cluster slot by slot takes 16,384
+    /// requests, and a hundred clusters at once would take 500 MiB.
     const COUNTS_APART_MS: Age = 4_000;
 
     /// Reserves the next turn for counting the keys of one Redis Cluster, and returns when it begins.
@@ -166,7 +170,7 @@ impl KnownClusters {
         known.map(|(_, sightings)| sightings.clone()).unwrap_or_default()
     }
 
-    /// The primaries that do not answer, and for how long.
+    /// Returns the primaries that do not answer, and for how long.
     pub fn missing_primaries(&self, now: Instant) -> BTreeMap<ClusterNodeId, Age> {
         let missing = self.seen.values().flat_map(|(picture, _)| {
             let primaries = picture.primaries();

@@ -1,4 +1,5 @@
-//! Work on slots: open ones are closed, shards are made even, and shards and replicas come and go.
+//! Slot operations: closing open slots, rebalancing shards, and adding or removing shards and
+//! replicas.
 //!
 //! ```text
 //! goal -> plan -> nodes join -> batch after batch -> nodes leave -> another plan, until one is empty
@@ -6,7 +7,7 @@
 //!         level                 one_slot
 //! ```
 //!
-//! What does not live here: the conversations that measure slots and move keys (`conversations/redis_clusters`).
+//! The conversations that measure slots and move keys are in `conversations/redis_clusters`.
 
 mod batches;
 mod level;

@@ -1,4 +1,4 @@
-//! Which spare may join a shard, and which one is the best.
+//! Checks which spares may join a shard, and selects the best one.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ use cfgserver_state::Zones;
 
 use super::ClusterScene;
 
-/// Why an instance is no spare for a shard; without a shard, for any.
+/// Returns why an instance cannot be a spare for `shard` or, without one, for any shard.
 pub fn spare_fault(scene: &ClusterScene<'_>, address: Address, shard: Option<ShardNumber>) -> Option<String> {
     let answers = match scene.picture.outside.get(&address) {
         None => return Some("was not asked yet".to_owned()),
@@ -51,7 +51,7 @@ pub fn spare_fault(scene: &ClusterScene<'_>, address: Address, shard: Option<Sha
     }
 }
 
-/// Why an empty instance could not hold the data of a shard.
+/// Returns why an empty instance could not hold a shard's data.
 fn unfit_for(scene: &ClusterScene<'_>, spare: &NodeAnswers, shard: ShardNumber) -> Option<String> {
     let (_, primary) = scene.picture.primary(shard)?;
     let (facts, of_primary) = (&spare.facts, primary.facts()?);
@@ -74,8 +74,8 @@ fn unfit_for(scene: &ClusterScene<'_>, spare: &NodeAnswers, shard: ShardNumber) 
     hindered.map(|hindered| hindered.to_string())
 }
 
-/// The spare that replaces `old`: in a zone without a copy if there is one, and never on the host of the primary. The error has the
-/// reason of each spare.
+/// Selects the spare that replaces `old`: preferably in a zone without a node of the shard, and
+/// never on the primary's host. The error gives the reason for each spare.
 pub fn choose_spare(scene: &ClusterScene<'_>, shard: ShardNumber, old: &ClusterNodeId) -> Result<Address, String> {
     let (picture, zones) = (scene.picture, Zones::of(scene.state));
     let stays = picture.primary(shard).into_iter().chain(picture.replicas(shard));

@@ -1,4 +1,5 @@
-//! A Redis Cluster for tests, whose answers a case changes. Node `n` listens on port `7000 + n`.
+//! A mock Redis Cluster for tests, whose replies each case can modify. Node `n` listens on port
+//! `7000 + n`.
 //!
 //! ```text
 //! host       1  2  3  4
@@ -30,10 +31,10 @@ const SLOTS: [(u16, u16); 3] = [(0, 4_999), (5_000, 9_999), (10_000, 16_383)];
 const NODE_TIMEOUT_MS: Age = 2_000;
 pub const REPLACE_AFTER_MS: Age = 60_000;
 
-/// Its name, what happens to the healthy Redis Cluster, and the result in words.
+/// A test case: its name, a change to the healthy Redis Cluster, and the expected result as text.
 pub type Case = (&'static str, fn(&mut Bench), &'static str);
 
-/// Runs all cases, and names all that fail. `..` in the words stands for any text.
+/// Runs all cases, and reports all that fail. `..` in the expected text matches anything.
 pub fn check(cases: &[Case], result: impl Fn(&mut Bench) -> String) {
     let mut failed = Vec::new();
     for (name, change, expected) in cases {
@@ -72,10 +73,11 @@ fn name() -> RedisClusterName {
     RedisClusterName::new("carts").unwrap()
 }
 
+/// A mock Redis Cluster of three shards and two spares, with its replicated state.
 pub struct Bench {
     pub state: State,
     pub picture: ClusterPicture,
-    /// What each node answers, and where.
+    /// Each node's address and replies.
     answers: BTreeMap<u8, (Address, NodeAnswers)>,
     faults: BTreeMap<u8, NoAnswer>,
     sightings: ClusterSightings,
@@ -245,7 +247,7 @@ impl Bench {
         }
     }
 
-    /// Asks all nodes, draws the picture, and puts its nodes on record.
+    /// Polls all nodes, builds the snapshot, and records its nodes.
     pub fn look(&mut self) {
         let (at, cluster) = (Instant(self.now), self.cluster().clone());
         for (node, (address, answers)) in &self.answers {
@@ -261,7 +263,7 @@ impl Bench {
         self.commit(Command::RedisCluster { name, change });
     }
 
-    /// Looks before and after some time.
+    /// Advances the time by `ms`, polling before and after.
     pub fn pass(&mut self, ms: Age) {
         self.look();
         self.now += ms;
@@ -276,12 +278,12 @@ impl Bench {
         Arc::make_mut(&mut self.answers(node).facts)
     }
 
-    /// A node imports a slot.
+    /// Marks a slot as importing on a node.
     pub fn open(&mut self, node: u8, slot: u16) {
         self.answers(node).view.marks.insert(slot, SlotMark::Importing);
     }
 
-    /// The line of a node in the view of another one.
+    /// Returns the line about node `about` in the `CLUSTER NODES` view of node `of`.
     pub fn belief(&mut self, of: u8, about: u8) -> &mut NodeLine {
         self.answers(of).view.others.get_mut(&id(about)).unwrap()
     }
@@ -293,7 +295,7 @@ impl Bench {
         views.filter_map(|view| view.others.get_mut(&id(node))).for_each(change);
     }
 
-    /// A node stops answering cfgserver, and its neighbours still reach it.
+    /// Makes a node unreachable for cfgserver, while its peers still reach it.
     pub fn cut(&mut self, node: u8) {
         self.faults.insert(node, NoAnswer::Missing("does not answer".into()));
     }
@@ -313,13 +315,13 @@ impl Bench {
         self.tell_all(node, |line| line.failing = Failing::No);
     }
 
-    /// A node starts again on host 9, and the others look for it where it was.
+    /// Restarts a node on host 9, while its peers keep its old address.
     pub fn readdress(&mut self, node: u8) {
         self.tell_all(node, |line| line.failing = Failing::Failed);
         self.answers.get_mut(&node).unwrap().0.ip = host(9);
     }
 
-    /// A spare and all nodes know each other.
+    /// Makes a spare and all nodes know each other.
     pub fn meet(&mut self, spare: u8) {
         let lines = self.answers(1).view.lines();
         let lines: BTreeMap<_, _> = lines.map(|(id, line)| (id.clone(), line.clone())).collect();
@@ -335,7 +337,7 @@ impl Bench {
         }
     }
 
-    /// A node is a replica in sync.
+    /// Makes a node an in-sync replica of `primary`.
     pub fn follow(&mut self, node: u8, primary: u8) {
         let (of_primary, epoch) = (self.facts(primary).clone(), self.answers(primary).view.own.epoch);
         self.tell_all(node, |line| {
@@ -347,7 +349,7 @@ impl Bench {
         (facts.lineage, facts.keys) = (of_primary.lineage, of_primary.keys);
     }
 
-    /// A replica and its primary change their roles.
+    /// Swaps the roles of a replica and its primary.
     pub fn promote(&mut self, node: u8, former: u8) {
         let (slots, epoch) = (
             self.answers(former).view.own.slots.clone(),

@@ -1,7 +1,8 @@
-//! Waits for the replicas that are connecting to an instance before its clients are disconnected.
+//! Waits for replicas to finish their handshake with an instance before its clients are
+//! disconnected.
 //!
-//! Until its PSYNC is answered, a replica is an ordinary client. Redis before 7.0 takes a connection that ends in this moment for
-//! a refusal of PSYNC, forgets its position, and copies all data again.
+//! Until its PSYNC is answered, a replica is an ordinary client. Redis before 7.0 treats a
+//! disconnect at that point as a rejected PSYNC, discards its position, and does a full resync.
 
 use std::time::Duration;
 
@@ -13,12 +14,14 @@ use crate::link::request;
 use crate::transport::{Pipeline, Transport};
 use crate::{Answer, LinkError};
 
-/// How often the connections are looked at, and how often at most: clients wait meanwhile.
+/// Interval between polls of `CLIENT LIST`. The number of polls is bounded, because clients wait
+/// meanwhile.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 const LOOKS_MAX: usize = 20;
 
-/// Whether replicas may be connecting to an instance with this INFO when the order disconnects its clients: it closed their
-/// connections when it became a replica itself, and they connect again at once and then each second.
+/// Whether the order may disconnect replicas in mid-handshake. That can happen if the instance
+/// dropped its replicas when it became a replica itself: they reconnect immediately, and then every
+/// second.
 pub(super) fn may_hit_replicas(order: &Order, facts: &InstanceInfo) -> bool {
     let disconnects = matches!(
         order,

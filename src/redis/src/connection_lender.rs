@@ -1,5 +1,5 @@
-//! Lends connections of the probe to orders. An instance that has reached `maxclients` accepts no new connection, and
-//! without this it could not be failed over; but the probe is already connected.
+//! Lends the probe's connections to orders. An instance that has reached `maxclients` accepts no
+//! new connections and could otherwise not be failed over, but the probe is already connected.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,7 +14,7 @@ use crate::Link;
 /// Exclusive access to a connection. Dropping it returns the connection to its owner.
 pub type HeldLink = OwnedMutexGuard<Link>;
 
-/// Wraps a connection that has no other user.
+/// Wraps a connection that has no other user in a guard.
 pub async fn hold(link: Link) -> HeldLink {
     Arc::new(tokio::sync::Mutex::new(link)).lock_owned().await
 }
@@ -27,7 +27,8 @@ pub struct ConnectionLender {
 }
 
 impl ConnectionLender {
-    /// Borrows a connection to an instance. `None` when none was lent within `limit`.
+    /// Borrows the probe's connection to an instance. Returns `None` if none was lent within
+    /// `limit`.
     pub async fn borrow(&self, address: Address, limit: Duration) -> Option<HeldLink> {
         let (lender, lent) = oneshot::channel();
         self.wanted().insert(address, lender);
@@ -35,7 +36,8 @@ impl ConnectionLender {
         tokio::time::timeout(limit, lent).await.ok()?.ok()
     }
 
-    /// Resolves when orders wait for connections. Returns the addresses of their instances.
+    /// Waits until an order needs a connection, and returns the addresses of all instances for
+    /// which one is needed.
     pub async fn asked(&self) -> Vec<Address> {
         self.asked.notified().await;
         self.wanted().keys().copied().collect()
@@ -50,8 +52,8 @@ impl ConnectionLender {
         wanted.contains_key(&address)
     }
 
-    /// Lends a connection to the order that waits for one to this instance. If that has given up, the connection is
-    /// dropped, which returns it.
+    /// Lends a connection to the order waiting for this instance. If that order has stopped
+    /// waiting, the guard is dropped, which returns the connection.
     pub fn lend(&self, address: Address, link: HeldLink) {
         let borrower = self.wanted().remove(&address);
         if let Some(borrower) = borrower {

@@ -1,4 +1,4 @@
-//! Turns the errors of sockets and of TLS into those of connections to instances.
+//! Converts socket and TLS errors into errors of a connection to an instance.
 
 use std::io;
 
@@ -18,8 +18,8 @@ pub(super) fn connecting(error: &io::Error) -> LinkError {
     }
 }
 
-/// Converts an error of TLS. An instance whose certificate is not accepted, or that does not accept the one of this node,
-/// is alive: which side has the wrong files, this node cannot know.
+/// Converts a TLS error. If either side rejects the other's certificate, the instance is alive, and
+/// this node cannot know which side is misconfigured.
 fn securing(fault: &TlsFault) -> LinkError {
     match fault.kind {
         TlsFaultKind::Missing => LinkError::OwnWant(fault.to_string()),

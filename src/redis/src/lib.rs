@@ -1,11 +1,12 @@
-//! The Redis client: connections to instances, and the orders that are sent over them.
+//! The Redis client: connections to instances, and the orders (commands from the leader) that are
+//! sent over them.
 //!
 //! ```text
-//! Link              one connection with pipelined requests              (probe, import)
-//! OrderLink         the leader's connection for orders: checks the process and the lease before each order
+//! Link              one connection with pipelined requests (probe, import)
+//! OrderLink         the leader's connection for orders: checks process and lease before each
 //! SettingsLink      the leader's connection for settings
-//! HistoryLink       the replication stream of an instance, from one byte on
-//! ConnectionLender  lends a connection of the probe to an order when the instance accepts no new clients
+//! BacklogLink       the replication stream of an instance, from a given offset
+//! ConnectionLender  lends a probe connection to an order if the instance accepts no new clients
 //! ```
 //!
 //! This crate must not decide which order to send, or what a reply means for a group.

@@ -1,5 +1,5 @@
-//! Reads a list of any length while it arrives, and only keeps the selected lines: the CLIENT LIST of 50,000 clients
-//! has 17 MB, of which a few hundred bytes are needed.
+//! Streams a line-oriented bulk reply of any length and keeps only selected lines. `CLIENT LIST`
+//! for 50,000 clients is 17 MB, of which a few hundred bytes are needed.
 
 use std::io::BufRead as _;
 
@@ -8,7 +8,8 @@ use cfgserver_model::resp::{AnswerDecoder, AnswerError};
 
 use crate::Answer;
 
-/// Longer lines are cut: clients choose the length of their names. The fields that are needed come first in a line.
+/// Length at which lines are truncated, since clients choose the length of their names. The fields
+/// that are needed come first in a line.
 const LINE_BYTES_MAX: usize = 1 << 10;
 /// Limit on the kept lines of one list; further lines are dropped.
 const KEPT_BYTES_MAX: usize = 1 << 20;
@@ -18,7 +19,7 @@ const HEADER_BYTES_MAX: usize = 23;
 /// Selects the lines to keep.
 pub(super) type Keep = fn(&[u8]) -> bool;
 
-/// Decodes one reply. Of a bulk string it only keeps the selected lines.
+/// Decodes one reply, keeping only the selected lines of a bulk string.
 #[derive(Debug)]
 pub(super) struct LineFilter {
     keep: Keep,
@@ -38,8 +39,8 @@ impl LineFilter {
         }
     }
 
-    /// Consumes the bytes that have arrived. `None` when more are needed. `decoder` decodes replies that are no bulk
-    /// string, such as errors.
+    /// Consumes the available bytes. Returns `None` if more are needed. Replies other than bulk
+    /// strings, such as errors, are passed to `decoder`.
     pub(super) fn decode(
         &mut self,
         input: &mut BytesMut,

@@ -20,15 +20,15 @@ use crate::sent_secrets::SentSecrets;
 /// The reply to one request.
 pub type Answer = Reply;
 
-/// An empty buffer that is larger than this is freed: there may be thousands of connections. INFO is about 5 KB, other
-/// replies are a few bytes.
+/// Empty buffers larger than this are freed, because there may be thousands of connections. INFO is
+/// about 5 KB; other replies are a few bytes.
 const KEEP_BYTES: usize = 128;
 
-/// An instance, and how to reach it.
+/// An instance to connect to, with its credentials and TLS settings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Target {
     pub login: InstanceLogin,
-    /// How to connect by TLS; `None` for a plain connection.
+    /// The TLS client settings; `None` for a plaintext connection.
     pub tls: Option<TlsClient>,
 }
 
@@ -40,7 +40,7 @@ impl Deref for Target {
     }
 }
 
-/// For TLS it still needs [`Target::with_tls`].
+/// A TLS target still needs its certificates from [`Target::with_tls`].
 impl From<InstanceLogin> for Target {
     fn from(login: InstanceLogin) -> Self {
         let tls = login.tls_name.as_deref();
@@ -49,9 +49,9 @@ impl From<InstanceLogin> for Target {
     }
 }
 
-/// A connection with pipelined requests, which are answered in their order.
+/// A Redis connection with pipelined requests, whose replies arrive in order.
 ///
-/// All async methods are cancel safe. After an error the connection cannot be used any more.
+/// All async methods are cancel safe. After an error the connection is unusable.
 #[derive(Debug)]
 pub struct Link {
     stream: Stream,
@@ -60,22 +60,23 @@ pub struct Link {
     output: BytesMut,
     input: BytesMut,
     decoder: AnswerDecoder,
-    /// The next reply is that of AUTH.
+    /// The next reply is the one to AUTH.
     auth_pending: bool,
-    /// The login to use if the instance refuses the first one, until that is known.
+    /// Fallback credentials, held until it is known whether the instance accepts the first ones.
     second_login: Option<Box<SecondLogin>>,
     /// Requests that were not answered yet, without AUTH.
     pending: usize,
     /// Filters for pending lists, each with the number of replies that come before the list.
     filters: VecDeque<(usize, LineFilter)>,
     broken: Option<LinkError>,
-    /// Error texts are returned without them.
+    /// Passwords to redact from error replies.
     secrets: SentSecrets,
     has_data: bool,
 }
 
-/// A login that is sent only after the first one was refused, and the requests that wait for it: before Redis 6 a refused
-/// AUTH ends an earlier login, so the two cannot be sent together.
+/// An AUTH that is sent only if the first one is rejected, and the requests queued behind it.
+/// Before Redis 6 a rejected AUTH cancels an earlier successful one, so the two cannot be
+/// pipelined.
 #[derive(Debug)]
 struct SecondLogin {
     auth: Vec<Bytes>,
@@ -84,12 +85,13 @@ struct SecondLogin {
 }
 
 impl Target {
-    /// The target for an instance of a group with these settings. For TLS it still needs [`Target::with_tls`].
+    /// Creates the target for an instance from its group's settings. A TLS target still needs its
+    /// certificates from [`Target::with_tls`].
     pub fn new(address: Address, config: &GroupConfig) -> Self {
         InstanceLogin::new(address, config).into()
     }
 
-    /// Adds the certificates of this node, which a group that speaks TLS needs.
+    /// Adds this node's certificates, which are needed if the group uses TLS.
     #[must_use]
     pub fn with_tls(mut self, tls: &Tls) -> Self {
         self.tls = self.tls.map(|client| client.with(tls));
@@ -106,7 +108,7 @@ impl Target {
     }
 }
 
-/// The AUTH request; `None` without a password.
+/// Builds an AUTH request. Returns `None` if the password is empty.
 pub fn auth(user: &str, password: &[u8]) -> Option<Vec<Bytes>> {
     if password.is_empty() {
         return None;
@@ -123,9 +125,9 @@ impl fmt::Debug for Target {
 }
 
 impl Link {
-    /// Connects to an instance within `limit`. If there is a password, AUTH is sent with the first request. If there are
-    /// two, the first request waits for the reply to the first AUTH. If the instance accepts none, its refusal is returned
-    /// as the error of the first reply.
+    /// Connects to an instance with timeout `limit`. If there is a password, AUTH is pipelined with
+    /// the first request. If there are two, the first request waits for the reply to the first
+    /// AUTH. If the instance accepts neither, its error is returned in place of the first reply.
     pub async fn connect(target: &Target, limit: Duration) -> Result<Self, LinkError> {
         let address = target.address.to_string();
         let mut link = Self::open(target.tls.as_ref(), &address, AnswerLimits::INSTANCE, limit).await?;
@@ -134,20 +136,22 @@ impl Link {
         Ok(link)
     }
 
-    /// Like [`Link::connect`], for requests and replies with the data of clients: they may be large, and have no passwords of ours.
+    /// Like [`Link::connect`], but for application data: replies may be large, and requests are not
+    /// scanned for passwords to redact.
     pub async fn connect_for_data(target: &Target, limit: Duration) -> Result<Self, LinkError> {
         let mut link = Self::connect(target, limit).await?;
         (link.decoder, link.has_data) = (AnswerDecoder::new(AnswerLimits::DATA), true);
         Ok(link)
     }
 
-    /// Uses the names of commands of `target` from the next request on.
+    /// Uses the renamed commands of `target` from the next request on.
     pub fn follow_names(&mut self, target: &Target) {
         self.renamed.clone_from(&target.renamed);
     }
 
-    /// Connects to a node or a Sentinel, and sends `login` ([`auth`]) with the first request. Unlike an instance the server
-    /// may have a host name, and its replies may be longer, because they can list a thousand groups.
+    /// Connects to a node or a Sentinel, and pipelines `login` ([`auth`]) with the first request.
+    /// Unlike an instance, the server may have a host name, and its replies may be larger because
+    /// they can list a thousand groups.
     pub async fn dial(
         place: &HostPort,
         tls: Option<&TlsClient>,
@@ -184,17 +188,18 @@ impl Link {
         })
     }
 
-    /// Sends a login ([`auth`]) with the next request.
+    /// Queues an AUTH request ([`auth`]) to be sent with the next request.
     pub fn log_in(&mut self, login: Option<Vec<Bytes>>) {
         self.authenticate(login.into_iter().collect());
     }
 
-    /// Has error texts returned without a password that a request has in a document.
+    /// Registers a password to redact from error replies, for a request that carries it inside a
+    /// document.
     pub fn hide(&mut self, secret: &[u8]) {
         self.secrets.add(secret);
     }
 
-    /// Queues the first login. A second one is used if the instance refuses its password.
+    /// Queues the first AUTH. A second one is sent if the instance rejects the first password.
     fn authenticate(&mut self, logins: Vec<Vec<Bytes>>) {
         logins.iter().for_each(|auth| self.secrets.note(auth));
         let mut logins = logins.into_iter();
@@ -208,7 +213,7 @@ impl Link {
         });
     }
 
-    /// Reads the reply to AUTH, and queues what waited for it.
+    /// Handles the reply to AUTH, and releases the requests that were waiting for it.
     fn take_login(&mut self, answer: &Answer) -> Result<(), LinkError> {
         let second = self.second_login.take();
         self.auth_pending = false;
@@ -225,7 +230,7 @@ impl Link {
         Ok(())
     }
 
-    /// Sends requests in one write and waits for all replies, at most `limit`.
+    /// Sends requests in one write and waits up to `limit` for all replies.
     pub async fn call(&mut self, commands: &[Vec<Bytes>], limit: Duration) -> Result<Vec<Answer>, LinkError> {
         let mut answers = VecDeque::new();
         match tokio::time::timeout(limit, self.exchange(commands, &mut answers)).await {
@@ -263,14 +268,14 @@ impl Link {
         self.pending += 1;
     }
 
-    /// Queues a request whose reply is a list of any length, one entry a line. The reply only has the lines that `keep`
-    /// selects.
+    /// Queues a request whose reply is a list of any length, one entry per line. Only the lines
+    /// selected by `keep` are returned.
     pub fn queue_list(&mut self, command: &[Bytes], keep: Keep) {
         self.filters.push_back((self.pending, LineFilter::new(keep)));
         self.queue(command);
     }
 
-    /// Accepts one more reply, also without a request.
+    /// Accepts one more reply even if no request is pending, as for Pub/Sub messages.
     pub(super) fn expect_any(&mut self) {
         self.pending = 1;
     }
@@ -280,13 +285,13 @@ impl Link {
         self.pending
     }
 
-    /// Whether the connection works and no reply is pending, so that it can be lent.
+    /// Whether the connection is healthy and has no pending replies, so that it can be lent.
     pub fn is_at_rest(&self) -> bool {
         self.pending == 0 && !self.auth_pending && self.broken.is_none()
     }
 
-    /// Sends the queued requests and waits for the next reply. When none is pending, it waits for the end of the
-    /// connection.
+    /// Sends the queued requests and waits for the next reply. If none is pending, waits for the
+    /// connection to close.
     pub async fn answer(&mut self) -> Result<Answer, LinkError> {
         if let Some(error) = &self.broken {
             return Err(error.clone());
@@ -314,8 +319,9 @@ impl Link {
         }
     }
 
-    /// Sends the requests in `preparing`, at least one, whatever the replies, and PSYNC for the history `replid` from the byte
-    /// `first` on. Returns the line of the reply, the connection, and what has arrived behind the line.
+    /// Sends the `preparing` requests (at least one), ignoring their replies, and then `PSYNC
+    /// replid first`. Returns the reply line, the connection, and any bytes received after that
+    /// line.
     pub(super) async fn resync(
         mut self,
         preparing: &[Vec<Bytes>],
@@ -391,7 +397,8 @@ impl Link {
     }
 }
 
-/// The error text of a refused AUTH. An instance without a password, or one that is loading, has not refused it.
+/// Returns the error text if `answer` rejects an AUTH. Errors that only say that no password is
+/// set, or that the instance is loading or its primary is down, do not count.
 pub fn refused_login(answer: &Answer) -> Option<String> {
     let Answer::Error(text) = answer else { return None };
     let tolerated = ["without any password", "no password is set", "LOADING", "MASTERDOWN"];
@@ -399,8 +406,8 @@ pub fn refused_login(answer: &Answer) -> Option<String> {
     refused.then(|| text.clone().into_owned())
 }
 
-/// Whether an AUTH was refused for its password. After other refusals the instance accepts no other password either, and
-/// may close the connection.
+/// Whether AUTH was rejected because of the password. After any other rejection a second password
+/// would fail too, and the instance may close the connection.
 fn is_wrong_password(text: &str) -> bool {
     text.starts_with("WRONGPASS") || text.contains("invalid password")
 }

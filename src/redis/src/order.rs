@@ -1,17 +1,18 @@
-//! The name of a leader's connection.
+//! The client name of a leader's connection to an instance.
 
 use std::fmt;
 
 use cfgserver_model::{Address, MyId, NODE_CHARS, OwnCluster, Term};
 
-/// The name of a leader's connection to an instance. A later leader finds the connection by this name in CLIENT LIST.
+/// The client name of a leader's connection to an instance. A later leader finds the connection by
+/// this name in `CLIENT LIST`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderName {
     /// `SENTINEL MYID` of the leader.
     pub node: MyId,
-    /// Its Raft term.
+    /// The leader's Raft term.
     pub term: Term,
-    /// The address that it has connected to.
+    /// The address that the leader connected to.
     pub instance: Address,
     pub cluster: OwnCluster,
 }
@@ -24,7 +25,7 @@ impl fmt::Display for LeaderName {
 }
 
 impl LeaderName {
-    /// The name of a connection for settings, which goes on beside that for orders.
+    /// Returns the name of the settings connection, which is open alongside the one for orders.
     pub(super) fn for_settings(&self) -> String {
         format!("cfgserver-{}/settings-leader-{}", self.place_part(), self.term)
     }

@@ -1,4 +1,5 @@
-//! The requests of an order, and what their replies mean. `order_requests` has the requests of each order.
+//! The pipeline of requests that carries out an order, and the interpretation of its replies.
+//! `order_requests` builds the pipeline for each order.
 
 use bytes::Bytes;
 use cfgserver_failover::detection::{explained, says_out_of_memory};
@@ -11,13 +12,13 @@ use crate::link::request;
 pub(super) enum Reading {
     /// The order was carried out.
     Done,
-    /// The instance refused the order; its error text.
+    /// The instance rejected the order, with this error text.
     Refused(String),
-    /// Nothing was carried out, because the instance refuses a less important part of the transaction.
+    /// Nothing was executed, because the instance rejects a non-essential part of the transaction.
     Again {
-        /// The order without the refused parts.
+        /// The order without the rejected parts.
         form: Form,
-        /// The refused parts, with the error texts.
+        /// The rejected parts, with their error texts.
         without: String,
     },
 }
@@ -27,15 +28,15 @@ pub(super) enum Reading {
 pub(super) struct Form {
     /// The requests; the last one is INFO.
     pub(super) requests: Vec<Vec<Bytes>>,
-    /// Index of the request whose reply decides about the outcome. `None` when errors are expected, because there may
-    /// be nothing to undo: then only INFO shows the effect.
+    /// Index of the request whose reply determines the outcome. `None` if errors are expected
+    /// because there may be nothing to undo; only INFO then shows the effect.
     decisive: Option<usize>,
     /// The first request is MULTI, and the last one before INFO is EXEC.
     is_transaction: bool,
 }
 
 impl Form {
-    /// A transaction, if there is more than one part.
+    /// Builds the pipeline, wrapping the parts in a transaction if there is more than one.
     pub(super) fn new(mut parts: Vec<Vec<Bytes>>, decisive: usize) -> Self {
         if parts.len() == 1 {
             return Self::one_by_one(parts, Some(decisive));
@@ -79,12 +80,13 @@ impl Form {
         }
     }
 
-    /// The order without the refused parts: Redis has discarded the whole transaction because of them. Only these are
-    /// left out. For example CLIENT KILL must remain when CONFIG REWRITE is refused, or clients stay connected to the
-    /// old primary.
+    /// Rebuilds the order without the rejected parts, which made Redis discard the whole
+    /// transaction. Only those are dropped: for example, `CLIENT KILL` must remain when `CONFIG
+    /// REWRITE` is rejected, or clients stay connected to the old primary.
     ///
-    /// A full instance gets the order without a transaction. All parts arrive in one piece, so Redis carries them out in their
-    /// order and serves no other client in between: writes that `FAILOVER ABORT` releases wait until it is a replica.
+    /// An instance that is out of memory gets the order without a transaction. All parts arrive in
+    /// one piece, so Redis executes them in order and serves no other client in between: writes
+    /// released by `FAILOVER ABORT` wait until it is a replica.
     fn retry(&self, decisive: usize, answers: &[Answer]) -> Reading {
         let last = self.requests.len() - 2;
         let (mut parts, mut refused, mut new_decisive) = (Vec::new(), Vec::new(), 0);
@@ -120,7 +122,7 @@ impl Form {
     }
 }
 
-/// Whether an instance refuses this command itself.
+/// Whether the instance rejected the command itself, rather than being out of memory.
 fn is_refusal(answer: &Answer) -> bool {
     matches!(answer, Answer::Error(_)) && !says_out_of_memory(answer)
 }

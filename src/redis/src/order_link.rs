@@ -1,5 +1,5 @@
-//! The leader's connection to an instance. It reads INFO on the same connection that carries the orders, so that an
-//! order cannot reach another process than the one that was checked.
+//! The leader's connection for sending orders to an instance. INFO is read on the same connection,
+//! so that an order can only reach the process that was checked.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub struct OrderLink<T: Transport = Target> {
     name: LeaderName,
     link: T::Connection,
     origin: Origin,
-    /// When the instance became a replica, at most one other followed it: the candidate.
+    /// When the instance was demoted, it had at most one replica: the candidate.
     was_followed_by_one: bool,
     facts: InstanceInfo,
 }
@@ -159,8 +159,8 @@ impl<T: Transport> OrderLink<T> {
         }
     }
 
-    /// Finds out whether an order was carried out whose connection was closed before the reply. CLIENT KILL in the
-    /// order may have closed it, or the connection was closed before the order arrived.
+    /// Determines whether an order took effect after its connection closed before the reply. Either
+    /// the order's own `CLIENT KILL` closed it, or it closed before the order arrived.
     async fn check_after_close(&mut self, order: &Order, error: LinkError) -> Result<Option<InstanceInfo>, OrderError> {
         if error != LinkError::Closed {
             return Err(error.into());

@@ -9,8 +9,8 @@ use crate::link::request;
 
 /// How Redis is told an order.
 pub(super) trait OrderRequests {
-    /// The requests for the order, as one transaction. `failing_over` is from the INFO of the instance: whether its own
-    /// `FAILOVER` is in progress.
+    /// Builds the requests for the order, as one transaction where possible. `failing_over` comes
+    /// from the instance's INFO and says whether its own `FAILOVER` is in progress.
     fn form(&self, failing_over: Option<bool>) -> Form;
 }
 

@@ -1,7 +1,8 @@
-//! Finds out which commands an instance refuses, without running them.
+//! Finds out which commands an instance denies, without executing them.
 //!
-//! In a transaction Redis refuses a forbidden or unknown command when it is queued. The transaction is never executed:
-//! it ends with its connection, because DISCARD would need another permission.
+//! Inside a transaction, Redis rejects a forbidden or unknown command when it is queued. The
+//! transaction is never executed: it ends with its connection, because `DISCARD` would need another
+//! permission.
 
 use std::time::Duration;
 
@@ -11,8 +12,9 @@ use cfgserver_model::{Logins, Permission, Reception};
 
 use crate::{Answer, Link, LinkError, Target, request};
 
-/// The permissions that an instance refuses, and who may log in there if `with_logins`. `None` when it gives other errors, for
-/// example because it is loading or busy.
+/// Returns the required commands that an instance denies and, if `with_logins`, its ACL users.
+/// Returns `None` if the instance replies with other errors, for example because it is loading or
+/// busy.
 pub async fn reception(target: &Target, with_logins: bool, limit: Duration) -> Result<Option<Reception>, LinkError> {
     let mut link = Link::connect(target, limit).await?;
     let logins = match with_logins {

@@ -1,4 +1,4 @@
-//! A connection on which a node asks an instance the same questions again and again.
+//! A long-lived connection on which a node repeatedly queries an instance.
 
 use std::time::Duration;
 
@@ -8,11 +8,13 @@ use futures_util::future::BoxFuture;
 
 use super::link::{Link, Target};
 
+/// A named connection for repeated queries to one instance.
 #[derive(Debug)]
 pub struct QuestionLink(Link);
 
 impl QuestionLink {
-    /// Connects. By the name, a restored cluster sees that this one watches the instance.
+    /// Connects and sets the client name, from which a restored cluster can tell that this cluster
+    /// monitors the instance.
     pub async fn open(target: &Target, name: &str, limit: Duration) -> Result<Self, OrderError> {
         let mut link = Link::connect(target, limit).await?;
         // The instance may refuse that.

@@ -1,12 +1,13 @@
 //! Reads the replication stream of an instance, as a replica does.
 //!
 //! ```text
-//! HistoryLink     a partial resync: the history of an instance from one byte on
-//! CommandReader   bytes -> commands, each with its database and its place in the history   pure
-//! StreamLink      the same history as bytes, and what comes next; CopyLink: a copy of all data
-//! KeyLives        which deletions in such a history are those of expired keys              pure
-//! WriteTally      the writes in it, counted and as commands                                pure
-//! own_writes      what an instance has written since its history left that of another one
+//! BacklogLink     a partial resync, read as commands
+//! CommandReader   bytes -> commands, each with its database and offset         pure
+//! StreamLink      a partial resync and the live stream after it, read as bytes
+//! FullSyncLink    a full resync
+//! ExpiryTracker   tells key expiry from deletion by a client                   pure
+//! WriteTally      counts the writes and re-encodes them for replay             pure
+//! own_writes      reads what an instance wrote after it diverged from another
 //! ```
 
 mod command_reader;

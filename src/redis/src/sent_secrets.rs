@@ -1,7 +1,7 @@
-//! Hides passwords in the error texts of servers.
+//! Redacts passwords from the error replies of servers.
 //!
-//! Redis repeats the beginning of a request that it does not know, and other servers repeat whole requests. Their texts get into logs,
-//! replies and the history.
+//! Redis echoes the beginning of an unknown command, and other servers echo whole requests. These
+//! texts end up in logs, replies and the history.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +9,17 @@ use bytes::Bytes;
 use cfgserver_model::redis_settings::is_secret;
 use cfgserver_model::resp::Reply;
 
-/// Stands for a password.
+/// Replacement text for a password.
 const HIDDEN: &str = "***";
-/// Redis repeats the arguments behind this, and cuts them off somewhere.
+/// Redis echoes the arguments after this text, truncated at an arbitrary point.
 const ARGUMENTS: &str = ", with args beginning with";
-/// The beginning of a password is hidden as well, from so many letters on.
+/// A password's prefix is redacted too, from this many characters on.
 const LETTERS_MIN: usize = 8;
-/// A shorter password is hidden only where it is a word: it may be a part of many others.
+/// A password shorter than this is redacted only as a whole word, because it may be part of many
+/// other words.
 const WORD_LETTERS: usize = 4;
-/// Texts that do not depend on the request, and by which replies are told apart: a password may be one of their words.
+/// Error prefixes that do not depend on the request and are used to classify replies. They are
+/// never redacted, even if a password equals one of their words.
 const FIXED: &[&str] = &[
     "DENIED ",
     "ERR ",
@@ -42,7 +44,7 @@ const FIXED: &[&str] = &[
 pub struct SentSecrets(BTreeSet<Box<str>>);
 
 impl SentSecrets {
-    /// Remembers the passwords in a request.
+    /// Records the passwords that appear in a request.
     pub fn note(&mut self, request: &[Bytes]) {
         if request.len() < 2 {
             return;
@@ -64,7 +66,7 @@ impl SentSecrets {
         }
     }
 
-    /// Remembers a password that a later request has in a document.
+    /// Records a password that a later request carries inside a document.
     pub fn add(&mut self, secret: &[u8]) {
         let secret = String::from_utf8_lossy(secret);
         if !secret.is_empty() && !self.0.contains(&*secret) {
@@ -72,7 +74,7 @@ impl SentSecrets {
         }
     }
 
-    /// The reply without passwords in error texts.
+    /// Returns the reply with passwords redacted from its error texts.
     pub fn hide(&self, reply: Reply) -> Reply {
         match reply {
             reply if self.0.is_empty() => reply,
@@ -82,7 +84,7 @@ impl SentSecrets {
         }
     }
 
-    /// An error text without passwords.
+    /// Returns an error text with passwords redacted.
     pub fn hide_in(&self, text: &str) -> String {
         if self.0.is_empty() {
             return text.to_owned();

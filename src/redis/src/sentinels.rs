@@ -7,7 +7,7 @@ use cfgserver_state::foreign_sentinels::SENTINELS_CHANNEL;
 
 use crate::{Link, LinkError, Target, request};
 
-/// The Sentinels that watch an instance at this moment.
+/// Returns the Sentinels that are currently monitoring an instance.
 pub async fn find_sentinels(target: &Target, limit: Duration) -> Result<SeenSentinels, LinkError> {
     let asked = async {
         let mut link = Link::connect(target, limit).await?;

@@ -1,4 +1,4 @@
-//! The leader's connection for settings and keys, beside that for orders.
+//! The leader's connection for changing settings and keys, separate from the one for orders.
 
 use std::time::Duration;
 

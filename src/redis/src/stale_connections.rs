@@ -5,19 +5,19 @@ use cfgserver_model::OwnCluster;
 
 use crate::{Answer, LeaderName};
 
-/// The ids of the connections that must be closed before an order is sent, because a delayed order on them could undo
-/// it:
+/// Returns the ids of the connections that must be closed before an order is sent, because a
+/// delayed order on them could undo it:
 ///
 /// - those of leaders of lower terms,
 /// - those of another node in the same term, which belongs to another cluster,
 /// - those of leaders of earlier generations of this cluster,
 /// - those that this leader has abandoned.
 ///
-/// Connections of a higher term stay open: this node is no leader any more, and its lease check stops its orders. A cluster that
-/// only watches closes none.
+/// Connections of a higher term stay open: this node is no longer the leader, and its lease check
+/// stops its orders. A cluster that only observes closes none.
 ///
-/// If the connection that has requested the list `has_name`, it is the newest one with the name `own`, because ids
-/// grow.
+/// `has_name` says whether the connection that requested the list is already named `own`. If so, it
+/// is the newest one with that name, because ids increase.
 pub fn stale_leader_connections(list: &Answer, own: &LeaderName, has_name: bool) -> Vec<u64> {
     let Answer::Bulk(text) = list else { return Vec::new() };
     // Until the first order, the nodes of others are not disturbed.
@@ -51,7 +51,8 @@ pub fn stale_leader_connections(list: &Answer, own: &LeaderName, has_name: bool)
     named.iter().filter(is_stale).map(|(_, link)| link.id).collect()
 }
 
-/// The nodes of other clusters that act, by a reply to CLIENT LIST.
+/// Returns the nodes of other clusters that manage the instance, according to a `CLIENT LIST`
+/// reply.
 pub(super) fn others_in(list: Option<&Answer>, own: &OwnCluster) -> Others {
     match list {
         Some(Answer::Bulk(text)) => Others::in_list(text, own),
@@ -59,7 +60,7 @@ pub(super) fn others_in(list: Option<&Answer>, own: &OwnCluster) -> Others {
     }
 }
 
-/// Whether a line of CLIENT LIST can be that of a node's connection.
+/// Whether a `CLIENT LIST` line may belong to a cfgserver node's connection.
 pub(super) fn may_be_a_leaders(line: &[u8]) -> bool {
     line.split(|byte| *byte == b' ')
         .any(|word| word.starts_with(b"name=cfgserver-"))

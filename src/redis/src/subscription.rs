@@ -1,11 +1,11 @@
-//! A connection that receives the messages of channels.
+//! A Pub/Sub connection.
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
 
 use crate::{Link, LinkError, request};
 
-/// What arrives on a subscribed connection.
+/// A message or reply received on a subscribed connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pushed {
     Message {
@@ -18,6 +18,7 @@ pub enum Pushed {
     Confirmation,
 }
 
+/// A connection in Pub/Sub mode.
 #[derive(Debug)]
 pub struct Subscription(Link);
 
@@ -26,7 +27,8 @@ impl Subscription {
         Self(link)
     }
 
-    /// `verb` is `SUBSCRIBE` or `UNSUBSCRIBE`. It is sent by the next [`Subscription::next`].
+    /// Queues `verb` (`SUBSCRIBE` or `UNSUBSCRIBE`) for `channel`. It is sent by the next
+    /// [`Subscription::next`].
     pub fn change(&mut self, verb: &str, channel: &str) {
         self.0.queue(&request([verb, channel]));
     }
@@ -35,7 +37,7 @@ impl Subscription {
         self.0.queue(&request(["PING"]));
     }
 
-    /// Cancel safe.
+    /// Sends any queued requests and waits for the next message or reply. Cancel safe.
     pub async fn next(&mut self) -> Result<Pushed, LinkError> {
         self.0.expect_any();
         match self.0.answer().await? {

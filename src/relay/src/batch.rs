@@ -1,4 +1,5 @@
-//! What a relay sends to a primary, and the scripts that carry it out there.
+//! Batches and copy requests that a relay sends to a primary, and the Lua scripts that execute
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -10,72 +11,81 @@ use super::mark::{Mark, Stamp};
 
 /// Runs the steps of a [`Batch`].
 pub const APPLY_SCRIPT: &str = include_str!("scripts/apply.lua");
-/// Claims a side for a relay, and writes its first mark.
+/// Lua script that either claims a side for a relay, or writes the relay's first mark.
 pub const CLAIM_SCRIPT: &str = include_str!("scripts/claim.lua");
-/// Reads the keys of a [`Question`].
+/// Lua script that reads the values of the keys in a [`Question`].
 pub const COPY_SCRIPT: &str = concat!(
     "#!lua flags=allow-oom\n",
     include_str!("scripts/size.lua"),
     include_str!("scripts/copy.lua")
 );
-/// Counts big keys.
+/// Lua script that counts big keys.
 pub const BIG_SCRIPT: &str = concat!(
     "#!lua flags=no-writes\n",
     include_str!("scripts/size.lua"),
     include_str!("scripts/big.lua")
 );
-/// Computes digests of keys, which are the same for equal values however Redis stores them.
+/// Lua script that computes key digests. Equal values have equal digests, whatever their internal
+/// encoding.
 pub const DIGEST_SCRIPT: &str = include_str!("scripts/digest.lua");
-/// Names the commands that the user of an instance lacks for all this.
+/// Lua script that lists the commands a relay needs but the instance's ACL user may not run.
 pub const PERMISSIONS_SCRIPT: &str = include_str!("scripts/permissions.lua");
 
-/// A larger key is not copied by itself: `DUMP` and `RESTORE` would block both primaries.
+/// A key with more elements is not copied automatically: `DUMP` and `RESTORE` would block both
+/// primaries.
 pub const BIG_ELEMENTS: u64 = 10_000;
+/// A key with more bytes is not copied automatically.
 pub const BIG_BYTES: u64 = 1 << 20;
 
-/// The first words of a request for a script that is told which keys are big. The keys follow.
+/// Returns the leading `EVAL` args for a script that takes the big-key thresholds. The caller
+/// appends the keys.
 pub fn script_with_limits(script: &str) -> Vec<Bytes> {
     request(["EVAL", script, "0", &BIG_ELEMENTS.to_string(), &BIG_BYTES.to_string()])
 }
 
+/// One operation of a batch, executed by the apply script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A command. If it fails, its key differs.
+    /// Runs a command. If it fails, its key is reported as diverged.
     Run(Vec<Bytes>),
-    /// The same for one that gives its key a time. If that has passed, the key is gone.
+    /// Like `Run`, for a command that sets an expiry time. If that time has passed, the key is
+    /// reported as gone.
     RunTimed(Vec<Bytes>),
-    /// The key has expired on the other side. If it lives here, it differs.
+    /// Checks a key that has expired on the other side. If it still exists here, it is reported as
+    /// diverged.
     Probe(Bytes),
-    /// The key has expired on the decider, at this byte of its stream. It is given back if it has time left, and else deleted.
+    /// Handles a key that expired on the decider at this stream offset. The key is sent back to the
+    /// decider if it has TTL left, and deleted otherwise.
     Expire(Bytes, u64),
-    /// The same where clients have written to it meanwhile: it is given back as it is, also if it is gone.
+    /// Like `Expire`, for a key that clients have written meanwhile: it is sent back as it is, even
+    /// if it no longer exists.
     GiveBack(Bytes, u64),
 }
 
 /// Steps that run in one transaction with their mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// The stamp that the side must have.
+    /// The batch is applied only if the side's current mark has this stamp.
     pub behind: Stamp,
     pub mark: Mark,
     pub steps: Vec<Step>,
 }
 
-/// Keys whose values the follower needs.
+/// A request to read keys on the decider, so that their values can be copied to the follower.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     pub relay: u64,
     pub number: u64,
     pub keys: Vec<Bytes>,
-    /// Big keys are copied too.
+    /// Whether big keys are copied too.
     pub takes_big: bool,
 }
 
-/// A key of the decider at a fence.
+/// The value of a key on the decider, read at a fence in its stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     Absent,
-    /// `expires_ms` is 0 for a key without a time.
+    /// The `DUMP` payload. `expires_ms` is 0 for a key without an expiry time.
     Dump {
         dump: Bytes,
         expires_ms: u64,
@@ -87,7 +97,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// The command that makes a key equal to this.
+    /// Returns the `DEL` or `RESTORE` command that gives `key` this value. `None` for a big key.
     pub fn command(&self, key: &Bytes) -> Option<Vec<Bytes>> {
         let word = |text: &'static str| Bytes::from_static(text.as_bytes());
         match self {
@@ -109,6 +119,7 @@ impl Value {
 }
 
 impl Step {
+    /// Returns the approximate size of the step on the wire.
     pub fn bytes(&self) -> usize {
         const EACH_WORD: usize = 8;
         match self {
@@ -117,7 +128,7 @@ impl Step {
         }
     }
 
-    /// Adds its words to the arguments of the script, but for the name of a command.
+    /// Appends the step's args, except the command name, to the script arguments.
     fn put(self, arguments: &mut Vec<Bytes>) -> Form {
         let with_basis = |key, basis: u64| vec![Bytes::new(), key, basis.to_string().into()];
         let (way, words) = match self {
@@ -136,17 +147,20 @@ impl Step {
 }
 
 impl Batch {
-    /// A batch that has been on its way for so long is refused: it would replace writes that are much younger than its own.
+    /// Returns how long the batch may be in transit before it is refused: a late batch would
+    /// overwrite much newer writes. `None` for an empty batch.
     pub fn limit_ms(&self) -> Option<u64> {
         let bytes: usize = self.steps.iter().map(Step::bytes).sum();
         // A megabyte takes a second on the slowest link.
         (bytes > 0).then_some(1_000 + bytes as u64 / 1_000)
     }
 
-    /// The arguments of [`APPLY_SCRIPT`]. Behind `deadline_ms`, by the clock of the instance, the batch is refused; 0 is never.
+    /// Returns the arguments for [`APPLY_SCRIPT`]. The script refuses the batch after `deadline_ms`
+    /// on the instance's clock; 0 means no deadline.
     ///
-    /// Each argument costs the instance time. So steps of one form name it once, in a JSON text: the forms, each with the
-    /// place of its first words among the arguments, and the number of the form of each step.
+    /// Each argument costs the instance time, so steps of the same shape share one description. A
+    /// JSON argument lists the shapes, each with the position of its first args, and then the shape
+    /// number of each step.
     pub fn arguments(self, deadline_ms: u64) -> Vec<Bytes> {
         let mut all = vec![
             self.behind.to_string().into(),
@@ -173,10 +187,10 @@ impl Batch {
     }
 }
 
-/// How the script carries out a step.
+/// The shape of a step: command name, argument count, and how the script executes it.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Form {
-    /// The words behind the name.
+    /// Number of args after the command name.
     words: usize,
     name: Bytes,
     way: &'static str,

@@ -1,21 +1,21 @@
-//! A set of keys in two bytes each, for the writes of a long cut. It may take a key for a member that is none, about one in a thousand:
-//! that key is copied without need.
+//! A compact key set (two bytes per key) for the writes of a long partition. About one lookup in a
+//! thousand is a false positive, which only causes a needless copy of that key.
 
 const FIRST_KEYS: usize = 1 << 14;
-/// Each further part has room for so many times more.
+/// Capacity of each new part, as a multiple of the previous one.
 const GROWTH: usize = 4;
 const BITS_PER_KEY: usize = 16;
 const PROBES: u64 = 8;
 
-/// A Bloom filter that grows by parts.
+/// A Bloom filter that grows by appending larger parts.
 #[derive(Debug, Default)]
 pub(super) struct KeyFilter {
     parts: Vec<Vec<u64>>,
-    /// How many more keys the last part takes.
+    /// Remaining capacity of the last part, in keys.
     room: usize,
 }
 
-/// The places of a key in a part, as word and bit.
+/// Returns the bit positions of a hash in one part, as word index and mask.
 fn places(hash: u64, words: usize) -> impl Iterator<Item = (usize, u64)> {
     let step = mix(hash) | 1;
     (0..PROBES).map(move |probe| {

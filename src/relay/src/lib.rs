@@ -1,19 +1,20 @@
-//! Joined pools: one data set that clients write in two regions. Two groups are a pair, and a relay passes the writes of each primary on
-//! to the other one.
+//! The relay of joined (active-active) pools: one data set that clients write in two regions. Two
+//! groups form a pair, and a relay forwards the writes of each primary to the other.
 //!
-//! One side *decides*: its replication stream is the order of all writes. The other side *follows*: it shows its own writes at once, and
-//! gets a copy of each key for which its order was another one. All state is in Redis, so that a relay can be killed at any time.
+//! One side is the *decider*: its replication stream defines the order of all writes. The other is
+//! the *follower*: it applies its own writes immediately, and receives a copy of each key that it
+//! wrote in a different order. All state is in Redis, so a relay can be killed at any time.
 //!
 //! ```text
-//! start    both marks -> who decides, and where the streams are read        mark     how much of the other side a side has
-//! units    commands -> transactions, with expiries told apart               signal   messages in the streams; noter makes the notes
-//! relay    units of both streams -> batches and questions                   batch    these, and their scripts
-//! row      what keepers report of joined pools, for operators              unfit    commands that do not fit joined pools
+//! start    both marks -> decider and start offsets          mark     replication progress, stored in a key on each side
+//! units    commands -> transactions, expiries identified    signal   in-band messages; noter produces the notes
+//! relay    units of both streams -> batches, copy requests  batch    batches, copy requests and their Lua scripts
+//! row      status of joined pools, for operators            unfit    commands that are unsafe in joined pools
 //! ```
 //!
 //! `cfgserver_keeper` runs the relay, and `cfgserver_state` records which pools are joined.
 //!
-//! Pure code: no clock, socket, disk, task or random number.
+//! This crate is pure: it must not use clocks, sockets, disks, tasks or random numbers.
 #![warn(clippy::float_arithmetic)] // rounding may differ between machines
 
 mod batch;

@@ -1,60 +1,71 @@
-//! The mark: a key on each side that says how much of the other side's writes is in these data. It changes in the same transaction as
-//! the data, so that it is right after every crash and failover.
+//! The mark: a key on each side that records how much of the other side's stream has been applied.
+//! It is updated in the same transaction as the data, so it stays correct after any crash or
+//! failover.
 
 use std::fmt;
 
 use bytes::Bytes;
 
-/// The name of a mark is this and the name of the other group: data that were copied from that group have no valid one.
+/// Prefix of the mark's key. The other group's name follows, so a data set copied from that group
+/// has no valid mark.
 pub const MARK_PREFIX: &str = "cfgserver:from:";
-/// The set with the names of unsettled keys, on the follower.
+/// Key of the set on the follower that lists the unsettled keys (those that may differ between the
+/// sides).
 pub const UNSETTLED: &str = "cfgserver:unsettled";
 
 const FORMAT: &str = "1";
 
-/// Whether a key belongs to the relay, and so to one side only.
+/// Whether a key holds the relay's own state, and so is never forwarded to the other side.
 pub fn is_own_key(key: &[u8]) -> bool {
     key.starts_with(MARK_PREFIX.as_bytes()) || key == UNSETTLED.as_bytes()
 }
 
-/// The first word of a mark. A batch is applied only behind the one that its relay wrote last.
+/// Identifies a batch; the first field of a mark. A batch is applied only directly after the
+/// previous batch of the same relay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
-    /// A random number for each start of a relay.
+    /// Random id, chosen each time a relay starts.
     pub relay: u64,
-    /// 0 when the relay has only claimed the side, 1 for its first mark.
+    /// Batch number: 0 when the relay has only claimed the side, 1 for its first mark.
     pub batch: u64,
 }
 
-/// Whether a follower still lacks keys of the decider.
+/// Whether the follower is being filled, that is, receives a copy of every key of the decider
+/// (initial sync).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Filling {
     #[default]
     No,
-    /// All keys are copied. The decider has every write that the follower still knows of.
+    /// All keys are being copied. The decider has every write that the follower still has.
     Yes,
-    /// The same, but the follower may have writes that are nowhere else: its values are saved where they differ.
+    /// Like `Yes`, but the follower may have writes that exist nowhere else, so its differing
+    /// values are saved.
     Saving,
 }
 
+/// A relay's progress on one side, stored in a Redis key and updated atomically with each batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mark {
     pub stamp: Stamp,
-    /// The joining, or the last order to fill, that the mark belongs to. Marks from before that are void.
+    /// Identifies the join, or the latest fill request, that this mark belongs to. Marks of earlier
+    /// epochs are ignored.
     pub epoch: u64,
-    /// Rises when the other side becomes the decider. The mark with the higher one is right about that.
+    /// Incremented when the decider changes. The mark with the higher term determines which side
+    /// decides.
     pub term: u64,
     pub decides: bool,
-    /// Rises when a filling begins, at least to the time in milliseconds. A follower with a lower one than its decider has missed that beginning.
+    /// Raised when a fill starts, at least to the current time in milliseconds. A follower with a
+    /// lower value than its decider has missed the start of that fill.
     pub fills: u64,
     pub filling: Filling,
     /// The replication id of the other side.
     pub id: String,
-    /// The writes of the other side are applied up to this byte of its stream.
+    /// Offset in the other side's stream up to which its writes are applied.
     pub applied: u64,
-    /// Conflicts of those up to this byte are known, and their keys are named in [`UNSETTLED`].
+    /// Offset in the other side's stream up to which conflicts have been detected and their keys
+    /// listed in [`UNSETTLED`].
     pub judged: u64,
-    /// The other side is known to have this side's own stream up to this byte.
+    /// Offset in this side's stream up to which the other side is known to have its writes.
     pub confirmed: u64,
 }
 

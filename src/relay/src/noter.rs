@@ -1,5 +1,6 @@
-//! Makes the notes about a stream: when its writes arrived, and which deletions were expiries. An expiry looks like a client's `DEL`
-//! there; only the keyspace event `expired` tells them apart.
+//! Produces notes about a replication stream: when its writes arrived, and which deletions were
+//! expiries. In the stream an expiry looks like a client's `DEL`; only the keyspace event `expired`
+//! distinguishes them.
 
 use std::collections::BTreeMap;
 
@@ -8,34 +9,36 @@ use cfgserver_model::writes::Effect;
 
 use super::signal::Note;
 
-/// Writes get a note with their time within this.
+/// Maximum delay between a write and the note that timestamps it.
 pub const NOTE_EVERY_MS: u64 = 50;
-/// Events that wait for their deletions. With more, the stream does not arrive, and the noter begins anew.
+/// Maximum number of keys whose `expired` event awaits its deletion. Beyond that the stream is not
+/// arriving, and the noter restarts.
 const EVENTS_MAX: usize = 1 << 20;
 
+/// Builds notes from the commands of a replication stream and the primary's `expired` events.
 #[derive(Debug)]
 pub struct Noter {
     /// The next note, without its expiries.
     note: Note,
     has_writes: bool,
     deletions: Vec<(u64, Bytes)>,
-    /// How often each key has expired without a deletion in the stream yet.
+    /// Per key, the number of `expired` events not yet matched by a deletion in the stream.
     expired: BTreeMap<Bytes, u32>,
 }
 
-/// Whether this value of `notify-keyspace-events` has the event `expired`.
+/// Whether this value of `notify-keyspace-events` enables the `expired` event.
 pub fn has_expired_events(events: &str) -> bool {
     events.contains('E') && events.contains(['x', 'A'])
 }
 
-/// The key of a command that may be an expiry.
+/// Returns the key of a single-key `DEL` or `UNLINK`, which may be an expiry.
 pub(super) fn deleted_key(words: &[Bytes]) -> Option<&Bytes> {
     let [name, key] = words else { return None };
     (name.eq_ignore_ascii_case(b"DEL") || name.eq_ignore_ascii_case(b"UNLINK")).then_some(key)
 }
 
 impl Noter {
-    /// A noter that gets all commands and events behind this byte of the stream.
+    /// Creates an annotator that must be fed all commands and events after stream offset `from`.
     pub fn new(from: u64) -> Self {
         Self {
             note: Note {
@@ -49,7 +52,7 @@ impl Noter {
         }
     }
 
-    /// Takes a command of database 0 that ends at this byte.
+    /// Records a command of database 0 that ends at stream offset `end`.
     pub fn take(&mut self, words: &[Bytes], end: u64, now_ms: u64) {
         self.note.to = end;
         if !matches!(Effect::of(words), Effect::Write(_)) {
@@ -62,13 +65,14 @@ impl Noter {
         self.deletions.extend(deleted_key(words).map(|key| (end, key.clone())));
     }
 
-    /// Takes an event. Returns whether there was room for it.
+    /// Records an `expired` event. Returns `false` if too many events are pending.
     pub fn take_expired(&mut self, key: &[u8]) -> bool {
         *self.expired.entry(Bytes::copy_from_slice(key)).or_default() += 1;
         self.expired.len() <= EVENTS_MAX
     }
 
-    /// In how long the next note is due. A relay holds a deletion until its note is there.
+    /// Returns the time until the next note is due, if any. After a deletion it is due at once,
+    /// because a relay delays the deletion until its note arrives.
     pub fn due_in_ms(&self, now_ms: u64) -> Option<u64> {
         let waited_ms = now_ms.abs_diff(self.note.first_ms);
         match self.deletions.is_empty() {
@@ -77,11 +81,12 @@ impl Noter {
         }
     }
 
-    /// Whether the next note needs all events that were published until now.
+    /// Whether the next note covers deletions, and so needs all `expired` events published so far.
     pub fn needs_events(&self) -> bool {
         !self.deletions.is_empty()
     }
 
+    /// Returns the note for the commands since the previous one, and starts the next.
     pub fn note(&mut self) -> Note {
         let mut expiries = Vec::new();
         for (end, key) in self.deletions.drain(..) {

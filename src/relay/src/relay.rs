@@ -1,13 +1,14 @@
-//! The relay between two primaries, without sockets: units of both streams and values go in, batches and questions come out.
+//! The relay between two primaries, without I/O. Its inputs are the units of both streams and key
+//! values; its outputs are batches and copy requests.
 //!
 //! ```text
-//! follower's stream --scout--> flights --sender--> batches for the decider
-//!                                 ^  conflicts: unsettled --copies--> questions, and their values at a fence
-//! decider's stream --decider-----/--------------> batches for the follower
+//! follower's stream --scout--> in flight --sender--> batches for the decider
+//!                                 ^  conflicts: unsettled --copies--> copy requests, and their values at a fence
+//! decider's stream --decider-----/---------------> batches for the follower
 //! ```
 //!
-//! The scout always reads the newest bytes of the follower. If the sender falls far behind, the writes between them leave the memory,
-//! and are read a second time.
+//! The scout always reads the head of the follower's stream. If the sender lags far behind, the
+//! writes in between are evicted from memory and read again later.
 
 mod copies;
 mod decider;
@@ -35,31 +36,36 @@ use super::timeline::Timeline;
 use super::touched::Touched;
 use super::units::{Item, Unit};
 
-/// A side gets a mark at least so often: the next relay reads from there.
+/// Maximum interval between marks on a side. The next relay resumes from the last mark.
 const HEARTBEAT_MS: u64 = 5_000;
-/// The follower gets one so soon after writes were confirmed: the next relay copies the keys of later ones.
+/// Delay before the follower's mark records newly confirmed writes. The next relay copies the keys
+/// of all later writes.
 const PROGRESS_MS: u64 = 100;
-/// So many units of the decider wait in memory.
+/// Maximum number of the decider's units queued in memory.
 const WAITING_MAX: usize = 4_096;
 
+/// One of the two primaries that a relay connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     Decider,
     Follower,
 }
 
+/// An I/O action that the relay asks its caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
     Apply(Side, Batch),
-    /// To the decider.
+    /// Reads key values on the decider.
     Ask(Question),
-    /// A write has lost against a younger one, or has failed on the decider. It is saved before later orders are carried out.
+    /// Saves a write that lost against a newer one or failed on the decider. Must finish before
+    /// later orders are executed.
     Save(Side, Vec<Bytes>),
 }
 
-/// Why a relay ends. The next one begins with what it finds.
+/// The reason why a relay stops. The next relay starts from the state it finds in Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
+    /// This side has lost all its keys, or its mark.
     Emptied(Side),
     /// Another relay has claimed a side.
     Replaced,
@@ -67,14 +73,15 @@ pub enum End {
     HandedOver,
 }
 
-/// How much a relay holds. The simulator makes these small.
+/// Size limits of a relay's batches and buffers. The simulator uses small values.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub batch_bytes: usize,
-    /// Sent to one side, and not seen in its stream yet.
+    /// Maximum bytes sent to one side and not yet observed in its stream.
     pub window_bytes: usize,
-    /// The follower's writes in memory.
+    /// Maximum bytes of the follower's in-flight writes kept in memory.
     pub flight_bytes: usize,
+    /// Maximum number of keys in one copy request.
     pub question_keys: usize,
 }
 
@@ -90,24 +97,28 @@ impl Default for Limits {
     }
 }
 
-/// What a relay has done since these were taken last.
+/// A relay's statistics since they were last collected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Writes that were passed on, to the decider and to the follower.
+    /// Number of writes forwarded to the decider and to the follower, in that order.
     pub passed: [u64; 2],
-    /// Keys that became unsettled by concurrent writes, by the command that met the other one.
+    /// Number of keys that became unsettled through concurrent writes, by conflicting command.
     pub conflicts: BTreeMap<String, u64>,
+    /// The most recent conflicts, newest first.
     pub recent: VecDeque<Conflict>,
     pub copied: u64,
-    /// Commands that are not passed on, by name.
+    /// Number of commands that were not forwarded, by command name.
     pub unfit: BTreeMap<String, u64>,
 }
 
+/// State machine that forwards writes between the primaries of two joined groups and resolves
+/// conflicts. It does no I/O.
 #[derive(Debug)]
 pub struct Relay {
     limits: Limits,
     now_ms: u64,
-    /// The ids of the histories, and the first marks: of the decider, and of the follower.
+    /// Replication ids of the decider and the follower. `first` has their initial marks, in the
+    /// same order.
     ids: [Ids; 2],
     first: [Mark; 2],
     to_decider: Outbox,
@@ -116,62 +127,67 @@ pub struct Relay {
     end: Option<End>,
     counts: Counts,
 
-    /// The last byte of the follower that was read, and where this relay's first mark is.
+    /// Offset up to which the follower's stream has been read. `began_at` is the offset of this
+    /// relay's first mark there.
     scouted: u64,
     began_at: Option<u64>,
     scout: Classifier,
-    /// How old the last note was when it was read, and when that was.
+    /// Age of the last note when it was read, and the time of that read.
     scout_lag: (u64, u64),
     flights: Flights,
     follower_times: Timeline,
-    /// A batch of which the decider has lost a part.
+    /// The batch that the decider has partly lost in a failover, if any.
     straddled: Option<Straddled>,
 
-    /// The follower's writes are sent up to this byte, and have come back in the decider's stream up to that one.
+    /// Follower offset up to which writes were sent. Up to `echoed` they have reappeared in the
+    /// decider's stream.
     sent: u64,
     echoed: u64,
-    /// Reads the writes that have left the memory a second time.
+    /// Classifies the writes that were evicted from memory and are read again.
     backlog: Classifier,
-    /// Replacing writes that were held up, and are on their way now.
+    /// Delayed overwriting writes that are now in flight.
     sent_old: Touched,
     /// Writes that an earlier relay has sent or dropped.
     sent_before: Touched,
 
-    /// The decider's stream is read behind this byte.
+    /// Offset after which reading of the decider's stream started.
     read_behind: u64,
     waiting: VecDeque<Unit>,
-    /// The decider's stream is handled up to this byte, and its batches were seen in the follower's stream up to that one.
+    /// Offset up to which the decider's stream is processed. Up to `judged` the resulting batches
+    /// were observed in the follower's stream.
     handled: u64,
     judged: u64,
-    /// The decider's writes on their way to the follower.
+    /// The decider's writes in flight to the follower.
     applied: Touched,
     applied_links: VecDeque<(u64, Vec<Bytes>)>,
-    /// The decider's writes that writes of the follower may be older than.
+    /// The decider's writes that may be newer than in-flight writes of the follower.
     rivals: Touched,
     decider_times: Timeline,
-    /// The last batch that came back: when it was sent, and its place. Whatever follows it was written later.
+    /// Send time and stream offset of the last batch observed in the decider's stream. Anything
+    /// after it was written later.
     last_echo: Option<(u64, u64)>,
     round_trip_ms: u64,
 
     unsettled: Unsettled,
-    /// The questions that are open, with their values once these are there.
+    /// Open copy requests by number, with their values once these have arrived.
     questions: BTreeMap<u64, (Vec<Bytes>, Option<Vec<Value>>)>,
-    /// The number and the time of the last one.
+    /// Number and time of the last copy request.
     asked: (u64, u64),
-    /// The number of the last question for a big key, and when it was answered.
+    /// Number of the last copy request for a big key. `big_answered_ms` is when it was answered.
     big_question: u64,
     big_answered_ms: u64,
-    /// Keys that the comparison has found to differ, until they are written.
+    /// Keys that the background comparison found to differ. A write removes its key.
     watched: BTreeSet<Bytes>,
     may_copy: bool,
     is_scanned: bool,
     hands_over: bool,
-    /// Since when the follower's mark lacks progress that would save the next relay copies.
+    /// Since when the follower's mark lacks progress that would spare the next relay some copies.
     stale_since_ms: Option<u64>,
 }
 
 impl Relay {
-    /// A relay whose first marks are written. `names` are the follower's unsettled keys.
+    /// Creates a relay whose first marks are already written. `names` are the follower's unsettled
+    /// keys.
     pub fn new(start: Start, names: Vec<Bytes>, limits: Limits, now_ms: u64) -> Self {
         let [decider, follower] = [start.decider, 1 - start.decider].map(|at| start.marks[at].clone());
         Self {
@@ -219,7 +235,7 @@ impl Relay {
         }
     }
 
-    /// Whether more of the decider's stream is to be read now.
+    /// Whether the relay has room for more units of the decider's stream.
     pub fn wants_decider(&self) -> bool {
         self.waiting.len() < WAITING_MAX
             && self
@@ -228,6 +244,7 @@ impl Relay {
                 .is_none_or(|last| last.end - self.handled < self.limits.window_bytes as u64)
     }
 
+    /// Queues the next unit of the decider's stream.
     pub fn take_decider(&mut self, unit: Unit) {
         for item in &unit.items {
             if let Item::Signal(Signal::Note(note)) = item {
@@ -237,14 +254,16 @@ impl Relay {
         self.waiting.push_back(unit);
     }
 
-    /// The values of a question, in the order of its keys. The last ones may be missing.
+    /// Accepts the reply to copy request `number`: values in the order of its keys. Trailing values
+    /// may be missing.
     pub fn take_values(&mut self, number: u64, values: Vec<Value>) {
         if let Some((_, answer)) = self.questions.get_mut(&number) {
             *answer = Some(values);
         }
     }
 
-    /// Does what can be done, and returns the orders. To be called after each input, and after [`Relay::pause_ms`].
+    /// Processes pending work and returns the orders to execute. Call it after each input, and
+    /// after [`Relay::pause_ms`].
     pub fn advance(&mut self, now_ms: u64) -> Vec<Order> {
         self.now_ms = now_ms;
         if self.end.is_none() && self.began_at.is_some() {
@@ -261,7 +280,7 @@ impl Relay {
         std::mem::take(&mut self.orders)
     }
 
-    /// How long nothing is to be done without input.
+    /// Returns how long the caller may wait before advancing the relay if no input arrives.
     pub fn pause_ms(&self) -> u64 {
         let is_busy =
             self.stale_since_ms.is_some() || self.unsettled.has_work() && self.may_copy || self.needs_echoes();
@@ -272,20 +291,23 @@ impl Relay {
         }
     }
 
+    /// Returns why the relay has stopped, or `None` while it runs.
     pub fn end(&self) -> Option<End> {
         self.end
     }
 
-    /// Asks the relay to make the follower the decider, as soon as nothing is unsettled.
+    /// Sets whether the relay makes the follower the decider as soon as no key is unsettled.
     pub fn set_hands_over(&mut self, hands_over: bool) {
         self.hands_over = hands_over;
     }
 
-    /// Keys stay unsettled: the follower's release cannot load the decider's dumps.
+    /// Disables key copies, for a follower whose Redis version cannot load the decider's dumps.
+    /// Conflicting keys stay unsettled.
     pub fn forbid_copies(&mut self) {
         self.may_copy = false;
     }
 
+    /// Returns the statistics and resets them.
     pub fn take_counts(&mut self) -> Counts {
         std::mem::take(&mut self.counts)
     }
@@ -294,7 +316,8 @@ impl Relay {
         self.to_follower.mark.filling
     }
 
-    /// How long the oldest write of the follower has been on its way, or the decider's stream takes to show a batch.
+    /// Returns the replication lag: the age of the oldest unconfirmed follower write or batch, and
+    /// at least half a round trip to the decider.
     pub fn behind_ms(&self) -> u64 {
         let oldest = self
             .follower_times
@@ -308,7 +331,8 @@ impl Relay {
             .max(self.round_trip_ms / 2)
     }
 
-    /// Bytes of the follower's stream with writes that have not come back.
+    /// Returns how many bytes of the follower's stream have not yet reappeared in the decider's
+    /// stream.
     pub fn behind_bytes(&self) -> u64 {
         if self.flights.has_any(self.echoed) {
             self.scouted - self.echoed
@@ -317,7 +341,8 @@ impl Relay {
         }
     }
 
-    /// The follower's mark says what was handled, even if that has brought no write.
+    /// Flushes a batch to the follower when due, so that its mark records progress even without
+    /// writes.
     fn report_progress(&mut self) {
         let is_due = |since_ms: u64, limit_ms| self.now_ms.abs_diff(since_ms) >= limit_ms;
         let is_stale = self
@@ -347,7 +372,9 @@ impl Relay {
         self.orders.push(Order::Apply(Side::Follower, batch));
     }
 
-    /// The next relay treats what is in flight as after any restart. An unsettled key would be copied in the wrong direction.
+    /// Makes the follower the decider, if requested and nothing is unsettled: an unsettled key
+    /// would be copied in the wrong direction. The next relay handles in-flight writes as after any
+    /// restart.
     fn hand_over(&mut self) {
         let is_settled = self.unsettled.is_empty() && self.filling() == Filling::No;
         if self.hands_over && is_settled && self.is_current() && !self.has_unsent() && !self.flights.is_spilled() {

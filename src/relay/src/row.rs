@@ -1,4 +1,5 @@
-//! Joined pools as operators see them: the record, and what the keepers report of their relays.
+//! Status of joined pools for operators: the replicated record combined with the keepers' relay
+//! reports.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +10,11 @@ use cfgserver_state::State;
 use cfgserver_state::keepers::{CheckReport, JoinedReport, KeeperRow};
 use serde::{Deserialize, Serialize};
 
-/// `CFG JOINED`
+/// The request of `CFG JOINED`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct JoinedRequest {
-    /// All if there is none.
+    /// The joined pools to act on; `None` means all.
     pub name: Option<PoolName>,
     pub action: JoinedAction,
 }
@@ -24,11 +25,12 @@ pub enum JoinedAction {
     Show,
     /// Compare all keys now.
     Compare,
-    /// Copy the keys that are too big to be copied by themselves.
+    /// Copy the keys that are too big to be copied automatically.
     Big,
-    /// Replace this pool's side of the servers in which no side is known to be right.
+    /// Overwrite this pool's side of each pair in which neither side is known to have all data.
     Fill(PoolName),
-    /// Read the streams of pools for so many milliseconds, and count what does not fit.
+    /// Read the pools' streams for this many milliseconds, and count the commands that are unsafe
+    /// in joined pools.
     Check(u64),
 }
 
@@ -37,31 +39,32 @@ pub enum JoinedAction {
 #[serde(rename_all = "kebab-case", default)]
 pub struct JoinedStatus {
     pub joined: Vec<JoinedRow>,
-    /// The check that is under way, or has ended a moment ago.
+    /// The compatibility check that is running or has just finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<CheckReport>,
 }
 
+/// Status of one pair of joined pools.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct JoinedRow {
     pub name: String,
-    /// The pool that is to decide, and the other one.
+    /// The desired decider pool, then the follower pool.
     pub pools: [String; 2],
     pub regions: [String; 2],
-    /// The pairs of groups.
+    /// Number of group pairs.
     pub pairs: u64,
-    /// The order to compare all keys, until it is carried out.
+    /// The pending request to compare all keys; 0 if there is none.
     #[serde(skip_serializing_if = "is_default")]
     pub compare_order: u64,
-    /// The keepers that run relays for it. Without any, the rest is empty.
+    /// The keepers that run relays for these pools. If there are none, the report is empty.
     pub keepers: Vec<String>,
     #[serde(flatten)]
     pub report: JoinedReport,
 }
 
 impl JoinedRow {
-    /// The rows of all joined pools, without what keepers report.
+    /// Returns a row for each pair of joined pools, without keeper reports.
     pub fn all(state: &State) -> Vec<Self> {
         let rows = state.joins().pools.iter().map(|(name, joined)| {
             let order = [joined.decider, 1 - joined.decider];
@@ -77,6 +80,7 @@ impl JoinedRow {
         rows.collect()
     }
 
+    /// Merges the reports of all reachable keepers into this row.
     pub fn add(&mut self, keepers: &[KeeperRow]) {
         for keeper in keepers.iter().filter(|keeper| keeper.silent_ms.is_none()) {
             if let Some(report) = keeper.report.joined.get(&self.name) {
@@ -87,12 +91,12 @@ impl JoinedRow {
         }
     }
 
-    /// The pairs between which nothing is passed on, but for those whose relay is about to run.
+    /// Returns the number of pairs whose relay is neither running nor starting.
     pub fn stopped(&self) -> u64 {
         self.pairs.saturating_sub(self.report.running + self.report.starting)
     }
 
-    /// Why that is so for the first of them.
+    /// Returns why the first stopped pair forwards no writes.
     pub fn why_stopped(&self) -> String {
         match self.report.faults.first_key_value() {
             Some((server, why)) => format!("{server}: {why}"),
@@ -100,7 +104,8 @@ impl JoinedRow {
         }
     }
 
-    /// What an operator has to decide, if anything.
+    /// Returns the message that asks an operator which pool to overwrite, if that decision is
+    /// needed.
     pub fn decision(&self) -> Option<String> {
         let (name, undecided) = (&self.name, &self.report.undecided);
         let (first, servers) = (undecided.first()?, count(undecided.len() as u64, "server"));
@@ -109,12 +114,12 @@ impl JoinedRow {
         ))
     }
 
-    /// Whether all relays run, and pass writes on in both directions.
+    /// Whether all relays are running and forward writes in both directions.
     pub fn is_running(&self) -> bool {
         self.report.running >= self.pairs && self.report.faults.is_empty()
     }
 
-    /// Whether both regions have the same data, but for the writes of a moment.
+    /// Whether both regions have the same data, apart from in-flight writes.
     pub fn is_level(&self) -> bool {
         self.is_running() && self.report.filling + self.report.unsettled + self.report.turned == 0
     }

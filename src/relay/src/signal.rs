@@ -1,51 +1,56 @@
-//! Messages that relays and keepers publish on a primary. They change no data, and have a place in its replication stream.
+//! In-band messages that relays and keepers publish on a primary. They change no data, but have an
+//! offset in its replication stream.
 
 use std::fmt::Write as _;
 
 use bytes::Bytes;
 
+/// The Pub/Sub channel on which signals are published.
 pub const CHANNEL: &str = "cfgserver:joined";
 
-/// What a keeper knows of a part of the stream that the stream itself does not show.
+/// A keeper's metadata for a range of the stream: when its writes arrived, and which deletions were
+/// expiries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Note {
-    /// It is about the bytes behind `from`, up to `to`.
+    /// The note covers the offsets after `from`, up to and including `to`.
     pub from: u64,
     pub to: u64,
-    /// When the first and the last write among them arrived, by the wall clock.
+    /// Wall-clock arrival time of the first write in the range. `last_ms` is that of the last
+    /// write.
     pub first_ms: u64,
     pub last_ms: u64,
-    /// The last bytes of the deletions that were expiries, in order.
+    /// End offsets of the deletions that were expiries, in ascending order.
     pub expiries: Vec<u64>,
 }
 
-/// The scripts write some of these themselves, by their first letter.
+/// An in-band message in a replication stream. Its first letter encodes the variant; the Lua
+/// scripts publish some variants themselves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Signal {
     Note(Note),
-    /// The copies with this number were read here.
+    /// The values of copy request `number` were read at this point of the stream.
     Fence {
         relay: u64,
         number: u64,
     },
-    /// A key is not as the other side has it: it lives here, or a command on it has failed.
+    /// A key has diverged from the other side: it is still live here, or a command on it failed.
     Differs(Bytes),
-    /// A write of the follower has failed on the decider, so that a copy will undo it.
+    /// A write of the follower failed on the decider, so a copy will undo it.
     Failed(Vec<Bytes>),
-    /// No script may run the command with this name.
+    /// The command with this name is not allowed in scripts.
     Unfit(Bytes),
-    /// The time that a command gave a key had passed.
+    /// The expiry time that a command set on this key had already passed.
     Gone(Bytes),
-    /// The writes up to [`Signal::End`] count as those of a client. They lose against the writes of the decider behind the byte `basis`
-    /// that are younger than `at_ms`.
+    /// The writes up to [`Signal::End`] count as client writes. They lose against decider writes
+    /// after offset `basis` that are newer than `at_ms`.
     Own {
         basis: u64,
         at_ms: u64,
     },
     End,
-    /// A deletion of a key that is not there, which Redis would not pass on.
+    /// A deletion of a key that does not exist, which Redis would not replicate.
     Deleted(Bytes),
-    /// The rest of the batch is copies, and writes of this side that run again behind them.
+    /// The rest of the batch consists of key copies, and of this side's writes replayed after them.
     Copies,
 }
 
@@ -104,7 +109,7 @@ impl Signal {
         }
     }
 
-    /// The command that publishes it.
+    /// Returns the `PUBLISH` command that sends this signal.
     pub fn command(&self) -> Vec<Bytes> {
         vec![
             Bytes::from_static(b"PUBLISH"),
@@ -114,7 +119,7 @@ impl Signal {
     }
 }
 
-/// Reads words that each have their length and a space before them.
+/// Parses args that are each prefixed with their length and a space.
 fn counted_words(mut text: Bytes) -> Option<Vec<Bytes>> {
     let mut words = Vec::new();
     while words.is_empty() || !text.is_empty() {

@@ -1,63 +1,69 @@
-//! Where a relay begins: which side decides, from which bytes both streams are read, and whether all keys are copied.
+//! Plans the start of a relay: which side decides, at which offsets both streams are read, and
+//! whether all keys are copied (a fill).
 //!
-//! | found | then |
+//! | observed | plan |
 //! |---|---|
-//! | both marks, both histories | it goes on where the last relay ended |
-//! | a mark names bytes that a failover has lost | it goes on where the new history begins |
-//! | one side has no mark | that side follows and is filled: it is never copied from |
-//! | no marks | the side that an operator has named is filled, or an empty one |
-//! | writes of one side are in no history any more | that side decides, gets the writes of the other one, and fills it |
-//! | that holds for both, or a history has an unknown id | the decider stays, and the follower's values are saved where they differ |
+//! | both marks, both histories | resume where the last relay stopped |
+//! | a mark refers to offsets lost in a failover | resume where the new history begins |
+//! | one side has no mark | that side follows and is filled; it is never copied from |
+//! | no marks | fill the side that an operator has named, or an empty one |
+//! | writes of one side are no longer in any history | that side decides, receives the other side's writes, and fills it |
+//! | that is true of both, or a history has an unknown id | the decider stays, and the follower's differing values are saved |
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_state::keepers::Ids;
 
 use super::mark::{Filling, Mark, Stamp};
 
-/// One side, as a relay has found it. It claims the first side, then the second, and then makes sure that the first is still its own:
-/// otherwise the two marks may be from before and after the work of another relay.
+/// The state of one side when a relay starts. The relay claims the first side, then the second,
+/// then verifies that it still holds the first; otherwise the two marks could be from before and
+/// after another relay's work.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
     pub mark: Option<Mark>,
     pub ids: Ids,
-    /// The last byte of its stream.
+    /// Current offset of the side's replication stream.
     pub head: u64,
-    /// No keeper has its stream from an earlier byte than the one behind this.
+    /// Keepers have the side's stream only after this offset.
     pub kept_behind: u64,
-    /// It had no keys of clients at that byte.
+    /// Whether the side had no client keys at offset `head`.
     pub is_empty: bool,
-    /// It names unsettled keys.
+    /// Whether the side's set of unsettled keys is non-empty.
     pub has_names: bool,
 }
 
-/// What operators want of two sides, by their places.
+/// The configuration that operators have requested for a pair. Sides are given by index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wish {
     pub epoch: u64,
     pub decider: usize,
-    /// This side is replaced if no mark vouches for either. The number is the epoch of the order, which is carried out once.
+    /// The side to overwrite if no mark proves either side complete, and the epoch of that request,
+    /// which is executed only once.
     pub fill: Option<(usize, u64)>,
 }
 
-/// Neither side is known to have all data. An operator says which one is right.
+/// Neither side is known to have all data, so an operator must choose which one to overwrite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Undecided;
 
+/// The roles, first marks and stream offsets with which a relay starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Start {
-    /// The place of the side that decides.
+    /// Index of the deciding side.
     pub decider: usize,
-    /// The first marks, by place. That of the decider is written first.
+    /// The first mark of each side. The decider's is written first.
     pub marks: [Mark; 2],
-    /// Each stream is read behind this byte.
+    /// For each side, the offset after which its stream is read.
     pub behind: [u64; 2],
-    /// The ids of the histories, by place.
+    /// The replication ids of each side.
     pub ids: [Ids; 2],
-    /// The first marks are written after this moment. A cut can put seconds between them and the first step of the relay.
+    /// The first marks are written after this time. A partition can put seconds between them and
+    /// the relay's first step.
     pub planned_ms: u64,
 }
 
-/// The last byte up to `offset` of the history `id` that a side has. `None` if it does not know that history.
+/// Returns the highest offset, at most `offset`, that a side shares with history `id`. `None` if
+/// the side does not know that history.
 pub(super) fn shared_until(ids: &Ids, id: &str, offset: u64) -> Option<u64> {
     match &ids.former {
         _ if ids.id == id => Some(offset),
@@ -66,16 +72,18 @@ pub(super) fn shared_until(ids: &Ids, id: &str, offset: u64) -> Option<u64> {
     }
 }
 
-/// What the other side has of the writes of a side.
+/// Where forwarding of one side's writes can resume.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rest {
-    /// Those up to this byte, and the others can be read.
+    /// The other side has the writes up to this offset, and the rest can be read.
     Behind(u64),
     Gone,
     Unknown,
 }
 
 impl Start {
+    /// Chooses the decider, the start offsets and the fill mode from the state of both sides. Fails
+    /// if an operator must decide.
     pub fn plan(sides: &[Found; 2], wish: Wish, relay: u64, now_ms: u64) -> Result<Self, Undecided> {
         // A failover can bring back a mark from before an order to fill.
         let epochs = sides.iter().flat_map(|side| &side.mark).map(|mark| mark.epoch);

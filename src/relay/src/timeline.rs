@@ -1,10 +1,10 @@
-//! When the bytes of a stream were written, as far as notes tell.
+//! Maps stream offsets to write times, as far as notes provide them.
 
 use std::collections::VecDeque;
 
 use super::signal::Note;
 
-/// Notes that follow each other within this time are kept as one.
+/// Consecutive notes within this time are merged into one span.
 const JOINED_MS: u64 = 100;
 
 #[derive(Clone, Copy, Debug)]
@@ -41,13 +41,14 @@ impl Timeline {
         }
     }
 
-    /// A byte was not written after this moment. `None` if no note has come since.
+    /// Returns the latest time at which offset `byte` can have been written. `None` if no note has
+    /// reached it yet.
     pub(super) fn latest_ms(&self, byte: u64) -> Option<u64> {
         let span = self.0.get(self.0.partition_point(|span| span.to < byte))?;
         Some(if byte > span.from { span.last_ms } else { span.first_ms })
     }
 
-    /// A byte was not written before this moment.
+    /// Returns the earliest time at which offset `byte` can have been written.
     pub(super) fn earliest_ms(&self, byte: u64) -> u64 {
         let place = self.0.partition_point(|span| span.to < byte);
         match self.0.get(place).filter(|span| byte > span.from) {

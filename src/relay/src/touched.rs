@@ -1,16 +1,16 @@
-//! For each key, the last bytes of a stream at which its parts were written. Questions name the byte behind which writes count, so that
-//! nothing has to be removed when writes come back.
+//! Per-key index of the stream offsets at which each part of a key was last written. Queries pass
+//! the offset after which writes count, so nothing has to be removed when writes are confirmed.
 
 use std::collections::BTreeMap;
 
 use cfgserver_model::writes::{Part, Reach, Touch, Way, Write};
 use smallvec::SmallVec;
 
-/// So many entries are added before the first sweep.
+/// Minimum number of additions before a sweep.
 const SWEEP_AFTER: usize = 1_024;
 
-/// A copy of a key or a member: a slice of the stream would keep all that was received with it. A usual one lies within the nodes of its
-/// map, so that a search reads no other memory.
+/// An owned key or member name; a slice of the stream would keep the whole receive buffer alive.
+/// Typical names are stored inline in the map's nodes, so a lookup reads no other memory.
 pub(super) type Name = SmallVec<[u8; 32]>;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,7 +20,7 @@ struct Member {
     last: u64,
 }
 
-/// The last writes to one key. 0 stands for none.
+/// Stream offsets of the last writes to one key, by kind of write. 0 means none.
 #[derive(Debug, Default)]
 pub(super) struct KeyWrites {
     /// Any write.
@@ -30,36 +30,36 @@ pub(super) struct KeyWrites {
     pub(super) time: u64,
     pub(super) deleted: u64,
     pub(super) expired: u64,
-    /// An expiry that was not passed on.
+    /// An expiry that was not forwarded.
     pub(super) held_expiry: u64,
-    /// The key was given back.
+    /// A write that sent the key back to the decider after it expired there.
     pub(super) returned: u64,
     /// A write whose keys depend on each other.
     pub(super) linked: u64,
-    /// A write that must not run again behind a copy.
+    /// A write that must not be replayed after a copy.
     pub(super) doubtful: u64,
     replaced: u64,
     time_replaced: u64,
-    /// A write to the whole key that depends on what was there.
+    /// A write to the whole key that depends on its previous value.
     changed: u64,
-    /// Any write whose order with all others matters.
+    /// A write that commutes with no other write.
     ordered: u64,
     kinds: [u64; 4],
     members: BTreeMap<Name, Member>,
 }
 
-/// How a write stands to those that are in flight on its key.
+/// How a write relates to the in-flight writes on the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Meeting {
-    /// There are none, or their order does not matter.
+    /// No write is in flight, or the order does not matter.
     Free,
-    /// They replace all that it writes.
+    /// The in-flight writes overwrite everything that this write changes.
     Covered,
     Conflict,
 }
 
 impl KeyWrites {
-    /// How a touch stands to the writes behind the byte `since`.
+    /// Classifies how `touch` overlaps the writes after offset `since`.
     pub(super) fn meet(&self, touch: &Touch, since: u64) -> Meeting {
         let is = |byte: u64| byte > since;
         let is_any = is(self.written) || is(self.ordered);
@@ -89,7 +89,8 @@ impl KeyWrites {
         }
     }
 
-    /// The last write to what a touch would replace. A write to the time alone does not count for the value.
+    /// Returns the offset of the last write to the part that `touch` would replace. Changing only
+    /// the expiry time does not count as a write to the value.
     pub(super) fn last_to(&self, touch: &Touch) -> u64 {
         match &touch.part {
             Part::Whole => self.value,
@@ -101,7 +102,7 @@ impl KeyWrites {
         }
     }
 
-    /// Whether the writes behind the byte `since` replace a part of what a touch writes.
+    /// Whether the writes after offset `since` overwrite part of what `touch` writes.
     pub(super) fn overwrites(&self, touch: &Touch, since: u64) -> bool {
         match touch.way {
             Way::Reads => false,
@@ -139,18 +140,19 @@ impl KeyWrites {
     }
 }
 
+/// The offsets of recent writes in a stream, by key.
 #[derive(Debug, Default)]
 pub(super) struct Touched {
     keys: BTreeMap<Name, Box<KeyWrites>>,
-    /// The highest byte of all.
+    /// Highest offset of any write.
     last: u64,
-    /// Entries that were left by the last sweep, and touches since.
+    /// Number of entries that survived the last sweep. `added` counts the additions since.
     left: usize,
     added: usize,
 }
 
 impl Touched {
-    /// The writes to a key, if there is one behind the byte `since`.
+    /// Returns the writes to `key`, if any is after offset `since`.
     pub(super) fn get(&self, key: &[u8], since: u64) -> Option<&KeyWrites> {
         let writes = self.keys.get(key).filter(|writes| writes.last() > since)?;
         Some(writes)
@@ -165,7 +167,7 @@ impl Touched {
         writes.map_or(Meeting::Free, |writes| writes.meet(touch, since))
     }
 
-    /// The entry of a key that is written at the byte `end`.
+    /// Returns the entry of `key`, for recording a write that ends at offset `end`.
     pub(super) fn entry(&mut self, key: &[u8], end: u64) -> &mut KeyWrites {
         (self.last, self.added) = (self.last.max(end), self.added + 1);
         self.keys.entry(Name::from_slice(key)).or_default()
@@ -188,7 +190,8 @@ impl Touched {
         }
     }
 
-    /// Frees what has no write behind the byte `since`, as often as that pays.
+    /// Frees entries without a write after offset `since`, once enough were added to justify the
+    /// cost.
     pub(super) fn sweep(&mut self, since: u64) {
         if self.last <= since {
             *self = Self::default();

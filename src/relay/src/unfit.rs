@@ -1,18 +1,19 @@
-//! The commands that do not fit joined pools: their callers rely on being the only writer.
+//! Detects commands that are unsafe in joined pools, because their callers rely on being the only
+//! writer.
 
 use cfgserver_model::writes::{Reach, WORDS_MAX};
 
 use super::units::Item;
 
-/// A command with more keys than this is copied key by key after each conflict.
+/// A command with more interdependent keys is reported, because each conflict copies all of them.
 const LINKED_KEYS_MAX: usize = 16;
 
-/// Why writes to big keys do not fit.
+/// Explains to operators why big keys are unsuitable for joined pools.
 pub const BIG_KEYS: &str = "keys above 10,000 elements or 1 MiB, each counted once: they are copied only by --big";
 
 const POPS: [&str; 7] = ["LPOP", "RPOP", "LMOVE", "RPOPLPUSH", "ZPOPMIN", "ZPOPMAX", "XCLAIM"];
 
-/// The name of a write that does not fit, and why.
+/// Returns the command name and the reason if `item` is unsafe in joined pools.
 pub fn unfit(item: &Item) -> Option<String> {
     let write = match item {
         Item::Write(write) => write,

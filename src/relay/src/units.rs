@@ -1,4 +1,5 @@
-//! The commands of a stream as units: a transaction, or a command outside of one. A unit is applied on the other side as a whole.
+//! Splits a replication stream into units: a transaction, or a single command outside one. A unit
+//! is applied atomically on the other side.
 
 use std::collections::VecDeque;
 
@@ -9,35 +10,39 @@ use super::mark::{MARK_PREFIX, Mark, UNSETTLED, is_own_key};
 use super::noter::deleted_key;
 use super::signal::{CHANNEL, Note, Signal};
 
-/// A deletion waits so long for its note, and with so many bytes behind it.
+/// Maximum time that a deletion waits for its note. `HELD_BYTES_MAX` limits the bytes queued behind
+/// it.
 const NOTE_MS_MAX: u64 = 200;
 const HELD_BYTES_MAX: u64 = 8 << 20;
 
+/// A command of a replication stream, classified for the relay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
     Write(Write),
     Expiry(Bytes),
-    /// An expiry or a client's deletion: no keeper has noted which. It ends at this byte.
+    /// A deletion ending at this offset that no keeper's note has classified as an expiry or a
+    /// client's command.
     Unnoted(Bytes, u64),
     Mark(Box<Mark>),
-    /// These keys are named as unsettled, or no longer.
+    /// Keys added to or removed from the set of unsettled keys.
     Names(Vec<Bytes>),
     Signal(Signal),
-    /// All keys are gone, or the mark.
+    /// All keys were removed, or the mark was destroyed.
     Emptied,
-    /// A write that is not passed on: to another database, or of a function.
+    /// A write that is not forwarded: one to a database other than 0, or a `FUNCTION` command.
     Unfit(Bytes),
 }
 
+/// A transaction or a single command of a replication stream, applied atomically on the other side.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unit {
-    /// Its last byte.
+    /// Stream offset of the unit's last byte.
     pub end: u64,
     pub items: Vec<Item>,
 }
 
 impl Unit {
-    /// The mark of a batch, which a relay has written.
+    /// Returns the mark if this unit is a batch written by a relay.
     pub fn mark(&self) -> Option<&Mark> {
         self.items.iter().find_map(|item| match item {
             Item::Mark(mark) => Some(&**mark),
@@ -46,23 +51,25 @@ impl Unit {
     }
 }
 
-/// Makes units of the commands of a stream, and holds deletions until it is known whether they are expiries.
+/// Groups the commands of a stream into units, and delays deletions until it is known whether they
+/// are expiries.
 #[derive(Debug, Default)]
 pub struct Units {
     open: Vec<Item>,
     is_in_transaction: bool,
-    /// A stream names its database only when that changes. So a unit ends only in database 0, where a later reader can begin.
+    /// Whether a database other than 0 is selected. A stream has `SELECT` only on changes, so units
+    /// end only in database 0, where a later reader can start.
     is_elsewhere: bool,
     held: VecDeque<Unit>,
-    /// Notes have told all that they will about the bytes up to this one.
+    /// Offset up to which no further notes are expected.
     noted: u64,
     waits_since_ms: Option<u64>,
-    /// A note has failed to come: nothing waits for one until the next one is seen.
+    /// Set when a note did not arrive in time. Nothing waits for notes until the next one is seen.
     lacks_notes: bool,
 }
 
 impl Units {
-    /// For a stream that may have no notes.
+    /// Creates an assembler that never waits for notes, for a stream that may have none.
     pub fn without_waiting() -> Self {
         Self {
             noted: u64::MAX,
@@ -70,7 +77,7 @@ impl Units {
         }
     }
 
-    /// Takes the next command, which ends at this byte.
+    /// Adds the next command, which ends at stream offset `end`.
     pub fn take(&mut self, words: Vec<Bytes>, end: u64) {
         let is = |name: &str| words[0].eq_ignore_ascii_case(name.as_bytes());
         if is("MULTI") || is("EXEC") {
@@ -145,7 +152,7 @@ impl Units {
         }
     }
 
-    /// The next unit that waits for nothing.
+    /// Returns the next complete unit, unless it is still waiting for a note.
     pub fn next(&mut self, now_ms: u64) -> Option<Unit> {
         let (first, last) = (self.held.front()?, self.held.back()?);
         let waits = |item: &Item| matches!(item, Item::Unnoted(_, end) if *end > self.noted);
@@ -160,7 +167,7 @@ impl Units {
         self.held.pop_front()
     }
 
-    /// Whether a unit waits for a note: [`Units::next`] is to be called again after a while.
+    /// Whether a unit is waiting for a note, so that [`Units::next`] must be called again shortly.
     pub fn is_waiting(&self) -> bool {
         !self.held.is_empty()
     }

@@ -1,4 +1,4 @@
-//! The entry point: one committed entry, and the change it makes.
+//! Entry point of the state machine: applies one committed log entry.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use crate::{
     planned, reads, relocate, restored, rollout, standing, users,
 };
 
-/// Applies one committed entry. Total: refuses by value, never panics.
+/// Applies one committed entry to `state`. Never panics: an invalid entry yields a rejection and
+/// changes nothing but the state's clock.
 pub fn apply(state: &mut State, entry: &Entry) -> Applied {
     let header = state.header_mut();
     header.now = header.now.max(entry.at);
@@ -227,18 +228,18 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
     })
 }
 
-/// The arguments of MONITOR.
+/// Bundles the arguments of `MONITOR`.
 fn monitored(address: Address, host: &Option<HostName>, quorum: u32) -> Monitored {
     let host = host.clone();
     Monitored { address, host, quorum }
 }
 
-/// The application of one entry: the state, and the events so far.
+/// Context for applying one entry: the state, and the events and modified records so far.
 pub(super) struct Change<'a> {
     pub(super) state: &'a mut State,
-    /// The revision that this entry makes, if it changes anything.
+    /// The revision that this entry creates if it changes anything.
     pub(super) revision: Revision,
-    /// The groups that may inherit other settings from now on.
+    /// The groups whose inherited settings must be recomputed.
     pub(super) heirs: Heirs,
     by: By,
     events: Vec<Event>,
@@ -264,18 +265,19 @@ impl<'a> Change<'a> {
         self.state.header().now
     }
 
-    /// The level of the cluster: every node knows what came with it.
+    /// Returns the cluster's feature level, which every node supports.
     pub(super) fn level(&self) -> u32 {
         self.state.header().level
     }
 
-    /// By whom the entry was asked for; `None` below the level at which every node keeps that.
+    /// Returns who requested the entry. `None` below the feature level at which every node records
+    /// authors.
     pub(super) fn author(&self) -> By {
         let keeps = self.level() >= HISTORY_LEVEL;
         self.by.clone().filter(|_| keeps)
     }
 
-    /// The group, if it has not moved on since `on`.
+    /// Returns a copy of the group, or rejects the entry if its version is no longer `on`.
     pub(super) fn planned(&self, id: GroupId, on: Revision) -> Result<Group, Rejection> {
         let group = self.state.group(id).ok_or(Rejection::NoSuchGroup)?;
         if group.version != on && !defects::is_on(Mutation::MovedIsApplied) {
@@ -284,7 +286,7 @@ impl<'a> Change<'a> {
         Ok(group.as_ref().clone())
     }
 
-    /// The same, without an open failover.
+    /// Returns a copy of the group if its version is still `on` and it has no open failover.
     pub(super) fn idle(&self, id: GroupId, on: Revision) -> Result<Group, Rejection> {
         let group = self.planned(id, on)?;
         if group.failover.is_some() {
@@ -294,7 +296,8 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// The group and its failover, when that has this epoch.
+    /// Returns the group and its open failover, if the version is still `on` and the failover has
+    /// this epoch.
     fn in_failover(&self, id: GroupId, on: Revision, epoch: Epoch) -> Result<(Group, Failover), Rejection> {
         let group = self.planned(id, on)?;
         let failover = group.failover.clone().filter(|failover| failover.epoch == epoch);
@@ -302,8 +305,8 @@ impl<'a> Change<'a> {
         Ok((group, failover))
     }
 
-    /// Puts a changed group back under a new version. Pools get a new version when its primary has another address: here,
-    /// so that no command can forget that.
+    /// Stores a modified group under a new version. If its primary changed, its pools get a new
+    /// version too; doing that here means that no command can forget it.
     pub(super) fn put(&mut self, mut group: Group) {
         group.version = self.revision;
         let members = &group.members;
@@ -336,7 +339,7 @@ impl<'a> Change<'a> {
         self.state.put(group);
     }
 
-    /// What is no member any more has nothing to leave.
+    /// Removes the leave records of instances that are no longer members.
     fn forget_leaving(&mut self, group: &Group) {
         let stays = |address: &Address| group.members.contains_key(address);
         let known = self.state.membership(group.id);
@@ -347,7 +350,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Puts what is on record of the instances that join and leave a group back under a new version.
+    /// Stores the record of a group's joining and leaving instances under a new version.
     pub(super) fn put_membership(&mut self, group: GroupId, mut membership: Membership) {
         membership.version = self.revision;
         membership.forget_unused_names();
@@ -370,14 +373,14 @@ impl<'a> Change<'a> {
         self.state.put_pool(pool);
     }
 
-    /// The groups of a pool inherit its settings.
+    /// Marks the groups of a pool for recomputing their inherited settings.
     fn pass_on(&mut self, pool: &Pool) {
         if !pool.own.settings.is_empty() {
             self.heirs.add(pool.config.servers.iter().map(|server| &server.group));
         }
     }
 
-    /// Puts a pool back that has the servers that it had.
+    /// Stores a modified pool whose server list is unchanged.
     pub(super) fn replace_pool(&mut self, pool: Pool) {
         self.touched.pools.insert(pool.name.clone());
         self.changed = true;
@@ -392,7 +395,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Puts a drain back under a new version.
+    /// Stores a drain under a new version.
     pub(super) fn put_drain(&mut self, host: IpAddr, mut drain: Drain) {
         drain.version = self.revision;
         self.touched.drains.insert(host);
@@ -411,22 +414,23 @@ impl<'a> Change<'a> {
         self.changed = true;
     }
 
-    /// Notes what `apply` set of a group.
+    /// Records what the last fleet file `apply` set for a group.
     pub(super) fn put_applied(&mut self, group: GroupId, applied: AppliedGroup) {
         self.touched.applied.insert(group);
         self.changed = true;
         self.state.put_applied(group, Arc::new(applied));
     }
 
-    /// Puts the roll-out of Redis settings in place of the last one.
+    /// Replaces the current rollout of Redis settings.
     pub(super) fn put_rollout(&mut self, rollout: Rollout) {
         self.touched.rollout = true;
         self.changed = true;
         self.state.put_rollout(rollout);
     }
 
-    /// Puts a group back with news that do not make a new version. Nodes of earlier versions do not know what is in them
-    /// and would count no change: from then on they would refuse as moved what others apply.
+    /// Stores a group without raising its version, for fields that older nodes do not know. Those
+    /// nodes would count no change, and would then reject as stale the entries that other nodes
+    /// apply.
     pub(super) fn put_unversioned(&mut self, group: Group) {
         self.touched.groups.insert(group.id);
         self.state.put(group);
@@ -447,7 +451,7 @@ impl<'a> Change<'a> {
         Some(group)
     }
 
-    /// Puts a changed user back.
+    /// Stores a modified user.
     pub(super) fn put_user(&mut self, name: &UserName, user: User) {
         self.mark_user(name);
         self.state.users_mut().put(name.clone(), user);
@@ -464,12 +468,13 @@ impl<'a> Change<'a> {
         self.state.header_mut().users_changed = self.revision;
     }
 
-    /// The header, or a public fact, changes with this entry.
+    /// Marks the entry as changing the header or other visible state, so that it creates a
+    /// revision.
     pub(super) fn mark(&mut self) {
         self.changed = true;
     }
 
-    /// Publishes an event about a group.
+    /// Emits an event about a group.
     pub(super) fn tell(&mut self, group: GroupId, kind: EventKind) {
         self.events.push(Event {
             revision: Some(self.revision),
@@ -479,7 +484,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// The primary of a group, for an event.
+/// Returns the reference to a group's primary that events use.
 pub(super) fn primary_of(group: &Group) -> InstanceRef {
     InstanceRef::Primary {
         group: group.name.clone(),
@@ -487,7 +492,7 @@ pub(super) fn primary_of(group: &Group) -> InstanceRef {
     }
 }
 
-/// A replica of a group, for an event.
+/// Returns the reference to a group's replica that events use.
 pub(super) fn replica_of(group: &Group, address: Address) -> InstanceRef {
     InstanceRef::Replica {
         group: group.name.clone(),

@@ -1,10 +1,10 @@
-//! The file of a backup: everything that the cluster has agreed on.
+//! The backup file format, which contains the whole replicated state.
 //!
 //! ```text
 //! "cfgserver backup 1\n", MessagePack of `Contents`, SHA-256 of all bytes before
 //! ```
 //!
-//! What does not live here: what a restored cluster begins with (`crate`), and how the file is encrypted.
+//! Restoring a cluster from a backup and encrypting the file are implemented elsewhere.
 
 use bytes::Bytes;
 use cfgserver_model::{ClusterId, Timestamp};
@@ -13,12 +13,13 @@ use sha2::{Digest, Sha256};
 
 use crate::{LEVEL, State, read_whole};
 
-/// The first line. Its number changes when earlier versions cannot read what follows.
+/// First line of the file. Its number is raised when older versions cannot read the rest.
 const MAGIC: &[u8] = b"cfgserver backup 1\n";
-/// How the first line of every version begins.
+/// Prefix of the first line in every format version.
 const ANY_MAGIC: &[u8] = b"cfgserver backup ";
 const DIGEST_BYTES: usize = 32;
 
+/// A decoded backup file: the replicated state of a cluster at one point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
     pub taken: Timestamp,
@@ -28,9 +29,9 @@ pub struct Backup {
 
 #[derive(Serialize, Deserialize)]
 struct Contents {
-    /// The program that made it.
+    /// Version of the program that wrote the backup.
     program: String,
-    /// The semantics of the state.
+    /// Feature level of the state.
     level: u32,
     taken: Timestamp,
     cluster: ClusterId,
@@ -45,13 +46,13 @@ pub enum BackupError {
     Later,
     #[error("it is torn or damaged: its checksum does not match")]
     Damaged,
-    /// Its records are no state.
+    /// The checksum matches, but the contents do not form a valid state.
     #[error("it is damaged: {0}")]
     Contradiction(String),
 }
 
 impl Backup {
-    /// The file with this state; `None` before the node belongs to a cluster.
+    /// Encodes `state` as a backup file. Returns `None` if the cluster is not bootstrapped yet.
     pub fn write(state: &State, taken: Timestamp) -> Option<Vec<u8>> {
         let contents = Contents {
             program: env!("CARGO_PKG_VERSION").to_owned(),
@@ -68,6 +69,7 @@ impl Backup {
         Some(file)
     }
 
+    /// Verifies and decodes a backup file.
     pub fn read(file: &[u8]) -> Result<Self, BackupError> {
         if !file.starts_with(MAGIC) {
             let is_later = file.starts_with(ANY_MAGIC);

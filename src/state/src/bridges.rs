@@ -1,4 +1,5 @@
-//! Bridges: replicas that others copy, each in a region without the primary.
+//! Applies changes of bridges and keepers. A bridge is the replica that the other replicas in a
+//! remote region replicate from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ pub(super) fn put(mut group: Group, change: &mut Change<'_>, bridges: &BTreeSet<
     change.put(group);
 }
 
-/// Groups that went meanwhile are left out.
+/// Sets or clears the keeper of each group. Skips groups that were removed meanwhile.
 pub(super) fn keep(change: &mut Change<'_>, keepers: &BTreeMap<GroupId, Option<Address>>) {
     for (id, keeper) in keepers {
         let Some(group) = change.state.group(*id).filter(|group| group.keeper != *keeper) else {
@@ -24,7 +25,8 @@ pub(super) fn keep(change: &mut Change<'_>, keepers: &BTreeMap<GroupId, Option<A
     }
 }
 
-/// The primary has moved by plan: where it left a region, the former one passes the writes on to those that follow it already.
+/// Updates the bridges after a switchover. If the primary left a region, the old primary becomes
+/// its bridge, since the replicas there already replicate from it.
 pub(super) fn turn(change: &Change<'_>, group: &mut Group, from: Address) {
     let Some(regions) = Regions::of(change.state) else {
         return;

@@ -1,4 +1,4 @@
-//! The inputs of the state machine.
+//! The inputs of the replicated state machine: log entries, commands and feature levels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,25 +19,25 @@ use crate::relocate::{NAMES_LEVEL, Relocation};
 use crate::splits::SPLITS_LEVEL;
 use crate::{FleetChange, JOINED_LEVEL, JoinedChange, PlannedWorkChange, RolloutNews, SharedSetting};
 
-/// The clocks of the nodes may differ by so much.
+/// Clock skew between nodes that is still considered normal.
 pub(crate) const CLOCKS_DIFFER_MS: Age = 60_000;
 
-/// One committed input: a command and the cluster's time.
+/// One entry of the Raft log: a command, with its time and author.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub command: Command,
-    /// When it was proposed. The state never lets time go back.
+    /// Cluster time when the entry was proposed. The state's clock never goes backwards.
     pub at: Timestamp,
-    /// The same by the wall clock of the proposer, where that is far behind `at`: the clock of a node was ahead once. Nodes of earlier
-    /// versions do not keep this.
+    /// The proposer's wall-clock time, if far behind `at` because some node's clock was once ahead.
+    /// Older nodes drop this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub date: Option<Timestamp>,
-    /// By whom it was asked for. Nodes of earlier versions do not keep this.
+    /// Who requested the command. Older nodes drop this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: By,
 }
 
-/// Raft names entries in its logs; their content stays out of them.
+/// Omits the entry's content, because Raft prints entries in its log messages.
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "entry at {}", self.at.0)
@@ -45,7 +45,7 @@ impl fmt::Display for Entry {
 }
 
 impl Entry {
-    /// A command of no known author.
+    /// Creates an entry without an author.
     pub fn new(command: Command, at: Timestamp) -> Self {
         Self {
             command,
@@ -55,7 +55,8 @@ impl Entry {
         }
     }
 
-    /// A command that is proposed now.
+    /// Creates an entry that is proposed now. Records the wall-clock time too if cluster time is
+    /// far ahead of it.
     pub fn proposed(command: Command, times: Times, by: By) -> Self {
         let is_ahead = times.log.0.saturating_sub(times.wall.0) > CLOCKS_DIFFER_MS;
         Self {
@@ -67,12 +68,12 @@ impl Entry {
     }
 }
 
-/// The newest commands that this version understands. A command of a higher level than the cluster's is refused until
-/// every node has reported that it understands it, so that nodes can be upgraded one at a time.
+/// Highest feature level that this version supports. A command above the cluster's level is
+/// rejected until every node has reported support for it, which allows rolling upgrades.
 ///
-/// | level | since |
+/// | level | adds |
 /// |---|---|
-/// | 1 | the first release |
+/// | 1 | the commands of the first release |
 /// | 2 | [`Command::Raise`] |
 /// | 3 | [`Command::SetUser`], [`Command::DeleteUsers`], [`Command::ApplyFleet`]; the settings `tls`, `tls-name` and `other-auth-pass` |
 /// | 3 | [`Command::SetReadable`], [`Command::OverrideReads`] |
@@ -90,109 +91,115 @@ impl Entry {
 /// | 6 | [`Command::Relocate`] |
 /// | 6 | [`Member::ephemeral`], [`Switch::to_run_id`](cfgserver_model::Switch::to_run_id), [`LostWrites::run_id`](cfgserver_model::LostWrites::run_id), `accept-loss-after-milliseconds`; an operator's failover to the recorded primary |
 pub const LEVEL: u32 = 6;
-/// From this level on nodes keep which members persist nothing, and which process a switch promoted.
+/// Feature level from which nodes record which members have no persistence, and the run id that a
+/// switch promoted.
 pub const EVIDENCE_LEVEL: u32 = 6;
-/// From this level on nodes keep where a switch has left the history of the former primary, and what was lost.
+/// Feature level from which nodes record where a switch diverged from the old primary's replication
+/// history, and which writes were lost.
 pub const FORKS_LEVEL: u32 = 4;
-/// From this level on nodes keep the former replication ids of each group.
+/// Feature level from which nodes record each group's former replication ids.
 pub(super) const HISTORIES_LEVEL: u32 = 5;
-/// From this level on a process that answers at several addresses is one member.
+/// Feature level from which a process that is reachable at several addresses counts as one member.
 pub const OTHER_ADDRESSES: u32 = 4;
 
 /// An input of the replicated state machine.
 ///
-/// Commands about a group that were planned from its state carry `on`, the version they were planned on,
-/// and are refused with [`Rejection::Moved`](crate::Rejection::Moved) when the group has changed since.
+/// A command that was planned from a group's state carries that group's version in `on`, and is
+/// rejected with [`Rejection::Moved`](crate::Rejection::Moved) if the group has changed since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
-    /// Does nothing (it still takes a place in the log).
+    /// Does nothing, but still occupies a log index.
     Noop,
     /// `SENTINEL MONITOR`
     Monitor {
         name: GroupName,
         primary: Address,
-        /// The host name that was given, and resolved to the primary's address.
+        /// The host name that was given and that resolved to `primary`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         host: Option<HostName>,
-        /// Down votes that a failover asks for, at least 1.
+        /// Number of Down votes required for a failover, at least 1.
         quorum: u32,
-        /// Settings that a new group begins with.
+        /// Initial settings of the new group.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         settings: Vec<Setting>,
     },
     /// `SENTINEL REMOVE`
     Remove { name: GroupName },
-    /// `SENTINEL SET`, all or nothing.
+    /// `SENTINEL SET`, applied atomically.
     Set {
         name: GroupName,
-        /// In the order given.
+        /// The settings, applied in this order.
         settings: Vec<Setting>,
     },
     /// `SENTINEL CONFIG SET`
     Share {
-        /// In the order given.
+        /// The cluster-wide settings, applied in this order.
         settings: Vec<SharedSetting>,
     },
-    /// `SENTINEL RESET`, all or nothing.
+    /// `SENTINEL RESET`, applied atomically.
     Reset {
-        /// The groups and what they forget.
+        /// The groups to reset, each with the members to forget.
         groups: Vec<ResetGroup>,
     },
-    /// What the leader learnt of members: new ones, and changes of the facts that must survive.
+    /// Records members that the leader has discovered, and changes in the replicated info of known
+    /// members.
     Learn {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
-        /// The new facts; members that are not known yet are added.
+        /// The new member records. Unknown addresses are added as members.
         members: BTreeMap<Address, MemberFacts>,
     },
-    /// Enough votes, but no failover can be opened: the outage, and why no replica is good.
+    /// Records an outage for which no failover can be opened, and why each replica is ineligible.
     Outage {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
-        /// Down votes.
+        /// Number of Down votes.
         votes: u32,
-        /// For how long the leader has had no sign of life of the primary.
+        /// How long the primary has been unreachable from the leader.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         silent_ms: Option<Age>,
-        /// Per replica, why it may not be promoted. Empty when the failover merely waits (brake, observe).
+        /// Per replica, why it may not be promoted. Empty if the failover is only delayed by the
+        /// brake or by mode `observe`.
         replicas: BTreeMap<Address, ReplicaFault>,
     },
     /// The primary is Up again and no failover is open.
     OutageOver {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
     },
-    /// Commit 1 of a failover: outage, failover and candidate in one entry.
+    /// First commit of a failover: records the outage, the failover and its candidate in one entry.
     OpenFailover {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
         kind: FailoverKind,
-        /// Down votes; 0 for a planned one.
+        /// Number of Down votes; 0 for a switchover.
         votes: u32,
-        /// For how long the leader has had no sign of life of the primary, if it is down.
+        /// How long the primary has been unreachable from the leader, if it is down.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         silent_ms: Option<Age>,
         /// The replica to promote.
         candidate: Address,
         run_id: RunId,
     },
-    /// Commit 2: the candidate was seen as master with the committed run id.
+    /// Second commit of a failover: the candidate was observed as master, with the committed run
+    /// id.
     CompletePromotion {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
         epoch: Epoch,
         proof: SwitchProof,
     },
-    /// Commit 1 of a coordinated failover that promotes two replicas: a part of the group becomes one of its own.
+    /// First commit of a split: a coordinated failover that promotes two replicas, so that part of
+    /// the group becomes a new group.
     OpenSplit {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
         /// The replica that becomes the primary of the group.
         candidate: Address,
@@ -200,134 +207,140 @@ pub enum Command {
         /// The replica that becomes the primary of the new group.
         twin: Twin,
     },
-    /// Commit 2 of such a failover: both were seen as masters with the committed run ids.
+    /// Second commit of a split: both candidates were observed as masters, with the committed run
+    /// ids.
     CompleteSplit {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
         epoch: Epoch,
         proof: SwitchProof,
         twin: SwitchProof,
     },
-    /// The failover is given up before its switch; its epoch is burnt.
+    /// Aborts a failover before its switch. Its epoch is not reused.
     AbortFailover {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
         epoch: Epoch,
         fault: Fault,
     },
-    /// A coordinated failover is given up. What it did to the old primary is taken back before it is aborted, so that a
-    /// leader that dies in between leaves nothing held back.
+    /// Starts rolling back a coordinated failover. The old primary is restored before the abort, so
+    /// that a leader crash in between cannot leave writes paused.
     UndoFailover {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
         epoch: Epoch,
         fault: Fault,
     },
-    /// How far replicas are on their way to the new primary.
+    /// Records the progress of repointing replicas to the new primary.
     Reconfigured {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
         epoch: Epoch,
-        /// Steps that were reached.
+        /// The step that each replica has reached.
         steps: BTreeMap<Address, Progress>,
     },
-    /// The failover is over.
+    /// Closes a failover after its switch.
     EndFailover {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
         epoch: Epoch,
-        /// failover-timeout ran out with replicas still on their way.
+        /// Whether `failover-timeout` expired before all replicas were reconfigured.
         timed_out: bool,
     },
-    /// A switch that someone else made is adopted (mode `observe`, or an operator's own promotion).
+    /// Adopts a switch made outside this cluster (in mode `observe`, or a manual promotion by an
+    /// operator).
     Adopt {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
         /// The instance that is master now.
         primary: Address,
         proof: SwitchProof,
     },
-    /// A repair was ordered: every node publishes that.
+    /// Reports that a member was ordered to replicate from the primary, so that every node
+    /// publishes the event.
     Repaired {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
         member: Address,
-        /// It was a stray master (`+convert-to-slave`), not a replica of the wrong primary (`+fix-slave-config`).
+        /// Whether the member was a stray master (`+convert-to-slave`) rather than a replica of the
+        /// wrong primary (`+fix-slave-config`).
         was_primary: bool,
     },
-    /// The replicas that others copy, each in a region without the primary.
+    /// Sets a group's bridges: in each remote region, the replica that the others replicate from.
     Bridge {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
         bridges: BTreeSet<Address>,
     },
-    /// The keepers that pass the writes of groups on to other regions.
+    /// Assigns or clears the keepers that forward groups' writes to other regions.
     Keep {
         keepers: BTreeMap<GroupId, Option<Address>>,
     },
-    /// What an instance had alone when it was made a replica.
+    /// Records the writes that only one instance had when it was made a replica.
     LoseWrites { group: GroupId, lost: LostWrites },
-    /// The nodes of the cluster as the Raft membership has them; the voters are the electorate.
+    /// Sets the cluster's nodes to the Raft membership. Its voters are the electorate.
     Nodes { nodes: BTreeMap<NodeId, Node> },
-    /// The cluster is formed.
+    /// Bootstraps the cluster.
     Found {
-        /// Its id. Later ones are ignored.
+        /// The cluster id. Only the first `Found` command takes effect.
         cluster: ClusterId,
-        /// The newest commands that its founder understands.
+        /// Highest feature level that the bootstrapping node supports.
         #[serde(default, skip_serializing_if = "is_default")]
         level: u32,
     },
-    /// `CFG MONITOR`: a group with its settings in one entry, so that it is never there without its mode. A group that
-    /// is at this address already gets the settings that differ.
+    /// `CFG MONITOR`: creates a group with its settings in one entry, so that it never exists
+    /// without its mode. If the group already exists at this address, only differing settings are
+    /// applied.
     Configure {
         name: GroupName,
         primary: Address,
-        /// The host name that was given, and resolved to the primary's address.
+        /// The host name that was given and that resolved to `primary`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         host: Option<HostName>,
-        /// Down votes that a failover asks for, at least 1.
+        /// Number of Down votes required for a failover, at least 1.
         quorum: u32,
-        /// In the order given.
+        /// The settings, applied in this order.
         settings: Vec<Setting>,
     },
-    /// Instances of the group are known by host names; those that are not members yet become members.
+    /// Records host names of a group's instances. Instances that are not members yet are added.
     Name {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
         hosts: BTreeMap<Address, HostName>,
     },
-    /// Members get other addresses, or lose theirs, all or nothing.
+    /// Atomically moves members to other addresses, or releases their addresses.
     Relocate { groups: Vec<Relocation> },
-    /// A member that has a host name is found at a free address. Proposed only until the cluster understands [`Self::Relocate`].
+    /// Moves a member whose host name now resolves to an unused address. Proposed only until the
+    /// cluster supports [`Self::Relocate`].
     Readdress {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
         from: Address,
         to: Address,
     },
-    /// One process answers at all of these addresses: it is one member.
+    /// Merges addresses that reach the same process into one member.
     CountOnce {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
-        /// The address of the member from now on.
+        /// The member's address from now on.
         address: Address,
-        /// All others.
+        /// All other addresses of the process.
         others: BTreeSet<Address>,
     },
-    /// `apply` of a fleet file, all or nothing.
+    /// Applies a fleet file atomically.
     ApplyFleet { change: Box<FleetChange> },
-    /// Which replicas may serve reads, where that has changed: of all pools at once.
+    /// Updates which replicas may serve reads, for all pools in which that has changed.
     SetReadable {
         /// Per pool, the replicas of each group.
         pools: BTreeMap<PoolName, BTreeMap<GroupName, BTreeSet<Address>>>,
@@ -336,54 +349,55 @@ pub enum Command {
     OverrideReads {
         name: GroupName,
         address: Address,
-        /// What holds from now on; `None`: what the leader finds.
+        /// The operator's override; `None` leaves the decision to the leader.
         reads: Option<ReadOverride>,
     },
-    /// Planned work begins, goes on, waits or ends.
+    /// Starts, advances, pauses or ends planned work.
     Planned { change: PlannedWorkChange },
-    /// What the leader has seen of a Redis Cluster, or its work.
+    /// Updates the observed topology of a Redis Cluster, or the work in progress on it.
     RedisCluster {
         name: RedisClusterName,
         change: RedisClusterChange,
     },
-    /// An order about joined pools, or the keepers that run their relays.
+    /// Records an operator's request about joined pools, or the keepers that run their relays.
     Joined(JoinedChange),
-    /// How far the roll-out of Redis settings is.
+    /// Records the progress of the rollout of Redis settings.
     RollOut(RolloutNews),
-    /// Every node understands the commands up to this level.
+    /// Raises the cluster's feature level, once every node supports it.
     Raise {
         /// The new level of the cluster.
         level: u32,
     },
-    /// Whether the cluster gives orders from now on.
+    /// Changes whether the cluster sends orders to instances or only observes them.
     Stand {
-        /// What held when this was planned.
+        /// The value that this change was planned on.
         on: Standing,
-        /// What holds from now on.
+        /// The new value.
         next: Standing,
     },
-    /// The primary of a group from a backup was seen as such.
+    /// Confirms that the recorded primary of a group restored from a backup was observed as
+    /// primary.
     Prove {
         group: GroupId,
-        /// Version planned on.
+        /// Group version that this was planned on.
         on: Revision,
     },
-    /// `ACL SETUSER`, all or nothing.
+    /// `ACL SETUSER`, applied atomically.
     SetUser {
-        /// Name of the user; a new one is made.
+        /// Name of the user, who is created if unknown.
         name: UserName,
-        /// In the order given.
+        /// The ACL rules, applied in this order.
         rules: Vec<Rule>,
     },
     /// `ACL DELUSER`
     DeleteUsers {
-        /// Their names; unknown ones are ignored.
+        /// The users to delete. Unknown names are ignored.
         names: Vec<UserName>,
     },
 }
 
 impl Command {
-    /// The level that the cluster must have for this.
+    /// Returns the feature level that the cluster needs to accept this command.
     pub fn level(&self) -> u32 {
         match self {
             // Proposed only when every node understands it.
@@ -429,18 +443,19 @@ impl Command {
     }
 }
 
-/// How far a replica is, with the step as committed.
+/// The committed reconfiguration step of a replica during a failover.
 pub type Progress = ReconfStep;
 
-/// Why a replica may not be promoted: text for people.
+/// Human-readable reason why a replica may not be promoted.
 pub type ReplicaFault = Arc<str>;
 
-/// What was seen of an instance that became a primary.
+/// The observed identity and replication history of an instance that has become a primary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwitchProof {
     pub run_id: RunId,
     pub lineage: Option<Lineage>,
-    /// Where it has left the history of its predecessor. Nodes of earlier versions do not keep this.
+    /// Where the instance diverged from its predecessor's replication history. Older nodes drop
+    /// this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fork: Option<Fork>,
 }
@@ -455,17 +470,17 @@ impl SwitchProof {
     }
 }
 
-/// What RESET does to one group.
+/// The effect of `SENTINEL RESET` on one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResetGroup {
     pub group: GroupId,
-    /// Version planned on.
+    /// Group version that this was planned on.
     pub on: Revision,
-    /// Members that could not be reached: forgotten. The primary never is.
+    /// Unreachable members to remove. The primary is never removed.
     pub forget: BTreeSet<Address>,
 }
 
-/// The facts of a member that are replicated.
+/// The replicated record of a member.
 pub type MemberFacts = Member;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The difference between two states, for subscribers of a node that was behind.
+//! Derives events from the difference between two states, for subscribers of a node that has fallen
+//! behind.
 
 use cfgserver_model::pools::Pool;
 use cfgserver_model::{Event, EventKind, Group, Revision};
@@ -6,16 +7,19 @@ use cfgserver_model::{Event, EventKind, Group, Revision};
 use crate::State;
 use crate::apply::primary_of;
 
-/// One `+switch-master` per name that has another address in `after` than in `before`: a group that was removed and
-/// monitored again counts, because clients know groups by name. A new name is reported as well: it may have been removed
-/// before, and a client may know it from then. Removed names are not reported. Then the versions of pools.
+/// Returns the events that bring a subscriber from `before` to `after`: first those of groups, then
+/// new pool versions.
+///
+/// Each group name with a different primary yields one `+switch-master`, even if the group was
+/// removed and monitored again, because clients know groups by name. New names are reported too,
+/// since a client may know them from an earlier group. Removed names are not reported.
 pub fn differences(before: &State, after: &State) -> Vec<Event> {
     let switches = after.groups().filter_map(|group| switch_between(before, group));
     let pools = after.pools().flat_map(|pool| pool_news(before, pool));
     switches.chain(pools).collect()
 }
 
-/// The events of a pool that has another version than it had, or other replicas for reads.
+/// Returns the events for a pool whose version or set of read replicas has changed.
 pub(super) fn pool_news(before: &State, pool: &Pool) -> Vec<Event> {
     let (pool_before, name) = (before.pool(pool.name.as_str()), &pool.name);
     let (version, reads) = (pool.version, pool.readable.version);

@@ -1,4 +1,4 @@
-//! The stages of a failover. The only place that changes the address of a group.
+//! Applies the stages of a failover. Only this module changes a group's primary address.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::{
 /// A group and its open failover.
 type Open = (Group, Failover);
 
-/// What the leader knows of a primary that is down.
+/// The leader's evidence that a primary is down.
 #[derive(Clone, Copy, Default)]
 pub(super) struct NewOutage {
     pub(super) votes: u32,
@@ -73,7 +73,7 @@ pub(super) fn outage_over(mut group: Group, change: &mut Change<'_>) {
     }
 }
 
-/// What commit 1 decides.
+/// The parameters of a failover's first commit.
 pub(super) struct Opening<'a> {
     pub(super) kind: FailoverKind,
     pub(super) outage: NewOutage,
@@ -135,7 +135,8 @@ pub(super) fn open(mut group: Group, change: &mut Change<'_>, opening: &Opening<
     Ok(())
 }
 
-/// *Proven data*: never an instance that was not in sync, is quarantined, or is another process than the planned one.
+/// *Proven data*: rejects a candidate that was not in sync, is quarantined, or has a different run
+/// id than planned.
 fn check_candidate(group: &Group, may_reinstate: bool, candidate: Address, run_id: &RunId) -> Result<(), Rejection> {
     let member = group.members.get(&candidate).ok_or(Rejection::NotACandidate)?;
     let good = (candidate != group.primary || may_reinstate)
@@ -204,7 +205,7 @@ pub(super) fn complete(
     Ok(())
 }
 
-/// What was seen of an instance that is a primary now.
+/// Stores the observed run id and replication history of a newly promoted primary.
 pub(super) fn record(group: &mut Group, primary: Address, proof: &SwitchProof, old: Option<OldCopy>) {
     if let Some(member) = group.members.get_mut(&primary) {
         member.run_id = Some(proof.run_id.clone());
@@ -214,7 +215,8 @@ pub(super) fn record(group: &mut Group, primary: Address, proof: &SwitchProof, o
     }
 }
 
-/// The present primary is about to lose its role: until it is in sync with the new one, it lacks what that one writes.
+/// Marks the outgoing primary's data as stale: it lacks the new primary's writes until it has
+/// resynchronised.
 fn primary_becomes_old(change: &Change<'_>, group: &mut Group) {
     let since = group.outage.as_ref().map_or(change.now(), |outage| outage.since);
     let marks = change.level() >= OLD_COPIES_LEVEL;
@@ -223,7 +225,8 @@ fn primary_becomes_old(change: &Change<'_>, group: &mut Group) {
     }
 }
 
-/// Notes where the new primary has left the history of the former one: the next switch overwrites that in Redis.
+/// Records where the new primary diverged from the old one's replication history, because Redis
+/// overwrites that at the next switch.
 fn leave_history(change: &Change<'_>, group: &mut Group, proof: &SwitchProof, kind: FailoverKind) {
     if change.level() >= FORKS_LEVEL
         && let Some(switch) = group.switches.last_mut()
@@ -239,7 +242,8 @@ fn leave_history(change: &Change<'_>, group: &mut Group, proof: &SwitchProof, ki
     }
 }
 
-/// The one place where a group gets another address.
+/// Makes `to` the group's primary, and records and publishes the switch. No other function changes
+/// a group's address.
 pub(super) fn switch(
     change: &mut Change<'_>,
     group: &mut Group,
@@ -370,7 +374,8 @@ pub(super) fn reconfigured(
     Ok(())
 }
 
-/// Publishes every step between `from` and `to`, so that no subscriber sees a replica done that was never sent.
+/// Emits an event for every step after `from` up to `to`, so that subscribers never see a replica
+/// finish without having started.
 fn tell_steps(change: &mut Change<'_>, group: &Group, address: Address, from: ReconfStep, to: ReconfStep) {
     let replica = || replica_of(group, address);
     if to == ReconfStep::GivenUp {

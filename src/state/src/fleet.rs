@@ -1,4 +1,4 @@
-//! `apply` of a fleet file: pools, new groups and removed ones, in one entry.
+//! Applies a fleet file: all changes to pools and groups, in one log entry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::{
     NAMES_LEVEL, NewMembers, NewRollout, ReadZones, Rejection, groups, hosts, members, reads, rollout, splits,
 };
 
-/// Everything that one `apply` changes. Each object has the revision that it was planned on, so that nothing is
-/// overwritten that changed since.
+/// All changes of one `apply`. Each object carries the revision it was planned on, so that
+/// concurrent changes are not overwritten.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FleetChange {
@@ -28,40 +28,41 @@ pub struct FleetChange {
     /// New, changed and removed pools.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub pools: BTreeMap<PoolName, PoolChange>,
-    /// Servers that are to get groups of their own, by the names of these groups.
+    /// Per pool, the splits to start, by the name of the new group.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub splits: BTreeMap<PoolName, BTreeMap<GroupName, Split>>,
     /// Settings that the groups of pools inherit from now on.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub pool_settings: BTreeMap<PoolName, OwnSettings>,
-    /// Own settings of groups that exist.
+    /// Changes to the own (not inherited) settings of existing groups.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<GroupName, OwnChange>,
     /// Groups to remove, with the revision that created each.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub removed: BTreeMap<GroupName, Revision>,
-    /// What the file says of groups that exist: it is as it should be, and from now on set by `apply`.
+    /// The file's entries for existing groups, which already match and are managed by `apply` from
+    /// now on.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub applied: BTreeMap<GroupName, AppliedGroup>,
-    /// Groups that are to have other instances.
+    /// Desired instance changes, by group.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub members: BTreeMap<GroupName, NewMembers>,
     /// New, changed and removed Redis Clusters.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub redis_clusters: BTreeMap<RedisClusterName, AppliedRedisCluster>,
-    /// Pools that are joined from now on, in another way, or no longer.
+    /// New, changed and removed joined pools.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub joined: BTreeMap<PoolName, AppliedJoined>,
-    /// What the file says besides pools and groups.
+    /// The file's contents other than pools and groups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<AppliedFile>,
-    /// Gives instances the Redis settings that are wanted of them.
+    /// A rollout that gives instances their desired Redis settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollout: Option<NewRollout>,
 }
 
 impl FleetChange {
-    /// The level that the cluster must have for this, and for every setting in it.
+    /// Returns the feature level required by this change, including every setting in it.
     pub(super) fn level(&self) -> u32 {
         let groups = self.groups.values().map(|group| &group.own);
         let applied = self.applied.values().map(|applied| &applied.own);
@@ -87,22 +88,22 @@ impl FleetChange {
     }
 }
 
-/// A group that is made from its instances.
+/// A group to create from a list of instances.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewGroup {
     /// The instance that is the primary.
     pub primary: Address,
-    /// All instances, in the order of the file, with the process of each that has yet to be made a replica: it was found
-    /// empty, and no other one may lose its data.
+    /// All instances, in file order. One that must still be made a replica has its run id: that
+    /// process was found empty, and no other process may lose its data.
     pub instances: Vec<(Address, Option<RunId>)>,
-    /// Down votes that a failover asks for, at least 1.
+    /// Number of Down votes required for a failover, at least 1.
     pub quorum: u32,
-    /// What it does not inherit.
+    /// Settings of the group itself, which override inherited ones.
     #[serde(default, skip_serializing_if = "OwnSettings::is_empty")]
     pub own: OwnSettings,
 }
 
-/// What becomes of a group's own settings.
+/// A change to a group's own (not inherited) settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnChange {
     /// The revision of the last change by an operator.
@@ -110,46 +111,49 @@ pub struct OwnChange {
     /// Settings to change, or to inherit again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<Setting>,
-    /// All own settings of its Redis instances, if they change.
+    /// The group's complete own Redis settings, if they change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redis: Option<BTreeMap<String, String>>,
 }
 
+/// Creates, reconfigures or removes a pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolChange {
-    /// The revision of the last change of its configuration; 0 if there is no such pool.
+    /// Revision of the pool's last configuration change; 0 if the pool does not exist.
     pub on: Revision,
-    /// Its new configuration; `None` removes it.
+    /// The new configuration; `None` removes the pool.
     pub config: Option<Arc<PoolConfig>>,
 }
 
-/// From this level on all nodes know regions.
+/// Feature level from which all nodes support regions.
 pub(super) const REGIONS_LEVEL: u32 = 4;
-/// From this level on all nodes keep [`PoolConfig::requests_per_second`], [`PoolConfig::clients`] and [`PoolConfig::home`].
+/// Feature level from which all nodes store [`PoolConfig::requests_per_second`],
+/// [`PoolConfig::clients`] and [`PoolConfig::home`].
 const POOL_LIMITS_LEVEL: u32 = 5;
-/// From this level on all nodes keep [`AppliedGroup::observed`].
+/// Feature level from which all nodes store [`AppliedGroup::observed`].
 pub(super) const OBSERVED_LEVEL: u32 = 4;
-/// From this level on all nodes keep [`AppliedFile::splits`].
+/// Feature level from which all nodes store [`AppliedFile::splits`].
 pub const BEGUN_SPLITS_LEVEL: u32 = 5;
 
-/// What the last `apply` set of a group.
+/// A group's definition in the last applied fleet file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AppliedGroup {
-    /// Its instances, in the order of the file.
+    /// The group's instances, in file order.
     pub instances: Vec<Address>,
-    /// Those that the file gave by name. Their addresses here move with the members.
+    /// The instances that the file gave by host name. Their addresses here are updated when the
+    /// members move.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts: BTreeMap<Address, HostName>,
     #[serde(skip_serializing_if = "OwnSettings::is_empty")]
     pub own: OwnSettings,
-    /// It is in mode `observe` because Sentinels watched it, and no file says so. Nodes of earlier versions do not keep this: they
-    /// take the mode for an operator's.
+    /// Whether the group is in mode `observe` because Sentinels were monitoring it, not because a
+    /// file says so. Older nodes drop this field and attribute the mode to an operator.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub observed: bool,
 }
 
-/// What the last `apply` set besides pools and groups, and which files were applied.
+/// The fleet-wide parts of the last applied fleet file, and a record of which files were applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AppliedFile {
@@ -157,13 +161,13 @@ pub struct AppliedFile {
     /// Regions, each with its zones.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub regions: BTreeMap<String, Vec<String>>,
-    /// Digests of the files that were applied, the last one at the end.
+    /// Digests of the applied files, oldest first.
     pub digests: Vec<String>,
-    /// What all groups inherit.
+    /// Settings that all groups inherit.
     #[serde(skip_serializing_if = "OwnSettings::is_empty")]
     pub defaults: OwnSettings,
-    /// Splits that were begun, by the names of the new groups, each with its instances. A group that did not become one is a part of
-    /// another one because an operator wants that.
+    /// Splits that were started, by new group name, each with its instances. If such a group does
+    /// not exist, an operator chose to keep it part of another group.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub splits: BTreeMap<GroupName, Vec<Address>>,
     /// The names of the files that were applied last.
@@ -173,13 +177,13 @@ pub struct AppliedFile {
     pub at: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: By,
-    /// The zones, once somebody has asked for them.
+    /// Cache of the parsed zones, filled on first use.
     #[serde(skip)]
     pub read_zones: ReadZones,
 }
 
 impl AppliedFile {
-    /// How many files are remembered, to recognise an old one.
+    /// Number of file digests kept, to detect that an outdated file is applied again.
     pub const DIGESTS_MAX: usize = 32;
 }
 

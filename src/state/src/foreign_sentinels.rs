@@ -1,7 +1,7 @@
-//! Hello messages of Sentinels, and what is remembered of foreign ones that watch our groups.
+//! Parses Sentinel hello messages, and tracks foreign Sentinels that monitor our groups.
 //!
-//! Nothing in a hello is ever adopted. But a foreign Sentinel would fail our groups over as well, so its presence is
-//! worth a warning.
+//! The contents of a hello are never adopted. But a foreign Sentinel would also fail over our
+//! groups, so its presence warrants a warning.
 
 use std::collections::BTreeMap;
 
@@ -12,30 +12,31 @@ use crate::State;
 
 /// Longest hello that is parsed.
 const HELLO_BYTES_MAX: usize = 1024;
-/// Longest id; Sentinel's has 40 bytes.
+/// Maximum length of a Sentinel id. Real ones have 40 bytes.
 const ID_BYTES_MAX: usize = 64;
-/// Sentinels that are remembered per group.
+/// Maximum number of foreign Sentinels tracked per group.
 const FOREIGN_MAX: usize = 16;
-/// A Sentinel is forgotten when so many of its hellos did not come,
+/// A Sentinel is forgotten after this many missed hellos, and `LOOKS_MISSED_MAX` polls.
 const HELLOS_MISSED_MAX: Age = 30;
-/// and it was not found on the primary when that was looked at so often.
+/// Number of polls of the primary that must not show a Sentinel before it is forgotten.
 const LOOKS_MISSED_MAX: Age = 3;
 
-/// The hello of a Sentinel that is not ours, about a group that is.
+/// A foreign Sentinel's hello message about one of our groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     pub group: GroupId,
-    /// The Sentinel's id, or the beginning of it.
+    /// The Sentinel's id, or a prefix of it.
     pub id: String,
-    /// Where it listens. Port 0: that is not known, only from where it connects.
+    /// The Sentinel's listening address. The port is 0 if only the source IP of its connection is
+    /// known.
     pub address: Address,
 }
 
-/// The channel on which Sentinels publish their hellos, on instances as well.
+/// The channel on which Sentinels publish hellos, both to each other and on instances.
 pub const SENTINELS_CHANNEL: &str = "__sentinel__:hello";
 
-/// `ip,port,id,current-epoch,group,primary-ip,primary-port,config-epoch`. `None`: malformed, one of our own nodes, or
-/// about nothing of ours.
+/// Parses `ip,port,id,current-epoch,group,primary-ip,primary-port,config-epoch`. Returns `None` if
+/// the hello is malformed, comes from one of our nodes, or concerns none of our groups.
 pub fn parse_hello(state: &State, text: &[u8]) -> Option<Hello> {
     if text.len() > HELLO_BYTES_MAX {
         return None;
@@ -70,7 +71,7 @@ pub fn parse_hello(state: &State, text: &[u8]) -> Option<Hello> {
     })
 }
 
-/// The foreign Sentinels that watch our groups, as far as this node knows.
+/// The foreign Sentinels that this node has observed monitoring our groups.
 #[derive(Debug, Default)]
 pub struct Foreigners(BTreeMap<GroupId, BTreeMap<String, Foreigner>>);
 
@@ -81,7 +82,7 @@ struct Foreigner {
 }
 
 impl Foreigners {
-    /// Remembers a hello. Returns whether its Sentinel was unknown or forgotten.
+    /// Records a hello. Returns whether this added a Sentinel that was unknown or had expired.
     pub fn note(&mut self, hello: Hello, state: &State, runtime_settings: &RuntimeSettings, now: Instant) -> bool {
         self.0.retain(|group, _| state.group(*group).is_some());
         let known = self.0.entry(hello.group).or_default();
@@ -109,7 +110,7 @@ impl Foreigners {
         is_new
     }
 
-    /// Where the Sentinels listen that watch this group.
+    /// Returns the addresses of the foreign Sentinels that monitor this group.
     pub fn of(&self, group: GroupId, runtime_settings: &RuntimeSettings, now: Instant) -> Vec<Address> {
         let Some(known) = self.0.get(&group) else {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! What operators do to groups, and what the leader learns about them.
+//! Applies operators' commands on groups, and the member info that the leader discovers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::inherit::INHERITS;
 use crate::relocate::release_quarantined;
 use crate::{AppliedGroup, EVIDENCE_LEVEL, MemberFacts, NewGroup, Outcome, OwnChange, Rejection, ResetGroup};
 
-/// From this level on every node keeps [`Member::old`].
+/// Feature level from which every node stores [`Member::old`].
 pub const OLD_COPIES_LEVEL: u32 = 4;
 
 pub(super) fn monitor(
@@ -47,8 +47,8 @@ pub(super) fn monitor(
     Ok(())
 }
 
-/// Makes a group from its instances. Those that have a process on record were found empty: as members they are made
-/// replicas of the primary, like any other member that strayed.
+/// Creates a group from a list of instances. Those with a run id were found empty, and are made
+/// replicas of the primary like any other misconfigured member.
 pub(super) fn form(change: &mut Change<'_>, name: &GroupName, wanted: &NewGroup) -> Result<(), Rejection> {
     let known = change.state.group_named(name.as_str()).cloned();
     if known.as_ref().is_some_and(|known| !known.unproven) || change.state.group_before_split(name.as_str()).is_some() {
@@ -84,7 +84,7 @@ pub(super) fn form(change: &mut Change<'_>, name: &GroupName, wanted: &NewGroup)
     Ok(())
 }
 
-/// Gives a group of a backup, whose primary was not found, the instances that it has now.
+/// Replaces the instances of a group restored from a backup whose primary was not found.
 fn form_anew(
     change: &mut Change<'_>,
     known: &Group,
@@ -211,7 +211,8 @@ pub(super) fn create(
     Ok(id)
 }
 
-/// MONITOR and SET in one entry. The quorum is a setting like the others where the group exists.
+/// Applies `MONITOR` and `SET` in one entry. For an existing group, the quorum is treated like any
+/// other setting.
 pub(super) fn configure(
     change: &mut Change<'_>,
     name: &GroupName,
@@ -282,7 +283,8 @@ pub(super) fn set(change: &mut Change<'_>, name: &GroupName, settings: &[Setting
     Ok(())
 }
 
-/// What `apply` changes of a group's own settings. Clients get no event for each: there may be thousands.
+/// Applies a fleet file's changes to a group's own settings. Emits no event per setting, because
+/// there may be thousands.
 pub(super) fn set_own(change: &mut Change<'_>, name: &GroupName, wanted: &OwnChange) -> Result<(), Rejection> {
     let group = change.state.group_named(name.as_str()).ok_or(Rejection::Moved)?;
     if group.own.changed != wanted.on {
@@ -300,10 +302,10 @@ pub(super) fn set_own(change: &mut Change<'_>, name: &GroupName, wanted: &OwnCha
     Ok(())
 }
 
-/// Puts a setting of an operator in its place: from now on the group has it of its own, or inherits it again.
+/// Applies an operator's setting: the group either overrides it from now on, or inherits it again.
 ///
-/// A group that inherited nothing has all settings of the cluster's level of its own. Not all of the table: a newer node has
-/// more of them, and must come to the same state.
+/// A group that inherited nothing so far owns all settings of the cluster's feature level. It does
+/// not own the whole table, because a newer node has more rows and must compute the same state.
 fn put_own(group: &mut Group, setting: &Setting, level: u32) -> Option<String> {
     let value = settings::put(&mut group.config, setting)?;
     let name = settings::row(setting).name;
@@ -317,7 +319,7 @@ fn put_own(group: &mut Group, setting: &Setting, level: u32) -> Option<String> {
     Some(value)
 }
 
-/// Puts a group back whose own settings may have changed.
+/// Stores a group if its own settings have changed.
 fn put_set(change: &mut Change<'_>, mut group: Group) {
     let before = change.state.group(group.id);
     if before.is_some_and(|before| before.config == group.config && before.own == group.own) {
@@ -392,7 +394,8 @@ pub(super) fn learn(mut group: Group, change: &mut Change<'_>, members: &BTreeMa
     }
 }
 
-/// The members without what is known of their configuration: that changes no version.
+/// Returns the members without their observed configuration, whose changes do not raise the group's
+/// version.
 fn without_settings(members: &BTreeMap<Address, Member>) -> BTreeMap<Address, Member> {
     let mut members = members.clone();
     for member in members.values_mut() {

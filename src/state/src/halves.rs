@@ -1,7 +1,8 @@
-//! Whether the halves of a group that was split still have the data that each got when they parted.
+//! Tracks whether both halves of a split group still have the data they had at the cutover.
 //!
-//! Keys that clients write to an emptied primary say nothing about the lost ones. Its replication ids do: each change of the primary
-//! of a half is compared with the one before, so that any number of failovers and restarts can lie between.
+//! Key counts cannot show this, because clients keep writing to an emptied primary. Replication ids
+//! can: each change of a half's primary is compared with the previous one, so the check survives
+//! any number of failovers and restarts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,20 +13,22 @@ use cfgserver_model::{Address, FailoverKind, Group, GroupName, Lineage, Member, 
 use crate::apply::Change;
 use crate::{Rejection, State, failover};
 
-/// From this level on nodes keep the histories of halves, and take former primaries back.
+/// Feature level from which nodes record the replication ids of split halves, and can promote the
+/// former primary again.
 pub(super) const HALVES_LEVEL: u32 = 5;
 
-/// What the primary of a half has.
+/// Whether the primary of one half of a split still has that half's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HalfData {
-    /// The data that the half got, and what was written since.
+    /// The primary has the data from the cutover, and later writes.
     Kept,
-    /// Another history: it was restarted without that data, or with older data.
+    /// The primary has a different replication history: it restarted empty or with older data.
     Lost,
 }
 
 impl State {
-    /// What the primary of a group has that takes part in a split; `None` if that is not on record.
+    /// Returns whether the primary of a group in a split still has its data. `None` if nothing is
+    /// recorded.
     pub fn half_data(&self, group: &Group) -> Option<HalfData> {
         let mut splits = self.splits();
         let own = splits.find_map(|(_, _, split)| split.histories.get(&group.name))?;
@@ -36,7 +39,8 @@ impl State {
         })
     }
 
-    /// The former primary of a group that was split, while it is no member yet: it has the data of both halves as they parted.
+    /// Returns the pre-split primary of a group, until it becomes a member again. It has the data
+    /// of both halves as of the cutover.
     pub fn former_primary(&self, group: &Group) -> Option<Address> {
         let former = self.splits_of(group).find_map(|split| match split.stage {
             SplitStage::Copying => None,
@@ -50,7 +54,8 @@ impl State {
         former.filter(|address| self.outsider(*address).is_some())
     }
 
-    /// Whether nothing is under way in a group but the end of a split, from which there is no way back.
+    /// Whether the only work in progress on a group is a split past its cutover, which cannot be
+    /// cancelled.
     pub fn is_only_parted(&self, group: &Group) -> bool {
         let mut splits = self.splits_of(group).peekable();
         let has_parted = splits.peek().is_some() && !splits.any(Split::is_pending);
@@ -64,7 +69,7 @@ impl State {
         has_parted && !membership.is_some_and(|membership| can_stop(membership))
     }
 
-    /// The splits that a group takes part in, as the old group or as a new one.
+    /// Returns the splits in which a group takes part, as the source or as a new group.
     fn splits_of(&self, group: &Group) -> impl Iterator<Item = &Split> {
         let splits = self.splits();
         let is_part = |name: &GroupName, split: &Split| *name == group.name || split.from == group.name;
@@ -72,7 +77,7 @@ impl State {
     }
 }
 
-/// The histories of both halves as they part.
+/// Returns the replication ids of both halves at the cutover.
 pub(super) fn begin(change: &Change<'_>, halves: [&GroupName; 2]) -> BTreeMap<GroupName, Arc<str>> {
     if change.level() < HALVES_LEVEL {
         return BTreeMap::new();
@@ -88,7 +93,8 @@ fn present(group: &Group) -> Option<&Lineage> {
     group.primary_member()?.lineage.as_ref()
 }
 
-/// The record of a group changes: its half goes on with the history of its primary, if that descends from the last one.
+/// Updates a half's recorded replication id when its group changes, if the primary's history
+/// descends from the recorded one.
 pub(super) fn follow(change: &mut Change<'_>, group: &Group) {
     let Some(next) = present(group) else { return };
     let known = change.state.group(group.id).and_then(|before| before.primary_member());
@@ -105,8 +111,9 @@ pub(super) fn follow(change: &mut Change<'_>, group: &Group) {
     set(change, group, &next.replid, descends);
 }
 
-/// An operator makes the former primary the primary of a half, with what it had when the halves parted. It is a member only together
-/// with this failover: otherwise it would copy a primary that has lost its data.
+/// Promotes the pre-split primary in one half, at an operator's request and with its data from the
+/// cutover. It becomes a member only together with this failover; otherwise it would resync from a
+/// primary that has lost its data.
 pub(super) fn take_back(
     change: &mut Change<'_>,
     group: &Group,
@@ -139,19 +146,19 @@ pub(super) fn take_back(
     failover::open(change.idle(group.id, change.revision)?, change, &opening)
 }
 
-/// From now on the data of a half is what its next primary has.
+/// Drops a half's recorded replication id, so that the data of its next primary is accepted.
 fn forget(change: &mut Change<'_>, group: &Group) {
     edit(change, group, |split| _ = split.histories.remove(&group.name));
 }
 
-/// An operator goes on with what the primary of a half has now.
+/// Accepts the current data of a half's primary, at an operator's request.
 pub(super) fn accept(change: &mut Change<'_>, group: &Group) {
     if let Some(next) = present(group) {
         set(change, group, &next.replid, |_| true);
     }
 }
 
-/// Replaces the history of a group where `is_meant`.
+/// Replaces a group's recorded replication id if `is_meant` accepts the old one.
 fn set(change: &mut Change<'_>, group: &Group, next: &Arc<str>, is_meant: impl Fn(&Arc<str>) -> bool) {
     edit(change, group, |split| {
         if let Some(known) = split.histories.get_mut(&group.name).filter(|known| is_meant(known)) {
@@ -160,7 +167,7 @@ fn set(change: &mut Change<'_>, group: &Group, next: &Arc<str>, is_meant: impl F
     });
 }
 
-/// Changes what is on record of the splits in which a group takes part.
+/// Applies `one` to the split records of the pool in which the group is being split.
 fn edit(change: &mut Change<'_>, group: &Group, one: impl Fn(&mut Split)) {
     let is_known = |split: &Split| split.histories.contains_key(&group.name);
     let pools = change.state.splits().filter(|(_, _, split)| is_known(split));

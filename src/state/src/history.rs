@@ -1,7 +1,8 @@
-//! Who changed what, when and why, and how long each change of a primary took.
+//! The audit log: who changed what, when and why, and how long each switch took.
 //!
-//! [`note`] looks at the state before and after each entry, so that no command can be forgotten. What the leader learns by
-//! itself is no history. Below [`HISTORY_LEVEL`] nothing is kept, because older nodes cannot read the records.
+//! [`note`] compares the state before and after each entry, so no command can be missed. The
+//! leader's own discoveries are not recorded. Nothing is recorded below [`HISTORY_LEVEL`], because
+//! older nodes cannot read the records.
 
 mod changes;
 mod joined;
@@ -22,22 +23,23 @@ pub use stored_text::{ChangeKind, TimedValue};
 
 use crate::{CLOCKS_DIFFER_MS, Entry, State, Touched};
 
-/// The level of the cluster from which on it has a history.
+/// Feature level from which the cluster keeps an audit log.
 pub const HISTORY_LEVEL: u32 = 3;
-/// From this level on records have their dates, and none is removed for its age: a clock that is wrong for a moment would delete all.
+/// Feature level from which records have wall-clock dates and are not pruned by age, because a
+/// briefly wrong clock would delete them all.
 const DATES_LEVEL: u32 = 5;
 
-/// The history of a cluster.
+/// The cluster's audit log.
 ///
-/// Changes by operators have a limit, and so has what the nodes do, switches and keepers: a host that dies with thousands of
-/// primaries must not push out what operators did.
+/// Operators' changes and automatic events (switches, keeper assignments) have separate size
+/// limits, so that a dead host with thousands of primaries cannot evict what operators did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     changes: Shelf,
     switches: Shelf,
 }
 
-/// Records of one sort, by their revisions.
+/// The records of one category, by revision, with their total size.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Shelf {
     records: OrdMap<Revision, Arc<HistoryRecord>>,
@@ -45,16 +47,16 @@ struct Shelf {
 }
 
 impl History {
-    /// Before `DATES_LEVEL`, older records are removed.
+    /// Maximum age of a record. Applies only below `DATES_LEVEL`.
     pub const AGE_MS_MAX: Age = 90 * DAY_MS;
-    /// Records of one sort.
+    /// Maximum number of records per category.
     pub const RECORDS_MAX: usize = 10_000;
-    /// Bytes of the records of one sort, about.
+    /// Approximate maximum size of the records per category.
     pub const BYTES_MAX: u64 = 4 << 20;
-    /// Records that one entry removes at most: no entry may hold up the next ones.
+    /// Maximum records that one entry prunes per category, so that it does not delay later entries.
     const REMOVED_AT_ONCE: usize = 16;
 
-    /// The records under earlier revisions than this, the latest first.
+    /// Returns the records before `revision`, newest first.
     pub fn before(&self, revision: Revision) -> impl Iterator<Item = (Revision, &Arc<HistoryRecord>)> {
         let [mut changes, mut switches] =
             [&self.changes, &self.switches].map(|shelf| shelf.records.range(..revision).rev().peekable());
@@ -82,8 +84,8 @@ impl History {
         changed.or_else(|| self.switches.records.get(&revision))
     }
 
-    /// The change that gave an option of an object its present value, if that is still known. Options are named as in the
-    /// fleet file and SENTINEL SET.
+    /// Returns the change that gave an object's option its current value, if it is still recorded.
+    /// Options are named as in the fleet file and `SENTINEL SET`.
     pub fn latest(&self, kind: ObjectKind, name: &str, option: &str) -> Option<(Revision, &Arc<HistoryRecord>)> {
         let sets = |record: &HistoryRecord| match &record.what {
             Happened::Changed(changed) => changed.values.iter().any(|value| value.sets(kind, name, option)),
@@ -94,7 +96,8 @@ impl History {
         Some((*revision, record))
     }
 
-    /// Whether anything about an object was changed after a revision, or may have been: of large changes not all is kept.
+    /// Whether an object was changed after `revision`, or may have been: records of large changes
+    /// are truncated.
     pub fn has_changed_since(&self, revision: Revision, kind: ObjectKind, name: &str) -> bool {
         let later = (Bound::Excluded(revision), Bound::Unbounded);
         let mut records = self.changes.records.range(later);
@@ -106,8 +109,8 @@ impl History {
         })
     }
 
-    /// How many planned moves of a group were given up one after the other: after `since`, after its last switch, and with less
-    /// than `pause_ms` between them.
+    /// Counts a group's consecutive aborted switchovers after `since` and after its last switch,
+    /// with at most `pause_ms` between them.
     pub fn moves_given_up(&self, group: &GroupName, since: Timestamp, pause_ms: Age) -> u32 {
         let (mut number, mut last) = (0, None);
         for record in self.switches.records.values().rev() {
@@ -142,7 +145,7 @@ impl History {
         }
     }
 
-    /// Puts a record in its place, or in place of its former self.
+    /// Inserts a record, replacing any with the same revision.
     pub(crate) fn put(&mut self, revision: Revision, record: HistoryRecord) {
         let shelf = self.shelf(&record);
         shelf.remove(revision);
@@ -150,7 +153,7 @@ impl History {
         shelf.records.insert(revision, Arc::new(record));
     }
 
-    /// Removes what is too much, or from before `oldest`, and returns its revisions.
+    /// Removes records that exceed the limits or predate `oldest`, and returns their revisions.
     fn prune(&mut self, oldest: Timestamp) -> BTreeSet<Revision> {
         let mut removed = BTreeSet::new();
         for shelf in [&mut self.changes, &mut self.switches] {
@@ -180,7 +183,8 @@ impl Shelf {
     }
 }
 
-/// Notes what an entry has done that made a new revision.
+/// Records in the audit log what an entry has changed. Called for each entry that creates a
+/// revision.
 pub(super) fn note(before: &State, state: &mut State, events: &[Event], entry: &Entry, touched: &mut Touched) {
     let level = state.header().level;
     if level < HISTORY_LEVEL {

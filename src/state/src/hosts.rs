@@ -1,4 +1,5 @@
-//! Members that are known by host names: which ones they are, and the address at which such a member is found now.
+//! Members identified by host name: records their names, and moves them when a name resolves to a
+//! new address.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +9,8 @@ use crate::apply::{Change, replica_of};
 use crate::failover::switch;
 use crate::{Rejection, State};
 
-/// Gives a host name to the member at its address. A name of another group stays there, and a name of another member is
-/// moved by [`readdress`] and [`relocate`](super::relocate) only.
+/// Assigns host names to the members at these addresses. Skips addresses of other groups, and names
+/// of other members, which only [`readdress`] and [`relocate`](super::relocate) move.
 pub(super) fn name(mut group: Group, change: &mut Change<'_>, hosts: &BTreeMap<Address, HostName>) {
     let before = group.clone();
     for (address, host) in hosts {
@@ -33,7 +34,7 @@ pub(super) fn name(mut group: Group, change: &mut Change<'_>, hosts: &BTreeMap<A
     }
 }
 
-/// Records the names by which an operator has given instances that are members, or join.
+/// Records the host names that an operator used for members and joining instances.
 pub(super) fn name_given(change: &mut Change<'_>, id: GroupId, hosts: &BTreeMap<Address, HostName>) {
     let Some(before) = change.state.group(id).filter(|_| !hosts.is_empty()).cloned() else {
         return;
@@ -59,7 +60,7 @@ pub(super) fn name_given(change: &mut Change<'_>, id: GroupId, hosts: &BTreeMap<
     }
 }
 
-/// Gives a name to a member that has none, unless another member has it.
+/// Assigns a host name to a member that has none, unless another member has that name.
 pub(super) fn name_member(group: &mut Group, address: Address, host: &HostName) {
     if group.members.contains_key(&address) && group.member_named(host, address.port).is_none() {
         group.hosts.entry(address).or_insert_with(|| host.clone());
@@ -67,7 +68,7 @@ pub(super) fn name_member(group: &mut Group, address: Address, host: &HostName) 
 }
 
 impl State {
-    /// Why an instance that an operator has given by name has no address.
+    /// Returns why an instance that an operator gave by host name has no address.
     pub fn why_unresolved(&self, place: &Endpoint) -> String {
         match self.header().shared.resolve_hostnames {
             true => format!("the host name of {place} does not resolve"),
@@ -76,8 +77,9 @@ impl State {
     }
 }
 
-/// Moves a member to a new address. The member keeps its record; whether the process there is the same is judged as after
-/// any restart. Clients of a primary get a switch like any other, so that their addresses stay one chain.
+/// Moves a member to a new address. It keeps its record; the process there is checked as after any
+/// restart. Moving a primary is published as a normal switch, so that clients see an unbroken chain
+/// of addresses.
 pub(super) fn readdress(
     mut group: Group,
     change: &mut Change<'_>,

@@ -1,5 +1,6 @@
-//! What groups inherit: settings of the whole fleet and of the pools that use a group. The configuration of a group always has
-//! the values in effect, so that nothing else needs to know where they come from.
+//! Settings inheritance: groups inherit from the fleet defaults and from the pools that use them. A
+//! group's configuration always holds the effective values, so other code need not know their
+//! source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,15 +12,16 @@ use cfgserver_model::{Group, GroupConfig, GroupName, OwnSettings};
 use crate::State;
 use crate::apply::Change;
 
-/// Groups inherit from this level on: nodes of earlier versions do not know what a group inherits, and would keep its values.
+/// Feature level from which groups inherit settings. Older nodes do not know which settings are
+/// inherited, and would keep their old values.
 pub(super) const INHERITS: u32 = 3;
 
-/// Where the value of a setting comes from.
+/// The origin of a setting's effective value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
-    /// Nobody has set it.
+    /// The built-in default; the setting is not configured anywhere.
     BuiltIn,
-    /// The whole fleet has it.
+    /// The fleet-wide defaults.
     Defaults,
     /// A pool that uses the group.
     Pool(PoolName),
@@ -38,12 +40,13 @@ impl fmt::Display for Source {
 }
 
 impl State {
-    /// What the whole fleet sets.
+    /// Returns the fleet-wide default settings, if a fleet file was applied.
     pub fn defaults(&self) -> Option<&OwnSettings> {
         self.header().fleet.as_ref().map(|file| &file.defaults)
     }
 
-    /// What a group inherits from, the last one counting most. Pools are in the order of their names.
+    /// Returns the settings that a group inherits, lowest precedence first. Pools are ordered by
+    /// name.
     fn levels<'a>(&'a self, group: &'a GroupName) -> impl Iterator<Item = (Source, &'a OwnSettings)> {
         let defaults = self.defaults().map(|defaults| (Source::Defaults, defaults));
         let pools = self.pools_of(group).iter().filter_map(|name| {
@@ -53,13 +56,13 @@ impl State {
         defaults.into_iter().chain(pools)
     }
 
-    /// The configuration that a group would have with nothing of its own.
+    /// Returns the configuration that a group would have without its own settings.
     pub fn inherited(&self, group: &Group) -> GroupConfig {
         let levels = self.levels(&group.name).map(|(_, own)| own.settings.as_slice());
         settings::inherited(&group.config, levels)
     }
 
-    /// Where the value of a group's setting comes from.
+    /// Returns the origin of a group's effective value for a setting.
     pub fn source(&self, group: &Group, row: &Row) -> Source {
         if group.own.has(row.name) {
             return Source::Own;
@@ -67,14 +70,15 @@ impl State {
         self.passed_on(group, row)
     }
 
-    /// Where the value would come from if it was not the group's own.
+    /// Returns where a setting's value would come from if the group did not override it.
     pub fn passed_on(&self, group: &Group, row: &Row) -> Source {
         let has = |own: &OwnSettings| own.settings.iter().any(|setting| settings::is_of(row, setting));
         let found = self.levels(&group.name).filter(|(_, own)| has(own)).last();
         found.map_or(Source::BuiltIn, |(source, _)| source)
     }
 
-    /// What is wanted of the Redis instances of a group, by the names of their settings, and where that comes from.
+    /// Returns the desired Redis settings of a group's instances by name, each with its value and
+    /// source.
     pub fn wanted_redis<'a>(&'a self, group: &'a Group) -> BTreeMap<&'a str, (&'a str, Source)> {
         let mut wanted = BTreeMap::new();
         let inherited = self.levels(&group.name).map(|(source, own)| (source, &own.redis));
@@ -88,7 +92,7 @@ impl State {
     }
 }
 
-/// Groups whose inherited settings an entry may have changed.
+/// The groups whose inherited settings an entry may have changed.
 #[derive(Default)]
 pub(super) enum Heirs {
     #[default]
@@ -108,7 +112,7 @@ impl Heirs {
     }
 }
 
-/// Gives the groups that an entry concerns the settings that they inherit now.
+/// Recomputes the inherited settings of the groups that the entry affects.
 pub(super) fn refresh(change: &mut Change<'_>) {
     let groups = match std::mem::take(&mut change.heirs) {
         Heirs::None => return,

@@ -1,5 +1,5 @@
-//! What must hold after every entry. A broken one is a rejection, not a panic: one bad committed entry must not
-//! crash-loop every node.
+//! Invariants checked after every entry. A violation rejects the entry instead of panicking,
+//! because one bad committed entry must not crash-loop every node.
 
 use std::collections::BTreeSet;
 
@@ -123,7 +123,7 @@ fn check_pool(state: &State, pool: &Pool) -> Result<(), String> {
     Ok(())
 }
 
-/// Pools have had a new version since the primary got its address.
+/// Checks that the group's pools got a new version when its primary last changed address.
 fn check_versions(state: &State, group: &Group) -> Result<(), String> {
     // A primary that was reinstated has the address that it had.
     let mut switches = group.switches.iter().rev();

@@ -1,4 +1,5 @@
-//! Joined pools in the state: the fleet file joins them, and operators choose which region decides.
+//! Replicated state of joined (active-active) pools: the fleet file joins them, and operators
+//! choose the deciding region.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,51 +11,57 @@ use serde::{Deserialize, Serialize};
 use super::apply::Change;
 use super::{Rejection, State};
 
-/// From this level on all nodes keep joined pools.
+/// Feature level from which all nodes store joined pools.
 pub const JOINED_LEVEL: u32 = 5;
 
-/// What `apply` does to one section.
+/// The change that `apply` makes to one pair of joined pools.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppliedJoined {
-    /// The revision of its last change; 0 if there is none.
+    /// Revision of the pair's last change; 0 if it does not exist.
     pub on: Revision,
-    /// Its pools with their regions; `None` ends it.
+    /// The two pools, each with its region. `None` separates them.
     pub sides: Option<[(PoolName, String); 2]>,
-    /// Of new ones: the side that is filled.
+    /// For a new pair, the index of the side to fill.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fill: Option<usize>,
 }
 
+/// A change to the replicated record of joined pools.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JoinedChange {
-    /// The pools in this region decide from now on.
+    /// Makes `region` the deciding region of these joined pools.
     Decide {
         names: BTreeSet<PoolName>,
         region: String,
     },
+    /// Requests that `pool` be overwritten where neither side is known to have all data.
     Fill {
         name: PoolName,
         pool: PoolName,
     },
-    /// No relay needs the order to fill with this epoch any more.
+    /// Clears the fill request with this epoch, which no relay needs any more.
     Filled {
         name: PoolName,
         epoch: u64,
     },
+    /// Requests a comparison of all keys.
     Compare {
         name: PoolName,
     },
+    /// Requests a copy of the unsettled big keys.
     Big {
         name: PoolName,
     },
-    /// No relay needs the orders up to these times any more.
+    /// Clears the `Compare` and `Big` requests made up to these times.
     Served {
         name: PoolName,
         compare: u64,
         big: u64,
     },
+    /// Starts or clears a check of streams for commands that are unsafe in joined pools.
     Check(Option<StreamCheck>),
+    /// Sets the live keepers, over which relays are distributed.
     Keepers(BTreeSet<Address>),
 }
 
@@ -63,18 +70,18 @@ impl State {
         &self.header().joins
     }
 
-    /// The joined pools that a pool is one of.
+    /// Returns the name and record of the joined pair that contains `pool`.
     pub fn joined_with(&self, pool: &PoolName) -> Option<(&PoolName, &Joined)> {
         let mut all = self.joins().pools.iter();
         all.find(|(_, joined)| joined.side_of(pool).is_some())
     }
 
-    /// The same for a group.
+    /// Returns the name and record of the joined pair with a pool that uses `group`.
     pub fn joined_of(&self, group: &GroupName) -> Option<(&PoolName, &Joined)> {
         self.pools_of(group).iter().find_map(|pool| self.joined_with(pool))
     }
 
-    /// The groups that have the same keys, each pair with its first server.
+    /// Returns the pairs of groups that hold the same keys, each with the name of its first server.
     pub fn pairs_of(&self, joined: &Joined) -> Vec<(&ServerName, [&Arc<Group>; 2])> {
         let [Some(one), Some(other)] = joined.pools.each_ref().map(|pool| self.pool(pool.as_str())) else {
             return Vec::new();
@@ -171,7 +178,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &JoinedChange) -> Result<()
     })
 }
 
-/// The error names the broken rule.
+/// Checks the invariants of joined pools; the error names the violated rule.
 pub(super) fn check(state: &State) -> Result<(), String> {
     for (name, joined) in &state.joins().pools {
         let has_pools = joined.pools.iter().all(|pool| state.pool(pool.as_str()).is_some());

@@ -1,5 +1,5 @@
-//! Keepers: what they are to follow, what they report, and where they go on in a history. A keeper stands between a primary and
-//! the bridge of another region.
+//! Keepers: their assignments, their reports, and where they resume a replication stream. A keeper
+//! is an on-disk replication backlog between a primary and the bridge of a remote region.
 
 mod backlog;
 mod data_file;
@@ -29,31 +29,34 @@ pub use wanted_replicas::Counting;
 
 use crate::{Regions, State};
 
-/// A keeper that has been silent for so long passes nothing on.
+/// A keeper that has not reported for this long counts as unreachable, and loses its groups.
 const SILENT_MS: Age = 3_000;
-/// One that has been silent for so long is gone for good.
+/// A keeper that has not reported for this long is no longer listed.
 const FORGOTTEN_MS: Age = 3_600_000;
 
-/// The groups that a keeper follows, with their passwords.
+/// The work assigned to one keeper: the groups to replicate, with their credentials, and the relays
+/// to run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptGroups {
     /// Id of the cluster.
     pub cluster: String,
     pub groups: BTreeMap<GroupName, KeptGroup>,
-    /// What switches may have lost that only a keeper has.
+    /// Switches whose lost writes may survive only on a keeper, by group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left: BTreeMap<GroupName, LeftBehind>,
-    /// The pairs of joined pools whose relays it runs.
+    /// The group pairs of joined pools whose relays this keeper runs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pairs: BTreeMap<GroupName, Pair>,
 }
 
-/// Where a former primary of the region of a keeper was left behind.
+/// The point at which a group's history diverged from that of a former primary in the keeper's
+/// region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeftBehind {
     pub switch: Revision,
     pub fork: Fork,
-    /// The present primary, and how to log in: it knows which keys have only expired. Nodes before 0.4.0 do not name it.
+    /// Address and credentials of the current primary, which shows which keys have merely expired.
+    /// Nodes before 0.4.0 omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor: Option<(Address, GroupConfig)>,
 }
@@ -70,7 +73,7 @@ impl LeftBehind {
     }
 }
 
-/// The last switch of a group, while nobody has counted what it has lost.
+/// Returns a group's last switch, unless its lost writes have been counted.
 fn uncounted(group: &Group) -> Option<&Switch> {
     // A coordinated one, which has no process, loses nothing.
     let switch = group.switches.last().filter(|switch| switch.from_run_id.is_some())?;
@@ -79,24 +82,28 @@ fn uncounted(group: &Group) -> Option<&Switch> {
     (!is_counted).then_some(switch)
 }
 
+/// Describes how a keeper replicates one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptGroup {
-    /// The instances whose stream is taken, the best one first. The last one is the primary.
+    /// The instances to replicate from, in order of preference. The last one is the primary.
     pub sources: Vec<Address>,
-    /// All addresses of instances of the group: others get no data.
+    /// All addresses of the group's instances. The keeper serves the stream to no others.
     pub instances: BTreeSet<Address>,
-    /// How to log in to them; the other settings have their defaults.
+    /// The credentials and connection settings for the instances. All other settings have their
+    /// defaults.
     pub login: GroupConfig,
-    /// It is in a joined pool: its stream gets notes, and relays may read it.
+    /// Whether the group is in a joined pool, so that its stream is annotated with notes and relays
+    /// may read it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_joined: bool,
-    /// Its writes are counted for the check that ends then.
+    /// End time of the compatibility check for which the group's writes are counted, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checked_until: Option<Timestamp>,
 }
 
 impl KeptGroups {
-    /// What a keeper at this address follows: the groups with a primary in its region, and replicas or a joined pool in another one.
+    /// Computes the assignment of the keeper at this address: the groups whose primary is in its
+    /// region, and that have remote replicas, are in a joined pool or are being checked.
     pub fn of(state: &State, keeper: Address) -> Self {
         let Some(regions) = Regions::of(state) else {
             return Self::default();
@@ -145,19 +152,20 @@ impl KeptGroups {
         }
     }
 
-    /// Of several keepers, the one with the lowest rank serves a group: so the groups are spread, and few move when one is gone.
+    /// Returns the rendezvous hash of a keeper for a group. The lowest rank serves the group, so
+    /// groups are spread evenly and few move when a keeper goes away.
     fn rank(keeper: Address, group: &GroupName) -> String {
         Self::digest(format!("{keeper} {group}").as_bytes())
     }
 
-    /// The same for the same content.
+    /// Returns a short hex digest of `text`: the first 8 bytes of its SHA-256.
     pub fn digest(text: &[u8]) -> String {
         let digest = Sha256::digest(text);
         digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect()
     }
 }
 
-/// Whether a group has replicas in another region than that of its primary, which get their data through a keeper.
+/// Whether a group has replicas outside its primary's region, which can be fed through a keeper.
 fn may_have_keeper(group: &Group, regions: Regions<'_>) -> bool {
     let home = regions.of_ip(group.primary.ip);
     let is_abroad = |(address, _): (&Address, _)| regions.of_ip(address.ip) != home;
@@ -176,59 +184,60 @@ fn login(config: &GroupConfig) -> GroupConfig {
     }
 }
 
-/// What a keeper says of itself, about every second.
+/// The status that a keeper reports about once a second.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeeperReport {
-    /// Where replicas connect to it.
+    /// The address at which replicas connect to the keeper.
     pub address: Address,
-    /// Whether it has a certificate, which groups that speak TLS need.
+    /// Whether the keeper has a certificate, which TLS groups require.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tls: bool,
-    /// How many groups it follows.
+    /// Number of groups that the keeper replicates.
     pub groups: u64,
-    /// The groups that it has received nothing of for a moment.
+    /// Groups whose stream is briefly interrupted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub waiting: BTreeSet<GroupName>,
-    /// The groups that it cannot pass on for longer, and why.
+    /// Groups that the keeper has been unable to serve for longer, with the reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub faults: BTreeMap<GroupName, String>,
-    /// The groups that it gets nothing of because their only instance in its region is a primary that would count it for
-    /// `min-replicas-to-write`. They are among those that wait.
+    /// Groups that are not replicated because their only instance in the keeper's region is a
+    /// primary that would count the keeper for `min-replicas-to-write`. They are also in `waiting`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub left_out: BTreeSet<GroupName>,
-    /// What is wrong with its disk: it has only the newest part of each history then.
+    /// The keeper's disk error, if any. It then holds only the newest part of each stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_fault: Option<String>,
-    /// Bytes on its disk.
+    /// Bytes that the keeper stores on disk.
     #[serde(default)]
     pub disk_bytes: u64,
-    /// Replicas that try to follow it, had the data of these groups from it, and belong to no group now.
+    /// By group, replicas that got its data from this keeper and still try to connect, but belong
+    /// to no group now.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub strays: BTreeMap<GroupName, BTreeSet<Address>>,
-    /// What switches have lost, as far as it had that.
+    /// Writes lost in switches, as far as the keeper had them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lost: BTreeMap<GroupName, KeptLoss>,
-    /// Its relays, by the names of the joined pools.
+    /// Reports of the keeper's relays, by name of the joined pools.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub joined: BTreeMap<String, JoinedReport>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<CheckReport>,
-    /// What its clock shows, if it has joined groups: it dates their writes.
+    /// The keeper's wall-clock time, if it has joined groups, whose writes it timestamps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Timestamp>,
 }
 
-/// What a keeper has found and saved of the writes that a switch has lost.
+/// The writes lost in a switch that a keeper has found and saved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptLoss {
     pub switch: Revision,
     pub count: LossCount,
-    /// On its host.
+    /// Path of the saved writes on the keeper's host.
     pub file: String,
 }
 
 impl KeeperReport {
-    /// A keeper that follows nothing yet.
+    /// Creates the report of a keeper that replicates no groups yet.
     pub fn new(address: Address) -> Self {
         Self {
             address,
@@ -248,7 +257,7 @@ impl KeeperReport {
     }
 }
 
-/// What is asked of the leader about keepers.
+/// A request to the leader about keepers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeeperRequest {
@@ -256,36 +265,40 @@ pub enum KeeperRequest {
     List,
 }
 
-/// A keeper as the leader knows it.
+/// A keeper's last report, as the leader lists it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeeperRow {
     #[serde(flatten)]
     pub report: KeeperReport,
-    /// For how long it has been silent, if that is too long.
+    /// Time since the last report, if the keeper counts as unreachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<Age>,
 }
 
-/// The keepers as the leader knows them.
+/// The leader's in-memory registry of keepers and their last reports.
 #[derive(Clone, Debug, Default)]
 pub struct Keepers {
     reports: BTreeMap<Address, (KeeperReport, Instant)>,
-    /// The groups whose replicas have to follow the primary itself, which counts them ([`Counting`]).
+    /// Groups whose replicas must replicate directly from the primary, so that it counts them for
+    /// `min-replicas-to-write` ([`Counting`]).
     counted: BTreeSet<GroupName>,
-    /// Replicas that only keepers know, and since when.
+    /// Replicas known only to keepers, with the time when each was first reported.
     strays: BTreeMap<Address, Instant>,
 }
 
 impl Keepers {
+    /// Stores a keeper's report.
     pub fn take(&mut self, report: KeeperReport, now: Instant) {
         self.reports.insert(report.address, (report, now));
     }
 
-    /// Sets the groups whose replicas have to follow the primary itself.
+    /// Sets the groups whose replicas must replicate directly from the primary, not through a
+    /// keeper.
     pub fn count(&mut self, groups: BTreeSet<GroupName>) {
         self.counted = groups;
     }
 
+    /// Returns the last report of each keeper, including recently unreachable ones.
     pub fn list(&self, now: Instant) -> Vec<KeeperRow> {
         let row = |(report, at): &(KeeperReport, Instant)| {
             let mut report = report.clone();
@@ -301,13 +314,13 @@ impl Keepers {
             .collect()
     }
 
-    /// Those that have reported lately.
+    /// Returns the last reports of the keepers that have reported within the timeout.
     pub fn present(&self, now: Instant) -> impl Iterator<Item = &KeeperReport> {
         let is_present = move |(_, at): &&(KeeperReport, Instant)| now.since(*at) < SILENT_MS;
         self.reports.values().filter(is_present).map(|(report, _)| report)
     }
 
-    /// The groups whose bridges should get their data another way than now: through another keeper, or none.
+    /// Returns the groups whose keeper should change, each with its new keeper or `None`.
     pub fn changes(&self, state: &State, now: Instant) -> BTreeMap<GroupId, Option<Address>> {
         let mut changes = BTreeMap::new();
         let Some(regions) = Regions::of(state) else {

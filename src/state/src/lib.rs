@@ -4,13 +4,14 @@
 //! Entry { command, at, by } -> apply -> State', Applied { outcome, events, touched }
 //! ```
 //!
-//! Pure and total: it cannot fail, does not read a clock (time comes in the entry and never goes back)
-//! and gives the same bytes on every node. A refused command is a value, and so is a broken invariant.
-//! This crate must not touch the log or the disk, or decide what to do next.
+//! Applying an entry is deterministic and cannot fail: it reads no clock (time comes with the entry
+//! and never goes backwards) and produces the same bytes on every node. A rejected command or a
+//! violated invariant is returned as a value. This crate must not touch the log or the disk, or
+//! decide what to do next.
 //!
-//! The modules hold what is derived from the state or reported beside it: [`sentinel`] (the exact bytes of
-//! Sentinel's replies and events), [`backup`], [`scripts`], and the registries of [`proxies`], [`keepers`] and
-//! [`foreign_sentinels`]. They are pure as well.
+//! The public modules cover data that is derived from the state or reported alongside it:
+//! [`sentinel`] (the exact bytes of Sentinel's replies and events), [`backup`], [`scripts`], and
+//! the registries of [`proxies`], [`keepers`] and [`foreign_sentinels`]. They are pure too.
 #![warn(clippy::float_arithmetic)] // rounding may differ between machines
 
 pub mod backup;

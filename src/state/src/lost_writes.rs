@@ -1,4 +1,4 @@
-//! What an instance had alone when it was made a replica.
+//! Records lost writes: those that only one instance had when it was made a replica.
 
 use std::sync::Arc;
 

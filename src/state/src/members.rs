@@ -1,7 +1,7 @@
-//! Instances that join and leave groups by plan.
+//! Applies planned membership changes: instances that join and leave groups.
 //!
-//! What does not live here: what speaks against an instance, and the next step (`cfgserver_leader::planned_work`). Only what must hold whatever
-//! happened since a step was planned is checked again here.
+//! Preflight checks and the choice of the next step are in `cfgserver_leader::planned_work`. This
+//! module rechecks only what must hold regardless of changes since the step was planned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,76 +16,77 @@ use crate::apply::{Change, replica_of};
 use crate::splits::SPLITS_LEVEL;
 use crate::{NAMES_LEVEL, Rejection, halves, hosts, splits};
 
-/// A group that has so many instances keeps so many.
+/// A group with at least this many instances may not shrink below it.
 const COPIES_MIN: usize = 2;
 
-/// The instances that a group is to have, as the difference to those that it has.
+/// The desired instances of a group, as the difference from its current members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewMembers {
     /// Version of the membership that this was planned on; 0 if there was none.
     pub on: Revision,
-    /// All instances that are to join.
+    /// All instances that should join.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub joining: BTreeMap<Address, Joining>,
-    /// All members that are to leave.
+    /// All members that should leave.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub leaving: BTreeSet<Address>,
-    /// Host names by which instances were given.
+    /// The host names that the operator used for instances.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts: BTreeMap<Address, HostName>,
 }
 
-/// A change of the instances of a group by plan. `on` is the version of the membership that a step was planned on.
+/// A planned change of a group's instances. `on` is the membership version that the step was
+/// planned on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MembersChange {
-    /// `CFG REPLICA ADD` and `REMOVE`: from now on the group is to have these instances.
+    /// `CFG REPLICA ADD` and `REMOVE`: sets the group's desired instances.
     Want(NewMembers),
-    /// An instance that joins runs as another process, which was checked like the first one.
+    /// A joining instance has restarted, and the new process passed the same checks as the first.
     Restarted {
-        /// Version planned on.
+        /// Membership version that this was planned on.
         on: Revision,
         address: Address,
         run_id: RunId,
     },
-    /// An instance is in sync: it becomes a member.
+    /// A joining instance is in sync, and becomes a member.
     Joined {
-        /// Version planned on.
+        /// Membership version that this was planned on.
         on: Revision,
         address: Address,
-        /// What is known of it.
+        /// The record of the new member.
         member: Box<Member>,
     },
-    /// The others are in sync: a replica leaves.
+    /// A replica leaves the group, now that the remaining ones are in sync.
     Left {
-        /// Version planned on.
+        /// Membership version that this was planned on.
         on: Revision,
         address: Address,
     },
-    /// No further step until an operator resumes the group.
+    /// Pauses the group's membership changes until an operator resumes them.
     Hold {
-        /// Version planned on.
+        /// Membership version that this was planned on.
         on: Revision,
         why: Arc<str>,
-        /// Instances that have begun to copy the group.
+        /// Joining instances that have already started replicating from the group.
         copying: BTreeSet<Address>,
     },
     /// `CFG CHANGES RESUME group`
     Resume,
-    /// `CFG CHANGES CANCEL group`: the present members are the wanted ones.
+    /// `CFG CHANGES CANCEL group`: makes the current members the desired ones.
     Cancel,
-    /// `CFG REPLICA FORGET`: the instance that has left may be used for anything.
+    /// `CFG REPLICA FORGET`: releases a former member for any other use.
     Forget { address: Address },
-    /// `SENTINEL FAILOVER ... ALLOW-OLD-DATA`: the former primary of a group that was split is promoted again.
+    /// `SENTINEL FAILOVER ... ALLOW-OLD-DATA`: promotes the pre-split primary of a group again.
     TakeBack {
         address: Address,
-        /// What is known of it.
+        /// The member record for the former primary.
         member: Box<Member>,
     },
 }
 
 impl MembersChange {
-    /// The level that every node needs to understand it.
+    /// Returns the feature level that this change requires.
     pub(super) fn level(&self) -> u32 {
         match self {
             Self::TakeBack { .. } => halves::HALVES_LEVEL,
@@ -180,7 +181,7 @@ pub(super) fn apply(change: &mut Change<'_>, id: GroupId, wanted: &MembersChange
     Ok(())
 }
 
-/// A failover goes first.
+/// Whether a failover is open, which takes precedence over membership changes.
 fn is_failing_over(group: &Group) -> bool {
     group.failover.is_some() && !defects::is_on(Mutation::JoinsInAFailover)
 }
@@ -237,7 +238,8 @@ pub(super) fn want(change: &mut Change<'_>, group: &Group, new: &NewMembers) -> 
     Ok(())
 }
 
-/// Instances that are not to join any more. One that copies the group already must not be discovered as a replica.
+/// Records cancelled joins as former members, so that an instance that is already replicating is
+/// not discovered as a replica.
 fn drop_joining(change: &Change<'_>, membership: &mut Membership, dropped: BTreeMap<Address, Joining>) {
     for (address, joining) in dropped {
         let former = FormerMember {
@@ -250,7 +252,8 @@ fn drop_joining(change: &Change<'_>, membership: &mut Membership, dropped: BTree
     }
 }
 
-/// Takes a replica out of its group, if the rest has a copy in sync besides the primary.
+/// Removes a replica from its group, provided that a synced replica remains or the group should
+/// have only one instance.
 fn leave(
     change: &mut Change<'_>,
     group: &Group,

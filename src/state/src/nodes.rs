@@ -1,4 +1,4 @@
-//! The nodes of the cluster: their founding, their level, and what they announce.
+//! Applies cluster-wide changes: bootstrap, node membership, feature level and announced addresses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ fn node_of(group: &Group, node: &Node) -> InstanceRef {
     }
 }
 
-/// The announced address of each node.
+/// Returns the announced address of each node.
 fn told(change: &Change<'_>) -> BTreeMap<NodeId, (String, String)> {
     let header = change.state.header();
     let places = header.nodes.iter();
@@ -69,7 +69,7 @@ fn tell_moved(change: &mut Change<'_>, before: &BTreeMap<NodeId, (String, String
     }
 }
 
-/// All or nothing; only a node of the cluster announces anything.
+/// Applies cluster-wide settings atomically. Rejects announce settings for unknown nodes.
 pub(super) fn share(change: &mut Change<'_>, settings: &[SharedSetting]) -> Result<(), Rejection> {
     let mut shared = change.state.header().shared.clone();
     for setting in settings {
@@ -91,7 +91,7 @@ pub(super) fn share(change: &mut Change<'_>, settings: &[SharedSetting]) -> Resu
     Ok(())
 }
 
-/// No node shows the level, so that the revision stays.
+/// Raises the feature level. Does not create a revision, because no node shows the level.
 pub(super) fn raise(change: &mut Change<'_>, level: u32) {
     let header = change.state.header_mut();
     header.level = header.level.max(level);

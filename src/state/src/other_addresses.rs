@@ -1,4 +1,4 @@
-//! Processes that answer at several addresses: each is one member.
+//! Merges the addresses of a process that is reachable at several of them into one member.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,8 @@ use crate::Rejection;
 use crate::apply::{Change, replica_of};
 use crate::failover::switch;
 
-/// Counts the process that answers at `address` and at `others` as the member at `address`. Addresses that this member had
-/// before and that are in neither are forgotten.
+/// Records the process at `address` and `others` as the single member at `address`. Its previous
+/// addresses that are in neither are forgotten.
 pub(super) fn count_once(
     mut group: Group,
     change: &mut Change<'_>,
@@ -57,7 +57,7 @@ pub(super) fn count_once(
     Ok(())
 }
 
-/// Whether an open failover knows one of these addresses as that of an instance of its own.
+/// Whether an open failover involves an instance at one of these addresses.
 fn is_in_failover(group: &Group, addresses: &BTreeSet<Address>) -> bool {
     let Some(Failover {
         candidate,
@@ -75,7 +75,7 @@ fn is_in_failover(group: &Group, addresses: &BTreeSet<Address>) -> bool {
     }
 }
 
-/// A member that is to leave still is, at its new address.
+/// Carries a member's pending removal over to its new address.
 fn keep_leaving(change: &mut Change<'_>, id: GroupId, address: Address, others: &BTreeSet<Address>) {
     let known = change.state.membership(id).cloned();
     if let Some(known) = known.filter(|known| !known.leaving.is_disjoint(others)) {

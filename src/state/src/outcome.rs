@@ -9,33 +9,33 @@ use cfgserver_model::pools::PoolName;
 use cfgserver_model::{Address, Event, GroupId, GroupName, RedisCluster, RedisClusterName, Revision};
 use serde::{Deserialize, Serialize};
 
-/// What `apply` did.
+/// The result of applying one log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
     /// The result for the proposer.
     pub outcome: Outcome,
     /// The events for subscribers, in order.
     pub events: Vec<Event>,
-    /// What must be written.
+    /// The records that must be persisted.
     pub touched: Touched,
 }
 
-/// The result of a command, for its proposer.
+/// The result of a command, returned to its proposer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// Done, or already so.
+    /// The command was applied, or was already in effect.
     Done {
-        /// Revision of the state after it.
+        /// The state's revision after the command.
         revision: Revision,
     },
-    /// RESET: how many groups. DELUSER: how many users.
+    /// Number of groups reset by `SENTINEL RESET`, or of users deleted by `ACL DELUSER`.
     Count(u64),
     /// Refused; nothing changed.
     Rejected(Rejection),
 }
 
-/// Why a command was refused. Nothing changed.
+/// The reason why a command was rejected. The state is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Rejection {
@@ -48,7 +48,7 @@ pub enum Rejection {
     /// MONITOR of an address that another group has.
     #[error("address already belongs to group '{0}'")]
     AddressTaken(GroupName),
-    /// An instance of a new group joins another one by plan, or has left it.
+    /// An instance of a new group is joining another group, or is recorded as having left it.
     #[error(
         "an instance joins or has left group '{0}' by plan: CFG CHANGES shows it, CFG REPLICA FORGET gives it free"
     )]
@@ -56,7 +56,7 @@ pub enum Rejection {
     /// An instance of a new group is a node of a Redis Cluster.
     #[error("{0} {why}", why = RedisCluster::NO_GROUP)]
     ClusterNode(Address),
-    /// The group changed since the command was planned.
+    /// The group or other record has changed since the command was planned.
     #[error("the group moved on")]
     Moved,
     #[error("failover already in progress")]
@@ -81,17 +81,17 @@ pub enum Rejection {
     Broken(Arc<str>),
 }
 
-/// Which records changed.
+/// The keys of the records that were changed and must be persisted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Touched {
     pub groups: BTreeSet<GroupId>,
     pub users: BTreeSet<UserName>,
     pub pools: BTreeSet<PoolName>,
-    /// Groups of which `apply` set something.
+    /// Groups whose record of the last `apply` changed.
     pub applied: BTreeSet<GroupId>,
     /// Hosts whose drain was written or removed.
     pub drains: BTreeSet<IpAddr>,
-    /// Groups whose instances join or leave by plan.
+    /// Groups whose record of joining and leaving instances changed.
     pub memberships: BTreeSet<GroupId>,
     pub redis_clusters: BTreeSet<RedisClusterName>,
     /// Records of the history that were written or removed.
@@ -100,7 +100,7 @@ pub struct Touched {
 }
 
 impl Touched {
-    /// Adds what a later entry changed.
+    /// Adds the records changed by a later entry.
     pub fn merge(&mut self, later: Self) {
         // Taken apart: a new kind of record does not compile until it is merged.
         let Self {

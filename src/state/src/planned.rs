@@ -1,7 +1,8 @@
-//! Planned work: whether it goes on, and hosts that are drained.
+//! Applies changes of planned work: pausing and resuming it, host drains, and primary placement
+//! goals.
 //!
-//! What does not live here: what speaks against a drain, and its next step (`cfgserver_leader::planned_work`). Only what two requests at the same
-//! time could break is checked again here.
+//! Preflight checks and the next step of a drain are in `cfgserver_leader::planned_work`. This
+//! module rechecks only what concurrent requests could violate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,15 +21,17 @@ use crate::apply::Change;
 use crate::fleet::REGIONS_LEVEL;
 use crate::{MembersChange, Regions, Rejection, SplitChange, members, splits};
 
-/// From this level on groups have wishes.
+/// Feature level from which groups have placement goals for their primary.
 const WISHES: u32 = 4;
 
+/// A change to the replicated record of planned work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PlannedWorkChange {
     /// `CFG CHANGES PAUSE` and `RESUME`
     Switch(PlannedWork),
-    /// Hosts are drained from now on, all or none. Of a host that is drained already, what is said here counts from now on.
+    /// Starts draining hosts, all or none. For a host that is already drained, these parameters
+    /// replace the old ones.
     Drain(Box<NewDrain>),
     /// No primary is left on the host: it may be rebooted.
     HostReady {
@@ -36,44 +39,44 @@ pub enum PlannedWorkChange {
         /// Version of the drain that this was planned on.
         on: Revision,
     },
-    /// The host is back, or an operator says so: it gets its primaries back.
+    /// Ends a drain because the host is back or an operator says so. Its primaries are moved back.
     EndDrain {
         host: IpAddr,
         /// Version of the drain that this was planned on; `None` for an operator.
         on: Option<Revision>,
     },
-    /// These primaries stay where they are now.
+    /// Leaves these primaries where they are, instead of moving them back after a drain.
     KeepPrimaries {
-        /// The host that does not get them back.
+        /// The formerly drained host.
         host: IpAddr,
-        /// The groups, and why.
+        /// The groups, each with the reason.
         groups: BTreeMap<GroupId, Arc<str>>,
     },
     /// Instances join or leave a group.
     Members { group: GroupId, change: MembersChange },
-    /// Where primaries are to be; `None` for one that stays.
+    /// Sets the placement goal of each group's primary; `None` clears it.
     Wish {
         groups: BTreeMap<GroupId, Option<PrimaryWish>>,
     },
-    /// The same for groups and for shards of Redis Clusters.
+    /// Sets placement goals for both groups and Redis Cluster shards.
     WishWithShards {
         groups: BTreeMap<GroupId, Option<PrimaryWish>>,
         shards: ShardWishes,
     },
-    /// A region is lost, and another one takes its groups over.
+    /// Declares a region lost, so that another region takes over its groups.
     TakeOver {
         lost: String,
-        /// Which one, and until when.
+        /// The region that takes over, and until when.
         takeover: Takeover,
     },
-    /// Servers of a pool get a group of their own.
+    /// Advances a split, which moves some servers of a pool to a new group.
     Split {
         pool: PoolName,
         /// The name of the new group.
         group: GroupName,
         change: SplitChange,
     },
-    /// Nothing is left to do for the host; or an operator wants nothing more to be done.
+    /// Removes a drain's record, because it is complete or an operator abandons it.
     ForgetDrain {
         host: IpAddr,
         /// Version of the drain that this was planned on; `None` for an operator.
@@ -82,7 +85,7 @@ pub enum PlannedWorkChange {
 }
 
 impl PlannedWorkChange {
-    /// The level that every node needs to understand it.
+    /// Returns the feature level that this change requires.
     pub(super) fn level(&self) -> u32 {
         match self {
             Self::Wish { .. } => WISHES,
@@ -99,7 +102,8 @@ impl PlannedWorkChange {
         }
     }
 
-    /// The wishes of a balance, in the form that most versions know.
+    /// Builds the change that sets a rebalance's placement goals, using the variant with the lowest
+    /// feature level.
     pub fn wishes(groups: BTreeMap<GroupId, Option<PrimaryWish>>, shards: ShardWishes) -> Self {
         match shards.is_empty() {
             true => Self::Wish { groups },
@@ -107,7 +111,7 @@ impl PlannedWorkChange {
         }
     }
 
-    /// The group whose planned work an operator resumes.
+    /// Returns the group whose planned work this change resumes, if any.
     pub fn resumed_group(&self) -> Option<GroupId> {
         match self {
             Self::Members {
@@ -119,11 +123,11 @@ impl PlannedWorkChange {
     }
 }
 
-/// A drain that begins.
+/// The parameters for starting a drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewDrain {
     pub hosts: BTreeSet<IpAddr>,
-    /// When they are expected back.
+    /// When the hosts are expected back.
     pub until: Timestamp,
     pub reason: Arc<str>,
     /// See [`Drain::partly`].
@@ -135,8 +139,9 @@ pub struct NewDrain {
     /// See [`Drain::ignored_proxies`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub ignored_proxies: BTreeSet<String>,
-    /// For each group with an instance on the hosts, the instances elsewhere that have its data. One of them must still be
-    /// there when this is applied: another drain may have begun since.
+    /// For each group with an instance on the hosts, the instances elsewhere that have its data.
+    /// One must still be available when this is applied, because another drain may have started
+    /// since.
     pub copies: BTreeMap<GroupId, BTreeSet<Address>>,
 }
 
@@ -229,7 +234,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &PlannedWorkChange) -> Resu
     Ok(())
 }
 
-/// Takes over the wishes that are still possible, unless none is.
+/// Stores the placement goals that are still achievable. Rejects the change if none is.
 fn wish(change: &mut Change<'_>, groups: &BTreeMap<GroupId, Option<PrimaryWish>>) -> Result<(), Rejection> {
     let is_possible = |group: &Group, to: Address| group.primary != to && group.members.contains_key(&to);
     let known = groups
@@ -314,7 +319,7 @@ fn begin(change: &mut Change<'_>, new: &NewDrain) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// The primary of a group has moved: which drained hosts are to get it back.
+/// Updates which drained hosts should get a group's primary back, after that primary has moved.
 pub(super) fn primary_moved(change: &mut Change<'_>, id: GroupId, from: Address, to: Address, automatic: bool) {
     let taken = |(host, drain): (&IpAddr, &Arc<Drain>)| Some((*host, drain.is_in_force(), *drain.primaries.get(&id)?));
     let taken: Vec<(IpAddr, bool, TakenPrimary)> = change.state.drains().filter_map(taken).collect();

@@ -1,14 +1,15 @@
-//! Which proxies there are, and which version of each pool they run.
+//! Tracks the known proxies, and the version of each pool that they run.
 //!
 //! ```text
-//! agents report, old proxies are connected -> KnownProxies of each node -> Registry of the leader -> CFG PROXIES
-//!                                             an agent wants to restart -> Registry -> go, or wait
+//! agents report, Sentinel-aware proxies connect -> KnownProxies of each node -> the leader's registry -> CFG PROXIES
+//!                                                  an agent wants to restart -> the leader's registry -> go, or wait
 //! ```
 //!
-//! None of it is in the log: after a change of leadership the nodes send again what they know, and each knows the proxies whose
-//! agents are silent. A node remembers them when it restarts: a proxy whose agent is silent runs on, and if the cluster forgot
-//! it, a former primary that it still writes to could become the primary of other keys. What does not live here: the agent,
-//! and how nodes send and save anything.
+//! None of this is in the Raft log. After a leader change the nodes resend what they know, and
+//! every node knows the proxies whose agents are unreachable. Nodes also remember these across
+//! restarts: such a proxy keeps running, and if the cluster forgot it, a former primary that it
+//! still writes to could become the primary of other keys. The agent, messaging and storage are in
+//! other crates.
 
 mod known;
 mod registry;
@@ -27,8 +28,8 @@ pub use report::{
 };
 pub use ring_id::{ring_id, ring_id_of_document};
 
-/// An agent reports every minute. One that has been silent for so long needs attention: its proxy runs on with the addresses
-/// that it has, and follows no primary that moves.
+/// An agent counts as unreachable after this long without a report (they report every minute). Its
+/// proxy keeps running with its current addresses, and misses any switch.
 pub const SILENT_MS: Age = 120_000;
-/// An agent that was silent for so long is forgotten.
+/// An agent that has not reported for this long is forgotten.
 const FORGOTTEN_MS: Age = DAY_MS;

@@ -1,4 +1,4 @@
-//! Which replicas may serve reads of pools.
+//! Records which replicas may serve the reads of pools.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,8 @@ use cfgserver_model::{Address, GroupName, ReadOverride};
 use crate::apply::Change;
 use crate::{AppliedFile, Rejection};
 
-/// Takes over what the leader has found. Pools and replicas that went meanwhile are left out.
+/// Stores the read replicas that the leader has chosen. Skips pools and replicas that were removed
+/// meanwhile.
 pub(super) fn set(change: &mut Change<'_>, pools: &BTreeMap<PoolName, BTreeMap<GroupName, BTreeSet<Address>>>) {
     for (name, groups) in pools {
         let known = change.state.pool(name.as_str());
@@ -31,7 +32,8 @@ pub(super) fn set(change: &mut Change<'_>, pools: &BTreeMap<PoolName, BTreeMap<G
     }
 }
 
-/// Gives the documents of pools a new version if the regions that they name are no longer those of the file `before`.
+/// Gives the pools' read replica lists a new version if the regions differ from those of the file
+/// `before`.
 pub(super) fn locate(change: &mut Change<'_>, before: Option<&AppliedFile>) {
     let places = |file: &AppliedFile| (!file.regions.is_empty()).then(|| (file.zones.clone(), file.regions.clone()));
     let after = change.state.header().fleet.as_deref();
@@ -51,7 +53,7 @@ pub(super) fn locate(change: &mut Change<'_>, before: Option<&AppliedFile>) {
     }
 }
 
-/// What an operator decides about one replica.
+/// Sets or clears an operator's override of whether one replica serves reads.
 pub(super) fn override_reads(
     change: &mut Change<'_>,
     name: &GroupName,

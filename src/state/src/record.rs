@@ -1,4 +1,4 @@
-//! The records of the state as they are stored: their keys, and their values as MessagePack.
+//! The storage format of the state: record keys, and values encoded as MessagePack.
 
 use std::net::IpAddr;
 
@@ -8,10 +8,10 @@ use cfgserver_model::{GroupId, RedisClusterName, Revision};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-/// Values within values: what is replicated has a handful of levels.
+/// Maximum nesting depth when decoding. Replicated values have only a few levels.
 const DEPTH_MAX: usize = 64;
 
-/// One record of the state as it is stored: a key and its value; `None` deletes.
+/// One stored key-value record of the state. A value of `None` deletes the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub key: Vec<u8>,
@@ -19,7 +19,7 @@ pub struct Record {
     pub value: Option<Vec<u8>>,
 }
 
-/// Which record of the state: its key on disk.
+/// Identifies a record of the state, and defines its key on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RecordKey {
     /// `h`
@@ -86,13 +86,13 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// Why records are not a state.
+/// The reason why stored records do not form a valid state.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
     /// A key of an unknown shape.
     #[error("unknown state record key {0:?}")]
     Key(Vec<u8>),
-    /// Records that do not go together.
+    /// The records are inconsistent with each other.
     #[error("state records contradict each other: {0}")]
     Contradiction(String),
     /// A value that does not decode.
@@ -116,7 +116,7 @@ pub(super) fn decode<T: for<'de> Deserialize<'de>>(key: &[u8], value: &[u8]) -> 
     })
 }
 
-/// A value from MessagePack that holds nothing else; the error is for people.
+/// Decodes one MessagePack value, and rejects trailing data. The error is a human-readable message.
 pub fn read_whole<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, String> {
     let mut reader = rmp_serde::Deserializer::from_read_ref(bytes);
     reader.set_max_depth(DEPTH_MAX);

@@ -1,6 +1,5 @@
-//! Changes of the record of a Redis Cluster.
-//!
-//! What does not live here: which change comes next (`cfgserver_redis_cluster`).
+//! Applies changes to the replicated record of a Redis Cluster. The next change is chosen in
+//! `cfgserver_redis_cluster`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,44 +13,47 @@ use serde::{Deserialize, Serialize};
 use super::apply::Change;
 use super::outcome::Rejection;
 
-/// From this level on all nodes keep Redis Clusters.
+/// Feature level from which all nodes store Redis Clusters.
 pub const REDIS_CLUSTERS_LEVEL: u32 = 5;
 
-/// Where the primaries of shards are to be; `None` for one that stays.
+/// Placement goals for shard primaries, by Redis Cluster and shard. `None` clears a goal.
 pub type ShardWishes = BTreeMap<RedisClusterName, BTreeMap<ShardNumber, Option<ShardWish>>>;
 
+/// A change to the replicated record of one Redis Cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RedisClusterChange {
-    /// Nodes have come, gone or moved, or have other roles.
+    /// Nodes were added, removed or moved, or changed roles.
     Nodes {
-        /// Version planned on.
+        /// Version of the Redis Cluster record that this was planned on.
         on: Revision,
         nodes: KnownNodes,
     },
-    /// Work begins, goes on or ends.
+    /// Starts, advances or ends work on the Redis Cluster.
     Work {
-        /// Version planned on.
+        /// Version of the Redis Cluster record that this was planned on.
         on: Revision,
         work: Box<ClusterWork>,
     },
-    /// `CFG CHANGES RESUME`: the next move need not wait, and work on slots that has ended early begins again.
+    /// `CFG CHANGES RESUME`: clears the backoff before the next move, and restarts halted slot
+    /// work.
     Resume,
-    /// `CFG CHANGES CANCEL`: work ends, and that which has ended early is not shown any more.
+    /// `CFG CHANGES CANCEL`: cancels current work, and clears the record of halted work.
     Cancel,
 }
 
-/// What an `apply` makes of a Redis Cluster.
+/// The change that `apply` makes to one Redis Cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppliedRedisCluster {
     /// The revision of the last `apply` that changed it; 0 if there is none of this name.
     pub on: Revision,
-    /// `None` removes it. Its nodes go on.
+    /// The new configuration. `None` removes the record; the Redis nodes keep running.
     pub config: Option<RedisClusterConfig>,
-    /// The nodes that its seeds lead to, if it is new.
+    /// For a new Redis Cluster, the nodes discovered through its seeds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<KnownNodes>,
-    /// The work that gives it the shape of the file, with spares beside those of the file.
+    /// The slot work that brings the Redis Cluster to the file's shape, with spares in addition to
+    /// those in the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begins: Option<(SlotGoal, BTreeSet<Address>)>,
 }
@@ -138,7 +140,7 @@ pub(super) fn configure(
     Ok(())
 }
 
-/// Takes the wishes of a balance over.
+/// Stores the placement goals of a rebalance.
 pub(super) fn wish(change: &mut Change<'_>, wishes: &ShardWishes) {
     for (name, shards) in wishes {
         let Some(known) = change.state.redis_cluster(name.as_str()) else {
@@ -155,7 +157,7 @@ pub(super) fn wish(change: &mut Change<'_>, wishes: &ShardWishes) {
     }
 }
 
-/// The primaries that a drain took from a host stay where they are.
+/// Forgets the shard primaries that a drain moved off `host`, so that they are not moved back.
 pub(super) fn forget_drain(change: &mut Change<'_>, host: IpAddr) {
     let clusters: Vec<_> = change.state.redis_clusters_on(host).cloned().collect();
     for known in clusters.iter().filter(|known| known.taken_from(host).next().is_some()) {
@@ -167,7 +169,7 @@ pub(super) fn forget_drain(change: &mut Change<'_>, host: IpAddr) {
     }
 }
 
-/// Whether each shard with a node on one of `hosts` has one on a host that is not away.
+/// Whether each shard with a node on one of `hosts` also has a node on an available host.
 pub(super) fn keeps_copies(
     change: &Change<'_>,
     hosts: impl Fn(IpAddr) -> bool,
@@ -183,7 +185,7 @@ pub(super) fn keeps_copies(
 }
 
 impl Change<'_> {
-    /// Puts a Redis Cluster back under a new version.
+    /// Stores a Redis Cluster under a new version.
     fn put_redis_cluster(&mut self, mut cluster: RedisCluster) {
         cluster.version = self.revision;
         self.mark_redis_cluster(&cluster.name);

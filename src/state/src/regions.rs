@@ -1,4 +1,4 @@
-//! The regions of the fleet file: names for zones.
+//! Regions, which the fleet file defines as named sets of zones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,7 +8,8 @@ use cfgserver_model::pools::RegionNetworks;
 
 use crate::{State, Zones};
 
-/// The regions that the last `apply` set. A zone that is in none is one by itself.
+/// Maps addresses to the regions of the last applied fleet file. A zone in no region is its own
+/// region.
 #[derive(Clone, Copy)]
 pub struct Regions<'a> {
     zones: Zones<'a>,
@@ -16,14 +17,15 @@ pub struct Regions<'a> {
 }
 
 impl<'a> Regions<'a> {
-    /// `None` if the fleet has no regions.
+    /// Returns the fleet's regions, or `None` if it defines none.
     pub fn of(state: &'a State) -> Option<Self> {
         let regions = &state.header().fleet.as_ref()?.regions;
         let zones = Zones::of(state);
         (!regions.is_empty()).then_some(Self { zones, regions })
     }
 
-    /// The regions of a fleet, if `wanted` is one of them.
+    /// Returns the fleet's regions if `wanted` is one of them, and otherwise an error message for
+    /// the operator.
     pub fn with(state: &'a State, wanted: &str) -> Result<Self, String> {
         let Some(regions) = Self::of(state) else {
             return Err("the fleet has no regions: name them in the fleet file, under [regions]".to_owned());
@@ -36,22 +38,22 @@ impl<'a> Regions<'a> {
         Err(format!("there is no region {wanted}, but {}", names.join(", ")))
     }
 
-    /// The names of all regions, also of zones that are one by themselves. A name can come twice.
+    /// Returns the region name of each zone, so names may repeat.
     pub fn names(self) -> impl Iterator<Item = &'a str> {
         self.zones.names().map(move |zone| self.of_zone(zone))
     }
 
-    /// The region of an address; empty if that is in no zone.
+    /// Returns the region of an IP address; empty if it is in no zone.
     pub fn of_ip(self, ip: IpAddr) -> &'a str {
         self.of_zone(self.zones.of_ip(ip))
     }
 
-    /// The region of a node; empty if its address is a host name, or in no zone.
+    /// Returns the region of a node's host; empty if that is a host name, or in no zone.
     pub fn of_host(self, host: &str) -> &'a str {
         self.of_zone(self.zones.of_host(host))
     }
 
-    /// The networks of each zone, in the order in which an address is looked up.
+    /// Returns the networks and region of each zone, in lookup order.
     pub fn networks(self) -> impl Iterator<Item = RegionNetworks> {
         self.zones.networks().map(move |(zone, networks)| RegionNetworks {
             region: self.of_zone(zone).to_owned(),
@@ -67,7 +69,7 @@ impl<'a> Regions<'a> {
 }
 
 impl State {
-    /// The homes of the pools that use a group. `plan` refuses different ones.
+    /// Returns the home regions of the pools that use a group. `plan` rejects conflicting ones.
     pub fn homes_of(&self, group: &GroupName) -> impl Iterator<Item = &str> + use<'_> {
         let pools = self.pools_of(group).iter().filter_map(|pool| self.pool(pool.as_str()));
         pools
@@ -75,7 +77,7 @@ impl State {
             .filter(|home| !home.is_empty())
     }
 
-    /// The region in which the primary of a group belongs.
+    /// Returns the home region of a group, where its primary should run.
     pub fn home_of(&self, group: &GroupName) -> Option<&str> {
         self.homes_of(group).next()
     }

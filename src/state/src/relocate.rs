@@ -12,20 +12,21 @@ use crate::apply::{Change, replica_of};
 use crate::failover::switch;
 use crate::{Rejection, State};
 
-/// From this level on, addresses pass from one member to another.
+/// Feature level from which an address can pass from one member to another.
 pub const NAMES_LEVEL: u32 = 6;
 
-/// The members of one group that leave their addresses.
+/// The address changes of one group's members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relocation {
     pub group: GroupId,
-    /// Version planned on.
+    /// Group version that this was planned on.
     pub on: Revision,
-    /// The new address for each old one; `None` if the old one is only given up. A replica without a host name is then forgotten.
+    /// The new address for each old one. `None` only releases the old address; a replica without a
+    /// host name is then forgotten.
     pub moves: BTreeMap<Address, Option<Address>>,
 }
 
-/// The address of each moved member after the entry; `None` for a member that is forgotten.
+/// Maps each moved member to its new address, or to `None` if the member is forgotten.
 struct Places(BTreeMap<Address, Option<Address>>);
 
 impl Places {
@@ -70,7 +71,8 @@ pub(super) fn apply(change: &mut Change<'_>, relocations: &[Relocation]) -> Resu
 }
 
 impl State {
-    /// The group that lists this address only as a quarantined replica, and so yields it to a MONITOR.
+    /// Returns the group that has this address only as a quarantined replica, and so releases it to
+    /// a `MONITOR`.
     pub fn quarantined_at(&self, address: Address) -> Option<&Group> {
         let group = self.group_at(address).filter(|_| self.header().level >= NAMES_LEVEL)?;
         let is_quarantined = group.members.get(&address)?.quarantine.is_some();
@@ -78,7 +80,7 @@ impl State {
     }
 }
 
-/// Frees an address for the primary of a new group, if it is only that of a quarantined replica.
+/// Releases an address for the primary of a new group, if only a quarantined replica has it.
 pub(super) fn release_quarantined(change: &mut Change<'_>, address: Address) -> Result<(), Rejection> {
     let Some(group) = change.state.quarantined_at(address).cloned() else {
         return Ok(());
@@ -88,7 +90,7 @@ pub(super) fn release_quarantined(change: &mut Change<'_>, address: Address) -> 
     Ok(())
 }
 
-/// An instance that has left a group by plan yields its address. One that is joining does not.
+/// Releases the address of an instance that has left a group. Fails for a joining instance.
 fn forget_former_member(change: &mut Change<'_>, address: Address) -> Result<(), Rejection> {
     let Some(id) = change.state.outsider(address) else {
         return Ok(());
@@ -169,7 +171,7 @@ fn move_members(change: &mut Change<'_>, mut group: Group, places: &Places) {
     change.put(group);
 }
 
-/// Instances that the fleet file gives by name are still those of the last `apply` at their new addresses.
+/// Updates the last `apply`'s record of instances given by host name to their new addresses.
 fn move_in_applied(change: &mut Change<'_>, id: GroupId, places: &Places) {
     let Some(before) = change.state.applied(id).cloned() else {
         return;
@@ -188,7 +190,8 @@ fn move_in_applied(change: &mut Change<'_>, id: GroupId, places: &Places) {
     }
 }
 
-/// An open failover continues under the new epoch, as it would under a new leader (*the log is enough*).
+/// Starts a new epoch. An open failover continues in it, as it would under a new leader (*the log
+/// is enough*).
 fn next_epoch(change: &mut Change<'_>, group: &mut Group) {
     group.epoch += 1;
     if let Some(failover) = &mut group.failover {
@@ -197,7 +200,8 @@ fn next_epoch(change: &mut Change<'_>, group: &mut Group) {
     change.tell(group.id, EventKind::NewEpoch(group.epoch));
 }
 
-/// The run ids stay, so the stages treat another process at the new address as a restart.
+/// Updates the addresses in an open failover. Run ids are kept, so a different process at the new
+/// address is treated as a restart.
 fn move_in_failover(failover: &mut Failover, places: &Places) {
     let twin = failover.twin.iter_mut().map(|twin| &mut twin.address);
     for address in twin.chain([&mut failover.candidate, &mut failover.old_primary]) {

@@ -29,10 +29,12 @@ use crate::{
     AppliedFile, AppliedGroup, Forgotten, History, Record, RecordError, Rollout, SharedSettings, Touched, check,
 };
 
-/// Counters beyond this were not counted. Below it no entry can bring one to its end.
+/// Upper bound for stored counters. A higher value cannot come from counting, and a lower one
+/// cannot overflow.
 const COUNT_MAX: u64 = 1 << 62;
 
-/// Everything that the cluster has agreed on. Cloning costs a few pointers.
+/// The replicated state: everything that the cluster has committed through Raft. Cloning copies
+/// only a few pointers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     header: Header,
@@ -40,17 +42,17 @@ pub struct State {
     // One pointer: a connection sees at once whether any user has changed.
     users: Arc<Users>,
     pools: OrdMap<PoolName, Arc<Pool>>,
-    /// What the last `apply` set of groups.
+    /// Each group's definition in the last applied fleet file.
     applied: OrdMap<GroupId, Arc<AppliedGroup>>,
     /// Hosts that are drained.
     drains: OrdMap<IpAddr, Arc<Drain>>,
-    /// Instances that join or have left groups by plan.
+    /// Per group, the instances that are joining, leaving or have left.
     memberships: OrdMap<GroupId, Arc<Membership>>,
     // An index, derived from `memberships`.
     outsiders: OrdMap<Address, GroupId>,
     redis_clusters: OrdMap<RedisClusterName, Arc<RedisCluster>>,
     history: History,
-    /// The last roll-out of Redis settings.
+    /// The latest rollout of Redis settings.
     rollout: Option<Arc<Rollout>>,
     // An index, derived from `pools`.
     pools_of: OrdMap<GroupName, Vec<PoolName>>,
@@ -66,50 +68,53 @@ pub struct State {
     splitting: OrdSet<PoolName>,
 }
 
-/// What is not a group: one record.
+/// The cluster-wide part of the replicated state, stored as one record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// The cluster, once it is formed.
+    /// The cluster id, once the cluster is bootstrapped.
     pub cluster: Option<ClusterId>,
-    /// Semantics that every node supports.
+    /// The feature level that every node supports.
     pub level: u32,
-    /// The level of the node that founded the cluster; 0 if that was a node of an earlier version.
+    /// Feature level of the node that bootstrapped the cluster; 0 if that version did not record
+    /// it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub founded: u32,
-    /// Counts changes.
+    /// Incremented by every entry that changes the state.
     pub revision: Revision,
-    /// The latest time of any entry.
+    /// Cluster time: the latest timestamp of any applied entry.
     pub now: Timestamp,
     pub next_group: u64,
     /// The nodes; those with role voter are the electorate.
     pub nodes: BTreeMap<NodeId, Node>,
-    /// Node ids that are used up.
+    /// Ids of removed nodes, which must not be reused.
     #[serde(default)]
     pub removed: BTreeSet<NodeId>,
-    /// Settings that are not of one group.
+    /// Cluster-wide settings.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shared: SharedSettings,
-    /// What the last `apply` set besides pools and groups.
+    /// The fleet-wide parts of the last applied fleet file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fleet: Option<Arc<AppliedFile>>,
-    /// Whether planned work goes on.
+    /// Whether planned work is running, paused or off.
     #[serde(default, skip_serializing_if = "is_default")]
     pub planned_work: PlannedWork,
-    /// Rises with each restore and recovery: the time of the last one, in milliseconds since 1970; 0 before the first.
+    /// Raised by each restore or recovery, to its Unix time in milliseconds; 0 before the first.
     #[serde(default, skip_serializing_if = "is_default")]
     pub generation: u64,
-    /// Whether the cluster gives orders, beside others that may act on the same instances.
+    /// Whether this cluster sends orders or only observes, because another cluster may manage the
+    /// same instances.
     #[serde(default, skip_serializing_if = "is_default")]
     pub standing: Standing,
-    /// What a restore has forgotten; `None` before the first one.
+    /// The revisions lost in the last restore; `None` if there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forgotten: Option<Forgotten>,
-    /// Regions that operators have given up.
+    /// Regions that operators have declared lost, each with the region that takes over.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub takeovers: BTreeMap<String, Takeover>,
     /// The revision of the last change of any user; 0 when there was none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub users_changed: Revision,
+    /// The joined (active-active) pools.
     #[serde(default, skip_serializing_if = "is_default")]
     pub joins: Arc<Joins>,
 }
@@ -119,7 +124,8 @@ impl State {
         &self.header
     }
 
-    /// The moment `now` as this state knows it: an entry that is proposed now is not older than the last one.
+    /// Returns `now` with its log time raised to the state's clock, so that a new entry is never
+    /// older than the last one.
     pub fn times(&self, now: Times) -> Times {
         Times {
             log: self.header.now.max(now.log),
@@ -127,7 +133,7 @@ impl State {
         }
     }
 
-    /// Counts changes.
+    /// Returns the state's revision, which every change increments.
     pub fn revision(&self) -> Revision {
         self.header.revision
     }
@@ -136,7 +142,7 @@ impl State {
         &self.header.nodes
     }
 
-    /// The nodes whose verdicts count.
+    /// Returns the voting nodes, whose verdicts count.
     pub fn electorate(&self) -> impl Iterator<Item = NodeId> + '_ {
         let voter = |node: &Node| node.role == cfgserver_model::NodeRole::Voter;
         self.header
@@ -151,8 +157,8 @@ impl State {
         self.groups.values()
     }
 
-    /// The groups that are not as they were in an earlier state; `None` for those that are gone. It costs what has changed,
-    /// not what there is.
+    /// Returns the groups that differ from an earlier state, with `None` for removed ones. The cost
+    /// is proportional to the changes, not to the number of groups.
     pub fn groups_changed_since<'a>(
         &'a self,
         before: &'a Self,
@@ -180,28 +186,29 @@ impl State {
         self.names.get(name).and_then(|id| self.groups.get(id))
     }
 
-    /// The groups whose primary got its address after `revision`, in that order.
+    /// Returns the groups whose primary address changed after `revision`, oldest change first.
     pub fn moved_since(&self, revision: Revision) -> impl Iterator<Item = &Arc<Group>> {
         let later = (Bound::Excluded((revision, GroupId(u64::MAX))), Bound::Unbounded);
         self.moves.range(later).filter_map(|(_, id)| self.groups.get(id))
     }
 
-    /// The group that has an instance at this address.
+    /// Returns the group that has an instance at this address.
     pub fn group_at(&self, address: Address) -> Option<&Arc<Group>> {
         self.addresses.get(&address).and_then(|id| self.groups.get(id))
     }
 
-    /// The groups in which a process was seen, in the order of their ids.
+    /// Returns the groups with a member that has this run id, ordered by group id.
     pub fn groups_of_run_id<'a>(&'a self, run_id: &'a RunId) -> impl Iterator<Item = GroupId> + 'a {
         self.run_ids.groups(run_id.as_str())
     }
 
-    /// The groups whose primary has, or had, this replication id, in the order of their ids.
+    /// Returns the groups whose primary has this current or previous replication id, ordered by
+    /// group id.
     pub fn groups_of_replid<'a>(&'a self, replid: &'a str) -> impl Iterator<Item = GroupId> + 'a {
         self.replids.groups(replid)
     }
 
-    /// The last roll-out of Redis settings; `None` before the first.
+    /// Returns the latest rollout of Redis settings, if any.
     pub fn rollout(&self) -> Option<&Arc<Rollout>> {
         self.rollout.as_ref()
     }
@@ -210,7 +217,7 @@ impl State {
         self.rollout = Some(Arc::new(rollout));
     }
 
-    /// The users. The pointer is another one whenever one of them has changed.
+    /// Returns the users. The pointer changes whenever any user changes.
     pub fn users(&self) -> &Arc<Users> {
         &self.users
     }
@@ -219,7 +226,7 @@ impl State {
         Arc::make_mut(&mut self.users)
     }
 
-    /// Who changed what, when and why.
+    /// Returns the audit log: who changed what, when and why.
     pub fn history(&self) -> &History {
         &self.history
     }
@@ -232,7 +239,7 @@ impl State {
         &mut self.header
     }
 
-    /// Puts a group in place of its former self and keeps the indexes true.
+    /// Inserts or replaces a group, and updates the indexes.
     pub(super) fn put(&mut self, group: Group) {
         let id = group.id;
         self.take(id);
@@ -276,7 +283,7 @@ impl State {
         Some(group)
     }
 
-    /// The records that entries changed, as they are written.
+    /// Encodes the header and the records in `touched` for storage.
     pub fn records(&self, touched: &Touched) -> Vec<Record> {
         // Taken apart: a new kind of record does not compile until it is written.
         let Touched {
@@ -303,18 +310,18 @@ impl State {
         keys.iter().map(|key| self.record(key)).collect()
     }
 
-    /// All records: a snapshot.
+    /// Encodes all records, for a snapshot.
     pub fn all_records(&self) -> Vec<Record> {
         self.records(&self.everything())
     }
 
-    /// Keys and values of all records, as snapshots and backups have them.
+    /// Returns the keys and values of all records, as stored in snapshots and backups.
     pub fn pairs(&self) -> Vec<(Bytes, Bytes)> {
         let pair = |record: Record| Some((record.key.into(), record.value?.into()));
         self.all_records().into_iter().filter_map(pair).collect()
     }
 
-    /// Everything that is stored.
+    /// Returns the keys of all stored records.
     fn everything(&self) -> Touched {
         // Taken apart: a new field does not compile until it is stored, or known as an index.
         let Self {
@@ -370,8 +377,9 @@ impl State {
         }
     }
 
-    /// A state from its stored records; no records are the empty state. Records that could not have been written
-    /// together are refused: a part of a state must not pass for the whole.
+    /// Rebuilds a state from its stored records; no records yield the empty state. Rejects records
+    /// that cannot have been written together, so that a partial state is never taken for a
+    /// complete one.
     pub fn from_records(records: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<Self, RecordError> {
         let mut state = Self::default();
         let (mut headers, mut addresses) = (0, 0);
@@ -450,7 +458,8 @@ impl State {
     }
 }
 
-/// The replication ids by which other groups recognise this group's data: those of its primary.
+/// Returns the replication ids of a group's primary, by which its data is recognised in other
+/// groups.
 fn replids(group: &Group) -> impl Iterator<Item = Arc<str>> + '_ {
     let lineage = group.primary_member().and_then(|member| member.lineage.as_ref());
     lineage

@@ -1,4 +1,5 @@
-//! A state from a backup, as the first one of a restored cluster.
+//! Turns the state from a backup or a surviving node into the initial state of a new single-node
+//! cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,13 +11,15 @@ use serde::{Deserialize, Serialize};
 use crate::apply::Change;
 use crate::{Changed, ChangedValue, Happened, HistoryRecord, LEVEL, ObjectKind, State};
 
-/// No cluster makes a change in every microsecond. So the time is ahead of all revisions that the former cluster made after the
-/// backup, and also of those of an earlier restore.
+/// Converts a time to a revision. No cluster makes a change every microsecond, so the result
+/// exceeds all revisions that the former cluster made after the backup, and those of an earlier
+/// restore.
 const REVISIONS_PER_MS: u64 = 1_000;
-/// The latest time that becomes a revision: counters end later.
+/// Cap on the time that is converted to a revision, which keeps it below the counters' limit.
 const MS_MAX: u64 = 1 << 50;
 
-/// The revisions that a restored cluster does not know: the former cluster made them after the backup.
+/// The range of revisions unknown to a restored cluster: the former cluster may have made them
+/// after the backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forgotten {
     /// The revision of the backup.
@@ -26,19 +29,22 @@ pub struct Forgotten {
 }
 
 impl State {
-    /// Whether a pool is as a backup had it: no file was applied to it since.
+    /// Whether a pool is still as in the backup, with no fleet file applied to it since the
+    /// restore.
     pub fn is_from_backup(&self, pool: &Pool) -> bool {
         let forgotten = self.header().forgotten;
         forgotten.is_some_and(|forgotten| pool.changed == forgotten.until)
     }
 
-    /// Whether a proxy that runs this version of a pool may have a later ring than the cluster: it was made after the backup.
+    /// Whether this pool version was made after the backup, so that a proxy running it may have a
+    /// newer ring than the cluster.
     pub fn has_forgotten(&self, pool: &Pool, version: Revision) -> bool {
         let forgotten = self.header().forgotten.filter(|_| self.is_from_backup(pool));
         forgotten.is_some_and(|forgotten| forgotten.after < version && version < forgotten.until)
     }
 
-    /// The state of a backup as the first one of a cluster whose only node is `node`.
+    /// Converts a backup's state into the initial state of a cluster whose only node is `node`.
+    /// Pauses planned work, and records the restore in the audit log.
     #[must_use]
     pub fn restored(self, node: NodeId, taken: Timestamp, now: Timestamp, by: By) -> Self {
         let mut state = self.founded_again(node, now);
@@ -76,11 +82,13 @@ impl State {
         state
     }
 
-    /// This state as that of a cluster whose only node is `node`. It may lack the last changes: those of a backup were made later, and
-    /// a node that is left may have been cut off from the others.
+    /// Converts this state into that of a cluster whose only node is `node`. The latest changes may
+    /// be missing: a backup predates them, and a surviving node may have been partitioned from the
+    /// others.
     ///
-    /// Whatever followed the former cluster accepts it: the id of the cluster stays, and all versions are higher than before.
-    /// What was in progress is given up, because the fleet may have moved on.
+    /// Clients of the former cluster accept the result, because the cluster id stays and all
+    /// versions are higher than before. Work in progress is aborted, because the fleet may have
+    /// changed.
     #[must_use]
     pub fn founded_again(mut self, node: NodeId, now: Timestamp) -> Self {
         let known = self.revision();
@@ -122,7 +130,8 @@ impl State {
         self
     }
 
-    /// Takes the other nodes off the record. Their numbers are never used again, so that none comes back with its data.
+    /// Removes all other nodes. Their ids are never reused, so that none can rejoin with its old
+    /// data.
     fn forget_other_nodes(&mut self, than: NodeId) {
         let header = self.header_mut();
         header.removed.extend(header.nodes.keys().filter(|id| **id != than));
@@ -130,7 +139,8 @@ impl State {
         header.shared.announced.retain(|id, _| *id == than);
     }
 
-    /// Instances that copied a group to part from it may have a group of their own by now. If not, its primary lists them again.
+    /// Removes the replicas of pending splits, which may belong to the new group by now. If not,
+    /// they are discovered again through the primary.
     fn forget_copies_for_splits(&mut self) {
         let pending = self.splits().filter(|(_, _, split)| split.is_pending());
         let pending: Vec<_> = pending
@@ -148,8 +158,8 @@ impl State {
         }
     }
 
-    /// The former primary of a group that has parted waited outside until the proxies knew of it. It is a replica again by now, or
-    /// becomes one.
+    /// Makes pre-split primaries members again. Each was kept out until the proxies had picked up
+    /// the split, and by now is a replica again or will become one.
     fn take_former_primaries_back(&mut self) {
         let parted = self.splits().filter(|(_, _, split)| !split.is_pending());
         let parted: BTreeSet<_> = parted.map(|(_, _, split)| split.from.clone()).collect();
@@ -183,7 +193,8 @@ impl State {
         }
     }
 
-    /// Instances that were to join or to leave stay as they are. Those that have left stay on record.
+    /// Aborts all planned work. Instances that were to join or leave stay as they are, and records
+    /// of former members are kept.
     fn give_up_planned_work(&mut self, revision: Revision) {
         for host in self.drains().map(|(host, _)| *host).collect::<Vec<_>>() {
             self.take_drain(host);
@@ -222,8 +233,9 @@ impl State {
     }
 }
 
-/// A former primary may have followed the next one since, and another server may have its address by now. So a master there is not known
-/// by the time of the switch.
+/// Marks the data of former primaries as being of unknown age. One may have resynced since, or an
+/// unrelated instance may have its address, so the time of the switch says nothing about a master
+/// found there.
 fn forget_since_when(group: &mut Group) {
     for address in Vec::from_iter(group.members.keys().copied()) {
         let replaced_at = group.switches_from(address).next_back().map(|switch| switch.at);
@@ -239,7 +251,7 @@ fn forget_since_when(group: &mut Group) {
     }
 }
 
-/// The primary of a group from a backup was seen as such: lookups name it.
+/// Marks the primary of a restored group as confirmed by observation, so that lookups return it.
 pub(super) fn prove(mut group: Group, change: &mut Change<'_>) {
     if !group.unproven {
         return;

@@ -1,7 +1,8 @@
-//! A roll-out of Redis settings: how far it is, and why it stopped.
+//! The record of a rollout of Redis settings: its progress, and why it stopped.
 //!
-//! One record. What is wanted stands in the groups and in what they inherit, and what instances have is asked, so that a new
-//! leader goes on with nothing else, and does nothing twice.
+//! There is only one such record. The desired settings are in the groups and what they inherit, and
+//! the actual ones are queried from instances, so a new leader needs nothing else to continue and
+//! repeats no step.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,78 +13,81 @@ use serde::{Deserialize, Serialize};
 use crate::Rejection;
 use crate::apply::Change;
 
-/// How `apply` wants the settings to be rolled out.
+/// The options with which `apply` starts a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NewRollout {
-    /// How long the first group has the settings before the others get them.
+    /// How long the first group runs with the new settings before the others get them.
     pub soak_ms: Age,
-    /// Only the groups of these pools, and these groups; all if there are none.
+    /// Restricts the rollout to these pools and groups; empty means all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub only: Vec<String>,
-    /// Settings with new values that instances get although they seem to have them: CONFIG GET does not show all of a value.
+    /// Changed settings that are sent even if instances seem to have them, because `CONFIG GET`
+    /// does not show their whole value.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unsure: BTreeSet<String>,
 }
 
-/// The last roll-out. There is one at a time: a new one takes the place of its predecessor.
+/// The latest rollout of Redis settings. Only one exists at a time: a new one replaces its
+/// predecessor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
-    /// The revision that began it.
+    /// The revision that started the rollout.
     pub begun: Revision,
     pub at: Timestamp,
-    /// How it is wanted.
+    /// The options that the rollout was started with.
     pub wanted: NewRollout,
-    /// How far it is.
+    /// The stage that the rollout has reached.
     pub stage: RolloutStage,
-    /// Instances that run with their settings, and lose them at a restart: CONFIG REWRITE failed.
+    /// Instances that have the new settings but would lose them on restart, because `CONFIG
+    /// REWRITE` failed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unsaved: BTreeSet<Address>,
 }
 
-/// How far a roll-out is.
+/// The progress of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RolloutStage {
-    /// No instance was changed.
+    /// No instance has been changed yet.
     Begun,
-    /// One group is changed.
+    /// The first (canary) group is being changed.
     First(FirstGroup),
-    /// The first group has its settings; the others wait.
+    /// The first group has the new settings; the others wait for the soak time to pass.
     Soaking {
         first: FirstGroup,
-        /// Until when, by the time of the log.
+        /// End of the soak time, in cluster time.
         until: Timestamp,
     },
-    /// All others are changed.
+    /// The remaining groups are being changed.
     Rest,
-    /// It has ended early.
+    /// The rollout was aborted because of a problem with one instance.
     Stopped {
         /// The group of the instance.
         group: GroupName,
-        /// The instance that refused, or that is not well since it was changed.
+        /// The instance that refused a setting, or has been unhealthy since it was changed.
         instance: Address,
         reason: Arc<str>,
     },
-    /// Every instance was changed that could be.
+    /// Every instance that could be changed has been.
     Done,
 }
 
-/// The group that is changed before all others.
+/// The group that a rollout changes before all others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FirstGroup {
     pub group: GroupName,
-    /// Its instances that were down or not in sync before: that is no reason to stop.
+    /// Instances that were already down or out of sync, and so do not stop the rollout.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub ill: BTreeSet<Address>,
 }
 
-/// What the leader reports of a roll-out.
+/// The leader's progress update for a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutNews {
-    /// The revision that began it.
+    /// The revision that started the rollout, which identifies it.
     pub begun: Revision,
-    /// How far it is.
+    /// The stage that the rollout has reached.
     pub stage: RolloutStage,
     /// Instances on which CONFIG REWRITE failed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -94,13 +98,13 @@ pub struct RolloutNews {
 }
 
 impl Rollout {
-    /// Whether instances may still be changed.
+    /// Whether the rollout is still in progress.
     pub fn is_open(&self) -> bool {
         !matches!(self.stage, RolloutStage::Stopped { .. } | RolloutStage::Done)
     }
 }
 
-/// Begins a roll-out. What is known of instances that could not save their settings stays known.
+/// Starts a rollout. Carries over the list of instances that could not save their settings.
 pub(super) fn begin(change: &mut Change<'_>, wanted: &NewRollout) {
     let unsaved = change.state.rollout().map(|last| last.unsaved.clone());
     change.put_rollout(Rollout {
@@ -112,7 +116,7 @@ pub(super) fn begin(change: &mut Change<'_>, wanted: &NewRollout) {
     });
 }
 
-/// Notes how far a roll-out is. It must not have ended, nor another one have begun.
+/// Records a rollout's progress. Rejects the update if the rollout has ended or been replaced.
 pub(super) fn report(change: &mut Change<'_>, news: &RolloutNews) -> Result<(), Rejection> {
     let open = change
         .state

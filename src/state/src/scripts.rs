@@ -4,7 +4,8 @@
 //! published event, settings of its group -> scripts_for -> CommandLine -> Queue -> what to start, kill or retry, and when
 //! ```
 //!
-//! Not here: processes (`cfgserver_node::script_runner`), and the choice of the node that runs them.
+//! `cfgserver_node::script_runner` starts the processes. The choice of the node that runs them is
+//! also made elsewhere.
 
 mod queue;
 
@@ -13,18 +14,21 @@ pub use queue::{End, JobId, JobResult, JobState, Pending, Queue};
 
 use crate::sentinel::{Level, Published};
 
+/// A script's path, followed by its arguments.
 pub type CommandLine = Vec<String>;
 
+/// The `role` argument of a `client-reconfig-script`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReconfigRole {
     /// This node made the switch.
     Leader,
-    /// Another node or a Sentinel did.
+    /// Another node or a Sentinel made the switch.
     Observer,
 }
 
 impl ReconfigRole {
-    /// The role of a node in the switches of a group.
+    /// Returns a node's role in a group's switches: `Leader` only if it leads and the group is in
+    /// mode `manage`.
     pub fn of(group: &Group, leads: bool) -> Self {
         if leads && group.config.mode == cfgserver_model::Mode::Manage {
             Self::Leader
@@ -34,8 +38,8 @@ impl ReconfigRole {
     }
 }
 
-/// The scripts to run for an event: the notification-script of its group for events that Sentinel warns of, and the
-/// client-reconfig-script for a switch. Events without a group run none.
+/// Returns the scripts to run for a group's event: the `notification-script` for warning-level
+/// events, and the `client-reconfig-script` for a switch. Events without a group run no scripts.
 pub fn scripts_for(event: &Published, group: &Group, role: ReconfigRole) -> Vec<CommandLine> {
     let config = &group.config;
     let mut jobs = Vec::new();
@@ -53,7 +57,8 @@ pub fn scripts_for(event: &Published, group: &Group, role: ReconfigRole) -> Vec<
     jobs
 }
 
-/// The client-reconfig-script with its arguments for a switch; `None` if the group has none.
+/// Returns the command line of the `client-reconfig-script` for a switch; `None` if the group has
+/// none.
 pub fn reconfig_script(group: &Group, role: ReconfigRole, from: &Endpoint, to: &Endpoint) -> Option<CommandLine> {
     let script = &group.config.client_reconfig_script;
     let role = match role {

@@ -1,8 +1,9 @@
-//! The exact bytes of Sentinel's surface: field order of the instance maps, the INFO section, event channels and
-//! payloads, error texts.
+//! The Sentinel-compatible wire format, byte for byte: field order of instance maps, the `INFO`
+//! section, event channels and payloads, and error texts.
 //!
-//! Borrowed behaviour is that of Redis Sentinel 7.0. Own fields and lines come after the last of Sentinel's.
-//! What does not live here: decisions, and what a request means.
+//! The behaviour is that of Redis Sentinel 7.0. Fields and lines specific to cfgserver come after
+//! the last of Sentinel's. This module only formats; it neither interprets requests nor makes
+//! decisions.
 
 pub mod errors;
 mod events;
@@ -19,5 +20,5 @@ pub use info::{GroupLines, InfoText, Layout, SentinelSection, is_safe_for_old_pr
 pub use instance::{ENTRY_BYTES, Extent, Held, Moment, NodeEntry, PrimaryEntry, ReplicaEntry, node_role_name};
 pub use warnings::warnings;
 
-/// The version of Redis whose Sentinel this surface is.
+/// The Redis version whose Sentinel is emulated.
 pub const REDIS_VERSION: &str = "7.0.15";

@@ -1,17 +1,17 @@
-//! Settings that are not of one group.
+//! Cluster-wide settings, which `SENTINEL CONFIG SET` changes.
 
 use std::collections::BTreeMap;
 
 use cfgserver_model::{Naming, Node, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// The settings that all nodes share, or know of each other.
+/// The settings that all nodes share, and each node's announced address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SharedSettings {
     /// Commands accept host names in place of addresses.
     pub resolve_hostnames: bool,
-    /// Replies have host names where instances have one.
+    /// Replies use host names for instances that have one.
     pub announce_hostnames: bool,
     /// The announced address of a node, if it is not the one at which the other nodes reach it.
     pub announced: BTreeMap<NodeId, Announced>,
@@ -20,13 +20,13 @@ pub struct SharedSettings {
 /// The announced address of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announced {
-    /// Its host; empty for the one that the other nodes use.
+    /// The announced host; if empty, the host that other nodes use.
     pub host: String,
-    /// Its port; 0 for the one that the other nodes use.
+    /// The announced port; if 0, the port that other nodes use.
     pub port: u16,
 }
 
-/// One of these settings to change, as `SENTINEL CONFIG SET` names it.
+/// A change of one cluster-wide setting, named as in `SENTINEL CONFIG SET`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SharedSetting {
@@ -49,7 +49,7 @@ pub enum SharedSetting {
 }
 
 impl SharedSettings {
-    /// Whether clients get host names or addresses of instances.
+    /// Returns whether clients are given host names or IP addresses of instances.
     pub fn naming(&self) -> Naming {
         if self.announce_hostnames {
             Naming::Names
@@ -58,7 +58,7 @@ impl SharedSettings {
         }
     }
 
-    /// The announced host and port of a node.
+    /// Returns the host and port that a node announces to clients.
     pub fn told(&self, id: NodeId, node: &Node) -> (String, String) {
         let announced = self.announced.get(&id);
         let host = announced.map(|announced| announced.host.as_str());

@@ -1,6 +1,7 @@
-//! Servers of pools that get groups of their own, with their keys.
+//! Applies splits, in which some servers of a pool move to a new group together with their keys.
 //!
-//! What does not live here: which servers may (`cfgserver_leader::fleet`), and the next step (`cfgserver_leader::planned_work`).
+//! `cfgserver_leader::fleet` decides which servers may be split off, and
+//! `cfgserver_leader::planned_work` chooses the next step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,26 +18,28 @@ use crate::{
     AppliedGroup, BEGUN_SPLITS_LEVEL, NewMembers, Rejection, State, SwitchProof, failover, groups, halves, members,
 };
 
-/// From this level on all nodes know of splits.
+/// Feature level from which all nodes support splits.
 pub(super) const SPLITS_LEVEL: u32 = 4;
 
-/// A step of a split, planned on the version `on` of it.
+/// A step of a split. `on` is the split's version that the step was planned on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SplitChange {
-    /// All proxies know where the halves are: the former primary joins its group again, and both delete foreign keys.
+    /// All proxies have picked up both halves. The former primary rejoins its group, and each half
+    /// deletes the other's keys.
     Followed { on: Revision },
     /// A group has deleted the keys of the other half.
     Cleaned { on: Revision, group: GroupName },
 }
 
 impl State {
-    /// The group that answers to the name of a group which is still a part of it.
+    /// Returns the source group of the pending split that will create `name`. Until the cutover, it
+    /// answers to that name.
     pub fn group_before_split(&self, name: &str) -> Option<&Arc<Group>> {
         self.group_named(self.pending_split(name)?.from.as_str())
     }
 
-    /// The split that makes a group of this name.
+    /// Returns the pending split that will create a group of this name.
     pub fn pending_split(&self, name: &str) -> Option<&Split> {
         let mut pending = self.splits().filter(|(_, _, split)| split.is_pending());
         pending
@@ -45,7 +48,7 @@ impl State {
     }
 }
 
-/// Takes new splits over. The configuration of the pool has the names of all servers by now.
+/// Records new splits. The pool's configuration must already contain all their servers.
 pub(super) fn begin(
     change: &mut Change<'_>,
     pool: &PoolName,
@@ -81,7 +84,7 @@ pub(super) fn begin(
     Ok(())
 }
 
-/// Whether the split can begin beside the other ones of its pool.
+/// Checks that a split can start alongside the other splits of its pool.
 fn check_new(
     change: &Change<'_>,
     pool: &Pool,
@@ -108,15 +111,16 @@ fn check_new(
     Ok(())
 }
 
-/// The split that a second candidate belongs to.
+/// Returns the pending split whose new group `twin` is to lead.
 fn of_twin<'a>(state: &'a State, group: &Group, twin: &Twin) -> Option<(&'a Arc<Pool>, &'a GroupName, &'a Split)> {
     let has_it = |split: &Split| split.from == group.name && split.instances.contains(&twin.address);
     let mut pending = state.splits().filter(|(_, _, split)| split.is_pending());
     pending.find(|(_, _, split)| has_it(split))
 }
 
-/// Whether a part of a group is still to leave it with this instance as its primary. The group keeps the other candidate, and
-/// its primary is none of the instances that leave: it is to serve nobody for a while.
+/// Whether a split with `twin` as the new group's primary is still desired. Neither the other
+/// candidate nor the current primary may be among the departing instances: that primary must serve
+/// no clients for a while.
 pub(super) fn is_wanted(state: &State, group: &Group, candidate: Address, twin: &Twin) -> bool {
     let stay = |split: &Split| {
         [candidate, group.primary]
@@ -126,8 +130,9 @@ pub(super) fn is_wanted(state: &State, group: &Group, candidate: Address, twin: 
     of_twin(state, group, twin).is_some_and(|(_, _, split)| stay(split))
 }
 
-/// A failover has promoted two instances, and the group has the first one as its primary. The second one and its kind become a
-/// group of their own. The former primary leaves: it must not serve proxies that do not know of this yet.
+/// Completes a split's cutover, after a failover has promoted two instances and made the first the
+/// group's primary. The second and the other departing instances become the new group. The former
+/// primary is removed, so that it cannot serve proxies that have not picked up the split.
 pub(super) fn part(
     change: &mut Change<'_>,
     group: &mut Group,
@@ -213,7 +218,8 @@ pub(super) fn part(
     Ok(())
 }
 
-/// The instances were reached with the login of their group: without another one in the file, it stays theirs.
+/// Returns `own` plus the source group's credentials and connection settings, unless the fleet file
+/// sets others for the new group.
 fn with_login(group: &Group, own: &OwnSettings) -> OwnSettings {
     const LOGIN: [&str; 6] = [
         "auth-user",
@@ -277,7 +283,8 @@ pub(super) fn apply(
     }
 }
 
-/// The former primary becomes a replica of the half that its group keeps, unless an operator has other plans for it.
+/// Makes the former primary join its group again as a replica, unless an operator has reassigned
+/// it.
 fn join_again(change: &mut Change<'_>, group: &Group, former: Address) -> Result<(), Rejection> {
     let Some(membership) = change.state.membership(group.id).cloned() else {
         return Ok(());
@@ -301,7 +308,7 @@ fn join_again(change: &mut Change<'_>, group: &Group, former: Address) -> Result
     members::want(change, group, &new)
 }
 
-/// Whether the servers have the groups that the split means them to have.
+/// Whether the pool's servers still map to the groups that the split expects.
 fn is_still_wanted(config: &PoolConfig, name: &GroupName, split: &Split) -> bool {
     let group = if split.is_pending() { &split.from } else { name };
     let serves = |server: &ServerName| {
@@ -311,7 +318,7 @@ fn is_still_wanted(config: &PoolConfig, name: &GroupName, split: &Split) -> bool
     config.servers.iter().any(|server| server.group == split.from) && split.servers.iter().all(serves)
 }
 
-/// Ends the splits of a pool whose servers have other groups by now, or are gone: an operator has other plans.
+/// Ends the splits of a pool whose servers an operator has since reassigned or removed.
 pub(super) fn end_unwanted(change: &mut Change<'_>, pool: &PoolName) -> Result<(), Rejection> {
     let Some(pool) = change.state.pool(pool.as_str()).filter(|pool| !pool.splits.is_empty()) else {
         return Ok(());
@@ -348,8 +355,8 @@ pub(super) fn end_unwanted(change: &mut Change<'_>, pool: &PoolName) -> Result<(
     Ok(())
 }
 
-/// An operator wants the instances of a group to stay as they are: what is to part from it and has not yet, stays a part.
-/// Returns the instances that were to go.
+/// Cancels the pending splits of a group, at an operator's request. Returns the instances that were
+/// to move to the new groups.
 pub(super) fn cancel(change: &mut Change<'_>, group: &Group) -> BTreeSet<Address> {
     let is_meant = |split: &Split| split.from == group.name && split.is_pending();
     let pools = change.state.pools().filter(|pool| pool.splits.values().any(is_meant));

@@ -1,4 +1,5 @@
-//! Whether the cluster gives orders: after a restore or a recovery, another one may act on the same instances.
+//! Tracks whether the cluster may send orders: after a restore or recovery, another cluster may
+//! manage the same instances.
 
 use std::sync::Arc;
 
@@ -8,7 +9,8 @@ use crate::apply::Change;
 use crate::{LEVEL, Rejection, State};
 
 impl State {
-    /// Begins a later generation, whose nodes others recognise. It only watches until it knows that it is alone.
+    /// Starts a new generation, by which other clusters recognise this one as newer. The cluster
+    /// only observes until it knows that it is alone.
     pub fn begin_generation(&mut self, now: Timestamp) {
         let header = self.header_mut();
         header.generation = now.0.max(header.generation + 1);
@@ -17,17 +19,17 @@ impl State {
         header.level = header.level.max(LEVEL);
     }
 
-    /// Whether orders may be sent now.
+    /// Whether the cluster may send orders to instances now.
     pub fn gives_orders(&self) -> bool {
         self.header().standing == Standing::Acts
     }
 
-    /// Whether the instances are left to another cluster.
+    /// Whether the cluster only observes, and leaves the instances to another cluster.
     pub fn only_watches(&self) -> bool {
         self.header().standing.only_watches()
     }
 
-    /// What the nodes of this cluster are recognised by.
+    /// Returns the identifiers by which this cluster's nodes are recognised.
     pub fn own_cluster(&self) -> OwnCluster {
         let header = self.header();
         let nodes = header.nodes.values().map(|node| {
@@ -41,7 +43,8 @@ impl State {
         }
     }
 
-    /// The group as it is planned for: in a cluster that only watches, switches of others are adopted, and nothing is ordered.
+    /// Returns the group as the planner should see it. An observe-only cluster forces mode
+    /// `observe`: it adopts external switches and sends no orders.
     pub fn as_managed(&self, group: &Arc<Group>) -> Arc<Group> {
         if !self.only_watches() || group.config.mode == Mode::Observe {
             return group.clone();
@@ -64,8 +67,8 @@ pub(super) fn stand(change: &mut Change<'_>, on: &Standing, next: &Standing) -> 
     Ok(())
 }
 
-/// An operator resumes planned work: the cluster acts, whoever else does. Its generation is later than any other, so that the
-/// nodes of those stop.
+/// Makes the cluster send orders, even if another one does, when an operator resumes planned work.
+/// Its generation becomes the newest, so that the other clusters' nodes stop.
 pub(super) fn resume(change: &mut Change<'_>) {
     let now = change.now();
     let header = change.state.header_mut();

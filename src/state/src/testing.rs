@@ -1,4 +1,4 @@
-//! Commands for tests.
+//! Command constructors for tests.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use cfgserver_model::{MyId, Node, NodeRole};
 
 use crate::Command;
 
-/// Sets a user with these rules.
+/// Returns a command that sets the user named `text`, with these space-separated ACL rules.
 pub fn set(text: &str, rules: &str) -> Command {
     let rules = rules.split(' ').map(|rule| Rule::new(rule.as_bytes()).unwrap());
     Command::SetUser {
@@ -17,7 +17,7 @@ pub fn set(text: &str, rules: &str) -> Command {
     }
 }
 
-/// The cluster has these nodes.
+/// Returns a command that makes these ids the cluster's voting nodes.
 pub fn nodes(ids: &[u64]) -> Command {
     let node = |id: u64| Node {
         address: format!("10.0.0.{id}:26379"),

@@ -1,4 +1,4 @@
-//! Documents that proxies route by, made from the replicated state.
+//! Builds the topology documents that proxies route by, from the replicated state.
 
 use bytes::Bytes;
 use cfgserver_model::Address;
@@ -7,7 +7,7 @@ use cfgserver_model::pools::{Pool, PoolServer, ReadReplica, Topology, TopologyRe
 use crate::{Regions, State};
 
 impl State {
-    /// The document of a pool of this state.
+    /// Builds a pool's topology: its ring, the primary of each server, and its read replicas.
     pub fn topology(&self, pool: &Pool) -> Topology {
         // A server that is to get a group of its own has the name of that one from the beginning: at the moment of the split its
         // proxies follow the right one of two primaries.
@@ -53,7 +53,8 @@ impl State {
         }
     }
 
-    /// The document as JSON. It is made once, however many proxies there are.
+    /// Returns a pool's topology as JSON. It is cached, so it is built once for any number of
+    /// proxies.
     pub fn topology_document(&self, pool: &Pool) -> Bytes {
         let make = || serde_json::to_vec(&self.topology(pool)).unwrap_or_default().into();
         pool.document.get(make).clone()

@@ -1,11 +1,12 @@
-//! What operators do to users.
+//! Applies `ACL SETUSER` and `ACL DELUSER`.
 
 use cfgserver_model::access::{AnyVersion, Rule, UserName};
 
 use crate::apply::Change;
 use crate::{Outcome, Rejection};
 
-/// Sets a user. The names of commands were checked by the node that received the rules: another version knows others.
+/// Creates or updates a user. Command names are not validated here: the receiving node did that,
+/// and other versions know different commands.
 pub(super) fn set(change: &mut Change<'_>, name: &UserName, rules: &[Rule]) -> Result<(), Rejection> {
     let users = change.state.users();
     let after = users.after(name, rules, &AnyVersion);
@@ -19,7 +20,7 @@ pub(super) fn set(change: &mut Change<'_>, name: &UserName, rules: &[Rule]) -> R
     Ok(())
 }
 
-/// Deletes users and counts them. The default user always exists.
+/// Deletes users, and returns how many existed. The default user cannot be deleted.
 pub(super) fn delete(change: &mut Change<'_>, names: &[UserName]) -> Result<Outcome, Rejection> {
     if names.iter().any(|name| name.as_str() == UserName::DEFAULT) {
         return Err(Rejection::Invalid);

@@ -1,4 +1,4 @@
-//! The zones of the fleet file: names for networks.
+//! Zones, which the fleet file defines as named sets of networks.
 
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -7,18 +7,19 @@ use cfgserver_model::Network;
 
 use crate::State;
 
-/// Zones with their networks. They are read once for each file, because every decision about a group asks for them.
+/// Lazily parsed zones and their networks. They are parsed once per fleet file, because every
+/// decision about a group needs them.
 #[derive(Debug, Default)]
 pub struct ReadZones(OnceLock<Vec<(String, Vec<Network>)>>);
 
-/// A changed copy of the file may have other zones.
+/// A clone starts empty, because a modified copy of the file may have different zones.
 impl Clone for ReadZones {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
-/// They follow from the file.
+/// Always equal, because the cache is derived from the file.
 impl PartialEq for ReadZones {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -27,11 +28,12 @@ impl PartialEq for ReadZones {
 
 impl Eq for ReadZones {}
 
+/// Maps IP addresses to the zones of the fleet file.
 #[derive(Clone, Copy)]
 pub struct Zones<'a>(&'a [(String, Vec<Network>)]);
 
 impl<'a> Zones<'a> {
-    /// The zones that the last `apply` set.
+    /// Returns the zones of the last applied fleet file.
     pub fn of(state: &'a State) -> Self {
         let Some(file) = state.header().fleet.as_deref() else {
             return Self(&[]);
@@ -56,13 +58,13 @@ impl<'a> Zones<'a> {
             .map(|(name, networks)| (name.as_str(), networks.as_slice()))
     }
 
-    /// The zone of an address; empty for none.
+    /// Returns the zone of an IP address; empty if it is in none.
     pub fn of_ip(self, ip: IpAddr) -> &'a str {
         let has = |(_, networks): &&(String, Vec<Network>)| networks.iter().any(|network| network.contains(ip));
         self.0.iter().find(has).map_or("", |(name, _)| name)
     }
 
-    /// The zone of a node; empty if it has none, or its address is a host name.
+    /// Returns the zone of a node's host; empty if it is in none, or is a host name.
     pub fn of_host(self, host: &str) -> &'a str {
         host.parse::<IpAddr>().map_or("", |ip| self.of_ip(ip.to_canonical()))
     }

@@ -1,36 +1,40 @@
-//! The section `[pools]`: which pools of the proxy's file follow which pools of the cluster.
+//! The `[pools]` section: which pools in the proxy's config track which pools of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::PoolName;
 use serde::Deserialize;
 
-/// Which pools of the proxy's file follow which pools of the cluster.
+/// Which pools in the proxy's config track which pools of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PoolNames {
-    /// Only the pools in `names` follow one.
+    /// Whether only the pools listed in `names` track a cluster pool. Otherwise, unlisted pools
+    /// track the cluster pool of the same name.
     pub only_named: bool,
-    /// Pool of the file -> pool of the cluster; `None`: it follows none.
+    /// Maps a pool in the proxy's config to the cluster pool that it tracks; `None` opts it out.
     pub names: BTreeMap<String, Option<String>>,
-    /// Pools of the file whose keys may move when they begin to follow.
+    /// Proxy pools whose keys may be remapped when they start tracking a cluster pool.
     pub may_move_keys: BTreeSet<String>,
-    /// Pools of the file whose servers are replicas: their addresses stay.
+    /// Proxy pools whose servers are statically configured replicas. The agent leaves their
+    /// addresses unchanged.
     pub for_reads: BTreeSet<String>,
-    /// Pools of the file whose servers are replicas that the agent chooses, and what serves reads without one.
+    /// Proxy pools for which the agent selects replicas, each with its fallback for when no replica
+    /// is available.
     pub reads: BTreeMap<String, WithoutReplica>,
 }
 
-/// What a pool for reads has in place of a replica, while there is none.
+/// Where a read pool sends requests while a group has no usable replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WithoutReplica {
-    /// Nothing: its requests fail.
+    /// No fallback: requests fail.
     Unreachable,
-    /// The primary, which takes writes as well.
+    /// Fall back to the primary, which also accepts writes.
     Primary,
 }
 
 impl PoolNames {
-    /// The pool of the cluster that a pool of the file follows, if the cluster has it.
+    /// Returns the name of the cluster pool that the proxy's `pool` is configured to track. The
+    /// cluster may not have such a pool.
     pub fn followed_by<'a>(&'a self, pool: &'a str) -> Option<&'a str> {
         match self.names.get(pool) {
             _ if self.for_reads.contains(pool) => None,
@@ -51,6 +55,7 @@ pub(super) struct PoolsSection {
     names: BTreeMap<String, Follow>,
 }
 
+/// A value in the `[pools]` section: a boolean, a cluster pool name, or a read pool table.
 #[derive(Debug, Deserialize)]
 #[serde(
     untagged,

@@ -1,6 +1,5 @@
-//! Normalises the agent's configuration file: letter case, `_` for `-`, and numbers in quotes make no difference.
-//!
-//! What does not live here: what the keys mean.
+//! Normalises the agent's configuration file, so that letter case, `_` for `-`, and quotes around
+//! numbers make no difference.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -9,12 +8,12 @@ use serde::Deserializer;
 use serde::de::{Error, Visitor};
 use toml::de::{DeTable, DeValue};
 
-/// Sections whose keys are names of servers and pools, and stay as they are.
+/// Sections whose keys are server or pool names and must not be normalised.
 const NAMES: [&str; 2] = ["groups", "pools"];
-/// Settings whose values are keywords, in any letter case.
+/// Settings whose values are case-insensitive keywords.
 const KEYWORDS: &[&str] = &["kind", "log-level", "log-format"];
 
-/// A key that is given twice, and the place of the second one.
+/// A key that appears twice, with the byte range of its second occurrence.
 pub(super) struct DuplicateKey {
     pub(super) key: String,
     pub(super) bytes: Range<usize>,

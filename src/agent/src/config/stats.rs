@@ -1,4 +1,5 @@
-//! Where the proxy has its statistics: by the configuration, by the words that start the proxy, or where twemproxy has them by default.
+//! Determines the proxy's stats address: from the configuration, from the proxy's command line, or
+//! twemproxy's default.
 
 use std::net::IpAddr;
 
@@ -11,7 +12,7 @@ const DEFAULT_PORT: &str = "22222";
 /// Options of twemproxy and its forks that take no value.
 const FLAGS: [char; 5] = ['h', 'V', 't', 'd', 'D'];
 
-/// The key `stats` of `[proxy]`.
+/// The value of the `stats` key in `[proxy]`.
 #[derive(Debug, Deserialize)]
 #[serde(untagged, expecting = "the address of the proxy's statistics, or false")]
 pub(super) enum StatsKey {
@@ -20,7 +21,7 @@ pub(super) enum StatsKey {
 }
 
 impl StatsKey {
-    /// The address to read; `None`: none is read.
+    /// Resolves the setting to the stats address; `None` if stats are not read.
     pub(super) fn checked(given: Option<Self>, process: &Process) -> Result<Option<HostPort>, String> {
         match given {
             Some(Self::Switch(false)) => Ok(None),
@@ -36,7 +37,8 @@ impl StatsKey {
     }
 }
 
-/// The address that a proxy gets by the options in its command; `None` if it cannot start with them.
+/// Returns the stats address implied by the proxy's command-line args; `None` if the proxy could
+/// not start with them.
 fn of_words(words: &[String]) -> Option<HostPort> {
     let (mut ip, mut port) = ("", DEFAULT_PORT);
     let mut words = words.iter().map(String::as_str);
@@ -57,7 +59,7 @@ fn of_words(words: &[String]) -> Option<HostPort> {
     format!("{host}:{port}").parse().ok()
 }
 
-/// An option with its value, which may be the next word.
+/// Parses one option into its name and value, taking the value from the next arg if needed.
 fn option<'a>(word: &'a str, rest: &mut impl Iterator<Item = &'a str>) -> Option<(&'a str, &'a str)> {
     if let Some(long) = word.strip_prefix("--") {
         return match long.split_once('=') {

@@ -14,7 +14,8 @@ use crate::config::WithoutReplica;
 use crate::{Config, PoolNames, Process, Proxy};
 
 impl Config {
-    /// Digest of all settings but those of the log. `agent status` compares it to find a configuration that changed.
+    /// Returns a digest of all settings except logging. `agent status` compares it to detect a
+    /// changed configuration.
     pub fn digest(&self) -> String {
         let without_log = Self {
             log_level: LogLevel::default(),
@@ -24,7 +25,8 @@ impl Config {
         digest(&without_log.to_toml())
     }
 
-    /// The configuration as TOML. Relative paths in its commands start at the folder of the original file.
+    /// Renders the configuration as TOML. Relative paths in commands remain relative to the
+    /// directory of the original file.
     pub fn to_toml(&self) -> String {
         let tls = self.tls.as_ref();
         let own = tls.and_then(|tls| tls.certificate.as_ref());
@@ -123,7 +125,7 @@ fn pools_table(pools: &PoolNames) -> Table {
     table
 }
 
-/// SHA-256 in hexadecimal.
+/// Returns the SHA-256 of `text` in hexadecimal.
 pub(crate) fn digest(text: &str) -> String {
     let hash = Sha256::digest(text.as_bytes());
     hash.iter().map(|byte| format!("{byte:02x}")).collect()

@@ -1,6 +1,6 @@
-//! Connects the agent to nodes, and logs it in.
+//! The agent's connections to nodes, including authentication.
 //!
-//! Unlike `redis::Link`, a connection also reads the messages of a subscription, which no request precedes.
+//! Unlike `redis::Link`, a connection can also read unsolicited Pub/Sub messages.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -25,7 +25,8 @@ use super::replies::NodeInfo;
 use crate::Config;
 
 const READ_BYTES: usize = 4 << 10;
-/// Enough for the reply to SENTINEL REPLICAS with a thousand replicas. No node sends more.
+/// Reply size limits, large enough for SENTINEL REPLICAS with a thousand replicas. No node sends
+/// more.
 const LIMITS: AnswerLimits = AnswerLimits {
     depth_max: 4,
     elements_max: 1 << 17,
@@ -34,9 +35,9 @@ const LIMITS: AnswerLimits = AnswerLimits {
     answer_bytes_max: 4 << 20,
 };
 
-/// A connection to a node. It cannot be used any more after an error.
+/// A RESP connection to a node. Unusable after any error.
 pub(super) struct Connection {
-    /// User name on the node, for messages; empty for the default user.
+    /// User name, for error messages; empty for the default user.
     user: String,
     stream: Stream,
     input: BytesMut,
@@ -45,7 +46,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Resolves the host name, connects and recognises the node, within `limit`. Another server is sent nothing else.
+    /// Resolves the host name, connects, and verifies that the peer is a cfgserver node, each
+    /// within `limit`. Any other kind of server receives nothing beyond that check.
     pub(super) async fn open(
         user: &str,
         tls: Option<&TlsClient>,
@@ -72,7 +74,7 @@ impl Connection {
         self.stream.peer_addr().map_err(|error| error.to_string())
     }
 
-    /// IP address and port of this end.
+    /// Returns the local IP address and port.
     pub(super) fn local(&self) -> Result<SocketAddr, String> {
         self.stream.local_addr().map_err(|error| error.to_string())
     }
@@ -87,7 +89,7 @@ impl Connection {
         self.stream.write_all(&output).await.map_err(|error| error.to_string())
     }
 
-    /// Returns the next reply or message. May be dropped while it waits, and called again.
+    /// Returns the next reply or Pub/Sub message. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Reply, String> {
         loop {
             let reply = self.decoder.decode(&mut self.input);
@@ -105,7 +107,8 @@ impl Connection {
         }
     }
 
-    /// Sends requests and waits for all their replies, at most `limit`. Not for a subscribed connection.
+    /// Pipelines the requests and waits up to `limit` for all replies. Must not be used on a
+    /// subscribed connection.
     pub(super) async fn call(&mut self, requests: &[Vec<Bytes>], limit: Duration) -> Result<Vec<Reply>, String> {
         let exchange = async {
             self.send(requests).await?;
@@ -121,13 +124,13 @@ impl Connection {
         }
     }
 
-    /// The reply to one request.
+    /// Sends one request and waits up to `limit` for its reply.
     pub(super) async fn ask(&mut self, request: Vec<Bytes>, limit: Duration) -> Result<Reply, String> {
         let reply = self.call(&[request], limit).await?.pop();
         reply.ok_or_else(|| "a reply is missing".to_owned())
     }
 
-    /// Requests what the node reports about itself.
+    /// Queries the node's `INFO raft`.
     pub(super) async fn node_info(&mut self, limit: Duration) -> Result<NodeInfo, String> {
         let reply = self.ask(request(&["INFO", "raft"]), limit).await?;
         NodeInfo::read(&reply).map_err(|error| match error {
@@ -144,22 +147,24 @@ impl Connection {
     }
 }
 
-/// The key of the configuration that names the password's file.
+/// Name of the configuration key for the password file.
 pub(super) const PASSWORD_FILE: &str = "password-file";
-/// Time limit for the addresses of a node's host name.
+/// Timeout for resolving a node's host name.
 const RESOLVE_LIMIT: Duration = Duration::from_millis(1_000);
-/// Time limit for the reply to AUTH: nodes delay it after a wrong password.
+/// Timeout for the reply to AUTH, which nodes delay after a wrong password.
 const LOGIN_LIMIT: Duration = Duration::from_millis(3_000);
 
+/// Opens authenticated connections to nodes.
 pub struct Connector {
     config: Config,
-    /// The password that was read last. It is used until a node refuses it: then the file is read again, so that the
-    /// password can be exchanged while the agent runs.
+    /// The cached password. When a node rejects it the file is read again, so the password can be
+    /// rotated while the agent runs.
     password: Mutex<Option<Secret>>,
 }
 
 impl Connector {
-    /// Reads no file yet: without a password the agent still has to run its proxy.
+    /// Creates a connector without reading the password file: the agent must run its proxy even if
+    /// the password is unavailable.
     pub fn new(config: &Config) -> Self {
         Self {
             config: config.clone(),
@@ -167,7 +172,8 @@ impl Connector {
         }
     }
 
-    /// Where this host is, which `connection` leads to a node.
+    /// Returns this host's location: the configured region, or else its IP address. `connection` is
+    /// any open connection to a node.
     pub(super) async fn home(&self, connection: &Connection) -> Result<Home, String> {
         Ok(match &self.config.region {
             Some(region) => Home::Region(region.clone()),
@@ -175,9 +181,12 @@ impl Connector {
         })
     }
 
-    /// The address of this host in reports: the one from which it sends to the first node of the configuration. That from which it
-    /// sends to the followed node, `present`, differs from node to node on a host with several networks, which would count as several
-    /// proxies. It is used only where no node is on another host.
+    /// Returns the IP address that identifies this host in reports: the source address towards the
+    /// first configured node on another host.
+    ///
+    /// `present`, the source address of the current connection, is used only if no node is on
+    /// another host. On a multi-homed host it varies from node to node, which would make one proxy
+    /// count as several.
     pub(super) async fn own_host(&self, present: IpAddr) -> IpAddr {
         for node in &self.config.nodes {
             let mut ips = match node.host.parse::<IpAddr>() {
@@ -193,7 +202,7 @@ impl Connector {
         present
     }
 
-    /// Resolves the host name and connects, within `limit`, and logs in.
+    /// Resolves the host name and connects within `limit`, then authenticates.
     pub(super) async fn open(&self, host_port: &str, limit: Duration) -> Result<Connection, String> {
         let user = self.config.user.clone().unwrap_or_default();
         // The files are read for each connection, so that certificates can be exchanged.
@@ -226,7 +235,7 @@ impl Connector {
     }
 }
 
-/// The first of a host's own addresses under which other hosts know it.
+/// Returns the first of this host's addresses that is not a loopback address.
 fn seen_by_others(mut own: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
     let found = own.find(|ip| !ip.to_canonical().is_loopback());
     found.map(|ip| ip.to_canonical())
@@ -236,7 +245,7 @@ pub fn read_password(file: &Path) -> Result<Secret, SecretError> {
     Secret::read(file, PASSWORD_FILE)
 }
 
-/// Sends AUTH. Returns the error text of the node if it refuses the login.
+/// Sends AUTH. Returns the node's error message if it rejects the credentials.
 async fn log_in(connection: &mut Connection, login: &Login) -> Result<Option<String>, String> {
     let Some(request) = login.request() else {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! The requests and replies about the topology of pools. The reads of a proxy go to replicas in its own region.
+//! Queries pool topologies from a node, and selects read replicas in the proxy's own region.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,9 +22,9 @@ use crate::{Config, NeededGroups, PoolDocument, ReadReplicas, Table};
 pub(super) enum PoolReply {
     New(Box<PoolDocument>),
     Unchanged,
-    /// The cluster has no pool of this name, or its version knows no pools.
+    /// The cluster has no pool of this name, or runs a version without pools.
     Missing,
-    /// The node does not answer this now, or not for this user.
+    /// The node rejected the request, either temporarily or for this user.
     Refused(String),
 }
 
@@ -36,7 +36,8 @@ struct SentTopology {
     reads: Option<TopologyReads>,
 }
 
-/// Asks for the topology of a pool, or for that of the own region if joined pools have this name. The outer error is one of the connection.
+/// Queries the topology of a pool. If the name refers to joined pools, queries the one in this
+/// host's region. The outer error is a connection error.
 pub(super) async fn ask_for_pool(
     connection: &mut Connection,
     (cluster, pool): (&str, &str),
@@ -81,7 +82,7 @@ pub(super) async fn ask_for_pool(
     ))
 }
 
-/// Asks for the topology of a pool, if it is newer than the known one.
+/// Builds a CFG TOPOLOGY request that returns the topology only if it is newer than `known`.
 fn topology_request(pool: &str, known: Option<&PoolDocument>, home: &Home) -> Vec<Bytes> {
     let (version, reads) = known.map_or((0, 0), PoolDocument::versions);
     // Chosen for another region, before the configuration changed.
@@ -93,7 +94,8 @@ fn topology_request(pool: &str, known: Option<&PoolDocument>, home: &Home) -> Ve
     request(&["CFG", "TOPOLOGY", pool, "SINCE", &version, "READS", &reads])
 }
 
-/// Reads the reply, for a proxy that is at `home`. The topology of another cluster is an error: its servers have other data.
+/// Parses a CFG TOPOLOGY reply for a proxy located at `home`. A topology from another cluster is an
+/// error, because its servers hold different data.
 fn read_topology(pool: &str, cluster: &str, home: &Home, reply: &Reply) -> Result<PoolReply, ReplyError> {
     let is_missing = |kind: ReplyKind| kind == ReplyKind::NoSuchPool || kind.is_unknown_request();
     let sent: SentTopology = match reply {
@@ -122,17 +124,17 @@ fn read_topology(pool: &str, cluster: &str, home: &Home, reply: &Reply) -> Resul
     Ok(PoolReply::New(Box::new(document)))
 }
 
-/// By what the region of the proxy is found.
+/// The information from which the proxy's region is determined.
 #[derive(Clone, Debug)]
 pub(super) enum Home {
-    /// Its name, from the configuration.
+    /// A region name from the configuration.
     Region(String),
-    /// The address of this host.
+    /// This host's IP address, to be matched against the regions' networks.
     Host(IpAddr),
 }
 
 impl Home {
-    /// The replicas that serve the reads of this proxy.
+    /// Selects the replicas that serve this proxy's reads.
     pub(super) fn choose(&self, reads: &TopologyReads) -> ReadReplicas {
         let region = (!reads.regions.is_empty()).then(|| self.region(reads));
         let near = reads.near(region.unwrap_or_default());
@@ -147,7 +149,7 @@ impl Home {
         }
     }
 
-    /// Whether these replicas were chosen for this region.
+    /// Whether `reads` was selected for this location's region.
     pub(super) fn has_chosen(&self, reads: &ReadReplicas) -> bool {
         match self {
             Self::Region(name) => reads.region.as_ref() == Some(name),
@@ -155,7 +157,7 @@ impl Home {
         }
     }
 
-    /// Empty if the cluster does not know it.
+    /// Returns the proxy's region, or an empty string if the cluster does not know it.
     fn region<'a>(&'a self, reads: &'a TopologyReads) -> &'a str {
         match self {
             Self::Region(name) if reads.regions.iter().any(|zone| zone.region == *name) => name,
@@ -165,11 +167,13 @@ impl Home {
     }
 }
 
-/// Instances that are asked about in one request.
+/// Maximum number of instances per CFG PROXY GROUPS request.
 const INSTANCES_AT_ONCE: usize = 256;
 
-/// The group of each instance; `None` if the node does not say: before 0.4.0 it knows no such request, and the user may lack
-/// `cfg|proxy`. Then servers follow groups by name.
+/// Queries the group that each instance belongs to.
+///
+/// Returns `None` if the node does not answer: nodes before 0.4.0 lack the command, and the user
+/// may lack `cfg|proxy`. Servers are then matched to groups by name.
 pub(super) async fn ask_for_owners(
     connection: &mut Connection,
     instances: &BTreeSet<Address>,
@@ -194,8 +198,9 @@ pub(super) async fn ask_for_owners(
     Ok(Some(owners))
 }
 
-/// The topology of the needed pools, with all members of their groups and of the needed ones, from the first node that replies. Pools that the cluster
-/// does not have are left out.
+/// Builds a one-off routing table from the first node that replies: the needed pools' topologies,
+/// and all members of their groups and of the needed groups. Pools unknown to the cluster are
+/// omitted.
 pub async fn ask_for_pools(config: &Config, needed: &NeededGroups) -> Result<Table, String> {
     let connector = Connector::new(config);
     let mut faults = Vec::new();

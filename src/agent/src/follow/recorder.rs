@@ -1,4 +1,4 @@
-//! Records what the nodes reply: saves it on disk, then publishes it to the rest of the agent.
+//! Records the nodes' replies: persists them to disk, then publishes them to the rest of the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,49 +13,52 @@ use crate::run::{Board, publish};
 use crate::state::{SavedState, StateDir};
 use crate::{ForeignCluster, Learned, NeededGroups, Route};
 
-/// Which node the agent follows, and what is wrong with nodes and groups.
+/// Status of group tracking: the current node, and any problems with nodes, groups and pools.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FollowStatus {
-    /// The followed node; `None`: no node can be followed.
+    /// The node currently tracked; `None` if no node is usable.
     pub node: Option<String>,
     #[serde(rename = "since")]
     pub connected_at: Option<Timestamp>,
     #[serde(rename = "heard")]
     pub last_reply: Option<Timestamp>,
-    /// The node is in contact with a leader.
+    /// Whether the node is in contact with a leader.
     pub in_contact: bool,
-    /// Every needed group was looked up on this node.
+    /// Whether every needed group has been looked up on this node.
     pub complete: bool,
-    /// Node -> why it is not followed.
+    /// Why each unusable node is not tracked, by node address.
     pub faults: BTreeMap<String, NodeFault>,
     /// Groups that the cluster does not have.
     pub missing: BTreeSet<String>,
-    /// Groups for which the node has an older version than the agent.
+    /// Groups for which the node returned an older version than the agent already has.
     pub behind: BTreeSet<String>,
-    /// Groups for which the node has another primary than the agent under the same version.
+    /// Groups for which the node returned a different primary under the version that the agent
+    /// already has.
     pub contradicting: BTreeSet<String>,
-    /// Pool -> why the node does not send its topology.
+    /// Why the node does not return a pool's topology, by pool name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pool_faults: BTreeMap<String, String>,
-    /// Group -> when the agent learned of its last change of primary.
+    /// When the agent learned of each group's last change of primary.
     pub moved: BTreeMap<String, Timestamp>,
+    /// The error from the last attempt to persist the state, if it failed.
     #[serde(rename = "keeping")]
     pub save_fault: Option<String>,
 }
 
+/// The most recent failure of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeFault {
-    /// One line of text.
+    /// A one-line error message.
     pub reason: String,
-    /// When the node failed last.
+    /// When the node last failed.
     pub at: Timestamp,
 }
 
-/// Saves and publishes what the nodes reply.
+/// Persists and publishes the routing information received from nodes.
 pub(super) struct Recorder {
     dir: Arc<StateDir>,
     pub(super) saved: SavedState,
-    /// `saved` has changes that are not on disk yet.
+    /// Whether `saved` has changes that are not yet on disk.
     unsaved: bool,
     status: FollowStatus,
     no_node_logged: bool,
@@ -80,7 +83,7 @@ impl Recorder {
         }
     }
 
-    /// The agent follows this node from now on.
+    /// Records that the agent now tracks `node`. Fails if the node belongs to another cluster.
     pub(super) fn connected(&mut self, node: &str, cluster: &str, in_contact: bool) -> Result<(), ForeignCluster> {
         let first = self.saved.table.cluster.is_none();
         self.saved.table.accept_cluster(cluster)?;
@@ -111,14 +114,14 @@ impl Recorder {
         self.publish_status();
     }
 
-    /// The agent leaves the node, because another one is in contact with a leader.
+    /// Records that the agent is leaving the node for one that is in contact with a leader.
     pub(super) fn changing_node(&mut self) {
         let node = self.status.node.take();
         info!(target: "cfgserver::agent", node, "leaving the node: another one is in contact with a leader");
         self.clear_node();
     }
 
-    /// The agent leaves the node, because the node failed.
+    /// Records that the agent is leaving the node because it failed.
     pub(super) fn disconnected(&mut self, node: &str, fault: String) {
         warn!(target: "cfgserver::agent", node, fault, "disconnected from the node");
         self.set_fault(node, fault);
@@ -132,7 +135,7 @@ impl Recorder {
         self.publish_status();
     }
 
-    /// A node cannot be followed. Logs each fault once.
+    /// Records that a node cannot be tracked. A repeated error is logged only once.
     pub(super) fn node_unusable(&mut self, node: &str, fault: String) {
         let known = self.status.faults.get(node);
         if known.is_none_or(|known| known.reason != fault) {
@@ -200,7 +203,8 @@ impl Recorder {
         }
     }
 
-    /// The node replied about a pool. Returns the groups whose primary is another one than the known one.
+    /// Records the node's reply for a pool. Returns the groups whose primary in the topology
+    /// differs from the known one.
     pub(super) fn pool_replied(&mut self, pool: &str, reply: Result<PoolReply, String>) -> Vec<String> {
         let fault = match reply {
             Ok(PoolReply::New(document)) => {
@@ -238,7 +242,8 @@ impl Recorder {
         Vec::new()
     }
 
-    /// The cluster does not have this group. Its last address stays, so that the proxy can continue to use it.
+    /// Records that the cluster does not have this group. The last known address is kept so that
+    /// the proxy can continue to use it.
     pub(super) fn group_missing(&mut self, group: &str) {
         if self.status.missing.insert(group.to_owned()) {
             let known = self.saved.table.routes.get(group);
@@ -247,7 +252,7 @@ impl Recorder {
         }
     }
 
-    /// Drops the faults and members of groups that are not needed any more.
+    /// Drops the topologies, members and errors of pools and groups that are no longer needed.
     pub(super) fn retain(&mut self, needed: &NeededGroups) {
         let (groups, pools) = (&needed.groups, &needed.pools);
         self.saved.table.pools.retain(|pool, _| pools.contains(pool));
@@ -263,14 +268,17 @@ impl Recorder {
         self.status.contradicting.retain(|group| groups.contains(group));
     }
 
-    /// Groups to look up again soon, because the last reply about them was ignored.
+    /// Returns the groups to look up again soon because their last reply was ignored as stale or
+    /// conflicting.
     pub(super) fn ignored(&self) -> Vec<String> {
         let status = &self.status;
         status.behind.iter().chain(&status.contradicting).cloned().collect()
     }
 
-    /// Saves the state, then publishes the table. A table that cannot be saved is published as well: after a failover, a
-    /// full disk must not keep the proxy on the old primary. The next call tries to save it again.
+    /// Persists the state, then publishes the routing table.
+    ///
+    /// The table is published even if saving fails: a full disk must not keep the proxy on the old
+    /// primary after a failover. The next call retries the save.
     pub(super) fn commit(&mut self) {
         if self.unsaved {
             match self.dir.save(&self.saved) {
@@ -301,7 +309,7 @@ impl Recorder {
         });
     }
 
-    /// Every needed group was looked up on this node.
+    /// Records that every needed group has been looked up on this node.
     pub(super) fn complete(&mut self) {
         self.status.complete = true;
         self.publish_status();

@@ -1,6 +1,4 @@
-//! Reads a node's replies and events.
-//!
-//! What does not live here: connections.
+//! Parses a node's replies and Pub/Sub events. Performs no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,14 +12,15 @@ use cfgserver_state::sentinel::errors::ReplyKind;
 use crate::Route;
 use crate::follow::SwitchKind;
 
+/// The fields of a node's `INFO raft` that the agent uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NodeInfo {
-    /// Id of its cluster.
+    /// ID of the node's cluster.
     pub(super) cluster: String,
     pub(super) id: NodeId,
-    /// Time since its last contact with a leader; `None`: there was none.
+    /// Time since the node's last contact with a leader; `None` if it never had any.
     pub(super) contact_ms: Option<Age>,
-    /// The node answers lookups.
+    /// Whether the node answers lookups.
     pub(super) ready: bool,
 }
 
@@ -42,8 +41,8 @@ impl NodeInfo {
     }
 }
 
-/// Reads the reply to SENTINEL MASTER: the group's primary, because replicas need a request of their own. `None`: the cluster does
-/// not have the group.
+/// Parses a SENTINEL MASTER reply into a route without replicas, which need a separate request.
+/// Returns `None` if the cluster does not have the group.
 pub(super) fn read_group(name: &str, reply: &Reply) -> Result<Option<Route>, ReplyError> {
     if let Reply::Error(text) = reply {
         return match is_unknown_group(text) {
@@ -71,7 +70,7 @@ pub(super) fn read_group(name: &str, reply: &Reply) -> Result<Option<Route>, Rep
     }))
 }
 
-/// Reads the reply to SENTINEL REPLICAS: the replicas that can serve clients.
+/// Parses a SENTINEL REPLICAS reply into the replicas that can serve clients.
 pub(super) fn read_healthy_replicas(primary: Address, reply: &Reply) -> Result<BTreeSet<Address>, ReplyError> {
     if matches!(reply, Reply::Error(text) if is_unknown_group(text)) {
         // Removed since SENTINEL MASTER: the next lookup finds the group missing.
@@ -88,8 +87,8 @@ pub(super) fn read_healthy_replicas(primary: Address, reply: &Reply) -> Result<B
     Ok(healthy)
 }
 
-/// Reads the members of a group from the reply to SENTINEL REPLICAS: its primary and its replicas, healthy or not. A
-/// quarantined instance is left out, because it can belong to another group.
+/// Parses a SENTINEL REPLICAS reply into the group's members: the primary and all replicas, healthy
+/// or not. Quarantined instances are omitted because they may belong to another group.
 pub(super) fn read_members(primary: Address, reply: &Reply) -> BTreeSet<Address> {
     let entries = match reply {
         Reply::Array(entries) => entries.as_slice(),
@@ -148,9 +147,10 @@ pub(super) const REPLICA_CHANNELS: &[&str] = &[
 /// Channels whose events are about a pool's topology.
 pub(super) const POOL_CHANNELS: &[&str] = &["+topology", "+reads"];
 
-/// The channel on which a group's failover or planned switch begins.
+/// The channel that announces the start of a failover or switchover.
 pub(super) const SWITCH_CHANNEL: &str = "+try-failover";
-/// The next event of a switch that holds writes back until the new primary has them all.
+/// The channel of the follow-up event that marks a switch as coordinated: writes are paused until
+/// the new primary has all of them.
 pub(super) const COORDINATED_CHANNEL: &str = "+coordinated-failover";
 
 /// A message on a subscribed connection.
@@ -162,7 +162,7 @@ pub(super) enum Message {
     SwitchBegins(String, SwitchKind),
     /// This pool has a new topology.
     PoolEvent(String),
-    /// A reply to PING, or an event about no group.
+    /// A reply to PING, or an event that concerns no group.
     Other,
 }
 

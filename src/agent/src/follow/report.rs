@@ -1,7 +1,8 @@
-//! Reports to the cluster what the proxy runs, and asks it before a restart that can wait.
+//! Reports the proxy's state to the cluster, and requests a permit before any restart that is not
+//! urgent.
 //!
-//! The reports have connections of their own: while the cluster has no leader, the reply to one can take seconds, and a
-//! failover must not wait behind it.
+//! Reports use their own connections: while the cluster has no leader a reply can take seconds, and
+//! a failover must not queue behind it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -22,59 +23,68 @@ use tracing::{debug, info, warn};
 use super::{Connector, FollowStatus, HANDSHAKE_LIMIT};
 use crate::run::{Board, publish};
 
-/// Interval of the reports while nothing changes.
+/// Interval between reports while nothing changes.
 const REPEAT: Duration = Duration::from_secs(60);
-/// Interval at which a permission to restart is asked for, and of attempts after a failure.
+/// Interval between requests for a restart permit, and between retries after a failure.
 const ASK_AGAIN: Duration = Duration::from_secs(2);
-/// Pause after a node has refused a report.
+/// Backoff after a node has rejected a report.
 const REFUSED_AGAIN: Duration = Duration::from_secs(10);
-/// Time limit for signing off: the agent is stopping.
+/// Timeout for deregistering the proxy. Short, because the agent is shutting down.
 const SIGN_OFF_LIMIT: Duration = Duration::from_millis(500);
 const REPLY_LIMIT: Duration = Duration::from_secs(5);
-/// For how long a permission holds. Shorter than for the cluster, which then lets other proxies restart.
+/// How long a restart permit is valid. Shorter than on the cluster's side, where expiry lets other
+/// proxies restart.
 const PERMISSION_MS: u64 = 10_000;
 
+/// The proxy's state, as sent to the cluster with CFG PROXY REPORT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProxyReport {
-    /// Where the proxy listens, as its file has it.
+    /// The proxy's listen address, as written in its config.
     pub listen: String,
     pub kind: &'static str,
     pub state: ProxyState,
-    /// Pool of the cluster -> the version that the proxy runs, and the id of its ring; empty for a node that does not read it.
+    /// For each cluster pool, the topology version that the proxy runs and the ID of its hash ring.
+    /// The ID is empty in reports to older nodes.
     pub pools: BTreeMap<String, (Revision, String)>,
-    /// The file has `auto_eject_hosts`.
+    /// Whether the proxy's config enables `auto_eject_hosts`.
     pub ejects: bool,
-    /// It runs, and does not reply to its clients.
+    /// Whether the proxy is running but not answering its clients.
     pub hangs: bool,
-    /// All servers that follow a group have host names.
+    /// Whether all servers that track a group are written as host names.
     pub named: bool,
-    /// How this processor takes the bytes of a key beyond ASCII; `None` for a node that does not read it.
+    /// Whether `char` is signed on this CPU, which affects the hash of non-ASCII keys. `None` in
+    /// reports to older nodes.
     pub chars: Option<CharSign>,
-    /// Pool of the cluster -> the requests per second that the proxy sends to its servers, if that is known.
+    /// Requests per second that the proxy sends to each cluster pool, where known.
     pub requests: BTreeMap<String, u64>,
-    /// The proxy was just restarted, and may not restart again before that.
+    /// End of the cooldown after a recent restart. The proxy may not restart again before then.
     pub rests_until: Option<Instant>,
 }
 
+/// The proxy's run state in a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProxyState {
-    /// It runs with the reported versions.
+    /// The proxy is running the reported versions.
     Runs,
-    /// The same, and the agent wants to restart it for a planned change.
+    /// The proxy is running the reported versions, and the agent is waiting for a permit to restart
+    /// it for a planned change.
     Waits,
     Fails,
 }
 
-/// Until when the cluster permits a restart for a planned change; `None`: it does not.
+/// Expiry of the cluster's permit to restart the proxy for a planned change; `None` if there is no
+/// permit.
 pub type Permission = Option<Instant>;
 
-/// The node to report to, and since when it is followed: one that was restarted knows nothing of the proxy.
+/// Returns the node to report to and the time of connecting to it. The time reveals a restarted
+/// node, which has forgotten the proxy.
 fn followed(following: &FollowStatus) -> Option<(String, Option<Timestamp>)> {
     let node = following.node.clone().filter(|_| following.in_contact);
     node.map(|node| (node, following.connected_at))
 }
 
-/// Sends each new report, and repeats the last one, until the future is dropped. Another node gets it at once.
+/// Sends each new report and periodically repeats the last one, until the future is dropped.
+/// Resends immediately when the tracked node changes.
 pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
     let (mut reports, mut following) = (board.report.subscribe(), board.following.subscribe());
     let (mut known_as, mut is_warned) = (None::<String>, false);
@@ -149,17 +159,18 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
     }
 }
 
-/// Has the cluster forget a proxy that has ended with its agent. Otherwise it would count as one whose agent is silent.
+/// Deregisters a proxy that has stopped together with its agent. Otherwise the cluster would treat
+/// it as a proxy whose agent is unreachable.
 pub async fn sign_off(connector: &Connector, following: &FollowStatus, report: &ProxyReport) {
     let Some((node, _)) = followed(following) else { return };
     forget(connector, &node, |hosts| address(&report.listen, hosts.own)).await;
 }
 
-/// Addresses of this host.
+/// The IP addresses of this host.
 struct Hosts {
-    /// The one in reports.
+    /// The address that identifies this host in reports.
     own: IpAddr,
-    /// The one of the connection to the node.
+    /// The source address of the connection to the node.
     of_connection: IpAddr,
 }
 
@@ -208,16 +219,19 @@ impl ProxyReport {
         request(&words)
     }
 
-    /// The part that is sent at once when it changes. Numbers of requests always change, and go along with the next report.
+    /// Returns the report with request rates zeroed, for deciding whether it must be sent
+    /// immediately. Rates change constantly, so they wait for the next report.
     fn news(&self) -> Self {
         let mut news = self.clone();
         news.requests.values_mut().for_each(|number| *number = 0);
         news
     }
 
-    /// The report without what only later nodes read: before 0.4.0 they know no rings, no requests,
-    /// no processors and no proxies that hang, before 0.3.0 no `EJECTS`. They would count new versions at once, so they get them
-    /// after the rest.
+    /// Downgrades the report by one step for an older node; `None` if there is nothing to send.
+    ///
+    /// Nodes before 0.4.0 do not know ring IDs, request rates, `char` signedness or hung proxies,
+    /// and nodes before 0.3.0 do not know `EJECTS`. Older nodes would count new versions
+    /// immediately, so they receive them only after the restart cooldown.
     fn for_earlier_nodes(&self) -> Option<Self> {
         let mut report = self.clone();
         if report.rests_until.take().is_some() && report.state != ProxyState::Fails {
@@ -232,8 +246,11 @@ impl ProxyReport {
     }
 }
 
-/// An address that no other proxy of the fleet has. Proxies that serve only their own host all listen at the same one. If one listens
-/// at another loopback address, that is what tells it from the others of its host.
+/// Derives a fleet-wide unique address for the proxy from its listen address.
+///
+/// Proxies that serve only their own host all share the same listen address, so the host's IP
+/// address is substituted. Any other loopback address is kept as a suffix, because it distinguishes
+/// the proxies of one host.
 fn address(listen: &str, host: IpAddr) -> String {
     let listen = listen.split_whitespace().next().unwrap_or_default();
     let Some((name, port)) = listen.rsplit_once(':').filter(|_| !listen.starts_with('/')) else {

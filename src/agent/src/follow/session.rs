@@ -1,7 +1,7 @@
-//! Follows one node: one connection for requests, one for events.
+//! A session with one node: one connection for requests and one for events.
 //!
-//! A subscribed RESP2 connection takes no other requests. Both connections must end at the same node: a lookup on a node
-//! that lags behind could miss the change that its event reported.
+//! A subscribed RESP2 connection accepts no other requests. Both connections must reach the same
+//! node: a lookup on a lagging node could miss the change that an event announced.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,16 +21,16 @@ use crate::follow::{Candidate, Connection, Connector, Follower, HANDSHAKE_LIMIT,
 
 /// Interval at which both connections are checked.
 const TICK_MS: u64 = 500;
-/// The agent leaves a node that is silent for this long. Shorter than a failover takes: the node may have failed together
-/// with a primary, and another node then has the new address.
+/// The agent leaves a node that does not respond for this long. Shorter than a failover takes: the
+/// node may have failed together with a primary, in which case another node has the new address.
 const SILENCE_MS: u64 = 1_500;
 const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
-/// Groups that are looked up in one write. Bounds the memory for their replies.
+/// Maximum number of groups looked up in one pipeline. Bounds the memory used by the replies.
 const GROUPS_AT_ONCE: usize = 64;
-/// Ticks between two searches for a node with a leader, while this node has none.
+/// Ticks between searches for a node in contact with a leader, while the current node is not.
 const COMPARE_TICKS: u64 = 4;
 
-/// The connections to the followed node, and what is to be looked up there.
+/// The connections to the tracked node, and the lookups pending on it.
 pub(super) struct Session<'f> {
     follower: &'f mut Follower,
     index: usize,
@@ -38,15 +38,15 @@ pub(super) struct Session<'f> {
     subscription: Connection,
     /// Groups to look up.
     due: BTreeSet<String>,
-    /// Pools whose topology is to be asked for.
+    /// Pools whose topology must be queried.
     due_pools: BTreeSet<String>,
-    /// It is to be asked which groups have the servers' instances.
+    /// Whether the owning groups of the servers' instances must be queried.
     is_owner_due: bool,
     /// Id of the node's cluster.
     cluster: String,
     home: Home,
     needed: NeededGroups,
-    /// When the first PING was sent that the subscription has not answered.
+    /// When the oldest unanswered PING was sent on the subscription.
     unanswered_ping: Option<Instant>,
     /// When all groups are looked up again.
     refresh: Instant,
@@ -55,7 +55,8 @@ pub(super) struct Session<'f> {
 }
 
 impl<'f> Session<'f> {
-    /// Follows the node until it fails. Returns a better one: the node lost its leader, and that one is in contact with a leader.
+    /// Tracks the node until it fails. Returns `Ok` with a better node if this one loses contact
+    /// with its leader while another has contact.
     pub(super) async fn run(follower: &'f mut Follower, candidate: Candidate) -> Result<Candidate, String> {
         let mut session = Self::start(follower, candidate).await?;
         loop {
@@ -130,7 +131,7 @@ impl<'f> Session<'f> {
         Ok(None)
     }
 
-    /// Takes a message about something that the output needs.
+    /// Handles a Pub/Sub message, ignoring groups and pools that the output does not need.
     fn take(&mut self, message: Message) {
         match message {
             Message::GroupEvent(group) if self.needed.groups.contains(&group) => _ = self.due.insert(group),
@@ -150,7 +151,7 @@ impl<'f> Session<'f> {
         }
     }
 
-    /// Everything is due that the output needs.
+    /// Schedules a lookup of everything that the output needs.
     fn look_up_all(&mut self) {
         self.due = self.needed.groups.clone();
         self.due_pools = self.needed.pools.clone();
@@ -183,7 +184,7 @@ impl<'f> Session<'f> {
         Ok(other.filter(|other| in_contact(&other.info)))
     }
 
-    /// Checks that the node can still be followed.
+    /// Checks that the node is still ready and still belongs to the expected cluster.
     fn check(&self, info: &NodeInfo) -> Result<(), String> {
         if !info.ready {
             return Err("the node is not ready any more".to_owned());
@@ -226,8 +227,9 @@ impl<'f> Session<'f> {
         Ok(())
     }
 
-    /// Asks for the topology of the pools that are due. Groups whose primary has moved since their last lookup become due as
-    /// well, so that a topology is never published with older addresses than its own.
+    /// Queries the topology of the pools that are due. Groups whose primary has moved since their
+    /// last lookup become due as well, so that a topology is never published with addresses older
+    /// than its own.
     async fn ask_for_pools(&mut self) -> Result<(), String> {
         let due: Vec<String> = std::mem::take(&mut self.due_pools).into_iter().collect();
         for pool in due {
@@ -289,7 +291,7 @@ impl<'f> Session<'f> {
     }
 }
 
-/// Subscribes to channels. Returns the refusal of a node that does not permit them.
+/// Subscribes to channels. Returns the node's error if it denies them.
 async fn add_channels(subscription: &mut Connection, channels: &[&str]) -> Result<Option<ReplyError>, String> {
     let words: Vec<&str> = std::iter::once("SUBSCRIBE").chain(channels.iter().copied()).collect();
     subscription.send(&[request(&words)]).await?;

@@ -1,4 +1,4 @@
-//! The findings of `agent check`: which servers follow which group, and which programs are missing.
+//! Findings for `agent check`: which group each server tracks, and which programs are missing.
 
 mod names;
 
@@ -23,7 +23,8 @@ use crate::proxy_file::{Server, Template};
 use crate::state::read_state;
 use crate::{Config, NeededGroups, Process, Proxy, Table};
 
-/// Lists the commands of the configuration whose program does not exist. They would fail only at the first failover.
+/// Lists the configured commands whose program does not exist. They would otherwise fail only at
+/// the first failover.
 pub fn missing_programs(config: &Config) -> Vec<String> {
     let proxy = config.proxy.iter().flat_map(|proxy| {
         let process = match &proxy.process {
@@ -52,7 +53,8 @@ fn is_program(program: &str, folder: &Path) -> bool {
     std::env::split_paths(&path).any(|folder| runs(&folder.join(program)))
 }
 
-/// Compares the pools of the file with those of the cluster, and adds a line for each that follows one or could.
+/// Compares the proxy's pools with the cluster's, and adds a line for each pool that tracks one or
+/// could.
 async fn followed_pools(
     config: &Config,
     proxy: &Proxy,
@@ -93,17 +95,18 @@ async fn followed_pools(
     pools
 }
 
-/// What follows which group.
+/// The result of `agent check`: how the proxy's pools and servers map to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Followed {
-    /// One line for each pool that follows the cluster's, one for each server in the proxy's file, with its group or the reason why
-    /// it follows none, and one for each group of the hook.
+    /// One line per pool that tracks a cluster pool, per server in the proxy's config (with its
+    /// group, or why it has none), and per group of the hook.
     pub lines: Vec<String>,
-    /// How many servers are to follow a group that the cluster does not have. 0 if no node replies.
+    /// Number of servers mapped to a group that the cluster does not have; 0 if no node replies.
     pub astray: usize,
 }
 
-/// Finds the group of each server as the agent does.
+/// Resolves the group of each server in the same way as the running agent, and describes the
+/// result.
 pub async fn followed_groups(config: &Config) -> anyhow::Result<Followed> {
     let (mut lines, mut astray) = (Vec::new(), 0);
     if let Some(proxy) = &config.proxy {

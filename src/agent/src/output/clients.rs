@@ -1,14 +1,17 @@
-//! The list of clients that BDRP serves, from the `clients` of the pools that its file follows.
+//! Writes BDRP's client allowlist from the `clients` of the pools that its config tracks.
 //!
-//! BDRP reads it with `-w FOLDER/FILE`, one list for all pools of the process (`nc_whitelist.c`, `nc_proxy.c`):
+//! BDRP loads the list with `-w FOLDER/FILE` and applies it to all pools of the process
+//! (`nc_whitelist.c`, `nc_proxy.c`):
 //!
-//! - A line has an IPv4 address, a space, and `r`, `w` or `rw`. There are no ranges. `#` begins a comment, and a line is cut in two
-//!   behind 99 bytes. Everything behind the first 10,000 addresses is ignored.
-//! - Beside it, a file `bns` has to exist: without it no list is ever used, and everybody is refused. BDRP puts its lines into a
-//!   shell command that asks Baidu's directory of services, so an empty one is made, and one that is there stays.
-//! - Every two seconds BDRP looks whether the date of one of them has changed, in whole seconds, and then reads both. So the proxy
-//!   needs no restart.
-//! - The rights of a client are looked up when it connects: a connection that is open keeps them.
+//! - Each line is an IPv4 address, a space, and `r`, `w` or `rw`. Ranges are not supported. `#`
+//!   starts a comment, and a line is split after 99 bytes. Only the first 10,000 addresses are
+//!   used.
+//! - A file named `bns` must exist next to it; otherwise no list is ever loaded and all clients are
+//!   refused. BDRP passes that file's lines to a shell command that queries Baidu's service
+//!   directory, so the agent creates an empty one and leaves an existing one alone.
+//! - Every two seconds BDRP checks the mtime of both files, in whole seconds, and reloads both on a
+//!   change. No restart is needed.
+//! - A client's permissions are looked up when it connects, so open connections keep theirs.
 
 use std::fmt::Write;
 use std::fs::{self, File};
@@ -27,11 +30,11 @@ use crate::{PoolDocument, Process, Proxy, ProxyKind};
 
 const HEAD: &str = "# Written by cfgserver agent: change clients in the fleet file.\n";
 
-/// The list of clients of one BDRP.
+/// The client allowlist of one BDRP process.
 #[derive(Debug)]
 pub(super) struct ClientList {
     proxy: Proxy,
-    /// Why BDRP does not serve the clients of the pools, and no others.
+    /// Why the proxy does not admit exactly the clients configured for its pools.
     fault: Option<String>,
 }
 
@@ -43,7 +46,8 @@ impl ClientList {
         }
     }
 
-    /// Writes the list if these pools have other clients. After a fault the old one stays.
+    /// Rewrites the allowlist if the pools' clients have changed. On error the old list stays in
+    /// place.
     pub(super) fn update(&mut self, pools: Result<Vec<&PoolDocument>, String>) {
         let fault = match &self.proxy.clients_file {
             None => remarks(&self.proxy, pools).pop(),
@@ -58,7 +62,7 @@ impl ClientList {
         self.fault = fault;
     }
 
-    /// Why the list is not as it should be; `None` also if the operator has not said where it is.
+    /// Returns why the allowlist is out of date. Always `None` if no `clients-file` is configured.
     pub(super) fn fault(&self) -> Option<&String> {
         self.fault.as_ref().filter(|_| self.proxy.clients_file.is_some())
     }
@@ -68,7 +72,8 @@ fn stays(file: &Path, fault: &str) -> String {
     format!("{} stays as it is: {fault}", file.display())
 }
 
-/// The clients of all pools of a process. One that does not follow would lose those that it has.
+/// Returns the clients shared by all pools of the process. Fails if a pool tracks no cluster pool,
+/// because it would lose its current clients.
 fn common(pools: Result<Vec<&PoolDocument>, String>) -> Result<&Clients, String> {
     let pools = pools.map_err(|fault| format!("{fault}, and BDRP has one list for all pools of a process"))?;
     let first = *pools.first().ok_or("the proxy's file has no pool")?;
@@ -100,7 +105,7 @@ fn text(clients: &Clients) -> String {
     text
 }
 
-/// Replaces the list if it differs. New files get owner and mode of `model`.
+/// Replaces the allowlist if it differs. New files get the owner and mode of `model`.
 fn write(file: &Path, clients: &Clients, model: &Path) -> Result<(), String> {
     let services = file.with_file_name(BDRP_SERVICES);
     if !services.exists() {
@@ -122,7 +127,8 @@ fn write(file: &Path, clients: &Clients, model: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// BDRP would overlook a second change within one second.
+/// Makes the new file's mtime later than the old one's, because BDRP would miss a second change
+/// within the same second.
 fn set_later_date(new: &Path, old: &Path) -> io::Result<()> {
     let Ok(old) = fs::metadata(old) else { return Ok(()) };
     let new = File::open(new)?;
@@ -132,7 +138,7 @@ fn set_later_date(new: &Path, old: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// What `agent check` says of the clients of these pools.
+/// Returns the `agent check` findings about the clients of these pools.
 pub(super) fn remarks(proxy: &Proxy, pools: Result<Vec<&PoolDocument>, String>) -> Vec<String> {
     let Some(file) = &proxy.clients_file else {
         let mut known = pools.iter().flatten();

@@ -1,7 +1,8 @@
-//! Runs a command of the operator with a time limit, and keeps the end of its output for the error message.
+//! Runs an operator-configured command with a timeout, and keeps the tail of its output for the
+//! error message.
 //!
-//! A command can leave a program in the background that inherits its output. The agent continues to read that output, but
-//! does not wait for its end: the program would block on a full pipe otherwise.
+//! A command may leave a background process that inherits its output pipes. The agent does not wait
+//! for that process, but keeps draining the pipes so that it does not block on a full one.
 
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -16,12 +17,12 @@ use tokio::process::{Child, ChildStdin, Command};
 
 use crate::config::FILE_PLACEHOLDER;
 
-/// How much of the end of the output is kept.
+/// Number of trailing output bytes to keep.
 const OUTPUT_BYTES_MAX: usize = 2_048;
-/// Time limit for reading the rest of the output after the command has ended.
+/// Timeout for reading the remaining output after the command has exited.
 const OUTPUT_LIMIT: Duration = Duration::from_millis(100);
 
-/// Runs commands.
+/// Runs external commands in a fixed working directory.
 #[derive(Clone)]
 pub(super) struct Commands {
     /// Working directory.
@@ -29,15 +30,17 @@ pub(super) struct Commands {
     pub(super) tasks: Tasks,
 }
 
+/// One invocation of an external command.
 #[derive(Default)]
 pub(super) struct Job<'a> {
+    /// The program and its arguments.
     pub(super) words: &'a [String],
-    /// Path for `{file}`.
+    /// The path to substitute for `{file}`.
     pub(super) file: Option<&'a Path>,
     /// Standard input.
     pub(super) input: Vec<u8>,
     pub(super) limit: Duration,
-    /// After the time limit, kill only the command and not its whole process group.
+    /// On timeout, kill only the command rather than its whole process group.
     pub(super) spares_group: bool,
 }
 
@@ -48,7 +51,8 @@ pub(super) fn expand(words: &[String], file: Option<&Path>) -> Vec<String> {
     words.iter().map(|word| word.replace(FILE_PLACEHOLDER, &file)).collect()
 }
 
-/// Prepares a command in its own process group, so that Ctrl-C in the agent's terminal does not end it.
+/// Builds a command that runs in its own process group, so that Ctrl-C in the agent's terminal does
+/// not reach it.
 pub(super) fn prepare(words: &[String], folder: &Path) -> Command {
     let (program, arguments) = words
         .split_first()
@@ -62,7 +66,8 @@ pub(super) fn prepare(words: &[String], folder: &Path) -> Command {
 }
 
 impl Commands {
-    /// Runs a command until it ends; returns the end of its output. An error is one line: how the command ended, and the same.
+    /// Runs a command to completion and returns the tail of its output. An error is one line with
+    /// the exit status and the same tail.
     pub(super) async fn run(&self, job: Job<'_>) -> Result<String, String> {
         let words = expand(job.words, job.file);
         let name = words.join(" ");
@@ -107,7 +112,7 @@ impl Commands {
     }
 }
 
-/// How a process ended, as the end of a sentence.
+/// Describes an exit status as a sentence predicate, such as "exited with code 1".
 pub(super) fn describe(status: ExitStatus) -> String {
     use std::os::unix::process::ExitStatusExt;
     match (status.code(), status.signal()) {
@@ -146,7 +151,7 @@ async fn write(stdin: Option<ChildStdin>, input: Vec<u8>) {
     }
 }
 
-/// The end of a command's output.
+/// The last bytes of a command's output.
 #[derive(Clone, Default)]
 struct Output(Arc<Mutex<Vec<u8>>>);
 
@@ -162,7 +167,7 @@ impl Output {
         }
     }
 
-    /// The output in one line.
+    /// Returns the output joined into one line.
     fn text(&self) -> String {
         let kept = lock(&self.0);
         let text = String::from_utf8_lossy(&kept);

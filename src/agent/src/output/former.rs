@@ -1,19 +1,20 @@
-//! Connections of the proxy to addresses that its names no longer have.
+//! Closes the proxy's connections to former primaries after a host name has moved.
 //!
-//! A connection stays where it was opened, also when the name means another address by now. A former primary refuses writes, and one
-//! that hangs answers nothing. So its connections are closed:
+//! An open connection keeps its peer even when the name resolves to a new address. A former primary
+//! rejects writes, and a hung one does not answer at all, so these connections must be closed:
 //!
-//! ```text
-//! it answers                    CLIENT KILL, with the password that the proxy has
-//! it refuses that               the proxy is restarted, as a last resort
-//! it does not answer            the `timeout` of the pool closes them with their next request; without one the proxy is restarted
-//! it has ended them already     the next request closes them: the end was lost while a link was cut
-//! they are opened again         the proxy is restarted, and follows by restarts from then on
-//! they cannot be seen           the same
-//! ```
+//! | situation | action |
+//! |---|---|
+//! | The instance responds | CLIENT KILL, using the proxy's password. |
+//! | It rejects CLIENT KILL | Restart the proxy, as a last resort. |
+//! | It does not respond | The pool's `timeout` closes them on the next request. Without one, restart the proxy. |
+//! | It has already closed them | The next request closes them: the close was lost in a partition. |
+//! | They keep being reopened | Restart the proxy, and switch by restarts from then on. |
+//! | They are not visible | Likewise. |
 //!
-//! Only the connections of the proxy are closed: those of the process that listens for its clients. If this host does not show that, because
-//! the agent may not look into the processes of others, they are those of its user.
+//! Only the proxy's connections are closed: those of the process that listens for its clients. If
+//! the agent may not inspect other users' processes, all connections of the proxy's user are closed
+//! instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -32,11 +33,13 @@ use tracing::{info, warn};
 
 use super::sockets::Owner;
 
-/// How long connections to a former address are looked for: one may be opened while the name changes.
+/// How long to keep scanning for connections to a former primary, since one may be opened while the
+/// name changes.
 const LOOK_FOR_MS: Age = 2_000;
-/// Closing connections does not help if there are still some after so long.
+/// Killing connections counts as ineffective if some still exist after this long.
 const FUTILE_MS: Age = 2_000;
-/// The pause between two looks, by the time since the last change: clients wait at first.
+/// Interval between scans, by time since the last change. Short at first, while clients are
+/// waiting.
 const PAUSES: [(Age, Duration); 4] = [
     (100, Duration::from_millis(10)),
     (500, Duration::from_millis(50)),
@@ -45,67 +48,73 @@ const PAUSES: [(Age, Duration); 4] = [
 ];
 const CALL_LIMIT: Duration = Duration::from_millis(500);
 
-/// A primary that was replaced, as a proxy used it.
+/// A replaced primary, with the settings that the proxy used to connect to it.
 #[derive(Clone, Debug)]
 pub(super) struct Former {
     pub(super) address: Address,
-    /// The `redis_auth` of the pool; empty without one.
+    /// The pool's `redis_auth`; empty if unset.
     pub(super) password: String,
-    /// The `timeout` of the pool; 0 without one.
+    /// The pool's `timeout`; 0 if unset.
     pub(super) timeout_ms: Age,
-    /// The connections to close, if other names lead there; `None`: all.
+    /// The connections to close, if other host names still resolve to this address; `None` closes
+    /// all.
     pub(super) connections: Option<BTreeSet<SocketAddr>>,
 }
 
-/// Former primaries that answer, with the first request to close connections.
+/// For each former primary that responds, the time of the first CLIENT KILL.
 type Answering = BTreeMap<Address, Instant>;
 
-/// Why the proxy must be restarted; the gravest reason is last.
+/// Why the proxy must be restarted to leave a former primary. Variants are ordered by severity,
+/// most severe last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stay {
     /// Connections to a former primary stay open.
     Open,
-    /// The proxy opens new ones: it finds the former address under the name, and would after a restart.
+    /// The proxy keeps opening new connections: the name still resolves to the former address, and
+    /// would after a restart too.
     Reopened,
-    /// Nobody is seen to listen where the proxy should: its connections are not seen either.
+    /// No process is visible on the proxy's listen address, so its connections cannot be found
+    /// either.
     Unseen,
 }
 
-/// Closes the proxy's connections to former addresses.
+/// Handle to the task that closes the proxy's connections to former primaries.
 pub(super) struct FormerConnections(Arc<FormerPrimaryState>);
 
 #[derive(Default)]
 struct FormerPrimaryState {
-    /// Each with the moment when it was replaced.
+    /// The former primaries, each with the time at which it was replaced.
     formers: Mutex<BTreeMap<Address, (Former, Instant)>>,
-    /// Where the proxy listens, as its file says it.
+    /// The proxy's listen address, as written in its config.
     listen: Mutex<String>,
     has_new: Notify,
     must_restart: Mutex<Option<Stay>>,
 }
 
 impl FormerConnections {
-    /// `changed` is notified when the proxy must be restarted.
+    /// Starts the task. `changed` is notified when the proxy must be restarted.
     pub(super) fn new(tasks: &Tasks, clock: Clock, changed: Arc<Notify>) -> Self {
         let shared = Arc::<FormerPrimaryState>::default();
         tasks.spawn_until_stopped("former connections", shared.clone().run(clock, changed));
         Self(shared)
     }
 
-    /// Whether the proxy must be restarted, since the last call.
+    /// Returns and clears the reason for a proxy restart, if one arose since the last call.
     pub(super) fn take_must_restart(&self) -> Option<Stay> {
         lock(&self.0.must_restart).take()
     }
 
-    /// The proxy was restarted: it has no earlier connection, and that it did not listen meanwhile means nothing.
+    /// Resets the state after a proxy restart: the old connections are gone, and a listener missing
+    /// during the restart is not an error.
     pub(super) fn forget(&self) {
         lock(&self.0.formers).clear();
         lock(&self.0.must_restart).take_if(|stay| *stay != Stay::Reopened);
         self.0.has_new.notify_one();
     }
 
-    /// Closes connections of the proxy that listens at `listen`. Those to addresses where names lead now stay: a primary may be back where
-    /// it was a moment ago.
+    /// Schedules closing the connections to `new` of the proxy that listens on `listen`.
+    /// Connections to `present`, the addresses that names currently resolve to, are kept: a primary
+    /// may have just moved back.
     pub(super) fn close(&self, new: Vec<Former>, present: &BTreeSet<Address>, listen: Option<&str>, now: Instant) {
         listen.unwrap_or_default().clone_into(&mut lock(&self.0.listen));
         let mut formers = lock(&self.0.formers);
@@ -121,7 +130,7 @@ impl FormerConnections {
     }
 }
 
-/// The connections that a proxy has to these addresses.
+/// Returns the local endpoints of the proxy's connections to each of these addresses.
 pub(super) fn connections(listen: Option<&str>, to: &BTreeSet<Address>) -> BTreeMap<Address, BTreeSet<SocketAddr>> {
     let owner = listen.and_then(Owner::of).filter(|_| !to.is_empty());
     owner.map(|owner| owner.connections(to)).unwrap_or_default()
@@ -160,12 +169,13 @@ impl FormerPrimaryState {
         }
     }
 
-    /// When the last of them was replaced; `None` without any.
+    /// Returns when the most recent former primary was replaced; `None` if there is none.
     fn last_change(&self) -> Option<Instant> {
         lock(&self.formers).values().map(|(_, since)| *since).max()
     }
 
-    /// Nobody listens where the proxy should. One that was seen there does not run.
+    /// Handles a scan that found no process on the proxy's listen address. If the proxy was visible
+    /// there before, it is simply not running.
     fn miss(&self, was_seen: bool, now: Instant) {
         let mut formers = lock(&self.formers);
         let before = formers.len();
@@ -176,7 +186,7 @@ impl FormerPrimaryState {
         }
     }
 
-    /// Closes what is open, and forgets addresses without connections after a while.
+    /// Kills the open connections, and eventually forgets addresses that have none.
     async fn look(&self, proxy: &Owner, answering: &mut Answering, now: Instant) {
         let formers: Vec<(Former, Instant)> = lock(&self.formers).values().cloned().collect();
         let mut open = proxy.connections(&formers.iter().map(|(former, _)| former.address).collect());
@@ -236,16 +246,16 @@ impl FormerPrimaryState {
     }
 }
 
-/// What a former primary replies when it is to close connections.
+/// The result of sending CLIENT KILL to a former primary.
 enum Killed {
     Some(usize),
-    /// It has none of them, and no gateway hides their addresses.
+    /// The instance has none of the connections, and no NAT gateway hides their addresses.
     Ended,
     Refused(String),
     Silent,
 }
 
-/// Asks the former primary to close connections.
+/// Sends CLIENT KILL to the former primary for each connection in `open`.
 async fn kill(former: &Former, open: &BTreeSet<SocketAddr>) -> Killed {
     let place = HostPort {
         host: former.address.ip.to_string(),
@@ -284,7 +294,8 @@ async fn kill(former: &Former, open: &BTreeSet<SocketAddr>) -> Killed {
     }
 }
 
-/// Whether an instance sees this host at the address that the connections have here, by its reply to `CLIENT INFO`.
+/// Whether the instance sees this host under the connections' local address (no NAT), according to
+/// its `CLIENT INFO` reply.
 fn is_seen_directly(info: &Reply, open: &BTreeSet<SocketAddr>) -> bool {
     let Reply::Bulk(info) = info else { return false };
     let info = String::from_utf8_lossy(info);

@@ -1,8 +1,8 @@
-//! Finds the groups of servers by their addresses, where the name of a server is not that of its group: `import` calls the group of a
-//! new server `POOL-SERVER`, and takes groups that exist with the names that they have.
+//! Discovers a server's group by its address when the server is not named after the group. `import`
+//! names the group of a new server `POOL-SERVER`, and keeps the names of existing groups.
 //!
-//! A group that was found stays that of its server: the instance at the address in the file may leave the group, and join another
-//! one. It is found anew when an operator writes another address.
+//! A discovered mapping is sticky, because the instance at the configured address may later leave
+//! the group and join another. It is rediscovered only when an operator changes the address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -17,11 +17,11 @@ use crate::Table;
 use crate::proxy_file::{Server, Template};
 use crate::state::SavedFile;
 
-/// The groups that were found, saved on disk.
+/// Server-to-group mappings discovered by address, persisted on disk.
 #[derive(Debug)]
 pub(super) struct FoundGroups {
     file: SavedFile,
-    /// `pool/server` -> its group.
+    /// The discovered group of each `pool/server`.
     known: BTreeMap<String, Found>,
 }
 
@@ -30,7 +30,7 @@ struct Found {
     /// Name of the server.
     server: String,
     group: String,
-    /// The address of the server in the file.
+    /// The server's address in the proxy's config.
     address: String,
 }
 
@@ -45,7 +45,8 @@ impl FoundGroups {
         self.file.save(&self.known);
     }
 
-    /// `names` with the groups that were found: `pool/server` -> group. A name that an operator or a pool gives counts more.
+    /// Returns the `pool/server` to group mapping `names`, extended with the discovered groups. A
+    /// mapping from the operator or from a cluster pool takes precedence.
     pub(super) fn with(&self, names: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let is_free =
             |(full, found): &(&String, &Found)| !names.contains_key(*full) && !names.contains_key(&found.server);
@@ -54,8 +55,8 @@ impl FoundGroups {
         names.clone().into_iter().chain(found).collect()
     }
 
-    /// Looks for the groups of all servers that only their names lead to one; returns whether that changed anything. `by_name`: the
-    /// groups without those that were found.
+    /// Discovers the groups of all servers that are matched to a group by name alone. `by_name` is
+    /// the mapping without discovered groups. Returns whether anything changed.
     pub(super) fn update(
         &mut self,
         template: &Template,
@@ -97,7 +98,7 @@ impl FoundGroups {
     }
 }
 
-/// The group that has one of these instances.
+/// Returns the group that owns one of these instances.
 fn owner<'t>(addresses: &[Address], table: &'t Table) -> Option<&'t String> {
     let mut owners = addresses
         .iter()
@@ -105,12 +106,13 @@ fn owner<'t>(addresses: &[Address], table: &'t Table) -> Option<&'t String> {
     owners.next()
 }
 
-/// The group that has an instance at the address of a server.
+/// Returns the group that has an instance at the server's address.
 pub(super) fn owner_of(server: &Server, table: &Table, hosts: &ResolvedHosts) -> Option<String> {
     owner(&addresses(server, hosts), table).cloned()
 }
 
-/// The group of a server that has its address, unless the group `named` is meant.
+/// Returns the group that owns the server's address, unless the server is meant to track the group
+/// `named`.
 fn find(
     server: &Server,
     (named, is_shared): (&str, bool),
@@ -126,7 +128,8 @@ fn find(
     is_meant.then(|| owner.clone())
 }
 
-/// The pools with a server that is a primary at present. One of replicas may be for reads, and its addresses stay.
+/// Returns the pools in which some server is currently a primary. A pool of only replicas may be a
+/// read pool, so its addresses are left alone.
 fn pools_for_writes<'t>(
     template: &'t Template,
     by_name: &ServerGroups,
@@ -149,7 +152,8 @@ fn addresses(server: &Server, hosts: &ResolvedHosts) -> Vec<Address> {
     }
 }
 
-/// The groups that servers have by their names alone, with the addresses of these servers: other groups may have them.
+/// Returns the groups that servers are matched to by name alone, with those servers' addresses,
+/// which may belong to other groups.
 pub(super) fn to_find(
     template: &Template,
     by_name: &ServerGroups,

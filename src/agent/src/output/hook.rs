@@ -1,7 +1,7 @@
-//! Runs the operator's hook command with what has changed since it succeeded last.
+//! Runs the operator's hook command with the changes since its last successful run.
 //!
-//! One call at a time, repeated until the command succeeds with the newest table. Changes during a call or a failure are
-//! combined into the next call.
+//! Only one call runs at a time, and it is retried until the command succeeds with the latest
+//! routing table. Changes that arrive during a call or a backoff are merged into the next call.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -18,20 +18,20 @@ use super::status::{HookStatus, Move};
 use crate::state::SavedFile;
 use crate::{Config, Hook, Route, Table};
 
-/// First pause after a failure; it doubles.
+/// Initial backoff after a failure. Doubles on each retry.
 const PAUSE_MS: u64 = 1_000;
 const PAUSE_MAX_MS: u64 = 30_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Input {
     table: Table,
-    /// Group -> its servers in the proxy's file.
+    /// The servers of each group in the proxy's config.
     servers: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// Handle of the task that runs the hook.
 pub(super) struct HookRunner {
-    /// Groups whose changes run the command; `None`: those of the proxy's file.
+    /// Groups whose changes trigger the command; `None` for the groups in the proxy's config.
     pub(super) groups: Option<BTreeSet<String>>,
     newest: watch::Sender<Input>,
     status: Arc<Mutex<HookStatus>>,
@@ -65,7 +65,8 @@ impl HookRunner {
         }
     }
 
-    /// Sets the newest table. Groups that were not found yet are left out.
+    /// Hands the latest routing table to the hook task. Groups that have not been looked up yet are
+    /// omitted.
     pub(super) fn update(&self, table: &Table, servers: BTreeMap<String, BTreeSet<String>>) {
         let is_wanted = |group: &String| match &self.groups {
             Some(groups) => groups.contains(group),
@@ -98,7 +99,7 @@ impl HookRunner {
 
 struct HookTask {
     hook: Hook,
-    /// The table with which the command succeeded last.
+    /// The routing table of the last successful call.
     delivered: Table,
     delivered_file: SavedFile,
     clock: Clock,
@@ -151,8 +152,8 @@ impl HookTask {
         }
     }
 
-    /// Waits after a failure; returns `false` when the agent stops. A new change can remove the reason of the failure, so
-    /// it shortens the pause to [`PAUSE_MS`].
+    /// Backs off after a failure; returns `false` if the agent is stopping. A new change may remove
+    /// the cause of the failure, so it shortens the backoff to [`PAUSE_MS`].
     async fn pause(&self, input: &mut watch::Receiver<Input>, last_call: Instant, pause_ms: u64) -> bool {
         self.clock.sleep_until(last_call.plus(PAUSE_MS)).await;
         tokio::select! {
@@ -206,7 +207,7 @@ struct Document {
     groups: BTreeMap<String, Route>,
 }
 
-/// The document for the next call; `None` if no address has changed.
+/// Builds the payload for the next call; `None` if no address has changed.
 fn document(delivered: &Table, input: &Input) -> Option<Document> {
     let mut changes = Vec::new();
     let mut differs = false;

@@ -1,7 +1,8 @@
-//! The IP addresses of the host names in the proxy's file.
+//! Resolves the host names in the proxy's config to IP addresses.
 //!
-//! The cluster knows instances by IP address, so a server with a host name is recognised as a member of a group only when the
-//! name is resolved. Names are resolved in a task of their own: a slow name server must not delay a failover.
+//! The cluster identifies instances by IP address, so a server with a host name is recognised as a
+//! group member only once the name is resolved. Resolution runs in its own task, so that a slow DNS
+//! server cannot delay a failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,23 +18,27 @@ use crate::proxy_file::{Server, Template};
 use crate::run::publish;
 
 const RESOLVE_LIMIT: Duration = Duration::from_secs(2);
-/// Names are resolved again this often, and those without an address more often.
+/// Interval at which names are resolved again. Names that failed to resolve are retried sooner.
 const AGAIN: Duration = Duration::from_secs(60);
 const FAILED_AGAIN: Duration = Duration::from_secs(5);
-/// How long the first use of a file waits for its names.
+/// How long the first use of a config waits for its host names to resolve.
 const FIRST_LIMIT: Duration = Duration::from_millis(500);
 
-/// Host name -> its addresses; none if it cannot be resolved. Names that are missing have not been looked up yet.
+/// The IP addresses of each host name; empty if resolution failed. A name without an entry has not
+/// been looked up yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ResolvedHosts(BTreeMap<String, BTreeSet<IpAddr>>);
 
+/// The result of resolving the address of a server in the proxy's config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ServerEndpoint {
     At(Vec<Address>),
-    /// Its host name cannot be resolved.
+    /// The server's host name, which cannot be resolved.
     Unresolved(String),
+    /// The lookup of the server's host name has not finished.
     LookedUp,
-    /// It has no host: a Unix socket, or a group whose address the proxy asks for.
+    /// The server has no host: it is a Unix socket, or a group whose address the proxy queries
+    /// itself.
     Nowhere,
 }
 
@@ -61,7 +66,7 @@ impl ResolvedHosts {
     }
 }
 
-/// The host name and port of a server that has no IP address.
+/// Returns the host name and port of a server that is not given by IP address.
 fn host_name(server: &Server) -> Option<(&str, u16)> {
     let (host, port) = server.address.rsplit_once(':')?;
     let is_name = server.primary().is_none() && !host.starts_with('/');
@@ -75,7 +80,7 @@ pub(super) fn host_names<'t>(files: impl IntoIterator<Item = &'t Template>) -> B
         .collect()
 }
 
-/// Keeps the addresses of host names up to date.
+/// Handle to the task that keeps the addresses of host names up to date.
 pub(super) struct HostNames {
     wanted: watch::Sender<BTreeSet<String>>,
     found: watch::Receiver<ResolvedHosts>,
@@ -89,7 +94,8 @@ impl HostNames {
         Self { wanted, found }
     }
 
-    /// Sets the names, and waits a moment for new ones. Returns the addresses that are known.
+    /// Sets the names to resolve, and waits briefly for any new ones. Returns the addresses known
+    /// so far.
     pub(super) async fn want(&mut self, names: BTreeSet<String>) -> ResolvedHosts {
         let is_new = self.wanted.send_if_modified(|wanted| {
             let is_new = !names.is_subset(wanted);

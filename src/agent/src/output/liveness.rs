@@ -1,6 +1,7 @@
-//! Whether the proxy answers its clients. One that hangs still listens, and its process still runs.
+//! Detects a hung proxy: one whose process runs and listens, but does not answer clients.
 //!
-//! What does not live here: whether there is a proxy at all (`service`, `supervisor`). One that listens at a Unix socket is not asked.
+//! Whether the proxy runs at all is checked in `service` and `supervisor`. A proxy on a Unix socket
+//! is not probed.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,31 +16,34 @@ use tracing::{info, warn};
 
 use super::sockets::is_listening;
 
-/// Pause between two requests.
+/// Interval between probes.
 const ASK_EVERY: Duration = Duration::from_secs(5);
 const REPLY_LIMIT: Duration = Duration::from_secs(5);
-/// So many requests in a row without a reply: the proxy hangs. A single one may have met a busy moment.
+/// Consecutive unanswered probes after which the proxy counts as hung. A single one may just have
+/// hit a busy moment.
 const UNANSWERED_MAX: u32 = 2;
-/// A proxy that does not know it closes the connection, and so shows that it works.
+/// The probe request. A proxy that does not support PING closes the connection, which also proves
+/// that it is alive.
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
-/// What the task that asks the proxy has found.
+/// State shared with the task that probes the proxy.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
-    /// Where the proxy listens; empty while that is not known.
+    /// The proxy's listen address; empty while unknown.
     listen: Mutex<String>,
     hangs: AtomicBool,
 }
 
 impl Liveness {
-    /// Asks the proxy now and then until the tasks stop. Notifies `changed` when it hangs, and when it answers again.
+    /// Starts probing the proxy periodically until the tasks stop. Notifies `changed` when the
+    /// proxy hangs and when it recovers.
     pub(super) fn start(tasks: &Tasks, changed: Arc<Notify>) -> Arc<Self> {
         let liveness = Arc::new(Self::default());
         tasks.spawn_until_stopped("liveness", liveness.clone().run(changed));
         liveness
     }
 
-    /// Whether the proxy at this address hangs.
+    /// Whether the proxy at `listen` is hung. Also makes `listen` the address to probe.
     pub(super) fn hangs(&self, listen: &str) -> bool {
         let mut known = lock(&self.listen);
         if *known != listen {
@@ -49,7 +53,7 @@ impl Liveness {
         self.hangs.load(Ordering::Relaxed)
     }
 
-    /// The same in words, for the status of the agent.
+    /// Returns an error message for the agent's status if the proxy is hung.
     pub(super) fn fault(&self) -> Option<String> {
         let is_hanging = self.hangs.load(Ordering::Relaxed);
         is_hanging.then(|| {
@@ -81,7 +85,8 @@ impl Liveness {
     }
 }
 
-/// Whether the proxy replies, or closes the connection. Nothing is known of one that does not listen on this host.
+/// Whether the proxy replies or closes the connection. Also true if it does not listen on this
+/// host, since nothing is known then.
 async fn answers(listen: &str, limit: Duration) -> bool {
     let exchange = async {
         let mut stream = net::connect(listen, limit).await?;

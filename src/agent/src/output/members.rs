@@ -1,13 +1,15 @@
-//! Decides which servers follow a group when several pools have a server of its name.
+//! Decides which servers track a group when several pools have a server with that group's name.
 //!
-//! Two pools can each have a `server1` on different Redis servers, while the cluster has one group `server1`. If both
-//! followed it, the data of one pool would go to the Redis of the other. So a server with a shared name follows the group
-//! only if its address is, or was, the address of a member, or if `[groups]` names it and it has no other Redis.
+//! Two pools can each have a `server1` on different Redis instances, while the cluster has a single
+//! group `server1`. If both tracked it, one pool's data would go to the other pool's Redis. So a
+//! server with a shared name tracks the group only if its address is or was that of a member, or if
+//! `[groups]` maps it and it points to no other Redis.
 //!
-//! The members also show which pools may be for reads: all their servers are replicas. The agent gives every server the address
-//! of its group's primary. Only the operator knows that a pool is for reads: a file that nobody has changed since a failover has
-//! the addresses of replicas as well.
-//! What does not live here: which names are shared (`plan`).
+//! Membership also reveals possible read pools, whose servers are all replicas. The agent still
+//! points every server at its group's primary: only the operator knows that a pool is for reads,
+//! because a config left unchanged since a failover also lists replicas.
+//!
+//! Shared names are detected in `plan`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -21,14 +23,14 @@ use crate::Table;
 use crate::proxy_file::{Server, Template};
 use crate::state::SavedFile;
 
-/// Most addresses that are saved for a group. The oldest ones are dropped.
+/// Maximum number of addresses saved per group. The oldest are dropped.
 const ADDRESSES_MAX: usize = 256;
 
-/// All known present and former addresses of members, saved on disk.
+/// All known current and former member addresses of each group, persisted on disk.
 #[derive(Debug)]
 pub(super) struct Members {
     file: SavedFile,
-    /// Group -> addresses as `ip:port` or `host:port`, the newest last.
+    /// Each group's addresses as `ip:port` or `host:port`, newest last.
     known: BTreeMap<String, Vec<String>>,
     saved: BTreeMap<String, Vec<String>>,
     pub(super) hosts: ResolvedHosts,
@@ -56,8 +58,8 @@ impl Members {
         }
     }
 
-    /// Resolves shared names: a server follows the group of its name if it is or was a member. It stays undecided until a
-    /// node has listed the members.
+    /// Resolves shared names: a server tracks the group of its name if it is or was a member. The
+    /// server stays undecided until a node has listed the members.
     pub(super) fn resolve(
         &mut self,
         template: &Template,
@@ -95,7 +97,7 @@ impl Members {
         resolved
     }
 
-    /// Adds the members that a node has listed, if one has.
+    /// Adds the group's members from `table`, if a node has listed them.
     fn add_listed(&mut self, group: &str, table: &Table) {
         let Some(members) = table.members.get(group) else {
             return;
@@ -107,8 +109,8 @@ impl Members {
         }
     }
 
-    /// Adds an address to a group whose members were listed. Another group gets no entry, because an entry means that all
-    /// members are known.
+    /// Adds an address to a group whose members have been listed. Other groups get no entry,
+    /// because an entry means that all members are known.
     fn add(&mut self, group: &str, address: String) {
         let Some(known) = self.known.get_mut(group) else { return };
         if !known.contains(&address) {
@@ -131,7 +133,7 @@ impl Members {
     }
 }
 
-/// The address in a form that is the same for all its spellings.
+/// Returns the server's address in canonical form.
 fn normalised_address(server: &Server) -> String {
     let address = server.primary().map(|address| address.to_string());
     address.unwrap_or_else(|| server.address.to_ascii_lowercase())
@@ -145,7 +147,7 @@ fn not_a_member(server: &Server, group: &str) -> String {
     )
 }
 
-/// The condition under which an undecided server follows its group.
+/// Describes the condition under which an undecided server tracks its group.
 pub(super) fn condition(server: &Server) -> String {
     format!("{} is or was a member, because {}", server.address, hint(server))
 }
@@ -156,8 +158,9 @@ fn hint(server: &Server) -> String {
     format!("other pools have a server {name} too (to set its group: \"{full_name}\" = \"GROUP\" in [groups])")
 }
 
-/// The pools whose servers are all replicas at present, as far as the table has the members of their groups. `true`: the file has
-/// another instance of one of these groups too, so it was written like that.
+/// Returns the pools whose servers are all currently replicas, as far as `table` lists the members.
+/// The flag is `true` if the config also has another instance of one of these groups, which
+/// suggests that the replicas were listed on purpose.
 pub(super) fn pools_of_replicas(
     template: &Template,
     groups: &ServerGroups,
@@ -188,7 +191,7 @@ pub(super) fn pools_of_replicas(
         .collect()
 }
 
-/// The member of a group that a server is, and whether that is a replica.
+/// Returns the group member that the server points to, and whether it is a replica.
 fn member(server: &Server, group: &str, table: &Table, hosts: &ResolvedHosts) -> Option<(Address, bool)> {
     let ServerEndpoint::At(addresses) = hosts.place(server) else {
         return None;
@@ -199,7 +202,7 @@ fn member(server: &Server, group: &str, table: &Table, hosts: &ResolvedHosts) ->
     Some((found, found != primary))
 }
 
-/// What to write if a pool of replicas is for reads.
+/// Returns advice on how to declare a replica-only pool as a read pool.
 pub(super) fn advice(pool: &str) -> String {
     format!(
         "all servers of pool {pool} are replicas at present, and get the addresses of their primaries. If the pool is for reads, \

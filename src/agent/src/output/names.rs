@@ -1,9 +1,13 @@
-//! What the host names in the proxy's file mean: a block in the hosts file.
+//! Maintains the agent's block in the hosts file, which maps the servers' host names to their
+//! primaries.
 //!
-//! twemproxy looks the name of a server up for each new connection, so that a changed block leads it to another primary. The file is
-//! changed in place: in a container it is a mount of its own, which nothing can replace. A changed address is one write of the same
-//! length, so that no reader ever finds a part of it.
-//! What does not live here: which servers have names (`proxy/named`), and connections that are open already (`former`).
+//! twemproxy resolves a server's name for every new connection, so editing the block redirects it
+//! to a new primary. The file is edited in place, because in a container it is a bind mount that
+//! cannot be replaced. An address change is a single same-length write, so readers never see a
+//! partial update.
+//!
+//! `proxy/named` decides which servers get names, and `former` closes connections that are already
+//! open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
@@ -21,26 +25,27 @@ use tracing::{info, warn};
 
 use crate::config::{HOSTS_FILE, digest};
 
-/// Larger files are no hosts files.
+/// Maximum size of a hosts file. Anything larger is rejected.
 const BYTES_MAX: u64 = 8 << 20;
-/// How often a file is written that others change at the same moment.
+/// Write attempts when other programs modify the file concurrently.
 const TRIES: usize = 3;
-/// Room for an IPv4 address, so that all lines keep their length.
+/// Column width that fits any IPv4 address, so that a line never changes length.
 const ADDRESS_WIDTH: usize = 15;
-/// A lookup that takes longer was not answered by a file or a cache.
+/// Timeout for a test lookup. A slower lookup was not answered from a file or a cache.
 const LOOKUP_LIMIT: Duration = Duration::from_millis(100);
 
-/// A name with its address.
+/// The IP address of each host name.
 type Meanings = BTreeMap<String, IpAddr>;
 
 /// The block of this agent in the hosts file.
 pub(super) struct HostsBlock {
     path: PathBuf,
-    /// Tells the blocks and names of several agents on a host apart.
+    /// Distinguishes the blocks and names of several agents on one host.
     pub(super) id: String,
     written: Option<Meanings>,
     signature: Signature,
-    /// Another program had changed the block, so that names may have led to other addresses.
+    /// Whether another program edited the block, so that names may have resolved to wrong
+    /// addresses.
     pub(super) was_edited: bool,
 }
 
@@ -56,17 +61,20 @@ impl HostsBlock {
         }
     }
 
-    /// Whether another program has written the file since. Most write it anew, without the block.
+    /// Whether another program has written the file since the agent did. Most regenerate it without
+    /// the block.
     pub(super) fn has_changed(&self) -> bool {
         self.written.is_some() && signature(&self.path) != self.signature
     }
 
-    /// Whether the agent's own lookups read this file, as those of the proxy do.
+    /// Whether this is the system hosts file, which the agent's own lookups use just like the
+    /// proxy's.
     pub(super) fn is_of_this_host(&self) -> bool {
         self.path == Path::new(HOSTS_FILE)
     }
 
-    /// Gives names their addresses. An error says what to correct.
+    /// Writes the block with these entries, unless it is already up to date. An error says what to
+    /// fix.
     pub(super) fn write(&mut self, wanted: &Meanings) -> Result<(), String> {
         if self.written.as_ref() == Some(wanted) && !self.has_changed() {
             return Ok(());
@@ -81,7 +89,7 @@ impl HostsBlock {
         Ok(())
     }
 
-    /// Whether the block stands in the file. If not, that is noticed at the next look.
+    /// Whether the file contains the block. If not, the next check notices the change.
     fn is_written(&mut self, wanted: &Meanings) -> bool {
         let signature = signature(&self.path);
         let text = fs::read(&self.path).unwrap_or_default();
@@ -128,7 +136,7 @@ impl HostsBlock {
         Ok(())
     }
 
-    /// Takes the block out of the file.
+    /// Removes the block from the file.
     pub(super) fn remove(&self) -> io::Result<()> {
         let text = fs::read(&self.path).unwrap_or_default();
         if !String::from_utf8_lossy(&text).contains(&self.first_line()) {
@@ -163,7 +171,8 @@ impl HostsBlock {
         )
     }
 
-    /// The bytes before and behind the block; all are before it if there is none. A block without an end reaches as far as its lines do.
+    /// Returns the bytes before and after the block; without a block, all are before it. A block
+    /// that lacks its end marker extends over the agent's own entries.
     fn around_block<'bytes>(&self, bytes: &'bytes [u8]) -> (&'bytes [u8], &'bytes [u8]) {
         let own_name = format!(".{}{}", self.id, crate::proxy_file::DOMAIN);
         let (mut at, mut begin, mut end) = (0, None, bytes.len());
@@ -188,7 +197,7 @@ impl HostsBlock {
     }
 }
 
-/// A part of a file must not pass for the whole.
+/// Reads the whole file. An oversized file is an error rather than truncated.
 fn read_whole(mut file: &File) -> io::Result<Vec<u8>> {
     if file.metadata()?.len() > BYTES_MAX {
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, "it is larger than 8 MiB"));
@@ -198,7 +207,8 @@ fn read_whole(mut file: &File) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Changes only the bytes that differ. If there is no room for more, the file has its old content again.
+/// Writes only the bytes that differ. Restores the old content if the write fails, for example on a
+/// full disk.
 fn replace(file: &File, old: &[u8], new: &[u8]) -> io::Result<()> {
     let same = old.iter().zip(new).take_while(|(old, new)| old == new).count();
     let changed = if old.len() == new.len() {
@@ -222,7 +232,7 @@ fn replace(file: &File, old: &[u8], new: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// A name that a line of somebody else has.
+/// Returns one of the desired names that a line outside the block already defines.
 fn taken(lines: &[u8], wanted: &Meanings) -> Option<String> {
     let text = String::from_utf8_lossy(lines).to_ascii_lowercase();
     let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default());
@@ -233,7 +243,7 @@ fn taken(lines: &[u8], wanted: &Meanings) -> Option<String> {
         .cloned()
 }
 
-/// Why host names are looked up elsewhere before the hosts file, by `/etc/nsswitch.conf`.
+/// Returns an error message if `/etc/nsswitch.conf` consults another source before the hosts file.
 pub(super) fn lookup_fault(path: &Path) -> Option<String> {
     let text = fs::read_to_string(path).ok()?;
     let mut lines = text.lines().map(|line| line.split('#').next().unwrap_or_default());
@@ -242,7 +252,8 @@ pub(super) fn lookup_fault(path: &Path) -> Option<String> {
     (first != "files").then(|| format!("{} has '{first}' before 'files' in its line 'hosts:'", path.display()))
 }
 
-/// Why names do not lead where the hosts file says. A cache that does not watch the file keeps a former address, also for a restarted proxy.
+/// Returns an error message if a name does not resolve to its address in the hosts file. A cache
+/// that does not watch the file keeps serving the old address, even to a restarted proxy.
 pub(super) async fn cache_fault(meanings: Meanings) -> Option<String> {
     let look_up = |(name, ip): (String, IpAddr)| async move {
         let found = net::resolve(name.clone(), LOOKUP_LIMIT).await.ok()?;
@@ -255,8 +266,11 @@ pub(super) async fn cache_fault(meanings: Meanings) -> Option<String> {
     faults.into_iter().flatten().next()
 }
 
-/// The host name of a server; `None` if its name or that of its pool has letters that no host name may have. With another port it gets another
-/// name: until the proxy is restarted it connects to the former port, where another group may have an instance.
+/// Returns the host name for a server; `None` if the server or pool name is not valid in a host
+/// name.
+///
+/// The name includes the port, so a new port yields a new name. Until it is restarted the proxy
+/// keeps connecting to the old port, where the new host may run an instance of another group.
 pub(super) fn host_name(pool: &str, server: &str, port: u16, id: &str) -> Option<String> {
     let is_usual = |text: &str| {
         let letters = text

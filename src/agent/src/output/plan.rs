@@ -1,6 +1,7 @@
-//! Plans the content of the proxy's file: which server follows which group, and where. Pure.
+//! Plans the content of the proxy's config: which group each server tracks, and which addresses it
+//! gets. Performs no I/O.
 //!
-//! What does not live here: the format of the file (`template`), and reading or writing it (`proxy`).
+//! The file format is in `proxy_file`, and `proxy` reads and writes the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,26 +13,30 @@ use crate::config::WithoutReplica;
 use crate::proxy_file::{Placement, ProxyKind, Server, Template};
 use crate::{PoolNames, Route, Table};
 
+/// The mapping from the template's servers, by index, to their groups.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ServerGroups {
-    /// Index of the server -> group.
+    /// The group of each server, by index.
     pub(super) groups: BTreeMap<usize, String>,
-    /// Servers in `groups` whose name other pools have too, so that they may not belong to the group.
+    /// Servers in `groups` whose name also appears in other pools, and which therefore may not
+    /// belong to the group.
     pub(super) shared: BTreeSet<usize>,
-    /// Servers in `groups` that only their name leads to it: neither `[groups]` nor a pool of the cluster does.
+    /// Servers in `groups` that are matched by name alone, not through `[groups]` or a cluster
+    /// pool.
     only_named: BTreeSet<usize>,
-    /// Servers in `shared` whose name `[groups]` has, without the pool.
+    /// Servers in `shared` that `[groups]` maps by bare server name, without the pool.
     pub(super) mapped: BTreeSet<usize>,
     /// Servers in `shared` that keep their address until the members of the group are known.
     pub(super) undecided: BTreeSet<usize>,
-    /// The replicas that may serve reads, where the cluster decides that.
+    /// The replicas that may serve each server's reads, where the cluster decides that.
     pub(super) readable: BTreeMap<usize, BTreeSet<Address>>,
-    /// Servers of pools for reads: replicas in place of primaries.
+    /// Servers of read pools, which get a replica instead of the primary, each with its fallback.
     pub(super) reads: BTreeMap<usize, WithoutReplica>,
+    /// Servers that track no group, with the reasons.
     pub(super) unfollowed: Vec<Unfollowed>,
 }
 
-/// The servers in the proxy's present file, by pool and name.
+/// The servers in the proxy's current config, indexed by pool and name.
 #[derive(Debug, Default)]
 pub(super) struct PresentServers<'t>(BTreeMap<(&'t str, Option<&'t str>), &'t Server>);
 
@@ -41,7 +46,7 @@ impl<'t> PresentServers<'t> {
         Self(servers.map(|server| (key(server), server)).collect())
     }
 
-    /// The server with the pool and name of `server`.
+    /// Returns the server with the same pool and name as `server`.
     pub(super) fn get(&self, server: &Server) -> Option<&'t Server> {
         self.0.get(&key(server)).copied()
     }
@@ -51,18 +56,18 @@ fn key(server: &Server) -> (&str, Option<&str>) {
     (&server.pool, server.name.as_deref())
 }
 
-/// The planned content of the file, and how it differs from the present one.
+/// The planned content of the proxy's config, and how it differs from the current one.
 #[derive(Debug)]
 pub(super) struct OutputPlan {
     pub(super) text: String,
     pub(super) moves: Vec<Move>,
-    /// Whether a server that follows a group has other addresses in the present file.
+    /// Whether any tracked server has different addresses in the current config.
     pub(super) differs: bool,
     /// Servers that keep their address, because the proxy cannot use the address of their group.
     pub(super) stuck: Vec<Unfollowed>,
 }
 
-/// `pool/server`, or `pool/address` for a server without a name.
+/// Returns `pool/server`, or `pool/address` for an unnamed server.
 pub(super) fn full_name(server: &Server) -> String {
     format!("{}/{}", server.pool, server.name.as_deref().unwrap_or(&server.address))
 }
@@ -116,15 +121,16 @@ impl ServerGroups {
         found
     }
 
-    /// The servers that only their name leads to a group, with its name.
+    /// Returns the servers that are matched to a group by name alone, with the group's name.
     pub(super) fn named(&self) -> impl Iterator<Item = (usize, &str)> {
         let groups = self.groups.iter().filter(|(index, _)| self.only_named.contains(index));
         groups.map(|(index, group)| (*index, group.as_str()))
     }
 
-    /// Whether a server follows its group because `[groups]` says so, although its address is none of the group's: several pools
-    /// have the same server, or its address is a placeholder. At another address there may be another Redis, whose pool has a
-    /// server of the same name by chance.
+    /// Whether `[groups]` suffices to make a server track its group although its address is not a
+    /// member's. That is so if several pools have the same server, or if the address is a
+    /// placeholder. Any other address may be an unrelated Redis whose pool happens to use the same
+    /// server name.
     pub(super) fn is_said_to_follow(&self, index: usize, template: &Template) -> bool {
         let server = &template.servers()[index];
         let is_same = |other: &usize| *other != index && template.servers()[*other].address == server.address;
@@ -135,7 +141,7 @@ impl ServerGroups {
         self.mapped.contains(&index) && (is_placeholder(server) || others.any(is_same))
     }
 
-    /// The same with replicas for pools that are for reads.
+    /// Marks the servers of read pools, which get replicas instead of primaries.
     #[must_use]
     pub(super) fn with_reads(mut self, pools: &PoolNames, template: &Template) -> Self {
         let servers = template.servers().iter().enumerate();
@@ -144,7 +150,8 @@ impl ServerGroups {
         self
     }
 
-    /// The same without the servers of pools whose replicas an operator chooses: these follow no group, and keep their addresses.
+    /// Removes the servers of pools whose replicas the operator configures. They track no group and
+    /// keep their addresses.
     #[must_use]
     pub(super) fn without(mut self, for_reads: &BTreeSet<String>, template: &Template) -> Self {
         let follows = |index: &usize| !for_reads.contains(&template.servers()[*index].pool);
@@ -156,7 +163,8 @@ impl ServerGroups {
     }
 }
 
-/// Whether no Redis can be at the address of a server: it is written only because the proxy's file needs one.
+/// Whether the server's address cannot be a real Redis, and is only there because the config format
+/// requires one.
 fn is_placeholder(server: &Server) -> bool {
     const SYSTEM_PORTS: u16 = 1_024;
     server.primary().is_some_and(|address| {
@@ -165,7 +173,8 @@ fn is_placeholder(server: &Server) -> bool {
     })
 }
 
-/// Plans the file. A server whose group is not in the table keeps its address of `present`, the proxy's present file.
+/// Plans the config file. A server whose group is not in `table` keeps its address from `present`,
+/// the proxy's current config.
 pub(super) fn plan(
     template: &Template,
     kind: ProxyKind,
@@ -229,14 +238,14 @@ pub(super) fn plan(
     })
 }
 
-/// A replica that serves the reads of a server. It stays while it may.
+/// Selects the replica that serves a server's reads, keeping the current one while it is eligible.
 fn read_placement(
     without_replica: WithoutReplica,
     route: Option<&Route>,
     readable: Option<&BTreeSet<Address>>,
     present: Option<Address>,
 ) -> Option<Placement> {
-    /// No connection is ever tried to this address.
+    /// An address to which connecting fails without sending anything.
     const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
     let route = route?;
     let replicas = readable.unwrap_or(&route.replicas);
@@ -256,7 +265,7 @@ fn read_placement(
     })
 }
 
-/// The addresses of a group in the table; an error if the proxy cannot use them.
+/// Returns a group's addresses from `table`, or an error if the proxy cannot use them.
 fn group_placement(
     kind: ProxyKind,
     group: &str,
@@ -283,7 +292,7 @@ fn group_placement(
     }))
 }
 
-/// The addresses of a server in the present file; `None` if its primary has a host name.
+/// Returns a server's addresses in the current config; `None` if its primary is a host name.
 fn present_placement(kind: ProxyKind, server: &Server) -> Option<Placement> {
     let addresses = server.replica_addresses();
     let complete = kind == ProxyKind::Bdrp && addresses.len() == server.replicas.len();
@@ -293,8 +302,8 @@ fn present_placement(kind: ProxyKind, server: &Server) -> Option<Placement> {
     })
 }
 
-/// Writes the placements into the text. A placement that the proxy's file cannot hold is left out and added to `stuck`, so
-/// that it does not block the others.
+/// Renders the template with the placements. A placement that the config format cannot express is
+/// dropped and added to `stuck`, so that it does not block the others.
 fn render(
     template: &Template,
     placements: &mut BTreeMap<usize, Placement>,
@@ -317,8 +326,8 @@ fn render(
     template.render(placements).map_err(|error| error.to_string())
 }
 
-/// Whether a server in the present file already has the planned addresses. BDRP lists a primary without replicas as its own
-/// replica, which counts as no replicas.
+/// Whether a server in the current config already has the planned addresses. BDRP lists a primary
+/// without replicas as its own replica, which counts as no replicas.
 fn is_placed(server: &Server, wanted: &Placement) -> bool {
     let replicas = wanted.replicas.as_ref().is_none_or(|wanted_replicas| {
         let all_are_addresses = server.replica_addresses().len() == server.replicas.len();

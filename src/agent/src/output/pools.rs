@@ -1,9 +1,11 @@
-//! Decides which topology each pool of the proxy's file is made from.
+//! Decides which topology each pool in the proxy's config is generated from.
 //!
-//! A pool begins to follow the cluster's if no key goes to another Redis by that, or if the operator allows it. After that
-//! it takes over each newer topology: at once if the file stays the same, otherwise when the cluster permits a restart. The
-//! topologies in use are saved, so that no agent and no node that is behind leads the proxy back to an older one.
-//! What does not live here: how a pool's text is changed (`proxy_file`).
+//! A pool starts tracking a cluster pool only if that remaps no key to another Redis, or if the
+//! operator allows remapping. It then adopts each newer topology: immediately if the config is
+//! unaffected, otherwise once the cluster permits a restart. The topologies in use are persisted,
+//! so that neither a restarted agent nor a lagging node rolls the proxy back to an older one.
+//!
+//! Editing a pool's text is in `proxy_file`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -22,13 +24,13 @@ use crate::{NeededGroups, PoolDocument, PoolNames, ProxyKind, Table};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct SavedPools {
-    /// Pool of the file -> the topology that the file is made from.
+    /// The topology that each proxy pool is generated from.
     pools: BTreeMap<String, PoolDocument>,
-    /// The proxy was not restarted with a planned change yet.
+    /// Whether a planned change is still waiting for the proxy to be restarted.
     restart_pending: bool,
 }
 
-/// The pools of the proxy's file that follow pools of the cluster.
+/// The pools in the proxy's config that track pools of the cluster.
 #[derive(Debug)]
 pub(super) struct FollowedPools {
     kind: ProxyKind,
@@ -36,25 +38,27 @@ pub(super) struct FollowedPools {
     pub(super) hosts: ResolvedHosts,
     file: SavedFile,
     saved: SavedPools,
-    /// The rings of pools that do not follow yet, where the proxy's file has another one than the template. They stay until
-    /// then: an agent that has lost its state must not move keys back.
+    /// The current hash rings of pools that are not tracked yet, where the proxy's config differs
+    /// from the template. They are kept until tracking starts: an agent that has lost its state
+    /// must not remap keys back.
     held: BTreeMap<String, Shape>,
-    /// A former agent ended before it had restarted the proxy for a planned change. Its permission is over.
+    /// Whether a previous agent process exited before restarting the proxy for a planned change.
+    /// Its permit is no longer valid.
     pub(super) permission_is_over: bool,
-    /// Groups whose members must be known before a pool can begin to follow.
+    /// Groups whose members must be known before a pool can start tracking.
     compared: BTreeSet<String>,
-    /// A pool cannot begin to follow before lookups have ended.
+    /// Whether a pool is waiting for lookups before it can start tracking.
     pub(super) lacks_lookups: bool,
-    /// Pool of the file -> the version that the proxy runs, and the id of its ring.
+    /// For each proxy pool, the topology version that the proxy runs and the ID of its hash ring.
     running: BTreeMap<String, (Revision, String)>,
     status: BTreeMap<String, PoolStatus>,
 }
 
-/// Why a pool does not take over the newest topology yet.
+/// Why a pool cannot adopt the latest topology yet.
 pub(super) enum Hold {
-    /// A planned change waits for the permission of the cluster.
+    /// A planned change is waiting for the cluster's restart permit.
     Waits,
-    /// The members of its groups, or the address of a server, are not known yet.
+    /// The members of the pool's groups, or a server's address, are not known yet.
     Compares,
     Fault(String),
 }
@@ -78,7 +82,7 @@ impl FollowedPools {
         }
     }
 
-    /// Adds what must be looked up for the pools of this file.
+    /// Adds the pools and groups that must be looked up for the pools in `source`.
     pub(super) fn add_needed(&self, source: &Template, needed: &mut NeededGroups) {
         let pools = source.pools().filter_map(|pool| self.names.followed_by(pool));
         needed.pools.extend(pools.map(str::to_owned));
@@ -89,8 +93,9 @@ impl FollowedPools {
         needed.members.extend(self.compared.iter().cloned());
     }
 
-    /// Takes over newer topologies as far as that is possible now; returns whether there were any. `present`: the file that the
-    /// proxy runs with. Nothing is saved before [`FollowedPools::save`].
+    /// Adopts newer topologies where currently possible, and returns whether anything changed.
+    /// `present` is the config that the proxy runs with. Nothing is persisted until
+    /// [`FollowedPools::save`].
     pub(super) fn update(
         &mut self,
         source: &Template,
@@ -149,8 +154,8 @@ impl FollowedPools {
         (&self.saved, &self.held) != (&before.0, &before.1)
     }
 
-    /// Saves what was taken over. Must come before the file that is made from it: an agent that is killed in between would go
-    /// back to the former topology otherwise.
+    /// Persists the adopted topologies. Must be called before writing a config generated from them;
+    /// otherwise an agent killed in between would revert to the previous topology.
     pub(super) fn save(&self) {
         self.file.save(&self.saved);
     }
@@ -212,7 +217,7 @@ impl FollowedPools {
         Ok(())
     }
 
-    /// Name in the ring -> where the server is, for the servers of a pool.
+    /// Returns the endpoint of each server of a pool, by its name in the hash ring.
     fn places(&self, file: &Template, pool: &str) -> BTreeMap<String, ServerEndpoint> {
         let servers = file.servers().iter().filter(|server| server.pool == pool);
         servers
@@ -220,7 +225,7 @@ impl FollowedPools {
             .collect()
     }
 
-    /// Whether two topologies lead to one file, apart from the addresses of primaries.
+    /// Whether two topologies produce the same config, apart from primary addresses.
     fn makes_same_file(&self, one: &PoolDocument, other: &PoolDocument) -> bool {
         let groups = |document: &PoolDocument| -> BTreeMap<_, _> {
             let servers = document.servers.iter();
@@ -238,7 +243,8 @@ impl FollowedPools {
         self.kind == ProxyKind::Bdrp && document.reads.is_some()
     }
 
-    /// NetEase's proxy places keys by the names of groups, which all have the same weight.
+    /// Rejects topologies that NetEase's proxy cannot represent: it shards by group name, with
+    /// equal weights.
     fn check_netease(&self, document: &PoolDocument) -> Result<(), String> {
         let mut servers = document.servers.iter();
         let odd = servers.find(|server| server.weight != 1 || server.name.as_str() != server.group.as_str());
@@ -251,7 +257,8 @@ impl FollowedPools {
         }
     }
 
-    /// Only twemproxy can have a second pool for the keys of one server.
+    /// Rejects `part-of` servers for forks: only stock twemproxy can route one server's keys
+    /// through a second pool.
     fn check_parts(&self, document: &PoolDocument) -> Result<(), String> {
         let part = document.servers.iter().find(|server| server.part_of.is_some());
         match part.filter(|_| self.kind != ProxyKind::Nutcracker) {
@@ -263,14 +270,15 @@ impl FollowedPools {
         }
     }
 
-    /// The ring of each pool whose ring is not that of the template.
+    /// Returns the hash rings that override the template's, by pool.
     pub(super) fn shapes(&self) -> BTreeMap<String, Shape> {
         let followed = self.saved.pools.iter();
         let followed = followed.map(|(pool, document)| (pool.clone(), document.shape()));
         followed.chain(self.held.clone()).collect()
     }
 
-    /// The topology of every pool of a file, also of those that have yet to follow; an error names the first one that the cluster does not have.
+    /// Returns the topology of every pool in `source`, including those not tracked yet. The error
+    /// names the first pool that the cluster does not have.
     pub(super) fn all<'a>(&'a self, source: &Template, table: &'a Table) -> Result<Vec<&'a PoolDocument>, String> {
         let document = |pool: &str| {
             let newest = || table.pools.get(self.names.followed_by(pool)?).map(AsRef::as_ref);
@@ -280,7 +288,8 @@ impl FollowedPools {
         source.pools().map(document).collect()
     }
 
-    /// What decides about the file besides the template and addresses.
+    /// Returns a fingerprint of everything that determines the config besides the template and the
+    /// addresses.
     pub(super) fn fingerprint(&self) -> String {
         let ring = |(pool, Shape { rules, servers }): (String, Shape)| {
             let servers: Vec<_> = servers
@@ -292,7 +301,7 @@ impl FollowedPools {
         self.shapes().into_iter().map(ring).collect()
     }
 
-    /// `pool/server` -> group, for all servers of pools that follow.
+    /// Returns the group of each `pool/server` in the tracked pools.
     pub(super) fn groups(&self) -> BTreeMap<String, String> {
         let servers = self.saved.pools.iter().flat_map(|(pool, document)| {
             let servers = document.servers.iter();
@@ -301,12 +310,14 @@ impl FollowedPools {
         servers.collect()
     }
 
-    /// The replicas that may serve reads of a server; `None` if the cluster does not say.
+    /// Returns the replicas that may serve a server's reads; `None` if the topology does not
+    /// specify them.
     pub(super) fn readable(&self, pool: &str, server: &str) -> Option<&BTreeSet<Address>> {
         self.saved.pools.get(pool)?.reads.as_ref()?.replicas.get(server)
     }
 
-    /// From which region the proxy reads; `None` if the fleet has no regions, or the proxy reads from no replicas.
+    /// Describes which region the proxy reads from; `None` if the fleet has no regions or the proxy
+    /// does not read from replicas.
     pub(super) fn reads_remark(&self, pool: &str) -> Option<String> {
         let reads = self.saved.pools.get(pool)?.reads.as_ref()?;
         let region = reads.region.as_ref().filter(|_| self.kind == ProxyKind::Bdrp)?;
@@ -316,7 +327,7 @@ impl FollowedPools {
         })
     }
 
-    /// The proxy runs with the present file.
+    /// Records that the proxy now runs with the current config.
     pub(super) fn runs(&mut self) {
         self.permission_is_over = false;
         if std::mem::take(&mut self.saved.restart_pending) {
@@ -327,12 +338,13 @@ impl FollowedPools {
         self.running = pools.map(|(pool, document)| (pool.clone(), runs(document))).collect();
     }
 
-    /// Whether a planned change waits for the permission of the cluster.
+    /// Whether a planned change is waiting for the cluster's restart permit.
     pub(super) fn waits(&self) -> bool {
         self.permission_is_over || self.status.values().any(|pool| pool.waits)
     }
 
-    /// Pool of the cluster -> the version that the proxy runs, and the id of its ring.
+    /// Returns, for each cluster pool, the lowest topology version that the proxy runs and the ID
+    /// of its hash ring.
     pub(super) fn versions(&self) -> BTreeMap<String, (Revision, String)> {
         let mut versions = BTreeMap::new();
         for (pool, runs) in &self.running {
@@ -348,7 +360,7 @@ impl FollowedPools {
         versions
     }
 
-    /// Numbers by pools of the file -> the same by the pools of the cluster that the proxy runs.
+    /// Sums per-proxy-pool counters by the cluster pool that each running pool tracks.
     pub(super) fn of_cluster(&self, numbers: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
         let mut sums: BTreeMap<String, u64> = BTreeMap::new();
         for pool in self.running.keys() {
@@ -359,7 +371,7 @@ impl FollowedPools {
         sums
     }
 
-    /// The topologies that the proxy's file is made from.
+    /// Returns the topologies that the proxy's config is generated from.
     pub(super) fn documents(&self) -> impl Iterator<Item = &PoolDocument> {
         self.saved.pools.values()
     }
@@ -373,8 +385,11 @@ impl FollowedPools {
     }
 }
 
-/// Has a pool of the file wait that would move keys, or where that is not known. Compares by what each server is, not by its name: a
-/// key stays if both rings lead it to members of one group. `places`: where the servers of the present ring are, by name.
+/// Blocks a proxy pool from tracking `document` if that would remap keys, or if that is not known
+/// yet.
+///
+/// Servers are compared by identity rather than name: a key stays in place if both rings map it to
+/// members of the same group. `places` has the endpoints of the current ring's servers, by name.
 pub(super) fn check_key_moves(
     kind: ProxyKind,
     (pool, present, places): (&str, &Shape, &BTreeMap<String, ServerEndpoint>),

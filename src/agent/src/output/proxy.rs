@@ -1,8 +1,8 @@
-//! Keeps the proxy's file up to date, and restarts the proxy with each new file.
+//! Keeps the proxy's config file up to date, and restarts the proxy for each new file.
 //!
-//! A new file is installed only after the check command has accepted it. Before it is installed, the agent saves on
-//! disk that the proxy must be restarted: an agent that is killed in between would leave the proxy on the old addresses
-//! otherwise. What does not live here: the content of the file (`plan`).
+//! A new file is installed only after the check command has accepted it. The need for a restart is
+//! persisted first; otherwise an agent killed in between would leave the proxy on the old
+//! addresses. The file's content is computed in `plan`.
 
 mod named;
 mod restart;
@@ -40,13 +40,14 @@ use crate::proxy_file::{ProxyKind, Template, sockets_with_mode};
 use crate::state::SavedFile;
 use crate::{NeededGroups, Table};
 
-/// Time limit of the check command, which reads one file.
+/// Timeout for the check command, which only reads one file.
 const CHECK_LIMIT: Duration = Duration::from_secs(5);
 /// An edit of the template counts as complete when the file has not changed for this long.
 const EDIT_QUIET: Duration = Duration::from_millis(250);
-/// Checks for the end of an edit before it is left for the next call.
+/// How many times to poll for the end of an edit before deferring to the next call.
 const EDIT_CHECKS_MAX: usize = 8;
 
+/// Persisted record of which config the proxy process is running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct RunningConfig {
     /// Digest of the configuration that the proxy was started with; `None`: unknown.
@@ -57,37 +58,39 @@ struct RunningConfig {
     restart_pending: bool,
 }
 
-/// The proxy's file and its process.
+/// The proxy's config file and its process.
 pub(super) struct ProxyFile {
     proxy: Proxy,
     /// The operator's mapping from servers to groups.
     names: BTreeMap<String, String>,
     /// The operator's template.
     source: Template,
-    /// The same, with the cluster's servers in the pools that follow.
+    /// The template with the cluster's servers substituted into the tracked pools.
     template: Template,
     pub(super) pools: FollowedPools,
     hosts: HostNames,
-    /// Servers that follow by their names; `None`: none may.
+    /// Servers that switch by host name; `None` if host-name mode is off.
     named: Option<NamedServers>,
-    /// The cluster permits a restart for a planned change.
+    /// Whether the cluster permits a restart for a planned change.
     pub(super) permitted: bool,
     template_signature: Signature,
-    /// `template` is the proxy's last file, because the real template cannot be read.
+    /// Whether `template` is the proxy's last config, because the real template cannot be read.
     is_fallback: bool,
-    /// Why the present content of the template's file cannot be used.
+    /// Why the template file's current content is unusable.
     template_fault: Option<String>,
-    /// The template has a pool with `auto_eject_hosts`. Every report says so, and the file can be large.
+    /// Whether a pool in the template enables `auto_eject_hosts`. Cached, because every report
+    /// needs it and the file can be large.
     ejects: bool,
-    /// An edit was read while the file was written. [`ProxyFile::template_changed`] has not returned it yet.
+    /// Whether an edit was picked up while writing the file and [`ProxyFile::template_changed`] has
+    /// not reported it yet.
     unreported_edit: bool,
-    /// The groups of the servers by their names alone.
+    /// The server-to-group mapping before shared names are resolved.
     by_name: ServerGroups,
-    /// The groups of the servers, shared names resolved.
+    /// The server-to-group mapping with shared names resolved.
     groups: ServerGroups,
     members: Members,
     found: FoundGroups,
-    /// Pools that may be for reads, and were logged.
+    /// Possible read pools that have already been logged.
     pools_of_replicas: BTreeSet<String>,
     running_file: SavedFile,
     running: Option<RunningConfig>,
@@ -198,7 +201,7 @@ impl ProxyFile {
         needed
     }
 
-    /// What the proxy runs; `None` if its file does not say where it listens.
+    /// Returns the proxy's state for the cluster; `None` if its config has no listen address.
     pub(super) fn report(&self) -> Option<ProxyReport> {
         let child = self.supervisor.as_ref().map(Supervisor::status);
         let state = match child {
@@ -222,7 +225,7 @@ impl ProxyFile {
         })
     }
 
-    /// Decides which servers with a shared name follow the group of that name.
+    /// Decides which servers with a shared name track the group of that name.
     fn resolve_shared_names(&mut self, table: &Table) {
         if self.by_name.shared.is_empty() {
             return;
@@ -236,7 +239,7 @@ impl ProxyFile {
         self.name_pools_of_replicas(table);
     }
 
-    /// Group -> its servers in the file.
+    /// Returns each group's servers in the proxy's config.
     pub(super) fn servers_of_groups(&self) -> BTreeMap<String, BTreeSet<String>> {
         let mut servers: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         let groups = self.groups.groups.iter();
@@ -265,7 +268,8 @@ impl ProxyFile {
         }
     }
 
-    /// Applies the first table. A proxy that the agent runs is started even if the new file is refused.
+    /// Applies the first routing table. A supervised proxy is started even if the new config is
+    /// rejected.
     pub(super) async fn start(&mut self, table: &Table) -> Outcome {
         self.check_names().await;
         let outcome = self.start_proxy(table).await;
@@ -302,7 +306,7 @@ impl ProxyFile {
         outcome.unwrap_or_else(|reason| Outcome::Refused { reason })
     }
 
-    /// Whether the agent runs the proxy, and has not started it yet.
+    /// Whether the proxy is supervised by the agent and has not been started yet.
     fn is_to_be_started(&self) -> bool {
         let supervisor = self.supervisor.as_ref();
         supervisor.is_some_and(|supervisor| supervisor.status().started.is_none())
@@ -330,7 +334,8 @@ impl ProxyFile {
         })
     }
 
-    /// Installs a new file if the present one differs from the plan. The proxy must be restarted afterwards.
+    /// Installs a new config if the current one differs from the plan. The caller must then restart
+    /// the proxy.
     async fn write(&mut self, table: &Table) -> Result<OutputPlan, String> {
         if self.is_in_place() {
             // The operator edits the same file. An edit that cannot be used must not be overwritten.
@@ -435,8 +440,8 @@ impl ProxyFile {
         })
     }
 
-    /// Checks that BDRP has not overwritten the new file. It does so if it followed a failover by itself after the file was
-    /// installed and before it was restarted.
+    /// Checks that BDRP has not overwritten the new config. That happens if BDRP handles a failover
+    /// itself between the install and the restart.
     fn check_not_overwritten(&mut self, table: &Table) -> Result<(), String> {
         let present = self.present()?;
         let plan = self.plan(present.as_ref(), table)?;
@@ -451,7 +456,7 @@ impl ProxyFile {
         planned.map_err(|error| format!("{}: {error}", self.proxy.template.display()))
     }
 
-    /// Reads the proxy's present file; `None` if it is missing or damaged.
+    /// Reads the proxy's current config; `None` if it is missing or invalid.
     fn present(&self) -> Result<Option<Template>, String> {
         match pending_file::read(&self.proxy.output) {
             Ok(bytes) => Ok(Template::read(&bytes, self.proxy.kind).ok()),
@@ -460,7 +465,8 @@ impl ProxyFile {
         }
     }
 
-    /// Whether the proxy has taken the mode of a socket for a part of its path, and another file would not have that mode.
+    /// Whether the proxy has misread a Unix socket's mode as part of its path, and rewriting the
+    /// config would drop that mode.
     fn has_misnamed_socket(&self, text: &str) -> bool {
         let Ok(present) = pending_file::read(&self.proxy.output) else {
             return false;
@@ -471,8 +477,8 @@ impl ProxyFile {
         is_misnamed && wanted.is_ok_and(|bytes| bytes != present)
     }
 
-    /// Digest of the configuration that the proxy runs with: of the whole file, or, for BDRP, which rewrites its file,
-    /// of the template.
+    /// Returns the digest that identifies the proxy's config: of the whole file, or of the template
+    /// for BDRP, which rewrites its own file.
     fn digest(&self, text: &str) -> String {
         let known = self.running.as_ref().and_then(|running| running.digest.clone());
         match (self.proxy.kind, known) {

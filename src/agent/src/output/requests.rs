@@ -1,8 +1,10 @@
-//! How many requests the proxy sends to the servers of each pool, by its statistics port: a JSON document for each connection.
+//! Measures the request rate of each proxy pool through the proxy's stats port, which returns one
+//! JSON document per connection.
 //!
-//! twemproxy adds up what it has counted when it is asked, and begins to count anew then. So a document has what was complete at the
-//! reading before, by whomever: each reading asks twice, and takes the second one.
-//! What does not live here: where the port is (`config`), and which pools of the cluster these are (`pools`).
+//! twemproxy aggregates its counters only when queried, so a document reflects the time of the
+//! previous query by any client. Each sample therefore queries twice and uses the second document.
+//!
+//! The port's address is determined in `config`, and `pools` maps proxy pools to cluster pools.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -18,20 +20,20 @@ use tokio::io::AsyncReadExt;
 use tracing::info;
 
 const READ_EVERY: Duration = Duration::from_secs(5);
-/// Time in which a busy proxy takes over what it has counted since the first question.
+/// Delay between the two queries, which gives a busy proxy time to aggregate its counters.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 const READ_LIMIT: Duration = Duration::from_secs(1);
-/// Longest document: some 30,000 servers.
+/// Maximum size of a stats document; enough for about 30,000 servers.
 const DOCUMENT_BYTES_MAX: u64 = 16 << 20;
-/// The numbers are averages over this time.
+/// Window over which request rates are averaged.
 const AVERAGE_MS: Age = 60_000;
-/// Numbers that could not be read again for so long are unknown.
+/// Request rates that could not be refreshed for this long count as unknown.
 const EXPIRED_MS: Age = 30_000;
 
-/// What the task that reads the statistics has found.
+/// The latest request rates, shared with the task that samples the proxy's stats.
 #[derive(Debug)]
 pub(super) struct Requests {
-    /// Pool of the proxy's file -> requests per second, and when that was read.
+    /// Requests per second by proxy pool, and when they were sampled.
     known: Mutex<(BTreeMap<String, u64>, Instant)>,
     clock: Clock,
 }
@@ -47,7 +49,7 @@ impl Requests {
         requests
     }
 
-    /// Pool of the proxy's file -> requests per second, as far as that is known.
+    /// Returns the requests per second by proxy pool; empty if unknown or expired.
     pub(super) fn per_second(&self) -> BTreeMap<String, u64> {
         let known = lock(&self.known);
         match self.clock.now().since(known.1) {
@@ -76,7 +78,7 @@ impl Requests {
         }
     }
 
-    /// What the proxy has counted, and until when.
+    /// Returns the proxy's counters and the time that they reflect.
     async fn read(&self, address: &str) -> io::Result<(Counted, Instant)> {
         ask(address).await?;
         let at = self.clock.now();
@@ -97,12 +99,12 @@ async fn ask(address: &str) -> io::Result<Vec<u8>> {
     answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-/// The counters of one document.
+/// The counters from one stats document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Counted {
-    /// When the proxy was started, in Unix seconds. Then its counters began at zero.
+    /// When the proxy started and its counters were zero, in Unix seconds.
     started: i64,
-    /// Pool -> requests that were sent to its servers.
+    /// Total requests sent to the servers of each pool.
     requests: BTreeMap<String, u64>,
 }
 
@@ -124,20 +126,20 @@ impl Counted {
         })
     }
 
-    /// Whether the counters went on from these earlier ones.
+    /// Whether these counters continue from `earlier`, without a proxy restart in between.
     fn continues(&self, earlier: &Self) -> bool {
         let has_grown = |(pool, before): (&String, &u64)| self.requests.get(pool).is_some_and(|now| now >= before);
         self.started == earlier.started && earlier.requests.iter().all(has_grown)
     }
 }
 
-/// The readings over which the average goes, the last one at the end.
+/// The samples in the averaging window, newest last.
 #[derive(Debug, Default)]
 struct Readings(VecDeque<(Counted, Instant)>);
 
 impl Readings {
-    /// Adds a reading; returns the requests per second since the first one. `None`: the proxy has been restarted, or this is the
-    /// first one.
+    /// Adds a sample and returns the requests per second since the oldest one. Returns `None` for
+    /// the first sample and after a proxy restart.
     fn add(&mut self, counted: Counted, at: Instant) -> Option<BTreeMap<String, u64>> {
         self.0
             .retain(|(earlier, then)| counted.continues(earlier) && at.since(*then) <= AVERAGE_MS);

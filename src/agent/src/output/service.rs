@@ -1,8 +1,9 @@
-//! Whether a proxy that a service manager runs serves clients.
+//! Checks that a proxy run by a service manager is actually serving clients.
 //!
-//! A restart command succeeds as soon as the process is started. A proxy that cannot read its file ends right after that, and no
-//! client reaches a Redis. So the agent looks whether the proxy listens. A proxy in a container of its own may listen where the
-//! agent does not see it: it is only missed if it was seen before, or if systemd says that it does not run.
+//! A restart command succeeds as soon as the process has started. A proxy that cannot read its
+//! config exits right afterwards, leaving clients without Redis, so the agent checks that it
+//! listens. A proxy in its own container may listen where the agent cannot see it; it is reported
+//! as down only if it was visible before, or if systemd says that it is not running.
 
 use std::time::Duration;
 
@@ -15,26 +16,27 @@ use super::sockets::is_listening;
 use super::systemd::{StartLimit, SystemdCommand};
 use crate::config::Process;
 
-/// A restarted proxy must listen after this time.
+/// How long a restarted proxy may take to start listening.
 const START_LIMIT_MS: Age = 1_000;
 const START_STEP: Duration = Duration::from_millis(2);
-/// A proxy that has not listened for so long does not run. Longer than a restart by others takes.
+/// A proxy that has not listened for this long counts as down. Longer than an external restart
+/// takes.
 const MISSING_MS: Age = 2_000;
-/// How often systemd is asked about a proxy that does not listen.
+/// Interval at which systemd is queried about a proxy that is not listening.
 const ASK_EVERY_MS: Age = 30_000;
 
-/// The service of a proxy that the agent does not run itself.
+/// Monitors a proxy that a service manager runs, rather than the agent.
 pub(super) struct Service {
     systemd: Option<SystemdCommand>,
     pub(super) start_limit: StartLimit,
     commands: Commands,
     clock: Clock,
     has_listened: bool,
-    /// It runs, and does not listen where the agent would see it.
+    /// Whether the proxy is running but listens where the agent cannot see it.
     is_hidden: bool,
     missing_since: Option<Instant>,
     asked_at: Option<Instant>,
-    /// Why the proxy serves no client.
+    /// Why the proxy is not serving clients.
     pub(super) fault: Option<String>,
 }
 
@@ -64,7 +66,8 @@ impl Service {
         }
     }
 
-    /// The restart command has ended. Waits until the proxy listens, if that can be seen.
+    /// Handles the end of the restart command. Waits until the proxy listens, if that is
+    /// observable.
     pub(super) async fn restarted(&mut self, succeeded: bool, listen: Option<&str>) {
         if !succeeded {
             return self.start_limit.failed();
@@ -85,7 +88,7 @@ impl Service {
         self.listens();
     }
 
-    /// Looks whether the proxy listens, between restarts. Returns whether it must be restarted.
+    /// Checks between restarts that the proxy is listening. Returns whether it must be restarted.
     pub(super) async fn look(&mut self, listen: &str) -> bool {
         if is_listening(listen) {
             self.listens();
@@ -109,8 +112,8 @@ impl Service {
         }
     }
 
-    /// Nothing listens where the proxy should. Returns whether it must be restarted: systemd does not start it again, because it was
-    /// started too often.
+    /// Handles a proxy that is not listening. Returns whether it must be restarted because it hit
+    /// systemd's start limit.
     async fn miss(&mut self, listen: &str) -> bool {
         let now = self.clock.now();
         if self.asked_at.is_some_and(|at| now.since(at) < ASK_EVERY_MS) {

@@ -1,7 +1,8 @@
-//! Sockets of this host, as the kernel lists them in `/proc`: who listens where, and who is connected with whom. Nothing is connected to
-//! find that out.
+//! Inspects this host's sockets through `/proc`: which processes listen where, and where they are
+//! connected. Opens no connections.
 //!
-//! A proxy in a container has tables of its own. They are found if the agent may look at the processes of others.
+//! A proxy in a container has its own socket tables, which are found if the agent may inspect other
+//! users' processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -24,13 +25,14 @@ pub(super) fn count_listeners(pid: u32) -> usize {
     all.filter(|socket| sockets.contains(&socket.inode)).count()
 }
 
-/// Whether a process listens at an address of a proxy's file: `host:port`, or the path of a socket and its mode. Only the port is
-/// compared, because the proxy may listen at another address of the same host.
+/// Whether any process listens on a proxy `listen` address: `host:port`, or a socket path with an
+/// optional mode. Only the port is compared, because the proxy may listen on another address of the
+/// same host.
 pub(super) fn is_listening(listen: &str) -> bool {
     !listeners("self", listen).is_empty()
 }
 
-/// The sockets that listen there, in the tables of a process.
+/// Returns the sockets listening on `listen` in the network namespace of `process`.
 fn listeners(process: &str, listen: &str) -> Vec<Listener> {
     let listen = listen.split_whitespace().next().unwrap_or_default();
     if listen.starts_with('/') {
@@ -49,12 +51,13 @@ struct Listener {
     inode: u64,
     /// IP address and port in hexadecimal, or a path.
     address: String,
-    /// The number of its user; empty for a Unix socket.
+    /// UID of the socket's owner; empty for a Unix socket.
     user: String,
 }
 
 impl Listener {
-    /// Reads a line of a table, whose fields have other places for Unix sockets. `None`: the socket is not listening.
+    /// Parses a line of a `/proc` socket table, whose columns differ for Unix sockets. Returns
+    /// `None` if the socket is not listening.
     fn read(table: &str, line: &str) -> Option<Self> {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         let (state, inode, address, user) = match table {
@@ -78,7 +81,8 @@ impl Listener {
         port.is_some() && port == own.and_then(|port| u16::from_str_radix(port, 16).ok())
     }
 
-    /// Whether it is at the IP address of `listen`, as far as both have one: two proxies may have one port.
+    /// Whether the socket is bound to the IP address of `listen`, if both have a specific one. Two
+    /// proxies may share a port.
     fn has_ip_of(&self, listen: &str) -> bool {
         let wanted = listen
             .rsplit_once(':')
@@ -117,16 +121,16 @@ fn sockets(pid: u32) -> BTreeSet<u64> {
     .collect()
 }
 
-/// Who listens at an address of a proxy's file.
+/// The owner of the socket on a proxy's `listen` address.
 #[derive(Debug)]
 pub(super) enum Owner {
     Processes(Vec<u32>),
-    /// The agent may not look into its processes.
+    /// Only the UID is known, because the agent may not inspect that user's processes.
     User(String),
 }
 
 impl Owner {
-    /// `None` if nobody listens there, as far as that can be seen.
+    /// Finds the owner of `listen`; `None` if no listener is visible.
     pub(super) fn of(listen: &str) -> Option<Self> {
         let here = own_listeners("self", listen);
         if here.is_empty() {
@@ -143,7 +147,7 @@ impl Owner {
         }
     }
 
-    /// The same where other processes have tables of their own.
+    /// Finds the owner of `listen` in other network namespaces.
     fn in_container(listen: &str) -> Option<Self> {
         let own = network_of("self")?;
         let mut others: BTreeMap<_, Vec<u32>> = BTreeMap::new();
@@ -159,7 +163,7 @@ impl Owner {
         found.find(|found| !found.is_empty()).map(Self::Processes)
     }
 
-    /// Whether one of its processes is gone.
+    /// Whether one of the owning processes has exited.
     pub(super) fn has_ended(&self) -> bool {
         match self {
             Self::Processes(processes) => processes
@@ -169,7 +173,8 @@ impl Owner {
         }
     }
 
-    /// Its ends of its connections to each of these addresses that has some.
+    /// Returns the local endpoints of the owner's connections to each of these addresses. Addresses
+    /// without connections are omitted.
     pub(super) fn connections(&self, to: &BTreeSet<Address>) -> BTreeMap<Address, BTreeSet<SocketAddr>> {
         let process = match self {
             Self::Processes(processes) => processes.first().copied(),
@@ -209,7 +214,7 @@ fn processes() -> impl Iterator<Item = u32> {
     processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
-/// Those of the processes that have one of these sockets.
+/// Returns the processes that hold one of these sockets.
 fn with_sockets(listeners: &[Listener], processes: impl Iterator<Item = u32>) -> Vec<u32> {
     let has_one = |process: &u32| {
         let own = sockets(*process);

@@ -1,4 +1,4 @@
-//! Results and status of the output.
+//! Result and status types for applying a routing table to the proxy and the hook.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use cfgserver_model::{Revision, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// A server that has a new address.
+/// A change of a server's address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     pub group: String,
-    /// `pool/server` in the proxy's file; `None` without such a file.
+    /// `pool/server` in the proxy's config; `None` without such a config.
     pub server: Option<String>,
     /// Old address as `host:port`; `None`: there was none.
     pub from: Option<String>,
@@ -20,7 +20,7 @@ pub struct Move {
     pub version: Revision,
 }
 
-/// Result of applying a table.
+/// The result of applying a routing table to the proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The proxy already ran with these addresses.
@@ -29,50 +29,53 @@ pub enum Outcome {
     Applied {
         /// Servers whose address changed in the file. Empty if the restart had another reason.
         moved: Vec<Move>,
-        /// How long the proxy did not listen, or, with a restart command, how long the command took.
+        /// How long the proxy was not listening or, with a restart command, how long the command
+        /// took.
         proxy_down_ms: u64,
     },
-    /// The change could not be applied. The proxy's file is complete: the old one, or the new one if the reason says so.
+    /// The change could not be applied. The proxy's config is intact: the old one, or the new one
+    /// if the reason says so.
     Refused {
-        /// One line of text.
+        /// A one-line error message.
         reason: String,
     },
 }
 
-/// State of the proxy's file, the proxy and the hook.
+/// Status of the proxy's config file, the proxy process and the hook.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutputStatus {
     /// The file that the operator maintains.
     pub template: Option<PathBuf>,
     /// The file that the proxy reads.
     pub file: Option<PathBuf>,
-    /// When this file was written last.
+    /// When the proxy's config was last written.
     pub written: Option<Timestamp>,
-    /// When a change restarted the proxy last.
+    /// When the proxy was last restarted for a change.
     pub restarted: Option<Timestamp>,
-    /// Downtime of that restart.
+    /// Downtime of the last restart.
     pub proxy_down_ms: Option<u64>,
-    /// The proxy, if the agent runs it.
+    /// The proxy process, if the agent supervises it.
     pub child: Option<ChildStatus>,
-    /// Why the proxy serves no client, although it runs or should run.
+    /// Why the proxy is not serving clients, although it runs or should run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_fault: Option<String>,
     /// Why the newest addresses cannot be applied.
     pub fault: Option<String>,
-    /// Servers that follow no group.
+    /// Servers that track no group.
     pub unfollowed: Vec<Unfollowed>,
-    /// Servers that follow a group whose address the proxy cannot use.
+    /// Servers that track a group whose address the proxy cannot use.
     pub stuck: Vec<Unfollowed>,
-    /// Pools of the file that follow a pool of the cluster, or could.
+    /// Proxy pools that track a cluster pool, or could.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pools: BTreeMap<String, PoolStatus>,
-    /// How many servers follow by their names, without a restart.
+    /// Number of servers that switch by host name, without a restart.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub named: usize,
-    /// Those of them whose groups have several ports: a primary with another port restarts the proxy.
+    /// Named servers whose group has members on different ports. A new primary on another port
+    /// restarts the proxy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_ports: Vec<String>,
-    /// Why servers have addresses in place of names.
+    /// Why the agent fell back from host names to IP addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub names_fault: Option<String>,
     pub hook: Option<HookStatus>,
@@ -82,22 +85,22 @@ fn is_zero(count: &usize) -> bool {
     *count == 0
 }
 
-/// A pool of the proxy's file, and the cluster's pool of its name.
+/// Status of a proxy pool relative to the cluster pool that it tracks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolStatus {
-    /// The pool of the cluster.
+    /// Name of the tracked cluster pool.
     pub follows: String,
-    /// Its newest version.
+    /// The latest known version of the cluster pool.
     pub newest: Revision,
     /// The version that the proxy runs; `None`: none yet.
     pub runs: Option<Revision>,
-    /// A planned change waits until the cluster permits a restart of the proxy.
+    /// Whether a planned change is waiting for the cluster's restart permit.
     pub waits: bool,
-    /// Why the pool does not follow.
+    /// Why the pool cannot track the cluster pool.
     pub fault: Option<String>,
 }
 
-/// A server that keeps its address.
+/// A server whose address the agent leaves unchanged, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unfollowed {
     /// `pool/server`, or `pool/address` for a server without a name.
@@ -105,27 +108,28 @@ pub struct Unfollowed {
     pub reason: String,
 }
 
-/// State of the proxy that the agent runs.
+/// Status of the proxy process that the agent supervises.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChildStatus {
     /// Process id; `None`: the proxy is not running.
     pub pid: Option<u32>,
-    /// When it was started last.
+    /// When the proxy was last started.
     pub started: Option<Timestamp>,
-    /// How often it was restarted because it had exited by itself.
+    /// How many times the proxy was restarted after an unexpected exit.
     #[serde(rename = "revived")]
     pub restarts: u64,
-    /// Why it exited last.
+    /// Why the proxy last exited.
     #[serde(rename = "last_end")]
     pub last_exit: Option<String>,
 }
 
+/// Status of the hook command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HookStatus {
     /// When the command succeeded last.
     #[serde(rename = "told")]
     pub last_success: Option<Timestamp>,
-    /// The command has not succeeded with the newest change yet.
+    /// Whether the command has yet to succeed with the latest change.
     pub pending: bool,
     /// Why the command failed last.
     pub fault: Option<String>,

@@ -1,4 +1,5 @@
-//! Runs the proxy as a child process: restarts it for a new file, and when it exits by itself.
+//! Supervises the proxy as a child process: restarts it for a new config, and after an unexpected
+//! exit.
 //!
 //! ```text
 //! idle --restart--> running --exits--> waiting --pause is over--> running
@@ -7,10 +8,10 @@
 //!
 //! The proxy inherits the agent's standard output and error. With a pipe, it would block when the agent reads too slowly.
 //!
-//! It also ends proxies whose agent was killed (`kill -9`). The agent saves the identity of its child in a file. The file is
-//! missing if the agent was killed before it was written, or if the disk was full. So each child also has a mark in its
-//! environment, which its own children inherit.
-//! What does not live here: the proxy's file.
+//! The supervisor also terminates proxies orphaned by a killed agent (`kill -9`). The child's
+//! identity is saved in a file, but that file is missing if the agent was killed before writing it
+//! or the disk was full. So each child also carries a marker in its environment, which its own
+//! children inherit.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -34,16 +35,17 @@ use super::sockets::count_listeners;
 use super::status::ChildStatus;
 use crate::state::SavedFile;
 
-/// Time between SIGTERM and SIGKILL.
+/// Grace period between SIGTERM and SIGKILL.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
-/// Time after a start in which the proxy must listen. An exit within this time is reported as a failed restart.
+/// How long the proxy may take to start listening. An exit within this time is reported as a failed
+/// restart.
 const START_LIMIT_MS: u64 = 500;
-/// The proxy counts as started when its number of listeners has been the same for this long. nutcracker listens for its
-/// statistics first, and exits later if the port of a pool is taken.
+/// The proxy counts as started once its number of listeners has been stable for this long.
+/// nutcracker opens its stats port first, and exits later if a pool's port is taken.
 const STEADY_LISTENING_MS: u64 = 100;
 /// Interval at which the listeners are counted: the precision of the measured downtime.
 const START_STEP: Duration = Duration::from_millis(1);
-/// First pause before a restart after an exit; it doubles.
+/// Initial backoff before restarting after an exit. Doubles on each retry.
 const PAUSE_MS: u64 = 200;
 const PAUSE_MAX_MS: u64 = 10_000;
 /// A proxy that ran for this long is restarted at once after an exit.
@@ -51,6 +53,7 @@ const STEADY_MS: u64 = 10_000;
 /// Requests come from one task, one at a time.
 const REQUESTS_MAX: usize = 1;
 
+/// Everything that the supervisor needs to run the proxy.
 pub(super) struct ChildParts {
     /// Program and arguments.
     pub(super) words: Vec<String>,
@@ -62,7 +65,8 @@ pub(super) struct ChildParts {
     pub(super) clock: Clock,
 }
 
-/// Handle of the task that supervises the child. The child ends when the handle is dropped or the agent stops.
+/// Handle to the task that supervises the child. The child is terminated when the handle is dropped
+/// or the agent stops.
 pub(super) struct Supervisor {
     requests: mpsc::Sender<Request>,
     status: Arc<Mutex<ChildStatus>>,
@@ -102,7 +106,7 @@ impl Supervisor {
         }
     }
 
-    /// Ends proxies that an earlier agent left running because it was killed.
+    /// Terminates proxies left running by a previous agent that was killed.
     pub(super) async fn end_orphans(&self) {
         let saved = self.parts.identity_file.load::<ProcessIdentity>();
         for process in saved.into_iter().chain(find_marked(&self.parts.mark)) {
@@ -111,8 +115,9 @@ impl Supervisor {
         self.parts.identity_file.remove();
     }
 
-    /// Ends the child if it runs, and starts it again. Returns for how many milliseconds nothing listened, or an error if
-    /// the new process exited at once; the supervisor then continues to restart it.
+    /// Stops the child if it is running, and starts it again. Returns the downtime in milliseconds,
+    /// or an error if the new process exited immediately, in which case the supervisor keeps
+    /// retrying.
     pub(super) async fn restart(&self) -> Result<u64, String> {
         let restarted = self.ask(Request::Restart).await;
         restarted.unwrap_or_else(|| Err("the agent is stopping".to_owned()))
@@ -234,7 +239,7 @@ impl Supervision {
         Ok(())
     }
 
-    /// Ends the child with SIGTERM, or with SIGKILL after [`STOP_LIMIT`].
+    /// Terminates the child with SIGTERM, then with SIGKILL after [`STOP_LIMIT`].
     async fn end(&mut self) {
         let Some(mut running) = self.running.take() else { return };
         signal(running.pid, Signal::TERM, true);
@@ -277,7 +282,7 @@ impl Supervision {
         self.update_status(|status| status.pid = None);
     }
 
-    /// Schedules the next start, and doubles the pause for the one after it.
+    /// Schedules the next start, and doubles the backoff.
     fn schedule_restart(&mut self, reason: &str) {
         let now = self.parts.clock.now();
         let restart_at = *self.restart_at.get_or_insert(now.plus(self.pause_ms.max(PAUSE_MS)));
@@ -299,18 +304,18 @@ async fn exited(running: &mut Option<RunningChild>) -> std::io::Result<ExitStatu
     }
 }
 
-/// Identifies one process, even if its id is used again later.
+/// Identifies a process even if its PID is later reused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ProcessIdentity {
     pid: u32,
     /// Start time in ticks since the machine booted.
     start: u64,
-    /// Id of that boot.
+    /// The kernel's boot ID.
     boot: String,
 }
 
 impl ProcessIdentity {
-    /// The running process with this id, if there is one.
+    /// Returns the identity of the running process with this PID, if there is one.
     pub(super) fn of(pid: u32) -> Option<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
@@ -342,8 +347,8 @@ impl ProcessIdentity {
 /// Environment variable that marks a child. Its value is the agent's state directory.
 pub(super) const MARK: &str = "CFGSERVER_AGENT_CHILD";
 
-/// Finds the processes with the mark of this state directory. Processes of other users cannot be read, and are no
-/// children of this agent.
+/// Finds the processes that carry the marker of this state directory. Other users' processes cannot
+/// be read, and are not children of this agent.
 pub(super) fn find_marked(folder: &Path) -> Vec<ProcessIdentity> {
     let mut mark = format!("{MARK}=").into_bytes();
     mark.extend_from_slice(folder.as_os_str().as_bytes());
@@ -360,15 +365,16 @@ pub(super) fn find_marked(folder: &Path) -> Vec<ProcessIdentity> {
         .collect()
 }
 
-/// Kills the processes with the mark, also those that have left the child's process group.
+/// Kills all processes that carry the marker, including those that have left the child's process
+/// group.
 pub(super) fn kill_marked(folder: &Path) {
     for process in find_marked(folder) {
         signal(process.pid, Signal::KILL, false);
     }
 }
 
-/// The start time: field 22 of `/proc/<pid>/stat`. Counted from the last `)`, because the name before it can contain spaces
-/// and parentheses. `None` for a zombie, which has ended.
+/// Parses the start time, field 22 of `/proc/<pid>/stat`. Fields are counted from the last `)`,
+/// because the process name can contain spaces and parentheses. Returns `None` for a zombie.
 fn start_of(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace();
@@ -377,8 +383,8 @@ fn start_of(stat: &str) -> Option<u64> {
     (!matches!(state, "Z" | "X")).then_some(start)
 }
 
-/// Ends the process and its group with SIGTERM, or with SIGKILL after `limit`. Does nothing if its id now belongs to
-/// another process.
+/// Terminates the process and its group with SIGTERM, then with SIGKILL after `limit`. Does nothing
+/// if the PID has been reused.
 pub(super) async fn end_process(process: &ProcessIdentity, limit: Duration) {
     if !process.is_running() {
         return;

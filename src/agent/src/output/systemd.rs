@@ -1,10 +1,11 @@
-//! Recognises restart commands that end at systemd, asks systemd about the same services, and keeps the restarts of a proxy below
-//! the start limit of systemd.
+//! Recognises restart commands that go through systemd, queries the same units, and keeps proxy
+//! restarts below systemd's start rate limit.
 //!
-//! systemd refuses to start a service that was started 5 times within 10 seconds (`StartLimitBurst=` and
-//! `StartLimitIntervalSec=`, also for starts by hand). A restart has stopped the old process by then, so clients would have no
-//! proxy. The agent clears the count before each restart, which also brings back a service that has failed at the limit. Where
-//! it may not do that, it makes longer pauses between restarts.
+//! systemd refuses to start a service that was started 5 times within 10 seconds
+//! (`StartLimitBurst=` and `StartLimitIntervalSec=`; manual starts count too). By then a restart
+//! has already stopped the old process, so clients would have no proxy. The agent resets the
+//! counter before each restart, which also recovers a service that has hit the limit. If it lacks
+//! permission for that, it spaces restarts further apart.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,9 +14,9 @@ use tracing::{info, warn};
 
 use super::command::{Commands, Job};
 
-/// Time limit of a request. Without a reply, a restart begins all the same.
+/// Timeout for a `systemctl` call. The restart proceeds even without a reply.
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
-/// Words of `systemctl` that start a service which may be running.
+/// The `systemctl` verbs that start a service which may already be running.
 const RESTARTS: [&str; 7] = [
     "restart",
     "try-restart",
@@ -25,10 +26,10 @@ const RESTARTS: [&str; 7] = [
     "force-reload",
     "start",
 ];
-/// Characters that mean something to a shell: a text with one of them is not taken apart.
+/// Shell metacharacters. A command line that contains one is not parsed.
 const SHELL: &str = "'\"`$\\(){}<>*?[]#~=";
 
-/// A restart command that ends at systemd, around the word for what to do.
+/// A restart command that invokes systemd, split into the args before and after the verb.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SystemdCommand {
     before: Vec<String>,
@@ -36,7 +37,7 @@ pub(super) struct SystemdCommand {
 }
 
 impl SystemdCommand {
-    /// Runs the command with other words for what to do; returns what it prints.
+    /// Runs the command with a different verb, and returns its output.
     pub(super) async fn ask(&self, verb: &[&str], commands: &Commands) -> Result<String, String> {
         let job = Job {
             words: &self.with(verb),
@@ -51,8 +52,8 @@ impl SystemdCommand {
         units.map(String::as_str).collect::<Vec<_>>().join(" ")
     }
 
-    /// Finds `systemctl [OPTION ...] restart UNIT ...` or `service NAME restart` in a command, behind `sudo` and the like or in
-    /// a simple line of a shell.
+    /// Finds `systemctl [OPTION ...] restart UNIT ...` or `service NAME restart` in a command, also
+    /// after a wrapper such as `sudo` or inside a simple shell line.
     pub(super) fn find(words: &[String]) -> Option<Self> {
         let program = |word: &String| {
             Path::new(word)
@@ -85,7 +86,7 @@ impl SystemdCommand {
         })
     }
 
-    /// Neither `sudo` nor systemd may ask for a password: no one would type it.
+    /// Builds the command with flags that stop `sudo` and systemd from prompting for a password.
     fn new(wrapper: &[String], systemctl: &[String], units: &[String]) -> Self {
         let mut before = Vec::new();
         for word in wrapper {
@@ -102,7 +103,7 @@ impl SystemdCommand {
         }
     }
 
-    /// The same command with other words for what to do.
+    /// Returns the command's args with a different verb.
     fn with(&self, verb: &[&str]) -> Vec<String> {
         let verb = verb.iter().map(|word| (*word).to_owned());
         self.before
@@ -114,17 +115,17 @@ impl SystemdCommand {
     }
 }
 
-/// The start limit of the services that the restart command restarts.
+/// Tracks systemd's start rate limit for the units that the restart command restarts.
 #[derive(Debug, Default)]
 pub(super) struct StartLimit {
-    /// The agent may not clear the count.
+    /// Whether the agent lacks permission to reset the start counter.
     is_denied: bool,
-    /// Shortest pause between two restarts that stays below the limit.
+    /// Minimum interval between restarts that stays below the limit.
     pub(super) pause: Duration,
 }
 
 impl StartLimit {
-    /// Clears the count of starts, right before a restart.
+    /// Resets systemd's start counter. Called right before a restart.
     pub(super) async fn clear(&mut self, systemd: &SystemdCommand, commands: &Commands) {
         if self.is_denied {
             return;
@@ -151,7 +152,8 @@ impl StartLimit {
         );
     }
 
-    /// A restart failed: the count may have been the reason, so clearing it is tried again.
+    /// Records a failed restart. The start counter may be the cause, so resetting it is attempted
+    /// again.
     pub(super) fn failed(&mut self) {
         if std::mem::take(&mut self.is_denied) {
             info!(target: "cfgserver::agent", "trying again to clear the count of starts");
@@ -159,8 +161,8 @@ impl StartLimit {
     }
 }
 
-/// The pause between restarts that keeps them below the limit which `systemctl show` prints, with one start to spare. The longest
-/// one of several services.
+/// Computes from `systemctl show` output the restart interval that stays below the limit, with one
+/// start to spare. With several units, the longest interval wins.
 fn pause(shown: &str) -> Duration {
     let mut intervals = Vec::new();
     let mut bursts = Vec::new();
@@ -177,7 +179,8 @@ fn pause(shown: &str) -> Duration {
     pauses.max().unwrap_or_default()
 }
 
-/// A time as systemd prints it, such as `10s` or `1min 30s`; `None` for `infinity`, which no pause can wait for.
+/// Parses a systemd time span such as `10s` or `1min 30s`. Returns `None` for `infinity`, which
+/// cannot be waited out.
 fn time_span(text: &str) -> Option<Duration> {
     const UNITS: [(&str, f64); 9] = [
         ("us", 1e-6),

@@ -1,8 +1,9 @@
-//! The open TCP connections of this host to given addresses.
+//! Lists this host's open TCP connections to given addresses.
 //!
-//! Clients wait while these are looked for. So the kernel is asked by netlink (`sock_diag`), which filters by state and port: the table in
-//! `/proc` has a line for every connection that ended in the last minute, and takes 100 ms on a busy host. That table is read only for
-//! another network namespace, and where netlink is forbidden.
+//! Clients are blocked while this runs, so it uses netlink (`sock_diag`), which filters by state
+//! and port. The `/proc` table has a line for every connection closed in the last minute and takes
+//! 100 ms to read on a busy host; it is used only for other network namespaces, and where netlink
+//! is forbidden.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,7 +13,8 @@ use cfgserver_model::Address;
 use rustix::io::retry_on_intr;
 use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
 
-/// Each question walks through all sockets of the host. For more ports, one question without a port is quicker.
+/// Maximum number of per-port queries. Each query walks all of the host's sockets, so for more
+/// ports one unfiltered query is faster.
 const PORTS_MAX: usize = 4;
 
 // From `linux/netlink.h`, `linux/sock_diag.h` and `linux/inet_diag.h`.
@@ -23,15 +25,15 @@ const IPPROTO_TCP: u8 = 6;
 const ESTABLISHED_OR_SYN_SENT: u32 = 0b110;
 const HEADER_BYTES: usize = 16;
 const REQUEST_BYTES: u32 = 72;
-/// The kernel sends at most so much at a time.
+/// Maximum size of one netlink reply from the kernel.
 const REPLY_BYTES: usize = 32 * 1024;
 
-/// A connection that is established, or begins.
+/// A TCP connection in state ESTABLISHED or SYN_SENT.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Connection {
     pub(super) own: SocketAddr,
     other: SocketAddr,
-    /// The number of its user.
+    /// UID of the socket's owner.
     pub(super) user: String,
     pub(super) inode: u64,
 }
@@ -48,7 +50,8 @@ impl Family {
     }
 }
 
-/// Each connection to one of these addresses. `elsewhere` is a process of another network namespace, whose connections are meant.
+/// Returns all connections to these addresses. `elsewhere` is the PID of a process whose network
+/// namespace is inspected instead of the agent's.
 pub(super) fn connections_to(to: &BTreeSet<Address>, elsewhere: Option<u32>) -> Vec<(Address, Connection)> {
     let families = BTreeSet::from_iter(to.iter().map(|address| Family::of(address.ip)));
     let ports = BTreeSet::from_iter(to.iter().map(|address| address.port));
@@ -67,7 +70,8 @@ pub(super) fn connections_to(to: &BTreeSet<Address>, elsewhere: Option<u32>) -> 
         .collect()
 }
 
-/// At least the connections to these ports. `None` if the kernel refuses.
+/// Queries netlink for connections to these ports; the result may include others. Returns `None` if
+/// the kernel refuses.
 fn ask_kernel(family: Family, ports: &BTreeSet<u16>) -> Option<Vec<Connection>> {
     let (kind, protocol) = (SocketType::DGRAM, Some(netlink::SOCK_DIAG));
     let socket = net::socket_with(AddressFamily::NETLINK, kind, SocketFlags::CLOEXEC, protocol).ok()?;
@@ -95,7 +99,7 @@ fn ask_kernel(family: Family, ports: &BTreeSet<u16>) -> Option<Vec<Connection>> 
     Some(found)
 }
 
-/// A `nlmsghdr` and an `inet_diag_req_v2`.
+/// Builds the request: an `nlmsghdr` followed by an `inet_diag_req_v2`.
 fn question(family: Family, port: u16) -> Vec<u8> {
     let family = match family {
         Family::V4 => AddressFamily::INET,
@@ -146,7 +150,8 @@ impl Connection {
         })
     }
 
-    /// `sl local remote state queues timer retransmits uid timeout inode ...`; state 01 is established, 02 begins.
+    /// Parses a `/proc/net/tcp` line: `sl local remote state queues timer retransmits uid timeout
+    /// inode ...`. State 01 is ESTABLISHED and 02 is SYN_SENT.
     fn of_line(line: &str) -> Option<Self> {
         let mut fields = line.split_ascii_whitespace().skip(1);
         let (own, other, state) = (fields.next()?, fields.next()?, fields.next()?);
@@ -162,7 +167,8 @@ impl Connection {
     }
 }
 
-/// Reads `0100007F:1F90`: the address in words of the processor's byte order.
+/// Parses an address such as `0100007F:1F90`, whose IP part consists of 32-bit words in native byte
+/// order.
 pub(super) fn address(text: &str) -> Option<SocketAddr> {
     let (ip, port) = text.split_once(':')?;
     let word = |at: usize| Some(u32::from_str_radix(ip.get(at * 8..at * 8 + 8)?, 16).ok()?.to_ne_bytes());

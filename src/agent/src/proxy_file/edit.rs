@@ -9,7 +9,7 @@ use super::scan::{Entry, Word};
 use super::server::{parse_address, split_bdrp_address};
 use super::{Placement, ProxyKind, Server};
 
-/// Replaces bytes of the original by a text.
+/// A replacement of a byte range in the original text.
 #[derive(Debug)]
 pub(super) struct Edit {
     pub(super) bytes: Range<usize>,
@@ -46,8 +46,8 @@ pub(super) fn nutcracker(entry: &Entry, server: &Server, placement: &Placement) 
     })
 }
 
-/// `host:port` for twemproxy, which takes no brackets around IPv6 addresses. `::1` becomes `0::1`, because YAML gives a
-/// leading colon another meaning in some places.
+/// Formats `host:port` for twemproxy, which does not accept brackets around IPv6 addresses. `::1`
+/// becomes `0::1`, because a leading colon is special in some YAML contexts.
 pub(super) fn nutcracker_address(address: Address) -> String {
     let zero = match address.ip {
         IpAddr::V6(ip) if ip.to_string().starts_with(':') => "0",
@@ -85,7 +85,8 @@ fn bdrp_text(address: Address, weight: &str) -> Result<String, String> {
     Ok(text)
 }
 
-/// Keeps the lines of wanted replicas, reuses the other lines for new replicas, then adds or removes lines at the end.
+/// Keeps the lines of desired replicas, reuses the other lines for new replicas, then adds or
+/// removes lines at the end.
 fn replace_replicas(text: &str, entry: &Entry, lines: &[Word], wanted: &[Address]) -> Result<Vec<Edit>, String> {
     let mut missing: Vec<Address> = Vec::new();
     for address in wanted {
@@ -153,7 +154,7 @@ fn gap(text: &str, entry: &Entry) -> String {
     }
 }
 
-/// Whether a server has the wanted addresses after the edit.
+/// Whether a server has the desired addresses after the edit.
 pub(super) fn is_placed(before: &Server, after: &Server, wanted: &Placement, kind: ProxyKind) -> bool {
     let replicas = match (&wanted.replicas, kind) {
         (Some(wanted), ProxyKind::Bdrp) => {

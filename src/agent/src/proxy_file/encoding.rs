@@ -9,18 +9,20 @@ use crate::proxy_file::scan::unsupported;
 const RAW_BYTE: u32 = 0x0010_ff00;
 const MARK: char = '\u{feff}';
 
+/// The character encoding of a proxy's config, preserved when the file is rewritten.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Encoding {
-    /// UTF-8. Comments may have other bytes.
+    /// UTF-8. Comments may contain invalid bytes.
     #[default]
     Utf8,
     Utf16 {
         big_endian: bool,
-        /// The file begins with a byte order mark.
+        /// Whether the file begins with a byte order mark.
         marked: bool,
     },
 }
 
+/// Decodes a config file, and returns its text and detected encoding.
 pub fn decode(content: &[u8]) -> Result<(String, Encoding), TemplateError> {
     let text = text::read(content)
         .map_err(|fault| TemplateError::new(fault.line, "a character is not in UTF-8: save the file as UTF-8"))?;

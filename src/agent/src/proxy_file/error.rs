@@ -1,13 +1,14 @@
-//! Why a proxy's file cannot be edited.
+//! Errors from parsing or editing a proxy's config.
 
 use cfgserver_model::text;
 
+/// An error from parsing or editing a proxy's config, with its line number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {fault}{}", cause.as_ref().map(|cause| format!("; {cause}")).unwrap_or_default())]
 pub struct TemplateError {
-    /// Number of the line, from 1.
+    /// The 1-based line number.
     pub line: usize,
-    /// What is wrong with the file, or with the requested edit.
+    /// Description of the problem with the file or the requested edit.
     pub fault: String,
     /// A possible cause that is hard to see, such as an invisible character.
     pub cause: Option<String>,
@@ -22,7 +23,8 @@ impl TemplateError {
         }
     }
 
-    /// The edited text has another change than the requested one. It is not used.
+    /// Builds the error for an edit that changed more than was requested. Such a result is
+    /// discarded.
     pub(super) fn changed(line: usize, what: &str) -> Self {
         Self::new(line, format!("the edited text has an unexpected change: {what}"))
     }
@@ -37,7 +39,8 @@ impl TemplateError {
     }
 }
 
-/// A hidden fault on a line, such as an invisible character or a placeholder. Ignores comments and the byte order mark.
+/// Describes a hard-to-see problem on a line, such as an invisible character or a placeholder.
+/// Ignores comments and the byte order mark.
 pub(super) fn overlooked(line: &str) -> Option<String> {
     text::overlooked(before_comment(line.trim_start_matches('\u{feff}')))
 }
@@ -50,7 +53,7 @@ fn before_comment(line: &str) -> &str {
 }
 
 pub(super) const NO_POOLS: &str = "no pools: expected 'pool:' with its settings below";
-/// A key that is a list or a mapping.
+/// Error message for a key that is a list or a mapping.
 pub(super) const NOT_A_NAME: &str = "expected a name here";
 
 pub(super) fn not_a_pool(pool: &str) -> String {

@@ -1,14 +1,14 @@
-//! Servers with host names in place of IP addresses, in a file for twemproxy.
+//! Substitutes host names for IP addresses in a twemproxy config, and back.
 //!
-//! twemproxy looks the name of a server up for each new connection. So the agent can change what a name means, and the proxy follows
-//! without a restart:
+//! twemproxy resolves a server's name for every new connection, so the agent can repoint a name
+//! without restarting the proxy:
 //!
 //! ```text
 //! everywhere else          the proxy's file
 //!  - 10.1.0.7:6401:1 s1     - s1.sigma.6401.3fa9.cfgserver:6401:1 s1 # cfgserver: at 10.1.0.7
 //! ```
 //!
-//! What does not live here: where the proxy finds the addresses of names (the agent's `output/names`).
+//! The hosts file entries are written in `output/names`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -18,13 +18,13 @@ use super::error::TemplateError;
 use super::{ProxyKind, Template};
 
 const AT: &str = " # cfgserver: at ";
-/// The end of all names that agents give.
+/// The suffix of all agent-assigned host names.
 pub const DOMAIN: &str = ".cfgserver";
 
-/// Pool and server -> the host name that stands in the proxy's file.
+/// The host name written in the proxy's config for each (pool, server).
 pub type ServerNames = BTreeMap<(String, String), String>;
 
-/// The text of a proxy's file with addresses in place of names.
+/// Returns the config text with agent-assigned host names replaced by their addresses.
 pub(super) fn with_addresses(text: &str) -> Cow<'_, str> {
     if !text.contains(AT) {
         return Cow::Borrowed(text);
@@ -46,14 +46,14 @@ fn with_address(line: &str) -> Cow<'_, str> {
     })
 }
 
-/// Where the host name of an agent stands in a line.
+/// Returns the byte range of an agent-assigned host name in a line.
 fn host_in(line: &str) -> Option<std::ops::Range<usize>> {
     let end = line.find(&format!("{DOMAIN}:"))? + DOMAIN.len();
     let before = line[..end].rfind(|letter: char| letter.is_whitespace() || "'\"".contains(letter));
     Some(before.map_or(0, |at| at + 1)..end)
 }
 
-/// The names that agents have given in a text.
+/// Returns the agent-assigned host names in the text.
 pub(super) fn names_in(text: &str) -> Vec<String> {
     let marked = text.lines().filter(|line| line.contains(AT));
     marked
@@ -61,7 +61,7 @@ pub(super) fn names_in(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// The comment with the address of a server, if there is one behind it.
+/// Returns the address comment from the text after a server entry; empty if there is none.
 pub(super) fn mark_of(behind: &str) -> String {
     let line = behind.lines().next().unwrap_or_default();
     match line.split_once(AT) {
@@ -70,7 +70,7 @@ pub(super) fn mark_of(behind: &str) -> String {
     }
 }
 
-/// What the proxy reads of a text: all but the addresses beside names.
+/// Returns the text without the address comments after host names, which the proxy ignores.
 pub fn seen_by_proxy(text: &str) -> String {
     let seen = |line| match str::split_once(line, AT) {
         Some((server, _)) => server,
@@ -80,14 +80,15 @@ pub fn seen_by_proxy(text: &str) -> String {
 }
 
 impl Template {
-    /// Whether the servers of a pool can have names. Those of a list in brackets keep their addresses, because no comment can stand behind
-    /// them.
+    /// Whether a pool's servers can be given host names. Servers in a YAML flow sequence (in
+    /// brackets) keep their addresses, because no comment can follow them.
     pub fn takes_names(&self, pool: &str) -> bool {
         let mut pools = self.scan.pools.iter();
         pools.any(|place| place.name == pool && !place.in_brackets)
     }
 
-    /// A text of this file with names in place of the addresses of servers, where it [takes](Self::takes_names) them.
+    /// Returns `text` with host names substituted for server addresses, in the pools that support
+    /// it.
     pub fn with_names<'text>(&self, text: &'text str, names: &ServerNames) -> Result<Cow<'text, str>, TemplateError> {
         if names.is_empty() || self.kind != ProxyKind::Nutcracker {
             return Ok(Cow::Borrowed(text));

@@ -1,7 +1,7 @@
-//! Servers that share the keys of another one, in a file for twemproxy.
+//! Expresses split servers, whose keys are divided among several parts, in a twemproxy config.
 //!
-//! The proxy knows no such servers. So it gets a second pool, which listens on a Unix socket, and its first pool has the socket in
-//! place of the server:
+//! twemproxy has no such concept. So the parts go into a nested pool that listens on a Unix socket,
+//! and the outer pool lists that socket instead of the server:
 //!
 //! ```text
 //! everywhere else                                the proxy's file
@@ -25,32 +25,33 @@ const PART: &str = "# cfgserver: part of ";
 const POOL: &str = "# cfgserver: the keys of server ";
 const SOCKET: &str = "/tmp/nutcracker-";
 
-/// The line of the first pool that an agent has made, if there is one.
+/// Returns the line number of the first agent-generated nested pool, if there is one.
 pub(super) fn made_by_agent(text: &str) -> Option<usize> {
     let line = text.lines().position(|line| line.trim_start().starts_with(POOL));
     line.map(|line| line + 1)
 }
 
-/// The sockets of an agent's pools that have a mode, under the names that twemproxy before 0.4.1 gives them. Earlier agents always
-/// wrote a mode.
+/// Returns the `listen` values of nested pools that include a file mode, which twemproxy before
+/// 0.4.1 treats as part of the path. Older agents always wrote a mode.
 pub fn sockets_with_mode(text: &str) -> impl Iterator<Item = &str> {
     let listens = text.lines().filter_map(|line| line.trim().strip_prefix("listen: "));
     listens.filter(|listen| listen.starts_with(SOCKET) && listen.contains(' '))
 }
 
-/// The mark of a part, behind its line.
+/// Returns the trailing comment that marks a server as a part of `whole`.
 pub(super) fn mark(whole: &str) -> String {
     format!(" {PART}{whole}")
 }
 
-/// The server whose keys another one shares, by what stands behind that one.
+/// Parses the text after a server entry, and returns the server that it is a part of.
 pub(super) fn part_of(behind: &str) -> Option<String> {
     let comment = behind.lines().next()?.split_once(PART)?.1;
     Some(comment.trim().to_owned())
 }
 
 impl Template {
-    /// A text as it is read again from the proxy's file. A change of a line end there must not look like one of the pools.
+    /// Returns `text` as it would be read back from the proxy's config, so that a changed line
+    /// ending is not mistaken for a change of the pools.
     pub(super) fn read_again(&self, text: String) -> Result<String, TemplateError> {
         let template = Self::parse(&text, self.kind)?;
         Ok(match template.nested()? {
@@ -59,7 +60,7 @@ impl Template {
         })
     }
 
-    /// The text as the proxy reads it.
+    /// Returns the text as the proxy must read it, with a nested pool for each split server.
     pub(super) fn nested(&self) -> Result<Cow<'_, str>, TemplateError> {
         let (mut edits, mut pools) = (Vec::new(), Vec::new());
         for place in &self.scan.pools {
@@ -156,7 +157,7 @@ fn nest(
     }
 }
 
-/// The text of a proxy's file without the pools behind sockets: their servers are in the pools that they belong to.
+/// Returns the config text with nested pools folded back into the pools that they belong to.
 pub(super) fn flat(text: &str) -> Cow<'_, str> {
     if !text.contains(POOL) {
         return Cow::Borrowed(text);

@@ -1,4 +1,4 @@
-//! Reads the pools of a proxy's file, to import them. Unlike for an edit, every notation of YAML will do.
+//! Reads the pools of a proxy's config for import. Unlike the editor, it accepts any YAML notation.
 
 use std::collections::BTreeMap;
 
@@ -9,26 +9,28 @@ use super::scan::{DEPTH_MAX, Entry, Word, check_size, next_event, not_yaml, too_
 use super::server::{self, looks_like_an_address};
 use super::{ProxyKind, Server, encoding, named, nested};
 
-/// Most values of a file, with those that aliases repeat.
+/// Maximum number of YAML values in a file, counting those that aliases repeat.
 const VALUES_MAX: usize = 1 << 20;
 
+/// A pool as read from a proxy's config for import.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FilePool {
     pub name: String,
-    /// Its first line, from 1.
+    /// The 1-based number of the pool's first line.
     pub line: usize,
-    /// Its options that are plain values, such as `hash`.
+    /// The pool's scalar options, such as `hash`.
     pub options: BTreeMap<String, String>,
-    /// Its servers, in the order of the file.
+    /// The pool's servers, in file order.
     pub servers: Vec<Server>,
-    /// NetEase's proxy: its groups, which follow a Sentinel.
+    /// For NetEase's proxy, the group names that it resolves through Sentinel.
     pub groups: Vec<String>,
-    /// What the proxy itself would refuse.
+    /// An error for which the proxy itself would reject this pool.
     pub fault: Option<TemplateError>,
 }
 
 impl FilePool {
-    /// What to say of a pool whose proxy moves keys by itself, if it does.
+    /// Returns a warning if the pool enables `auto_eject_hosts`, which makes the proxy remap keys
+    /// on its own.
     pub fn ejects(&self) -> Option<&'static str> {
         let ejects = self.options.get("auto_eject_hosts").map(String::as_str) == Some("true");
         ejects.then_some(
@@ -37,7 +39,7 @@ impl FilePool {
     }
 }
 
-/// A value, and its line.
+/// A YAML value. Scalars and mapping keys carry their line number.
 #[derive(Clone, Debug)]
 enum Node {
     Text(String, usize),

@@ -1,6 +1,6 @@
-//! Finds the server lines in the YAML text, and the position of each word.
+//! Scans the YAML text for server entries and the byte position of each word.
 //!
-//! What does not live here: the meaning of the words (`server`).
+//! The words are interpreted in `server`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -10,11 +10,12 @@ use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput};
 use super::ProxyKind;
 use super::error::{NO_POOLS, NOT_A_NAME, TemplateError, not_a_list, not_a_pool};
 
-/// Largest file. Thousands of servers are 100 KiB.
+/// Maximum file size. Thousands of servers take about 100 KiB.
 const BYTES_MAX: usize = 1 << 20;
-/// Deepest nesting. The proxies read three levels.
+/// Maximum nesting depth. The proxies read three levels.
 pub(super) const DEPTH_MAX: usize = 16;
 
+/// The pools and server entries of a config text, with their positions.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
     /// The servers, in the order of the file.
@@ -23,33 +24,34 @@ pub(super) struct Scan {
     pub(super) pools: Vec<PoolPlace>,
     /// Pools without servers: their line, and a remark.
     pub(super) empty_pools: Vec<(usize, String)>,
-    /// Everything else, in the order of the file. Compared after an edit, which must not change it.
+    /// All other YAML content, in file order. Compared after an edit, which must not change it.
     pub(super) rest: Vec<String>,
 }
 
-/// A pool, and the places of its settings.
+/// A pool and the positions of its settings in the text.
 #[derive(Debug)]
 pub(super) struct PoolPlace {
     pub(super) name: String,
     pub(super) line: usize,
-    /// Its settings that are plain values, such as `hash`.
+    /// The pool's scalar settings, such as `hash`.
     pub(super) settings: BTreeMap<String, Setting>,
     pub(super) has_list: bool,
-    /// The pool or its list of servers has brackets, so that its parts have no lines of their own.
+    /// Whether the pool or its server list uses YAML flow style, so that its items are not on lines
+    /// of their own.
     pub(super) in_brackets: bool,
 }
 
-/// A setting of a pool that is a plain value.
+/// A scalar setting of a pool, with its position in the text.
 #[derive(Debug)]
 pub(super) struct Setting {
-    /// Position of its name in the file, in bytes.
+    /// Byte offset of the key.
     pub(super) key: usize,
-    /// Position of its value, quotes included.
+    /// Byte offset of the value, including its opening quote.
     pub(super) value: usize,
     pub(super) text: String,
 }
 
-/// The line or lines of one server.
+/// The raw words of one server, on one or more lines.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) pool: String,
@@ -60,7 +62,7 @@ pub(super) struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Word {
     pub(super) text: String,
-    /// Its position in the file, in bytes.
+    /// The word's byte range in the file.
     pub(super) bytes: Range<usize>,
 }
 
@@ -83,12 +85,13 @@ pub(super) fn too_deep(line: usize) -> TemplateError {
     TemplateError::new(line, format!("nested more than {DEPTH_MAX} levels deep"))
 }
 
-/// YAML that the proxies do not support.
+/// Builds the error for a YAML feature that the proxies do not support.
 pub(super) fn unsupported(line: usize, what: &str) -> TemplateError {
     TemplateError::new(line, format!("{what} are not supported in a proxy's file"))
 }
 
-/// The next part of a YAML text; `line` is that of the one before.
+/// Returns the next YAML parser event. `line` is the line of the previous event, for error
+/// messages.
 pub(super) fn next_event<'text>(
     parser: &mut Parser<'text, StrInput<'text>>,
     line: usize,
@@ -252,7 +255,7 @@ impl<'text> Reader<'text> {
         Ok(())
     }
 
-    /// Reads the list of servers; returns whether it has brackets.
+    /// Reads the server list, and returns whether it uses flow style.
     fn servers(&mut self, pool: &str) -> Result<bool, TemplateError> {
         let not_a_list = |line| TemplateError::new(line, not_a_list(pool));
         let (event, span) = self.next()?;
@@ -276,7 +279,7 @@ impl<'text> Reader<'text> {
         }
     }
 
-    /// Skips one value of any type. Returns a plain value and its position.
+    /// Skips one value of any type. If it is a scalar, returns its text and position.
     fn skip(&mut self) -> Result<Option<(String, usize)>, TemplateError> {
         let outside = self.depth;
         loop {

@@ -1,4 +1,4 @@
-//! Parses the words of a server, for each kind.
+//! Parses a server entry in the syntax of each proxy kind.
 
 use cfgserver_model::Address;
 

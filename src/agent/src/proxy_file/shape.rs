@@ -1,7 +1,7 @@
-//! Gives the pools of a file the ring of other pools: servers, weights, hash, distribution and hash tag. Everything else keeps
-//! its bytes.
+//! Rewrites the hash ring of pools in a config: servers, weights, hash, distribution and hash tag.
+//! All other bytes are preserved.
 //!
-//! What does not live here: the addresses of servers that stay (`edit`).
+//! The addresses of servers that remain are changed in `edit`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,7 +15,7 @@ use super::scan::{Entry, PoolPlace, Setting, list_key};
 use super::server::{no_address, split_bdrp_address};
 use super::{ProxyKind, Server, Template, nested};
 
-/// What a pool computes its ring from.
+/// The inputs from which a pool's hash ring is computed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shape {
     /// Hash, distribution and hash tag.
@@ -23,14 +23,15 @@ pub struct Shape {
     pub servers: Vec<ShapeServer>,
 }
 
+/// A server in a hash ring specification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShapeServer {
     pub name: String,
     pub weight: u32,
-    /// The server whose keys it shares: `nested`.
+    /// The server whose share of the keys this server splits with it; see `nested`.
     pub part_of: Option<String>,
-    /// Its primary. Written only for a server that the file does not have yet. `None` for a host name, and where the proxy
-    /// asks a Sentinel.
+    /// The primary's address, written only if the server is new to the file. `None` for a host
+    /// name, and where the proxy queries a Sentinel.
     pub primary: Option<Address>,
 }
 
@@ -40,13 +41,14 @@ impl Template {
         self.scan.pools.iter().map(|place| place.name.as_str())
     }
 
-    /// Where the first pool listens, as the file has it.
+    /// Returns the first pool's `listen` value, as written in the file.
     pub fn listen(&self) -> Option<&str> {
         let listen = self.scan.pools.iter().find_map(|place| place.settings.get("listen"));
         listen.map(|setting| setting.text.as_str())
     }
 
-    /// What the proxy computes the ring of a pool from; an error if it has a setting that no known proxy has.
+    /// Returns the inputs of a pool's hash ring, or an error if a setting has a value that no known
+    /// proxy supports.
     pub fn shape(&self, pool: &str) -> Result<Shape, TemplateError> {
         let Some(place) = self.scan.pools.iter().find(|place| place.name == pool) else {
             return Err(TemplateError::new(1, NO_POOLS));
@@ -77,8 +79,8 @@ impl Template {
         })
     }
 
-    /// The file with other rings for some of its pools. The result is parsed again, and refused if it has another ring than
-    /// the wanted one, or if another pool has changed.
+    /// Returns the config with new hash rings for some pools. The result is parsed again, and
+    /// rejected if a ring is not the desired one or another pool has changed.
     pub fn reshaped(&self, shapes: &BTreeMap<String, Shape>) -> Result<Self, TemplateError> {
         let mut edits = Vec::new();
         for place in &self.scan.pools {
@@ -106,7 +108,7 @@ impl Template {
         Ok(result)
     }
 
-    /// The servers of a pool without their places in the file.
+    /// Returns a pool's servers with line numbers cleared, for comparison.
     fn lines_of_pool(&self, pool: &str) -> Vec<Server> {
         let servers = self.servers.iter().filter(|server| server.pool == pool);
         let without_line = |server: &Server| Server {
@@ -118,7 +120,7 @@ impl Template {
 }
 
 impl Shape {
-    /// The servers as a file has them: each with its parts behind it.
+    /// Returns the servers in file order: each followed by its parts.
     fn in_file(&self) -> impl Iterator<Item = &ShapeServer> {
         let whole = self.servers.iter().filter(|server| server.part_of.is_none());
         whole.flat_map(|whole| {
@@ -147,6 +149,7 @@ pub fn is_same_ring(one: &Shape, other: &Shape) -> bool {
     one.rules == other.rules && one.servers.len() == other.servers.len() && servers(one) == servers(other)
 }
 
+/// Computes the text edits for one pool.
 pub(super) struct Editor<'t> {
     pub(super) text: &'t str,
     kind: ProxyKind,
@@ -226,7 +229,8 @@ impl<'t> Editor<'t> {
         )
     }
 
-    /// Changes the settings of the ring; returns the lines of those that are missing.
+    /// Adds edits for the ring settings that exist, and returns the lines for those that are
+    /// missing.
     fn settings(&self, rules: &Rules, edits: &mut Vec<Edit>) -> Result<Vec<Vec<String>>, String> {
         let present = |key: &str| self.place.settings.get(key);
         let (hash, distribution, tag) = (present("hash"), present("distribution"), present("hash_tag"));
@@ -267,7 +271,7 @@ impl<'t> Editor<'t> {
         Ok(missing)
     }
 
-    /// The bytes of a value with its quotes.
+    /// Returns the byte range of a setting's value, including quotes.
     pub(super) fn value(&self, setting: &Setting) -> Range<usize> {
         let rest = &self.text[setting.value..];
         let quote = rest.chars().next().filter(|letter| ['"', '\''].contains(letter));
@@ -275,7 +279,8 @@ impl<'t> Editor<'t> {
         setting.value..setting.value + end.unwrap_or(setting.text.len())
     }
 
-    /// The indentation of a line, and its bytes with the line end. `at`: where its text begins.
+    /// Returns the indentation and the byte range, including the line ending, of the line whose
+    /// text begins at `at`.
     fn line_at(&self, at: usize) -> Result<(&'t str, Range<usize>), String> {
         let start = self.text[..at].rfind('\n').map_or(0, |end| end + 1);
         let indent = &self.text[start..at];
@@ -305,7 +310,7 @@ impl<'t> Editor<'t> {
         Ok((indent, start..self.end_of_line(last.bytes.end)))
     }
 
-    /// Where new settings go: behind the last one that is a plain value.
+    /// Returns the indentation and position for new settings: after the last scalar setting.
     fn place_for_settings(&self) -> Result<(&'t str, usize), String> {
         let last = self.place.settings.values().max_by_key(|setting| setting.value);
         let last = last.ok_or_else(|| self.in_brackets())?;
@@ -328,7 +333,8 @@ impl<'t> Editor<'t> {
         Edit { bytes: at..at, text }
     }
 
-    /// A server that stays gets the wanted weight, and the name by which its keys are placed already.
+    /// Returns the edits for a server that remains: the desired weight and, if unnamed, the name
+    /// under which it is already hashed.
     fn keep(&self, entry: &Entry, server: &Server, wanted: &ShapeServer) -> Result<Vec<Edit>, String> {
         let mut edits = Vec::new();
         let words = match self.kind {

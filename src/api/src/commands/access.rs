@@ -1,4 +1,4 @@
-//! What the user of a connection may do: checked for every request, before anything of it is carried out.
+//! Per-connection access control. Every request is checked before any part of it is executed.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -13,37 +13,38 @@ use crate::commands::spec::{self, CATEGORIES, Changes, Spec};
 use crate::commands::{Effect, Local, Session};
 use crate::view::{ListenerMode, View};
 
-/// The user of one connection, and what was found out about it.
+/// Authentication state of one connection, with cached permission checks.
 #[derive(Debug, Default)]
 pub(super) struct Access {
     login: Login,
-    /// The users that the rest follows from.
+    /// The ACL users from which `login` and `allowed` were derived.
     users: Option<Arc<Users>>,
-    /// Commands that may be sent whatever their arguments are. Most clients send only two or three.
+    /// Cache of commands that are permitted with any arguments. Most clients send only two or
+    /// three.
     allowed: Vec<&'static Spec>,
-    /// The operator and the reason for the changes that follow, as CFG BY names them.
+    /// Operator name and reason set by CFG BY for subsequent changes.
     operator: (Arc<str>, Arc<str>),
-    /// The reason that the present request names itself; empty for none.
+    /// Reason given in the current request itself; empty if none.
     reason: Arc<str>,
 }
 
 /// Why a request is not allowed.
 pub(super) enum Forbidden {
-    /// The reply that says why.
+    /// Rejected with this error reply.
     Refused(Reply),
-    /// The user may not do this: the reason, and the command or channel.
+    /// Denied by the user's ACL rules: the reason, and the offending command or channel.
     Denied(Reason, Bytes),
-    /// The user was deleted: so the connection ends.
+    /// The user was deleted, so the connection is closed.
     Ended,
 }
 
 impl Access {
-    /// CFG BY.
+    /// Records the operator name and reason from CFG BY.
     pub(super) fn named(&mut self, operator: &str, reason: &str) {
         self.operator = (operator.into(), reason.into());
     }
 
-    /// The present request names its own reason, which counts for no later one.
+    /// Sets a reason that applies to the current request only.
     pub(super) fn because(&mut self, reason: &str) {
         self.reason = reason.into();
     }
@@ -54,7 +55,8 @@ impl Access {
         }
     }
 
-    /// The operator and the reason that CFG BY has named, or the reason of the present request.
+    /// Returns the operator and reason from CFG BY. A reason in the current request takes
+    /// precedence.
     pub(super) fn operator(&self) -> (Arc<str>, Arc<str>) {
         let (operator, reason) = self.operator.clone();
         match self.reason.is_empty() {
@@ -63,7 +65,7 @@ impl Access {
         }
     }
 
-    /// Takes over changes of the users.
+    /// Re-evaluates the login and clears the permission cache if the ACL users have changed.
     fn update(&mut self, view: &View<'_>) {
         let users = view.state.users();
         let is_current = self.users.as_ref().is_some_and(|known| Arc::ptr_eq(known, users));
@@ -81,7 +83,8 @@ impl Access {
 }
 
 impl Session {
-    /// As which user the connection acts; `None` on the port for old proxies, where no client logs in.
+    /// Returns the connection's authentication state; `None` on the legacy proxy port, where
+    /// clients cannot authenticate.
     pub fn login(&self) -> Option<&Login> {
         (self.listener_mode() != ListenerMode::LegacyProxy).then_some(&self.access.login)
     }
@@ -90,13 +93,13 @@ impl Session {
         self.access.login.user_name()
     }
 
-    /// Acts as another user from now on.
+    /// Switches the connection to another user and clears the permission cache.
     pub(super) fn log_in(&mut self, login: Login) {
         self.access.login = login;
         self.access.allowed.clear();
     }
 
-    /// Whether the user may send this request, and whether this connection may.
+    /// Checks the request against the user's ACL rules and the restrictions of this connection.
     pub(super) fn permit(&mut self, view: &View<'_>, spec: &'static Spec, args: &[Bytes]) -> Result<(), Forbidden> {
         if self.listener_mode() == ListenerMode::LegacyProxy {
             // No client can log in there.
@@ -129,7 +132,8 @@ impl Session {
         Ok(())
     }
 
-    /// `--protected yes`: clients on other machines only read until they have proved that they know a password.
+    /// Enforces `--protected yes`: remote clients are read-only until they authenticate with a
+    /// password.
     fn permit_from_afar(&self, view: &View<'_>, spec: &Spec, args: &[Bytes]) -> Result<(), Forbidden> {
         let changes = matches!((spec.changes)(args), Changes::Node | Changes::Cluster);
         let is_secret = spec.is_private && !view.state.users().is_empty();
@@ -139,7 +143,7 @@ impl Session {
         Err(Forbidden::Refused(Reply::error(errors::PROTECTED)))
     }
 
-    /// Whether the client is on another machine, and has not proved that it knows a password.
+    /// Whether the client is on another machine and has not authenticated with a password.
     pub(super) fn is_afar(&self) -> bool {
         // A node may listen only at an address that others reach: then its own machine comes from the same one.
         let is_here = |ip: IpAddr| ip.is_loopback() || ip_of(self.local()) == Some(ip);
@@ -151,14 +155,16 @@ impl Session {
         ip_of(self.peer())
     }
 
-    /// Clients with the same value may read the same.
+    /// Returns a key that is equal for clients with the same read permissions: the user name, and
+    /// whether the client is an unauthenticated remote one.
     pub fn audience(&self) -> (String, bool) {
         // Replies on the port for old proxies name no users.
         let user = self.login().map_or("", Login::user_name);
         (user.to_owned(), self.is_afar())
     }
 
-    /// A session of the same client, for what the node asks on its behalf.
+    /// Creates a session with this client's identity, for requests that the node issues on its
+    /// behalf.
     #[must_use]
     pub fn deputy(&self, now: Instant) -> Self {
         let mut deputy = Self::new(
@@ -172,7 +178,7 @@ impl Session {
         deputy
     }
 
-    /// What follows from a request that is not allowed.
+    /// Returns the effect for a forbidden request.
     pub(super) fn refuse(&mut self, view: &View<'_>, spec: &'static Spec, forbidden: Forbidden) -> Effect {
         match forbidden {
             Forbidden::Refused(reply) => Effect::Reply(reply),
@@ -188,7 +194,7 @@ impl Session {
         }
     }
 
-    /// Has a denial logged, then answers.
+    /// Returns an effect that records the denial in the ACL log, then sends `reply`.
     pub(super) fn denied(&self, view: &View<'_>, reason: Reason, object: &[u8], user: &[u8], reply: Reply) -> Effect {
         let client = self.list_line(view.now).trim_end().to_owned();
         let denial = Denial::new(reason, object, user, client);
@@ -201,7 +207,8 @@ fn ip_of(address: &str) -> Option<IpAddr> {
     Some(address.ip().to_canonical())
 }
 
-/// Whether a user may send this request; else the reason, and the command or channel that it is about.
+/// Checks a request against the user's ACL rules. The error has the reason and the offending
+/// command or channel.
 pub(super) fn check(user: &User, spec: &'static Spec, args: &[Bytes]) -> Result<(), (Reason, Bytes)> {
     if spec.needs_no_login() {
         return Ok(());
@@ -230,7 +237,7 @@ pub(super) fn check(user: &User, spec: &'static Spec, args: &[Bytes]) -> Result<
     })
 }
 
-/// The commands of this version, for the rules of ACL SETUSER.
+/// This release's commands and categories, used to validate ACL SETUSER rules.
 pub(super) struct ThisVersion;
 
 impl Vocabulary for ThisVersion {

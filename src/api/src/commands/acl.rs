@@ -1,4 +1,4 @@
-//! ACL: the users of the cluster, and what was denied to them.
+//! ACL commands: cluster-wide users and the denial log.
 
 use bytes::Bytes;
 use cfgserver_leader::messages::Write;
@@ -15,10 +15,10 @@ use crate::commands::spec::{self, CATEGORIES, Changes, Spec};
 use crate::commands::{Effect, Local, RANDOM_BYTES, Session, table};
 use crate::view::View;
 
-/// Length of a password from GENPASS that names none, in bits.
+/// Default password length for ACL GENPASS, in bits.
 const PASSWORD_BITS: i64 = 256;
 const PASSWORD_BITS_MAX: i64 = RANDOM_BYTES as i64 * 8;
-/// How many entries LOG shows that names no number.
+/// Default number of entries returned by ACL LOG.
 const LOG_ENTRIES: usize = 10;
 
 pub(super) fn who_am_i(session: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
@@ -104,7 +104,8 @@ pub(super) fn dry_run(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Resul
     }))
 }
 
-/// Cleartext passwords are hashed here: they never leave the node that got them.
+/// Handles ACL SETUSER. Cleartext passwords are hashed here, so they never leave the node that
+/// received them.
 pub(super) fn set_user(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let name = UserName::new(&args[2]).map_err(|_| Reply::error(errors::USER_NAME))?;
     let arguments = merge(&args[3..]).map_err(|unmatched| errors::unmatched_parenthesis(&unmatched.0))?;
@@ -150,7 +151,7 @@ pub(super) fn generate_password(_: &mut Session, _: &View<'_>, args: &[Bytes]) -
     })))
 }
 
-/// What LOG changes: only RESET does.
+/// Classifies ACL LOG: only RESET changes anything.
 pub(super) fn changes_of_log(args: &[Bytes]) -> Changes {
     match args {
         [_, _, word] if word.eq_ignore_ascii_case(b"reset") => Changes::Node,

@@ -1,4 +1,4 @@
-//! CFG BY: names the operator for the changes that follow on a connection.
+//! CFG BY: sets the operator to whom a connection's subsequent changes are attributed.
 
 use bytes::Bytes;
 use cfgserver_model::Author;
@@ -8,9 +8,9 @@ use cfgserver_state::sentinel::errors;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
-/// Longest name of an operator, in bytes.
+/// Maximum length of an operator name, in bytes.
 const NAME_BYTES_MAX: usize = 128;
-/// Longest reason, in bytes.
+/// Maximum length of a reason, in bytes.
 const REASON_BYTES_MAX: usize = 512;
 
 /// `CFG BY name [REASON text]`
@@ -25,25 +25,26 @@ pub(super) fn by(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<
     Ok(Effect::Reply(Reply::OK))
 }
 
-/// The text behind REASON.
+/// Validates the argument of REASON.
 pub(super) fn parse_reason(text: &[u8]) -> Result<&str, Reply> {
     plain_text(text, REASON_BYTES_MAX).ok_or(Reply::error(errors::INVALID_REASON))
 }
 
-/// The text behind the word REASON, which was the last one taken from `words`.
+/// Takes and validates the argument of REASON, which must be the last item consumed from `words`.
 pub(super) fn next_reason(words: &mut std::slice::Iter<'_, Bytes>) -> Result<String, Reply> {
     let text = words.next().ok_or(Reply::error(errors::INVALID_REASON))?;
     Ok(parse_reason(text)?.to_owned())
 }
 
-/// A text that fits into one line of a log.
+/// Returns `text` if it is safe for one log line: UTF-8, at most `bytes_max` bytes, no control
+/// characters.
 fn plain_text(text: &[u8], bytes_max: usize) -> Option<&str> {
     let text = std::str::from_utf8(text).ok()?;
     (text.len() <= bytes_max && !text.contains(char::is_control)).then_some(text)
 }
 
 impl Session {
-    /// By whom the changes are that this connection asks for.
+    /// Returns the author to record for changes requested on this connection.
     pub fn author(&self) -> Author {
         let client = self
             .peer_ip()

@@ -1,6 +1,6 @@
-//! Requests that are worth holding back for a moment, because the answer that they would get now is about to change.
+//! Decides which requests to delay briefly because their answer is about to change.
 //!
-//! What does not live here: the wait, which is the server's.
+//! The server does the actual waiting.
 
 use bytes::Bytes;
 use cfgserver_leader::messages::NodeStatus;
@@ -13,30 +13,38 @@ use crate::commands::spec::Changes;
 use crate::commands::{Session, spec};
 use crate::view::{ListenerMode, View};
 
-/// Clients treat a refused lookup as a failure, and a starting node catches up within a fraction of this time.
+/// Maximum wait for the node to catch up. Clients treat a rejected lookup as a failure, and a
+/// starting node needs only a fraction of this time.
 const CAUGHT_UP_MS: Age = 1_000;
-/// After this time a node that never answered counts as silent.
+/// Maximum wait for the peers' first replies. After it, a peer that never replied counts as
+/// unreachable.
 const NODES_MS: Age = 3_000;
-/// Two requests that were sent in one write arrive together, or right behind each other.
+/// Maximum wait for a pipelined request. Two requests sent in one write arrive together or in quick
+/// succession.
 const NEXT_REQUEST_MS: Age = 100;
 
-/// What a request waits for.
+/// A condition that a request waits for before it is dispatched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited {
-    /// The node catches up with its cluster. Until then lookups are refused.
+    /// The node has caught up with its cluster. Lookups are rejected until then.
     CaughtUp,
-    /// The users of the cluster: their rules permit changes, and a starting node does not know them. A change waits as long as
-    /// it would wait for a leader: a cluster that is being formed has none yet.
+    /// The cluster's ACL users are known. They authorize changes, and a starting node does not have
+    /// them yet. A change waits as long as it would for a leader, because a cluster that is still
+    /// forming has none.
     Users,
-    /// The first answer of every other node. Until then this node does not know which of them are up.
+    /// Every peer has replied once. Until then this node does not know which peers are up.
     Nodes,
-    /// The next request: it distinguishes the old proxy that reads INFO by position from all other clients.
+    /// The next request has arrived. It distinguishes the Sentinel-aware proxy that parses INFO by
+    /// position from all other clients.
     NextRequest,
 }
 
 impl Awaited {
-    /// When a request that has waited since `since` is answered all the same. A node that lost contact with its cluster
-    /// while it ran may be cut off for long: its clients must not wait anew with each lookup before they ask another one.
+    /// Returns when a request that has waited since `since` is answered regardless.
+    ///
+    /// If a running node lost contact with its cluster, the catch-up wait counts from that moment.
+    /// The partition may be long, and clients must not wait again on every lookup before they try
+    /// another node.
     pub fn until(self, since: Instant, node: &NodeStatus) -> Instant {
         match self {
             Self::CaughtUp => {
@@ -50,7 +58,8 @@ impl Awaited {
     }
 }
 
-/// What the request should wait for before it is dispatched; `next` is the one that arrived behind it.
+/// Returns the condition to wait for before dispatching `request`, if any. `next` is the request
+/// pipelined after it.
 pub fn awaited(session: &mut Session, view: &View<'_>, request: &Request, next: Option<&Request>) -> Option<Awaited> {
     let args = &request.0;
     if !view.node.answers() {
@@ -73,8 +82,8 @@ fn changes_cluster(session: &Session, args: &[Bytes]) -> bool {
     spec::find(args, session.last_row()).is_ok_and(|spec| (spec.changes)(args) == Changes::Cluster)
 }
 
-/// Whether these two requests come from the old proxy that reads INFO by position. It sends INFO in lower case and a
-/// subscription in the same write, and nothing else.
+/// Whether these two requests come from the Sentinel-aware proxy that parses INFO by position. That
+/// proxy sends a lower-case INFO and a subscription in one write, and nothing else.
 pub(super) fn is_old_proxy(request: &Request, next: Option<&Request>) -> bool {
     let subscribes = |next: &Request| next.0 == [b"PSUBSCRIBE".as_slice(), SWITCH_CHANNEL.as_bytes()];
     is_old_proxys_info(request) && next.is_some_and(subscribes)

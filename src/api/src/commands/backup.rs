@@ -1,4 +1,4 @@
-//! CFG BACKUP: the whole state as a file.
+//! CFG BACKUP: exports the whole replicated state as a backup file.
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;

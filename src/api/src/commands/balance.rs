@@ -1,4 +1,4 @@
-//! CFG BALANCE: primaries are spread over hosts and zones again.
+//! CFG BALANCE: rebalances primaries across hosts and zones.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(super) fn balance(session: &mut Session, view: &View<'_>, args: &[Bytes]) ->
     })
 }
 
-/// The request; `None` to end what has begun.
+/// Parses the arguments; `None` means CANCEL.
 fn parse(words: &[Bytes]) -> Result<Option<BalanceRequest>, Reply> {
     if let [word] = words
         && word.eq_ignore_ascii_case(b"cancel")
@@ -41,7 +41,7 @@ fn parse(words: &[Bytes]) -> Result<Option<BalanceRequest>, Reply> {
     Ok(Some(request))
 }
 
-/// The primaries that have not moved stay.
+/// Cancels rebalancing. Primaries that have not moved yet stay where they are.
 fn cancel(view: &View<'_>) -> Effect {
     let groups: BTreeMap<_, _> = view.state.wishes().map(|(group, _)| (group.id, None)).collect();
     let shards = view.state.redis_clusters().map(|cluster| {

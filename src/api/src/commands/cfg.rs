@@ -1,4 +1,4 @@
-//! CFG: the nodes of the cluster, and their leader.
+//! CFG NODE, CFG NODES and CFG LEADER: cluster membership and leadership transfer.
 
 use bytes::Bytes;
 use cfgserver_leader::messages::{AdminRequest, Write};
@@ -54,7 +54,7 @@ fn parse_id(id: &[u8]) -> Result<NodeId, Reply> {
     id.ok_or(Reply::error(errors::INVALID_NODE_ID))
 }
 
-/// A map per node. A node that is not in a cluster yet shows itself.
+/// Handles CFG NODES: one map per node. A node that has not joined a cluster yet lists only itself.
 pub(super) fn nodes(_: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
     let nodes = view.state.nodes();
     if nodes.is_empty() {

@@ -19,10 +19,10 @@ use crate::commands::spec::Changes;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
-/// Most hosts of one request, and most proxies that it ignores.
+/// Maximum number of hosts, and of ignored proxies, in one request.
 const HOSTS_MAX: usize = 1_000;
 
-/// Only the switch changes anything.
+/// Classifies CFG CHANGES: only PAUSE, RESUME and CANCEL change anything.
 pub(super) fn changes(args: &[Bytes]) -> Changes {
     let words: [&[u8]; 3] = [b"pause", b"resume", b"cancel"];
     let is_switch = |word: &Bytes| words.iter().any(|known| word.eq_ignore_ascii_case(known));
@@ -58,7 +58,7 @@ pub(super) fn planned(session: &mut Session, view: &View<'_>, args: &[Bytes]) ->
     }
 }
 
-/// A length of time such as `30m`.
+/// Parses a duration such as `30m`.
 pub(super) fn parse_time_word(word: &[u8]) -> Result<Age, Reply> {
     let ms = std::str::from_utf8(word).ok().and_then(parse_time);
     ms.ok_or(Reply::error(errors::INVALID_TIME))
@@ -73,7 +73,7 @@ fn of_group(view: &View<'_>, name: &[u8], show: Show) -> Result<Effect, Reply> {
     Ok(list(view, Some((group.name.to_string(), hosts.collect())), show))
 }
 
-/// The same requests with the name of a Redis Cluster; `None` if the last word is no name.
+/// Handles CFG CHANGES for a Redis Cluster; `None` if the last argument is not used as a name.
 fn of_redis_cluster(
     session: &Session,
     view: &View<'_>,
@@ -100,7 +100,8 @@ fn of_redis_cluster(
     })
 }
 
-/// The name of the group that a group is still a part of, or else its own: lists show both.
+/// Maps a group that is still being split off to its source group; other names are returned
+/// unchanged. Listings show both names.
 fn whole_group<'a>(view: &'a View<'_>, name: &'a [u8]) -> &'a [u8] {
     let before = std::str::from_utf8(name)
         .ok()
@@ -108,7 +109,8 @@ fn whole_group<'a>(view: &'a View<'_>, name: &'a [u8]) -> &'a [u8] {
     before.map_or(name, |group| group.name.as_str().as_bytes())
 }
 
-/// Ends what is under way in a group. After a split has parted it, an `OK` would say that it is one again.
+/// Cancels a group's planned work. Rejected once a split has separated the halves, because `OK`
+/// would imply that they are one group again.
 fn cancel(session: &Session, view: &View<'_>, name: &[u8]) -> Result<Effect, Reply> {
     let host = std::str::from_utf8(name)
         .ok()
@@ -130,15 +132,15 @@ fn cancel(session: &Session, view: &View<'_>, name: &[u8]) -> Result<Effect, Rep
     }
 }
 
-/// Changes of the instances of one group.
+/// Requests a membership change for one group.
 fn members(session: &Session, view: &View<'_>, name: &[u8], change: MembersChange) -> Result<Effect, Reply> {
     known_user(session)?;
     let group = known_group(view, name)?.id;
     Ok(self::change(PlannedWorkChange::Members { group, change }))
 }
 
-/// Planned work takes primaries away and restarts proxies: from another machine only a client that has proved that it knows a
-/// password may ask for it. Anyone may pause it.
+/// Rejects remote clients that have not authenticated with a password, because planned work demotes
+/// primaries and restarts proxies. Pausing needs no such check.
 pub(super) fn known_user(session: &Session) -> Result<(), Reply> {
     match session.is_afar() {
         false => Ok(()),
@@ -146,7 +148,7 @@ pub(super) fn known_user(session: &Session) -> Result<(), Reply> {
     }
 }
 
-/// Asks the leader for planned work. The reason that the request names stands in the history.
+/// Sends a planned-work request to the leader. The request's reason is recorded in the history.
 pub(super) fn ask_for(session: &mut Session, request: PlannedRequest) -> Effect {
     session.access.because(request.reason());
     ask_leader(Write::Planned(Box::new(request)))
@@ -160,7 +162,7 @@ pub(super) fn change(change: PlannedWorkChange) -> Effect {
     write(Write::Command(Command::Planned { change }))
 }
 
-/// How planned work is shown at a moment.
+/// Renders the status of planned work as of a given time.
 type Show = fn(&PlannedStatus, Timestamp) -> Reply;
 
 fn in_lines(status: &PlannedStatus, wall: Timestamp) -> Reply {
@@ -179,7 +181,8 @@ fn as_json(status: &PlannedStatus, _: Timestamp) -> Reply {
     Reply::bulk(serde_json::to_string(status).unwrap_or_default())
 }
 
-/// Planned work as the leader sees it; without a leader, as this node has it on record. `of` is a name with its hosts.
+/// Lists planned work as the leader sees it, or from this node's state if there is no leader. `of`
+/// filters by a name and its hosts.
 fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: Show) -> Effect {
     let wall = view.times.wall;
     let recorded = PlannedStatus::recorded(&view.state, wall);
@@ -250,7 +253,8 @@ fn parse_drain(view: &View<'_>, words: &[Bytes]) -> Result<DrainRequest, Reply> 
     Ok(request)
 }
 
-/// The IP addresses of a host: of an IP address itself, or of the instances with that host name.
+/// Resolves an argument to IP addresses: either a literal IP address, or those of the instances
+/// with that host name.
 pub(super) fn hosts(view: &View<'_>, word: &[u8]) -> Result<BTreeSet<IpAddr>, Reply> {
     let word = std::str::from_utf8(word).unwrap_or_default();
     if let Ok(ip) = word.parse::<IpAddr>() {

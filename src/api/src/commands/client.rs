@@ -1,4 +1,4 @@
-//! CLIENT: the connections of this node, their names, and how they are served.
+//! CLIENT commands: list, name and configure this node's connections.
 
 pub(super) mod kill;
 mod rows;
@@ -15,17 +15,17 @@ use crate::commands::session::Answers;
 use crate::commands::{Effect, Held, Local, Session};
 use crate::view::View;
 
-/// Longest name of a client or of its library, in bytes.
+/// Maximum length of a client name or library name, in bytes.
 const TEXT_BYTES_MAX: usize = 1024;
 
-/// Why a text cannot stand in CLIENT LIST.
+/// Why a string cannot appear in CLIENT LIST.
 pub(super) enum TextFault {
-    /// A space, a control character or beyond ASCII.
+    /// Contains a space, a control character or a non-ASCII byte.
     Character,
     TooLong,
 }
 
-/// A text without spaces and special characters, as names in CLIENT LIST must be.
+/// Validates a name for CLIENT LIST: bounded length, no spaces or special characters.
 pub(super) fn plain_text(text: &[u8]) -> Result<String, TextFault> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(TextFault::TooLong);
@@ -36,14 +36,14 @@ pub(super) fn plain_text(text: &[u8]) -> Result<String, TextFault> {
     Ok(String::from_utf8_lossy(text).into_owned())
 }
 
-/// An integer as Redis reads one: no plus sign, no leading zeros, no spaces.
+/// Parses an integer as Redis does: no plus sign, leading zeros or spaces.
 pub(super) fn parse_integer(text: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(text).ok()?;
     let number: i64 = text.parse().ok()?;
     (number.to_string() == text).then_some(number)
 }
 
-/// The same for a number that is not negative, and fits into its type.
+/// Parses an integer as Redis does, and requires it to fit the unsigned type `T`.
 pub(super) fn parse_unsigned<T: TryFrom<i64>>(text: &[u8]) -> Option<T> {
     T::try_from(parse_integer(text)?).ok()
 }
@@ -90,7 +90,7 @@ pub(super) fn list(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<E
     Ok(Effect::Reply(Reply::Verbatim(Bytes::from(chosen))))
 }
 
-/// Which connections CLIENT LIST shows.
+/// Selects the connections that CLIENT LIST shows.
 enum Filter {
     All,
     Kind(Kind),
@@ -163,7 +163,7 @@ pub(super) fn unpause(_: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effe
     Ok(Effect::done(Local::Unpause))
 }
 
-/// No request here blocks, so there is never a client to unblock.
+/// Handles CLIENT UNBLOCK. No command blocks here, so there is never a client to unblock.
 pub(super) fn unblock(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     Ok(Effect::Reply(match args {
         [_, subcommand, _, _, _, ..] => errors::subcommand_shape("CLIENT", subcommand),

@@ -1,4 +1,4 @@
-//! COMMAND: the table, for clients and redis-cli.
+//! COMMAND: exposes the command table to clients and redis-cli.
 
 use bytes::Bytes;
 use cfgserver_model::resp::{Reply, glob_matches};
@@ -58,7 +58,7 @@ pub(super) fn list(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effe
     Ok(Effect::Reply(Reply::Array(names.collect())))
 }
 
-/// No request has keys. The reply says so, as in Redis.
+/// Handles COMMAND GETKEYS. No command has keys, so the reply is Redis's error for that case.
 pub(super) fn get_keys(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     Ok(Effect::Reply(Reply::error(match spec::by_words(&args[2..]) {
         Some(_) => errors::NO_KEYS,
@@ -66,7 +66,7 @@ pub(super) fn get_keys(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<
     })))
 }
 
-/// The ten elements that describe a request. There are no keys in any of them.
+/// Returns the ten-element COMMAND entry of a command. Its key fields are always empty.
 fn shape(row: &Spec) -> Reply {
     let statuses = |texts: &[&'static str]| {
         let simple = texts.iter().map(|text| Reply::Simple((*text).into()));

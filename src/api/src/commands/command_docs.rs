@@ -1,4 +1,4 @@
-//! The usage of a request as COMMAND DOCS tells it: redis-cli makes its hints of that.
+//! Converts usage strings to COMMAND DOCS argument trees, from which redis-cli builds its hints.
 //!
 //! ```text
 //! <name>       an argument            WORD            a word of its own
@@ -11,6 +11,7 @@ use std::str::Chars;
 
 use cfgserver_model::resp::Reply;
 
+/// A node in the syntax tree of a usage string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
     Argument(String),
@@ -22,13 +23,13 @@ enum Part {
     Multiple(Box<Part>),
 }
 
-/// The arguments that a usage names; none for an empty one.
+/// Converts a usage string to COMMAND DOCS arguments; empty for an empty string.
 pub(super) fn arguments(usage: &str) -> Vec<Reply> {
     let mut rest = usage.chars().peekable();
     alternatives(&mut rest).iter().map(describe).collect()
 }
 
-/// Everything up to a closing bracket; several alternatives become one part.
+/// Parses up to a closing bracket. Several alternatives become one part.
 fn alternatives(rest: &mut Peekable<Chars<'_>>) -> Vec<Part> {
     let mut all = vec![Vec::new()];
     while let Some(next) = rest.peek().copied() {
@@ -84,7 +85,8 @@ fn part(rest: &mut Peekable<Chars<'_>>) -> Part {
     }
 }
 
-/// Puts a part behind the others: a word and the argument behind it are one, and so is what may be repeated.
+/// Appends a part, merging a keyword with the argument after it, and a sequence with its
+/// repetition.
 fn add(parts: &mut Vec<Part>, part: Part) {
     if let Some(run) = repeated(&part)
         && take_run(parts, &run)
@@ -101,7 +103,7 @@ fn add(parts: &mut Vec<Part>, part: Part) {
     }
 }
 
-/// The run of parts that `[a b ...]` repeats.
+/// Returns the sequence of parts that `[a b ...]` repeats.
 fn repeated(part: &Part) -> Option<Vec<Part>> {
     let Part::Optional(inner) = part else { return None };
     let mut run = match inner.as_ref() {
@@ -115,7 +117,7 @@ fn repeated(part: &Part) -> Option<Vec<Part>> {
     Some(run)
 }
 
-/// Takes the run off the end of the parts, when it stands there. A word before it stays.
+/// Removes `run` from the end of `parts` if it is there. A keyword before it is kept.
 fn take_run(parts: &mut Vec<Part>, run: &[Part]) -> bool {
     let Some(start) = parts.len().checked_sub(run.len()) else {
         return false;
@@ -140,7 +142,7 @@ fn block(mut parts: Vec<Part>) -> Part {
     }
 }
 
-/// What is known of one part, as pairs; `flags` come last but for the parts within.
+/// Renders one part as a COMMAND DOCS map. `flags` comes last, except for nested `arguments`.
 fn describe(part: &Part) -> Reply {
     let mut flags = Vec::new();
     let mut inner = part;

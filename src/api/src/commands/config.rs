@@ -1,7 +1,7 @@
-//! SENTINEL CONFIG: settings that are not of one group.
+//! SENTINEL CONFIG: settings that do not belong to a group.
 //!
-//! Whether host names are resolved and announced holds for the whole cluster. The announced address belongs to one
-//! node, and the other nodes know it. The log level belongs to one node alone.
+//! Resolving and announcing host names is cluster-wide. The announced address is per node, but
+//! replicated to the other nodes. The log level is local to one node.
 
 use bytes::Bytes;
 use cfgserver_leader::messages::Write;
@@ -16,7 +16,7 @@ use crate::commands::spec::Changes;
 use crate::commands::{Effect, Local, Session};
 use crate::view::View;
 
-/// Longest host that is announced, in bytes.
+/// Maximum length of an announced host, in bytes.
 const HOST_BYTES_MAX: usize = 255;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,8 @@ pub(super) fn config(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result
     }
 }
 
-/// What CONFIG changes: GET nothing.
+/// Classifies SENTINEL CONFIG: GET changes nothing, setting only the log level changes this node,
+/// and any other SET changes the cluster.
 pub(super) fn changes(args: &[Bytes]) -> Changes {
     let is_log_level = |pair: &[Bytes]| Parameter::parse(&pair[0]) == Some(Parameter::LogLevel);
     match args {
@@ -72,7 +73,7 @@ pub(super) fn changes(args: &[Bytes]) -> Changes {
     }
 }
 
-/// Pattern by pattern, each parameter once.
+/// Handles CONFIG GET. Matches are in pattern order, and each parameter appears once.
 fn get(view: &View<'_>, patterns: &[Bytes]) -> Reply {
     let mut found = Vec::new();
     for pattern in patterns {
@@ -101,7 +102,7 @@ fn value(view: &View<'_>, parameter: Parameter) -> String {
     }
 }
 
-/// All or nothing.
+/// Handles CONFIG SET. If any argument is invalid, nothing is applied.
 fn set(view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let (settings, log) = parse_set(view, args)?;
     let then = if settings.is_empty() {
@@ -160,7 +161,8 @@ fn yes_no(value: &[u8]) -> Option<bool> {
     }
 }
 
-/// A host as it can stand in a reply that others cut at spaces and commas; empty for none of its own.
+/// Validates an announced host for replies that clients split at spaces and commas. An empty value
+/// clears the override.
 fn host(value: &[u8]) -> Option<String> {
     let fits = |byte: &u8| byte.is_ascii_graphic() && *byte != b',';
     let good = value.len() <= HOST_BYTES_MAX && value.iter().all(fits);

@@ -1,4 +1,4 @@
-//! Requests about the connection: PING, HELLO, AUTH, QUIT, RESET.
+//! Connection commands: PING, HELLO, AUTH, QUIT, RESET.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub(super) fn echo(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effe
     Ok(Effect::Reply(Reply::Bulk(args.get(1).cloned().unwrap_or_default())))
 }
 
-/// What HELLO asks for.
+/// Parsed arguments of HELLO.
 #[derive(Default)]
 struct Hello<'a> {
     protocol: Option<Protocol>,
@@ -38,7 +38,7 @@ struct Hello<'a> {
     login: Option<(&'a Bytes, &'a Bytes)>,
 }
 
-/// What HELLO changes: with AUTH the login.
+/// Classifies HELLO: with AUTH it changes the login.
 pub(super) fn changes_of_hello(args: &[Bytes]) -> Changes {
     match parse_hello(args) {
         Ok(Hello { login: Some(_), .. }) => Changes::Login,
@@ -93,7 +93,7 @@ fn parse_hello(args: &[Bytes]) -> Result<Hello<'_>, Reply> {
     Ok(hello)
 }
 
-/// A client name, or why it is none.
+/// Validates a client name.
 pub(super) fn client_name(name: &[u8]) -> Result<String, Reply> {
     client::plain_text(name).map_err(|fault| match fault {
         TextFault::Character => Reply::error(errors::CLIENT_NAME),
@@ -128,7 +128,8 @@ pub(super) fn auth(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
     })
 }
 
-/// The users that can log in on this connection. On the port for old proxies there is only the open default user.
+/// Returns the users that can authenticate on this connection. The legacy proxy port has only the
+/// passwordless default user.
 fn known_users(session: &Session, view: &View<'_>) -> Arc<Users> {
     match session.login() {
         Some(_) => view.state.users().clone(),
@@ -136,7 +137,8 @@ fn known_users(session: &Session, view: &View<'_>) -> Arc<Users> {
     }
 }
 
-/// Logs the client in, or has the wrong password logged; `command` is how it was sent.
+/// Authenticates the client, or returns the effect that rejects and logs the attempt. `command` is
+/// the command name as sent.
 fn log_in(
     session: &mut Session,
     view: &View<'_>,

@@ -1,4 +1,4 @@
-//! SENTINEL DEBUG and SIMULATE-FAILURE: runtime settings of this node, forgotten when it ends.
+//! SENTINEL DEBUG and SIMULATE-FAILURE: runtime settings of this node, lost on restart.
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
@@ -14,7 +14,8 @@ use crate::view::View;
 const AFTER_ELECTION: &str = "crash-after-election";
 const AFTER_PROMOTION: &str = "crash-after-promotion";
 
-/// Options from left to right; those before a wrong one hold, as with Sentinel.
+/// Handles SENTINEL DEBUG. As in Sentinel, options apply left to right, and those before an invalid
+/// one take effect.
 pub(super) fn debug(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     if args.len() == 2 {
         return Ok(Effect::Reply(periods(view)));
@@ -36,7 +37,7 @@ pub(super) fn debug(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<
     Ok(Effect::then(Local::Configure(runtime_settings), Effect::Reply(reply)))
 }
 
-/// What DEBUG changes: nothing without arguments.
+/// Classifies SENTINEL DEBUG: read-only without arguments.
 pub(super) fn changes(args: &[Bytes]) -> Changes {
     if args.len() > 2 {
         Changes::Node
@@ -65,7 +66,8 @@ fn periods(view: &View<'_>) -> Reply {
     Reply::map_of_texts(Period::ALL.map(|period| (period.name(), ms(period))))
 }
 
-/// Clears the earlier choice first, also when the new options are wrong.
+/// Handles SENTINEL SIMULATE-FAILURE. The previous setting is cleared even if the new options are
+/// invalid.
 pub(super) fn simulate_failure(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let mut simulated = Simulated::default();
     let mut reply = Reply::OK;

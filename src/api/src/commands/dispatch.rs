@@ -1,4 +1,4 @@
-//! From a request to its effect.
+//! Dispatches a client request to its handler and returns the resulting effect.
 
 use bytes::Bytes;
 use cfgserver_model::resp::{Protocol, Reply, Request};
@@ -10,12 +10,12 @@ use crate::commands::spec::{Changes, Run};
 use crate::commands::{Effect, Session, Spec, spec};
 use crate::view::{ListenerMode, View};
 
-/// Prefix of the requests between nodes, which have connections of their own.
+/// Prefix of node-to-node commands, which use dedicated connections.
 const PEER_PREFIX: &[u8] = b"RAFT.";
 
-/// Decides what a request wants done.
+/// Checks and handles a client request, and returns the effect for the server to execute.
 ///
-/// The events up to the view's revision must have been delivered to the session before.
+/// All events up to the view's revision must already have been delivered to the session.
 pub fn dispatch(session: &mut Session, view: &View<'_>, request: &Request) -> Effect {
     let answered = session.begin_request();
     let effect = match admit(session, view, &request.0) {
@@ -48,8 +48,10 @@ pub fn dispatch(session: &mut Session, view: &View<'_>, request: &Request) -> Ef
     }
 }
 
-/// The refusal if the user of a connection may not send this request. Unlike that of [`dispatch`], it leaves no trace among
-/// the denials: the node asks for more than the client did.
+/// Returns the error reply if the connection's user may not send this request.
+///
+/// Unlike [`dispatch`], this adds nothing to the ACL log, because the node checks more requests
+/// than the client sent.
 pub fn refusal(session: &mut Session, view: &View<'_>, request: &Request) -> Option<Reply> {
     match admit(session, view, &request.0) {
         Err(Refusal::Forbidden(spec, _)) => Some(errors::command_denied(spec.name)),
@@ -57,7 +59,8 @@ pub fn refusal(session: &mut Session, view: &View<'_>, request: &Request) -> Opt
     }
 }
 
-/// Carries out a request. The addresses that it sends are registered here, so that no request can forget that.
+/// Runs a command's handler. The primary addresses that it returns are recorded in the session
+/// here, so that no handler can forget to.
 fn run(session: &mut Session, view: &View<'_>, spec: &Spec, args: &[Bytes]) -> Result<Effect, Reply> {
     match spec.run {
         Run::Plain(run) => run(session, view, args),
@@ -83,19 +86,19 @@ fn run(session: &mut Session, view: &View<'_>, spec: &Spec, args: &[Bytes]) -> R
     }
 }
 
-/// Why a request is not carried out.
+/// Why a request is not executed.
 pub(super) enum Refusal {
-    /// This error says it.
+    /// Rejected with this error reply.
     Said(Reply),
     /// The node has not caught up with its cluster.
     Loading,
-    /// So it does not know either which users may change this.
+    /// The node has not caught up, so it does not know which users may make this change.
     UsersUnknown(Changes),
-    /// The user may not send it.
+    /// The user may not send this command.
     Forbidden(&'static Spec, Forbidden),
 }
 
-/// The row of the request, or why it is not carried out.
+/// Looks up the request's command table entry and checks that it may run now.
 pub(super) fn admit(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<&'static Spec, Refusal> {
     let name = args.first().map(Bytes::as_ref).unwrap_or_default();
     if let Some(prefix) = name.get(..PEER_PREFIX.len())

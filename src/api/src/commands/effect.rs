@@ -1,4 +1,4 @@
-//! What a request wants done.
+//! Effects: the actions that the server executes for a request.
 
 use cfgserver_leader::messages::{Write, WriteError, WriteReply};
 use cfgserver_model::access::Denial;
@@ -11,54 +11,56 @@ use cfgserver_state::proxies::ProxyReport;
 use crate::status::Whole;
 use crate::view::View;
 
-/// What a request wants done. The pump carries it out, in the order of the requests.
+/// The outcome of dispatching a request. The server executes effects in request order.
 pub enum Effect {
     Reply(Reply),
-    /// Let the cluster carry out a write, then answer with what `render` makes of the result. Later requests of the same
-    /// connection wait.
+    /// Send a write to the leader, then reply with what `render` builds from the result. Later
+    /// requests on the same connection wait.
     Write {
         write: Write,
         render: Render,
     },
-    /// Do something on this node, then go on.
+    /// Perform an action on this node, then continue with `then`.
     Local {
         act: Local,
-        /// What follows.
+        /// The effect to execute afterwards.
         then: Box<Effect>,
     },
-    /// Answer with what `render` makes of random bytes.
+    /// Reply with a value built from random bytes.
     Random(RenderRandom),
-    /// Answer with everything that the node knows. It takes long to make: no other connection may wait for it.
+    /// Reply from the node's full state. The reply is slow to build and must not block other
+    /// connections.
     Survey(Survey),
-    /// The same with a document, to which further requests of this client add what only the leader knows.
+    /// Like `Deferred`, but for a document that follow-up requests on this client's behalf complete
+    /// with data that only the leader has.
     Document {
         made: Survey,
         whole: Whole,
     },
-    /// Answer, then close the connection.
+    /// Reply, then close the connection.
     Close(Reply),
-    /// Close the connection without an answer.
+    /// Close the connection without a reply.
     Drop,
 }
 
 impl Effect {
-    /// Do something on this node, then answer OK.
+    /// Creates an effect that performs `act` on this node, then replies OK.
     pub(super) fn done(act: Local) -> Self {
         Self::then(act, Self::Reply(Reply::OK))
     }
 
-    /// Do something on this node, then go on.
+    /// Creates an effect that performs `act` on this node, then continues with `then`.
     pub(super) fn then(act: Local, then: Self) -> Self {
         let then = Box::new(then);
         Self::Local { act, then }
     }
 
-    /// Whether it does more than to answer.
+    /// Whether the effect is a write or a local action.
     pub(super) fn changes_something(&self) -> bool {
         matches!(self, Self::Write { .. } | Self::Local { .. })
     }
 
-    /// The same without its reply. Messages to subscribers are kept.
+    /// Returns this effect with its reply suppressed. Pub/Sub push messages are kept.
     pub(super) fn unanswered(self) -> Self {
         match self {
             Self::Reply(reply) => Self::Reply(unanswered(reply)),
@@ -82,49 +84,50 @@ fn unanswered(reply: Reply) -> Reply {
     }
 }
 
-/// An action on this node alone. It cannot fail.
+/// An infallible action that affects only this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Local {
-    /// `CLIENT KILL`: close these connections, by their numbers.
+    /// `CLIENT KILL`: close the connections with these ids.
     Disconnect(Vec<u64>),
-    /// `CLIENT PAUSE`: hold requests until then.
+    /// `CLIENT PAUSE`: suspend requests until a deadline.
     Pause {
-        /// Until when.
+        /// End of the pause.
         until: Instant,
         held: Held,
     },
     /// `CLIENT UNPAUSE`
     Unpause,
-    /// `SHUTDOWN`: end as SIGTERM does.
+    /// `SHUTDOWN`: exit as on SIGTERM.
     ShutDown,
-    /// `PUBLISH` of a hello: a foreign Sentinel watches one of our groups.
+    /// `PUBLISH` of a hello message: an external Sentinel monitors one of this cluster's groups.
     Hello(Hello),
     /// Change runtime settings.
     Configure(Vec<RuntimeSetting>),
-    /// Log that something was denied. After a wrong password the reply is held back for a moment.
+    /// Record a denial in the ACL log. After a wrong password, the reply is briefly delayed.
     Denied(Box<Denial>),
     /// `ACL LOG RESET`
     ForgetDenials,
-    /// `CFG PROXY REPORT`: note what an agent says of its proxy, and for how long that may not restart.
+    /// `CFG PROXY REPORT`: record an agent's report on its proxy, and how long that proxy must not
+    /// be restarted.
     Proxy(Box<ProxyReport>, Age),
 }
 
-/// Which requests CLIENT PAUSE holds.
+/// The requests that CLIENT PAUSE suspends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Held {
-    /// Those that a replica would get as well: PUBLISH.
+    /// `WRITE` mode: commands that Redis would replicate, which here is only PUBLISH.
     Publish,
     All,
 }
 
-/// Makes the reply of a write from its result.
+/// Builds the reply to a write from its result.
 pub type Render = Box<dyn FnOnce(Result<WriteReply, WriteError>) -> Reply + Send>;
 
-/// Makes a reply from random bytes.
+/// Builds a reply from random bytes.
 pub type RenderRandom = Box<dyn FnOnce(&[u8; RANDOM_BYTES]) -> Reply + Send>;
 
-/// Makes a reply from what the node knows when its turn comes.
+/// Builds an expensive reply from the view that is current when the closure runs.
 pub type Survey = Box<dyn FnOnce(&View<'_>) -> Reply + Send>;
 
-/// How many random bytes a reply can be made of.
+/// Number of random bytes available for building a reply.
 pub const RANDOM_BYTES: usize = 512;

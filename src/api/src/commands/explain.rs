@@ -1,5 +1,5 @@
-//! CFG EXPLAIN: why a group is not failed over, or how far its failover is. The leader answers; without a leader, a node
-//! answers with what it sees itself.
+//! CFG EXPLAIN: explains why a group is not being failed over, or how far its failover has
+//! progressed. The leader answers; without one, a node answers from its own observations.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ fn lines(lines: Vec<String>) -> Reply {
     Reply::Array(lines.into_iter().map(Reply::bulk).collect())
 }
 
-/// What this node knows without the leader.
+/// Builds the explanation from this node's own observations.
 fn by_this_node(view: &View<'_>, group: &Group) -> Vec<String> {
     let seen = |address: &Address| Some((*address, view.knowledge.sighting(group.id, *address)?));
     let sightings: BTreeMap<Address, Sighting> = group.members.keys().filter_map(seen).collect();

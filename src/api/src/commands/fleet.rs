@@ -1,4 +1,4 @@
-//! CFG PLAN, CFG APPLY and CFG FLEET: the fleet file, as `cfgserver plan`, `apply` and `export` send and get it.
+//! CFG PLAN, CFG APPLY and CFG FLEET: the server side of `cfgserver plan`, `apply` and `export`.
 
 use bytes::Bytes;
 use cfgserver_leader::fleet::{Fleet, FleetRequest, KnownFleet, present};
@@ -18,7 +18,8 @@ pub(super) fn apply(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Eff
     send(args, |request| request.apply = true)
 }
 
-/// A large document comes in several arguments.
+/// Parses a fleet request and forwards it to the leader. A large document is split across several
+/// arguments.
 fn send(args: &[Bytes], means: fn(&mut FleetRequest)) -> Result<Effect, Reply> {
     let request = serde_json::from_slice::<FleetRequest>(&args[2..].concat());
     let mut request = request.map_err(|error| errors::refused(format_args!("This is no fleet: {error}")))?;
@@ -26,8 +27,9 @@ fn send(args: &[Bytes], means: fn(&mut FleetRequest)) -> Result<Effect, Reply> {
     Ok(ask_leader(Write::Fleet(Box::new(request))))
 }
 
-/// The fleet as it is, as JSON. `APPLIED`: together with what the last `apply` wanted. `NAMES`: with the host names of instances,
-/// a field that the commands of earlier releases reject.
+/// Handles CFG FLEET: the current fleet as JSON. `APPLIED` adds the desired state of the last
+/// `apply`. `NAMES` adds the host names of instances, a field that the CLI of earlier releases
+/// rejects.
 pub(super) fn fleet(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let (options, with_names) = match &args[2..] {
         [options @ .., last] if last.eq_ignore_ascii_case(b"NAMES") => (options, true),

@@ -1,4 +1,4 @@
-//! CFG GROUPS: what is configured, and where the instances are.
+//! CFG GROUPS: lists each group's settings and instance addresses.
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
@@ -7,7 +7,7 @@ use cfgserver_model::{Group, Timestamp, settings};
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
-/// A map per group. Settings have the names and the form that SENTINEL SET takes.
+/// Handles CFG GROUPS: one map per group. Settings use the names and formats of SENTINEL SET.
 pub(super) fn groups(_: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
     let now = view.times.wall;
     let entries = view.state.groups_by_name().map(|group| entry(group, now));

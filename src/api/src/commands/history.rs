@@ -1,4 +1,5 @@
-//! CFG HISTORY: who changed what, when and why, and how long each change of a primary took.
+//! CFG HISTORY: the audit log of changes (author, time, reason) and the timing of each primary
+//! switch.
 
 mod lines;
 
@@ -16,10 +17,11 @@ use serde::Serialize;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
-/// Records that are shown without COUNT, and at most.
+/// Number of records returned without COUNT.
 const COUNT: usize = 20;
 const COUNT_MAX: usize = 10_000;
 
+/// Parsed arguments of CFG HISTORY.
 struct Asked {
     object: Option<String>,
     count: usize,
@@ -27,19 +29,19 @@ struct Asked {
     after: Revision,
     /// Unix time in milliseconds.
     since: Timestamp,
-    /// Every name, instead of a number of objects.
+    /// List every object name instead of a count.
     full: bool,
     json: bool,
 }
 
-/// A record with its revision, for programs.
+/// A history record with its revision, as returned by the JSON option.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct Dated<'a> {
     revision: Revision,
-    /// When it happened: Unix time in milliseconds.
+    /// Time of the event, in Unix milliseconds.
     at: Timestamp,
-    /// A node dated it whose clock was wrong.
+    /// The timestamp came from a node whose clock was wrong.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     clock_was_wrong: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -151,7 +153,7 @@ fn about(record: &HistoryRecord, object: &str) -> Option<HistoryRecord> {
     Some(HistoryRecord { what, ..record.clone() })
 }
 
-/// Everything that has a history, or may get one.
+/// Returns the names of all current objects that can have history records.
 fn names(state: &State) -> BTreeSet<String> {
     let groups = state.groups().map(|group| group.name.to_string());
     let pools = state.pools().map(|pool| pool.name.to_string());

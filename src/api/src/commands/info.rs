@@ -1,4 +1,4 @@
-//! INFO: facts about this node, by section.
+//! INFO: information about this node, by section.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use cfgserver_state::sentinel::{GroupLines, InfoText, Layout, REDIS_VERSION, Sen
 use crate::commands::{Effect, Session};
 use crate::view::{ListenerMode, View};
 
-/// The name of a section, and what writes it.
+/// The name of an INFO section and the function that writes it.
 type Section = (&'static str, fn(&mut InfoText, &Session, &View<'_>));
 
-/// In the order of the reply.
+/// All INFO sections, in reply order.
 const SECTIONS: [Section; 7] = [
     ("server", server),
     ("clients", clients),
@@ -25,14 +25,14 @@ const SECTIONS: [Section; 7] = [
     ("security", security),
 ];
 
-/// The section with the groups.
+/// Name of the section that lists the groups.
 const SENTINEL: &str = "sentinel";
 
 /// Frequency of Redis's timer.
 const HZ: u64 = 10;
-/// Redis's clock for the age of keys has 24 bits of seconds.
+/// Maximum of Redis's LRU clock, which counts seconds in 24 bits.
 const LRU_CLOCK_MAX: u64 = (1 << 24) - 1;
-/// As Redis names it.
+/// The operating system name as Redis reports it.
 const OS: &str = if cfg!(target_os = "linux") {
     "Linux"
 } else if cfg!(target_os = "macos") {
@@ -55,13 +55,14 @@ pub(super) fn info(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
     Ok(Effect::Reply(Reply::Bulk(Bytes::from(text.into_string()))))
 }
 
-/// Whether the answer to this INFO lists the groups.
+/// Whether the reply to this INFO request lists the groups.
 pub(super) fn lists_groups(args: &[Bytes]) -> bool {
     let wanted = wanted_sections(args.get(1..).unwrap_or_default());
     wanted.iter().any(|(name, _)| *name == SENTINEL)
 }
 
-/// The sections that were named; all when none was, or with one of the words for all. Unknown names are nothing.
+/// Returns the requested sections: all of them for no argument, `default`, `all` or `everything`.
+/// Unknown names are ignored.
 fn wanted_sections(names: &[Bytes]) -> Vec<Section> {
     let is_all = |name: &Bytes| {
         let words: [&[u8]; 3] = [b"default", b"all", b"everything"];
@@ -163,7 +164,7 @@ fn stats(text: &mut InfoText, _: &Session, view: &View<'_>) {
     text.line("slow_subscribers", stats.slow_subscribers);
 }
 
-/// What a server with data counts; a Sentinel shows them as well.
+/// Counters of a Redis data server that Sentinel also reports. Always zero here.
 const DATA_STATS: [&str; 9] = [
     "sync_full",
     "sync_partial_ok",
@@ -258,7 +259,8 @@ fn raft(text: &mut InfoText, _: &Session, view: &View<'_>) {
     }
 }
 
-/// Users, and days until each certificate expires: rounded down, negative afterwards.
+/// Writes the Security section: users, and days until each certificate expires (rounded down,
+/// negative once expired).
 fn security(text: &mut InfoText, _: &Session, view: &View<'_>) {
     let users = view.state.users();
     text.section("Security");
@@ -282,7 +284,7 @@ fn security(text: &mut InfoText, _: &Session, view: &View<'_>) {
     }
 }
 
-/// As INFO and CFG NODES show it.
+/// Returns the Raft role as INFO and CFG NODES show it.
 pub(super) fn role_name(role: RaftRole) -> &'static str {
     match role {
         RaftRole::Leader => "leader",

@@ -1,4 +1,4 @@
-//! CFG GET and CFG INHERIT: where the settings of a group come from, and taking own ones back.
+//! CFG GET and CFG INHERIT: show the source of a group's settings, and remove its overrides.
 
 use bytes::Bytes;
 use cfgserver_leader::messages::Write;
@@ -13,7 +13,7 @@ use crate::commands::sentinel_write::write;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
-/// The settings of Redis instances stand behind this, as in the fleet file.
+/// Name prefix of Redis instance settings, as in the fleet file.
 const REDIS: &str = "redis.";
 
 /// `CFG GET (DEFAULTS|<pool>|<group>) [<pattern>]`: a map per setting.
@@ -44,7 +44,7 @@ pub(super) fn get(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Ef
     Ok(Effect::Reply(Reply::Array(chosen.map(entry).collect())))
 }
 
-/// What all groups inherit, with what is built in.
+/// Returns the fleet-wide defaults, including built-in values.
 fn defaults(state: &State) -> Vec<(String, String, Source)> {
     let none = OwnSettings::default();
     let own = passed_on(state.defaults().unwrap_or(&none), &Source::Defaults);

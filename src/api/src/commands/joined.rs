@@ -1,4 +1,4 @@
-//! CFG JOINED: how joined pools are, and orders about them.
+//! CFG JOINED: status of and operations on joined (active-active) pools.
 
 use bytes::Bytes;
 use cfgserver_leader::planned_work::PlannedRequest;
@@ -16,7 +16,7 @@ use crate::view::View;
 const CHECK_MS: u64 = 60_000;
 const CHECK_MS_MAX: u64 = 3_600_000;
 
-/// Only a word behind the name changes anything.
+/// Classifies CFG JOINED: read-only unless an action follows the name.
 pub(super) fn changes(args: &[Bytes]) -> Changes {
     if args.len() > 3 {
         Changes::Cluster

@@ -1,4 +1,4 @@
-//! CFG KEEPER: which groups a keeper follows, and how it is.
+//! CFG KEEPER: assigns groups to keepers, and receives and lists their status reports.
 
 use bytes::Bytes;
 use cfgserver_leader::messages::Write;
@@ -47,7 +47,7 @@ pub(super) fn keeper(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
     }
 }
 
-/// The groups, unless the keeper knows them.
+/// Returns the keeper's groups as JSON, or `unchanged` if they match `digest`.
 fn groups(view: &View<'_>, keeper: Address, digest: &[u8]) -> Reply {
     match serde_json::to_vec(&KeptGroups::of(&view.state, keeper)) {
         Ok(text) if KeptGroups::digest(&text).as_bytes() == digest => Reply::Simple("unchanged".into()),

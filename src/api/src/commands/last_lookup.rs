@@ -1,9 +1,9 @@
-//! The group that a client looked up last: a removal right behind that means this group, not one that was monitored
-//! under its name since.
+//! Tracks the group that a client looked up last, so that a removal right afterwards targets that
+//! group and not a newer one with the same name.
 
 use cfgserver_model::{Age, GroupName, Instant, Revision};
 
-/// An older lookup says nothing about the next request of the client.
+/// Age at which a lookup no longer applies to the client's next request.
 const RECENT_MS: Age = 5_000;
 
 /// A client's last lookup by name that found a group.
@@ -18,7 +18,7 @@ struct Lookup {
 }
 
 impl LastLookup {
-    /// Notes that the client got this group, as of this revision.
+    /// Records that the client looked up this group at `revision`.
     pub(super) fn note(&mut self, name: &GroupName, revision: Revision, at: Instant) {
         match &mut self.0 {
             Some(last) if last.name == *name => (last.revision, last.at) = (revision, at),
@@ -29,7 +29,7 @@ impl LastLookup {
         }
     }
 
-    /// The revision at which the client has just looked this group up.
+    /// Returns the revision of the last lookup, if it was recent and for this group.
     pub(super) fn revision(&self, name: &GroupName, now: Instant) -> Option<Revision> {
         let last = self.0.as_ref().filter(|last| last.name == *name)?;
         (now.since(last.at) < RECENT_MS).then_some(last.revision)

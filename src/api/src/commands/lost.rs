@@ -1,4 +1,4 @@
-//! CFG LOST: what switches have lost, and the saved commands.
+//! CFG LOST: reports writes lost in primary switches, and serves the saved commands.
 
 use std::collections::BTreeMap;
 
@@ -37,32 +37,32 @@ pub(super) fn lost(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
     }
 }
 
-/// What a switch has lost, as programs get it.
+/// JSON report of the writes lost in one switch.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct LostReport<'a> {
     group: &'a str,
     /// The instance that had the writes.
     instance: String,
-    /// The primary that it follows since.
+    /// The primary that the instance has replicated from since the switch.
     primary: Option<String>,
     /// Unix time in milliseconds.
     at: Timestamp,
     writes: Option<u64>,
     keys: Option<u64>,
     bytes: Option<u64>,
-    /// There may have been more.
+    /// The counts are lower bounds.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     at_least: bool,
-    /// Why the numbers are not known.
+    /// Why the counts are unknown.
     unknown: Option<&'a str>,
-    /// At most so many bytes, where the number is not known.
+    /// Upper bound on the lost bytes, when the exact number is unknown.
     bytes_max: Option<u64>,
-    /// The node that has the commands, its address, and the name of the file there.
+    /// The node that saved the commands. `node_address` and `file` locate them.
     node: Option<NodeId>,
     node_address: Option<&'a str>,
     file: Option<&'a str>,
-    /// The keeper that has the commands, and the file on its host.
+    /// The keeper that saved the commands. `keeper_file` is the file on its host.
     keeper: Option<String>,
     keeper_file: Option<&'a str>,
 }
@@ -95,7 +95,7 @@ impl<'a> LostReport<'a> {
     }
 }
 
-/// What switches have lost, of one group or of all, the latest at the end.
+/// Returns the lost-write reports of one group or all groups as JSON, oldest first.
 fn reports(state: &State, only: Option<&Group>) -> Result<Reply, Reply> {
     let mut found = BTreeMap::new();
     for (_, record) in state.history().before(Revision::MAX) {

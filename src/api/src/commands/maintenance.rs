@@ -1,4 +1,4 @@
-//! The values of `SENTINEL SET name failover`: `on`, `off`, `until TIME`.
+//! Parses the values of `SENTINEL SET name failover`: `on`, `off`, `until TIME`.
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
@@ -8,10 +8,10 @@ use cfgserver_state::sentinel::errors;
 use crate::commands::client::parse_unsigned;
 use crate::view::View;
 
-/// The farthest end. One that was given in milliseconds by mistake is beyond it.
+/// How far in the future the end time may be. Catches a time given in milliseconds by mistake.
 const AHEAD_MS_MAX: Age = 366 * DAY_MS;
 
-/// The setting and the words behind it.
+/// Parses the setting and returns it with the remaining arguments.
 pub(super) fn parse<'a>(view: &View<'_>, option: &[u8], words: &'a [Bytes]) -> Result<(Setting, &'a [Bytes]), Reply> {
     let [word, rest @ ..] = words else {
         return Err(errors::unknown_option("SET", option));
@@ -31,8 +31,8 @@ pub(super) fn parse<'a>(view: &View<'_>, option: &[u8], words: &'a [Bytes]) -> R
     }
 }
 
-/// A Unix time in seconds, or `+` and a length of time with its unit: `+90s`, `+30m`, `+2h`, `+1d`. In whole seconds, so
-/// that it is shown as it is. It lies ahead.
+/// Parses a future end time: Unix seconds, or a relative duration such as `+90s`, `+30m`, `+2h`,
+/// `+1d`. The result is in whole seconds, so that it is displayed exactly.
 fn end(text: &[u8], now: Timestamp) -> Option<Timestamp> {
     let end_s = match text {
         [b'+', number @ .., unit] => {

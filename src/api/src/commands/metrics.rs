@@ -1,4 +1,4 @@
-//! CFG METRICS: the text that Prometheus reads.
+//! CFG METRICS: metrics in the Prometheus text format.
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
@@ -17,7 +17,7 @@ pub(super) fn metrics(_: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effe
     })))
 }
 
-/// Makes the metrics of a large fleet in advance, before they are read.
+/// Returns a job that precomputes the metrics of a large fleet before they are scraped.
 pub fn prepare_metrics() -> Survey {
     Box::new(|view: &View<'_>| {
         metrics::prepare(view, &sources(view));

@@ -1,5 +1,5 @@
-//! The setting `replicas-listed near`: SENTINEL REPLICAS lists only the replicas in the region of the client. Clients of Sentinel
-//! choose one of the list at random.
+//! The setting `replicas-listed near`: SENTINEL REPLICAS lists only the replicas in the client's
+//! region, because Sentinel clients pick a listed replica at random.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::commands::Session;
 use crate::commands::reads::strictest_rules;
 use crate::view::View;
 
-/// Leaves only the entries in the region of the client, if one of them may serve reads.
+/// Keeps only the entries in the client's region, provided that one of them can serve reads.
 pub(super) fn keep_near(
     session: &Session,
     view: &View<'_>,
@@ -43,7 +43,7 @@ pub(super) fn keep_near(
     }
 }
 
-/// The region from which a client connects; empty if that is unknown.
+/// Returns the region that a client connects from; empty if unknown.
 fn region_of_client<'a>(session: &Session, view: &'a View<'_>, regions: Regions<'a>) -> &'a str {
     let Some(ip) = session.peer_ip() else { return "" };
     let region = regions.of_ip(ip);

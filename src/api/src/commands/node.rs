@@ -1,4 +1,4 @@
-//! SHUTDOWN: the end of this node.
+//! SHUTDOWN: stops this node.
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;

@@ -1,5 +1,5 @@
-//! Recognises the old proxy behind a connection, for CFG PROXIES. Old proxies do not report: they are known by what they ask
-//! and how they subscribe.
+//! Detects Sentinel-aware proxies for CFG PROXIES. They send no reports, so they are recognized by
+//! their queries and subscriptions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +11,12 @@ use imbl::OrdMap;
 
 use crate::commands::Session;
 
-/// What was said of the old proxy behind a connection.
+/// Tracks what was last reported about the Sentinel-aware proxy on a connection.
 #[derive(Debug, Default)]
 pub(super) struct OldProxy(Option<Noted>);
 
-/// What the last report was made from: a proxy repeats its subscription every second, and mostly nothing has changed.
+/// Inputs of the last report, kept to skip duplicates: a proxy repeats its subscription every
+/// second, usually with nothing changed.
 #[derive(Debug)]
 struct Noted {
     kind: &'static str,
@@ -24,7 +25,8 @@ struct Noted {
 }
 
 impl Session {
-    /// The old proxy behind this connection; `None` if there is none, or nothing new to say of it.
+    /// Returns a report on the Sentinel-aware proxy on this connection; `None` if there is no such
+    /// proxy or nothing changed since the last call.
     pub fn take_old_proxy(&mut self, state: &State) -> Option<ProxyReport> {
         if !self.subscribes_as_old_proxy() {
             return None;

@@ -1,4 +1,4 @@
-//! CFG POOLS, CFG POOL and CFG LOCATE: what proxies route by, and where a key is.
+//! CFG POOLS, CFG POOL and CFG LOCATE: proxy routing configuration and key location.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ fn summary(pool: &Pool) -> Vec<(&'static str, Reply)> {
     ]
 }
 
-/// A map per pool.
+/// Handles CFG POOLS: one map per pool.
 pub(super) fn pools(_: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
     let entry = |pool: &Arc<Pool>| {
         let mut fields = summary(pool);
@@ -38,7 +38,7 @@ pub(super) fn named(view: &View<'_>, name: &[u8]) -> Result<Arc<Pool>, Reply> {
     pool.ok_or(Reply::error(errors::NO_SUCH_POOL))
 }
 
-/// One pool, with a map per server.
+/// Handles CFG POOL: one pool, with a map per server.
 pub(super) fn pool(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let pool = named(view, &args[2])?;
     let reads = &pool.config.reads;
@@ -84,7 +84,7 @@ fn place(server: &TopologyServer) -> [(&'static str, Reply); 3] {
     ]
 }
 
-/// A map per key: its server, with the group and the primary.
+/// Handles CFG LOCATE: one map per key, with its server, group and primary.
 pub(super) fn locate(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let pool = named(view, &args[2])?;
     let topology = view.state.topology(&pool);

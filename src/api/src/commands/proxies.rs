@@ -21,7 +21,8 @@ use crate::commands::sentinel_write::{answer, write};
 use crate::commands::{Changes, Effect, Local, Session};
 use crate::view::View;
 
-/// A report stays with the node, and the leader forgets a proxy.
+/// Classifies CFG PROXY: REPORT changes only this node, FORGET goes to the leader, and GROUPS is
+/// read-only.
 pub(super) fn changes(args: &[Bytes]) -> Changes {
     match args.get(2) {
         Some(verb) if verb.eq_ignore_ascii_case(b"forget") => Changes::Cluster,
@@ -30,8 +31,8 @@ pub(super) fn changes(args: &[Bytes]) -> Changes {
     }
 }
 
-/// `GROUPS`: the group that has each of these instances, in their order; null where none has. The servers in a proxy's file need
-/// not be called like their groups.
+/// Handles `GROUPS`: returns the group of each given instance, in order, or null for an unknown
+/// one. Server names in a proxy's file need not match the group names.
 fn groups_of(view: &View<'_>, instances: &[Bytes]) -> Result<Effect, Reply> {
     let group = |text: &Bytes| {
         let address = std::str::from_utf8(text)
@@ -45,8 +46,12 @@ fn groups_of(view: &View<'_>, instances: &[Bytes]) -> Result<Effect, Reply> {
     Ok(Effect::Reply(Reply::Array(groups?)))
 }
 
-/// `FORGET address`, `GROUPS ip:port ...`, or `REPORT address kind runs|waits|fails [pool version[:ring[:requests]] ...] [EJECTS] [HANGS] [NAMED]
-/// [RESTS=ms] [SIGNED-CHARS|UNSIGNED-CHARS]`. The node notes a report; an agent that waits to restart its proxy gets the leader's word.
+/// Handles CFG PROXY: `FORGET address`, `GROUPS ip:port ...`, or `REPORT address kind
+/// runs|waits|fails [pool version[:ring[:requests]] ...] [EJECTS] [HANGS] [NAMED] [RESTS=ms]
+/// [SIGNED-CHARS|UNSIGNED-CHARS]`.
+///
+/// The node records a report. An agent that is waiting to restart its proxy gets the leader's
+/// decision as the reply.
 pub(super) fn proxy(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     if let [verb, address] = &args[2..]
         && verb.eq_ignore_ascii_case(b"forget")
@@ -80,8 +85,9 @@ pub(super) fn proxy(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<
     Ok(Effect::then(noted, asked))
 }
 
-/// The address of a proxy on the network. An agent that follows the node on its own host sees that host as a loopback address,
-/// and the same proxy would count twice as soon as the agent follows another node.
+/// Replaces a loopback host in a proxy's address with this node's IP address. An agent connected to
+/// a node on its own host sees a loopback address, so its proxy would be counted twice once the
+/// agent moves to another node.
 fn on_network(address: String, view: &View<'_>) -> String {
     let node = view.state.nodes().get(&view.node.id);
     let host = node.and_then(|node| node.host().parse::<IpAddr>().ok());
@@ -163,7 +169,8 @@ fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, Age), Reply> {
     Ok((report, rest_ms))
 }
 
-/// The proxies that all nodes know; without a leader, those that this node knows.
+/// Handles CFG PROXIES: lists the proxies known to any node, or only to this node if there is no
+/// leader.
 pub(super) fn list(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let pool = match &args[2..] {
         [] => None,
@@ -190,7 +197,7 @@ pub(super) fn list(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<E
     })
 }
 
-/// A map per proxy.
+/// Renders one map per proxy.
 fn rows(rows: &[ProxyRow]) -> Reply {
     let pool = |pool: &RunningPool| {
         let mut fields = vec![

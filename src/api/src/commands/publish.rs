@@ -1,4 +1,4 @@
-//! PUBLISH, which takes only the hello messages of Sentinels.
+//! PUBLISH, which accepts only Sentinel hello messages.
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;

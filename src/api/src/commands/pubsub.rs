@@ -8,8 +8,8 @@ use crate::commands::session::Kind;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
-/// Whether a pattern gets the events of a channel. Channels that no Sentinel has are only for clients that name them: those
-/// that subscribe to `*` parse what a Sentinel publishes.
+/// Whether a pattern subscription receives a channel's events. cfgserver's own channels match only
+/// by exact name, because clients that subscribe to `*` expect only Sentinel's messages.
 pub(super) fn covers(pattern: &[u8], channel: &str) -> bool {
     if is_own_channel(channel) {
         pattern == channel.as_bytes()
@@ -34,8 +34,11 @@ pub(super) fn punsubscribe(session: &mut Session, _: &View<'_>, args: &[Bytes]) 
     Ok(take_away(session, Kind::Pattern, &args[1..]))
 }
 
-/// One confirmation per name. Right after that of a subscription to switches comes what the client missed: it may
-/// have looked addresses up before it subscribed, and proxies repeat the subscription as a heartbeat.
+/// Subscribes and sends one confirmation per name.
+///
+/// A subscription to `+switch-master` is followed at once by the switches that the client missed:
+/// it may have looked up addresses before subscribing, and proxies repeat the subscription as a
+/// heartbeat.
 fn add(session: &mut Session, view: &View<'_>, kind: Kind, names: &[Bytes]) -> Effect {
     let verb = match kind {
         Kind::Channel => "subscribe",
@@ -87,7 +90,7 @@ fn confirmation(verb: &str, name: Reply, session: &Session) -> Reply {
     Reply::Push(vec![Reply::bulk(verb), name, count])
 }
 
-/// One reply, or several in a row.
+/// Flattens replies into a single reply or one `Reply::Many`.
 fn flat(replies: Vec<Reply>) -> Reply {
     let mut flat = Vec::with_capacity(replies.len());
     for reply in replies {

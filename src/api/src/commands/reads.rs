@@ -1,4 +1,4 @@
-//! CFG READS: which replicas may serve reads, and what an operator has decided about them.
+//! CFG READS: shows which replicas may serve reads, and sets operator overrides.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::commands::spec::Changes;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
-/// A request that only looks changes nothing.
+/// Classifies CFG READS: read-only when only a group is given.
 pub(super) fn changes(args: &[Bytes]) -> Changes {
     if args.len() > 3 {
         Changes::Cluster
@@ -42,7 +42,8 @@ fn pools_of<'a>(view: &'a View<'_>, group: &Group) -> impl Iterator<Item = &'a A
     names.filter_map(|name| view.state.pool(name.as_str()))
 }
 
-/// The rules by which the replicas of a group are judged: those of its pools, the strictest where they differ.
+/// Returns the read rules for a group's replicas: those of its pool with the lowest replication lag
+/// limit.
 pub(super) fn strictest_rules(view: &View<'_>, group: &Group) -> ReadRules {
     let rules = pools_of(view, group).map(|pool| pool.config.reads);
     rules
@@ -50,7 +51,7 @@ pub(super) fn strictest_rules(view: &View<'_>, group: &Group) -> ReadRules {
         .unwrap_or_default()
 }
 
-/// A map per replica.
+/// Renders one map per replica.
 fn list(view: &View<'_>, group: &Group) -> Reply {
     let sightings = view.knowledge.of_members(group);
     let pools: Vec<_> = pools_of(view, group).collect();

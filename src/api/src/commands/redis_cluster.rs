@@ -1,4 +1,5 @@
-//! CFG REDIS-CLUSTER: moves a primary of a Redis Cluster, replaces a node, brings a lost majority back, or moves slots.
+//! CFG REDIS-CLUSTER: moves a primary of a Redis Cluster, replaces a node, recovers from a lost
+//! majority, or moves slots.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! CFG REGION: primaries move to another region, or it takes over those of a lost one.
+//! CFG REGION: moves primaries to another region, or takes over those of a lost region.
 
 use bytes::Bytes;
 use cfgserver_leader::planned_work::{PlannedRequest, SwitchRequest, TakeoverRequest};
@@ -32,7 +32,8 @@ fn text(word: &Bytes) -> String {
     String::from_utf8_lossy(word).into_owned()
 }
 
-/// `[POOL <pool>] [GROUP <group>] [PARTLY] [CHECK] [REASON <text>]`, the first two any number of times. Without a region: home.
+/// Parses `[POOL <pool>] [GROUP <group>] [PARTLY] [CHECK] [REASON <text>]`; POOL and GROUP may
+/// repeat. Without `to`, primaries move to their home region.
 fn switch(to: Option<String>, words: &[Bytes]) -> Result<SwitchRequest, Reply> {
     let mut request = SwitchRequest {
         home: to.is_none(),

@@ -1,4 +1,4 @@
-//! CFG REPLICA: instances that join and leave a group by plan.
+//! CFG REPLICA: adds instances to a group or removes them, as planned work.
 
 use std::sync::Arc;
 

@@ -1,15 +1,20 @@
-//! The primary addresses that a connection was sent.
+//! Tracks the primary addresses sent on a connection, to keep its `+switch-master` events
+//! consistent with them.
 //!
 //! ```text
 //! lookup, list, INFO --> sent addresses --> +switch-master: dropped if known, else from the address that was sent
 //! ```
 //!
-//! On each connection the addresses of a group form one chain, without gap or return. Names are what a client
-//! knows, so a name that was removed and monitored again goes on where it was.
-//! A list of all groups is remembered as one revision: groups keep their recent switches, so the addresses in the list can
-//! be found again. Groups that have moved since are found by their revision, not by comparing each address that was sent: a
-//! thousand proxies that each know a thousand names repeat their subscription every second.
-//! What does not live here: subscriptions, and the frames of messages.
+//! On each connection, a group's addresses form one chain that never skips a link or goes back.
+//! Tracking is by name, since that is all a client knows: a name that is removed and monitored
+//! again continues its chain.
+//!
+//! A listing of all groups is stored as a single revision. Groups keep their recent switches, so
+//! the listed addresses can be reconstructed. Groups that have moved since are found by revision,
+//! not by comparing every sent address, because a thousand proxies with a thousand names each
+//! repeat their subscription every second.
+//!
+//! Subscriptions and message framing are in `session`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -21,62 +26,63 @@ use cfgserver_state::sentinel::{Published, is_safe_for_old_proxies};
 
 use crate::view::ListenerMode;
 
-/// Names without a group that are remembered before they are forgotten.
+/// Number of tracked names beyond the group count at which names without a group are dropped.
 const GROUPLESS_NAMES_MAX: usize = 1024;
 
-/// The request that returned a list of all groups.
+/// The command that returned a list of all groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ListKind {
-    /// MASTERS.
+    /// SENTINEL MASTERS.
     Maps,
     Info,
-    /// CFG GROUPS, for which no old proxy asks.
+    /// CFG GROUPS, which no Sentinel-aware proxy sends.
     Settings,
 }
 
-/// Which switches are not sent to a connection.
+/// Selects the `+switch-master` events that are withheld from a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Filter {
-    /// None.
+    /// No event is withheld.
     Nothing,
-    /// The connection subscribes as an old proxy does, and its earlier requests show which one it is. One that made no
-    /// request, or fetched the maps of all groups, is none.
+    /// The connection subscribes like a Sentinel-aware proxy, and its earlier requests show which
+    /// kind it is. A client that requested no address, or sent SENTINEL MASTERS, is not such a
+    /// proxy.
     BySignature,
-    /// The connection is an old proxy. It gets switches of the names that it looked up, or else of groups that the other
-    /// kind of proxy can parse.
+    /// The connection is a Sentinel-aware proxy. It gets the switches of the names it looked up or,
+    /// without lookups, of the groups that the INFO-parsing proxy can parse.
     Always,
 }
 
-/// The addresses that a connection was sent, and by which requests.
+/// The primary addresses sent on a connection, and the kinds of request that fetched them.
 #[derive(Debug, Default)]
 pub(super) struct SentAddresses {
-    /// All groups were sent as of this revision.
+    /// Revision at which the addresses of all groups were last sent.
     base: Option<Revision>,
-    /// Names whose address was sent after that, and all names that were looked up.
+    /// Names whose address was sent after `base`, plus all names that were looked up.
     names: BTreeMap<GroupName, Name>,
-    /// Every address that was sent was right at this revision.
+    /// Revision at which every sent address was correct.
     sure: Option<Revision>,
-    /// The same, apart from the switches that are not sent to this client.
+    /// Like `sure`, but ignoring the switches withheld from this client.
     settled: Option<Revision>,
     asked_names: bool,
     asked_info: bool,
     asked_maps: bool,
-    /// Names were looked up since they were compared with each other.
+    /// New names were looked up since the last prefix check.
     uncompared: bool,
-    /// The client understands nothing but IP addresses.
+    /// The client accepts only IP addresses, not host names.
     by_address: bool,
 }
 
-/// A name that a client knows.
+/// Tracking state of one group name that the client knows.
 #[derive(Clone, Debug, Default)]
 struct Name {
-    /// The place that was sent after `base`.
+    /// The endpoint sent after `base`, if any.
     answer: Option<Answer>,
-    /// It was looked up.
+    /// The client looked this name up.
     asked: bool,
 }
 
-/// A place that a connection was sent.
+/// A primary endpoint sent to the client, with the revision at which it was correct.
 #[derive(Clone, Debug)]
 struct Answer {
     revision: Revision,
@@ -84,7 +90,8 @@ struct Answer {
 }
 
 impl SentAddresses {
-    /// Nothing was sent yet. Old proxies always get IP addresses.
+    /// Creates the state for a connection that has been sent nothing. The legacy proxy port always
+    /// gets IP addresses.
     pub(super) fn nothing(listener_mode: ListenerMode) -> Self {
         Self {
             by_address: listener_mode == ListenerMode::LegacyProxy,
@@ -92,7 +99,7 @@ impl SentAddresses {
         }
     }
 
-    /// The client looked a group up and gets its primary.
+    /// Records that the client looked up a group and is sent its primary.
     pub(super) fn looked_up(&mut self, state: &State, group: &Group) {
         let revision = state.revision();
         let told = self.names.get(group.name.as_str());
@@ -109,7 +116,7 @@ impl SentAddresses {
         self.put(state, group.name.clone(), answer);
     }
 
-    /// The client looked up a group that does not exist. A name that no group can have is not remembered.
+    /// Records a lookup of a group that does not exist. Invalid group names are not stored.
     pub(super) fn looked_up_in_vain(&mut self, state: &State, name: &[u8]) {
         self.asked_names = true;
         if let Ok(name) = GroupName::new(name) {
@@ -117,7 +124,7 @@ impl SentAddresses {
         }
     }
 
-    /// The client requested all groups. The request may still be refused.
+    /// Records that the client requested all groups. The request may still be rejected.
     pub(super) fn asked_for_list(&mut self, kind: ListKind) {
         match kind {
             ListKind::Maps => self.asked_maps = true,
@@ -126,7 +133,7 @@ impl SentAddresses {
         }
     }
 
-    /// The client gets the primary of every group.
+    /// Records that the client is sent the primary of every group.
     pub(super) fn listed(&mut self, state: &State) {
         self.base = Some(state.revision());
         self.names.retain(|name, known| {
@@ -138,14 +145,15 @@ impl SentAddresses {
         self.note_right_at(state.revision());
     }
 
-    /// The subscriptions changed: switches that were left out may concern the client now.
+    /// Records a subscription change, after which withheld switches may be relevant to the client.
     pub(super) fn subscriptions_changed(&mut self) {
         self.settled = self.sure;
     }
 
-    /// Whether the client gets a switch when a group is monitored under this name. That holds for a client that was sent an
-    /// address for the name, and for the old proxy that reads lists, because the addresses in its own file outlive our
-    /// groups.
+    /// Whether the client gets a `+switch-master` when a group is monitored under this name.
+    ///
+    /// True for a client that was sent an address for the name, and for the Sentinel-aware proxy
+    /// that reads lists, because the addresses in its configuration file outlive the groups here.
     pub(super) fn hears_of_monitored(&self, filter: Filter, name: &GroupName, to: &Endpoint) -> bool {
         let told = self.names.get(name).is_some_and(|known| known.answer.is_some());
         (told || self.reads_lists(filter)) && self.concerns(filter, name.as_str(), to)
@@ -159,7 +167,7 @@ impl SentAddresses {
         }
     }
 
-    /// Whether a switch of this group is for this client.
+    /// Whether a switch of this group passes the filter for this client.
     pub(super) fn concerns(&self, filter: Filter, name: &str, to: &Endpoint) -> bool {
         let asked = || self.names.get(name).is_some_and(|known| known.asked);
         let safe = || is_safe_for_old_proxies(name, &self.as_told(to));
@@ -172,7 +180,8 @@ impl SentAddresses {
         }
     }
 
-    /// Two names that were looked up, of which the second begins with the first. Reported once for the same names.
+    /// Returns two looked-up names where the first is a prefix of the second. Reported once per set
+    /// of names.
     pub(super) fn take_prefix(&mut self) -> Option<(GroupName, GroupName)> {
         if !std::mem::take(&mut self.uncompared) {
             return None;
@@ -184,7 +193,7 @@ impl SentAddresses {
         pair.map(|(short, long)| (short.clone(), long.clone()))
     }
 
-    /// Which old proxy asks for addresses as this client did, if one does.
+    /// Returns the kind of Sentinel-aware proxy whose request pattern matches this client, if any.
     pub(super) fn old_proxy_kind(&self) -> Option<&'static str> {
         match (self.asked_maps, self.asked_names, self.asked_info) {
             (true, ..) | (_, false, false) => None,
@@ -193,17 +202,18 @@ impl SentAddresses {
         }
     }
 
-    /// How many names the client knows.
+    /// Returns the number of tracked names.
     pub(super) fn name_count(&self) -> usize {
         self.names.len()
     }
 
-    /// The groups that were looked up by name.
+    /// Returns the groups that the client looked up by name.
     pub(super) fn asked_groups(&self) -> impl Iterator<Item = &GroupName> {
         self.names.iter().filter(|(_, known)| known.asked).map(|(name, _)| name)
     }
 
-    /// The event as this connection must see it; `None` if the client knows the address already.
+    /// Adapts an event to what this connection was sent before; `None` if it is stale or the client
+    /// already has the address.
     pub(super) fn admit<'e>(&mut self, state: &State, event: &'e Published) -> Option<Cow<'e, Published>> {
         let Some((from, to)) = &event.switch else {
             return self.is_news(state, event).then_some(Cow::Borrowed(event));
@@ -227,7 +237,8 @@ impl SentAddresses {
         }
     }
 
-    /// Whether only the address behind the same host name changed: for clients that get host names that is no switch.
+    /// Whether only the IP address behind a host name changed. That is not a switch for clients
+    /// that get host names.
     pub(super) fn keeps_name(&self, event: &Published) -> bool {
         let places = event.switch.as_ref();
         let moved = places.is_some_and(|(from, to)| from.address != to.address);
@@ -250,8 +261,8 @@ impl SentAddresses {
         }
     }
 
-    /// Whether an event that is no switch is outdated: only if the client was sent a later state, because several
-    /// events can share a revision with the switch.
+    /// Whether a non-switch event is still current. It is stale only if the client was sent a
+    /// strictly later revision, because several events can share the revision of a switch.
     fn is_news(&self, state: &State, event: &Published) -> bool {
         let (Some(revision), Some(group)) = (event.revision, event.group) else {
             return true;
@@ -264,9 +275,9 @@ impl SentAddresses {
         told.is_none_or(|told| revision >= told)
     }
 
-    /// A switch for each group whose primary is not the one that was sent, as far as `filter` lets it through, in the
-    /// order of the switches; and for each group that is new to an old proxy which reads lists, as when it is
-    /// monitored.
+    /// Returns, in switch order, a `+switch-master` for each group that passes `filter` and whose
+    /// primary differs from the one sent. A Sentinel-aware proxy that reads lists also gets one for
+    /// each new group, as on MONITOR.
     pub(super) fn moved(&mut self, state: &State, filter: Filter) -> Vec<Published> {
         let revision = state.revision();
         let Some(settled) = self.settled.filter(|settled| *settled < revision) else {
@@ -302,7 +313,8 @@ impl SentAddresses {
         switches
     }
 
-    /// The address that the client knows, and the revision at which it was right.
+    /// Returns the address that the client has for a name, and the revision at which it was
+    /// correct.
     fn known(&self, state: &State, name: &GroupName) -> Option<Answer> {
         if let Some(answer) = self.names.get(name).and_then(|known| known.answer.clone()) {
             return Some(answer);
@@ -327,7 +339,7 @@ impl SentAddresses {
         self.forget(state);
     }
 
-    /// Notes that an address was sent that is right at this revision.
+    /// Records that an address correct at `revision` was sent.
     fn note_right_at(&mut self, revision: Revision) {
         for mark in [&mut self.sure, &mut self.settled] {
             let earlier = mark.filter(|_| !defects::is_on(Mutation::NewestVouchesForAll));

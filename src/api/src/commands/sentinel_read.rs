@@ -1,4 +1,4 @@
-//! SENTINEL requests that ask, and ROLE. They are answered from what this node has applied and sees.
+//! Read-only SENTINEL commands and ROLE, answered from this node's applied state and observations.
 
 use std::sync::Arc;
 
@@ -84,7 +84,7 @@ fn primary_entry(view: &View<'_>, listener_mode: ListenerMode, group: &Group, ex
     .render()
 }
 
-/// What would hold an automatic failover back, and for how much longer.
+/// Returns what would block an automatic failover now, and for how much longer.
 fn held(view: &View<'_>, group: &Group) -> Option<Held> {
     let now = view.state.times(view.times);
     held_back(group, now).map(|held| Held {
@@ -129,7 +129,8 @@ pub(super) fn sentinels(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Res
     Ok(Effect::Reply(Reply::Array(entries.collect())))
 }
 
-/// Counts the nodes that judge and are heard. A quorum that can never be reached is told here.
+/// Handles SENTINEL CKQUORUM by counting the reachable nodes of the electorate. This is where an
+/// unattainable quorum is reported.
 pub(super) fn check_quorum(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let group = answering(view, &args[2])?;
     let electorate = view.electorate_size();
@@ -156,7 +157,8 @@ pub(super) fn check_quorum(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
     Ok(Effect::Reply(Reply::Simple(text.into())))
 }
 
-/// Answers as a Sentinel that is asked for no vote. Nodes of this cluster vote otherwise.
+/// Handles IS-MASTER-DOWN-BY-ADDR like a Sentinel that is not asked for a vote. The nodes of this
+/// cluster do not vote through this command.
 pub(super) fn is_master_down(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let (Some(port), Some(_)) = (parse_integer(&args[3]), parse_integer(&args[4])) else {
         return Err(Reply::error(errors::NOT_AN_INTEGER));
@@ -173,7 +175,7 @@ pub(super) fn is_master_down(_: &mut Session, view: &View<'_>, args: &[Bytes]) -
     ])))
 }
 
-/// The primary that has this host name.
+/// Returns the address of the primary with this host name and port.
 fn primary_named(view: &View<'_>, host: &str, port: i64) -> Option<Address> {
     let host = HostName::new(host).ok()?;
     let port = u16::try_from(port).ok()?;
@@ -189,7 +191,8 @@ fn sees_primary_down(view: &View<'_>, address: Address) -> bool {
     view.node.stalled_since.is_none() && sighting.as_ref().is_some_and(is_dead)
 }
 
-/// Per group that there is: its name, then the primary's INFO and those of the replicas, each with its age.
+/// Handles SENTINEL INFO-CACHE: for each existing group, its name, then the cached INFO of the
+/// primary and the replicas, each with its age.
 pub(super) fn info_cache(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let mut groups: Vec<Arc<Group>> = Vec::new();
     for group in args[2..].iter().filter_map(|name| group_named(view, name)) {
@@ -248,7 +251,8 @@ pub(super) fn known_group(view: &View<'_>, name: &[u8]) -> Result<Arc<Group>, Re
     group_named(view, name).ok_or(Reply::error(errors::NO_SUCH_MASTER))
 }
 
-/// The group that clients mean by a name: a part that has yet to leave its group is still that group.
+/// Resolves a group name for clients. The name of a part that has not been split off yet resolves
+/// to its source group.
 pub(super) fn group_answering(view: &View<'_>, name: &[u8]) -> Option<Arc<Group>> {
     group_named(view, name).or_else(|| {
         let name = GroupName::new(name).ok()?;

@@ -1,9 +1,10 @@
-//! SENTINEL requests that change something: MONITOR, REMOVE, SET, RESET, FAILOVER.
+//! Mutating SENTINEL commands: MONITOR, REMOVE, SET, RESET, FAILOVER.
 //!
-//! Arguments are checked here, in Sentinel's order. What the cluster alone can know (does the name exist, is it
-//! taken) is left to it: this node may be a moment behind. Only when the arguments are wrong as well does an
-//! unknown name win here, as it does there. Control characters are refused before all else: a Sentinel would write them
-//! into its configuration file, and read them back as lines of their own.
+//! Arguments are validated here, in Sentinel's order. Checks that need current state (whether the
+//! name exists or is taken) are left to the leader, because this node may lag. The exception: if
+//! the arguments are also invalid, the unknown-name error wins here, as in Sentinel. Control
+//! characters are rejected first, because a Sentinel would write them to its configuration file and
+//! read them back as separate lines.
 
 use std::net::IpAddr;
 
@@ -27,7 +28,7 @@ pub(super) fn monitor(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Resul
     Ok(write(wanted.into_write(defaults(view), Means::Monitor)))
 }
 
-/// No control characters from the first argument on.
+/// Rejects control characters in any argument after the subcommand.
 pub(super) fn plain(args: &[Bytes], request: &str) -> Result<(), Reply> {
     let odd = |argument: &Bytes| argument.iter().any(u8::is_ascii_control);
     match args.iter().skip(2).position(odd) {
@@ -36,20 +37,20 @@ pub(super) fn plain(args: &[Bytes], request: &str) -> Result<(), Reply> {
     }
 }
 
-/// What both forms of MONITOR have in common.
+/// Arguments common to SENTINEL MONITOR and CFG MONITOR.
 struct Wanted {
     name: GroupName,
     place: PrimaryLocation,
     quorum: u32,
 }
 
-/// Where the primary is said to be.
+/// The primary's location as given by the client: an IP address or a host name.
 enum PrimaryLocation {
     At(Address),
     Named(HostName, u16),
 }
 
-/// Which form of MONITOR it was.
+/// Distinguishes SENTINEL MONITOR (`Monitor`) from CFG MONITOR (`Configure`).
 enum Means {
     Monitor,
     Configure,
@@ -86,7 +87,7 @@ impl Wanted {
     }
 }
 
-/// Name, place and quorum, from the third argument on.
+/// Parses name, host, port and quorum, starting at `args[2]`.
 fn parse_monitor(view: &View<'_>, args: &[Bytes]) -> Result<Wanted, Reply> {
     let quorum = parse_integer(&args[5]).ok_or(Reply::error(errors::INVALID_QUORUM))?;
     let port = parse_integer(&args[4]).ok_or(Reply::error(errors::INVALID_PORT))?;
@@ -118,7 +119,7 @@ fn parse_monitor(view: &View<'_>, args: &[Bytes]) -> Result<Wanted, Reply> {
     Ok(Wanted { name, place, quorum })
 }
 
-/// What SENTINEL DEBUG has a new group begin with.
+/// Returns the initial settings for new groups that were set with SENTINEL DEBUG.
 fn defaults(view: &View<'_>) -> Vec<Setting> {
     let changed = |period| view.runtime_settings.changed_ms(period);
     let down_after = changed(Period::DownAfter).map(Setting::DownAfterMs);
@@ -126,8 +127,8 @@ fn defaults(view: &View<'_>) -> Vec<Setting> {
     down_after.into_iter().chain(timeout).collect()
 }
 
-/// CFG MONITOR: the arguments of MONITOR, and settings behind them as SET takes them. What is not named is as it always
-/// is at first, whatever SENTINEL DEBUG says on this node: the same request makes the same group on every node.
+/// Handles CFG MONITOR: the arguments of MONITOR followed by SET options. Omitted settings ignore
+/// this node's SENTINEL DEBUG values, so the same request creates the same group on every node.
 pub(super) fn configure(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     const FIRST_OPTION: usize = 6;
     plain(args, "MONITOR")?;
@@ -144,7 +145,7 @@ pub(super) fn remove(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
     }))
 }
 
-/// Why a request with wrong arguments is refused: an unknown group wins.
+/// Returns the unknown-group error if the group does not exist, otherwise `refusal`.
 fn unless_unknown(view: &View<'_>, name: &[u8], refusal: Reply) -> Reply {
     known_group(view, name).err().unwrap_or(refusal)
 }
@@ -187,7 +188,8 @@ fn parse_failover_options(group: Option<&Group>, mut words: &[Bytes]) -> Result<
     Ok(options)
 }
 
-/// `host:port`, or the two as arguments of their own. A host name must be that of a member.
+/// Parses `host:port`, or host and port as separate arguments. A host name must belong to a member
+/// of the group.
 fn parse_target<'a>(group: Option<&Group>, words: &'a [Bytes]) -> Result<(Address, &'a [Bytes]), Reply> {
     let invalid_host = || Reply::error(errors::INVALID_HOST);
     let first = words.first().and_then(|word| std::str::from_utf8(word).ok());
@@ -228,7 +230,7 @@ pub(super) fn set(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Ef
     Ok(write(Write::Command(Command::Set { name, settings })))
 }
 
-/// Has the cluster do it, and answers as Sentinel does.
+/// Returns an effect that submits a write to the leader and replies as Sentinel does.
 pub(super) fn write(write: Write) -> Effect {
     Effect::Write {
         write,
@@ -236,7 +238,7 @@ pub(super) fn write(write: Write) -> Effect {
     }
 }
 
-/// Passes on the document with which the leader answers.
+/// Returns an effect that sends a request to the leader and replies with the document it returns.
 pub(super) fn ask_leader(write: Write) -> Effect {
     Effect::Write {
         write,

@@ -1,6 +1,6 @@
-//! A client connection as requests see it: protocol, names, subscriptions, and what it was told.
+//! Per-connection state for command handling: protocol, names, subscriptions and sent addresses.
 //!
-//! What does not live here: the socket, and the queue of events that wait for it.
+//! The socket and the queue of pending events belong to the server.
 
 use std::collections::BTreeSet;
 
@@ -19,11 +19,13 @@ use crate::commands::sent_addresses::{Filter, SentAddresses};
 use crate::commands::spec::Spec;
 use crate::view::{ListenerMode, View};
 
-/// Subscriptions of one connection. There are some forty channels; a client that wants more is mistaken.
+/// Maximum subscriptions per connection. Only about forty channels exist, so exceeding this is a
+/// client bug.
 const SUBSCRIPTIONS_MAX: usize = 4096;
-/// Bytes of all the names and patterns of one connection.
+/// Maximum total size of a connection's channel names and patterns, in bytes.
 const SUBSCRIPTION_BYTES_MAX: usize = 1 << 18;
 
+/// The state of one client connection.
 #[derive(Debug, Default)]
 pub struct Session {
     listener_mode: ListenerMode,
@@ -38,37 +40,37 @@ pub struct Session {
     pub(super) library_name: String,
     pub(super) library_version: String,
     last_request: &'static str,
-    /// The row of that request.
+    /// Command table entry of the last request.
     last_row: Option<&'static Spec>,
-    /// Its line of CLIENT LIST may be another one, apart from how long ago the last request was, and which one it was.
+    /// The CLIENT LIST line may have changed in fields other than the idle time and last command.
     relisted: bool,
     pub(super) answers: Answers,
     /// CLIENT TRACKING, while it is on.
     pub(super) tracking: Option<Tracking>,
     pub(super) no_evict: bool,
-    /// It has become a connection of another node.
+    /// The connection now belongs to another node.
     is_peer: bool,
     channels: BTreeSet<Bytes>,
     patterns: BTreeSet<Bytes>,
     pub(super) told: SentAddresses,
-    /// What was said of the old proxy behind it.
+    /// The last report on the Sentinel-aware proxy on this connection.
     pub(super) old_proxy: OldProxy,
     pub(super) last_lookup: LastLookup,
-    /// It is the old proxy that reads INFO by position.
+    /// The client is the Sentinel-aware proxy that parses INFO by position.
     reads_by_position: bool,
-    /// It is the agent of a proxy, by what it asked.
+    /// The client is a proxy's agent, as inferred from its requests.
     pub(super) is_agent: bool,
 }
 
-/// Whether requests are answered: CLIENT REPLY.
+/// The CLIENT REPLY mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Answers {
     #[default]
     On,
     Off,
-    /// On, but for the next request.
+    /// On, but the next request's reply is suppressed.
     SkipNext,
-    /// On, but for this one.
+    /// On, but the current request's reply is suppressed.
     Skip,
 }
 
@@ -78,12 +80,12 @@ pub(super) enum Kind {
     Pattern,
 }
 
-/// A connection has as many subscriptions as it may.
+/// Error: the connection has reached its subscription limit.
 #[derive(Debug)]
 pub(super) struct TooMany;
 
 impl Session {
-    /// A connection that was just accepted; `peer` and `local` are `ip:port`.
+    /// Creates the session of a newly accepted connection. `peer` and `local` are `ip:port`.
     pub fn new(listener_mode: ListenerMode, id: u64, peer: String, local: String, now: Instant) -> Self {
         Self {
             listener_mode,
@@ -98,22 +100,22 @@ impl Session {
         }
     }
 
-    /// The connection's number, as CLIENT ID answers.
+    /// Returns the connection id, as in CLIENT ID.
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// Who it is: `ip:port`.
+    /// Returns the client's address as `ip:port`.
     pub fn peer(&self) -> &str {
         &self.peer
     }
 
-    /// The address of this node to which it came: `ip:port`.
+    /// Returns the local address that the client connected to, as `ip:port`.
     pub(super) fn local(&self) -> &str {
         &self.local
     }
 
-    /// How the port treats it.
+    /// Returns the mode of the listener that accepted the connection.
     pub fn listener_mode(&self) -> ListenerMode {
         self.listener_mode
     }
@@ -127,7 +129,7 @@ impl Session {
         self.subscriptions() > 0
     }
 
-    /// Channels and patterns that it subscribes to.
+    /// Returns the number of subscribed channels and patterns.
     pub fn subscriptions(&self) -> usize {
         self.channels.len() + self.patterns.len()
     }
@@ -140,10 +142,11 @@ impl Session {
         &self.patterns
     }
 
-    /// The frames of an event for this connection; `None` when it does not concern it or is no news.
+    /// Returns the Pub/Sub frames of an event for this connection; `None` if the event is
+    /// irrelevant to it or stale.
     ///
-    /// Events must come in the order of their revisions, and before a request is dispatched with a view of the
-    /// revision that they caused.
+    /// Events must be delivered in revision order, and before any request is dispatched with a view
+    /// that includes their revision.
     pub fn deliver(&mut self, event: &Published, view: &View<'_>) -> Option<Reply> {
         let heard = self.hear(event, view);
         match (heard, self.hear_of_name(event, view)) {
@@ -168,8 +171,8 @@ impl Session {
         self.frames(&event)
     }
 
-    /// A switch when a name is monitored again elsewhere than this connection believes. Nobody else would tell it
-    /// that the address which it was told is no longer the last one.
+    /// Synthesizes a `+switch-master` when a name is monitored again at a different address than
+    /// this connection has. No other event would invalidate the old address.
     fn hear_of_name(&mut self, event: &Published, view: &View<'_>) -> Option<Reply> {
         let (name, to) = event.monitored.as_ref()?;
         if !self.hears(SWITCH_CHANNEL) || !self.told.hears_of_monitored(self.filter(), name, to) {
@@ -181,9 +184,11 @@ impl Session {
         self.frames(&switch)
     }
 
-    /// The frames of a switch for each group that this connection was told of and that has moved since. Requests
-    /// that subscribe include it; the pump needs it only when it may have missed events. A node that has not caught
-    /// up says nothing.
+    /// Returns `+switch-master` frames for each group whose primary changed since its address was
+    /// sent on this connection.
+    ///
+    /// Subscribe commands call this themselves; the server needs it only when it may have missed
+    /// events. Returns `None` until the node has caught up.
     pub fn catch_up(&mut self, view: &View<'_>) -> Option<Reply> {
         if !view.node.ready || !self.hears(SWITCH_CHANNEL) {
             return None;
@@ -197,26 +202,26 @@ impl Session {
         }
     }
 
-    /// To be said before a request is dispatched: `next` is the one that arrived behind it. Together they show the old
-    /// proxy that closes the connection on any group that it does not understand.
+    /// Inspects a request and its pipelined successor; call this before dispatching. The pair
+    /// identifies the Sentinel-aware proxy that disconnects on any group it cannot parse.
     pub fn look_ahead(&mut self, request: &Request, next: Option<&Request>) {
         self.reads_by_position |= is_old_proxy(request, next);
     }
 
-    /// Whether it is the old proxy that reads INFO by position.
+    /// Whether the client is the Sentinel-aware proxy that parses INFO by position.
     pub(super) fn reads_by_position(&self) -> bool {
         self.reads_by_position
     }
 
-    /// Whether it can hear of nothing but changed addresses.
+    /// Whether the connection can receive no event other than `+switch-master`.
     pub fn hears_only_switches(&self) -> bool {
         let switches = SWITCH_CHANNEL.as_bytes();
         let other = self.channels.iter().chain(&self.patterns).any(|name| name != switches);
         self.listener_mode == ListenerMode::LegacyProxy || !other
     }
 
-    /// Two groups that an old proxy looked up by name and cannot tell apart, because the name of the second begins
-    /// with that of the first. Once, when it subscribes.
+    /// Returns two looked-up groups that a Sentinel-aware proxy cannot distinguish, because the
+    /// first name is a prefix of the second. Reported once, after the proxy subscribes.
     pub fn take_prefix(&mut self) -> Option<(GroupName, GroupName)> {
         if !self.subscribes_as_old_proxy() {
             return None;
@@ -224,7 +229,7 @@ impl Session {
         self.told.take_prefix()
     }
 
-    /// This connection's line of CLIENT LIST, with a line feed.
+    /// Returns this connection's CLIENT LIST line, including the line feed.
     pub fn list_line(&self, now: Instant) -> String {
         let seconds = |then: Instant| now.since(then) / 1000;
         format!(
@@ -249,7 +254,7 @@ impl Session {
         )
     }
 
-    /// When the last request came, and which one it was.
+    /// Returns the time and command name of the last request.
     pub fn last_request(&self) -> (Instant, &'static str) {
         (self.active, self.last_request)
     }
@@ -258,7 +263,8 @@ impl Session {
         self.last_row
     }
 
-    /// Whether more of its line than that may have changed since this was asked before.
+    /// Returns and clears the flag that the CLIENT LIST line may have changed, other than in idle
+    /// time and last command.
     pub fn take_relisted(&mut self) -> bool {
         std::mem::take(&mut self.relisted)
     }
@@ -274,12 +280,13 @@ impl Session {
         if set.is_empty() { "N".to_owned() } else { set }
     }
 
-    /// From now on another node talks here.
+    /// Marks the connection as belonging to another node.
     pub fn becomes_peer(&mut self) {
         self.is_peer = true;
     }
 
-    /// The next request begins. Says whether it is answered, as far as CLIENT REPLY was asked for before it.
+    /// Starts the next request. Returns whether it gets a reply under the CLIENT REPLY mode set
+    /// before it.
     pub(super) fn begin_request(&mut self) -> bool {
         self.access.forget_reason();
         self.answers = match self.answers {
@@ -290,7 +297,7 @@ impl Session {
         self.answers_now()
     }
 
-    /// Whether requests are answered.
+    /// Whether replies are currently enabled.
     pub(super) fn answers_now(&self) -> bool {
         self.answers == Answers::On
     }
@@ -307,7 +314,7 @@ impl Session {
         }
     }
 
-    /// As on a new connection: RESET.
+    /// Restores the state of a new connection, for RESET.
     pub(super) fn reset(&mut self) {
         self.access = Access::default();
         self.protocol = Protocol::Resp2;
@@ -324,13 +331,13 @@ impl Session {
         self.is_agent = false;
     }
 
-    /// The client is told the primary of a group that it asked for.
+    /// Records that the client looked up a group and is sent its primary.
     pub(super) fn looked_up(&mut self, view: &View<'_>, group: &Group) {
         self.told.looked_up(&view.state, group);
         self.last_lookup.note(&group.name, view.state.revision(), view.now);
     }
 
-    /// Adds a subscription; having it already is fine.
+    /// Adds a subscription. Idempotent.
     pub(super) fn subscribe(&mut self, kind: Kind, name: &Bytes) -> Result<(), TooMany> {
         if self.names(kind).contains(name) {
             return Ok(());
@@ -345,7 +352,7 @@ impl Session {
         Ok(())
     }
 
-    /// Takes a subscription away; not having it is fine.
+    /// Removes a subscription. Idempotent.
     pub(super) fn unsubscribe(&mut self, kind: Kind, name: &Bytes) {
         if self.names_mut(kind).remove(name) {
             self.told.subscriptions_changed();
@@ -374,8 +381,8 @@ impl Session {
         self.channels.contains(channel.as_bytes()) || self.patterns.iter().any(|pattern| covers(pattern, channel))
     }
 
-    /// Which switches it is spared. Old proxies close the connection on a message that they do not expect, so they
-    /// get only what they know.
+    /// Returns the switch filter for this connection. Sentinel-aware proxies disconnect on an
+    /// unexpected message, so they get only the groups they know.
     fn filter(&self) -> Filter {
         match self.listener_mode {
             ListenerMode::Default if self.subscribes_as_old_proxy() => Filter::BySignature,
@@ -384,12 +391,12 @@ impl Session {
         }
     }
 
-    /// The signature of the proxies: one subscription, to this very pattern.
+    /// Whether the subscriptions match a Sentinel-aware proxy: only the pattern `+switch-master`.
     pub(super) fn subscribes_as_old_proxy(&self) -> bool {
         self.subscriptions() == 1 && self.patterns.contains(SWITCH_CHANNEL.as_bytes())
     }
 
-    /// One frame per subscription that matches.
+    /// Builds one frame per matching subscription.
     fn frames(&self, event: &Published) -> Option<Reply> {
         let channel = event.channel.as_bytes();
         // Nothing is copied: an event goes to thousands.

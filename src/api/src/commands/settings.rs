@@ -1,4 +1,4 @@
-//! The options of SENTINEL SET: words become settings as the table of settings says.
+//! Parses SENTINEL SET options into settings, driven by the settings table.
 
 use bytes::Bytes;
 use cfgserver_model::Setting;
@@ -10,10 +10,10 @@ use crate::commands::client::parse_unsigned;
 use crate::commands::maintenance;
 use crate::view::View;
 
-/// Longest path of a script, and longest name of a command, in bytes.
+/// Maximum length of a script path or command name, in bytes.
 const TEXT_BYTES_MAX: usize = 1024;
 
-/// The options from left to right; the first wrong one refuses them all.
+/// Parses options left to right. The first invalid one rejects them all.
 pub(super) fn parse(view: &View<'_>, mut words: &[Bytes]) -> Result<Vec<Setting>, Reply> {
     let mut settings = Vec::new();
     while let [option, values @ ..] = words {
@@ -25,7 +25,8 @@ pub(super) fn parse(view: &View<'_>, mut words: &[Bytes]) -> Result<Vec<Setting>
     Ok(settings)
 }
 
-/// A setting and the words behind it; `option` is its name as the client wrote it.
+/// Parses one setting and returns it with the remaining arguments. `option` is its name as the
+/// client wrote it.
 fn read<'a>(view: &View<'_>, row: &Row, option: &[u8], values: &'a [Bytes]) -> Result<(Setting, &'a [Bytes]), Reply> {
     let [value, rest @ ..] = values else {
         return Err(errors::unknown_option("SET", option));
@@ -67,7 +68,7 @@ fn read<'a>(view: &View<'_>, row: &Row, option: &[u8], values: &'a [Bytes]) -> R
     Ok((setting, rest))
 }
 
-/// The same name twice restores the usual name.
+/// Parses a command rename. Renaming a command to itself restores its default name.
 fn rename(option: &[u8], command: &[u8], to: &[u8]) -> Result<Setting, Reply> {
     let text = |value: &[u8]| {
         let text = String::from_utf8(value.to_vec()).ok();
@@ -80,8 +81,9 @@ fn rename(option: &[u8], command: &[u8], to: &[u8]) -> Result<Setting, Reply> {
     })
 }
 
-/// Clients that reach the port shall not have programs run on the nodes, unless the operator wants that. The file must be
-/// on the node that is asked; whether the others have it shows when they need it.
+/// Validates a script path. Clients must not be able to run programs on the nodes unless the
+/// operator allows it. The file must be executable on this node; other nodes find out only when
+/// they run it.
 fn program(view: &View<'_>, option: &[u8], path: &[u8], missing: &'static str) -> Result<String, Reply> {
     if view.node.denies_scripts {
         return Err(Reply::error(errors::SCRIPTS_DENIED));

@@ -1,5 +1,6 @@
-//! A row of the table of requests, and how rows are found. Arity errors, HELP, COMMAND and the refusals of a connection
-//! that subscribes or of a node that is not ready all come from here: a new request is one row and one function.
+//! Command table entries and their lookup. Arity errors, HELP, COMMAND, and rejections in
+//! subscribed mode or before the node is ready all derive from them, so a new command needs only
+//! one entry and one function.
 
 use std::fmt;
 
@@ -12,7 +13,7 @@ use crate::commands::sent_addresses::ListKind;
 use crate::commands::{Effect, Session, info, table};
 use crate::view::View;
 
-/// Every category of Redis, in its order.
+/// All Redis ACL categories, in Redis's order.
 pub(super) const CATEGORIES: [&str; 21] = [
     "@keyspace",
     "@read",
@@ -37,79 +38,86 @@ pub(super) const CATEGORIES: [&str; 21] = [
     "@scripting",
 ];
 
-/// How a request is carried out, and whether its reply has addresses of primaries. `dispatch` registers those:
-/// otherwise the connection would miss the next `+switch-master`, or repeat the last one.
+/// A command's handler, classified by the primary addresses in its reply. `dispatch` records those
+/// addresses; otherwise the connection would miss the next `+switch-master` or get the last one
+/// twice.
 #[derive(Clone, Copy)]
 pub(super) enum Run {
-    /// It sends none. The arguments include the name.
+    /// The reply has no primary address. The handler's arguments include the command name.
     Plain(Handler),
-    /// It sends that of the group which its third word names; there may be no such group.
+    /// The reply has the primary of the group named by `args[2]`, which may not exist.
     Lookup(fn(&Session, &View<'_>, Option<&Group>) -> Reply),
-    /// It sends those of all groups.
+    /// The reply has the primaries of all groups.
     List(ListKind, Handler),
 }
 
-/// Turns a request into what it wants done, or into the reply that refuses it.
+/// A command handler: returns the effect, or an error reply.
 type Handler = fn(&mut Session, &View<'_>, &[Bytes]) -> Result<Effect, Reply>;
 
+/// The scope of the state that a command modifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Changes {
-    /// Nothing but the settings of its connection.
+    /// At most the connection's own settings.
     Nothing,
-    /// As which user its connection acts.
+    /// The connection's authenticated user.
     Login,
     Node,
     Cluster,
 }
 
+/// Which arguments of a command are Pub/Sub channels, for ACL checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChannelArguments {
     None,
     First,
     All,
-    /// All, and they are patterns.
+    /// All arguments, as patterns.
     Patterns,
 }
 
-/// A request, or a container of requests.
+/// A command table entry: a command, a subcommand, or a container of subcommands.
 pub struct Spec {
-    /// Name in lower case, `container|name` in a container.
+    /// Lower-case name; `container|name` for a subcommand.
     pub name: &'static str,
-    /// Number of arguments, the names included: exactly `n`, or at least `n` when it is `-n`. Rows leave it out where it
-    /// follows from the usage.
+    /// Argument count including the command names: exactly `n`, or at least `n` if given as `-n`.
+    /// Entries omit it where it follows from `usage`.
     pub arity: i32,
-    /// Redis's flags.
+    /// Redis command flags.
     pub flags: &'static [&'static str],
-    /// Redis's categories, beyond those that follow from the flags.
+    /// ACL categories beyond those implied by `flags`.
     pub categories: &'static [&'static str],
-    /// Redis's hints for clients.
+    /// Redis command tips for clients.
     pub tips: &'static [&'static str],
-    /// What follows the name, for HELP and COMMAND DOCS.
+    /// Argument syntax, for HELP and COMMAND DOCS.
     pub usage: &'static str,
-    /// What it does, for HELP and COMMAND DOCS.
+    /// One-line description, for HELP and COMMAND DOCS.
     pub summary: &'static str,
-    /// Version of Redis, or of cfgserver for its own, that had it first.
+    /// The Redis version that introduced the command, or the cfgserver version for its own
+    /// commands.
     pub since: &'static str,
-    /// Family.
+    /// Command group in COMMAND DOCS.
     pub group: &'static str,
-    /// Requests of a container.
+    /// Subcommands, if this is a container.
     pub subcommands: &'static [Spec],
-    /// Answered before the node has caught up with its cluster. Others could send addresses that are old.
+    /// Allowed before the node has caught up with its cluster. Other commands could return stale
+    /// addresses.
     pub may_run_early: bool,
-    /// A RESP2 connection may ask for it while it subscribes.
+    /// Allowed on a RESP2 connection in subscribed mode.
     pub while_subscribed: bool,
-    /// The request never changes the session, so that the connection's line of CLIENT LIST need not be made again. Set
-    /// for the requests that arrive by the thousand.
+    /// The command never changes the connection's CLIENT LIST line, so that need not be rebuilt.
+    /// Set for high-volume commands.
     pub leaves_session: bool,
-    /// Its reply depends on which nodes are up: it waits until every node was heard, or counts as silent.
+    /// The reply depends on which nodes are up, so the command waits until every node has replied
+    /// or counts as unreachable.
     pub counts_nodes: bool,
-    /// A Redis replica would get it, too: CLIENT PAUSE WRITE holds it.
+    /// Redis would replicate this command, so CLIENT PAUSE WRITE suspends it.
     pub is_replicated: bool,
-    /// What CLIENT CACHING says still holds for the request behind it.
+    /// The command does not consume CLIENT CACHING, which still applies to the next request.
     pub keeps_caching: bool,
-    /// Its reply tells about users or other clients. On the port for old proxies, where no client logs in, it is refused once there are users.
+    /// The reply exposes users or other clients. Once users exist, the command is rejected on the
+    /// legacy proxy port, which has no authentication.
     pub is_private: bool,
-    /// What a request with these words changes, besides the settings of its connection.
+    /// Returns what the command modifies with these arguments, apart from connection settings.
     pub changes: fn(&[Bytes]) -> Changes,
     pub channel_arguments: ChannelArguments,
     pub(super) run: Run,
@@ -127,7 +135,7 @@ impl Spec {
         self.name.rsplit_once('|').map_or(self.name, |(_, short)| short)
     }
 
-    /// Redis's categories, in its order.
+    /// Returns all ACL categories of the command, in Redis's order.
     pub fn categories(&self) -> Vec<&'static str> {
         let has = |flag| self.flags.contains(&flag);
         let follows = |category: &str| match category {
@@ -141,7 +149,7 @@ impl Spec {
         CATEGORIES.iter().copied().filter(belongs).collect()
     }
 
-    /// Whether it can be sent before a client has logged in, and by every user.
+    /// Whether the command is allowed before authentication, and for every user.
     pub(super) fn needs_no_login(&self) -> bool {
         self.flags.contains(&"no_auth")
     }
@@ -150,7 +158,7 @@ impl Spec {
         self.channel_arguments != ChannelArguments::None
     }
 
-    /// The channels, and the patterns of channels, in a request.
+    /// Returns the channel arguments and the pattern arguments of a request.
     pub(super) fn channels<'a>(&self, args: &'a [Bytes]) -> (&'a [Bytes], &'a [Bytes]) {
         let arguments = args.get(1..).unwrap_or_default();
         match self.channel_arguments {
@@ -161,12 +169,12 @@ impl Spec {
         }
     }
 
-    /// Whether its reply has addresses of primaries for a client to connect to.
+    /// Whether the reply contains primary addresses that a client may connect to.
     pub fn sends_addresses(&self) -> bool {
         !matches!(self.run, Run::Plain(_))
     }
 
-    /// How a request with these words asks for the addresses of all groups, if it does.
+    /// Returns the kind of listing if these arguments request the addresses of all groups.
     pub(super) fn list_kind(&self, args: &[Bytes]) -> Option<ListKind> {
         match self.run {
             Run::List(ListKind::Info, _) => info::lists_groups(args).then_some(ListKind::Info),
@@ -175,7 +183,7 @@ impl Spec {
         }
     }
 
-    /// Whether a request is called this: `container|name`, or the name of a row without subcommands.
+    /// Whether `args` invoke this entry: as `container|name`, or as a command without subcommands.
     fn is_named(&self, args: &[Bytes]) -> bool {
         let (Some(name), row) = (args.first(), self.name.as_bytes()) else {
             return false;
@@ -202,8 +210,8 @@ impl Spec {
     }
 }
 
-/// The row of a request, or the error that its name or its number of arguments deserves. Most requests are the same as
-/// the one before: `last` is looked at first.
+/// Finds a request's table entry, or returns the unknown-command or arity error. `last` is tried
+/// first, because most requests repeat the previous command.
 pub(super) fn find(args: &[Bytes], last: Option<&'static Spec>) -> Result<&'static Spec, Reply> {
     if let Some(last) = last.filter(|last| last.is_named(args) && last.takes(args.len())) {
         return Ok(last);
@@ -222,12 +230,12 @@ pub(super) fn find(args: &[Bytes], last: Option<&'static Spec>) -> Result<&'stat
     }
 }
 
-/// Whether CLIENT PAUSE WRITE holds this request.
+/// Whether CLIENT PAUSE WRITE suspends this request.
 pub fn is_replicated(request: &Request) -> bool {
     by_words(&request.0).is_some_and(|spec| spec.is_replicated)
 }
 
-/// The row that a whole request belongs to, whatever its number of arguments.
+/// Finds a request's table entry without checking arity.
 pub(super) fn by_words(words: &[Bytes]) -> Option<&'static Spec> {
     let top = named(table(), words.first()?)?;
     match words.get(1) {
@@ -236,7 +244,7 @@ pub(super) fn by_words(words: &[Bytes]) -> Option<&'static Spec> {
     }
 }
 
-/// The row with this name; a container's row is also found as `container|name`.
+/// Finds a table entry by name; subcommands are named `container|name`.
 pub(super) fn by_full_name(name: &[u8]) -> Option<&'static Spec> {
     let container = name.split(|byte| *byte == b'|').next().unwrap_or_default();
     let top = named(table(), container)?;
@@ -246,7 +254,7 @@ pub(super) fn by_full_name(name: &[u8]) -> Option<&'static Spec> {
     named(top.subcommands, &name[container.len() + 1..])
 }
 
-/// HELP of any container.
+/// Handles the HELP subcommand of any container.
 pub(super) fn help(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let upper = String::from_utf8_lossy(&args[0]).to_uppercase();
     let mut lines = vec![format!(
@@ -268,8 +276,8 @@ fn named(rows: &'static [Spec], name: &[u8]) -> Option<&'static Spec> {
     rows.iter().find(|row| is_short_name(row.name.as_bytes(), name))
 }
 
-/// Whether `name` is what stands behind the last bar of `row`. Every request comes here, past most of the rows: it looks
-/// at the end of each, where most of them differ.
+/// Whether `name` is the part of `row` after its last `|`. On the hot path of every request, so it
+/// compares from the end, where most entries differ.
 fn is_short_name(row: &[u8], name: &[u8]) -> bool {
     let Some(start) = row.len().checked_sub(name.len()) else {
         return false;

@@ -1,4 +1,5 @@
-//! CFG STATUS: the picture of the whole fleet, all about one group, or groups that have something in common, as JSON.
+//! CFG STATUS: a JSON status snapshot of the fleet, of one group, or of the groups that match a
+//! filter.
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
@@ -96,7 +97,7 @@ fn fleet(names_users: bool, whole: Whole) -> Effect {
     Effect::Document { made, whole }
 }
 
-/// `FLEET`, or `GROUP`, `POOL`, `HOST`, `ZONE` or `REGION` with a name.
+/// Parses `FLEET`, or `GROUP`, `POOL`, `HOST`, `ZONE` or `REGION` with a name.
 fn load_of(view: &View<'_>, words: &[Bytes]) -> Result<LoadOf, Reply> {
     let text = |name: &Bytes| String::from_utf8_lossy(name).into_owned();
     let one_of = |known: Vec<&str>, name: &Bytes| match text(name) {
@@ -119,7 +120,7 @@ fn load_of(view: &View<'_>, words: &[Bytes]) -> Result<LoadOf, Reply> {
     })
 }
 
-/// Adds a sample to the curves of the load.
+/// Returns a job that adds a sample to the load time series.
 pub fn sample_load() -> Survey {
     Box::new(|view: &View<'_>| {
         view.knowledge.loads(&mut |loads| loads.sample(&sources(view)));
@@ -139,7 +140,7 @@ fn shared(view: &View<'_>, kind: &[u8], what: &[u8]) -> Result<GroupFilter, Repl
     }
 }
 
-/// What a picture of the fleet is made from.
+/// Collects the inputs for a status snapshot from a view.
 pub(super) fn sources<'a>(view: &'a View<'_>) -> Sources<'a> {
     Sources {
         state: &view.state,

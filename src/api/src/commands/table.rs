@@ -1,6 +1,6 @@
-//! The table: one row per request, one file per container.
+//! The command table: one entry per command, one file per container command.
 //!
-//! What does not live here: what a row is for (that is in `spec`), and what a request does.
+//! The fields of an entry are defined in `spec`; handlers are in the command family modules.
 
 mod acl;
 mod cfg;
@@ -18,7 +18,7 @@ use crate::commands::spec::{Changes, ChannelArguments, Spec};
 use crate::commands::{Effect, Session, connection, info, node as this_node, publish, pubsub, sentinel_read};
 use crate::view::View;
 
-/// All requests, in the order in which COMMAND lists them.
+/// Returns all top-level commands, in the order that COMMAND lists them.
 pub fn table() -> &'static [Spec] {
     TABLE
 }
@@ -45,7 +45,7 @@ fn cluster(_: &[Bytes]) -> Changes {
     Changes::Cluster
 }
 
-/// The rows with their arity, where it follows from the usage.
+/// Fills in each missing arity from the entry's usage string.
 const fn counted<const N: usize>(mut rows: [Spec; N]) -> [Spec; N] {
     let mut row = 0;
     while row < N {
@@ -57,7 +57,8 @@ const fn counted<const N: usize>(mut rows: [Spec; N]) -> [Spec; N] {
     rows
 }
 
-/// The words of the name, and of the usage outside of brackets; negative if there are brackets.
+/// Counts the words of the name and the mandatory words of the usage; negative if there are
+/// optional arguments.
 const fn arity(name: &[u8], usage: &[u8]) -> i32 {
     let (mut words, mut depth, mut is_least, mut at) = (1, 0, false, 0);
     while at < name.len() {
@@ -106,7 +107,7 @@ const ROW: Spec = Spec {
     run: Plain(container_only),
 };
 
-/// Its reply is right whatever the node has applied.
+/// Template for commands whose reply is correct even before the node has caught up.
 const EARLY_ROW: Spec = Spec {
     may_run_early: true,
     ..ROW

@@ -1,7 +1,7 @@
-//! CFG TOPOLOGY: the document that the proxies of a pool route by, for those who keep proxies up to date.
+//! CFG TOPOLOGY: serves a pool's routing document to the tools that keep proxies up to date.
 //!
-//! A client that has a version names it, and gets a newer document or the word that there is none. So a version never
-//! comes twice, and never after a newer one, also from a node that is behind.
+//! A client sends the version it has and gets a newer document or `unchanged`. It therefore never
+//! receives a version twice or out of order, even from a lagging node.
 
 use std::sync::Arc;
 
@@ -18,9 +18,9 @@ use crate::commands::pools::named;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
-/// Within so long after the start of a node the agents of all proxies report.
+/// Time after a node starts within which every proxy's agent reports.
 const REPORTED_MS: Age = 75_000;
-/// What a client that has nothing names.
+/// The version sent by a client that has no document yet.
 const NOTHING: Revision = 0;
 
 pub(super) fn topology(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
@@ -68,7 +68,8 @@ fn parse_version(word: &[u8]) -> Result<Revision, Reply> {
     parse_unsigned(word).ok_or(Reply::error(errors::INVALID_VERSION))
 }
 
-/// The document, if it is newer than what the client has: the topology, and what may serve reads if the client cares.
+/// Returns the pool's document if it is newer than the client's: by topology version, and by reads
+/// version if the client sent one.
 fn document(view: &View<'_>, name: &[u8], known: Option<(Revision, Option<Revision>)>) -> Result<Reply, Reply> {
     let pool = named(view, name)?;
     if !is_proven(view, &pool) {
@@ -88,16 +89,17 @@ fn document(view: &View<'_>, name: &[u8], known: Option<(Revision, Option<Revisi
     })
 }
 
-/// Whether the addresses of all servers are known. After a restore they may be older than the last move: proxies keep what they
-/// have until then.
+/// Whether the addresses of all the pool's servers are confirmed. After a restore they may predate
+/// the last switch, so proxies keep their current topology until then.
 fn is_proven(view: &View<'_>, pool: &Pool) -> bool {
     let group = |server: &PoolServer| view.state.group_named(server.group.as_str());
     let mut servers = pool.config.servers.iter();
     !servers.any(|server| group(server).is_some_and(|group| group.unproven))
 }
 
-/// Whether proxies may have a later ring than a pool from a backup has: then it is sent to none of them. They would send keys to
-/// servers that do not have them. `known`: the version that the client has.
+/// Whether proxies may have a newer hash ring than this pool, which was restored from a backup. The
+/// pool is then withheld from all proxies, which would otherwise route keys to the wrong servers.
+/// `known` is the client's version.
 fn is_outrun(view: &View<'_>, pool: &Pool, known: Revision) -> bool {
     let state = &view.state;
     if !state.is_from_backup(pool) {
@@ -113,7 +115,7 @@ fn is_outrun(view: &View<'_>, pool: &Pool, known: Revision) -> bool {
     is_early || is_unknown || proxies.iter().any(|proxy| proxy.report.outruns(state, pool))
 }
 
-/// The versions of the pools that are newer than `since`.
+/// Lists the versions of the pools that are newer than `since`.
 fn list(view: &View<'_>, since: Revision) -> Reply {
     let entry = |pool: &Arc<Pool>| {
         Reply::map([

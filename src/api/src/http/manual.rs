@@ -1,4 +1,5 @@
-//! The page of the manual for whoever has an alert. The nodes have it, because the manual has no public address.
+//! The troubleshooting page that alerts link to. Nodes serve it because the manual has no public
+//! URL.
 
 use pulldown_cmark::{Event, Options, Parser, Tag, html};
 
@@ -7,13 +8,13 @@ use super::{Format, HttpResponse};
 const TROUBLE: &str = include_str!("../../../../docs/trouble.md");
 
 impl HttpResponse {
-    /// What to do when something is wrong.
+    /// Returns the troubleshooting page.
     pub(super) fn trouble() -> Self {
         Self::file(Format::Html, page(TROUBLE).into())
     }
 }
 
-/// Gives rows that begin with a word as code, and headings, the names by which links find them.
+/// Adds `id` anchors to headings and to table rows that start with inline code.
 fn with_targets(body: &str) -> String {
     let named = |line: &str| {
         if let Some(kind) = line
@@ -35,7 +36,8 @@ fn with_targets(body: &str) -> String {
     body.lines().map(named).collect::<Vec<_>>().join("\n")
 }
 
-/// A page of the manual as HTML. Links to other pages are left out: the nodes do not have them.
+/// Renders a manual page as HTML. Links to other pages are dropped, because nodes do not serve
+/// them.
 fn page(text: &str) -> String {
     let mut is_in_link = false;
     let events = Parser::new_ext(text, Options::ENABLE_TABLES).filter(|event| match event {

@@ -1,5 +1,5 @@
-//! The page for browsers: plain files, which are part of the program. The page has no data, so it needs no login. Its scripts
-//! read the paths below `/v1`.
+//! The web UI: static files embedded in the binary. They contain no data and need no
+//! authentication. The scripts fetch their data from `/v1`.
 
 use bytes::Bytes;
 
@@ -22,12 +22,14 @@ const FILES: &[(&str, Format, &str)] = files! {
     Script "joined.js" Script "words.js"
 };
 
-/// Nothing from elsewhere, nothing within the page itself, and the page in no frame. `Vary`: other clients get a list of paths.
+/// Security headers: no external resources, no inline scripts or styles, no framing. `Vary` is set
+/// because other clients get a list of paths instead.
 pub(super) const HEADERS: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'\r\n\
     Referrer-Policy: no-referrer\r\nVary: Accept\r\n";
 
-/// Another one for other files. It is part of their paths, so that no page runs the scripts of another version.
+/// Returns a checksum of the UI files. It is part of their paths, so that a page never runs scripts
+/// of another version.
 pub(super) fn version() -> String {
     let sum = FILES.iter().fold(crc32c::crc32c(PAGE.as_bytes()), |sum, (_, _, text)| {
         crc32c::crc32c_append(sum, text.as_bytes())
@@ -36,11 +38,12 @@ pub(super) fn version() -> String {
 }
 
 impl HttpResponse {
+    /// Returns the HTML page of the web UI.
     pub fn page() -> Self {
         Self::file(Format::Html, PAGE.replace("{version}", &version()).into())
     }
 
-    /// A file that the page loads.
+    /// Returns a script or stylesheet of the web UI, or 404 for another version or an unknown name.
     pub(super) fn page_file(version_wanted: &[u8], name: &[u8]) -> Result<Self, Self> {
         if version().as_bytes() != version_wanted {
             return Err(Self::not_found());

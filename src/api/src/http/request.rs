@@ -1,4 +1,4 @@
-//! The head of a request.
+//! Parses HTTP request heads.
 
 use base64ct::{Base64, Encoding};
 use bytes::{Buf, Bytes, BytesMut};
@@ -6,38 +6,40 @@ use httparse::{EMPTY_HEADER, Header, Status};
 
 use super::HttpResponse;
 
-/// Longest head, in bytes.
+/// Maximum size of a request head, in bytes.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 const HEADERS_MAX: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
-    /// Send its content.
+    /// Respond with head and body.
     Get,
-    /// Send only the head of the response.
+    /// Respond with the head only.
     Head,
 }
 
-/// A request. None has a body.
+/// A parsed HTTP request. Request bodies are not supported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpRequest {
     pub method: Method,
     /// Path and query as they were sent.
     pub target: String,
+    /// User name and password from Basic authentication.
     pub login: Option<(Bytes, Bytes)>,
     /// The client may send another request on the same connection.
     pub keeps_open: bool,
-    /// The client is a browser: it rather has HTML than plain text.
+    /// The client prefers HTML to plain text, as browsers do.
     pub prefers_html: bool,
-    /// The client can read compressed responses.
+    /// The client accepts gzip-compressed responses.
     pub takes_gzip: bool,
 }
 
 impl HttpRequest {
-    /// Takes a request from what has arrived; `None` while it is incomplete.
+    /// Parses and consumes one request from `input`; `None` while it is incomplete.
     ///
     /// # Errors
-    /// The response to bytes that are no request, or one that is never answered. The connection cannot be used any more.
+    /// The response to a malformed or unsupported request. The connection cannot be reused
+    /// afterwards.
     pub fn take(input: &mut BytesMut) -> Result<Option<Self>, HttpResponse> {
         let mut headers = [EMPTY_HEADER; HEADERS_MAX];
         let mut head = httparse::Request::new(&mut headers);
@@ -75,7 +77,8 @@ impl HttpRequest {
     }
 }
 
-/// Whether a list such as `text/html, text/plain;q=0.5, */*;q=0.1` names HTML, and plain text not before it.
+/// Whether an `Accept` list such as `text/html, text/plain;q=0.5, */*;q=0.1` ranks HTML at least as
+/// high as plain text.
 fn prefers_html(accepted: &[u8]) -> bool {
     let accepted = std::str::from_utf8(accepted).unwrap_or_default().to_ascii_lowercase();
     // Without a weight, a type has the greatest: 1. Weights have one digit before the point, so they compare as text.
@@ -90,7 +93,7 @@ fn prefers_html(accepted: &[u8]) -> bool {
     html.is_some_and(|html| weight("text/plain").is_none_or(|plain| html >= plain))
 }
 
-/// Whether a list such as `gzip;q=1.0, br` has gzip.
+/// Whether an `Accept-Encoding` list such as `gzip;q=1.0, br` allows gzip.
 fn takes_gzip(accepted: &[u8]) -> bool {
     let accepted = std::str::from_utf8(accepted).unwrap_or_default().to_ascii_lowercase();
     accepted.split(',').any(|one| {
@@ -103,7 +106,7 @@ fn takes_gzip(accepted: &[u8]) -> bool {
     })
 }
 
-/// `Basic` and `name:password` in Base64.
+/// Decodes a Basic `Authorization` header: `name:password` in Base64.
 fn credentials(header: &Header<'_>) -> Result<(Bytes, Bytes), HttpResponse> {
     let decode = || {
         let (scheme, encoded) = std::str::from_utf8(header.value).ok()?.split_once(' ')?;

@@ -1,4 +1,4 @@
-//! Responses, and which one a reply by RESP becomes.
+//! HTTP responses, and their conversion from RESP replies.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -13,7 +13,7 @@ use flate2::write::GzEncoder;
 
 use super::{Format, NodePage, page};
 
-/// Smaller bodies fit into one packet anyway.
+/// Minimum body size for compression. Smaller bodies fit into one packet anyway.
 const COMPRESSED_FROM: usize = 1_400;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,13 +87,14 @@ impl HttpResponse {
         Self::text(Status::TooLarge, "the head of the request is too large".to_owned())
     }
 
-    /// The response to a client that may only ask for the pages of [probes](NodePage::is_for_probes).
+    /// Returns the 403 response for a client that may request only the
+    /// [probes](NodePage::is_for_probes).
     pub fn only_probes(target: &str, reason: &str) -> Self {
         let text = format!("{reason}; only /live, /ready and /leader do without");
         Self::text(Status::Forbidden, text).to(target)
     }
 
-    /// The same error as the clients of this path expect it: JSON below `/v1`.
+    /// Converts an error to the format expected at `target`: JSON under `/v1`.
     #[must_use]
     pub(super) fn to(self, target: &str) -> Self {
         let is_for_programs = target
@@ -111,7 +112,7 @@ impl HttpResponse {
         Self::new(status, Format::Json, body.into())
     }
 
-    /// The response about the node itself.
+    /// Returns the response for a page that depends only on the node's status.
     pub fn of_node(page: NodePage, node: &NodeStatus) -> Self {
         let (is_so, yes, no) = match page {
             NodePage::Index => (true, NodePage::INDEX, ""),
@@ -129,7 +130,7 @@ impl HttpResponse {
         Self::text(status, text.to_owned())
     }
 
-    /// The response with the reply to a request.
+    /// Converts a RESP reply to an HTTP response.
     pub fn of_reply(reply: Reply, format: Format) -> Self {
         let (status, text) = match reply {
             Reply::Bulk(body) => return Self::new(Status::Ok, format, body),
@@ -142,7 +143,7 @@ impl HttpResponse {
         }
     }
 
-    /// The same to a client without a login, who perhaps has one: browsers ask for it.
+    /// Turns a 403 into a 401, so that a browser that sent no credentials prompts for them.
     #[must_use]
     pub fn asking_for_login(mut self) -> Self {
         if self.status == Status::Forbidden {
@@ -151,7 +152,7 @@ impl HttpResponse {
         self
     }
 
-    /// Compresses the body, if that is worth it.
+    /// Gzips the body if it is large enough to benefit.
     #[must_use]
     pub fn compressed(mut self) -> Self {
         if self.body.len() < COMPRESSED_FROM {
@@ -171,7 +172,7 @@ impl HttpResponse {
         Self::new(Status::Ok, format, body)
     }
 
-    /// The head, which has the length of the body.
+    /// Returns the status line and headers, including `Content-Length`.
     pub fn head(&self, keeps_open: bool) -> String {
         let content_type = match self.format {
             Format::Text => "text/plain; charset=utf-8",

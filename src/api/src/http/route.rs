@@ -1,4 +1,4 @@
-//! What a path stands for.
+//! Routes HTTP paths to commands, node pages and static files.
 
 use bytes::Bytes;
 use cfgserver_model::resp::Request;
@@ -6,52 +6,56 @@ use cfgserver_model::resp::Request;
 use super::HttpResponse;
 use crate::status::Whole;
 
+/// The content type of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Lines for people and probes.
+    /// Plain text, for people and probes.
     Text,
-    /// What Prometheus reads.
+    /// The Prometheus text format.
     Metrics,
     /// JSON, also for errors.
     Json,
-    /// The page for browsers.
+    /// HTML, for browsers.
     Html,
     Style,
     Script,
 }
 
-/// What needs no login: probes of Kubernetes and of load balancers have none.
+/// Pages that need no authentication, because Kubernetes and load balancer probes have no
+/// credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodePage {
     /// The list of paths.
     Index,
-    /// Whether the process works.
+    /// Liveness probe: the process is running.
     Live,
-    /// Whether the node answers lookups.
+    /// Readiness probe: the node answers lookups.
     Ready,
     Leader,
-    /// The page of the manual for whoever has an alert.
+    /// The troubleshooting page that alerts link to.
     Trouble,
 }
 
+/// The target of an HTTP path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Route {
     Node(NodePage),
-    /// The reply to a request of a client.
+    /// Dispatch this RESP command and return its reply.
     Ask(Request, Format),
-    /// The same, made whole.
+    /// Dispatch this RESP command, and complete its document with follow-up requests.
     AskAll(Request, Whole),
-    /// A file that the page for browsers loads.
+    /// A static file of the web UI.
     File(HttpResponse),
 }
 
 impl NodePage {
-    /// Whether a client that speaks no TLS, or has no certificate, may ask for this where others must.
+    /// Whether this page is served without TLS or a client certificate even where those are
+    /// otherwise required.
     pub fn is_for_probes(self) -> bool {
         matches!(self, Self::Live | Self::Ready | Self::Leader)
     }
 
-    /// The paths, for people.
+    /// The human-readable list of paths.
     pub(super) const INDEX: &'static str = "\
 /live                 200 while the process works
 /ready                200 while the node answers lookups
@@ -75,10 +79,10 @@ impl NodePage {
 }
 
 impl Route {
-    /// Finds out what a path with its query stands for.
+    /// Resolves a path and query to a route.
     ///
     /// # Errors
-    /// The response to a path that stands for nothing.
+    /// The response to an unknown path or an invalid query.
     pub fn of(target: &str) -> Result<Self, HttpResponse> {
         Self::find(target).map_err(|response| response.to(target))
     }
@@ -129,8 +133,8 @@ impl Route {
     }
 }
 
-/// The name in a query such as `group=NAME`, for the path of this kind. Browsers and proxies change paths in which a name has dots or
-/// a slash.
+/// Extracts the name for this kind of path from a query such as `group=NAME`. The query form exists
+/// because browsers and proxies rewrite paths whose names contain dots or a slash.
 fn name_in(query: &str, kind: &[u8]) -> Result<Option<Bytes>, HttpResponse> {
     let option = match kind {
         b"status" | b"changes" => "group",
@@ -188,7 +192,7 @@ fn request(words: &[&[u8]]) -> Request {
     Request(words.iter().map(|word| Bytes::copy_from_slice(word)).collect())
 }
 
-/// The options for `count=N`, `before=REVISION`, `after=REVISION` and `since=MS`.
+/// Converts `count=N`, `before=REVISION`, `after=REVISION` and `since=MS` to CFG HISTORY options.
 fn range(query: &str) -> Result<Vec<&[u8]>, HttpResponse> {
     let mut options: Vec<&[u8]> = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
@@ -206,7 +210,7 @@ fn range(query: &str) -> Result<Vec<&[u8]>, HttpResponse> {
     Ok(options)
 }
 
-/// One part of a path, with `%2F` and the like decoded.
+/// Percent-decodes one path segment.
 fn decoded(part: &str) -> Result<Bytes, HttpResponse> {
     let mut bytes = Vec::with_capacity(part.len());
     let mut rest = part.as_bytes();

@@ -4,12 +4,12 @@ use std::fmt::{Display, Write};
 
 use cfgserver_model::{Age, Histogram};
 
-/// How the values of a metric behave.
+/// The Prometheus metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// It only grows, and begins at zero with the node.
+    /// Only increases, starting from zero when the node starts.
     Counter,
-    /// It rises and falls.
+    /// Can increase and decrease.
     Gauge,
     /// Durations in seconds.
     Histogram,
@@ -18,7 +18,7 @@ pub(super) enum Kind {
 #[derive(Default)]
 pub(super) struct Exposition(String);
 
-/// One metric, whose values follow.
+/// Writer for the samples of one metric.
 pub(super) struct Metric<'a> {
     text: &'a mut String,
     name: &'static str,
@@ -28,7 +28,7 @@ pub(super) struct Metric<'a> {
 pub(super) type Labels<'a> = &'a [(&'static str, &'a str)];
 
 impl Exposition {
-    /// Begins a metric. Each may begin only once.
+    /// Writes a metric's HELP and TYPE lines. Call it only once per name.
     pub(super) fn metric(&mut self, name: &'static str, kind: Kind, help: &str) -> Metric<'_> {
         let kind = match kind {
             Kind::Counter => "counter",
@@ -43,7 +43,7 @@ impl Exposition {
         }
     }
 
-    /// A gauge with one label, and its value for each of these.
+    /// Writes a gauge with one label, and one sample per label value.
     pub(super) fn gauges<'v, V: Display>(
         &mut self,
         name: &'static str,
@@ -125,7 +125,7 @@ fn escape(text: &mut String, value: &str) {
     }
 }
 
-/// Milliseconds as seconds, without rounding.
+/// Formats milliseconds as seconds, without rounding.
 pub(super) fn seconds(ms: Age) -> impl Display {
     let (whole, rest) = (ms / 1_000, ms % 1_000);
     match rest {

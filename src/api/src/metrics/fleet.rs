@@ -1,4 +1,4 @@
-//! The fleet as a whole: groups, instances, hosts, proxies, and what needs attention.
+//! Fleet-wide metrics: groups, instances, hosts, proxies and problems.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use super::exposition::{Exposition, Kind};
 use crate::status::{FleetStatus, Health, InstanceCounts, RedisClusterRow, RegionRow, Sources, Survey, ZoneRow};
 use crate::view::{LeaderView, View};
 
-/// Zones that have series of their own.
+/// Maximum number of zones, and of regions, that get their own series.
 const ZONES_MAX: usize = 100;
-/// Pools of proxies that have series of their own.
+/// Maximum number of (proxy, pool) pairs that get their own series.
 const PROXY_POOLS_MAX: usize = 10_000;
 
 pub(super) fn write(text: &mut Exposition, view: &View<'_>, sources: &Sources<'_>, survey: &mut Survey<'_>) {

@@ -1,11 +1,11 @@
-//! A few series for each group.
+//! Per-group metrics: primary up, replica ready, and time of the last switch.
 
 use cfgserver_model::Group;
 
 use super::exposition::{Exposition, Kind, seconds};
 use crate::status::GroupHealth;
 
-/// Groups that have series of their own. With more groups, only those that are not ok have them.
+/// Maximum number of groups that get their own series. In a larger fleet, only unhealthy groups do.
 const GROUPS_MAX: usize = 10_000;
 
 pub(super) fn write(text: &mut Exposition, health: &[(&Group, GroupHealth)]) {

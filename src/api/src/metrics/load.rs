@@ -1,11 +1,11 @@
-//! Requests, clients and memory of the fleet, and of its pools, hosts and groups.
+//! Load metrics (requests, clients, memory) for the fleet and its pools, hosts and groups.
 
 use cfgserver_state::State;
 
 use super::exposition::{Exposition, Kind};
 use crate::status::{Load, Loads};
 
-/// With more groups than this, or more hosts, they have no series of their own.
+/// Per-group or per-host series are omitted if the fleet has more groups or hosts than this.
 const THINGS_MAX: usize = 2_000;
 
 pub(super) fn write(text: &mut Exposition, state: &State, loads: &Loads) {

@@ -1,4 +1,4 @@
-//! The node itself: its place in the cluster, its clients, its probes.
+//! Metrics of this node: its Raft status, clients and probes.
 
 use cfgserver_model::Timestamp;
 

@@ -1,4 +1,4 @@
-//! Changes of primaries, and how long their phases took.
+//! Metrics on primary switches and the duration of their phases.
 
 use cfgserver_state::SwitchKind;
 
@@ -15,7 +15,8 @@ const KINDS: [SwitchKind; 7] = [
     SwitchKind::Stray,
 ];
 
-/// Writes all series, also those of which nothing has happened: otherwise Prometheus would miss the first event.
+/// Writes all series, including those still at zero; otherwise Prometheus would miss the first
+/// event.
 pub(super) fn write(text: &mut Exposition, counts: &SwitchCounts) {
     let help = "Changes of primaries since the node was started, by reason and result. Every node counts all.";
     let mut metric = text.metric("cfgserver_failovers_total", Kind::Counter, help);

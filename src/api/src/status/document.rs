@@ -1,4 +1,4 @@
-//! What `CFG STATUS` replies, as JSON. Programs read the fields: they keep their names and meanings.
+//! The JSON schema of `CFG STATUS`. Field names and meanings are a stable interface.
 
 use std::collections::BTreeMap;
 
@@ -8,35 +8,36 @@ use serde::{Deserialize, Serialize};
 
 use super::{ProxyRow, RedisClusterRow};
 
-/// Which node a picture is from, and how old it is.
+/// Identifies the node that produced a status snapshot, and how fresh the snapshot is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Source {
     /// Id of the cluster; empty while the node belongs to none.
     pub cluster: String,
-    /// When the picture was made, by the clock of the node: milliseconds since 1970.
+    /// When the snapshot was taken, in Unix milliseconds by the node's clock.
     pub time_ms: Timestamp,
     /// Revision of the replicated state.
     pub revision: Revision,
-    /// The node that made the picture.
+    /// The node that took the snapshot.
     pub node: NodeId,
-    /// The leader, as long as the node hears it.
+    /// The leader, while the node is in contact with it.
     pub leader: Option<NodeId>,
-    /// Milliseconds since the node was last in contact with the leader, or as the leader with a majority; `None`: never.
+    /// Milliseconds since the node last had contact with the leader or, if it is the leader, with a
+    /// majority; `None` if never.
     pub contact_ms: Option<Age>,
 }
 
 impl Source {
-    /// Without contact for longer than this, the replicated state may be old.
+    /// After this long without contact, the replicated state may be stale.
     const CONTACT_MS_MAX: Age = 2_000;
 
-    /// Whether the node has the present state of the cluster.
+    /// Whether the node's state is up to date, judging by recent contact with a leader.
     pub fn is_current(&self) -> bool {
         self.leader.is_some() && self.contact_ms.is_some_and(|ms| ms <= Self::CONTACT_MS_MAX)
     }
 }
 
-/// Whether somebody has to act.
+/// Overall health: whether an operator needs to act.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
@@ -44,79 +45,79 @@ pub enum Health {
     Ok,
     /// There are problems.
     Degraded,
-    /// The node has no contact to a leader: what it shows may be old.
+    /// The node has no contact with a leader, so its data may be stale.
     #[default]
     Unknown,
 }
 
-/// The picture of the whole fleet. Lists begin with the worst.
+/// A status snapshot of the whole fleet. Lists are sorted worst first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct FleetStatus {
-    /// Which node it is from, and how old it is.
+    /// Origin and freshness of the snapshot.
     #[serde(flatten)]
     pub source: Source,
-    /// Whether somebody has to act.
+    /// Whether an operator needs to act.
     pub health: Health,
-    /// Whether planned work goes on.
+    /// Whether planned work is enabled or paused.
     #[serde(skip_serializing_if = "is_default")]
     pub planned_work: PlannedWork,
-    /// What needs attention.
+    /// Findings that need attention.
     pub problems: Vec<Finding>,
-    /// What should be known: somebody wanted it so, or it does no harm now.
+    /// Informational findings: intentional or currently harmless conditions.
     pub notes: Vec<Finding>,
     pub nodes: Vec<NodeRow>,
     pub groups: GroupCounts,
-    /// Groups that no pool uses, counted.
+    /// Counts of the groups that no pool uses.
     pub without_pool: GroupCounts,
     pub pools: Vec<PoolRow>,
-    /// Joined pools. How their relays are is added with the proxies.
+    /// Joined pools. The status of their relays is added later, along with the proxies.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub joined: Vec<JoinedRow>,
     /// The Redis Clusters, those with problems first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub redis_clusters: Vec<RedisClusterRow>,
-    /// The zones. Hosts that are in none have a row without a name.
+    /// The zones. Hosts without a zone share an unnamed row.
     pub zones: Vec<ZoneRow>,
     /// The regions; none if the fleet file has none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<RegionRow>,
     pub hosts: Vec<HostRow>,
-    /// The proxies, once they are added; `None` while the leader does not reply.
+    /// The proxies; `None` until the leader's reply has been added.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxies: Option<Vec<ProxyRow>>,
-    /// The groups that are not ok.
+    /// The unhealthy groups.
     pub attention: Vec<GroupRow>,
-    /// Groups whose instances all stand on one host, or in one zone.
+    /// Groups whose instances all run on one host or in one zone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub one_place: Vec<PlaceRow>,
-    /// How many rows the lists lack, because they have a limit.
+    /// Number of rows truncated from each list.
     pub left_out: LeftOut,
-    /// Instances that were added to groups and have no copy of the data yet.
+    /// Number of instances that were added to groups and have not finished their initial sync.
     pub joining: u64,
-    /// Groups whose instances change, that part, or whose primary is to move by plan.
+    /// Number of groups with a membership change, a split or a planned primary move in progress.
     #[serde(skip_serializing_if = "is_default")]
     pub changing: u64,
-    /// What was changed since the last `cfgserver apply`; `None` if there was none.
+    /// Drift since the last `cfgserver apply`; `None` if none has run.
     pub since_apply: Option<SinceApply>,
 }
 
-/// Something about one thing, or about several of which the same can be said.
+/// A problem or note about one object, or about several in the same condition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Finding {
-    /// One word for it, for programs, such as `host-down`.
+    /// Machine-readable identifier, such as `host-down`.
     pub kind: String,
-    /// What it is about: `host 10.1.0.7`, `20 groups`.
+    /// The subject, such as `host 10.1.0.7` or `20 groups`.
     pub what: String,
-    /// What is to be said about that.
+    /// Description of the subject's condition.
     pub text: String,
-    /// Both in a few words, for a headline; empty in a note.
+    /// Subject and condition in a few words, for a headline; empty in a note.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub brief: String,
-    /// How many things it is about.
+    /// Number of affected objects.
     pub count: u64,
-    /// Which, as far as there is room. Empty where `attention` has them.
+    /// Names of the affected objects, possibly truncated. Empty if `attention` lists them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
 }
@@ -129,31 +130,33 @@ pub struct NodeRow {
     pub address: String,
     /// Its zone; empty for none.
     pub zone: String,
-    /// It has been silent for too long.
+    /// The node is unreachable.
     pub down: bool,
-    /// Its host is drained, and expected to be away.
+    /// The node's host is drained, so downtime is expected.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drained: bool,
-    /// Milliseconds since its last message; `None`: never, or it is the node that made the picture.
+    /// Milliseconds since the node's last message; `None` if there was none, or if this node took
+    /// the snapshot.
     pub contact_ms: Option<Age>,
-    /// The version of its program; empty while it has not reported one.
+    /// The node's cfgserver version; empty until it reports one.
     pub version: String,
 }
 
-/// How a group is. The worst is the smallest.
+/// The health of a group, ordered worst first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum GroupHealth {
     NoPrimary,
     /// No replica could take over.
     OneCopy,
-    /// The node cannot tell.
+    /// The node cannot determine the health.
     #[default]
     Unknown,
-    /// It has a primary, and a replica that could take over.
+    /// The group has a primary, and a replica that could take over.
     Ok,
 }
 
+/// Number of groups in each health state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct GroupCounts {
@@ -162,12 +165,12 @@ pub struct GroupCounts {
     /// No replica could take over.
     pub one_copy: u64,
     pub no_primary: u64,
-    /// The node cannot tell.
+    /// The node cannot determine the health.
     pub unknown: u64,
 }
 
 impl GroupCounts {
-    /// Counts one more.
+    /// Counts one group with the given health.
     pub(super) fn add(&mut self, health: GroupHealth) {
         *match health {
             GroupHealth::NoPrimary => &mut self.no_primary,
@@ -182,7 +185,7 @@ impl GroupCounts {
     }
 }
 
-/// A group that is not ok.
+/// A group with its condition and pools, as listed for unhealthy groups and in search results.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct GroupRow {
@@ -193,30 +196,29 @@ pub struct GroupRow {
     pub pools: Vec<String>,
 }
 
-/// A group whose instances all stand in one place.
+/// A group whose instances all run on one host or in one zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct PlaceRow {
     pub group: String,
-    /// The host; empty if they stand on several hosts of a zone.
+    /// The host; empty if the instances run on several hosts of one zone.
     pub host: String,
     /// The zone; empty for none.
     pub zone: String,
     pub instances: u64,
 }
 
-/// How a group is, and why.
+/// A group's health and the reason for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Condition {
-    /// In one word.
     pub health: GroupHealth,
     pub primary: String,
-    /// Milliseconds since the primary is down; `None` if it is not.
+    /// How long the primary has been down, in milliseconds; `None` if it is not down.
     pub down_ms: Option<Age>,
-    /// How many instances have its data, as far as the node sees.
+    /// Number of instances that hold the group's data, as observed by the node.
     pub copies: u64,
-    /// Why it is not ok; empty if it is.
+    /// Why the group is unhealthy; empty if it is healthy.
     pub reason: String,
 }
 
@@ -228,31 +230,32 @@ pub struct PoolRow {
     /// The servers by the health of their groups.
     #[serde(flatten)]
     pub groups: GroupCounts,
-    /// How many proxies it has, once they are added.
+    /// Number of the pool's proxies, once proxy data has been added.
     #[serde(skip_serializing_if = "is_default")]
     pub proxies: u64,
-    /// How many of them run its present version.
+    /// Number of proxies that run the pool's current version.
     #[serde(skip_serializing_if = "is_default")]
     pub proxies_following: u64,
-    /// What they send to its servers together; `None` if no agent of a proxy knows that.
+    /// Total request rate from the proxies to the pool's servers; `None` if no agent reports it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requests_per_second: Option<u64>,
-    /// With more than that, the pool needs attention; 0: never.
+    /// Request rate above which the pool is reported as a problem; 0 for no limit.
     #[serde(skip_serializing_if = "is_default")]
     pub requests_limit: u64,
 }
 
+/// Memory usage and limit of one or more instances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct MemoryUse {
-    /// Bytes that they use.
+    /// Bytes in use.
     pub memory_used: u64,
-    /// Bytes that they may use: `maxmemory`, and not more than the host has; 0 if that is not known.
+    /// Bytes available: `maxmemory`, capped at the host's memory; 0 if unknown.
     pub memory_limit: u64,
 }
 
 impl MemoryUse {
-    /// The used part in percent; 0 if no limit is known.
+    /// Returns usage as a percentage of the limit; 0 if the limit is unknown.
     pub fn percent(&self) -> u64 {
         self.memory_used
             .saturating_mul(100)
@@ -267,9 +270,9 @@ pub struct ZoneRow {
     /// Its name; empty for the hosts that are in no zone.
     pub name: String,
     pub hosts: u64,
-    /// How many of them are down.
+    /// Number of hosts that are down.
     pub down: u64,
-    /// How many of them are drained.
+    /// Number of drained hosts.
     pub drained: u64,
     /// Primaries that are up.
     pub primaries: u64,
@@ -280,15 +283,15 @@ pub struct ZoneRow {
     pub memory: MemoryUse,
     /// The host with the least memory left; empty if that is not known.
     pub fullest: String,
-    /// How full that is, in percent.
+    /// Memory usage of the `fullest` host, in percent.
     pub fullest_percent: u64,
 }
 
-/// A region, by what its copies have.
+/// Replication status of one region.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct RegionRow {
-    /// Its name; empty for the hosts that are in none.
+    /// The region's name; empty for the hosts that are in no region.
     pub name: String,
     pub primaries: u64,
     pub replicas: u64,
@@ -296,24 +299,24 @@ pub struct RegionRow {
     pub in_sync: u64,
     /// Groups that have their primary elsewhere, and a replica here.
     pub elsewhere: u64,
-    /// How many of them have a good copy here.
+    /// Number of `elsewhere` groups with a healthy replica here.
     pub ready: u64,
-    /// Groups that are at home here, and have their primary elsewhere.
+    /// Groups whose home is this region but whose primary is elsewhere.
     #[serde(skip_serializing_if = "is_default")]
     pub away: u64,
-    /// What the replica lacks that is furthest behind, in bytes.
+    /// Replication lag of the most lagging replica, in bytes.
     pub behind_bytes: u64,
-    /// The group of that replica; empty if none lacks anything.
+    /// The group of the most lagging replica; empty if none lags.
     pub furthest: String,
-    /// The age of its data, in milliseconds.
+    /// Replication lag of the most lagging replica, in milliseconds.
     pub behind_ms: Age,
     pub nodes: u64,
-    /// How many of them answer.
+    /// Number of reachable nodes.
     pub nodes_up: u64,
-    /// The keepers there, and for how many groups each passes on what their primaries write.
+    /// The region's keepers, each with the number of groups whose replication stream it forwards.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub keepers: BTreeMap<String, u64>,
-    /// Operators have given the region up, and this one replaces it; empty if not.
+    /// The region that took over after operators declared this one lost; empty otherwise.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub taken_over_by: String,
 }
@@ -327,12 +330,12 @@ pub struct HostRow {
     pub zone: String,
     pub instances: u64,
     pub drained: bool,
-    /// How many of them are down.
+    /// Number of instances that are down.
     pub down: u64,
-    /// How many of them the node has not seen yet.
+    /// Number of instances that the node has not observed yet.
     #[serde(skip_serializing_if = "is_default")]
     pub unknown: u64,
-    /// Milliseconds since all of them are down; `None` while one answers.
+    /// How long all instances have been down, in milliseconds; `None` while any responds.
     pub down_ms: Option<Age>,
     /// Primaries that are up.
     pub primaries: u64,
@@ -343,7 +346,7 @@ pub struct HostRow {
     pub memory: MemoryUse,
 }
 
-/// How many rows the lists lack.
+/// Number of rows truncated from each list of a fleet status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct LeftOut {
@@ -358,15 +361,15 @@ pub struct LeftOut {
     pub one_place: u64,
 }
 
-/// Changes that were made since the last `cfgserver apply`, and not by it.
+/// Drift: changes made outside `cfgserver apply` since its last run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct SinceApply {
     /// The names of the files that were applied.
     pub files: Vec<String>,
     pub at_ms: Option<Timestamp>,
-    /// By whom; empty if that is unknown.
+    /// Who ran the last apply; empty if unknown.
     pub by: String,
-    /// Groups that are not as it left them.
+    /// Number of groups that differ from the applied state.
     pub groups: u64,
 }

@@ -1,4 +1,5 @@
-//! Hosts that are drained: until the announced time their absence is expected, and after it somebody has to look.
+//! Findings about drained hosts. Downtime is expected until the announced end of the drain, and is
+//! a problem after it.
 
 use std::net::IpAddr;
 
@@ -9,10 +10,10 @@ use cfgserver_model::text::{are, count, have, span, until};
 use super::findings::{finding, note};
 use super::{Finding, GroupHealth, GroupRow, Sources};
 
-/// The kind of the notes that name hosts which are expected to be away.
+/// Kind of the notes that name drained hosts.
 pub(super) const DRAINED: &str = "drained";
 
-/// Whether a host is expected to be away.
+/// Whether a host is drained and the drain is not overdue.
 pub(super) fn is_announced(sources: &Sources<'_>, host: IpAddr) -> bool {
     let drain = sources.state.drain(host);
     drain.is_some_and(|drain| drain.is_in_force() && !is_overdue(sources, drain))
@@ -22,14 +23,14 @@ fn is_overdue(sources: &Sources<'_>, drain: &Drain) -> bool {
     drain.is_in_force() && drain.until <= sources.times.wall
 }
 
-/// Whether a group has a single copy because a host is drained.
+/// Whether a group has no eligible replica because a host is drained.
 pub(super) fn lacks_drained(sources: &Sources<'_>, row: &GroupRow) -> bool {
     let group = sources.state.group_named(&row.name);
     let mut members = group.into_iter().flat_map(|group| group.members.keys());
     row.condition.health == GroupHealth::OneCopy && members.any(|address| is_announced(sources, address.ip))
 }
 
-/// Hosts that are not back at the announced time.
+/// Reports the hosts that are still drained after the announced time.
 pub(super) fn overdue(sources: &Sources<'_>) -> Option<Finding> {
     let drains = sources.state.drains().filter(|(_, drain)| is_overdue(sources, drain));
     let drains: Vec<_> = drains.collect();
@@ -50,7 +51,8 @@ pub(super) fn overdue(sources: &Sources<'_>) -> Option<Finding> {
     )
 }
 
-/// Hosts that are drained, and groups that lack a copy for that. `groups` are those that are not ok.
+/// Returns notes on drained hosts, and on groups left without an eligible replica by them. `groups`
+/// are the unhealthy groups.
 pub(super) fn notes(sources: &Sources<'_>, groups: &[GroupRow]) -> Vec<Finding> {
     let drains = sources.state.drains().filter(|(_, drain)| !is_overdue(sources, drain));
     let mut notes: Vec<Finding> = drains

@@ -1,4 +1,4 @@
-//! What needs attention, and what should be known: one line for equal things, the worst first.
+//! Builds the problems and notes of a fleet status: one finding per condition, worst first.
 
 use std::collections::BTreeMap;
 
@@ -13,45 +13,47 @@ use super::hosts::{Host, Hosts};
 use super::write_refusals::{by_code, refusing, write_refusals};
 use super::{Finding, GroupHealth, GroupRow, NodeRow, Sources, down_since, nodes, standing};
 
-/// How many names a finding has.
+/// Maximum number of names in a finding.
 const NAMES_MAX: usize = 1_000;
-/// Groups whose authors are compared: each one is looked for in the history.
+/// Maximum number of groups whose authors are compared, since each needs a history search.
 const AUTHORS_COMPARED: usize = 20;
-/// The leader asks primaries about every second.
+/// Minimum time without a reply before a primary gets a note. The leader probes primaries about
+/// once a second.
 const SILENT_MS_MIN: Age = 3_000;
 const SEE_PROMOTED: &str = "see 'A second primary' in docs/regions.md";
 const SEE_GROUPS: &str = "cfgserver status one-copy";
 
-/// What was found in the groups, besides their health.
+/// Issues collected from the groups, other than their health.
 #[derive(Default)]
 pub(super) struct Found<'a> {
-    /// Instances that are down, with their groups and since when.
+    /// Instances that are down, with their group and downtime.
     down: Vec<(Address, &'a Group, Age)>,
     /// Groups whose primaries refuse writes, and why.
     refusing: Vec<(&'a GroupName, Vec<String>)>,
-    /// Members that get no orders, and why.
+    /// Quarantined members, which get no commands, with the reason.
     quarantined: Vec<(Address, &'a str)>,
-    /// Instances that were promoted in another region than that of the primary, and by whom is not known.
+    /// Instances that an unknown party promoted in a region other than the primary's.
     promoted: Vec<(Address, &'a GroupName)>,
-    /// Instances with keys beside a primary without any, and how many they have.
+    /// Instances that have keys while their primary is empty, with the key count.
     only_keys: Vec<(Address, &'a GroupName, u64)>,
     /// Replicas that have dropped keys, and how many.
     missing_keys: Vec<(Address, &'a GroupName, MissingKeys)>,
-    /// Groups that ask for more votes than there are.
+    /// Groups whose quorum exceeds the size of the electorate.
     outvoted: Vec<&'a Group>,
-    /// Groups with instances that refuse to change their role.
+    /// Groups with instances that reject SLAVEOF from the nodes.
     refusing_orders: Vec<&'a GroupName>,
     /// Groups with other warnings.
     warned: Vec<&'a GroupName>,
-    /// Groups whose automatic failover is off, by the end of that.
+    /// Groups with automatic failover disabled, keyed by when that ends.
     off: BTreeMap<Option<Timestamp>, Vec<&'a GroupName>>,
     /// Groups in mode `observe`.
     observed: Vec<&'a GroupName>,
-    /// Groups that Sentinels of others watch, and where one of these is.
+    /// Groups that external Sentinels monitor, with the address of one of them.
     foreign: Vec<(&'a GroupName, Address)>,
-    /// Groups whose primaries do not reply, and do not count as down yet, with the time since the last reply.
+    /// Groups whose primary is unresponsive but not yet considered down, with the time since its
+    /// last reply.
     silent: Vec<(&'a Group, Age)>,
-    /// Instances without a copy of the data yet.
+    /// Number of instances that have not finished their initial sync.
     pub(super) joining: u64,
 }
 
@@ -112,7 +114,7 @@ impl<'a> Found<'a> {
             .extend(foreign.first().map(|address| (&group.name, *address)));
     }
 
-    /// Adds what was found in the groups that follow.
+    /// Merges in the issues of the next batch of groups.
     pub(super) fn append(&mut self, next: Self) {
         let Self {
             down,
@@ -148,13 +150,14 @@ impl<'a> Found<'a> {
         self.joining += joining;
     }
 
-    /// How many groups refuse writes for each reason.
+    /// Returns the number of groups that reject writes, by reason.
     pub(super) fn write_refusals(&self) -> BTreeMap<String, u64> {
         let counts = by_code(&self.refusing).into_iter();
         counts.map(|(code, number)| (code.to_owned(), number)).collect()
     }
 
-    /// What needs attention. `groups` are those that are not ok; `others` is what was found elsewhere.
+    /// Returns the findings that need attention. `groups` are the unhealthy groups; `others` are
+    /// findings from other checks.
     pub(super) fn problems(
         &self,
         sources: &Sources<'_>,
@@ -191,7 +194,7 @@ impl<'a> Found<'a> {
         all.chain(nodes::complaints(sources)).collect()
     }
 
-    /// Instances that are down on hosts that are not.
+    /// Reports instances that are down while their host is neither down nor drained.
     fn instances_down(&self, sources: &Sources<'_>, hosts: &Hosts) -> Option<Finding> {
         let on_other_host =
             |(address, ..): &&(Address, &Group, Age)| !hosts.get(&address.ip).is_some_and(Host::is_down);
@@ -279,7 +282,7 @@ impl<'a> Found<'a> {
         finding("refuses-orders", "group", self.refusing_orders.iter(), text, brief)
     }
 
-    /// What should be known.
+    /// Returns the informational findings.
     pub(super) fn notes(&self, sources: &Sources<'_>, groups: &[GroupRow], nodes: &[NodeRow]) -> Vec<Finding> {
         let mut notes = drains::notes(sources, groups);
         if let Some((group, ms)) = self.silent.iter().max_by_key(|(_, ms)| *ms) {
@@ -335,15 +338,16 @@ impl<'a> Found<'a> {
     }
 }
 
-/// How long a primary that does not count as down yet has not replied, if that is long. Other nodes than the leader may ask it once
-/// a minute.
+/// Returns how long a primary has been unresponsive without being considered down, if that is
+/// notable. Only on the leader, because other nodes may probe it just once a minute.
 fn silent_ms(sources: &Sources<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<Age> {
     let primary = seen.get(&group.primary).filter(|_| sources.node.leads())?;
     let ms = sources.now.since(primary.ok_reply_at);
     (primary.verdict == Verdict::Up && ms >= SILENT_MS_MIN).then_some(ms)
 }
 
-/// `, admin1, "INC-4711"`: by whom an option got its value, if that was one operator for one reason.
+/// Formats who set an option, such as `, admin1, "INC-4711"`, if operator and reason are the same
+/// for all the groups.
 fn decided(sources: &Sources<'_>, names: &[&GroupName], option: &str) -> String {
     if !sources.names_users {
         return String::new();
@@ -363,7 +367,7 @@ fn decided(sources: &Sources<'_>, names: &[&GroupName], option: &str) -> String 
     }
 }
 
-/// `orders-17`, or `12 groups`.
+/// Formats groups as `orders-17` or `12 groups`.
 pub(super) fn subject(names: &[&GroupName]) -> String {
     match names {
         [name] => name.to_string(),
@@ -382,7 +386,7 @@ pub(super) fn note(kind: &str, what: &str, text: String, names: &[&GroupName]) -
     }
 }
 
-/// One line for all things of a kind; `None` if there are none.
+/// Builds one finding for all `things`; `None` if there are none.
 pub(super) fn finding<T: ToString>(
     kind: &str,
     noun: &str,
@@ -407,7 +411,7 @@ pub(super) fn finding<T: ToString>(
     })
 }
 
-/// One line for groups that `attention` has.
+/// Builds one finding without names, for groups that `attention` already lists.
 fn of_groups(kind: &str, groups: &[&GroupRow], text: String, brief: impl Fn(u64) -> String) -> Option<Finding> {
     let finding = finding(kind, "group", groups.iter().map(|row| &row.name), text, brief)?;
     Some(Finding {
@@ -475,7 +479,7 @@ fn hosts_down(sources: &Sources<'_>, hosts: &Hosts) -> Option<Finding> {
     finding("host-down", "host", down.iter().map(|(ip, _)| ip), text, brief)
 }
 
-/// What became of the primaries of hosts that are down.
+/// Describes whether the primaries of down hosts were replaced.
 fn fate(host: &Host, its: &str) -> String {
     let within = span(host.replaced_ms);
     match (host.replaced, host.lost) {

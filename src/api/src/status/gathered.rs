@@ -1,4 +1,5 @@
-//! What is gathered from every group of a fleet. With thousands of groups this takes long, so several threads share them.
+//! Collects status data in one pass over all groups. The pass is slow with thousands of groups, so
+//! it is split across threads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +14,12 @@ use super::places::Places;
 use super::regions::RegionParts;
 use super::{GroupHealth, GroupRow, PART_GROUPS, Sources};
 
-/// What is gathered from some groups.
+/// Status data collected from a batch of groups, or from all of them once merged.
 #[derive(Default)]
 pub(super) struct Gathered<'a> {
     /// The health of each group, in the order of their names.
     pub(super) health: Vec<(&'a Group, GroupHealth)>,
-    /// The groups that are not ok.
+    /// The unhealthy groups.
     pub(super) attention: Vec<GroupRow>,
     pub(super) instances: InstanceCounts,
     pub(super) hosts: HostParts,
@@ -27,16 +28,16 @@ pub(super) struct Gathered<'a> {
     pub(super) regions: RegionParts<'a>,
 }
 
-/// Instances by what the node sees.
+/// Number of instances in each state, as observed by this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InstanceCounts {
-    /// They answer.
+    /// Instances that respond.
     pub up: u64,
-    /// They do not.
+    /// Instances that are down.
     pub down: u64,
-    /// The node cannot tell.
+    /// Instances without a verdict.
     pub unknown: u64,
-    /// Replicas that copy all data of their primary.
+    /// Replicas in a full resync.
     pub syncing: u64,
     pub down_primaries: u64,
 }
@@ -88,7 +89,7 @@ impl<'a> Gathered<'a> {
         self.attention.extend(row);
     }
 
-    /// Adds what was gathered from the groups that follow.
+    /// Merges in the data of the next batch of groups.
     fn append(&mut self, next: Self) {
         let Self {
             health,

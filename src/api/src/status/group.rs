@@ -1,4 +1,4 @@
-//! All about one group.
+//! Detailed status of one group.
 
 use std::collections::BTreeMap;
 
@@ -12,32 +12,33 @@ use super::judge::judge;
 use super::write_refusals::write_refusals;
 use super::{Condition, MemoryUse, Source, Sources, down_since};
 
-/// A group with its instances, for programs: fields keep their names and meanings.
+/// The status of a group and its instances. Field names and meanings are a stable JSON interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct GroupStatus {
-    /// Which node it is from, and how old it is.
+    /// Origin and freshness of the snapshot.
     #[serde(flatten)]
     pub source: Source,
     pub name: String,
     #[serde(flatten)]
     pub condition: Condition,
-    /// What holds an automatic failover back; empty for nothing.
+    /// The blocker of an automatic failover; empty if none.
     pub held_back: String,
     /// Why the primary refuses writes, though it is up.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub refuses_writes: Vec<String>,
-    /// What an operator should correct.
+    /// Issues that an operator should correct.
     pub warnings: Vec<String>,
-    /// The servers of pools that have their keys here.
+    /// The pool servers that this group backs.
     pub servers: Vec<ServerRow>,
     /// Its instances, the primary first.
     pub instances: Vec<InstanceRow>,
-    /// What the primary does when it is cut off.
+    /// How the primary behaves in a network partition.
     pub isolated_primary: IsolatedPrimary,
-    /// Silence after which the primary counts as down, in milliseconds.
+    /// Time without a reply after which the primary counts as down, in milliseconds.
     pub down_after_ms: Age,
-    /// Why it is not failed over, or how far its failover is, once that is added.
+    /// Output of CFG EXPLAIN, once added: why the group is not being failed over, or the failover's
+    /// progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub explained: Option<Vec<String>>,
 }
@@ -59,18 +60,18 @@ pub struct InstanceRow {
     pub host_name: String,
     /// Its zone; empty for none.
     pub zone: String,
-    /// It is the primary of the group, whatever it says itself.
+    /// The instance is the group's committed primary, whatever role it reports.
     pub is_primary: bool,
-    /// The other replicas of its region copy it.
+    /// The other replicas of its region replicate from this instance.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_bridge: bool,
-    /// Whether it answers.
+    /// Whether the instance responds.
     pub state: InstanceState,
-    /// Milliseconds since it is down; `None` if it is not.
+    /// How long the instance has been down, in milliseconds; `None` if it is not down.
     pub down_ms: Option<Age>,
-    /// Bytes of the primary's stream that a replica does not have yet; `None` where that is not known.
+    /// Replication lag of a replica, in bytes; `None` if unknown.
     pub behind_bytes: Option<u64>,
-    /// The connection of a replica to its primary works.
+    /// The instance is a replica with a working replication link.
     pub follows: bool,
     /// Number of keys.
     pub keys: Option<u64>,
@@ -78,42 +79,42 @@ pub struct InstanceRow {
     pub memory: MemoryUse,
     /// Version of Redis, such as `7.0.15`, or `Valkey 9.0.1`; empty when unknown.
     pub version: String,
-    /// Why it could not take over; empty if it could, and for the primary.
+    /// Why the instance is ineligible for promotion; empty if it is eligible or the primary.
     pub unfit: String,
     /// Its last error; empty for none.
     pub last_error: String,
 }
 
-/// Whether an instance answers.
+/// Reachability of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum InstanceState {
-    /// It answers.
+    /// The instance responds.
     Up,
-    /// It has been silent for too long.
+    /// The instance has been unresponsive for too long.
     Down,
-    /// It refuses the login of the node, or has too many clients.
+    /// The instance rejects the node's credentials or has too many clients.
     Refuses,
-    /// Not judged yet.
+    /// No verdict yet.
     #[default]
     Unknown,
 }
 
-/// What a primary does that clients still reach, but neither its replicas nor the nodes.
+/// How a primary behaves when clients can reach it but its replicas and the nodes cannot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum IsolatedPrimary {
-    /// It goes on taking writes, which are lost: `min-replicas-to-write` is not set.
+    /// The primary keeps accepting writes, which are lost: `min-replicas-to-write` is not set.
     TakesWrites,
-    /// It soon refuses writes: `min-replicas-to-write` is set.
+    /// The primary soon rejects writes: `min-replicas-to-write` is set.
     RefusesWrites,
-    /// There is no INFO of it.
+    /// No INFO from the primary is available.
     #[default]
     Unknown,
 }
 
 impl GroupStatus {
-    /// A group as one node sees it.
+    /// Builds a group's status from one node's observations.
     pub fn new(sources: &Sources<'_>, group: &Group) -> Self {
         let state = sources.state;
         let seen = sources.seen(group);
@@ -156,7 +157,7 @@ impl GroupStatus {
     }
 }
 
-/// The instances of a group that are asked for, the primary first.
+/// Returns rows for the group's instances that match `is_wanted`, primary first.
 pub(super) fn instance_rows(
     sources: &Sources<'_>,
     group: &Group,
@@ -233,7 +234,8 @@ fn state(sighting: &Sighting) -> InstanceState {
     }
 }
 
-/// Redis reports the number of good replicas only while it asks for some.
+/// Infers partition behavior from INFO: Redis reports `min_slaves_good_slaves` only while it
+/// requires good replicas.
 fn isolated(primary: Option<&Sighting>) -> IsolatedPrimary {
     let Some(info) = primary.and_then(|sighting| sighting.info.as_deref()) else {
         return IsolatedPrimary::Unknown;

@@ -1,4 +1,4 @@
-//! Groups that have something in common: a part of their names, a host, or a pool.
+//! Lists of groups filtered by name, host, pool or state.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,23 +12,24 @@ use super::group::instance_rows;
 use super::judge::judge;
 use super::{GroupHealth, GroupRow, InstanceRow, Load, Loads, Source, Sources};
 
-/// How many groups a list has.
+/// Maximum number of groups in a list.
 const ROWS_MAX: usize = 2_000;
-/// How many of them if their names are searched: nobody reads more, and further letters leave fewer.
+/// Maximum number of groups in a text search. More are not useful, and a longer search text narrows
+/// the result.
 const FOUND_MAX: usize = 200;
 
-/// What the groups of a list have in common.
+/// Selects the groups of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupFilter {
-    /// A part of the name, or of the address or host name of an instance, in small letters.
+    /// A lower-case substring of the group's name, or of an instance's address or host name.
     Text(String),
-    /// An instance on one of these hosts.
+    /// Groups with an instance on one of these hosts.
     Hosts(BTreeSet<IpAddr>),
     Pool(PoolName),
     Only(Only),
 }
 
-/// Groups that somebody looks for by how they are.
+/// Selects groups by state, as in `CFG STATUS ONLY`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Only {
     Health(GroupHealth),
@@ -47,20 +48,21 @@ impl Only {
     }
 }
 
-/// Groups that have something in common, for programs: fields keep their names and meanings. The worst come first.
+/// The groups that match a filter, worst first. Field names and meanings are a stable JSON
+/// interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct GroupList {
-    /// Which node it is from, and how old it is.
+    /// Origin and freshness of the snapshot.
     #[serde(flatten)]
     pub source: Source,
     pub groups: Vec<ListedGroup>,
-    /// How many more there are.
+    /// Number of matching groups truncated from the list.
     pub left_out: u64,
     /// The load of the pool, once it is measured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<Load>,
-    /// The server of the pool that is much fuller than the others, in words.
+    /// Describes the pool server that uses much more memory than the others, if any.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub uneven: String,
 }
@@ -70,19 +72,19 @@ pub struct GroupList {
 pub struct ListedGroup {
     #[serde(flatten)]
     pub row: GroupRow,
-    /// The names that it has as a server of the pool.
+    /// The group's server names in the selected pool.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<String>,
-    /// Its instances on the host.
+    /// The group's instances on the selected hosts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub instances: Vec<InstanceRow>,
-    /// The load of its primary, in the list of a pool.
+    /// The load of the group's primary; only when listing a pool.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<Load>,
 }
 
 impl GroupList {
-    /// The groups as one node sees them. It takes long with thousands of them.
+    /// Lists the matching groups from one node's observations. Slow with thousands of groups.
     pub fn new(sources: &Sources<'_>, shared: &GroupFilter) -> Self {
         let groups = sources.state.groups_by_name();
         let mut rows: Vec<ListedGroup> = groups.filter_map(|group| listed(sources, group, shared)).collect();

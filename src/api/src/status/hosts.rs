@@ -1,5 +1,5 @@
-//! The hosts of a fleet: which instances run there, how full their memory is, and what became of the primaries of a host that
-//! went down.
+//! Per-host aggregates: instance counts, memory usage, and whether the primaries of a failed host
+//! were replaced.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,7 +22,7 @@ impl Hosts {
     }
 }
 
-/// What single instances add to their hosts.
+/// Per-instance contributions to host totals, not yet merged.
 #[derive(Debug, Default)]
 pub(super) struct HostParts(Vec<(IpAddr, Host)>);
 
@@ -78,7 +78,7 @@ impl HostParts {
         self.0.extend(next.0);
     }
 
-    /// Puts the parts of each host together.
+    /// Merges the contributions into one entry per host.
     pub(super) fn join(self) -> Hosts {
         let mut parts = self.0;
         parts.sort_by_key(|(ip, _)| *ip);
@@ -98,9 +98,9 @@ pub(super) struct Host {
     pub(super) instances: u64,
     /// Instances that are down.
     pub(super) down: u64,
-    /// Instances of which this node does not know yet whether they are up.
+    /// Instances for which this node has no verdict yet.
     pub(super) unknown: u64,
-    /// When the last of them went down.
+    /// When the most recent instance went down.
     pub(super) down_since: Instant,
     /// Primaries that are up.
     pub(super) primaries: u64,
@@ -108,7 +108,7 @@ pub(super) struct Host {
     pub(super) replicas: u64,
     /// Primaries that went down here, and that a replica elsewhere has replaced.
     pub(super) replaced: u64,
-    /// How long the slowest of them took, from its last sign of life on.
+    /// Duration of the slowest replacement, measured from the old primary's last reply.
     pub(super) replaced_ms: Age,
     /// Primaries that are down and have not been replaced.
     pub(super) lost: u64,
@@ -119,12 +119,12 @@ pub(super) struct Host {
 }
 
 impl Host {
-    /// Whether none of its instances answers.
+    /// Whether all of the host's instances are down.
     pub(super) fn is_silent(&self) -> bool {
         self.down == self.instances && self.instances > 0
     }
 
-    /// Whether the host itself seems to be the cause. One instance alone says nothing about its host.
+    /// Whether the host itself appears to be down. A single failed instance is no evidence of that.
     pub(super) fn is_down(&self) -> bool {
         self.is_silent() && self.instances > 1
     }
@@ -145,7 +145,7 @@ impl Host {
         }
     }
 
-    /// Adds another part of the host, or another host.
+    /// Adds another instance's or host's totals.
     pub(super) fn join(&mut self, other: &Self) {
         self.instances += other.instances;
         self.down += other.down;
@@ -162,14 +162,14 @@ impl Host {
         self.installed = self.installed.max(other.installed);
     }
 
-    /// The memory of an instance that is up.
+    /// Returns the contribution of a running instance with this memory usage.
     pub(super) fn running(memory: MemorySizes) -> Self {
         let mut part = Self::default();
         part.add_running(false, Some(memory));
         part
     }
 
-    /// The part of one instance.
+    /// Returns the contribution of one instance.
     fn of(sighting: Option<&Sighting>, is_primary: bool) -> Self {
         let mut part = Self {
             instances: 1,

@@ -1,4 +1,4 @@
-//! What needs attention with joined pools. Only the leader knows that, from the keepers.
+//! Findings about joined pools. They derive from keeper reports, which only the leader has.
 
 use cfgserver_model::text::{count, span};
 use cfgserver_model::{Age, DAY_MS, Timestamp};
@@ -7,9 +7,9 @@ use cfgserver_state::keepers::{CLOCK_MS_MAX, KeeperRow};
 
 use super::{Finding, FleetStatus};
 
-/// Writes may take so long to reach the other region.
+/// Maximum acceptable relay lag to the other region.
 const BEHIND_MS_MAX: Age = 10_000;
-/// Keys that differed, and writes that have lost, are shown for so long.
+/// How long diverged keys and writes that lost a conflict stay in the status.
 const SHOWN_MS: Age = DAY_MS;
 
 impl FleetStatus {
@@ -84,7 +84,8 @@ fn problems(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
     found
 }
 
-/// The clocks of keepers decide which write is younger, and those of primaries when keys expire.
+/// Reports clock skew. Keeper clocks decide which write is newer, and primary clocks decide when
+/// keys expire.
 fn wrong_clock(row: &JoinedRow, keepers: &[KeeperRow]) -> Option<Finding> {
     let present = keepers.iter().filter(|keeper| keeper.silent_ms.is_none());
     let times = present.filter_map(|keeper| Some((keeper.report.time?.0, keeper.report.address)));

@@ -1,4 +1,5 @@
-//! How one group is: whether it has a primary, and a replica that could take over. The planner's own functions decide that.
+//! Assesses a group's health: whether it has a primary and a replica eligible for promotion. Uses
+//! the planner's own functions.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +12,10 @@ use cfgserver_state::{HalfData, State};
 
 use super::{Condition, GroupHealth, GroupRow, Sources, down_since};
 
-/// How many replicas a reason names.
+/// Maximum number of replicas named in a reason.
 const NAMED_MAX: usize = 2;
 
-/// How a group is and why, and what speaks against each replica.
+/// Returns a group's condition, and the candidate selection with each replica's blockers.
 pub(super) fn judge(
     sources: &Sources<'_>,
     group: &Group,
@@ -29,7 +30,7 @@ pub(super) fn judge(
     (describe(sources, group, seen, health, &selection), selection)
 }
 
-/// Whether a group is ok. Of most groups nothing else is shown, and [`judge`] takes longer.
+/// Whether a group is healthy. Cheaper than [`judge`], and all that is shown for most groups.
 pub(super) fn is_ok(sources: &Sources<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> bool {
     health(sources, group, seen, || look(sources, group, seen, has_candidate)) == GroupHealth::Ok
 }
@@ -45,7 +46,7 @@ impl GroupRow {
     }
 }
 
-/// Lets the planner look at the replicas of a group.
+/// Runs a planner query on a group's replicas.
 fn look<T>(
     sources: &Sources<'_>,
     group: &Group,
@@ -93,7 +94,8 @@ fn describe(
     }
 }
 
-/// The health of a group whose primary is not known to serve clients; `None` if it does.
+/// Returns the health of a group whose primary is not known to serve clients; `None` if it does
+/// serve them.
 pub(super) fn without_primary(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<GroupHealth> {
     let primary = seen.get(&group.primary);
     if group.outage.is_some() || primary.and_then(down_since).is_some() {
@@ -122,7 +124,7 @@ fn health(
     }
 }
 
-/// The fleet file gives the group a single instance: then that is how it should be.
+/// Whether the group has no replica because the fleet file gives it a single instance.
 fn is_alone_on_purpose(state: &State, group: &Group) -> bool {
     let applied = state.applied(group.id);
     applied.is_some_and(|applied| applied.instances.len() == 1) && group.replicas().next().is_none()
@@ -177,7 +179,8 @@ fn why_not_replaced(
     }
 }
 
-/// The way back to the data that a group had when it was split, while the former primary still has that.
+/// Returns advice for recovering a group's data as of its split, while the former primary still has
+/// it.
 fn with_former_primary(sources: &Sources<'_>, group: &Group) -> Option<String> {
     let former = sources.state.former_primary(group)?;
     let name = &group.name;

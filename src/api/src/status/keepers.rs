@@ -1,4 +1,4 @@
-//! What needs attention with keepers. Only the leader knows that.
+//! Findings about keepers. Only the leader has their reports.
 
 use std::collections::BTreeSet;
 
@@ -9,11 +9,12 @@ use cfgserver_state::keepers::KeeperRow;
 use super::findings::note;
 use super::{Finding, FleetStatus};
 
-/// How the kinds of these findings begin.
+/// Prefix of the `kind` of keeper findings.
 pub const KEEPER: &str = "keeper-";
 
 impl FleetStatus {
-    /// Adds the keepers that are silent, or cannot pass on what they should, and the groups that have none.
+    /// Adds findings for keepers that are unreachable or cannot forward their streams, for groups
+    /// without a keeper, and for joined pools.
     pub fn add_keepers(&mut self, keepers: &[KeeperRow]) {
         self.add_problems(keepers.iter().flat_map(findings));
         self.add_joined(keepers);

@@ -1,11 +1,11 @@
-//! Requests, clients and memory of groups and hosts, now and for an hour.
+//! Load (requests, clients, memory) of groups and hosts: current values and the last hour.
 //!
 //! ```text
 //! INFO of each instance -> Loads::sample -> Curve of each group, Redis Cluster and host -> LoadReport: sums for pools, zones, regions
 //! ```
 //!
-//! The load of a group is that of its primary; a host has that of all its instances. Nothing is replicated or stored: after a restart of
-//! the node, curves begin anew.
+//! A group's load is that of its primary; a host's is the sum over its instances. The time series
+//! are neither replicated nor persisted, so they start over when the node restarts.
 
 mod curve;
 mod report;
@@ -28,22 +28,23 @@ use serde::{Deserialize, Serialize};
 
 use super::MemoryUse;
 
-/// A server is named if it has so many percent more than the median of the others.
+/// A server is flagged if its memory usage exceeds the median of the others by this many percent.
 const UNEVEN_PERCENT: u64 = 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Load {
-    /// As Redis counts them: with those of the nodes, a few each second.
+    /// Request rate as counted by Redis, including a few per second from the nodes.
     pub requests_per_second: u64,
     pub clients: u64,
-    /// The limit of groups is their `maxmemory`; 0 if one of them has none.
+    /// Memory usage. For groups the limit is their `maxmemory`, or 0 if any of them has none.
     #[serde(flatten)]
     pub memory: MemoryUse,
 }
 
 impl Load {
-    /// The load of both. An instance that was never seen adds nothing, also no lack of a limit.
+    /// Returns the sum of two loads. An instance that was never observed adds nothing and does not
+    /// count as unlimited.
     #[must_use]
     fn plus(self, other: Self) -> Self {
         let has_no_limit = |memory: MemoryUse| memory.memory_limit == 0 && memory.memory_used > 0;
@@ -66,12 +67,12 @@ impl Load {
     }
 }
 
-/// The curves that a node keeps.
+/// A node's in-memory load time series for groups, Redis Clusters and hosts.
 #[derive(Debug, Default)]
 pub struct Loads {
     /// When the first and the last sample were taken.
     sampled: Option<(Instant, Instant)>,
-    /// The number of samples in the present minute.
+    /// Number of samples in the current minute.
     samples: u64,
     counters: BTreeMap<Address, Counter>,
     groups: BTreeMap<GroupId, Curve>,
@@ -80,7 +81,7 @@ pub struct Loads {
 }
 
 impl Loads {
-    /// `None` before the first sample of the group.
+    /// Returns a group's current load; `None` before its first sample.
     pub fn of_group(&self, group: &Group) -> Option<Load> {
         self.groups.get(&group.id).map(|curve| curve.now)
     }
@@ -101,7 +102,8 @@ impl Loads {
         Load::sum(self.servers(state, pool).iter().map(|server| server.curve.now))
     }
 
-    /// The percentage of its `maxmemory` that the fullest server of a pool uses; `None` unless all have one.
+    /// Returns the memory usage of a pool's fullest server as a percentage of `maxmemory`; `None`
+    /// unless all servers set one.
     pub fn fullest_percent(&self, state: &State, pool: &Pool) -> Option<u64> {
         let servers = self.servers(state, pool);
         Some(
@@ -115,7 +117,8 @@ impl Loads {
         )
     }
 
-    /// `s3 is at 78 %, the others at 52 %`; empty if no server stands out.
+    /// Describes a pool's memory imbalance, such as `s3 is at 78 %, the others at 52 %`; empty if
+    /// no server stands out.
     pub fn uneven(&self, state: &State, pool: &Pool) -> String {
         let servers = self.servers(state, pool);
         let [fullest, others @ ..] = servers.as_slice() else {
@@ -143,7 +146,7 @@ impl Loads {
         self.groups.values().chain(self.redis_clusters.values())
     }
 
-    /// The groups of a pool, each once, the fullest first.
+    /// Returns the distinct groups of a pool, fullest first.
     fn servers<'a>(&'a self, state: &'a State, pool: &Pool) -> Vec<Server<'a>> {
         let mut groups: BTreeMap<GroupId, Server<'a>> = BTreeMap::new();
         for server in &pool.config.servers {
@@ -163,7 +166,7 @@ impl Loads {
     }
 }
 
-/// A group under its first name in a pool.
+/// A pool's group, under its first server name in that pool.
 struct Server<'a> {
     name: String,
     group: &'a Group,

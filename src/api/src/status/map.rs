@@ -1,7 +1,9 @@
-//! Where every instance runs, and what moves: the reply to `CFG STATUS MAP`, from which the web page draws its map.
+//! The reply to `CFG STATUS MAP`: where every instance runs and what is moving, for the web UI's
+//! map.
 //!
-//! The page asks every second, so a node keeps its last map in parts: each host, the places, the moves. A client names the picture that it
-//! has, and gets the parts that have changed since. Programs read the fields: they keep their names and meanings.
+//! The UI polls every second, so a node caches its last map in parts: each host, the zones and
+//! keepers, and the moves. A client sends the id of its snapshot and gets only the parts changed
+//! since. Field names and meanings are a stable interface.
 
 mod cells;
 mod moves;
@@ -17,20 +19,21 @@ use serde::Serialize;
 
 use super::{Source, Sources, fleet_size};
 
-/// News are looked for so often without a sign of them, in milliseconds for each group: replicas lose their link, moves get old.
+/// Refresh interval per group, in milliseconds, when neither revision nor verdicts changed.
+/// Replicas can still lose their link, and moves age.
 const AGE_MS_PER_GROUP: Age = 2;
 const AGE_MS_MIN: Age = 900;
 const AGE_MS_MAX: Age = 10_000;
-/// And never more often than this, however many clients ask.
+/// Minimum interval between rebuilds, however many clients poll.
 const PAUSE_MS: Age = 200;
 
-/// The map that a node has made last.
+/// A node's most recently built map, versioned per part.
 #[derive(Debug, Default)]
 pub struct KnownMap {
-    /// Tells the pictures of this process from those of another one.
+    /// Prefix of snapshot ids that distinguishes this process from others.
     origin: String,
     version: u64,
-    /// Clients with an earlier version get everything: a host has gone.
+    /// Clients with an earlier version get the full map, because a host was removed.
     whole_before: u64,
     made: Option<Made>,
     hosts: BTreeMap<IpAddr, Part>,
@@ -38,6 +41,7 @@ pub struct KnownMap {
     moves: Part,
 }
 
+/// When the map was last built, and from which revision and verdict count.
 #[derive(Clone, Copy, Debug)]
 struct Made {
     at: Instant,
@@ -45,7 +49,7 @@ struct Made {
     verdicts: u64,
 }
 
-/// JSON, and the version that has changed it last.
+/// One part of the map as JSON, with the version that last changed it.
 #[derive(Debug, Default)]
 struct Part {
     text: Box<str>,
@@ -53,7 +57,7 @@ struct Part {
 }
 
 impl Part {
-    /// Returns whether that is a change.
+    /// Stores the value and returns whether it changed.
     fn set(&mut self, value: &impl Serialize, version: u64) -> bool {
         // Nothing in it can fail to be written.
         let text = serde_json::to_string(value).unwrap_or_default();
@@ -70,16 +74,17 @@ impl Part {
 struct Head {
     #[serde(flatten)]
     source: Source,
-    /// The name of this picture, for the next request.
+    /// Id of this snapshot, to send with the next request.
     picture: String,
-    /// Hosts that are not in this reply are gone.
+    /// This is a full map: hosts missing from it have been removed.
     whole: bool,
-    /// The nodes that are silent.
+    /// The unreachable nodes.
     nodes_down: Vec<u64>,
 }
 
 impl KnownMap {
-    /// The parts that have changed since a picture; all for an unknown one. `verdicts` changes with each verdict of the node.
+    /// Returns, as JSON, the parts changed since the snapshot id `picture`, or all parts for an
+    /// unknown id. `verdicts` changes with each verdict of the node.
     pub fn since(&mut self, sources: &Sources<'_>, verdicts: u64, picture: &str) -> String {
         if self.is_due(sources, verdicts) {
             self.renew(sources, verdicts);

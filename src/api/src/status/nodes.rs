@@ -1,4 +1,4 @@
-//! What is to be said of the nodes of the cluster.
+//! Findings about the cluster's nodes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,21 +12,22 @@ use super::drains::is_announced;
 use super::findings::{finding, note};
 use super::{Finding, NodeRow, Sources};
 
-/// A certificate is mentioned when it expires within this time, and needs attention within the shorter one.
+/// A certificate that expires within this time gets a note; within `EXPIRES_NOW_MS` it is a
+/// problem.
 const EXPIRES_SOON_MS: Age = 30 * DAY_MS;
 pub(super) const EXPIRES_NOW_MS: Age = 7 * DAY_MS;
 
 const MIB: u64 = 1 << 20;
-/// The alert for a disk that is nearly full begins here, too.
+/// Free space below which a disk counts as nearly full. The alert rule uses the same threshold.
 const DISK_FREE_MIN: u64 = 256 * MIB;
 
-/// Whether the host of a node is drained, and expected to be away.
+/// Whether a node's host is drained, so that downtime is expected.
 pub(super) fn is_drained(sources: &Sources<'_>, node: &Node) -> bool {
     let host = node.host().parse::<IpAddr>();
     host.is_ok_and(|host| is_announced(sources, host.to_canonical()))
 }
 
-/// Nodes that are silent, but for those on drained hosts.
+/// Reports unreachable nodes, except those on drained hosts.
 pub(super) fn down(sources: &Sources<'_>, nodes: &[NodeRow]) -> Option<Finding> {
     let down: Vec<&NodeRow> = nodes.iter().filter(|node| node.down).collect();
     let voters = sources
@@ -63,7 +64,7 @@ pub(super) fn is_short_of_space(node: &NodeStatus) -> bool {
     node.lacks_room || node.disk_free.is_some_and(|bytes| bytes < DISK_FREE_MIN)
 }
 
-/// Nodes whose disks have too little free space.
+/// Reports nodes that are low on disk space.
 pub(super) fn without_space(sources: &Sources<'_>) -> Option<Finding> {
     let node = sources.node;
     // Nodes of older versions report only that their space is used up.
@@ -84,7 +85,7 @@ pub(super) fn without_space(sources: &Sources<'_>) -> Option<Finding> {
     finding("disk-full", "node", full.iter(), text, brief)
 }
 
-/// What should be known of the nodes.
+/// Returns informational findings about the nodes.
 pub(super) fn notes(sources: &Sources<'_>, nodes: &[NodeRow]) -> Vec<Finding> {
     let away: Vec<String> = nodes
         .iter()
@@ -112,7 +113,7 @@ pub(super) fn notes(sources: &Sources<'_>, nodes: &[NodeRow]) -> Vec<Finding> {
     notes
 }
 
-/// What nodes say is wrong with themselves, besides their disks.
+/// Returns the problems that nodes report about themselves, other than disk space.
 pub(super) fn complaints(sources: &Sources<'_>) -> Vec<Finding> {
     let node = sources.node;
     let others = node.peers.iter().filter(|peer| !peer.down);
@@ -139,7 +140,8 @@ pub(super) fn complaints(sources: &Sources<'_>) -> Vec<Finding> {
     found.chain(certificates).collect()
 }
 
-/// The kind of a complaint, whether a node has it, what else is said of it, and what one node and several do.
+/// How to report one complaint: its kind, a predicate, a text suffix, and the singular and plural
+/// verb phrases.
 type Told = (&'static str, fn(&Complaints) -> bool, &'static str, [&'static str; 2]);
 const TOLD: [Told; 6] = [
     (
@@ -180,7 +182,7 @@ const TOLD: [Told; 6] = [
     ),
 ];
 
-/// An upgrade that has not reached every node.
+/// Returns a note if the nodes run different versions, as during an upgrade.
 fn versions(nodes: &[NodeRow]) -> Option<Finding> {
     let mut versions: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for node in nodes.iter().filter(|node| !node.version.is_empty()) {
@@ -196,7 +198,8 @@ fn versions(nodes: &[NodeRow]) -> Option<Finding> {
     (versions.len() > 1).then(|| note("versions", "upgrade", text, &[]))
 }
 
-/// The certificates of the node that expire in so many milliseconds; 0 stands for those that have expired.
+/// Reports this node's certificates whose remaining lifetime is within `left_ms`. Expired ones
+/// count as 0.
 fn certificates(sources: &Sources<'_>, left_ms: Range<Age>) -> Vec<Finding> {
     let node = sources.node.id;
     let certificates = sources.node.certificates.all().into_iter();

@@ -1,4 +1,4 @@
-//! Groups whose instances all stand in one place: they are lost together.
+//! Finds groups whose instances all share one host or zone, and would therefore fail together.
 
 use std::net::IpAddr;
 
@@ -8,7 +8,7 @@ use cfgserver_state::Zones;
 use super::findings::note;
 use super::{Finding, PlaceRow};
 
-/// What is found while all groups are looked at.
+/// Collects colocated groups during the pass over all groups.
 #[derive(Debug, Default)]
 pub(super) struct Places<'a> {
     rows: Vec<PlaceRow>,
@@ -16,6 +16,7 @@ pub(super) struct Places<'a> {
     zones: Different<&'a str>,
 }
 
+/// Tracks whether zero, one or several distinct values were seen.
 #[derive(Debug, Default)]
 enum Different<T> {
     #[default]
@@ -71,14 +72,15 @@ impl<'a> Places<'a> {
         }
     }
 
-    /// Adds what was found in the groups that follow.
+    /// Merges in the results of the next batch of groups.
     pub(super) fn append(&mut self, next: Self) {
         self.rows.extend(next.rows);
         self.hosts.append(next.hosts);
         self.zones.append(next.zones);
     }
 
-    /// The groups that could stand apart, because the fleet has other hosts or zones; those on one host first.
+    /// Returns the colocated groups that could be spread out because the fleet has other hosts or
+    /// zones. Single-host groups come first.
     pub(super) fn rows(self) -> Vec<PlaceRow> {
         let has_hosts = matches!(self.hosts, Different::Several);
         let has_zones = matches!(self.zones, Different::Several);
@@ -93,7 +95,7 @@ impl<'a> Places<'a> {
     }
 }
 
-/// A line for those on one host, and one for those in one zone.
+/// Returns one note for single-host groups and one for single-zone groups.
 pub(super) fn notes(rows: &[PlaceRow]) -> Vec<Finding> {
     let (on_host, in_zone): (Vec<&PlaceRow>, Vec<&PlaceRow>) = rows.iter().partition(|row| !row.host.is_empty());
     let line = |kind: &str, rows: Vec<&PlaceRow>, place: &str, its: fn(&PlaceRow) -> &str| {

@@ -1,4 +1,5 @@
-//! The proxies in the picture. The leader knows them all, so they are asked for by themselves and added afterwards.
+//! Proxies in the fleet status. Only the leader knows all of them, so they are fetched separately
+//! and added afterwards.
 
 use cfgserver_model::text::{are, span};
 use cfgserver_model::{Age, NodeId, Revision};
@@ -8,22 +9,22 @@ use serde::{Deserialize, Serialize};
 use super::drains::DRAINED;
 use super::{Finding, FleetStatus, findings, requests};
 
-/// A proxy may take so long to follow a change.
+/// Maximum acceptable time for a proxy to pick up a change.
 const BEHIND_MS_MAX: Age = 10_000;
 
-/// A proxy, as `CFG PROXIES` has it.
+/// A proxy as listed by `CFG PROXIES`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct ProxyRow {
     pub address: String,
-    /// Which program it is.
+    /// The proxy software.
     pub kind: String,
-    /// What it does: `connected` (without an agent), `runs`, `waits` (for its turn to restart), `hangs` (its clients get no replies)
-    /// or `fails`.
+    /// One of `connected` (has no agent), `runs`, `waits` (for its turn to restart), `hangs` (its
+    /// clients get no replies) or `fails`.
     pub state: String,
-    /// The node that knows it.
+    /// The node that the proxy or its agent is connected to.
     pub node: NodeId,
-    /// Milliseconds since its agent reported.
+    /// Milliseconds since the agent's last report.
     pub silent_ms: Age,
     pub pools: Vec<ProxyPool>,
 }
@@ -32,14 +33,14 @@ pub struct ProxyRow {
 #[serde(rename_all = "kebab-case", default)]
 pub struct ProxyPool {
     pub name: String,
-    /// The version that the proxy runs; 0 if it follows its groups by itself.
+    /// The pool version that the proxy runs; 0 if the proxy tracks its groups itself.
     pub version: Revision,
-    /// Milliseconds since there is a newer one; 0: there is none.
+    /// How long a newer version has existed, in milliseconds; 0 if the proxy is current.
     pub behind_ms: Age,
-    /// The proxy keeps a ring that is later than that of the backup from which the cluster was restored.
+    /// The proxy's hash ring is newer than that of the backup from which the cluster was restored.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub later_ring: bool,
-    /// What the proxy sends to the servers of the pool; `None` if its agent does not know that.
+    /// Request rate from the proxy to the pool's servers; `None` if its agent does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requests_per_second: Option<u64>,
 }
@@ -65,27 +66,29 @@ impl From<proxies::ProxyRow> for ProxyRow {
 }
 
 impl ProxyRow {
-    /// Milliseconds since it runs an old version of any pool; 0 if it does not.
+    /// Returns how long the proxy has run an outdated version of any pool, in milliseconds; 0 if it
+    /// is current.
     pub fn behind_ms(&self) -> Age {
         self.pools.iter().map(|pool| pool.behind_ms).max().unwrap_or(0)
     }
 
-    /// What it sends to servers of all pools; `None` if that is not known.
+    /// Returns the proxy's request rate over all pools; `None` if unknown.
     pub fn requests_per_second(&self) -> Option<u64> {
         sum(self.pools.iter())
     }
 
-    /// Whether its agent has been silent for too long: nobody knows what it does, and it follows no switch.
+    /// Whether the agent has not reported for too long. The proxy's state is then unknown, and it
+    /// picks up no switches.
     pub fn is_silent(&self) -> bool {
         self.state != "connected" && self.silent_ms >= SILENT_MS
     }
 
-    /// Whether it serves no clients.
+    /// Whether the proxy is not serving clients.
     fn fails(&self) -> bool {
         self.state == "fails" || self.hangs()
     }
 
-    /// Whether it runs, and its clients get no replies.
+    /// Whether the proxy is running but not replying to clients.
     fn hangs(&self) -> bool {
         self.state == proxies::HANGS
     }
@@ -96,12 +99,13 @@ impl ProxyRow {
         host.trim_matches(['[', ']'])
     }
 
-    /// Whether it should have followed by now. One that waits for its turn follows failovers all the same.
+    /// Whether the proxy is overdue in picking up a change. One that is waiting for its turn to
+    /// restart is exempt, since it still tracks failovers.
     fn is_late(&self) -> bool {
         !self.fails() && self.state != "waits" && self.behind_ms() > BEHIND_MS_MAX && self.later_ring().is_none()
     }
 
-    /// The pool whose ring is later here than in the cluster.
+    /// Returns a pool whose hash ring is newer on the proxy than in the cluster.
     fn later_ring(&self) -> Option<&str> {
         let mut pools = self.pools.iter();
         pools.find(|pool| pool.later_ring).map(|pool| pool.name.as_str())
@@ -109,13 +113,13 @@ impl ProxyRow {
 }
 
 impl FleetStatus {
-    /// Whether a proxy stands on a drained host, and is expected to be away.
+    /// Whether a proxy is on a drained host, so that downtime is expected.
     fn is_away(&self, proxy: &ProxyRow) -> bool {
         let mut drained = self.notes.iter().filter(|note| note.kind == DRAINED);
         drained.any(|note| note.names.iter().any(|host| host == proxy.host()))
     }
 
-    /// Adds the proxies: to their pools, and to what needs attention.
+    /// Adds the proxies to the status, updating the pool rows and findings.
     pub fn add_proxies(&mut self, mut proxies: Vec<ProxyRow>) {
         for pool in &mut self.pools {
             let pools = proxies
@@ -170,13 +174,13 @@ impl FleetStatus {
     }
 }
 
-/// The requests per second of several pools or proxies, as far as they are known.
+/// Sums the known request rates; `None` if none is known.
 fn sum<'a>(pools: impl Iterator<Item = &'a ProxyPool>) -> Option<u64> {
     let known = pools.filter_map(|pool| pool.requests_per_second);
     known.reduce(u64::saturating_add)
 }
 
-/// Why the agents of these proxies need attention, and what to type.
+/// Describes proxies whose agents are unreachable, and suggests a remedy.
 fn silent_agents(proxies: &[&ProxyRow]) -> String {
     let longest = proxies.iter().map(|proxy| proxy.silent_ms).max().unwrap_or(0);
     match proxies {

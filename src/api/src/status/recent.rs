@@ -1,4 +1,5 @@
-//! What went wrong in the last minutes. It may be over, and its alerts still fire.
+//! Findings about incidents of the last few minutes, which may be over while their alerts still
+//! fire.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +10,11 @@ use cfgserver_state::Happened;
 use super::findings::finding;
 use super::{Finding, GroupHealth, GroupRow, Sources};
 
-/// Alerts about events look back ten minutes, from the moment at which they have seen one.
+/// How long an incident is reported. Event alerts look back ten minutes from when they first
+/// observe it.
 pub(super) const RECENT_MS: Age = 11 * 60_000;
 
-/// `groups` are those that are not ok.
+/// Reports recently lost writes and aborted switches. `groups` are the unhealthy groups.
 pub(super) fn problems(sources: &Sources<'_>, groups: &[GroupRow]) -> Vec<Finding> {
     [lost_writes(sources), given_up(sources, groups)]
         .into_iter()
@@ -20,7 +22,7 @@ pub(super) fn problems(sources: &Sources<'_>, groups: &[GroupRow]) -> Vec<Findin
         .collect()
 }
 
-/// For how long something has been over, if that is not long.
+/// Returns the time since `at`, if it is within `RECENT_MS`.
 fn ago(sources: &Sources<'_>, at: Timestamp) -> Option<Age> {
     let ago_ms = sources.times.log.0.saturating_sub(at.0);
     (ago_ms < RECENT_MS).then_some(ago_ms)
@@ -44,7 +46,8 @@ fn lost_writes(sources: &Sources<'_>) -> Option<Finding> {
     })
 }
 
-/// Failovers that came to nothing. A group that still has no primary is named for that.
+/// Reports recently aborted switches. Groups that still have no primary are omitted, since they
+/// have their own finding.
 fn given_up(sources: &Sources<'_>, groups: &[GroupRow]) -> Option<Finding> {
     let down = groups
         .iter()

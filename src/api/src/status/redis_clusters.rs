@@ -1,4 +1,5 @@
-//! All about one Redis Cluster, and what the status of the fleet has of it. Programs read the fields: they keep their names and meanings.
+//! Detailed status of one Redis Cluster, and its summary in the fleet status. Field names and
+//! meanings are a stable JSON interface.
 
 mod findings;
 mod places;
@@ -19,27 +20,27 @@ use super::findings::finding;
 use super::hosts::HostParts;
 use super::{Finding, Health, InstanceState, MemoryUse, Source, Sources};
 
-/// A Redis Cluster in one line.
+/// Summary of one Redis Cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct RedisClusterRow {
     pub name: String,
-    /// Whether somebody has to act. It is known without a leader, too.
+    /// Whether an operator needs to act. Available even without a leader.
     pub health: Health,
     pub mode: Mode,
     /// The releases of its nodes.
     pub releases: Vec<String>,
     pub shards: u64,
-    /// Slots whose owners answer this node, or their neighbours.
+    /// Slots whose owner is reachable from this node or from the other Redis Cluster nodes.
     pub slots_served: u64,
     pub nodes: u64,
-    /// Nodes that answer.
+    /// Number of reachable nodes.
     pub nodes_up: u64,
-    /// Nodes that answer, and agree with all others about slots and nodes.
+    /// Number of reachable nodes that agree with all others about slots and membership.
     pub nodes_agreeing: u64,
-    /// Whether `cfgserver changes` has work in it.
+    /// Whether the Redis Cluster has planned work, as listed by `cfgserver changes`.
     pub changing: bool,
-    /// The work on its slots, while there is some.
+    /// The slot migration in progress, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slot_change: Option<SlotChange>,
     /// The largest and the hottest slot of all its shards.
@@ -54,17 +55,17 @@ pub struct RedisClusterRow {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct RedisClusterStatus {
-    /// Which node it is from, and how old it is.
+    /// Origin and freshness of the snapshot.
     #[serde(flatten)]
     pub source: Source,
     pub redis_cluster: RedisClusterRow,
-    /// What needs attention, the worst first.
+    /// Findings that need attention, worst first.
     pub problems: Vec<Finding>,
     pub notes: Vec<Finding>,
     /// Its nodes, shard by shard, each primary first.
     pub instances: Vec<ClusterNodeRow>,
     pub spares: Vec<SpareRow>,
-    /// Why the last work on slots has ended before its goal; empty if it has not.
+    /// Why the last slot migration stopped before completion; empty if it did not.
     #[serde(default)]
     pub halted: String,
 }
@@ -76,13 +77,13 @@ pub struct ClusterNodeRow {
     pub address: String,
     /// Its zone; empty for none.
     pub zone: String,
-    /// `None` for a node that neither has slots nor copies any.
+    /// The node's shard; `None` if it neither owns slots nor replicates from a node that does.
     pub shard: Option<ShardNumber>,
     pub is_primary: bool,
     pub state: InstanceState,
-    /// Milliseconds since it has not answered; `None` while it does.
+    /// How long the node has been unresponsive, in milliseconds; `None` while it responds.
     pub down_ms: Option<Age>,
-    /// A replica that has the data of its primary, and gets what is written.
+    /// The node is a replica that has its primary's data and receives its writes.
     pub in_sync: bool,
     pub slots: u64,
     pub keys: Option<u64>,
@@ -90,7 +91,7 @@ pub struct ClusterNodeRow {
     pub notable: NotableSlots,
     #[serde(flatten)]
     pub memory: MemoryUse,
-    /// Such as `7.0.15`, or `Valkey 9.0.1`; empty when unknown.
+    /// Server version, such as `7.0.15` or `Valkey 9.0.1`; empty if unknown.
     pub version: String,
 }
 
@@ -100,12 +101,12 @@ pub struct SpareRow {
     pub address: String,
     /// Its zone; empty for none.
     pub zone: String,
-    /// Why it can join no shard; empty if it can.
+    /// Why the spare is ineligible to join a shard; empty if it is eligible.
     pub unfit: String,
 }
 
 impl RedisClusterStatus {
-    /// A Redis Cluster as one node sees it.
+    /// Builds a Redis Cluster's status from one node's observations.
     pub fn new(sources: &Sources<'_>, cluster: &RedisCluster) -> Self {
         let picture = sources.sightings.redis_cluster(&cluster.name);
         let is_seen = picture.is_some();
@@ -232,17 +233,17 @@ fn summary(scene: &ClusterScene<'_>, health: Health) -> RedisClusterRow {
     }
 }
 
-/// What the status of the fleet has of all Redis Clusters.
+/// The rows and findings that all Redis Clusters contribute to the fleet status.
 #[derive(Default)]
 pub(super) struct RedisClusters {
-    /// Those with problems first.
+    /// One row per Redis Cluster, those with problems first.
     pub(super) rows: Vec<RedisClusterRow>,
     pub(super) problems: Vec<Finding>,
     pub(super) notes: Vec<Finding>,
 }
 
 impl RedisClusters {
-    /// Adds their nodes to `hosts`.
+    /// Summarizes all Redis Clusters, and adds their nodes to `hosts`.
     pub(super) fn new(sources: &Sources<'_>, hosts: &mut HostParts) -> Self {
         let mut all = Self::default();
         let (mut problems, mut noted) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
@@ -281,7 +282,7 @@ impl RedisClusters {
     }
 }
 
-/// One line for the Redis Clusters that have a problem of one kind.
+/// Merges the same kind of problem in several Redis Clusters into one finding.
 fn one_line(same: &[(&RedisCluster, Finding)]) -> Option<Finding> {
     let (cluster, first) = same.first()?;
     let text = match same.len() {

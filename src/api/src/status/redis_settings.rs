@@ -1,5 +1,5 @@
-//! The settings of Redis instances in the picture. The leader asks the instances, so it is asked by itself, and what it knows is
-//! added afterwards.
+//! Redis instance settings in the fleet status. Only the leader polls them, so its report is
+//! fetched separately and added afterwards.
 
 use cfgserver_leader::rollout::SettingsReport;
 use cfgserver_model::text::{count, count_that, span};
@@ -8,7 +8,7 @@ use cfgserver_state::RolloutStage;
 use super::{Finding, FleetStatus};
 
 impl FleetStatus {
-    /// Adds how far a roll-out is, and which instances are not as wanted.
+    /// Adds findings on rollout progress and on instances that differ from their desired settings.
     pub fn add_settings(&mut self, report: &SettingsReport) {
         let differing = report
             .settings

@@ -1,4 +1,4 @@
-//! How far the copies in each region are, and what it could take over.
+//! Per-region replication lag and readiness for a takeover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,22 +11,23 @@ use super::drains::is_announced;
 use super::findings::{finding, note, subject};
 use super::{Finding, NodeRow, RegionRow, Sources};
 
-/// A replica in another region may be so far behind its primary.
+/// Maximum acceptable replication lag of a replica in a remote region.
 const BEHIND_MS_MAX: Age = 60_000;
 
-/// What is gathered of the regions.
+/// Per-region data collected during the pass over all groups.
 #[derive(Default)]
 pub(super) struct RegionParts<'a> {
     rows: BTreeMap<&'a str, RegionRow>,
-    /// The groups that a region could not take over. Those whose instances there stand on drained hosts are left out.
+    /// The groups that each region could not take over, except those with a replica on a drained
+    /// host there.
     lacking: BTreeMap<&'a str, Vec<&'a GroupName>>,
-    /// The groups whose primaries are not in the home of their pool.
+    /// The groups whose primary is outside their pool's home region.
     away: Vec<&'a GroupName>,
-    /// The first replica that is late and cannot catch up by itself, with the reason.
+    /// The first lagging replica that cannot catch up on its own, with the reason.
     too_old: Option<String>,
 }
 
-/// What a replica lacks.
+/// Replication lag, in bytes and milliseconds.
 struct Lag {
     bytes: u64,
     ms: Age,
@@ -92,7 +93,7 @@ impl<'a> RegionParts<'a> {
         }
     }
 
-    /// Adds what was gathered from the groups that follow.
+    /// Merges in the data of the next batch of groups.
     pub(super) fn append(&mut self, next: Self) {
         self.too_old = self.too_old.take().or(next.too_old);
         self.away.extend(next.away);
@@ -116,12 +117,13 @@ impl<'a> RegionParts<'a> {
         }
     }
 
-    /// The regions that could not replace another one, and those whose data is old.
+    /// Reports regions that are not ready for a takeover, and regions that lag too far.
     pub(super) fn problems(&self) -> Vec<Finding> {
         [self.lacking_copies(), self.behind()].into_iter().flatten().collect()
     }
 
-    /// The note about primaries that are not at home: their clients cross the link.
+    /// Returns a note on primaries outside their home region, whose clients must cross the
+    /// inter-region link.
     pub(super) fn away(&self) -> Option<Finding> {
         let text = || format!("{}: not in the home region: cfgserver region home", subject(&self.away));
         (!self.away.is_empty()).then(|| note("away-from-home", "note", text(), &self.away))
@@ -165,7 +167,7 @@ impl<'a> RegionParts<'a> {
         )
     }
 
-    /// The regions in the order of their names; none without regions in the fleet file.
+    /// Returns one row per region, in name order; empty if the fleet file defines no regions.
     pub(super) fn rows(
         mut self,
         sources: &Sources<'a>,
@@ -196,7 +198,8 @@ impl<'a> RegionParts<'a> {
     }
 }
 
-/// By what the primary knows of it, or else by what the replica says. Both are from the last INFO.
+/// Computes a replica's lag from the higher of its acknowledged offset and its own reported offset,
+/// both from the latest INFO.
 fn lag(
     sources: &Sources<'_>,
     group: &Group,

@@ -1,10 +1,11 @@
-//! Pools that get more requests than their fleet file says. Nothing is refused: somebody has to look.
+//! Detects pools that exceed the request rate set in the fleet file. This only alerts an operator;
+//! nothing is throttled.
 
 use cfgserver_model::text::count_that;
 
 use super::{Finding, PoolRow, findings};
 
-/// The pools that are above their `requests-per-second`.
+/// Reports the pools that exceed their `requests-per-second`.
 pub(super) fn too_many(pools: &[PoolRow]) -> Option<Finding> {
     let is_above = |pool: &&PoolRow| pool.requests_limit > 0 && pool.requests_per_second > Some(pool.requests_limit);
     let above: Vec<&PoolRow> = pools.iter().filter(is_above).collect();

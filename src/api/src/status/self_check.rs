@@ -1,4 +1,4 @@
-//! What a node finds wrong with itself, by the limits of the alerts.
+//! A node's own health checks, using the thresholds of the alert rules.
 
 use std::collections::VecDeque;
 
@@ -8,15 +8,16 @@ use cfgserver_model::{Age, Complaints, Instant, Timestamp};
 use super::nodes::{EXPIRES_NOW_MS, is_short_of_space};
 use super::recent::RECENT_MS;
 
-/// How often the totals are kept.
+/// Interval at which the counter totals are sampled.
 const KEPT_EVERY_MS: Age = 10_000;
-/// A node that has just started is not ready at once.
+/// Grace period before a node reports itself not ready, since a starting node needs some time.
 const READY_WITHIN_MS: Age = 30_000;
-/// An alert looks at some moments only, so this is less than its tenth of the time.
+/// Stall time tolerated per window. Lower than the alert's 10 %, because the alert only samples
+/// some moments.
 const STALLED_MS_MAX: Age = RECENT_MS / 20;
 const DENIED_LOGINS_MAX: u64 = 20;
 
-/// What clients do to a node. The last two are totals since its start.
+/// A node's client counters. `slow_subscribers` and `denied_logins` are totals since startup.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClientLoad {
     pub clients: u64,
@@ -25,7 +26,7 @@ pub struct ClientLoad {
     pub denied_logins: u64,
 }
 
-/// Totals since the start.
+/// Counter totals since startup.
 #[derive(Clone, Copy, Debug, Default)]
 struct Totals {
     slow_subscribers: u64,
@@ -33,7 +34,7 @@ struct Totals {
     stalled_ms: Age,
 }
 
-/// Looks at the node again and again.
+/// State of a node's periodic self-check: counter samples over the alert window.
 #[derive(Debug, Default)]
 pub struct SelfCheck {
     looked_at: Option<Instant>,
@@ -43,6 +44,7 @@ pub struct SelfCheck {
 }
 
 impl SelfCheck {
+    /// Samples the node's state and returns the problems that it should report about itself.
     pub fn look(&mut self, node: &NodeStatus, load: &ClientLoad, now: Instant, wall: Timestamp) -> Complaints {
         let since = now.since(self.looked_at.replace(now).unwrap_or(now));
         if node.stalled_since.is_some() {
@@ -69,7 +71,7 @@ impl SelfCheck {
         }
     }
 
-    /// The totals of the time to which alerts look back.
+    /// Stores a sample if one is due, and returns the totals from the start of the alert window.
     fn keep(&mut self, totals: Totals, now: Instant) -> Totals {
         let last = self.kept.back().map(|(at, _)| *at);
         if last.is_none_or(|at| now.since(at) >= KEPT_EVERY_MS) {

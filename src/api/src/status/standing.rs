@@ -1,10 +1,10 @@
-//! A cluster that leaves its instances to another one.
+//! The finding for a watch-only cluster, which leaves its instances to another cluster.
 
 use cfgserver_state::State;
 
 use super::Finding;
 
-/// Why the cluster gives no orders, if it does not.
+/// Returns a finding with the reason if the cluster sends no commands to its instances.
 pub(super) fn only_watches(state: &State) -> Option<Finding> {
     let standing = &state.header().standing;
     standing.only_watches().then(|| Finding {

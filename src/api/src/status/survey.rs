@@ -1,4 +1,4 @@
-//! Makes the picture of the whole fleet.
+//! Builds the status snapshot of the whole fleet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,25 +18,25 @@ use super::{
     ZoneRow, places, recent,
 };
 
-/// How many rows a list has. The document stays below a few megabytes whatever the fleet is.
+/// Maximum rows per list, which keeps the document below a few megabytes for any fleet.
 const ROWS_MAX: usize = 2_000;
-/// How many examples a problem has.
+/// Maximum number of example names per problem.
 const EXAMPLES_MAX: usize = 5;
 
-/// The picture of a fleet, and what it has no room for.
+/// A fleet status snapshot, plus data for metrics that the JSON document omits.
 pub struct Survey<'a> {
-    /// The picture, without its hosts.
+    /// The snapshot, without host rows.
     pub status: FleetStatus,
     /// The health of every group, in the order of their names.
     pub health: Vec<(&'a Group, GroupHealth)>,
     pub instances: InstanceCounts,
-    /// How many primaries that are up refuse writes, by the first word of the reason.
+    /// Number of running primaries that reject writes, by error code.
     pub write_refusals: BTreeMap<String, u64>,
     hosts: Hosts,
 }
 
 impl FleetStatus {
-    /// The picture of one node. It takes long with thousands of groups.
+    /// Builds the fleet status from one node's observations. Slow with thousands of groups.
     pub fn new(sources: &Sources<'_>) -> Self {
         let Survey { mut status, hosts, .. } = Survey::new(sources);
         status.hosts = host_rows(sources, &hosts, &Zones::of(sources.state));
@@ -44,7 +44,7 @@ impl FleetStatus {
         status
     }
 
-    /// Keeps the first rows of the lists that grow with the fleet.
+    /// Truncates the lists that grow with the fleet to `rows` entries, and counts the omitted rows.
     pub fn shorten(&mut self, rows: usize) {
         self.left_out.hosts += shorten(&mut self.hosts, rows);
         self.left_out.pools += shorten(&mut self.pools, rows);
@@ -52,7 +52,7 @@ impl FleetStatus {
         self.left_out.one_place += shorten(&mut self.one_place, rows);
     }
 
-    /// Adds what only the leader knows.
+    /// Appends problems that only the leader knows, and downgrades the health accordingly.
     pub(super) fn add_problems(&mut self, found: impl Iterator<Item = Finding>) {
         self.problems.extend(found);
         if self.health == Health::Ok && !self.problems.is_empty() {
@@ -62,7 +62,7 @@ impl FleetStatus {
 }
 
 impl<'a> Survey<'a> {
-    /// The first things that each problem is about: its kind, and a name.
+    /// Returns the first few affected objects of each problem, as (kind, name) pairs.
     pub fn examples(&self, sources: &Sources<'_>) -> BTreeSet<(&str, &str)> {
         let status = &self.status;
         let mut examples = BTreeSet::new();
@@ -158,7 +158,7 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// How many groups have planned work left to do, apart from drains.
+/// Counts the groups with pending planned work other than drains.
 fn changing(state: &State) -> u64 {
     let members = state.memberships().filter(|(_, membership)| membership.is_active());
     let parting = state
@@ -169,7 +169,7 @@ fn changing(state: &State) -> u64 {
     groups.chain(wishes).collect::<BTreeSet<_>>().len() as u64
 }
 
-/// Keeps the first rows; returns how many are left out.
+/// Truncates `rows` and returns the number removed.
 fn shorten<T>(rows: &mut Vec<T>, kept: usize) -> u64 {
     let left_out = rows.len().saturating_sub(kept);
     rows.truncate(kept);
@@ -197,7 +197,7 @@ fn nodes(sources: &Sources<'_>, zones: &Zones<'_>) -> Vec<NodeRow> {
     sources.state.nodes().iter().map(row).collect()
 }
 
-/// The pools, those with problems first.
+/// Returns the pool rows, those with problems first.
 fn pools(state: &State, health: &[(&Group, GroupHealth)]) -> Vec<PoolRow> {
     let health_of = |name: &GroupName| {
         let place = health.binary_search_by(|(group, _)| group.name.cmp(name));
@@ -246,7 +246,7 @@ fn zone_rows(state: &State, hosts: &Hosts, zones: &Zones<'_>) -> Vec<ZoneRow> {
     rows
 }
 
-/// The hosts: those with instances that are down first, then the fullest.
+/// Returns the host rows, sorted by number of down instances, then by memory usage.
 fn host_rows(sources: &Sources<'_>, hosts: &Hosts, zones: &Zones<'_>) -> Vec<HostRow> {
     let row = |(ip, host): (&IpAddr, &Host)| HostRow {
         host: ip.to_string(),
@@ -281,7 +281,8 @@ fn since_apply(sources: &Sources<'_>) -> Option<SinceApply> {
     })
 }
 
-/// Whether a group lacks an instance or a setting that the last `apply` gave it, or has got a setting of its own since.
+/// Whether a group has drifted from the last `apply`: it lacks an applied instance or setting, or
+/// has gained an override.
 fn was_changed(state: &State, group: &Group) -> bool {
     let Some(applied) = state.applied(group.id) else {
         return false;

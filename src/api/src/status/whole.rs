@@ -1,5 +1,5 @@
-//! What only the leader knows of a fleet or a group, such as the proxies, is asked for by itself. These replies make the
-//! document of a node whole.
+//! Completes a node's status document with data that only the leader has, such as the proxies,
+//! using follow-up requests.
 
 use cfgserver_leader::planned_work::DrainPlan;
 use cfgserver_model::resp::{Reply, Request};
@@ -9,12 +9,13 @@ use serde::{Deserialize, Serialize};
 use super::{RedisClusterStatus, Source};
 use crate::status::{FleetStatus, GroupStatus, ProxyPool, ProxyRow};
 
-/// The documents that further replies make whole, so that everybody gets what the command line shows.
+/// The kinds of document that are completed with follow-up requests, so that every client gets what
+/// the CLI shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whole {
     /// `cfgserver status`
     Fleet,
-    /// The same with so many rows in each list.
+    /// `cfgserver status`, limited to this many rows per list.
     FirstRows(usize),
     /// `cfgserver status GROUP`
     Group,
@@ -22,12 +23,13 @@ pub enum Whole {
     Drain,
 }
 
-/// A document that further replies make whole.
+/// A status document that is completed with the replies to follow-up requests.
 pub trait Document {
-    /// The requests that are left.
+    /// Returns the follow-up requests that are still needed.
     fn further(&self) -> Vec<Request>;
 
-    /// Adds the replies, in the order of the requests. What is missing, or an error, is left out or shown.
+    /// Merges the replies, given in request order. A missing or error reply is skipped or shown in
+    /// the document.
     fn add(&mut self, replies: &[Reply]);
 }
 
@@ -35,7 +37,7 @@ fn request(words: &[&str]) -> Request {
     Request(words.iter().map(|word| word.as_bytes().to_vec().into()).collect())
 }
 
-/// What `cfgserver status` shows.
+/// The document of `cfgserver status`.
 impl Document for FleetStatus {
     fn further(&self) -> Vec<Request> {
         // Without a leader, a node would look for it longer than a client waits. A node of this version has added them already.
@@ -67,7 +69,7 @@ impl Document for FleetStatus {
     }
 }
 
-/// What `cfgserver status GROUP` shows.
+/// The document of `cfgserver status GROUP`.
 impl Document for GroupStatus {
     fn further(&self) -> Vec<Request> {
         match self.explained {
@@ -86,7 +88,7 @@ impl Document for GroupStatus {
     }
 }
 
-/// What `cfgserver status NAME` shows: groups and Redis Clusters share their names.
+/// The document of `cfgserver status NAME`. Groups and Redis Clusters share one namespace.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum NamedStatus {
@@ -118,7 +120,7 @@ impl Document for NamedStatus {
     }
 }
 
-/// What `cfgserver drain HOST --check` shows.
+/// The document of `cfgserver drain HOST --check`.
 impl Document for DrainPlan {
     fn further(&self) -> Vec<Request> {
         Vec::new()
@@ -132,7 +134,7 @@ impl Document for DrainPlan {
     }
 }
 
-/// The proxies that `CFG PROXIES` lists; `None` from a node that does not know the command.
+/// Parses a `CFG PROXIES` reply; `None` if the node does not support the command.
 fn proxies(reply: &Reply) -> Option<Vec<ProxyRow>> {
     let Reply::Array(rows) = reply else { return None };
     rows.iter().map(proxy).collect()

@@ -1,4 +1,4 @@
-//! Why primaries that are up refuse writes, in words.
+//! Human-readable reasons why running primaries reject writes.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use cfgserver_model::{Address, Group, GroupName, Role, Sighting, Verdict, WriteR
 
 use super::{Finding, Sources};
 
-/// The reasons of a group; none if its primary takes writes, or is not up.
+/// Returns the reasons why a group's primary rejects writes; empty if it accepts them or is not up.
 pub(super) fn write_refusals(sources: &Sources<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Vec<String> {
     let Some(primary) = seen.get(&group.primary).filter(|one| one.verdict == Verdict::Up) else {
         return Vec::new();
@@ -16,8 +16,8 @@ pub(super) fn write_refusals(sources: &Sources<'_>, group: &Group, seen: &BTreeM
     own.chain(read_only(sources, group, primary)).collect()
 }
 
-/// A failover makes its old primary a replica before the switch is recorded; and after it, the last INFO of the new one can be
-/// older than its promotion.
+/// Returns a reason if the primary reports the replica role. Ignored during a failover, which
+/// demotes the old primary before the switch is recorded, and if the INFO predates the last switch.
 fn read_only(sources: &Sources<'_>, group: &Group, primary: &Sighting) -> Option<String> {
     let facts = primary.facts.as_deref().filter(|facts| facts.role == Role::Replica)?;
     let switched = group.switches.last().map(|switch| switch.at.0);
@@ -47,7 +47,7 @@ fn in_words(refusal: WriteRefusal) -> String {
     }
 }
 
-/// How many groups have each reason, by the word with which it begins.
+/// Counts the groups per reason, keyed by its leading error code.
 pub(super) fn by_code<'a>(groups: &'a [(&GroupName, Vec<String>)]) -> BTreeMap<&'a str, u64> {
     let mut counts = BTreeMap::new();
     for reason in groups.iter().flat_map(|(_, reasons)| reasons) {
@@ -57,7 +57,7 @@ pub(super) fn by_code<'a>(groups: &'a [(&GroupName, Vec<String>)]) -> BTreeMap<&
     counts
 }
 
-/// One line for all groups whose primaries refuse writes.
+/// Builds one finding for all groups whose primaries reject writes.
 pub(super) fn refusing(groups: &[(&GroupName, Vec<String>)]) -> Option<Finding> {
     let (_, reasons) = groups.first()?;
     let text = match groups {

@@ -1,14 +1,15 @@
-//! How a listener treats its clients.
+//! Compatibility modes of a listener.
 
-/// How a connection is served. The listener that accepted it decides.
+/// The compatibility mode of a connection, set by the listener that accepted it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ListenerMode {
-    /// Clients are served as by Sentinel. Connections that behave like the old proxies do not get the messages that break
-    /// those proxies, and INFO has the layout that they read by position.
+    /// Sentinel behavior, except that connections recognized as Sentinel-aware proxies do not get
+    /// the messages that break them, and INFO has the layout that they parse by position.
     #[default]
     Default,
-    /// As plain Sentinel: every subscriber gets every event, and INFO has Sentinel's own order.
+    /// Exact Sentinel behavior: every subscriber gets every event, and INFO has Sentinel's field
+    /// order.
     StrictSentinel,
-    /// Every client is served as an old proxy, and cannot change anything.
+    /// Every client is treated as a Sentinel-aware proxy and is read-only.
     LegacyProxy,
 }

@@ -1,7 +1,8 @@
-//! Lists of all groups, encoded once for all clients that request one within a moment.
+//! Cache interface for listings of all groups, so that each is encoded once for all clients that
+//! request it within a short time.
 //!
-//! Some client libraries fetch the whole list for every lookup, and with a thousand groups it is a megabyte.
-//! What does not live here: the content of a list, and where it is kept.
+//! Some client libraries fetch the whole list for every lookup, and with a thousand groups it is a
+//! megabyte. Callers build the content, and the node stores it.
 
 use std::sync::Arc;
 
@@ -12,22 +13,22 @@ use cfgserver_state::sentinel::{GroupLines, Layout};
 
 use crate::view::View;
 
-/// Makes a list that is not kept, or outdated.
+/// Builds a listing that is not cached or is stale.
 pub type Make<'a, T> = Box<dyn FnOnce() -> T + 'a>;
 
-/// Lists of all groups, by default made for each request.
+/// Cache for listings of all groups. The default methods rebuild on every request.
 pub trait Lists {
     /// The encoded entries of SENTINEL MASTERS.
     fn masters(&self, _kind: (Protocol, Naming), _view: &View<'_>, make: Make<'_, Bytes>) -> Bytes {
         make()
     }
 
-    /// The lines of INFO about groups.
+    /// Returns the per-group lines of INFO.
     fn lines(&self, _kind: (Layout, Naming), _view: &View<'_>, make: Make<'_, Arc<GroupLines>>) -> Arc<GroupLines> {
         make()
     }
 
-    /// The picture of the whole fleet, with the names of users or without.
+    /// Returns the fleet status as JSON, with or without user names.
     fn status(&self, _names_users: bool, _view: &View<'_>, make: Make<'_, String>) -> String {
         make()
     }
@@ -36,11 +37,11 @@ pub trait Lists {
         make()
     }
 
-    /// Makes the metrics of the fleet in advance, where they are kept.
+    /// Precomputes the fleet metrics, if this cache stores them.
     fn renew_metrics(&self, _view: &View<'_>, _make: Make<'_, String>) {}
 }
 
-/// No list is kept.
+/// A list cache that stores nothing.
 pub struct NotKept;
 
 impl Lists for NotKept {}

@@ -1,22 +1,24 @@
-//! Counts changes of primaries, and how long their phases took.
+//! Counts primary switches and measures their phases, for metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::{Histogram, Loss, Revision, Timestamp};
 use cfgserver_state::{Happened, History, HistoryRecord, SwitchKind, Switched};
 
-/// The changes of primaries since the node was started, as its log has them.
+/// Counters and histograms of the primary switches since the node started, derived from the
+/// history.
 #[derive(Clone, Debug, Default)]
 pub struct SwitchCounts {
-    /// The last record that was counted.
+    /// Revision of the last counted record.
     seen: Revision,
-    /// Records whose replicas had not followed yet.
+    /// Records of switches whose replicas have not been repointed yet.
     following: BTreeSet<Revision>,
-    /// Records whose former primary was not met again yet.
+    /// Records of switches whose lost writes are not known yet, because the old primary has not
+    /// reappeared.
     missing: BTreeSet<Revision>,
     pub(crate) lost_writes: u64,
     pub(crate) unknown_losses: u64,
-    /// By the word for the reason, and whether the change was given up.
+    /// Switch counts by kind and by whether the switch was aborted.
     counts: BTreeMap<(&'static str, bool), u64>,
     pub(crate) outage: Histogram,
     pub(crate) open: Histogram,
@@ -25,7 +27,8 @@ pub struct SwitchCounts {
 }
 
 impl SwitchCounts {
-    /// Counts what is new in the history. Records from before the start are not counted again after each restart.
+    /// Counts new history records. Those from before `started` are skipped, so that a restart does
+    /// not count them again.
     pub(crate) fn update(&mut self, history: &History, started: Timestamp) {
         let switched = |record: &HistoryRecord| match &record.what {
             Happened::Switched(switched) => Some(switched.clone()),

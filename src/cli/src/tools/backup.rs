@@ -1,7 +1,8 @@
-//! `cfgserver backup`, `restore` and `recover`: the state of a cluster as a file, and the way back when nodes are lost.
+//! `cfgserver backup`, `restore` and `recover`: saving the cluster state to a file, and disaster
+//! recovery after nodes are lost.
 //!
-//! What does not live here: the file (`cfgserver_state::backup`), and the data directory that a restored node starts with
-//! (`cfgserver_raft::consensus`).
+//! The file format is in `cfgserver_state::backup`. The data directory of a restored node is built
+//! in `cfgserver_raft::consensus`.
 
 mod owner;
 mod sealed;
@@ -52,11 +53,11 @@ pub struct RecoverOptions {
 }
 
 const CALL_LIMIT: Duration = Duration::from_secs(30);
-/// A larger file is no backup: a node sends less.
+/// Maximum size of a backup file. A node never sends more.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 const STANDARD_INPUT: &str = "-";
 
-/// Writes a backup to standard output, encrypted with the key if there is one; returns the exit code.
+/// Writes a backup to stdout, encrypted if a key is given. Returns the exit code.
 pub fn back_up(key: Option<&Secret>, nodes: &Nodes) -> anyhow::Result<u8> {
     let mut out = io::stdout().lock();
     if out.is_terminal() {
@@ -94,8 +95,8 @@ fn described(backup: &Backup) -> String {
     )
 }
 
-/// Makes a data directory from a backup, which is a file or `-` for standard input; returns the exit code. `key` is that of an
-/// encrypted file.
+/// Creates a data directory from the backup at `path` (`-` for stdin). `key` decrypts an encrypted
+/// backup. Returns the exit code.
 pub fn restore(path: &Path, key: Option<&Secret>, dir: &Path, id: NodeId, by: &Operator) -> anyhow::Result<u8> {
     let name = path.display();
     let mut file = read_file(path).with_context(|| format!("cannot read {name}"))?;
@@ -144,7 +145,8 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(file)
 }
 
-/// Lets the last node of a cluster go on alone; returns the exit code.
+/// Turns a surviving node into a single-node cluster after the majority is permanently lost.
+/// Returns the exit code.
 pub fn recover(options: &RecoverOptions) -> anyhow::Result<u8> {
     let dir = &options.data_dir;
     if !fs::exists(dir.join("CFGSERVER"))? {

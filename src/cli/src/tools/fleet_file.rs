@@ -1,4 +1,5 @@
-//! The file of a fleet: `plan`, `apply`, `export --format toml`, `export --update`, and `import --format toml` from the files of proxies.
+//! Fleet file subcommands: `plan`, `apply`, `export --format toml`, `export --update`, and `import
+//! --format toml` from proxy files.
 //!
 //! ```text
 //! fleet.toml      --read-->  Fleet --run--> a node --> Plan --show--> text
@@ -7,7 +8,7 @@
 //! nutcracker.yml  --proxies--> Fleet --write--> fleet.toml
 //! ```
 //!
-//! What does not live here: what a plan is (`cfgserver_leader::fleet`). The node makes it, and asks the instances.
+//! Planning is in `cfgserver_leader::fleet`. The node computes the plan and queries the instances.
 
 mod follow;
 mod import_files;

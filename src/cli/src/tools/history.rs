@@ -1,6 +1,7 @@
-//! `cfgserver history`: who changed what, when and why, and how long each change of a primary took.
+//! `cfgserver history`: the audit log of who changed what, when and why, and how long each switch
+//! took.
 //!
-//! What does not live here: the lines that people read. The node makes them.
+//! The node formats the lines; this module only prints them.
 
 use anyhow::bail;
 use cfgserver_client::ask::{DONE, block_on};
@@ -39,7 +40,7 @@ pub struct HistoryOptions {
     json: bool,
 }
 
-/// Asks a node, and prints its reply; returns the exit code.
+/// Runs `cfgserver history`: queries a node and prints its reply. Returns the exit code.
 pub fn run(options: &HistoryOptions, nodes: &Nodes) -> anyhow::Result<u8> {
     let words = request(options);
     let words: Vec<&str> = words.iter().map(String::as_str).collect();

@@ -1,4 +1,5 @@
-//! Moving over from Redis Sentinel: what it says, against what the cluster has, and what there is to do.
+//! Migration from Redis Sentinel: compares Sentinel's configuration with the cluster's state, and
+//! plans the changes.
 //!
 //! ```text
 //! sentinel.conf               conf          --> Source       \
@@ -6,7 +7,7 @@
 //! replies of a node           cluster_state --> ClusterState /
 //! ```
 //!
-//! The same input gives the same plan, and a plan that was carried out plans nothing.
+//! Planning is deterministic and idempotent: after a plan has been applied, the next plan is empty.
 //! Only `run`, `sentinel_files`, `tls_only` and `watching` open files and connections.
 
 mod cluster_state;

@@ -1,6 +1,6 @@
-//! `cfgserver lost`: the writes that failovers have lost, by switch and key, or as commands.
+//! `cfgserver lost`: shows the writes lost in failovers, by switch and key, or as commands.
 //!
-//! Asks a node what was lost, and those that have the commands for them.
+//! Queries one node for the loss reports, then fetches the commands from the nodes that saved them.
 
 mod keys;
 
@@ -48,7 +48,7 @@ pub struct LostOptions {
     commands: bool,
 }
 
-/// Prints what was lost; returns the exit code.
+/// Runs `cfgserver lost`. Returns the exit code.
 pub fn run(options: &LostOptions, nodes: &Nodes) -> anyhow::Result<u8> {
     block_on(async {
         let words = ["CFG", "LOST"].into_iter().chain(options.group.as_deref());
@@ -71,7 +71,8 @@ pub fn run(options: &LostOptions, nodes: &Nodes) -> anyhow::Result<u8> {
     })
 }
 
-/// The writes to joined pools that have lost against younger ones. Without a leader, or the permission, there are none to show.
+/// Returns the writes to joined pools that lost a conflict to newer ones. Empty if there is no
+/// leader or the user lacks permission.
 async fn outdated(nodes: &Nodes, group: Option<&str>) -> Vec<OutdatedWrites> {
     let status = tokio::time::timeout(JOINED_LIMIT, nodes.document::<JoinedStatus>(&["CFG", "JOINED"])).await;
     let Ok(Ok(Ok(status))) = status else { return Vec::new() };
@@ -103,7 +104,7 @@ fn say_outdated(all: &[OutdatedWrites]) -> u8 {
     DONE
 }
 
-/// The saved commands of a switch; `None` if no node has saved them.
+/// Downloads the saved commands of one loss report. Returns `None` if no node saved them.
 async fn saved(nodes: &Nodes, report: &Value) -> anyhow::Result<Option<Vec<u8>>> {
     let (Some(group), Some(file)) = (report["group"].as_str(), report["file"].as_str()) else {
         return Ok(None);
@@ -124,7 +125,7 @@ async fn saved(nodes: &Nodes, report: &Value) -> anyhow::Result<Option<Vec<u8>>>
     }
 }
 
-/// Prints the commands of the last switch, as far as their keys live.
+/// Prints the commands lost in the last switch, except those for keys that have since expired.
 async fn commands(nodes: &Nodes, reports: &[Value]) -> anyhow::Result<u8> {
     let has_file = |report: &&Value| report["file"].is_string();
     let Some(last) = reports.iter().rfind(has_file).or(reports.last()) else {
@@ -201,7 +202,7 @@ async fn text(options: &LostOptions, nodes: &Nodes, reports: &[Value]) -> anyhow
     Ok(code)
 }
 
-/// How much was lost, in words.
+/// Describes the amount of data lost in a report.
 fn loss(report: &Value) -> String {
     let number = |name: &str| report[name].as_u64();
     let counted = number("writes").map(|writes| LossCount {

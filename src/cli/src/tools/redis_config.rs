@@ -1,12 +1,13 @@
-//! `cfgserver config`: where the Redis instances of a fleet differ in any setting.
+//! `cfgserver config`: shows the Redis settings whose values differ between the instances of a
+//! fleet.
 //!
 //! ```text
 //! CFG CONFIG --run--> FleetConfig --show--> table
 //! ```
 //!
-//! `--list` prints which settings a fleet file can have, without a node.
+//! `--list` prints the settings that a fleet file supports, without contacting a node.
 //!
-//! What does not live here: what a difference is (`cfgserver_leader::rollout`). The leader asks the instances.
+//! The comparison is in `cfgserver_leader::rollout`. The leader queries the instances.
 
 use cfgserver_client::ask::{DONE, FAILED, FLEET_LIMIT, block_on, document};
 use cfgserver_client::login::Nodes;
@@ -46,7 +47,7 @@ pub struct ConfigOptions {
     list: bool,
 }
 
-/// Asks a node, and prints what it replies; returns the exit code.
+/// Runs `cfgserver config`: queries a node and prints the differences. Returns the exit code.
 pub fn run(options: &ConfigOptions, nodes: &Nodes) -> anyhow::Result<u8> {
     if options.list {
         say_plainly(&settable());
@@ -67,7 +68,7 @@ pub fn run(options: &ConfigOptions, nodes: &Nodes) -> anyhow::Result<u8> {
     Ok(if is_known { DONE } else { FAILED })
 }
 
-/// The settings that a fleet file can have.
+/// Renders the table of Redis settings that a fleet file supports.
 fn settable() -> String {
     let columns: &[Column<'_, &RedisSetting>] = &[
         ("SETTING", Side::Left, &|row| row.name.to_owned()),
@@ -81,10 +82,10 @@ fn settable() -> String {
     table(columns, &rows, Detail::Full, usize::MAX, "", 0)
 }
 
-/// How many instances are named for each value.
+/// Maximum number of instances listed per value.
 const PLACES_SHOWN: usize = 4;
 
-/// The settings that have several values, with the instances that have the rarer ones.
+/// Renders the settings that have several values, listing the instances with the less common ones.
 pub fn show(config: &FleetConfig) -> String {
     let values = config.settings.iter().flat_map(|setting| {
         let values = setting.values.iter().enumerate();
@@ -111,7 +112,8 @@ pub fn show(config: &FleetConfig) -> String {
     text
 }
 
-/// `10.1.0.4:6407 10.2.0.4:6407 (sigma-server067)`
+/// Formats the instances that have a value, such as `10.1.0.4:6407 10.2.0.4:6407
+/// (sigma-server067)`.
 fn places(value: &ValueRow) -> String {
     let shown = &value.places[..value.places.len().min(PLACES_SHOWN)];
     let group = |places: &[SettingPlace]| {

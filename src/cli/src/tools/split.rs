@@ -1,4 +1,5 @@
-//! `cfgserver split`: asks a node for a pool, and prints the servers that give it more groups, for the fleet file.
+//! `cfgserver split`: fetches a pool's topology, and prints the fleet-file server entries that
+//! split it into more groups.
 
 mod servers;
 
@@ -36,10 +37,10 @@ pub struct SplitOptions {
     instances: Vec<Address>,
 }
 
-/// Instances of a group, if they are yet to be filled in.
+/// Number of address placeholders per new group when `--instances` is not given.
 const COPIES: usize = 2;
 
-/// Prints the lines; returns the exit code.
+/// Runs `cfgserver split`. Returns the exit code.
 pub fn run(options: &SplitOptions, nodes: &Nodes) -> anyhow::Result<u8> {
     let words = ["CFG", "TOPOLOGY", &options.pool];
     let pool = block_on(nodes.document::<Topology>(&words))?;
@@ -53,7 +54,7 @@ pub fn run(options: &SplitOptions, nodes: &Nodes) -> anyhow::Result<u8> {
     }
 }
 
-/// The piece of the fleet file.
+/// Renders the server entries as a fleet-file snippet.
 fn lines(options: &SplitOptions, servers: &[FileServer]) -> Result<String, String> {
     let new = servers.iter().filter(|server| server.group.is_none()).count();
     let given = &options.instances;
@@ -90,7 +91,8 @@ fn lines(options: &SplitOptions, servers: &[FileServer]) -> Result<String, Strin
     Ok(text)
 }
 
-/// The instances of one of the new groups. Neighbours in the list are likely to be on one host, and go to different groups.
+/// Returns the instances of the new group number `place`. They are dealt round-robin, because
+/// adjacent addresses are likely on the same host.
 fn instances(given: &[Address], place: usize, groups: usize) -> Vec<String> {
     if given.is_empty() {
         return vec!["\"ADDRESS\"".to_owned(); COPIES];

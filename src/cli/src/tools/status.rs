@@ -1,10 +1,10 @@
-//! `cfgserver status`: what needs attention, and the pools, zones, hosts and nodes of a cluster.
+//! `cfgserver status`: shows problems, and the pools, zones, hosts and nodes of a cluster.
 //!
 //! ```text
 //! CFG STATUS --run--> FleetStatus --show--> tables
 //! ```
 //!
-//! What does not live here: what needs attention (`cfgserver_api::status`). The node decides that.
+//! Problems are detected by the node, in `cfgserver_api::status`.
 
 mod columns;
 mod group;
@@ -52,38 +52,40 @@ pub struct StatusOptions {
     pub json: bool,
 }
 
+/// The view or object that `cfgserver status` shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum About {
-    /// What needs attention, pools and zones.
+    /// The default view: problems, pools and zones.
     Everything,
     Hosts,
     Pools,
-    /// The groups that are not ok, and why.
+    /// Groups that have no primary or no replica able to take over, with the reasons.
     OneCopy,
-    /// The groups whose instances all stand on one host, or in one zone.
+    /// Groups whose instances are all on one host or in one zone.
     OnePlace,
-    /// How far behind each region is.
+    /// The replication lag of each region.
     Regions,
-    /// Every proxy, and whether it follows.
+    /// Every proxy, and whether it is up to date.
     Proxies,
-    /// Instances that belong to no group any more.
+    /// Instances that no longer belong to any group.
     Unused,
     Groups,
     Nodes,
     Zones,
-    /// One group, or what else is called so.
+    /// A group or, if no group has this name, any other object that does.
     Group(String),
     Pool(String),
     Region(String),
     Zone(String),
-    /// By its IP address.
+    /// A host, by IP address.
     Host(String),
-    /// By its address.
+    /// A proxy, by address.
     Proxy(String),
     Node(NodeId),
 }
 
-/// What a word on the command line means. Every other word is a name, first of all that of a group.
+/// Parses the command-line argument. Anything but these view names is looked up later, first as a
+/// group name.
 impl From<String> for About {
     fn from(word: String) -> Self {
         match word.as_str() {

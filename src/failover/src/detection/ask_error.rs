@@ -1,26 +1,26 @@
-//! Why an instance that was asked gave no usable reply.
+//! Errors of queries to a Redis instance.
 
 use std::fmt::Display;
 
 use super::refusal::{refuses_this_node, says_full, says_password};
 
-/// A failed question to an instance: the kind for decisions, and the message for operators.
+/// A failed query to an instance, with a kind for decisions and a message for operators.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct AskError {
     pub kind: AskErrorKind,
-    /// The instance wants a password, or another one.
+    /// Whether the password was missing or wrong (`NOAUTH`, `WRONGPASS`).
     pub lacks_password: bool,
     message: String,
 }
 
-/// The causes that a decision depends on.
+/// The causes of a failed query that decisions distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AskErrorKind {
     /// No process listens at the address.
     ConnectionRefused,
     TimedOut,
-    /// The login, the permissions or a certificate are not accepted.
+    /// The credentials, ACL permissions or a certificate were rejected.
     Denied,
     /// The instance has reached `maxclients`.
     Full,
@@ -36,12 +36,12 @@ impl AskError {
         }
     }
 
-    /// An error that no decision depends on.
+    /// Creates an error of kind `Other`, which no decision depends on.
     pub fn other(message: impl Display) -> Self {
         Self::new(AskErrorKind::Other, message)
     }
 
-    /// Classifies an error reply of Redis.
+    /// Classifies a Redis error reply.
     pub fn of_reply(text: &str) -> Self {
         let kind = if says_full(text) {
             AskErrorKind::Full
@@ -53,14 +53,15 @@ impl AskError {
         Self::new(kind, text).caused_by(text)
     }
 
-    /// Records the error reply of Redis that caused this error.
+    /// Records whether the Redis error reply behind this error reports a missing or wrong password.
     #[must_use]
     pub fn caused_by(mut self, reply: &str) -> Self {
         self.lacks_password = says_password(reply);
         self
     }
 
-    /// The error as a predicate of the instance: `does not answer: timed out`.
+    /// Formats the error as a phrase to follow the instance's name, such as `does not answer: timed
+    /// out`.
     pub fn predicate(&self) -> String {
         match self.kind {
             AskErrorKind::Denied | AskErrorKind::Full => format!("refuses the nodes: {self}"),

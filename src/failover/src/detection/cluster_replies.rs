@@ -1,4 +1,4 @@
-//! Parsers of what a node of a Redis Cluster replies: `CLUSTER NODES`, `CLUSTER INFO`, and its settings.
+//! Parsers for Redis Cluster replies: `CLUSTER NODES`, `CLUSTER INFO` and the `cluster-*` settings.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,11 @@ use cfgserver_model::{
     Slots,
 };
 
-/// Bytes of an unreadable line that an error shows.
+/// Maximum number of bytes of an unparsable line quoted in an error.
 const SHOWN_BYTES: usize = 100;
 
-/// Why a reply to `CLUSTER NODES` is no view. A view that lacks a line would show slots without an owner.
+/// Why a `CLUSTER NODES` reply was rejected. Skipping a bad line instead would make its slots
+/// appear unowned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ViewError {
     #[error("a line of CLUSTER NODES cannot be read: {0:?}")]
@@ -23,7 +24,7 @@ pub enum ViewError {
     TooMany,
 }
 
-/// One line with what only the line of the node itself has.
+/// One parsed line of `CLUSTER NODES`, including the slot marks that only the `myself` line has.
 struct Line {
     id: ClusterNodeId,
     node: NodeLine,
@@ -32,6 +33,7 @@ struct Line {
     marks: BTreeMap<u16, SlotMark>,
 }
 
+/// Parses a `CLUSTER NODES` reply into the replying node's view of the cluster.
 pub fn parse_cluster_nodes(text: &str) -> Result<ClusterView, ViewError> {
     let (mut own, mut others, mut has_handshake) = (None, BTreeMap::new(), false);
     for text in text.lines().filter(|line| !line.trim().is_empty()) {
@@ -57,7 +59,7 @@ pub fn parse_cluster_nodes(text: &str) -> Result<ClusterView, ViewError> {
     })
 }
 
-/// `id ip:port@bus[,hostname...] flags primary ping pong epoch link slots...`
+/// Parses `id ip:port@bus[,hostname...] flags primary ping pong epoch link slots...`.
 fn read_line(text: &str) -> Option<Line> {
     let mut words = text.split_ascii_whitespace();
     let id = ClusterNodeId::new(words.next()?)?;
@@ -99,7 +101,8 @@ fn read_line(text: &str) -> Option<Line> {
     })
 }
 
-/// An IPv6 address has no brackets, and a node that has met no other one does not know its own.
+/// Parses `ip:port@bus`. IPv6 addresses have no brackets, and a node that has not met another one
+/// does not know its own IP.
 fn read_place(word: &str) -> Option<(Option<Address>, Option<u16>)> {
     let place = word.split(',').next()?;
     let (place, bus_port) = match place.split_once('@') {
@@ -111,7 +114,7 @@ fn read_place(word: &str) -> Option<(Option<Address>, Option<u16>)> {
     Some((Address::parse(ip, port).ok(), bus_port))
 }
 
-/// `slot->-id]` or `slot-<-id]`
+/// Parses a migrating (`slot->-id]`) or importing (`slot-<-id]`) mark.
 fn read_mark(word: &str) -> Option<(u16, SlotMark)> {
     let (slot, _) = read_range(word.split('-').next()?)?;
     Some(match word.strip_suffix(']')?.split_once("->-") {
@@ -126,7 +129,7 @@ pub(super) fn read_range(word: &str) -> Option<(u16, u16)> {
     (first <= last && last < Slots::COUNT).then_some((first, last))
 }
 
-/// `None` if the text is no reply to `CLUSTER INFO`.
+/// Parses a `CLUSTER INFO` reply. Returns `None` if it has no `cluster_state`.
 pub fn parse_cluster_info(text: &str) -> Option<ClusterInfo> {
     let (mut info, mut has_state) = (ClusterInfo::default(), false);
     for (name, value) in text.lines().filter_map(|line| line.split_once(':')) {
@@ -145,7 +148,7 @@ pub fn parse_cluster_info(text: &str) -> Option<ClusterInfo> {
     has_state.then_some(info)
 }
 
-/// The reply to `CONFIG GET cluster-*`, which may be a refusal.
+/// Parses the reply to `CONFIG GET cluster-*`. An error reply leaves all settings unknown.
 pub fn parse_cluster_settings(reply: &Reply) -> ClusterSettings {
     let text = |name: &str| reply.value(name)?.as_text();
     let number = |name: &str| text(name)?.parse().ok();
@@ -159,7 +162,7 @@ pub fn parse_cluster_settings(reply: &Reply) -> ClusterSettings {
     }
 }
 
-/// The ages of the youngest and of the oldest connection in a reply to `CLIENT LIST`.
+/// Returns the ages of the youngest and the oldest connection in a `CLIENT LIST` reply.
 pub fn connection_ages(reply: &Reply) -> Option<(Age, Age)> {
     let words = reply.as_text()?.split_ascii_whitespace();
     let ages = words.filter_map(|word| word.strip_prefix("age=")?.parse::<u64>().ok());

@@ -1,51 +1,54 @@
-//! Failure detector of one instance: probe results in, verdict out.
+//! Failure detector for one instance: turns probe results into a verdict.
 //!
-//! ```text
-//! asked, answered, refused, unable, able, informed, excuse -> FailureDetector -> judge    -> verdict
-//!                                                                            -> deadline -> time of the next verdict
-//! ```
+//! The caller records probes, replies, connection errors and local stalls.
+//! [`FailureDetector::judge`] then updates the verdict, and [`FailureDetector::deadline`] says when
+//! it can next change.
 //!
-//! An instance is Down while at least one [`Cause`] holds; otherwise it is Up after its first acceptable reply. A node
-//! that cannot open connections itself reaches no Down verdict.
+//! An instance is Down while at least one [`Cause`] holds; otherwise it is Up after its first
+//! acceptable reply. A node that cannot open connections for a local reason reaches no Down
+//! verdict.
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{Age, InstanceInfo, Instant, Role, RunId, Verdict};
 
 use crate::detection::Stall;
 
-/// Longest period of PING while the group has a failure or a Down vote, and of attempts to connect.
+/// Maximum interval between connection attempts, and between PINGs while the group has a failure or
+/// a Down vote.
 const PERIOD_MAX_MS: Age = 1_000;
-/// Longest period of PING in a healthy group.
+/// Maximum PING interval in a healthy group.
 const CALM_MAX_MS: Age = 3_000;
-/// PINGs within down-after, unless the shortest period allows fewer.
+/// Number of PINGs per down-after period, unless the minimum interval allows fewer.
 const PINGS_IN_DOWN_AFTER: Age = 10;
 /// Time beyond down-after for which an instance recorded as primary may report `role:slave`. INFO is read once a
 /// second, and one report is not enough.
 const ROLE_GRACE_MS: Age = 2_000;
 
-/// Longest period of PING to a replica about which this node decides nothing.
+/// Maximum PING interval for a replica about which this node decides nothing.
 const DISTANT_MAX_MS: Age = 5_000;
 
-/// Period of PING and INFO to an instance that other nodes probe closely.
+/// PING and INFO interval for an instance that other nodes probe closely.
 pub(crate) const REMOTE_MS: Age = 60_000;
 
-/// Shortest time for which a refused login counts as a sign of life. The password is tried again once a second.
+/// Minimum time for which rejected credentials count as a sign of life. Authentication is retried
+/// once a second.
 const LOCKED_MS_MIN: Age = 2 * PERIOD_MAX_MS;
 
-/// What the verdict depends on besides the replies: settings of the group, the recorded role, and how closely this node
-/// probes.
+/// Parameters of a failure detector: the group's settings, the instance's recorded role and the
+/// probe level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DetectorRules {
+    /// The instance's role in the replicated state.
     pub recorded: Role,
-    /// Silence after which the instance is Down.
+    /// Time without an acceptable reply after which the instance is Down.
     pub down_after_ms: Age,
     /// Refused connections for this long make the instance Down; 0 turns that off.
     pub refused_after_ms: Age,
     /// A restarted primary that keeps replying LOADING for this long is Down; 0 turns that off.
     pub reboot_down_after_ms: Age,
-    /// Shortest period of PING.
+    /// Minimum PING interval.
     pub floor_ms: Age,
-    /// Longest period of PING, where it is below a second.
+    /// Maximum PING interval. Takes effect only if it is below a second.
     pub ceiling_ms: Age,
     /// How closely this node probes the instance.
     pub pace: ProbeLevel,
@@ -54,12 +57,14 @@ pub struct DetectorRules {
 /// How closely a node probes an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ProbeLevel {
-    /// The group is healthy, and other nodes probe the instance closely, even if it is the primary.
+    /// Lowest rate: the group is healthy, and other nodes probe the instance closely. May also
+    /// apply to the primary.
     Remote,
-    /// The group is healthy, and another node leads. A replica that was Up is probed seldom: the leader chooses
-    /// candidates by what it sees itself, and nodes vote about primaries only.
+    /// Reduced rate: the group is healthy, and another node leads. A replica that was Up is probed
+    /// rarely, because the leader selects candidates from its own sightings and nodes vote only on
+    /// primaries.
     Distant,
-    /// The group is healthy.
+    /// Normal rate in a healthy group.
     #[default]
     Calm,
     /// The group is healthy, but this node has no connection to the instance or no Up verdict.
@@ -68,25 +73,28 @@ pub enum ProbeLevel {
     Alert,
 }
 
+/// An instance's reply to PING, as classified for failure detection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PingAnswer {
     /// `+PONG`
     Pong,
     /// `-LOADING` or `-MASTERDOWN`: alive, but not ready.
     Busy,
-    /// The instance refuses the user or password of this node, or has no room for another client. It may well serve
-    /// others.
+    /// The instance rejects this node's credentials or has reached `maxclients`. It may still serve
+    /// other clients.
     Locked,
     /// Any other reply: the process answers, but does not serve.
     Unacceptable,
 }
 
+/// The reason for a Down verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// No acceptable reply came for down-after.
+    /// No acceptable reply arrived for down-after.
     Silence,
-    /// The same, but the instance refuses this node, for its user or password or because it has too many clients. It
-    /// may serve others; this node cannot see that.
+    /// No acceptable reply arrived for down-after, because the instance rejects this node's
+    /// credentials or has reached `maxclients`. This node cannot tell whether it serves other
+    /// clients.
     Locked,
     /// Connections were refused for refused-after.
     Refused,
@@ -96,31 +104,32 @@ pub enum Cause {
     WrongRole,
 }
 
-/// What changed with an INFO reply.
+/// Changes detected by comparing an INFO reply with the previous one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// Another process replied than before.
+    /// Whether a different process replied than before.
     pub rebooted: bool,
-    /// The role, if it differs from the last one (at first from the recorded one).
+    /// The reported role, if it differs from the previous one (initially the recorded role).
     pub new_role: Option<Role>,
 }
 
+/// Tracks the probe results of one instance and derives this node's verdict about it.
 #[derive(Clone, Debug)]
 pub struct FailureDetector {
     rules: DetectorRules,
     verdict: Verdict,
     /// Last acceptable reply.
     ok_at: Option<Instant>,
-    /// From when silence counts.
+    /// Start of the time that counts towards down-after.
     silent_from: Instant,
     /// A PING was sent or a connection attempted since the last acceptable reply.
     asked: bool,
     refused: Option<Streak>,
-    /// Since when this node cannot open connections, for a reason of its own.
+    /// Since when a local error has kept this node from opening connections.
     unable_since: Option<Instant>,
-    /// The verdict became Unknown because of that, and no acceptable reply came since.
+    /// Whether a local connection error made the verdict Unknown, with no acceptable reply since.
     out_of_sight: bool,
-    /// When the instance last refused the login of this node.
+    /// When the instance last rejected this node's credentials, or was at `maxclients`.
     locked_at: Option<Instant>,
     wrong_role: Option<Streak>,
     rebooted_at: Option<Instant>,
@@ -130,7 +139,7 @@ pub struct FailureDetector {
     role_since: Instant,
 }
 
-/// An observation that was repeated without a break.
+/// An uninterrupted run of the same observation.
 #[derive(Clone, Copy, Debug)]
 struct Streak {
     first: Instant,
@@ -138,7 +147,8 @@ struct Streak {
 }
 
 impl DetectorRules {
-    /// Longest time between two attempts to connect, in milliseconds: the period of PING, but at most a second.
+    /// Returns the maximum milliseconds between connection attempts: the PING interval, capped at a
+    /// second.
     pub fn retry_ms(&self) -> Age {
         self.period_ms().min(self.slowest_ms())
     }
@@ -147,7 +157,7 @@ impl DetectorRules {
         self.ceiling_ms.clamp(1, PERIOD_MAX_MS)
     }
 
-    /// Milliseconds from one PING to the next.
+    /// Returns the PING interval in milliseconds.
     pub fn period_ms(&self) -> Age {
         let slowest = self.slowest_ms();
         let share_ms = self.down_after_ms / PINGS_IN_DOWN_AFTER;
@@ -167,7 +177,7 @@ impl DetectorRules {
 }
 
 impl FailureDetector {
-    /// A detector without any reply; silence counts from `now`.
+    /// Creates a detector that has had no reply yet; down-after counts from `now`.
     pub fn new(rules: DetectorRules, now: Instant) -> Self {
         Self {
             rules,
@@ -209,7 +219,7 @@ impl FailureDetector {
         self.rules = rules;
     }
 
-    /// A PING was sent, or a connection begun.
+    /// Records that a PING was sent or a connection attempt started.
     pub fn asked(&mut self, now: Instant) {
         if !self.asked && self.is_asked_rarely() {
             // With minutes between two PINGs, silence counts from the PING, not from the last reply.
@@ -218,7 +228,7 @@ impl FailureDetector {
         self.asked = true;
     }
 
-    /// A reply to PING arrived.
+    /// Records a reply to PING.
     pub fn answered(&mut self, answer: PingAnswer, now: Instant) {
         self.able(now);
         self.refused = None;
@@ -234,27 +244,29 @@ impl FailureDetector {
         }
     }
 
-    /// A connection was refused, or reset before any reply. Attempts that are far apart are no streak.
+    /// Records a connection that was refused, or reset before any reply. Attempts that are far
+    /// apart do not form a streak.
     pub fn refused(&mut self, now: Instant) {
         let gap_max_ms = 2 * self.rules.retry_ms() + PERIOD_MAX_MS;
         self.refused = Some(Streak::extend(self.refused, now, gap_max_ms));
     }
 
-    /// This node cannot open a connection, for example because it has no file descriptor left. Until it can, the
-    /// instance does not become Down; after down-after its verdict is Unknown.
+    /// Records that this node cannot open connections, for example because it is out of file
+    /// descriptors. Until it can, the instance does not become Down; after down-after its verdict
+    /// is Unknown.
     pub fn unable(&mut self, now: Instant) {
         self.unable_since.get_or_insert(now);
     }
 
-    /// This node could open a connection, whatever the result. The time in which it could not does not count as
-    /// silence.
+    /// Records that this node can attempt connections again, whatever their result. The time in
+    /// which it could not does not count towards down-after.
     pub fn able(&mut self, now: Instant) {
         if let Some(from) = self.unable_since.take() {
             self.excuse(Stall { from, to: now });
         }
     }
 
-    /// An INFO reply arrived.
+    /// Records an INFO reply, and returns whether the process or its role changed.
     pub fn informed(&mut self, facts: &InstanceInfo, now: Instant) -> Seen {
         self.refused = None;
         let restarted = |(run_id, uptime_s): &(RunId, u64)| {
@@ -277,8 +289,8 @@ impl FailureDetector {
         Seen { rebooted, new_role }
     }
 
-    /// Subtracts a stall of this node: replies that arrived meanwhile could not be read. A Down verdict from before
-    /// stays; if its cause was not silence, the silence until then has not been counted yet.
+    /// Discounts a stall of this node, during which replies could not be read. An existing Down
+    /// verdict stays; if its cause was not silence, the stall is still subtracted from the silence.
     pub fn excuse(&mut self, stall: Stall) {
         if defects::is_on(Mutation::StallJudged) {
             return;
@@ -296,6 +308,7 @@ impl FailureDetector {
         }
     }
 
+    /// Re-evaluates the verdict, and returns it if it changed.
     pub fn judge(&mut self, now: Instant) -> Option<Verdict> {
         let cause = self.cause(now);
         self.out_of_sight |= cause.is_some() && self.unable_since.is_some() && !self.verdict.is_down();
@@ -315,7 +328,7 @@ impl FailureDetector {
         self.verdict
     }
 
-    /// Why the instance is Down, or would be by the next [`FailureDetector::judge`].
+    /// Returns why the instance is Down, or would be after the next [`FailureDetector::judge`].
     pub fn cause(&self, now: Instant) -> Option<Cause> {
         let holds = |from: Option<Instant>, limit_ms: Age| from.is_some_and(|from| now.since(from) >= limit_ms);
         let rules = &self.rules;
@@ -339,8 +352,8 @@ impl FailureDetector {
         }
     }
 
-    /// The instance refused the login of this node recently. That is a sign of life: its silence counts only after the
-    /// usual time without any reply.
+    /// Whether the instance recently rejected this node. A rejection is a sign of life, so the
+    /// cause is `Silence` only after the usual time without any reply.
     fn is_locked(&self, now: Instant) -> bool {
         self.locked_at.is_some_and(|at| now.since(at) < self.locked_for_ms())
     }
@@ -349,8 +362,8 @@ impl FailureDetector {
         self.rules.down_after_ms.max(LOCKED_MS_MIN)
     }
 
-    /// Whether the instance has been silent for half of down-after. Then a second connection is tried before the
-    /// verdict, because the first one may be broken.
+    /// Whether half of down-after has passed without an acceptable reply. A second connection is
+    /// then tried before the verdict, because the first one may be broken.
     pub fn wants_second_connection(&self, now: Instant) -> bool {
         self.silence()
             .is_some_and(|from| now.since(from) >= self.rules.down_after_ms / 2)
@@ -370,7 +383,8 @@ impl FailureDetector {
         moments.into_iter().flatten().filter(|moment| *moment > now).min()
     }
 
-    /// When one more refused connection would make the instance Down: an attempt is worth making then.
+    /// Returns the time at which one more refused connection would make the instance Down, so that
+    /// an attempt can be scheduled for it.
     pub fn refused_due(&self) -> Option<Instant> {
         let streak = self.refused.filter(|_| self.rules.refused_after_ms > 0)?;
         let due = streak.first.plus(self.rules.refused_after_ms);
@@ -397,7 +411,8 @@ impl FailureDetector {
         self.role_since
     }
 
-    /// Start of the present silence.
+    /// Returns the start of the current silence, or `None` if a rarely probed instance has no probe
+    /// outstanding.
     fn silence(&self) -> Option<Instant> {
         let counts = self.asked || !self.is_asked_rarely();
         counts.then_some(self.silent_from)

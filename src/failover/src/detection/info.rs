@@ -1,12 +1,12 @@
-//! Parser of INFO replies, of any Redis version and of compatible servers.
+//! Parser for INFO replies of any Redis version and of compatible servers.
 //!
-//! Servers that differ from Redis:
+//! Deviations that it handles:
 //!
 //! ```text
-//! Dragonfly                    no run_id                  port and process id stand for it
-//! Dragonfly                    role:replica               a replica
-//! KeyDB with active-replica    role:active-replica        a replica that takes writes, with replication ids of its own
-//! Redis before 6.2.2           link down since 1970       an age beyond the uptime is none
+//! Dragonfly                    no run_id                  port and process id substitute for it
+//! Dragonfly                    role:replica               treated as a replica
+//! KeyDB with active-replica    role:active-replica        a writable replica with its own replication ids
+//! Redis before 6.2.2           link down since 1970       a downtime beyond the uptime is ignored
 //! ```
 
 use std::collections::BTreeMap;
@@ -22,14 +22,15 @@ use cfgserver_model::{
 /// Longest INFO reply that is read. Redis writes about 5 KB, and a few hundred KB with thousands of clients or
 /// replicas.
 pub const INFO_BYTES_MAX: usize = 1 << 20;
-/// Most replicas that are read from one INFO; further lines are ignored.
+/// Maximum number of replicas parsed from one INFO reply; further lines are ignored.
 pub const REPLICA_LINES_MAX: usize = 1_000;
-/// A replica that has acknowledged nothing for so long may be gone.
+/// Seconds without an acknowledgement after which a replica may be gone.
 const SILENT_S: u64 = 3;
 
-/// Longest text that is kept of a field.
+/// Maximum length of a text field; longer values are truncated.
 const TEXT_BYTES_MAX: usize = 255;
 
+/// Why an INFO reply could not be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InfoError {
     #[error("INFO is longer than 1 MiB")]
@@ -42,7 +43,7 @@ pub enum InfoError {
     NoRole,
 }
 
-/// The fields in the order of the reply; missing and unreadable ones keep their default.
+/// INFO fields collected during parsing. Missing and unparsable fields keep their default.
 #[derive(Default)]
 struct Fields {
     run_id: Option<RunId>,
@@ -156,7 +157,7 @@ impl Fields {
         }
     }
 
-    /// `dbN` and `slaveN`.
+    /// Parses the `dbN` and `slaveN` fields.
     fn take_numbered(&mut self, key: &str, value: &str) {
         if is_numbered(key, "db") {
             let count = |name| {
@@ -260,7 +261,8 @@ impl Fields {
     }
 }
 
-/// Total, read and left bytes of a copy in progress. Below zero, and a total of zero, stand for unknown.
+/// Derives the progress of a full resync from its total, read and remaining bytes. Negative values
+/// and a total of zero mean unknown.
 fn copied(bytes: [Option<i64>; 3]) -> Copied {
     let [total, read, left] = bytes.map(|bytes| bytes.and_then(|bytes| u64::try_from(bytes).ok()));
     match (total.filter(|total| *total > 0), read, left) {
@@ -271,13 +273,13 @@ fn copied(bytes: [Option<i64>; 3]) -> Copied {
     }
 }
 
-/// `62` for `62.50`.
+/// Parses a percentage and drops the fraction: `62` for `62.50`.
 fn whole_percent(value: &str) -> Option<u8> {
     let whole = value.split('.').next().unwrap_or_default();
     whole.parse().ok().filter(|percent| *percent <= 100)
 }
 
-/// KeyDB: a replica that takes writes, and passes them on.
+/// KeyDB's role for a replica that accepts writes and propagates them.
 const ACTIVE_REPLICA: &str = "active-replica";
 
 fn role(value: &str) -> Option<Role> {
@@ -288,8 +290,9 @@ fn role(value: &str) -> Option<Role> {
     }
 }
 
-/// Host, port and offset of a `slaveN` line: `ip=..,port=..,state=..,offset=..` or, before Redis 2.8, `ip,port,state`.
-/// Every state counts: a replica follows this instance also while its first copy is still being sent.
+/// Parses host, port and offset of a `slaveN` line: `ip=..,port=..,state=..,offset=..` or, before
+/// Redis 2.8, `ip,port,state`. The state is ignored, so a replica in its initial full resync counts
+/// too.
 fn replica_line(value: &str) -> Option<(&str, &str, u64)> {
     if value.contains('=') {
         return Some(named_fields(value));
@@ -298,7 +301,7 @@ fn replica_line(value: &str) -> Option<(&str, &str, u64)> {
     Some((parts.next()?, parts.next()?, 0))
 }
 
-/// How long ago the replica has acknowledged anything. It does so every second.
+/// Returns the seconds since the replica's last acknowledgement. Replicas acknowledge every second.
 fn lag_s(value: &str) -> u64 {
     let lag = value.split(',').find_map(|part| part.strip_prefix("lag="));
     lag.map_or(0, number)
@@ -317,19 +320,19 @@ fn named_fields(value: &str) -> (&str, &str, u64) {
     (ip, port, offset)
 }
 
-/// A numbered field name: the prefix, then digits only.
+/// Whether `key` is `prefix` followed by digits only.
 fn is_numbered(key: &str, prefix: &str) -> bool {
     let digits = key.strip_prefix(prefix).unwrap_or_default();
     !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// A run id or replication id: letters and digits, 40 in every known version.
+/// Validates a run id or replication id: up to 64 letters and digits (40 in every known version).
 fn identifier(value: &str) -> Option<&str> {
     let good = !value.is_empty() && value.len() <= 64 && value.bytes().all(|byte| byte.is_ascii_alphanumeric());
     good.then_some(value)
 }
 
-/// A replication id; all zeros stand for none.
+/// Parses a replication id; all zeros means none.
 fn replication_id(value: &str) -> Option<Arc<str>> {
     let id = identifier(value)?;
     id.bytes().any(|byte| byte != b'0').then(|| id.into())
@@ -343,13 +346,14 @@ fn short(value: &str) -> String {
     shortened(value, TEXT_BYTES_MAX).to_owned()
 }
 
-/// A number that INFO shows under this name.
+/// Returns the value of a numeric INFO field.
 pub fn number_in(info: &str, name: &str) -> Option<u64> {
     let mut lines = info.lines();
     lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
 }
 
-/// How many requests in `INFO commandstats` are not those of monitors, replicas or connection setup.
+/// Counts the calls in `INFO commandstats`, excluding commands used for monitoring, replication and
+/// connection setup.
 pub fn data_requests_in(info: &str) -> u64 {
     const NO_DATA: &str = "acl auth client cluster command config dbsize echo exec hello info latency memory multi ping psync publish \
         pubsub quit replconf replicaof role script select slaveof slowlog subscribe sync time";
@@ -362,13 +366,14 @@ pub fn data_requests_in(info: &str) -> u64 {
     calls.fold(0, u64::saturating_add)
 }
 
-/// The offset of the first byte in the replication backlog; `None` if the instance keeps none.
+/// Returns the offset of the first byte in the replication backlog, or `None` if no backlog is
+/// active.
 pub fn first_in_backlog(info: &str) -> Option<u64> {
     let first = number_in(info, "repl_backlog_first_byte_offset");
     first.filter(|_| number_in(info, "repl_backlog_active") == Some(1))
 }
 
-/// The databases that have keys, and how many, by the keyspace section of INFO.
+/// Returns the key count of each non-empty database, from the keyspace section of INFO.
 pub fn databases(keyspace: &str) -> BTreeMap<u32, u64> {
     let database = |line: &str| {
         let (number, counts) = line.strip_prefix("db")?.split_once(":keys=")?;

@@ -6,7 +6,7 @@ use cfgserver_model::{Address, Group, GroupId, Sighting, Verdict};
 
 use super::{Judgement, Vote, VoteAck, VoteReport};
 
-/// The votes of this node, and which of them the leader has.
+/// Holds this node's votes and tracks which of them the leader has accepted.
 #[derive(Debug)]
 pub struct Voter {
     votes: BTreeMap<GroupId, Vote>,
@@ -18,7 +18,8 @@ pub struct Voter {
 }
 
 impl Voter {
-    /// A voter without votes. `sequence` must be above every number that an earlier process of this node has sent.
+    /// Creates a voter without votes. `sequence` must be above every number that an earlier process
+    /// of this node has sent.
     pub fn new(sequence: u64) -> Self {
         Self {
             votes: BTreeMap::new(),
@@ -28,7 +29,7 @@ impl Voter {
         }
     }
 
-    /// Sets the vote about a group; `None` if the group is gone.
+    /// Sets the vote for a group; `None` removes it because the group is gone.
     pub fn think(&mut self, group: GroupId, vote: Option<Vote>) {
         if vote.as_ref() == self.votes.get(&group) {
             return;
@@ -46,7 +47,7 @@ impl Voter {
         }
     }
 
-    /// The next report: all votes, or those that the leader has not accepted yet.
+    /// Builds the next report: all votes, or only those that the leader has not accepted yet.
     pub fn report(&mut self) -> VoteReport {
         self.sequence += 1;
         let votes = if self.whole {
@@ -62,8 +63,9 @@ impl Voter {
         }
     }
 
-    /// Takes the reply to a report; `None` if none came. Returns whether the next report must follow at once: the
-    /// leader wants all votes, and the last report did not have them.
+    /// Handles the leader's reply to a report (`None` if there was none). Returns whether to report
+    /// again immediately, because the leader requests all votes and the last report was
+    /// incremental.
     pub fn answered(&mut self, ack: Option<&VoteAck>) -> bool {
         let taken = ack == Some(&VoteAck::Taken);
         let at_once = ack == Some(&VoteAck::WantWhole) && !self.whole;
@@ -74,18 +76,19 @@ impl Voter {
         at_once
     }
 
+    /// Makes the next report a full one, for the new leader.
     pub fn leadership_changed(&mut self) {
         self.whole = true;
     }
 
-    /// Whether the next report contains all votes. Then a changed vote need not be sent early.
+    /// Whether the next report contains all votes. If so, a changed vote need not be sent early.
     pub fn is_whole(&self) -> bool {
         self.whole
     }
 }
 
 impl Vote {
-    /// The vote of this node about a group, from its sightings.
+    /// Builds this node's vote for a group from its sightings.
     pub fn cast<'a>(group: &Group, sightings: impl Iterator<Item = (&'a Address, &'a Sighting)>) -> Self {
         let mut vote = Self {
             key: group.vote_key(),
@@ -104,7 +107,8 @@ impl Vote {
     }
 }
 
-/// A node whose login the primary refuses knows that the process is alive, not whether it serves: that is no vote.
+/// Converts a sighting of the primary to a vote. A node that the primary rejects abstains: it knows
+/// that the process is alive, but not whether it serves.
 fn judgement(sighting: &Sighting) -> Judgement {
     match sighting.verdict {
         Verdict::Unknown => Judgement::Unknown,

@@ -1,4 +1,5 @@
-//! Which node probes which instance closely while a group is healthy. Why that is safe: `docs/probing.md`.
+//! Assigns which nodes probe which instances closely while a group is healthy. `docs/probing.md`
+//! explains why this is safe.
 
 use cfgserver_model::macros::named_enum;
 use cfgserver_model::{GroupId, NodeId, Role, Verdict};
@@ -12,7 +13,7 @@ named_enum! {
     pub enum Probing {
         #[default]
         All = "all",
-        /// The leader and as many others as make up the quorum and one more, at least a majority.
+        /// Quorum plus one nodes, including the leader, and at least a majority.
         Few = "few",
     }
 
@@ -28,14 +29,14 @@ pub struct ProbeLevels {
 }
 
 impl ProbeLevels {
-    /// The levels of a node that probes the whole group.
+    /// The levels of a node that probes the whole group at the normal rate.
     pub const ALL: Self = Self {
         primary: ProbeLevel::Calm,
         replicas: ProbeLevel::Calm,
     };
 
-    /// The levels of `node` for a group while `leader` leads. Without a leader every node probes everything: each may
-    /// lead next.
+    /// Returns the levels of `node` for a group. Without a leader every node probes everything,
+    /// because any of them may lead next.
     pub fn of(
         probing: Probing,
         node: NodeId,
@@ -62,7 +63,7 @@ impl ProbeLevels {
         }
     }
 
-    /// How closely to probe an instance with this recorded role while its group is healthy.
+    /// Returns the probe level for an instance with this recorded role while its group is healthy.
     pub fn pace(self, recorded: Role, detector: &FailureDetector, connected: bool) -> ProbeLevel {
         if detector.verdict() != Verdict::Up || detector.is_rebooting() || !connected {
             return ProbeLevel::Near;
@@ -74,7 +75,8 @@ impl ProbeLevels {
     }
 }
 
-/// Whether a node that does not lead is among those that probe the primary closely. Each group has others.
+/// Whether a non-leader node is among those that probe the primary closely. The selection differs
+/// per group.
 fn watches(node: NodeId, leader: NodeId, electorate: &[NodeId], (group, quorum): (GroupId, u32)) -> bool {
     let majority = electorate.len() / 2 + 1;
     // The leader is one of them, unless it is being removed. `wanted` is at least a majority: the nodes that probe

@@ -1,10 +1,10 @@
-//! What the error replies of an instance say about it.
+//! Classification of Redis error replies.
 
 use std::borrow::Cow;
 
 use cfgserver_model::resp::Reply;
 
-/// Beginning of the reply to a new connection when `maxclients` is reached.
+/// Prefix of the reply to a new connection when `maxclients` is reached.
 const FULL: &str = "ERR max number of clients";
 
 /// Whether an error text means that `maxclients` is reached. The instance still serves its open connections.
@@ -12,19 +12,20 @@ pub fn says_full(text: &str) -> bool {
     text.starts_with(FULL)
 }
 
-/// Whether an instance uses more than its `maxmemory`. Before Redis 7.2 it then refuses every command of a transaction, and
-/// carries out the same commands outside of one.
+/// Whether a reply is an `OOM` error: the instance is above `maxmemory`. Before Redis 7.2 it then
+/// rejects every command in a transaction, but runs the same commands outside of one.
 pub fn says_out_of_memory(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with("OOM"))
 }
 
-/// Whether an instance wants a password, or another one.
+/// Whether an error text reports a missing or wrong password.
 pub(super) fn says_password(text: &str) -> bool {
     text.starts_with("NOAUTH") || text.starts_with("WRONGPASS")
 }
 
-/// Whether an instance refuses this node and serves others: those with the right user and password, or those that are
-/// connected already. Before Redis 6 there are no codes for a refused password, and one user.
+/// Whether an error text means that the instance rejects this node (credentials, ACL or
+/// `maxclients`) but may serve other clients. Before Redis 6 there is one user, and a rejected
+/// password has no error code.
 pub fn refuses_this_node(text: &str) -> bool {
     says_password(text)
         || text.starts_with("NOPERM")
@@ -33,8 +34,8 @@ pub fn refuses_this_node(text: &str) -> bool {
         || text.contains("for 'auth' command")
 }
 
-/// An error text of an instance. For an unknown command it adds the likely cause, because every Redis has the commands
-/// that are sent.
+/// Appends a hint about `rename-command` to an "unknown command" error, since every Redis has the
+/// commands that are sent. Other errors are unchanged.
 pub fn explained(text: &str) -> Cow<'_, str> {
     if text.starts_with("ERR unknown command") {
         return format!(

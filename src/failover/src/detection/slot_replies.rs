@@ -1,4 +1,5 @@
-//! Parsers of what a node of a Redis Cluster replies about slots: atomic migrations, `CLUSTER SLOT-STATS`, keys and functions.
+//! Parsers for Redis Cluster replies used in slot migration: atomic migrations, `CLUSTER
+//! SLOT-STATS`, keys and functions.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ fn items(reply: &Reply) -> &[Reply] {
     }
 }
 
-/// The number in a reply; `None` for a refusal.
+/// Returns the value of a non-negative integer reply, or `None` for any other reply.
 pub fn whole_number(reply: &Reply) -> Option<u64> {
     match reply {
         Reply::Integer(number) => u64::try_from(*number).ok(),
@@ -23,7 +24,7 @@ pub fn whole_number(reply: &Reply) -> Option<u64> {
     }
 }
 
-/// The reply to `CLUSTER GETKEYSINSLOT`.
+/// Parses the reply to `CLUSTER GETKEYSINSLOT`.
 pub fn parse_keys(reply: &Reply) -> Vec<Bytes> {
     let key = |item: &Reply| match item {
         Reply::Bulk(key) => Some(key.clone()),
@@ -32,7 +33,8 @@ pub fn parse_keys(reply: &Reply) -> Vec<Bytes> {
     items(reply).iter().filter_map(key).collect()
 }
 
-/// The reply to Redis's `CLUSTER MIGRATION STATUS ALL`, or to Valkey's `CLUSTER GETSLOTMIGRATIONS`. The newest one is first.
+/// Parses the reply to Redis's `CLUSTER MIGRATION STATUS ALL` or Valkey's `CLUSTER
+/// GETSLOTMIGRATIONS`, newest migration first.
 pub fn parse_migrations(reply: &Reply) -> Vec<Migration> {
     const ENDS: [&str; 4] = ["completed", "canceled", "success", "cancelled"];
     let read = |one: &Reply| {
@@ -56,7 +58,7 @@ pub fn parse_migrations(reply: &Reply) -> Vec<Migration> {
     all.into_iter().map(|(_, migration)| migration).collect()
 }
 
-/// The reply to `CLUSTER SLOT-STATS`; empty for a refusal.
+/// Parses the reply to `CLUSTER SLOT-STATS`. An error reply yields an empty list.
 pub fn parse_slot_stats(reply: &Reply) -> Vec<(u16, SlotSize)> {
     let read = |one: &Reply| {
         let [slot, stats] = items(one) else { return None };
@@ -72,7 +74,7 @@ pub fn parse_slot_stats(reply: &Reply) -> Vec<(u16, SlotSize)> {
     items(reply).iter().filter_map(read).collect()
 }
 
-/// The code of each library in a reply to `FUNCTION LIST WITHCODE`.
+/// Parses the reply to `FUNCTION LIST WITHCODE` into each library's code by name.
 pub fn parse_libraries(reply: &Reply) -> BTreeMap<String, Bytes> {
     let read = |one: &Reply| match one.value("library_code")? {
         Reply::Bulk(code) => Some((one.value("library_name")?.as_text()?.to_owned(), code.clone())),

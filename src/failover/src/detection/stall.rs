@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 
 use cfgserver_model::{Age, Instant};
 
-/// Stalls that are remembered. Every user asks for new ones several times a second, so a handful is enough.
+/// Number of recent stalls kept. Every consumer polls several times a second, so a few are enough.
 const REMEMBERED: usize = 32;
 
-/// A time during which this node did not run. Silence in it says nothing about an instance.
+/// An interval in which this node did not run. Missing replies during it say nothing about an
+/// instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stall {
     /// When the missing tick was due.
@@ -30,7 +31,8 @@ pub struct StallDetector {
 }
 
 impl StallDetector {
-    /// A detector that is ticked every `tick_ms` and takes a delay of more than `stall_ms` for a stall.
+    /// Creates a detector that is ticked every `tick_ms` and treats a delay of more than `stall_ms`
+    /// as a stall.
     pub fn new(tick_ms: Age, stall_ms: Age, now: Instant) -> Self {
         Self {
             tick_ms,
@@ -41,7 +43,7 @@ impl StallDetector {
         }
     }
 
-    /// Takes another delay for a stall from now on.
+    /// Changes the stall threshold.
     pub fn configure(&mut self, stall_ms: Age) {
         self.stall_ms = stall_ms;
     }
@@ -62,12 +64,13 @@ impl StallDetector {
         Some(stall)
     }
 
-    /// How many stalls there were. Pass the number to [`StallDetector::after`] later to get the newer ones.
+    /// Returns the number of stalls so far. Pass it to [`StallDetector::after`] later to get the
+    /// newer ones.
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// The stalls after the first `seen` ones, oldest first.
+    /// Returns the stalls after the first `seen` ones, oldest first.
     pub fn after(&self, seen: u64) -> impl Iterator<Item = Stall> + '_ {
         let fresh = usize::try_from(self.count.saturating_sub(seen)).unwrap_or(usize::MAX);
         self.recent
@@ -82,7 +85,7 @@ impl StallDetector {
 }
 
 impl Stall {
-    /// Moves the start of a silence so that the stall does not count towards it.
+    /// Shifts the start of a silence forward so that this stall does not count towards it.
     pub fn excuse(self, silent_from: Instant) -> Instant {
         if silent_from >= self.to {
             return silent_from;

@@ -1,4 +1,4 @@
-//! The votes of all nodes, as the leader has them.
+//! The leader's table of all nodes' votes.
 //!
 //! *Votes are state*: each node repeats its votes until the leader has accepted them, and then refreshes them; votes
 //! that are not refreshed expire. A report that does not continue the one before is answered with
@@ -10,15 +10,15 @@ use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{Address, Age, GroupId, Instant, NodeId, VoteKey};
 use serde::{Deserialize, Serialize};
 
-/// The verdict in a vote. When it was reached stays on the node.
+/// A verdict as sent in a vote, without its node-local timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Judgement {
-    /// Not judged yet.
+    /// No verdict.
     #[default]
     Unknown,
     Up,
-    /// Silent or unacceptable for too long.
+    /// No acceptable reply for too long.
     Down,
 }
 
@@ -36,26 +36,30 @@ pub struct Vote {
     pub fit: Option<BTreeSet<Address>>,
 }
 
-/// Votes that a node sends to the leader. Without votes, and not `whole`, the report only refreshes.
+/// Votes that a node sends to the leader. An empty report that is not `whole` only refreshes the
+/// earlier votes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteReport {
-    /// Raised by one with every report. A restarted node begins with a higher number.
+    /// Incremented with every report. A restarted node begins with a higher number.
     pub sequence: u64,
-    /// The report has all votes of the node: it has none about other groups.
+    /// Whether this is a full report, which replaces all earlier votes of the node.
     pub whole: bool,
     /// New or changed votes, one per group.
     pub votes: Vec<Vote>,
 }
 
+/// The leader's reply to a vote report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VoteAck {
+    /// The report was accepted.
     Taken,
-    /// Not accepted: an earlier report is missing. Send all votes.
+    /// Rejected because an earlier report is missing; the node must send all its votes.
     WantWhole,
     NotLeader,
 }
 
+/// The count of the electorate's unexpired votes about one group's primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// Nodes of the electorate with a fresh Down vote.
@@ -63,9 +67,10 @@ pub struct Tally {
     /// Nodes of the electorate with a fresh Up vote.
     pub up: u32,
     pub electorate: u32,
-    /// The replicas that each node of the electorate with a fresh vote sees Up.
+    /// The replicas that each voting node sees Up.
     pub reach: BTreeMap<NodeId, BTreeSet<Address>>,
-    /// The replicas that each of them would promote if it led; for nodes of older versions, those that it sees Up.
+    /// The replicas that each voting node would promote if it led; for nodes of older versions,
+    /// those that it sees Up.
     pub fit: BTreeMap<NodeId, BTreeSet<Address>>,
 }
 
@@ -84,7 +89,8 @@ struct NodeVotes {
 }
 
 impl VoteTable {
-    /// An empty table. The votes of a node expire when it has not refreshed them for `expiry_ms`.
+    /// Creates an empty table. A node's votes expire when it has not refreshed them for
+    /// `expiry_ms`.
     pub fn new(expiry_ms: Age) -> Self {
         Self {
             expiry_ms,
@@ -92,10 +98,10 @@ impl VoteTable {
         }
     }
 
-    /// Takes a report. Also returns the groups whose votes changed.
+    /// Applies a report. Returns the acknowledgement and the groups whose votes changed.
     ///
-    /// A report that is not newer than the last one of its node is not accepted, unless that one has expired: a delayed
-    /// duplicate must not bring back an old verdict.
+    /// A report that is not newer than the node's last one is rejected, unless that one has
+    /// expired: a delayed duplicate must not bring back an old verdict.
     pub fn receive(&mut self, from: NodeId, report: &VoteReport, now: Instant) -> (VoteAck, BTreeSet<GroupId>) {
         let mut changed = self.expire(now);
         let last = self.nodes.get(&from).map(|votes_of_node| votes_of_node.sequence);
@@ -164,7 +170,7 @@ impl VoteTable {
         tally
     }
 
-    /// The verdict of a node for a key; `None` without a fresh vote.
+    /// Returns a node's verdict for a key, or `None` without a fresh vote.
     pub fn judgement(&self, node: NodeId, key: &VoteKey, now: Instant) -> Option<Judgement> {
         self.vote(node, key, now).map(|vote| vote.verdict)
     }

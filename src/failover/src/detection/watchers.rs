@@ -7,16 +7,16 @@ use cfgserver_model::resp::ClientLine;
 /// A Sentinel that is subscribed to the hello channel of an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watcher {
-    /// The first characters of its id, as many as the names of its connections have.
+    /// The prefix of the Sentinel's id that appears in its connection names.
     pub id: String,
-    /// The address that it connects from. CLIENT LIST does not show on which port it listens.
+    /// The Sentinel's source address. CLIENT LIST does not show its listening port.
     pub ip: IpAddr,
 }
 
-/// Most Sentinels that are returned for one instance.
+/// Maximum number of Sentinels returned for one instance.
 const WATCHERS_MAX: usize = 64;
 
-/// The Sentinels in a CLIENT LIST: connections named `sentinel-<id>-pubsub`.
+/// Returns the Sentinels in a CLIENT LIST reply: connections named `sentinel-<id>-pubsub`.
 pub fn watchers(list: &[u8]) -> Vec<Watcher> {
     ClientLine::all(list).filter_map(watcher).take(WATCHERS_MAX).collect()
 }

@@ -1,26 +1,28 @@
-//! Why a primary that replies refuses writes, by its INFO.
+//! Detects from INFO why a responsive primary rejects writes.
 //!
-//! Some states refuse every write, and INFO shows them. Others show only by a counter of error replies (since Redis 6.2) that
-//! has risen. A counter that stands still is no present refusal; for a minute it counts as long as INFO still shows its cause,
-//! because clients that were refused try again later.
+//! Some states reject every write, and INFO shows them directly. Others show only as a rising error
+//! counter (since Redis 6.2). A counter that has stopped rising still counts for a minute while
+//! INFO shows the cause, because rejected clients retry later.
 
 use cfgserver_model::resp::info_fields;
 use cfgserver_model::{Age, Instant, WriteRefusal};
 
-/// For so long a refusal counts while its cause lasts.
+/// How long after the last rejection it still counts, provided that its cause persists.
 const HELD_MS: Age = 60_000;
-/// A limit counts as reached when less than this part of it is left: what is refused did not fit.
+/// A limit counts as reached when at most 1/N of it is left, because the rejected request did not
+/// fit.
 const LEFT_PART: u64 = 16;
-/// How the policies begin that evict any key. The others may have nothing to evict.
+/// Prefix of the eviction policies that can evict any key. The others may have nothing to evict.
 const EVICTS: &str = "allkeys-";
 
+/// The INFO fields that indicate rejected writes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Shown {
     counts: Counts,
-    /// `min_slaves_good_slaves`, which is there only while a minimum is in force.
+    /// `min_slaves_good_slaves`, which INFO has only while a minimum is configured.
     in_sync: Option<u64>,
     used: u64,
-    /// What `maxmemory` does not concern.
+    /// Memory that does not count towards `maxmemory`.
     uncounted: u64,
     limit: u64,
     never_evicts: bool,
@@ -42,21 +44,22 @@ struct Counts {
     connections: u64,
 }
 
-/// What is remembered of the last INFO of an instance.
+/// Compares successive INFO replies of a primary to detect that it rejects writes.
 #[derive(Clone, Debug, Default)]
 pub struct WriteRefusals {
     last: Option<Counts>,
     memory_at: Option<Instant>,
     saving_at: Option<Instant>,
     connections_at: Option<Instant>,
-    /// The counter of `NOREPLICAS` has risen so many times in a row.
+    /// Number of consecutive INFO replies in which the `NOREPLICAS` counter rose.
     replicas_rose: u8,
-    /// The same for that of `OOM`.
+    /// Number of consecutive INFO replies in which the `OOM` counter rose.
     memory_rose: u8,
 }
 
 impl WriteRefusals {
-    /// Reads the INFO of a primary. Returns why it refuses writes; nothing if it takes them.
+    /// Processes a primary's INFO reply. Returns the reasons why it rejects writes; empty if it
+    /// accepts them.
     pub fn informed(&mut self, info: &[u8], now: Instant) -> Vec<WriteRefusal> {
         let shown = Shown::read(info);
         let counts = shown.counts;
@@ -86,13 +89,15 @@ impl WriteRefusals {
         all.into_iter().flatten().collect()
     }
 
-    /// The instance is no primary: what was refused before does not count any more.
+    /// Clears the history. Called when the instance is not a primary, since earlier rejections no
+    /// longer count.
     pub fn forget(&mut self) {
         *self = Self::default();
     }
 }
 
-/// A smaller count is that of a new process, or of one whose statistics were reset.
+/// Whether a counter rose. A smaller non-zero count also qualifies: the process restarted or its
+/// statistics were reset.
 fn rose(last: u64, count: u64) -> bool {
     count > last || (count < last && count > 0)
 }
@@ -151,8 +156,9 @@ impl Shown {
         (is_full || has_refused).then_some(WriteRefusal::Memory { used, limit })
     }
 
-    /// How many are wanted is not shown, but at least one is. With some in sync, refusals may have ended since the last INFO: so
-    /// they count when there were some before that, too.
+    /// Detects rejections due to `min-replicas-to-write`. INFO does not show the minimum, but it is
+    /// at least one. With some replicas in sync, the counter must have risen twice in a row,
+    /// because the rejections may have ended since the last INFO.
     fn replicas(&self, rose: u8) -> Option<WriteRefusal> {
         let in_sync = self.in_sync?;
         (in_sync == 0 || rose > 1).then_some(WriteRefusal::Replicas { in_sync })

@@ -9,12 +9,13 @@ use cfgserver_state::{Command, SwitchProof};
 use crate::planner::host_names;
 use crate::planner::plan_builder::PlanBuilder;
 
-/// A switch in mode `observe`: one member became a master, and the recorded primary is down, is a replica, or was left
-/// by all others. (A Sentinel reconfigures the old primary of a planned failover last, about ten seconds later, when
-/// its clients are gone.)
+/// Detects an external switch in mode `observe`: one member became a master, and the recorded
+/// primary is down, is a replica, or has lost all its replicas to that member. (In a manual
+/// failover, Sentinel reconfigures the old primary last, about ten seconds later, when its clients
+/// are gone.)
 ///
-/// If only other nodes see the primary down, there is no switch yet. INFO from before the last switch does not count:
-/// two masters would be adopted in turn.
+/// It is not enough that only other nodes see the primary down. INFO from before the last switch is
+/// ignored, or two masters would be adopted in turn.
 pub(super) fn made_by_others(builder: &PlanBuilder<'_>) -> Option<Command> {
     let primary = builder.group.primary;
     let follows = builder.sees_up(primary)
@@ -40,8 +41,8 @@ fn seen_since_the_last_switch(builder: &PlanBuilder<'_>, address: Address) -> bo
     switched_at.is_none_or(|switched_at| seen_at.is_some_and(|seen_at| seen_at >= switched_at))
 }
 
-/// Whether there are other replicas, and all that are Up follow `address`. Without any, a switch looks like a replica
-/// that was detached.
+/// Whether other replicas are Up and all of them replicate from `address`. Without any, a switch is
+/// indistinguishable from a detached replica.
 fn all_others_follow(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let others = builder.group.replicas().map(|(other, _)| *other);
     let others: Vec<Address> = others
@@ -55,7 +56,8 @@ fn all_others_follow(builder: &PlanBuilder<'_>, address: Address) -> bool {
     !others.is_empty() && others.iter().all(follows)
 }
 
-/// A switch by hand: the recorded primary follows a member that is a master.
+/// Detects a manual switch, in which the recorded primary replicates from a member that is a
+/// master, and returns the command to adopt it.
 pub(super) fn followed_by_primary(builder: &PlanBuilder<'_>) -> Option<Command> {
     let followed = builder
         .facts(builder.group.primary)
@@ -66,7 +68,7 @@ pub(super) fn followed_by_primary(builder: &PlanBuilder<'_>) -> Option<Command> 
     }
 }
 
-/// The command to adopt a switch, if enough nodes reach the new master.
+/// Returns the command to adopt a switch, if enough nodes reach the new master.
 pub(super) fn adopt(builder: &PlanBuilder<'_>, address: Address) -> Option<Command> {
     if !enough_reach(builder, address) {
         return None;
@@ -90,7 +92,7 @@ fn is_master(builder: &PlanBuilder<'_>, address: Address) -> bool {
     member.is_some_and(|member| as_master(builder, address, member).is_some())
 }
 
-/// INFO of a member, if it is a healthy master, and the process on record.
+/// Returns a member's INFO if it is a healthy master with the recorded run id.
 pub(super) fn as_master(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<Arc<InstanceInfo>> {
     let (facts, _) = builder.facts(address)?;
     let is_known = member.run_id.as_ref() == Some(&facts.run_id) && member.quarantine.is_none();

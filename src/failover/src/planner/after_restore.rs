@@ -1,13 +1,13 @@
-//! Finds the primary of a group whose record is older than its last switches: the cluster was restored from a backup, and the
-//! recorded primary is a replica.
+//! Finds a group's real primary after the cluster was restored from a backup that predates the last
+//! switches, so that the recorded primary is a replica.
 //!
 //! ```text
-//! a member is a master, and the recorded primary has copied it     it is the primary
-//! all have lost power, and no master is back with its last data     whoever has most data has the data of the group
-//! the recorded primary has copied the keeper of a master's region   that master is the primary
+//! the recorded primary replicated from a member that is a master        adopt that master
+//! all lost power, and no master came back with its latest data          accept the replica with the most data
+//! the recorded primary replicated from the keeper in a master's region  adopt that master
 //! ```
 //!
-//! Everything else is for a person to decide.
+//! All other cases are left to an operator.
 
 use std::sync::Arc;
 
@@ -19,11 +19,12 @@ use crate::planner::data::estimate::TOGETHER_MS;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{evidence, related, same_replid, was_primary};
 
-/// A member with its newest INFO.
+/// A member with its latest INFO.
 type Seen<'a> = (Address, &'a Member, Arc<InstanceInfo>);
 
-/// What to commit about the primary, if the instances show more than the record. Nothing else may show who has the data of the group:
-/// the present primary was never seen in sync with the recorded one, and restarts have ended the histories on record.
+/// Returns the command that corrects a stale record from what the instances report. There may be no
+/// other evidence of which instance has the group's data: the current primary was never observed in
+/// sync with the recorded one, and restarts have ended the recorded replication histories.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Command> {
     let primary = builder.group.primary;
     let facts = builder.facts(primary).filter(|_| builder.is_connected(primary));
@@ -62,21 +63,23 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Command> {
     }
 }
 
-/// Whether a master goes on with the history that a replica has, and has all of it.
+/// Whether a master has the same replication id as a replica, and at least its offset.
 fn goes_on(master: &InstanceInfo, copy: &InstanceInfo) -> bool {
     let has_all = master.primary_offset >= copy.replica_offset;
     has_all && same_replid(master.lineage.as_ref(), copy.lineage.as_ref())
 }
 
-/// The same for a master that was restarted since: from Redis 7.0 on it knows where its own history began.
+/// Whether a restarted master's history forked from a disconnected replica's history at or after
+/// the replica's offset. Redis reports the fork point after a restart since 7.0.
 fn went_on(master: &InstanceInfo, copy: &InstanceInfo) -> bool {
     let both = master.fork_position().zip(copy.position());
     let has_all = both.is_some_and(|(fork, end)| fork.replid == end.replid && fork.offset >= end.offset);
     has_all && !copy.primary_link_up && !copy.sync_in_progress
 }
 
-/// Whether the recorded primary is told to copy the keeper in the region of this master, itself or through others. The keeper knows the
-/// group only by its primary on record, so the copies get nothing, and the histories may differ for good.
+/// Whether the recorded primary replicates, directly or through a chain, from the keeper in this
+/// master's region. The keeper knows the group only by its recorded primary, so its replicas
+/// receive nothing, and the histories may stay diverged.
 fn is_behind_keeper(builder: &PlanBuilder<'_>, master: Address) -> bool {
     let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
     let source = |address| builder.facts(address)?.0.primary;
@@ -87,7 +90,8 @@ fn is_behind_keeper(builder: &PlanBuilder<'_>, master: Address) -> bool {
     keeper.is_some_and(is_there) && elsewhere.are_apart(master, group.primary)
 }
 
-/// The members that have keys; `None` unless all have been seen, and none is loading.
+/// Returns the members that have keys, or `None` unless all members have been observed and none is
+/// loading.
 fn with_data<'a>(builder: &PlanBuilder<'a>) -> Option<Vec<Seen<'a>>> {
     let mut found = Vec::new();
     for (address, member) in &builder.group.members {
@@ -100,8 +104,9 @@ fn with_data<'a>(builder: &PlanBuilder<'a>) -> Option<Vec<Seen<'a>>> {
     Some(found)
 }
 
-/// The replica with the last data, if all have lost their source, and it is certain whose data is the newest: offsets of different
-/// histories say nothing, but one that is not on record began after the backup.
+/// Returns the replica with the latest data, if all replicas have lost their source and the choice
+/// is certain. Offsets of different histories are not comparable, but a history that is not on
+/// record began after the backup.
 fn best_copy<'a>(builder: &PlanBuilder<'a>, copies: &[Seen<'a>]) -> Option<Seen<'a>> {
     let group = builder.group;
     let is_lost = |(address, member, facts): &Seen<'_>| is_lost_copy(builder, *address, member, facts);
@@ -120,8 +125,8 @@ fn best_copy<'a>(builder: &PlanBuilder<'a>, copies: &[Seen<'a>]) -> Option<Seen<
     best.filter(|_| is_one_history && copies.iter().all(is_lost)).cloned()
 }
 
-/// Whether a replica was restarted and has got nothing since, from a source that is known. An unknown one may be the present primary,
-/// also behind a keeper.
+/// Whether a replica restarted and has since received nothing from its source, which must be a
+/// known one. An unknown source may be the current primary, also behind a keeper.
 fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &InstanceInfo) -> bool {
     let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
     let is_master = |address: &Address| {
@@ -140,15 +145,16 @@ fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, fa
     got_nothing && has_place && is_ours && facts.primary.is_some_and(is_known)
 }
 
-/// Whether a master was started together with a copy, and loaded nothing or an older snapshot. Offsets go on over changes of the primary.
+/// Whether a master started at about the same time as a replica and loaded nothing or an older
+/// snapshot. Offsets continue across switches.
 fn is_back_with_less(master: &InstanceInfo, copy: &InstanceInfo) -> bool {
     let is_older = |fork: Position| master.primary_offset.max(fork.offset) < copy.data_offset();
     let has_less = master.fork_position().is_some_and(is_older) || master.loaded_nothing();
     has_less && master.uptime_s.abs_diff(copy.uptime_s) <= TOGETHER_MS / 1_000
 }
 
-/// Records a replica as a copy of the group, so that it can be promoted or reinstated like any other; and the last primary as one of the
-/// group that has an old copy.
+/// Records `best` as holding the group's data, so that it can be promoted or reinstated like any
+/// replica, and `last_primary` as a member with stale data.
 fn accept(builder: &PlanBuilder<'_>, best: &Seen<'_>, last_primary: Option<&Seen<'_>>) -> Option<Command> {
     let recorded = |(address, member, facts): &Seen<'_>, old| {
         let accepted = Member {

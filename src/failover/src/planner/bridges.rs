@@ -1,8 +1,8 @@
-//! Bridges: in each region without the primary, one replica copies the primary, and the others there copy that one. So the data
-//! crosses the link between the regions once.
+//! Bridges (cascading replicas): in each remote region, one replica replicates from the primary and
+//! the others replicate from it, so the data crosses the inter-region link once.
 //!
-//! A replica that asks for a byte that its source does not have yet gets a full copy. So one that is to follow the bridge first
-//! receives nothing more, until the bridge has as much.
+//! A replica that is ahead of its new source gets a full resync. So a replica is paused before it
+//! moves to the bridge, until the bridge has caught up with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,17 +15,20 @@ use crate::planner::safety::identity::was_primary;
 use crate::planner::sources::{Source, may_copy_primary, order_to_copy, recorded_process};
 use crate::planner::{Action, Order, PlannerInput, missing_keys};
 
-/// A bridge that is away for so long is replaced, if another replica there is well.
+/// How long a bridge may be down or disconnected before a healthy replica in its region replaces
+/// it.
 const AWAY_MS: Age = 5_000;
-/// For so long a replica may wait for the bridge to catch up. After that it copies it anew: what it has more is not the group's.
+/// How long a paused replica waits for the bridge to catch up. After that it takes a full resync:
+/// its extra data is not the group's.
 const CATCH_UP_MS: Age = 5_000;
-/// A replica that had to be sent back to the primary, because it could not connect to the bridge, stays there for so long.
+/// How long a replica stays on the primary after it failed to connect to the bridge.
 const REST_MS: Age = 5 * 60_000;
-/// Pause before an order is repeated.
+/// Backoff before an order is repeated.
 const RETRY_MS: Age = 1_000;
-/// Period of INFO of the bridge while a replica waits for it.
+/// INFO polling interval for the bridge while a replica waits for it.
 const POLL_MS: Age = 50;
 
+/// Selects the bridges, then points the other replicas of their regions at them, one at a time.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     if builder.proposes() || !builder.sees_up(builder.group.primary) {
         return;
@@ -72,7 +75,8 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     }
 }
 
-/// The bridge of each region that needs one. The present one stays unless it is away or drained, and another is well.
+/// Returns the desired bridge of each region that needs one. The current bridge stays unless it is
+/// unavailable, drained or unsuitable, and another replica is healthy.
 fn wanted(builder: &PlanBuilder<'_>) -> BTreeSet<Address> {
     let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
     let home = elsewhere.region(group.primary);
@@ -136,13 +140,14 @@ fn choose(builder: &PlanBuilder<'_>, replicas: &[Address]) -> Option<Address> {
     next.or(present.filter(|_| !replicas.iter().any(is_left)))
 }
 
-/// For how long a member has not been Down.
+/// Returns the time since a member was last Down.
 fn back_for(builder: &PlanBuilder<'_>, address: Address) -> Age {
     let back_at = builder.memory.back_at.get(&address);
     back_at.map_or(Age::MAX, |at| at.map_or(0, |at| builder.now.since(at)))
 }
 
-/// Whether a copy of this replica can be loaded by the others there. One that cannot loses its data, and asks again at once.
+/// Whether all other replicas in the region can load this bridge's RDB. One that cannot loses its
+/// data and retries immediately.
 fn can_all_follow(builder: &PlanBuilder<'_>, bridge: Address, replicas: &[Address]) -> bool {
     let Some((facts, _)) = builder.facts(bridge) else {
         return true;
@@ -154,7 +159,8 @@ fn can_all_follow(builder: &PlanBuilder<'_>, bridge: Address, replicas: &[Addres
     })
 }
 
-/// Whether a bridge is down, or has had no link to the primary for a while. One that copies is not away.
+/// Whether a bridge has been down, or disconnected from the primary, for `AWAY_MS`. A full resync
+/// does not count as disconnected.
 fn is_away(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
     let Some(seen) = builder.sighting(bridge) else {
         return false;
@@ -169,8 +175,8 @@ fn is_away(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
     })
 }
 
-/// Whether a replica can pass on what the primary writes. Before Redis 4 a chain has offsets of its own, and a copy of a newer
-/// release would wipe an older one.
+/// Whether a replica is eligible as a bridge. Before Redis 4, chained replicas have their own
+/// offsets, and a full resync from a newer release would wipe an older one.
 fn may_pass_on(builder: &PlanBuilder<'_>, address: Address, replicas: &[Address]) -> bool {
     let Some((facts, _)) = builder.facts(address) else {
         return false;
@@ -191,7 +197,7 @@ fn may_pass_on(builder: &PlanBuilder<'_>, address: Address, replicas: &[Address]
     is_there && was_in_sync && has_ids && is_complete && can_all_follow(builder, address, replicas)
 }
 
-/// Whether a replica has dropped keys: whoever copies it would lack them, too.
+/// Whether a replica has dropped keys, which its own replicas would then lack too.
 fn lacks_keys(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let facts = builder.facts(address);
     facts.is_some_and(|(facts, _)| missing_keys(builder.group, builder.scene.sightings, address, &facts).is_some())
@@ -209,14 +215,15 @@ pub(super) fn sends_back(scene: &PlannerInput<'_>, address: Address, order: &Ord
     is_to_primary && group.failover.is_none() && follows_bridge() == Some(true)
 }
 
+/// Progress of pointing a replica at its bridge.
 #[derive(PartialEq, Eq)]
 enum Led {
-    /// It follows its bridge, or nothing can be done now.
+    /// The replica replicates from its bridge, or nothing can be done now.
     Settled,
     OnItsWay,
 }
 
-/// Has a replica follow the bridge of its region.
+/// Takes the next step to make a replica replicate from its region's bridge.
 fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> Led {
     let facts = builder.facts(address).filter(|_| builder.takes_orders(address));
     let Some((facts, facts_at)) = facts.filter(|(facts, _)| facts.role == Role::Replica) else {
@@ -272,7 +279,7 @@ fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> Led
     Led::OnItsWay
 }
 
-/// Whether a bridge follows the primary, and has the data of the group.
+/// Whether a bridge is replicating from the primary and has the group's data.
 fn is_well(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
     let Some((facts, _)) = builder.facts(bridge).filter(|_| builder.sees_up(bridge)) else {
         return false;
@@ -282,7 +289,8 @@ fn is_well(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
     is_recorded && facts.is_receiving() && facts.primary == Some(builder.group.primary)
 }
 
-/// Whether a bridge has all that a replica had at `since`, when it received nothing more. One with other data copies it anyway.
+/// Whether a bridge has caught up with a replica that was paused at `since`. Also true after
+/// `CATCH_UP_MS`, and for an unrelated history, which needs a full resync anyway.
 fn has_as_much(builder: &mut PlanBuilder<'_>, bridge: Address, replica: &Arc<InstanceInfo>, since: Instant) -> bool {
     let Some(run_id): Option<RunId> = builder.facts(bridge).map(|(facts, _)| facts.run_id.clone()) else {
         return false;

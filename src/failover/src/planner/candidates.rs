@@ -1,4 +1,4 @@
-//! The choice of the replica to promote.
+//! Selection of the replica to promote.
 
 pub(super) mod hindrance;
 mod home;

@@ -1,4 +1,4 @@
-//! *Proven data*: what a member's data is worth, and what each kind of failover accepts.
+//! *Proven data*: grades a member's data, and defines which grades each kind of failover accepts.
 //!
 //! | [`Grade`] | primary is up | primary is down | operator accepts old data |
 //! |---|---|---|---|
@@ -8,7 +8,8 @@
 //! | `Empty` | no | after the wait, unless the keys still exist somewhere | yes |
 //! | `Stale`, `Unproven` | no | no | yes |
 //!
-//! Run ids, replication ids, offsets and eviction counters are evidence. Every guess and every threshold is in [`estimate`].
+//! Run ids, replication ids, offsets and eviction counters are evidence. All heuristics and
+//! thresholds are in [`estimate`].
 
 pub(super) mod estimate;
 pub(super) mod freshness;
@@ -28,7 +29,7 @@ use crate::planner::safety::identity::{copied_other_data, related, same_replid};
 use crate::planner::safety::returned_primary;
 use crate::planner::{Purpose, Unfit};
 
-/// A member with its newest INFO.
+/// A member with its latest INFO.
 #[derive(Clone, Copy)]
 pub(super) struct Replica<'a> {
     pub(super) address: Address,
@@ -36,14 +37,14 @@ pub(super) struct Replica<'a> {
     pub(super) facts: &'a InstanceInfo,
 }
 
-/// How good the data of a member is, the best first.
+/// The quality of a member's data, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Grade {
     /// In sync, or was until shortly before the primary was lost.
     Current,
-    /// The same, but it has restarted or begun a full sync since.
+    /// Like `Current`, but the member has restarted or begun a full resync since.
     Recent,
-    /// It has evicted or lost some of the keys.
+    /// The member has evicted or lost some keys.
     Incomplete,
     /// Restarted with data that is not known to be recent.
     Uncertain,
@@ -74,7 +75,7 @@ pub(super) fn judge(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replic
     }
 }
 
-/// The worst objection to the data of a member.
+/// Returns the worst problem with a member's data, and the resulting grade.
 fn objection(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Option<(Grade, Unfit)> {
     let missing = missing_keys::missing(builder, replica.address, replica.facts).map(|missing| {
         let is_most = estimate::is_far_fewer(missing.has, missing.of);
@@ -133,13 +134,14 @@ fn is_ours(builder: &PlanBuilder<'_>, Replica { member, facts, .. }: Replica<'_>
     member.synced && !copied_other_data(builder.group, Some(member), facts)
 }
 
-/// Whether an instance that persists nothing has loaded the file of a full sync from before the last switches.
+/// Whether an instance without persistence has loaded the RDB file of a full resync from before the
+/// last switches.
 fn has_former_history(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bool {
     let mut ids = replica.facts.lineage.iter().flat_map(Lineage::ids);
     waiting::is_ephemeral(builder, replica.address) && ids.any(|id| builder.group.histories.contains(id))
 }
 
-/// How many keys the members had lately in one replication stream.
+/// Returns the members' recent key counts in one replication stream.
 pub(super) fn key_counts(sightings: &BTreeMap<Address, Sighting>, stream: Option<&Lineage>) -> Vec<KeyCount> {
     let counts = sightings
         .values()
@@ -147,7 +149,7 @@ pub(super) fn key_counts(sightings: &BTreeMap<Address, Sighting>, stream: Option
     counts.flatten().copied().collect()
 }
 
-/// The same in the stream of the recorded primary.
+/// Returns the members' recent key counts in the recorded primary's replication stream.
 pub(super) fn recent_key_counts(builder: &PlanBuilder<'_>) -> Vec<KeyCount> {
     key_counts(builder.scene.sightings, builder.group.primary_lineage())
 }
@@ -173,8 +175,9 @@ fn has_all_written(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     })
 }
 
-/// Whether the replica still has its recorded data, but no offset: it loaded its append-only file, or lost its primary
-/// before the first byte of a new copy, for which Redis before 7.0 resets the offset.
+/// Whether the replica still has its recorded data, but no offset: it loaded its append-only file,
+/// or lost its primary before the first byte of a full resync, for which Redis before 7.0 resets
+/// the offset.
 fn has_recorded_copy(member: &Member, facts: &InstanceInfo) -> bool {
     let stream = |lineage: &Option<Lineage>| lineage.as_ref().map(|lineage| lineage.replid.clone());
     facts.keys > 0 && stream(&member.lineage) == stream(&facts.lineage)

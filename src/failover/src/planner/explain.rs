@@ -15,10 +15,11 @@ use crate::planner::candidates::selection::{Purpose, Selection, select};
 use crate::planner::safety::returning_link::awaits_primary_until;
 use crate::planner::{HeldBack, PlannerInput, PlannerState, has_the_only_keys, held_back};
 
-/// The vote of each node of the electorate about the primary; `None` if there is no fresh one.
+/// Each electorate node's vote about the primary; `None` if it has no fresh one.
 pub type Voices = BTreeMap<NodeId, Option<Judgement>>;
 
-/// The lines of the reply. Only the leader has `votes` and a filled `memory`.
+/// Returns the lines of the `CFG EXPLAIN` reply. Only the leader has the votes and a populated
+/// planner state.
 pub fn explain(scene: &PlannerInput<'_>, memory: &PlannerState, voices: Option<&Voices>, now: Instant) -> Vec<String> {
     let group = scene.group;
     let selection = select(scene, memory, purpose(scene, memory), now);
@@ -63,7 +64,8 @@ pub fn explain(scene: &PlannerInput<'_>, memory: &PlannerState, voices: Option<&
     lines
 }
 
-/// Why an automatic failover is held back. Without a replica, the brake is not what has to be repaired.
+/// Returns why an automatic failover is blocked. A missing candidate is reported before the brake,
+/// since that is what needs fixing.
 fn held(scene: &PlannerInput<'_>, selection: &Selection) -> Option<HeldBack> {
     match held_back(scene.group, scene.times) {
         Some(HeldBack::Braked(_)) if scene.outage_agreed() && selection.chosen.is_none() => {
@@ -235,7 +237,7 @@ fn fitness(selection: &Selection, address: Address) -> String {
     }
 }
 
-/// What a former primary had alone when it came back.
+/// Describes the unreplicated writes that a former primary had when it came back.
 fn lost_writes(scene: &PlannerInput<'_>, known: &LostWrites) -> String {
     let since = span(ago(scene, known.at.0));
     let saved = known.saved.as_ref();

@@ -13,7 +13,8 @@ use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::same_replid;
 use crate::planner::{adopt, host_names};
 
-/// Acts only while the group has never had a primary that was seen as a master.
+/// Looks for the real primary, as long as the group's recorded primary has never been observed as a
+/// master.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let group = builder.group;
     let is_new = |member: &Member| !member.synced && member.quarantine.is_none();

@@ -7,21 +7,22 @@ use cfgserver_state::{ChangedValue, Happened, ObjectKind, Regions, State, Zones}
 
 use crate::planner::Holder;
 
-/// What the planner needs of other groups, and of the settings that all groups share.
+/// The planner's read-only access to other groups and fleet-wide settings.
 pub trait FleetLookup {
-    /// The other group that has an instance at this address; or any group that this instance joins or has left by plan.
+    /// Returns another group that has an instance at this address, or any group that the instance
+    /// is joining or has left through planned work.
     fn address(&self, _group: GroupId, _address: Address) -> Option<GroupName> {
         None
     }
-    /// Another group in which this process was seen.
+    /// Returns another group in which this run id was observed.
     fn run_id(&self, _group: GroupId, _run_id: &RunId) -> Option<GroupName> {
         None
     }
-    /// Another group whose primary has, or had, this replication id.
+    /// Returns another group whose primary has, or had, this replication id.
     fn replid(&self, _group: GroupId, _replid: &str) -> Option<GroupName> {
         None
     }
-    /// Whether the host of this instance is drained: it is to have no primary.
+    /// Whether this instance's host is drained, and so should run no primary.
     fn is_drained(&self, _address: Address) -> bool {
         false
     }
@@ -29,7 +30,7 @@ pub trait FleetLookup {
     fn share_zone(&self, _one: Address, _other: Address) -> bool {
         true
     }
-    /// The region of an address; empty if that is not known, or there are none.
+    /// Returns the region of an address; empty if it is unknown or no regions are configured.
     fn region(&self, _address: Address) -> &str {
         ""
     }
@@ -38,27 +39,28 @@ pub trait FleetLookup {
         let (one, other) = (self.region(one), self.region(other));
         one != other && !one.is_empty() && !other.is_empty()
     }
-    /// Which region takes over the groups that have their primary at an address, if operators have given its own up.
+    /// Returns the region that takes over from this primary's region, if operators have declared
+    /// that one lost.
     fn taken_over_by(&self, _primary: Address, _now: Timestamp) -> Option<&str> {
         None
     }
-    /// Whether two instances are to be in the new group of one split.
+    /// Whether a split moves both instances to the same new group.
     fn part_together(&self, _one: Address, _other: Address) -> bool {
         false
     }
-    /// The region in which the primary of a group belongs, by its pool.
+    /// Returns the home region of the group's pool, where its primary belongs.
     fn home(&self, _group: &GroupName) -> Option<&str> {
         None
     }
-    /// The instances that join this group or have left it by plan.
+    /// Returns the instances that are joining this group or have left it through planned work.
     fn outsiders(&self, _group: GroupId) -> BTreeSet<Address> {
         BTreeSet::new()
     }
-    /// Whether the last `apply` named this address as one of the group.
+    /// Whether the last `apply` listed this address for the group.
     fn is_given(&self, _group: GroupId, _address: Address) -> bool {
         false
     }
-    /// Whether this process joins the group by plan.
+    /// Whether this process is joining the group through planned work.
     fn joins(&self, _group: GroupId, _run_id: &RunId) -> bool {
         false
     }
@@ -66,14 +68,15 @@ pub trait FleetLookup {
     fn has_level(&self, _level: u32) -> bool {
         true
     }
-    /// Whether a keeper passes writes on from this address, or did.
+    /// Whether this is, or was, the address of a keeper.
     fn is_keeper(&self, _address: Address) -> bool {
         false
     }
+    /// Whether host names are resolved (`resolve-hostnames`).
     fn resolves_names(&self) -> bool {
         false
     }
-    /// The record that has an address, in any group.
+    /// Returns the record that holds an address, in any group.
     fn holder(&self, _address: Address) -> Option<Holder<'_>> {
         None
     }
@@ -81,7 +84,7 @@ pub trait FleetLookup {
     fn may_be_from_backup(&self) -> bool {
         false
     }
-    /// Whether instances get addresses or host names of others.
+    /// Returns whether instances are pointed at each other by address or by host name.
     fn naming(&self) -> Naming {
         Naming::Addresses
     }

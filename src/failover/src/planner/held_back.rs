@@ -1,5 +1,5 @@
-//! Why an automatic failover of a group is held back, as far as every node knows: without votes, sightings or the
-//! leader's memory.
+//! Reports why a group's automatic failover is blocked. Uses only replicated state, so every node
+//! can answer.
 
 use std::fmt;
 
@@ -7,20 +7,20 @@ use cfgserver_model::{Age, Fault, Group, LeftAlone, Times, Timestamp};
 
 use crate::planner::safety::brake;
 
-/// Why an automatic failover is held back.
+/// Why an automatic failover is blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeldBack {
-    /// The group is left to its operators.
+    /// The group is in mode `observe`, or automatic failover is off.
     LeftAlone(LeftAlone),
     /// No replica is known.
     NoReplica,
-    /// The brake on flapping.
+    /// The *brake on flapping* holds until this time.
     Braked(Timestamp),
     /// The primary is down, and no replica may be promoted.
     NoGoodReplica,
 }
 
-/// Why an automatic failover would be held back at `now`; `None` if it would not.
+/// Returns why an automatic failover would be blocked at `now`, if it would be.
 pub fn held_back(group: &Group, now: Times) -> Option<HeldBack> {
     if let Some(why) = group.config.left_alone(now.wall) {
         Some(HeldBack::LeftAlone(why))
@@ -39,7 +39,7 @@ pub fn held_back(group: &Group, now: Times) -> Option<HeldBack> {
 }
 
 impl HeldBack {
-    /// Time until the reason ends, where that is known.
+    /// Returns the time until the blocker expires, if that is known.
     pub fn left_ms(&self, now: Times) -> Option<Age> {
         match self {
             Self::LeftAlone(LeftAlone::FailoverOff(automatic)) => automatic.left_ms(now.wall),

@@ -1,13 +1,15 @@
-//! Members with host names: a member is its name, and has the address that the name resolves to.
+//! Tracks members with host names: the name identifies the member, and its address is whatever the
+//! name resolves to.
 //!
 //! ```text
-//! named member, lookup due -> Action::Look -> Memory -> at another address -> Relocate
-//! replica that announced a name ------------> Memory -> at this address    -> Name
+//! named member, lookup due -> lookup action -> PlannerState -> at another address -> Relocate
+//! replica that announced a name -------------> PlannerState -> at this address    -> Name
 //! ```
 //!
-//! A failed lookup confirms nothing: the process on record keeps its address, and a new one there must show by its replication that it
-//! belongs to the group. Not here: the resolver (`node::leader` calls it), and checks of the data at the new address
-//! (`record_members`, `safety`), which are those of any restart.
+//! A failed lookup confirms nothing: the recorded process keeps its address, and a new process
+//! there must prove by its replication state that it belongs to the group. `node::leader` calls the
+//! resolver. The data at a new address is checked as after any restart, in `record_members` and
+//! `safety`.
 
 mod listed;
 mod moves;
@@ -24,13 +26,14 @@ use crate::planner::Action;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{of_group_lineage, same_replid};
 
-/// Period of lookups for a healthy member.
+/// DNS lookup interval for a healthy member.
 const CALM_MS: Age = 10_000;
-/// Period of lookups for a member that cannot be reached, or is another process than recorded.
+/// DNS lookup interval for a member that is unreachable or has a new run id.
 const UNSETTLED_MS: Age = 1_000;
-/// The same for the primary until its outage is agreed. Replicas look its name up every second, and would copy an empty successor.
+/// DNS lookup interval for an unreachable or restarted primary until its outage is agreed. Replicas
+/// resolve its name every second, and would resync from an empty successor.
 const LOST_PRIMARY_MS: Age = 250;
-/// Age limit of a lookup for a decision.
+/// Maximum age of a lookup result that a decision may use.
 const FRESH_MS: Age = 3_000;
 /// An instance that has not replied for this long may be gone, although its connection is open.
 const SILENT_MS: Age = 1_000;
@@ -39,19 +42,20 @@ const UNRESOLVED_MS: Age = 5_000;
 /// Spreads the first lookups of many groups.
 const SPREAD: u64 = 97;
 
+/// The state of DNS lookups for one host and port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lookup {
     pub(super) asked_at: Instant,
     pub(super) under_way: bool,
     /// When the last lookup ended.
     pub(super) answered_at: Option<Instant>,
-    /// Its result; `None` if the name could not be resolved.
+    /// The last result; `None` if the name could not be resolved.
     pub(super) found: Option<FoundHost>,
     /// The process at the address of the member when the last lookup began. The result says nothing about a later one.
     pub(super) about: Option<RunId>,
     /// When the first lookup about that process began.
     pub(super) about_since: Instant,
-    /// The process for the lookup that is under way.
+    /// The process at the member's address when the lookup in flight began.
     pub(super) asked_about: Option<RunId>,
 }
 
@@ -67,9 +71,10 @@ impl Lookup {
     }
 }
 
+/// The result of a successful host lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundHost {
-    /// The addresses of the name; not empty. The first one counts if none of them is known.
+    /// The resolved IP addresses; never empty. The first one is used if none of them is known.
     pub ips: Vec<IpAddr>,
     /// The instance at the first address, if the member is recorded at none of them, or the host is an IP address.
     pub there: Option<(Address, InstanceInfo)>,
@@ -97,7 +102,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     moves::plan(builder);
 }
 
-/// When a name is looked up.
+/// When, and how often, a name is resolved.
 #[derive(Clone, Copy)]
 struct Pace {
     first: Instant,
@@ -184,8 +189,8 @@ fn is_looking_up(builder: &PlanBuilder<'_>, address: Address) -> bool {
         })
 }
 
-/// Whether another process than the recorded one has the address of a named member, and neither the name nor its replication shows that
-/// it is the member: the address may belong to another pod by now.
+/// Whether a new process has a named member's address, and neither DNS nor its replication state
+/// confirms that it is the member. The address may belong to another pod by now.
 pub(super) fn address_in_doubt(
     builder: &PlanBuilder<'_>,
     address: Address,
@@ -205,8 +210,8 @@ pub(super) fn address_in_doubt(
     }
 }
 
-/// Whether the process replicates from a member, or a recorded replica does from it. A restart from an append-only file leaves no other
-/// evidence.
+/// Whether the process replicates from a member, or a recorded replica replicates from it. A
+/// restart from an append-only file leaves no other evidence.
 fn is_attached(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> bool {
     let is_its_replica = |(other, member): (&Address, &Member)| {
         builder.facts(*other).is_some_and(|(replica, _)| {
@@ -218,7 +223,7 @@ fn is_attached(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo
     facts.primary.is_some_and(|source| group.has_address(source)) || group.replicas().any(is_its_replica)
 }
 
-/// The address of a host name, once a lookup has found it.
+/// Requests a lookup of a host name, and returns its address once a fresh result exists.
 pub(super) fn address_of(builder: &mut PlanBuilder<'_>, host: &HostName, port: u16) -> Option<Address> {
     request_lookup(builder, host, port, Pace::every(UNSETTLED_MS));
     let found = fresh_lookup(builder, host, port)?.found.as_ref()?;

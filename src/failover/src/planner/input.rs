@@ -8,17 +8,18 @@ use cfgserver_model::{Address, Age, Group, InstanceInfo, Instant, LinkState, Nod
 use crate::detection::Tally;
 use crate::planner::{FleetLookup, is_promoted_abroad};
 
-/// A Down instance that still replies has done so within this time: it gets a request every second.
+/// A Down instance counts as still responding if it replied within this time. It gets a request
+/// every second.
 const ANSWERS_MS: Age = 2_500;
 
 /// One group, as the leader sees it at one moment.
 pub struct PlannerInput<'a> {
     pub group: &'a Group,
-    /// What this node sees of the members.
+    /// This node's sightings of the members.
     pub sightings: &'a BTreeMap<Address, Sighting>,
     /// The votes for [`Group::vote_key`].
     pub tally: &'a Tally,
-    /// Addresses, processes and data of other groups.
+    /// Access to other groups and fleet-wide settings.
     pub elsewhere: &'a dyn FleetLookup,
     pub node: NodeId,
     /// The time by both clocks: the brake on flapping uses the cluster's time, the end of maintenance the wall clock.
@@ -33,13 +34,14 @@ impl PlannerInput<'_> {
         (is_agreed || is_outvoted()) && !self.seen_up_by_majority()
     }
 
-    /// Whether operators have given up the region of the primary. After the loss of most nodes there may be fewer than the quorum.
+    /// Whether operators have declared the primary's region lost. After losing most nodes, fewer
+    /// than the quorum may be left.
     pub(super) fn is_taken_over(&self) -> bool {
         let primary = self.group.primary;
         self.elsewhere.taken_over_by(primary, self.times.log).is_some()
     }
 
-    /// For how long this node has had no sign of life of the primary, if it is down.
+    /// Returns the time since this node's last sign of life from the primary, if it is down.
     pub(super) fn silent_ms(&self, now: Instant) -> Option<Age> {
         let last_sign = self.sightings.get(&self.group.primary)?.last_sign()?;
         Some(now.since(last_sign))
@@ -58,9 +60,9 @@ impl PlannerInput<'_> {
         self.tally.up.saturating_mul(2) > self.tally.electorate
     }
 
-    /// Whether orders reach an instance: it replies to INFO, whatever it replies to PING. A primary that cannot save
-    /// its data replies to PING with an error and is Down for that, but clients go on writing to it until it is made a
-    /// replica.
+    /// Whether an instance can be reconfigured: it replies to INFO, whatever it replies to PING. A
+    /// primary that cannot save its data fails PING and is therefore Down, but clients keep writing
+    /// to it until it is made a replica.
     pub(super) fn takes_orders(&self, address: Address, now: Instant) -> bool {
         self.sightings.get(&address).is_some_and(|seen| match seen.verdict {
             Verdict::Up => true,
@@ -73,7 +75,8 @@ impl PlannerInput<'_> {
         })
     }
 
-    /// Whether a member was promoted in another region, or follows one that was: these belong together.
+    /// Whether a member was promoted externally in another region, or replicates from one that was.
+    /// Both are left alone.
     pub(super) fn is_left_abroad(&self, address: Address, facts: &InstanceInfo) -> bool {
         let is_promoted = |address, facts: &InstanceInfo| {
             is_promoted_abroad(self.group, self.elsewhere, address, facts, self.times.log)
@@ -83,12 +86,12 @@ impl PlannerInput<'_> {
         is_promoted(address, facts) || source.is_some_and(|(followed, facts)| is_promoted(followed, facts))
     }
 
-    /// INFO of an instance, with the host names of members replaced by their addresses.
+    /// Returns an instance's INFO with the host names of members replaced by their addresses.
     pub(super) fn with_names_found(&self, facts: Arc<InstanceInfo>) -> Arc<InstanceInfo> {
         self.group.with_names_found(&facts).map_or(facts, Arc::new)
     }
 
-    /// Whether any node sees the primary Down. A refused login of this node does not count.
+    /// Whether any node sees the primary Down. Rejected credentials of this node do not count.
     pub(super) fn alarm(&self) -> bool {
         let own = self.sightings.get(&self.group.primary);
         self.tally.down > 0 || own.is_some_and(|sighting| sighting.verdict.is_down() && !sighting.locked)

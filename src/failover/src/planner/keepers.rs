@@ -1,5 +1,5 @@
-//! Keepers: replicas that get their data from another region follow the keeper there. It still has what they have missed when the
-//! primary has long forgotten it.
+//! Points replicas in a remote region at that region's keeper, whose on-disk backlog still has the
+//! writes they missed long after the primary's backlog has dropped them.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,17 @@ use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::sources::{Source, may_copy_primary, order_to_copy};
 use crate::planner::{PlannerInput, maintenance};
 
-/// How long a replica may be without a link to its keeper. After a cut it goes on there, where the primary has forgotten the rest.
+/// How long a replica may be disconnected from its keeper. After a partition it can resume there,
+/// while the primary's backlog may be exhausted.
 pub(super) const UNLINKED_MS: Age = 15_000;
-/// A replica that could not connect to its keeper gets its data from the primary for so long: a firewall may be in the way, and
-/// each try can cost it a copy of all data.
+/// How long a replica stays on the primary after it failed to connect to its keeper. A firewall may
+/// be in the way, and each attempt can cost a full resync.
 const REFUSED_MS: Age = 3_600_000;
-/// The order shows its effect within this time.
+/// Backoff before an order is repeated; an order takes effect within this time.
 const RETRY_MS: Age = 5_000;
 
-/// The replicas that have been without a link to their keeper for too long, while that is well. `since` says when it was lost.
+/// Returns the replicas that have been disconnected from a healthy keeper for too long. `since`
+/// holds when each lost its link.
 pub(super) fn refused(
     scene: &PlannerInput<'_>,
     since: &BTreeMap<Address, Instant>,
@@ -30,14 +32,16 @@ pub(super) fn refused(
     since.iter().filter(is_refused).map(|(address, _)| *address)
 }
 
-/// Whether a replica is told to copy a keeper that passes nothing on to the group any more: the link may well be up.
+/// Whether a replica is pointed at a keeper that no longer serves the group. Its link may still be
+/// up.
 fn follows_former(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     let source = builder.group.source_outside(facts);
     source.is_some_and(|source| builder.scene.elsewhere.is_keeper(source))
 }
 
-/// Sends replicas to the keeper of their region, and away from one that passes nothing on any more. While automatic failover is off,
-/// only the latter: without a source, they would not count for the writes of the primary either.
+/// Points replicas at their region's keeper, and away from a keeper that no longer serves the
+/// group. The latter happens even while automatic failover is off: without a source, the replicas
+/// would not count towards the primary's `min-replicas-to-write`.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let group = builder.group;
     if !builder.sees_up(group.primary) {

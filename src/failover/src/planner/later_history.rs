@@ -1,6 +1,8 @@
-//! After a restore, the primary may be back with an old snapshot, or empty, while its replica has a history that began after the backup.
-//! Only copies of the history on record are compared with such a primary, and the replica would be overwritten within seconds. So its
-//! history goes on record first.
+//! Records a replication history that began after the backup from which the cluster was restored.
+//!
+//! The primary may restart empty or with an old snapshot while a replica has such a history. Only
+//! replicas with the recorded history are compared with a restarted primary, so this replica would
+//! otherwise be overwritten within seconds.
 
 use std::sync::Arc;
 
@@ -10,7 +12,8 @@ use cfgserver_state::Command;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{evidence, same_replid};
 
-/// Records the history that the primary had before its restart, by the replica with most of it.
+/// Returns the command that records the primary's pre-restart history, taken from the replica with
+/// the highest offset.
 pub(super) fn record(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Option<Command> {
     let group = builder.group;
     let recorded = group.primary_member()?;
@@ -49,8 +52,9 @@ pub(super) fn record(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Optio
     Some(Command::Learn { group, on, members })
 }
 
-/// INFO of a replica that has keys, was in sync with a process at the address of the primary, and has lost it. The source of a replica
-/// behind a keeper may have been another primary, which still runs.
+/// Returns the INFO of a replica that has keys, was in sync with a process at the primary's
+/// address, and has lost its link. Replicas of a keeper are excluded: their source may have been
+/// another primary that is still running.
 fn has_lost_primary(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<Arc<InstanceInfo>> {
     let group = builder.group;
     let (facts, _) = builder.facts(address).filter(|_| builder.sees_up(address))?;

@@ -15,19 +15,20 @@ const COOL_DOWN_MS: Age = 5_000;
 /// instances, not all nodes notice at the same time.
 const SETTLE_MS: Age = 1_000;
 
-/// Whether another node should lead.
+/// The decision whether to hand leadership to another node.
 pub(super) enum Handover {
     /// No other node reaches a candidate.
     None,
-    /// Another node does, but not before this time: leadership moved, or the alarm began, too recently.
+    /// Another node reaches a candidate, but the handover must wait until this time: leadership
+    /// moved, or the alarm began, too recently.
     NotBefore(Instant),
-    /// This node should lead.
+    /// Hand leadership to the given node.
     Node(NodeId),
 }
 
-/// The node that would promote most of the replicas that this node does not reach. Called when this node has no
-/// candidate. Seeing a replica Up is not enough: the other node may find it unfit for another reason, and would hand
-/// leadership back.
+/// Picks the node that would promote the most replicas that this node cannot reach. Called when
+/// this node has no candidate. Seeing a replica Up is not enough: the other node may find it
+/// ineligible for another reason, and would hand leadership back.
 pub(super) fn node_with_candidates(builder: &PlanBuilder<'_>, selection: &Selection) -> Handover {
     let unreached = |unfit: &Unfit| {
         matches!(
@@ -58,7 +59,7 @@ pub(super) fn node_with_candidates(builder: &PlanBuilder<'_>, selection: &Select
     }
 }
 
-/// The node that reaches the committed candidate.
+/// Picks a node that reaches the committed candidate.
 pub(super) fn node_for_candidate(builder: &PlanBuilder<'_>, candidate: Address) -> Handover {
     node_with_most(builder, &builder.scene.tally.reach, &[candidate])
 }

@@ -1,8 +1,9 @@
 //! Maintenance: plans a group while automatic failover is off.
 //!
-//! Detection, votes, events and the recording of members go on, and a failover whose candidate is committed is
-//! finished. Only operators open failovers, and nothing is repaired; only replicas of a keeper that has left the group go back to the
-//! primary. A switch that is made by hand is adopted, so that clients get the new address.
+//! Detection, votes, events and the recording of members continue, and a failover whose candidate
+//! is committed is finished. Only operators open failovers. Nothing is repaired, except that
+//! replicas of a keeper that has left the group return to the primary. A manual switch is adopted,
+//! so that clients get the new address.
 
 use cfgserver_model::Age;
 
@@ -50,8 +51,8 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     keepers::plan(builder);
 }
 
-/// The command to adopt a switch by hand: the recorded primary has been a replica of a member for a while, and that is
-/// a master.
+/// Returns the command to adopt a manual switch: the recorded primary has for a while been a
+/// replica of a member that is a master.
 fn moved_by_hand(builder: &mut PlanBuilder<'_>) -> Option<cfgserver_state::Command> {
     match (no_failover::demoted(builder), adopt::followed_by_primary(builder)) {
         (no_failover::Demoted::Yes, Some(command)) => Some(command),

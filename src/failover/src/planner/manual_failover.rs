@@ -1,4 +1,5 @@
-//! Operators' requests: SENTINEL FAILOVER, and the replicas that SENTINEL RESET forgets.
+//! Operator requests: plans SENTINEL FAILOVER, and selects the replicas that SENTINEL RESET
+//! forgets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,15 +12,16 @@ use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::accept_as_candidate;
 use crate::planner::{Action, PlannerInput, PlannerState, maintenance};
 
+/// The options of SENTINEL FAILOVER.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FailoverOptions {
     /// COORDINATED: no acknowledged write is lost, or nothing changes.
     pub coordinated: bool,
-    /// TO: this replica or none.
+    /// TO: promote this replica or none.
     pub to: Option<Address>,
-    /// The replica that becomes the primary of a part of the group. Only planned work splits groups.
+    /// In a split, the replica that becomes the new group's primary. Only planned work sets this.
     pub twin: Option<Address>,
-    /// ALLOW-OLD-DATA: also a replica with stale data or none; with TO, any reachable member.
+    /// ALLOW-OLD-DATA: accept a replica with stale or no data; with TO, any reachable member.
     pub old_data: bool,
 }
 
@@ -29,7 +31,7 @@ pub enum FailoverRefusal {
     InProgress,
     /// The group is in mode `observe`.
     Observing,
-    /// No replica can be promoted; the reason against each.
+    /// No replica can be promoted. Holds the reason for each.
     NoGoodReplica(BTreeMap<Address, Arc<str>>),
     /// COORDINATED: the primary is older than Redis 6.2.
     OldPrimary,
@@ -40,8 +42,9 @@ pub enum FailoverRefusal {
     IsPrimary,
 }
 
-/// Plans commit 1 of an operator's failover, and opens the connections for its orders. Votes and the brake on flapping
-/// do not hold it back. If the candidate has to be recorded first, that is the only action, and the request must be planned again.
+/// Plans the log entry that opens an operator's failover, and the connections for its orders. Votes
+/// and the *brake on flapping* do not block it. If the candidate has to be recorded first, that is
+/// the only action, and the request must be planned again.
 pub fn plan_manual_failover(
     scene: &PlannerInput<'_>,
     memory: &PlannerState,
@@ -139,7 +142,7 @@ fn choose(
     Ok((to, fit(scene, memory, purpose, to, now)?))
 }
 
-/// The process at an address, if it can be promoted.
+/// Returns the run id of the instance at `to`, if it can be promoted.
 fn fit(
     scene: &PlannerInput<'_>,
     memory: &PlannerState,
@@ -151,8 +154,8 @@ fn fit(
         .map_err(|unfit| FailoverRefusal::NoGoodReplica(BTreeMap::from([(to, unfit.to_string().into())])))
 }
 
-/// Checks that the primary can step down. Before Redis 6.2 it cannot: CLIENT PAUSE holds back every request there, also
-/// the order to step down, and releases waiting writes before it.
+/// Checks that the primary can step down. Before Redis 6.2 it cannot: CLIENT PAUSE blocks every
+/// command there, including the one to step down, and releases waiting writes ahead of it.
 fn check_primary(scene: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> Result<(), FailoverRefusal> {
     let primary = scene.group.primary;
     let there = scene.takes_orders(primary, now);
@@ -181,7 +184,8 @@ fn check_primary(scene: &PlannerInput<'_>, memory: &PlannerState, now: Instant) 
     Ok(())
 }
 
-/// The replicas that SENTINEL RESET forgets: Down for this node and out of reach of orders, or quarantined.
+/// Returns the replicas that SENTINEL RESET forgets: those that are quarantined, or Down for this
+/// node and not responding to commands.
 pub fn unreachable(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
     let is_down = |address: &Address| scene.sightings.get(address).is_some_and(|seen| seen.verdict.is_down());
     let down = |address: &Address| is_down(address) && !scene.takes_orders(*address, now);

@@ -11,8 +11,8 @@ pub struct FailoverPlan {
     /// Actions, in the order in which to start them.
     pub actions: Vec<Action>,
     pub wake_at: Option<Instant>,
-    /// An action that must never happen was planned, and left out. This is a defect of the planner, logged as an error.
-    /// The node goes on: the next leader would plan the same.
+    /// Describes a forbidden action that was planned and dropped. This is a planner bug and is
+    /// logged as an error. The node keeps running, since the next leader would plan the same.
     pub defect: Option<String>,
 }
 
@@ -49,35 +49,39 @@ pub enum Action {
 pub enum Order {
     /// Become a master, and close client connections, so that clients look up the primary again.
     Promote,
-    /// Become a replica.
+    /// Become a replica of `primary`.
     Follow {
         primary: Address,
-        /// Its host name, if instances get names instead of addresses.
+        /// The primary's host name, if instances are configured with names instead of addresses.
         host: Option<HostName>,
         /// Close client connections, so that clients look up the primary again. For an instance that was a master.
         disconnect_clients: bool,
     },
-    /// Remain a replica with what it has, and receive nothing more: until the bridge that it is to follow has as much.
+    /// Stay a replica but stop replicating, until the bridge that will be the new source has caught
+    /// up.
     Hold,
-    /// Hold back writes (`CLIENT PAUSE WRITE`, Redis 6.2 and later).
+    /// Pause writes (`CLIENT PAUSE WRITE`, Redis 6.2 and later).
     Pause {
-        /// For this long at most.
+        /// Maximum duration of the pause.
         ms: Age,
     },
-    /// Release the writes.
+    /// Resume writes.
     Unpause,
-    /// Become a replica before the candidate is promoted.
+    /// Become a replica without a source before the candidate is promoted.
     ///
-    /// A replica of nothing: the candidate, a replica itself, would refuse its PSYNC, and the next attempt comes a second later.
-    /// An attempt in progress could also end with the connections that the promotion closes, and Redis before 7.0 then copies
-    /// all data again. The candidate follows with the next [`Order::Follow`], and only that is written to the configuration file.
+    /// Pointing at the candidate would not work yet: as a replica it would refuse the PSYNC, and
+    /// the next attempt comes a second later. An attempt in progress could also be cut by the
+    /// promotion closing connections, and Redis before 7.0 then does a full resync. The next
+    /// [`Order::Follow`] sets the candidate as the source, and only that is written to the
+    /// configuration file.
     StepDown { to: Address },
-    /// Hand the role over by Redis's own `FAILOVER` (6.2): it holds back writes and waits for the candidate.
+    /// Hand over the role with Redis's own `FAILOVER` (6.2), which pauses writes and waits for the
+    /// candidate.
     Yield {
         to: Address,
         /// The host name that the candidate has announced to the primary, which then knows it by no other name.
         host: Option<HostName>,
-        /// Time limit.
+        /// Timeout of the `FAILOVER` command.
         ms: Age,
     },
     /// Become a master that accepts writes again: undoes `Pause`, `StepDown` and `Yield`.
@@ -85,13 +89,15 @@ pub enum Order {
 }
 
 impl Order {
-    /// Whether the order is planned for instances that are replicas already. Others may have writes that nobody else has.
+    /// Whether the order is meant for instances that are already replicas. Other instances may hold
+    /// unreplicated writes.
     pub fn is_for_replicas(&self) -> bool {
         let keeps_clients = matches!(self, Self::Follow { disconnect_clients, .. } if !disconnect_clients);
         keeps_clients || *self == Self::Hold
     }
 
-    /// Whether INFO shows that the order was carried out. It does not show pauses.
+    /// Whether INFO shows that the order took effect. Always false for `Pause`, `Unpause` and
+    /// `TakeBack`.
     pub fn shows_in(&self, facts: &InstanceInfo) -> bool {
         match self {
             Self::Promote => facts.role == Role::Primary,

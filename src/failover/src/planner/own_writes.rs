@@ -1,31 +1,33 @@
-//! Where the history of a stray or former primary leaves that of its group: what it has written from there on, it has alone.
+//! Finds where a stray or former primary diverged from its group's history, and so which writes
+//! exist only on that instance.
 
 use cfgserver_model::{Address, Fork, Group, InstanceInfo, Position, Relation, Revision, Switch, Timelines, Timestamp};
 
 use crate::planner::data::estimate::LONG_AGO_MS;
 use crate::planner::data::missing_keys::is_only_pings;
 
-/// Why the writes of a process that is gone are not known.
+/// The reason given when diverged writes are unknown because the process is gone.
 const RESTARTED: &str = "it was restarted";
 
-/// The writes that an instance has alone.
+/// The writes that exist only on one stray or former primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnWrites {
-    /// From where on they stand in its replication stream, or why that is not known.
+    /// Where the writes start in the instance's replication stream, or why that is unknown.
     pub from: Result<Fork, &'static str>,
     /// The switch that left them behind.
     pub switch: Option<Revision>,
 }
 
 impl OwnWrites {
-    /// Whether the switch was accounted for already: the instance has followed since, and is another process now.
+    /// Whether this switch's lost writes were already recorded: the instance has since been a
+    /// replica, and has restarted.
     pub fn is_settled(&self, group: &Group, address: Address) -> bool {
         let known = group.lost.as_ref().filter(|known| known.instance == address);
         self.from.is_err() && self.switch.is_some() && known.is_some_and(|known| known.switch == self.switch)
     }
 }
 
-/// The writes that an instance which is a master has alone. `primary` are the facts of the committed primary.
+/// Returns the writes that exist only on a stray master. `primary` is the committed primary's INFO.
 pub fn own_writes(
     group: &Group,
     address: Address,
@@ -111,16 +113,18 @@ pub fn effective_fork(group: &Group, fork: &Fork, primary: Option<&InstanceInfo>
     })
 }
 
-/// The writes that a replica may have received from a former primary, while the present one lacks them.
+/// Writes that a replica may have received from a former primary and that the current primary
+/// lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Surplus {
     /// The switch that left them behind.
     pub switch: Option<Revision>,
-    /// Their size in the replication stream. `None`: nobody shows where the primary's history left their timeline.
+    /// Their size in the replication stream; `None` if the fork point is unknown.
     pub bytes: Option<u64>,
 }
 
-/// What a replica has alone; `None` if it has nothing, or its INFO shows no position in the history of the group.
+/// Returns the writes that a replica has and the primary lacks; `None` if there are none, or its
+/// INFO shows no position in the group's history.
 pub fn surplus_of_replica(group: &Group, own: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<Surplus> {
     let (end, present) = own.position().zip(group.primary_lineage())?;
     if own.keys == 0 || end.replid == present.replid {

@@ -9,6 +9,8 @@ use crate::planner::safety::order_guard::broken_rule;
 use crate::planner::state::{Attempt, FailedCandidate, LinkMemory, OrderMemory};
 use crate::planner::{Action, FailoverPlan, LinkFault, Order, PlannerInput, PlannerState};
 
+/// The context of one planning run: the inputs that the stages read, and the actions planned so
+/// far.
 pub(super) struct PlanBuilder<'a> {
     pub(super) scene: &'a PlannerInput<'a>,
     pub(super) group: &'a Group,
@@ -19,7 +21,7 @@ pub(super) struct PlanBuilder<'a> {
     defect: Option<String>,
 }
 
-/// State of the order connection to an instance.
+/// State of the connection that carries orders to an instance.
 pub(super) enum LinkView {
     /// Open to the expected process.
     Ready {
@@ -37,12 +39,13 @@ pub(super) enum LinkView {
     NotYet,
 }
 
+/// Status of the last matching order to an instance.
 pub(super) enum OrderView<'a> {
-    /// None of this kind was sent in this stage.
+    /// No matching order was sent in this stage.
     None,
     /// Sent, no reply yet.
     UnderWay,
-    /// Replied to or failed.
+    /// The order got a reply or failed.
     Ended(&'a OrderMemory),
 }
 
@@ -67,17 +70,18 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
-    /// Records that an action which must never happen was planned. The action is left out.
+    /// Records that a forbidden action was planned. The action is dropped.
     pub(super) fn record_defect(&mut self, why: impl Into<String>) {
         self.defect.get_or_insert(why.into());
     }
 
-    /// Id and version of the group, for commands.
+    /// Returns the group's id and version, which log commands are conditional on.
     pub(super) fn target(&self) -> (GroupId, Revision) {
         (self.group.id, self.group.version)
     }
 
-    /// The state of the open failover. [`PlannerState::observe`] must have run for its stage.
+    /// Returns this leader's state for the open failover. [`PlannerState::observe`] must have run
+    /// for its stage.
     pub(super) fn attempt(&self) -> Attempt {
         let attempt = self.memory.attempt;
         assert!(attempt.is_some(), "a stage is planned only after it was observed");
@@ -100,12 +104,12 @@ impl<'a> PlanBuilder<'a> {
             .is_some_and(|sighting| sighting.verdict == cfgserver_model::Verdict::Up)
     }
 
-    /// Whether orders reach the instance, Up or not.
+    /// Whether the instance responds to commands, even if its verdict is Down.
     pub(super) fn takes_orders(&self, address: Address) -> bool {
         self.scene.takes_orders(address, self.now)
     }
 
-    /// Whether this node sees the instance Down, and orders do not reach it.
+    /// Whether this node sees the instance Down and it does not respond to commands.
     pub(super) fn out_of_reach(&self, address: Address) -> bool {
         self.sees_down(address) && !self.takes_orders(address)
     }
@@ -115,28 +119,30 @@ impl<'a> PlanBuilder<'a> {
             .is_some_and(|sighting| sighting.verdict.is_down())
     }
 
-    /// A candidate that failed recently as this process, and is left out for a while.
+    /// Returns the recent failed promotion that temporarily excludes this process as a candidate.
     pub(super) fn left_out_candidate(&self, address: Address, run_id: &RunId) -> Option<&'a FailedCandidate> {
         let failed = self.memory.failed_candidates.get(&address);
         failed.filter(|failed| failed.run_id == *run_id && self.now < failed.until)
     }
 
-    /// Whether the probe is connected: then the process of the last INFO is still there.
+    /// Whether the probe is connected, which implies that the process of the last INFO is still
+    /// running.
     pub(super) fn is_connected(&self, address: Address) -> bool {
         self.sighting(address)
             .is_some_and(|sighting| sighting.link == LinkState::Connected)
     }
 
-    /// The newest INFO of an instance.
+    /// Returns an instance's latest INFO and when it was read.
     pub(super) fn facts(&self, address: Address) -> Option<(Arc<InstanceInfo>, Instant)> {
         self.memory.newest_facts(self.scene, address)
     }
 
-    /// Plan again at `at`, or earlier.
+    /// Schedules the next planning run for `at` at the latest.
     pub(super) fn wake_by(&mut self, at: Instant) {
         self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
     }
 
+    /// Whether the plan already proposes a log command.
     pub(super) fn proposes(&self) -> bool {
         self.actions.iter().any(|action| matches!(action, Action::Propose(_)))
     }
@@ -161,8 +167,8 @@ impl<'a> PlanBuilder<'a> {
         self.actions.iter().any(is_to)
     }
 
-    /// Orders something from an instance, unless that breaks a rule. Not while another order is outstanding, because
-    /// its reply could be taken for that of this one.
+    /// Adds an order to the plan, or records a defect if it breaks a safety rule. Only one order
+    /// per instance may be outstanding, because replies could be mixed up.
     pub(super) fn order(&mut self, address: Address, run_id: &RunId, order: Order) {
         let facts = self.facts(address).map(|(facts, _)| facts);
         let to = (address, run_id);
@@ -179,7 +185,7 @@ impl<'a> PlanBuilder<'a> {
         });
     }
 
-    /// The order to copy this instance.
+    /// Builds the order to replicate from `source`.
     pub(super) fn follow(&self, source: Address, disconnect_clients: bool) -> Order {
         let place = self.group.place(source, self.scene.elsewhere.naming());
         Order::Follow {
@@ -189,7 +195,8 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
-    /// The order connection to an instance, opened if necessary, as far as it leads to the process `run_id`.
+    /// Returns the state of the order connection to process `run_id`, and plans to open it if
+    /// necessary.
     pub(super) fn link(&mut self, address: Address, run_id: &RunId) -> LinkView {
         match self.memory.links.get(&address) {
             Some(LinkMemory::Open {
@@ -272,7 +279,8 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
-    /// The last order to `address`, if `is_it` matches and it was sent since `since`.
+    /// Returns the status of the last order to `address`, if it matches `is_it` and was sent at or
+    /// after `since`.
     pub(super) fn last_order(&self, address: Address, since: Instant, is_it: impl Fn(&Order) -> bool) -> OrderView<'a> {
         match self.memory.orders.get(&address) {
             Some(memory) if memory.at >= since && is_it(&memory.order) => match memory.answer {
@@ -283,7 +291,7 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
-    /// Whether an order to the instance has no reply yet. No other may be sent then.
+    /// Whether an order to the instance is awaiting its reply. No other may be sent meanwhile.
     pub(super) fn order_under_way(&self, address: Address) -> bool {
         self.memory
             .orders

@@ -1,8 +1,8 @@
-//! After a restore, the state may be older than the last switch or move of a group: clients get the address of its primary only
-//! once that proves to be it.
+//! Verifies a group's primary after a restore. The state may predate the group's last switch or
+//! move, so clients get the primary's address only once it is confirmed.
 //!
-//! A former primary that was cut off during the switch still is a master with the data of the group. So the others are looked at
-//! first: one that has gone on with its history, as a master, is the primary since.
+//! A former primary that was partitioned during the switch is still a master with the group's data.
+//! So the other members are inspected first: a master that continued its history has replaced it.
 
 use cfgserver_model::{Address, Age, Group, InstanceInfo, Member, Role, Verdict};
 use cfgserver_state::Command;
@@ -15,7 +15,7 @@ use crate::planner::safety::identity::{evidence, related};
 /// How long a new leader waits for the first INFO of the other instances.
 const OTHERS_SEEN_WITHIN_MS: Age = 3_000;
 
-/// Proposes to answer lookups of the group again, as soon as its primary is seen as such.
+/// Proposes to answer lookups for the group again, as soon as its primary is confirmed.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let (group, address) = (builder.group, builder.group.primary);
     if !group.unproven || builder.proposes() || !builder.sees_up(address) || !builder.is_connected(address) {
@@ -49,7 +49,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     builder.propose(Command::Prove { group, on });
 }
 
-/// Whether each other instance has shown what it is, or is down.
+/// Whether every other member has reported its INFO or is down.
 fn others_seen(builder: &PlanBuilder<'_>) -> bool {
     let is_seen = |address| match builder.sighting(address).map(|seen| seen.verdict) {
         None | Some(Verdict::Unknown) => false,
@@ -59,7 +59,8 @@ fn others_seen(builder: &PlanBuilder<'_>) -> bool {
     builder.group.replicas().all(|(address, _)| is_seen(*address))
 }
 
-/// The only other master that was a replica of this primary, and was promoted since the backup.
+/// Returns the master that was promoted from this primary's replicas since the backup, if there is
+/// exactly one.
 fn successor(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Option<Address> {
     let mut replicas = builder.group.replicas();
     let is_successor = |(address, member): &(&Address, &Member)| {
@@ -70,8 +71,8 @@ fn successor(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Option<Addres
     replicas.all(|other| !is_successor(&other)).then_some(*address)
 }
 
-/// Whether a master has gone on with the history of the primary. One that was detached by hand has no replicas, and those of the primary
-/// have stayed.
+/// Whether a master has replaced the primary and continues its history. A manually detached replica
+/// does not count: it has no replicas, while the primary still has its own.
 fn has_replaced(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo, primary: &InstanceInfo) -> bool {
     let has_replicas = |facts| is_followed(builder.group, facts);
     // The process on record can have left a timeline only by a promotion, also if the primary has restarted under a new id since.
@@ -83,13 +84,14 @@ fn has_replaced(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo
     is_new && is_master && own.any(|own| Some(own) == left) && (has_replicas(facts) || !has_replicas(primary))
 }
 
-/// Whether instances of the group follow this one.
+/// Whether members of the group replicate from this instance.
 fn is_followed(group: &Group, facts: &InstanceInfo) -> bool {
     let mut listed = facts.replicas.iter();
     listed.any(|line| group.members.contains_key(&line.address))
 }
 
-/// Whether the instance is a master with the data of the group. An instance that has left by plan is none.
+/// Whether the instance is a master with the group's data. An instance that planned work removed is
+/// not.
 fn is_proven(group: &Group, facts: &InstanceInfo) -> bool {
     let Some(member) = group.primary_member() else {
         return false;

@@ -19,14 +19,14 @@ use crate::planner::safety::returned_primary;
 use crate::planner::safety::stranger::{Occupant, why_no_orders};
 use crate::planner::{PlannerInput, host_names, same_process};
 
-/// Period of INFO while a new replica is not in sync yet.
+/// INFO polling interval while a new replica is not in sync yet.
 const JOINING_MS: Age = 1_000;
-/// From this level on, nodes keep which members were promoted by others.
+/// The cluster level from which nodes record that a member was promoted externally.
 const PROMOTED_LEVEL: u32 = 5;
-/// Most members of a group that are added from INFO.
+/// Maximum group size up to which members are discovered from INFO.
 const MEMBERS_MAX: usize = 128;
 
-/// Proposes the changes of the members.
+/// Proposes updates to member records, and newly discovered members.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let mut changes = changed_members(builder);
     discover(builder, &mut changes);
@@ -46,8 +46,8 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     });
 }
 
-/// The record that a chosen member needs to become the candidate, if it lacks that. The state accepts only a recorded process with the
-/// data of the group, and from now on this member's data is that.
+/// Returns the command that records a selected member as having the group's data, if that is still
+/// needed. The state accepts only such a member as a candidate, and its data becomes the group's.
 pub(super) fn accept_as_candidate(builder: &PlanBuilder<'_>, address: Address) -> Option<Command> {
     let (member, (facts, _)) = builder.group.members.get(&address).zip(builder.facts(address))?;
     let is_recorded = member.run_id.as_ref() == Some(&facts.run_id) && member.quarantine.is_none();
@@ -69,7 +69,7 @@ pub(super) fn accept_as_candidate(builder: &PlanBuilder<'_>, address: Address) -
     Some(Command::Learn { group, on, members })
 }
 
-/// The changes of recorded members.
+/// Returns the updated records of members whose INFO differs from what is recorded.
 pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address, Member> {
     let mut changes = BTreeMap::new();
     for (address, member) in &builder.group.members {
@@ -102,8 +102,9 @@ pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address
     changes
 }
 
-/// Only what is on record as a copy is compared with a primary that was restarted, maybe with less. So the new copies go on record
-/// first: the primary died before anybody saw that they were complete.
+/// Defers recording a restarted primary until newly synced replicas are recorded. The primary may
+/// have lost data and is compared only with replicas on record as synced, but it died before their
+/// sync was observed.
 fn copies_before_restarted_primary(group: &Group, changes: &mut BTreeMap<Address, Member>) {
     let known = |address: &Address| group.members.get(address);
     let is_restarted = changes.get(&group.primary).is_some_and(|updated| {
@@ -126,7 +127,7 @@ fn is_connected_demoted_primary(builder: &PlanBuilder<'_>, address: Address) -> 
     demoted && address == builder.group.primary && builder.is_connected(address)
 }
 
-/// The member by its INFO; `None` while that is unreliable.
+/// Derives a member's record from its INFO; `None` while that is unreliable.
 fn member_by_info(
     builder: &PlanBuilder<'_>,
     address: Address,
@@ -178,22 +179,22 @@ fn is_ephemeral(builder: &PlanBuilder<'_>, address: Address) -> bool {
     builder.scene.elsewhere.has_level(EVIDENCE_LEVEL) && waiting::is_ephemeral(builder, address)
 }
 
-/// Whether the instance was promoted by others, and is to keep what it has accepted. One that was promoted since the backup that the
-/// state is from may be the primary: `proven` decides that first.
+/// Whether the instance was promoted externally and must keep the writes it accepted. After a
+/// restore such an instance may be the real primary, which `proven` decides first.
 fn is_promoted(scene: &PlannerInput<'_>, address: Address, member: &Member, facts: &InstanceInfo) -> bool {
     let is_decided = !scene.group.unproven || member.promoted;
     let is_kept = scene.elsewhere.has_level(PROMOTED_LEVEL);
     is_decided && is_kept && is_promoted_abroad(scene.group, scene.elsewhere, address, facts, scene.times.log)
 }
 
-/// The last reported priority. The default is recorded only if it replaces another one.
+/// Returns the priority to record. The default is recorded only if it replaces another value.
 fn priority(member: &Member, facts: &InstanceInfo) -> Option<u32> {
     let reported = facts.priority;
     let usual = member.priority.is_none() && reported == Some(PRIORITY_DEFAULT);
     reported.filter(|_| !usual).or(member.priority)
 }
 
-/// The primary by its INFO, which passed the identity checks.
+/// Derives the primary's record from INFO that has passed the identity checks.
 fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> Option<Member> {
     let group = builder.group;
     // A new process that was quarantined has not been compared with the replicas yet.
@@ -260,16 +261,17 @@ pub fn in_sync(group: &Group, facts: &InstanceInfo) -> bool {
     }
 }
 
-/// Whether a member that was in sync still has that data. A replica keeps it until a new copy has arrived.
+/// Whether a member that was in sync still has that data. A replica keeps it until the RDB of a
+/// full resync has arrived.
 pub(super) fn kept_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> bool {
     // One in quarantine may have copied a stranger, and its append-only file does not say whose data that is.
     let had_our_data = member.quarantine.is_none();
     data_descends(builder.group, member, facts) || had_our_data && restarted_with_its_data(builder, member, facts)
 }
 
-/// Whether a replica was restarted with its own data. Redis stores replication ids in snapshots only: a replica that
-/// loaded its append-only file has a new id and no offset. The data is its own as long as it has copied no instance
-/// since.
+/// Whether a replica was restarted with its own data. Redis stores replication ids only in
+/// snapshots, so a replica that loaded its append-only file has a new id and no offset. The data is
+/// its own as long as it has not resynced since.
 fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> bool {
     let group = builder.group;
     if !member.was_restarted(facts) {
@@ -292,8 +294,8 @@ fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &I
     (follows_group || forgot_its_role) && copied_nothing && has_data && !has_id_of_others(builder, member, facts)
 }
 
-/// Whether a restarted instance has loaded a copy of other data. The replication id that Redis draws at a start is unique: an id that other
-/// instances have was copied with the data.
+/// Whether a restarted instance has loaded another instance's data. The replication id that Redis
+/// generates at startup is unique, so an id shared with other instances came with the data.
 fn has_id_of_others(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> bool {
     let its = facts.lineage.as_ref();
     let is_others = |other: &Member| other.run_id != member.run_id && related(its, other.lineage.as_ref());
@@ -360,7 +362,8 @@ fn may_discover(builder: &mut PlanBuilder<'_>, changes: &BTreeMap<Address, Membe
     true
 }
 
-/// What the replicas of the primary list: bridges have replicas of their own. Without regions there are none.
+/// Returns the chained replicas that the primary's replicas list, such as those of a bridge. Empty
+/// without regions.
 fn behind_replicas(builder: &PlanBuilder<'_>) -> Vec<ReplicaLine> {
     let (group, memory) = (builder.group, builder.memory);
     if builder.scene.elsewhere.region(group.primary).is_empty() {
@@ -374,14 +377,16 @@ fn behind_replicas(builder: &PlanBuilder<'_>) -> Vec<ReplicaLine> {
         .collect()
 }
 
-/// The listed replicas that are there: one that has left the group may be switched off.
+/// Returns the listed replicas that still acknowledge. One that has left the group may be shut
+/// down.
 fn there(facts: &InstanceInfo) -> impl Iterator<Item = &ReplicaLine> {
     let is_there = |line: &&ReplicaLine| !facts.silent_replicas.contains(&line.address);
     facts.replicas.iter().filter(is_there)
 }
 
-/// Adds replicas that the primary lists and the group does not have. Every state counts: a replica without a complete
-/// first copy would otherwise follow the old primary after a failover. Only the synced mark makes it a candidate.
+/// Adds replicas that the primary lists and the group does not have. Any replication state counts:
+/// a replica in its initial sync would otherwise stay on the old primary after a failover. Only the
+/// synced mark makes it a candidate.
 fn discover(builder: &mut PlanBuilder<'_>, changes: &mut BTreeMap<Address, Member>) {
     let primary = builder.group.primary;
     let Some((facts, at)) = builder.facts(primary).filter(|_| may_discover(builder, changes)) else {

@@ -12,23 +12,25 @@ use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{copied_other_data, evidence};
 use crate::planner::stages::no_failover::DEMOTED_MS;
 
-/// Age limit of the INFO that this decision needs.
+/// Maximum age of the INFO used to reinstate a primary.
 const FRESH_MS: Age = 2_000;
 
-/// The recorded primary and its run id, if its own FAILOVER does not end.
+/// Returns the recorded primary and its run id, if it is stuck in Redis's own `FAILOVER`.
 pub(super) fn primary_stuck_in_failover(builder: &mut PlanBuilder<'_>) -> Option<(Address, RunId)> {
     let (facts, _) = builder.facts(builder.group.primary)?;
     let stuck = facts.failing_over == Some(true);
     stuck.then(|| reinstatable(builder, DEMOTED_MS)).flatten()
 }
 
-/// The recorded primary and its run id, if it has reported `role:slave` for down-after and still has the data.
+/// Returns the recorded primary and its run id, if it has reported `role:slave` for down-after and
+/// still has the data.
 pub(super) fn demoted_primary(builder: &mut PlanBuilder<'_>) -> Option<(Address, RunId)> {
     let patience_ms = builder.group.config.silence_ms();
     reinstatable(builder, patience_ms)
 }
 
-/// The same if it has stepped down for a failover of which the state has no record: the nodes were restored in the middle of it.
+/// Like `demoted_primary`, for a primary that stepped down in a failover of which the state has no
+/// record, because the nodes were restored in the middle of it.
 pub(super) fn stepped_down_primary(builder: &mut PlanBuilder<'_>) -> Option<(Address, RunId)> {
     let (facts, _) = builder.facts(builder.group.primary)?;
     facts.has_stepped_down().then(|| demoted_primary(builder)).flatten()

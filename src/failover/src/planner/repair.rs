@@ -17,28 +17,30 @@ use crate::planner::{Order, PlannerInput, keepers, same_process};
 /// How long a member that was not the primary recently must have been a master before it is repaired (Sentinel's four
 /// publish periods): an operator who moves the group by hand gets the time to finish.
 const STRAY_MS: Age = 8_000;
-/// How long a replica must have followed an instance that was never the primary of the group before it is repaired.
+/// How long a replica must have replicated from an instance that was never the group's primary
+/// before it is repaired.
 const WRONG_PRIMARY_MS: Age = 10_000;
 /// How long repairs wait for an alarm to become an outage. After that the sightings of this node are enough: one node
 /// that cannot reach the primary must not stop repairs for ever.
 const ALARM_MS: Age = 5_000;
 /// How long a repair may take to show its effect.
 const REPAIR_MS: Age = 10_000;
-/// Pause before a failed order is repeated.
+/// Backoff before a failed order is repeated.
 const RETRY_MS: Age = 2_000;
 
-/// What is wrong with a member.
+/// How a member's replication differs from the committed topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Deviation {
-    /// It is a master. Or it was one until its own FAILOVER, which does not end: it holds writes back, and would
-    /// release them as a master.
+    /// The member is a master, or a former one stuck in its own `FAILOVER`, which holds paused
+    /// writes that it would release as a master.
     StrayMaster,
-    /// It follows another instance.
+    /// The member replicates from the wrong instance.
     WrongPrimary,
 }
 
-/// Notes since when members do not follow the committed primary. One that was ordered to stays until that is published: it may show
-/// the result before the reply arrives.
+/// Tracks since when members deviate from the committed topology. A member under repair stays
+/// listed until the repair is published, because its INFO may show the result before the order's
+/// reply arrives.
 pub(super) fn observe(
     scene: &PlannerInput<'_>,
     orders: &BTreeMap<Address, OrderMemory>,
@@ -57,13 +59,13 @@ pub(super) fn observe(
     }
 }
 
-/// Whether an instance was ordered to copy the primary a short while ago, outside of a failover.
+/// Whether this is a recent order to replicate from the primary, sent outside of a failover.
 fn is_repair(memory: &OrderMemory, primary: Address, now: Instant) -> bool {
     let copies = matches!(memory.order, Order::Follow { primary: followed, .. } if followed == primary);
     copies && memory.epoch.is_none() && memory.at.plus(REPAIR_MS) > now
 }
 
-/// The members that do not follow the committed primary, as this node sees them.
+/// Returns the members that deviate from the committed topology, as this node sees them.
 fn deviating_members(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
     let deviation = |address: &Address| {
         let facts = scene.sightings.get(address)?.facts.as_ref();
@@ -115,7 +117,8 @@ fn deviation(scene: &PlannerInput<'_>, address: Address, facts: &InstanceInfo) -
     (known || !by_another_way).then_some(Deviation::WrongPrimary)
 }
 
-/// Whether a replica cannot connect to its bridge, which is well itself: a firewall or another password is between them.
+/// Whether a replica cannot connect to its healthy bridge, for example because of a firewall or a
+/// different password.
 fn is_refused(scene: &PlannerInput<'_>, bridge: Address, facts: &InstanceInfo) -> bool {
     let source = scene.sightings.get(&bridge).filter(|seen| seen.verdict == Verdict::Up);
     let is_well = source
@@ -146,7 +149,8 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     }
 }
 
-/// How many more replicas may be repaired now (parallel-syncs): each may copy all data from the primary.
+/// Returns how many more replicas may be repaired now (`parallel-syncs`): each may need a full
+/// resync.
 fn free_slots(builder: &PlanBuilder<'_>) -> usize {
     let copying = |address: &Address, at: &Instant| {
         let synced = builder.facts(*address).is_some_and(|(facts, _)| facts.primary_link_up);
@@ -200,9 +204,9 @@ fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_
 
 #[derive(PartialEq, Eq)]
 enum OrderReply {
-    /// The order of this repair has no reply.
+    /// The repair order has no reply to handle.
     None,
-    /// It has one, and the next step is planned.
+    /// The reply was handled, and the next step is planned.
     Handled,
 }
 

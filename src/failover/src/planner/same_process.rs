@@ -1,13 +1,13 @@
-//! Processes that answer at several addresses: each counts once.
+//! Deduplicates processes that answer at several addresses.
 //!
-//! A primary lists a replica at the address from which it connects, or which it announces. The group may know the same
-//! process at another one: that of a service, or of a second network card. As two members it would count as two copies, and
-//! be ordered to follow itself.
+//! A primary lists a replica at the address that it connects from or announces. The group may know
+//! the same process at another one, such as a service address or a second network card. As two
+//! members it would count twice, and be ordered to replicate from itself.
 //!
 //! ```text
-//! two addresses answer with one run id  -> one member, at the address that was given
-//! that address does not answer any more -> the member counts at the other one, until it does
-//! another process answers there         -> it is no address of this member any more
+//! two addresses answer with one run id  -> one member, at the configured address
+//! that address stops answering          -> the member uses the other one, until it answers again
+//! another process answers there         -> the address no longer belongs to this member
 //! ```
 
 use std::cmp::Reverse;
@@ -57,8 +57,8 @@ fn propose(builder: &mut PlanBuilder<'_>, address: Address, others: BTreeSet<Add
     });
 }
 
-/// The primary is down for good at its address, and no replica can be promoted: its process may go on taking writes at
-/// another address. Returns whether that is proposed.
+/// Proposes to move an unreachable primary to another of its addresses, where the same process may
+/// still accept writes. Called when no replica can be promoted. Returns whether it proposed that.
 pub(super) fn primary_elsewhere(builder: &mut PlanBuilder<'_>) -> bool {
     let (group, primary) = (builder.group, builder.group.primary);
     let known = group.primary_member().and_then(|member| member.run_id.as_ref());
@@ -77,13 +77,13 @@ pub(super) fn primary_elsewhere(builder: &mut PlanBuilder<'_>) -> bool {
     found.is_some()
 }
 
-/// Whether a process is that of the primary: it cannot be its own replica.
+/// Whether a run id is the primary's. A primary must not become its own replica.
 pub(super) fn is_primary_itself(group: &Group, run_id: &RunId) -> bool {
     let known = group.primary_member().and_then(|member| member.run_id.as_ref());
     run_id.is_drawn() && known == Some(run_id)
 }
 
-/// Whether a member that is not on record yet is a process that counts at another address.
+/// Whether an unrecorded member is a process that is already known at another address.
 pub(super) fn counts_elsewhere(
     builder: &PlanBuilder<'_>,
     address: Address,
@@ -102,7 +102,7 @@ pub(super) fn counts_elsewhere(
     recorded.any(|(other, _)| is_same(other)) || builder.scene.elsewhere.joins(builder.group.id, &facts.run_id)
 }
 
-/// The process that answers this node at an address now.
+/// Returns the run id of the process that currently answers at an address.
 fn process_at<'a>(builder: &PlanBuilder<'a>, address: Address) -> Option<&'a RunId> {
     let answers = builder.sees_up(address) && builder.is_connected(address);
     let facts = builder.sighting(address).filter(|_| answers)?.facts.as_ref()?;
@@ -117,7 +117,8 @@ fn others_of(builder: &PlanBuilder<'_>, member: Address) -> BTreeSet<Address> {
         .collect()
 }
 
-/// The member answers: the address at which it is to count and all others, where that is not so yet.
+/// For a responding member, returns its preferred address and its other addresses, if the record
+/// differs.
 fn answering(builder: &PlanBuilder<'_>, address: Address) -> Option<(Address, BTreeSet<Address>)> {
     let process = process_at(builder, address);
     let known = others_of(builder, address);
@@ -140,7 +141,8 @@ fn answering(builder: &PlanBuilder<'_>, address: Address) -> Option<(Address, BT
     Some((best, all))
 }
 
-/// A replica does not answer at its address any more: another one at which its process does.
+/// For a replica that stopped responding at its address, returns another one where its process
+/// responds, and the remaining addresses.
 fn gone(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<(Address, BTreeSet<Address>)> {
     if address == builder.group.primary || !builder.out_of_reach(address) {
         return None;
@@ -167,7 +169,8 @@ fn gone(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<
     Some((best, others))
 }
 
-/// The best address of a process has the highest rank. Clients of a primary keep the one that they have.
+/// Ranks the addresses of one process, highest best. A primary keeps the address that its clients
+/// have.
 fn rank(builder: &PlanBuilder<'_>, address: Address) -> (bool, bool, bool, Reverse<Address>) {
     let member = builder.group.members.get(&address);
     (
@@ -197,9 +200,9 @@ fn is_listed(builder: &PlanBuilder<'_>, address: Address) -> Option<bool> {
     (facts.role == Role::Primary).then(|| facts.replicas.iter().any(is_it))
 }
 
-/// The address at which the primary lists this replica, if nothing answers there: the replica accepts no connections at the
-/// address from which it connects. The primary has one line for each replica, so a replica in sync without a line has one of
-/// those that no instance accounts for.
+/// Returns the address at which the primary lists this replica, if nothing answers there because
+/// the replica does not listen on its source address. The primary has one line per replica, so a
+/// synced replica without a line must own one of the unaccounted lines.
 fn listed_elsewhere(builder: &PlanBuilder<'_>, address: Address) -> Option<Address> {
     let is_hidden = |member: &Address| {
         let facts = builder
@@ -231,7 +234,8 @@ fn listed_elsewhere(builder: &PlanBuilder<'_>, address: Address) -> Option<Addre
     members().filter(is_unaccounted).nth(place).copied()
 }
 
-/// Whether an open failover knows one of these addresses as that of an instance of its own.
+/// Whether an open failover involves one of these addresses. Always true until the promotion is
+/// decided.
 fn is_in_failover(builder: &PlanBuilder<'_>, addresses: &BTreeSet<Address>) -> bool {
     builder.group.failover.as_ref().is_some_and(|open| match &open.stage {
         Stage::Promote | Stage::Undo { .. } => true,

@@ -1,12 +1,14 @@
-//! Whom does a member copy, when may it, and who tells it? One answer for failovers, repairs, bridges and keepers:
+//! Replication sources: which instance a member replicates from, when that is safe, and the order
+//! that sets it. Shared by failovers, repairs, bridges and keepers.
 //!
-//! | member | copies |
+//! | member | replicates from |
 //! |---|---|
-//! | in the region of the primary, or no regions are known | the primary |
+//! | in the primary's region, or no regions are known | the primary |
 //! | in another region, where another replica is the bridge | the bridge |
-//! | in another region, itself the bridge or the only replica | the keeper of the group; without one, the primary |
+//! | in another region, itself the bridge or the only replica | the group's keeper; without one, the primary |
 //!
-//! After a switch, those that are not behind a bridge get the new primary first: a keeper has to find it.
+//! After a switch, members that are not behind a bridge are first pointed at the new primary,
+//! because a keeper has yet to find it.
 
 use std::sync::Arc;
 
@@ -17,14 +19,15 @@ use crate::planner::PlannerInput;
 use crate::planner::plan_builder::{LinkView, PlanBuilder};
 use crate::planner::safety::sync_source::is_worth_copying;
 
-/// Age limit of INFO of both, outside of failovers.
+/// Maximum age of the replica's and the primary's INFO, outside of failovers.
 const FRESH_MS: Age = 2_000;
-/// When both are looked at again.
+/// Interval at which a failed safety check is repeated.
 const LOOK_MS: Age = 2_000;
 /// The promotion closes the probe's connection together with those of clients. For this long the new primary counts as
 /// connected without one.
 const RECONNECT_MS: Age = 200;
 
+/// The instance that a member should replicate from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Primary,
@@ -43,7 +46,8 @@ impl Source {
     }
 }
 
-/// The process of a member, unless another one than that on record was seen, or it is quarantined.
+/// Returns a member's recorded run id, unless a different one was observed or the member is
+/// quarantined.
 pub(super) fn recorded_process(builder: &PlanBuilder<'_>, address: Address) -> Option<RunId> {
     let member = builder.group.members.get(&address)?;
     let known = member.run_id.clone().filter(|_| member.quarantine.is_none())?;
@@ -51,8 +55,8 @@ pub(super) fn recorded_process(builder: &PlanBuilder<'_>, address: Address) -> O
     (!is_other).then_some(known)
 }
 
-/// *Careful repair*: whether a replica loses nothing when it copies the committed primary now. If that is not known, both are looked
-/// at again.
+/// *Careful repair*: whether a replica can resync from the committed primary now without losing
+/// data. If that is not established, requests fresh INFO and schedules another check.
 pub(super) fn may_copy_primary(
     builder: &mut PlanBuilder<'_>,
     (facts, facts_at): (&Arc<InstanceInfo>, Instant),
@@ -67,8 +71,9 @@ pub(super) fn may_copy_primary(
     false
 }
 
-/// The same within a failover, which reads INFO often. Another process may have come back at the address of the new primary without the
-/// data, and each replica that follows it loses its own.
+/// Whether a replica can safely resync from the new primary during a failover, which reads INFO
+/// often. An empty process may have come back at that address, and every replica pointed at it
+/// would lose its data.
 pub(super) fn may_copy_new_primary(builder: &mut PlanBuilder<'_>, address: Address) -> bool {
     let own = builder.facts(address).map(|(facts, _)| facts);
     let is_well = primary_is_well(builder, own.as_deref(), Instant(0));
@@ -79,7 +84,8 @@ pub(super) fn may_copy_new_primary(builder: &mut PlanBuilder<'_>, address: Addre
     is_well
 }
 
-/// Whether the committed primary is there, and was seen since then as a master, as the recorded process, and with all data of `other`.
+/// Whether the committed primary is up and was observed, at or after `since`, as a master, as the
+/// recorded process, and with all data of `other`.
 fn primary_is_well(builder: &PlanBuilder<'_>, other: Option<&InstanceInfo>, since: Instant) -> bool {
     let (group, primary) = (builder.group, builder.group.primary);
     let is_in_failover = group.failover.is_some();
@@ -92,7 +98,8 @@ fn primary_is_well(builder: &PlanBuilder<'_>, other: Option<&InstanceInfo>, sinc
     is_there && seen.is_some_and(|(facts, _)| is_worth_copying(group, &facts, other))
 }
 
-/// Has a member copy an instance, as soon as no other order is under way and there is a connection. Returns whether the order is sent.
+/// Orders a member to replicate from `source`, provided that it is connected and no other order is
+/// in flight. Returns whether the order was planned.
 pub(super) fn order_to_copy(
     builder: &mut PlanBuilder<'_>,
     (address, run_id): (Address, &RunId),

@@ -1,4 +1,4 @@
-//! The stages of a failover, one file each: the next actions while a failover is open, or none is.
+//! Planning per failover stage: one module for each stage, and one for when no failover is open.
 
 pub(super) mod coordinated;
 pub(super) mod no_failover;

@@ -1,8 +1,8 @@
-//! What a leader remembers of one group since it took over: its actions, their results, and since when a condition
-//! holds.
+//! The leader's in-memory state for one group: its actions, their results, and since when
+//! conditions have held.
 //!
-//! Volatile: a new leader starts with an empty memory and continues from the committed stage (*the log is enough*). So
-//! nothing here may be needed for safety; it only saves repeated actions.
+//! Volatile: a new leader starts with an empty state and continues from the committed stage (*the
+//! log is enough*). So nothing here may be needed for safety; it only avoids repeated actions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::planner::safety::returned_primary::Returned;
 use crate::planner::stages::no_failover;
 use crate::planner::{Action, Order, PlannerInput, bridges, keepers, maintenance, repair};
 
-/// What one leader remembers about one group.
+/// One leader's volatile planning state for one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlannerState {
     /// When this node began to lead, or first saw the group as leader.
@@ -30,13 +30,13 @@ pub struct PlannerState {
     pub(super) undisputed_at: Option<Instant>,
     /// Since when any node sees the primary Down.
     pub(super) alarm_at: Option<Instant>,
-    /// Since when enough nodes agree.
+    /// Since when enough nodes agree that the primary is down.
     pub(super) agreed_at: Option<Instant>,
     /// When the probe was last asked for fresh INFO.
     pub(super) info_asked_at: Option<Instant>,
-    /// The primary, while it may have less than its replicas.
+    /// Set while the primary may have less data than its replicas.
     pub(super) returned: Option<Returned>,
-    /// When the primary was lost; kept until the process that is back is on record.
+    /// When the primary went down; kept until the process that came back is recorded.
     pub(super) lost_at: Option<Instant>,
     /// The primary, and since when it reports `role:slave`.
     pub(super) demoted: Option<(Address, Instant)>,
@@ -48,7 +48,7 @@ pub struct PlannerState {
     pub(super) attempt: Option<Attempt>,
     /// The epoch that this leader is opening, or has opened.
     pub(super) opening: Option<Epoch>,
-    /// The primary whose writes this leader holds back.
+    /// The primary whose writes this leader has paused.
     pub(super) paused: Option<Paused>,
     pub(super) links: BTreeMap<Address, LinkMemory>,
     /// The last order to each instance.
@@ -59,9 +59,9 @@ pub struct PlannerState {
     pub(super) keeper_refused_at: BTreeMap<Address, Instant>,
     /// When replicas were sent back to the primary, because they could not connect to their bridge.
     pub(super) bridge_refused_at: BTreeMap<Address, Instant>,
-    /// Members that were seen Down, and since when they are not any more.
+    /// Members that have been Down, with the time they recovered; `None` while they are still Down.
     pub(super) back_at: BTreeMap<Address, Option<Instant>>,
-    /// Candidates that failed, which are left out for a while.
+    /// Candidates whose promotion failed, and which are excluded for a while.
     pub(super) failed_candidates: BTreeMap<Address, FailedCandidate>,
     /// The last switch, and when this leader first saw it.
     pub(super) switch_known: Option<(Revision, Instant)>,
@@ -70,7 +70,7 @@ pub struct PlannerState {
     pub(super) offered_at: Option<Instant>,
     /// The members at the last [`PlannerState::observe`].
     members: BTreeSet<Address>,
-    /// The instances that joined or had left by plan then.
+    /// The instances that were joining, or had left through planned work, at the last `observe`.
     outsiders: BTreeSet<Address>,
     /// An INFO from before this moment may still list an instance that was forgotten.
     pub(super) forgotten_until: Option<Instant>,
@@ -89,17 +89,18 @@ pub(super) struct Attempt {
     pub(super) sent_before: bool,
 }
 
-/// A primary whose writes are held back.
+/// A primary whose writes are paused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Paused {
     pub(super) address: Address,
     pub(super) run_id: RunId,
-    /// Since when this leader holds the writes back; `None` if a former leader may have done so.
+    /// When this leader paused the writes; `None` if a former leader may have done so.
     pub(super) since: Option<Instant>,
-    /// Its replication offset when it confirmed the pause.
+    /// The primary's replication offset when it confirmed the pause.
     pub(super) offset: Option<u64>,
 }
 
+/// The last known state of the order connection to an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum LinkMemory {
     Opening,
@@ -116,11 +117,11 @@ pub(super) enum LinkMemory {
 }
 
 impl LinkMemory {
-    /// Pause before a failed connection is opened again.
+    /// Backoff before a failed connection is reopened.
     const RETRY_MS: Age = 100;
 
-    /// When a failed connection is opened again. From then on the failure is too old to say anything about the
-    /// instance.
+    /// Returns when a failed connection is reopened. From then on the failure is too old to say
+    /// anything about the instance.
     pub(super) fn retry_at(&self) -> Option<Instant> {
         match self {
             Self::Failed { at, .. } => Some(at.plus(Self::RETRY_MS)),
@@ -129,6 +130,7 @@ impl LinkMemory {
     }
 }
 
+/// An order that was sent, and its reply once there is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct OrderMemory {
     pub(super) order: Order,
@@ -169,15 +171,15 @@ pub enum LinkFault {
 }
 
 impl PlannerState {
-    /// How long a candidate is left out after its first failure; doubles with each one.
+    /// How long a candidate is excluded after its first failure; doubles with each one.
     const LEFT_OUT_MS: Age = 5_000;
-    /// Most doublings.
+    /// Maximum number of times that the exclusion doubles.
     const LEFT_OUT_DOUBLINGS_MAX: u32 = 6;
 
     /// Lookups that were not repeated for this long are forgotten.
     const LOOKUP_MS: Age = 60_000;
 
-    /// The memory of a leader that has just taken over.
+    /// Creates the state of a leader that has just taken over.
     pub fn new(now: Instant) -> Self {
         Self {
             took_over_at: now,
@@ -185,19 +187,20 @@ impl PlannerState {
         }
     }
 
-    /// Whether only connections are remembered, which may be closed then.
+    /// Whether nothing is in progress for the group, so that its connections may be closed.
     pub fn at_rest(&self) -> bool {
         let order_under_way = self.orders.values().any(|order| order.answer.is_none());
         let quiet = self.alarm_at.is_none() && self.attempt.is_none() && self.paused.is_none();
         quiet && self.wrong_since.is_empty() && self.emptied_at().is_none() && !order_under_way
     }
 
-    /// Since when a failover is due, but automatic failover is off.
+    /// Returns since when a failover has been due while automatic failover is off.
     pub fn held_back_since(&self) -> Option<Instant> {
         self.held_back_at
     }
 
-    /// Records since when conditions hold. Must be called before each plan; repeated calls change nothing.
+    /// Updates since when each tracked condition has held. Must be called before each plan;
+    /// repeated calls change nothing.
     pub fn observe(&mut self, scene: &PlannerInput<'_>, now: Instant) {
         since(&mut self.undisputed_at, !scene.seen_up_by_majority(), now);
         since(&mut self.alarm_at, scene.alarm(), now);
@@ -238,14 +241,15 @@ impl PlannerState {
         self.lookups.retain(|_, lookup| recent(lookup));
     }
 
-    /// INFO on the order connection may show the new process first.
+    /// Updates the suspicion that the primary has lost data. INFO on the order connection may show
+    /// a new process before the probe does.
     fn observe_primary_data(&mut self, scene: &PlannerInput<'_>, now: Instant) {
         let newest = self.newest_facts(scene, scene.group.primary).map(|(facts, _)| facts);
         let known = self.returned.take();
         self.returned = newest.and_then(|facts| Returned::observe(known, scene, &facts, now));
     }
 
-    /// Since when the primary is back without its data.
+    /// Returns when the primary was found to have restarted without its data.
     pub(super) fn emptied_at(&self) -> Option<Instant> {
         let emptied = self.returned.as_ref().filter(|returned| returned.is_emptied);
         emptied.map(|returned| returned.at)
@@ -259,7 +263,8 @@ impl PlannerState {
         self.demoted = demoted.then(|| known.unwrap_or((primary, now)));
     }
 
-    /// The newest INFO of an instance. A replica that copies a bridge gets as little as that.
+    /// Returns an instance's latest INFO. A replica's link is reported as down if that of its
+    /// bridge is.
     pub(super) fn newest_facts(
         &self,
         scene: &PlannerInput<'_>,
@@ -335,6 +340,7 @@ impl PlannerState {
         });
     }
 
+    /// Records that the executor has started an action.
     pub fn started(&mut self, scene: &PlannerInput<'_>, action: &Action, now: Instant) {
         match action {
             Action::Propose(Command::OpenFailover { .. } | Command::OpenSplit { .. }) => {
@@ -486,7 +492,7 @@ impl PlannerState {
         self.failed_candidates.insert(failover.candidate, failed);
     }
 
-    /// How long it may take until an instance that has left is detached.
+    /// Maximum time until an instance that has left the group is detached.
     pub(crate) const DETACHED_MS: Age = 5_000;
 
     /// Notes when a member was removed (RESET), or an instance that had left was forgotten. The order that detaches the latter
@@ -506,7 +512,7 @@ impl PlannerState {
         self.outsiders = outsiders;
     }
 
-    /// Since when writes to the primary are held back by this leader.
+    /// Returns when this leader paused the primary's writes, if they are paused.
     pub fn writes_held_since(&self) -> Option<Instant> {
         self.paused.as_ref()?.since
     }
@@ -537,7 +543,7 @@ impl PlannerState {
         self.offered_at = Some(now);
     }
 
-    /// When a connection was refused, if that was the last result.
+    /// Returns when the order connection was refused, if that was the last result.
     pub(crate) fn link_refused_at(&self, address: Address) -> Option<Instant> {
         match self.links.get(&address)? {
             LinkMemory::Failed {
@@ -563,8 +569,9 @@ impl PlannerState {
         self.links.contains_key(&address)
     }
 
-    /// How long a replica that is away may still replace a primary that is back with less. The primary serves meanwhile, but gets no
-    /// new replicas, so this wait always ends.
+    /// Returns how long to wait for an unreachable replica that may replace a primary that
+    /// restarted with less data. The primary serves meanwhile but gets no new replicas, so this
+    /// wait always ends.
     pub(crate) fn back_within_ms(group: &Group) -> Age {
         let wait_ms = group.config.accept_loss_after_ms;
         wait_ms.unwrap_or(GroupConfig::ACCEPT_LOSS_AFTER_MS)
@@ -589,13 +596,14 @@ impl PlannerState {
         self.back_at.extend(down.map(|address| (*address, None)));
     }
 
-    /// When a member came back into sight; `None` if it is Down, or never was.
+    /// Returns when a member recovered from Down; `None` if it is still Down, or never was.
     pub(crate) fn came_back_at(&self, address: Address) -> Option<Instant> {
         *self.back_at.get(&address)?
     }
 
-    /// Whether an instance that is down may be back soon after the primary, which came back at `returned_at`: it was lost with the
-    /// primary, for example in a power cut, or later. One that went away before is not waited for.
+    /// Whether an instance may return soon after the primary, which came back at `returned_at`: it
+    /// went down with the primary, as in a power cut, or later. One that went down earlier is not
+    /// waited for.
     pub(crate) fn was_lost_with_primary(
         &self,
         scene: &PlannerInput<'_>,
@@ -617,8 +625,8 @@ impl PlannerState {
         lookup.asked_about = seen.map(|(facts, _)| facts.run_id.clone());
     }
 
-    /// Records the result of a lookup; `None` if the name could not be resolved. Returns whether that differs from the
-    /// last lookup.
+    /// Records the result of a host lookup (`None` if it failed). Returns whether the name changed
+    /// between resolvable and unresolvable.
     pub fn looked(&mut self, host: &Host, port: u16, found: Option<FoundHost>, now: Instant) -> bool {
         let lookup = self.lookups.entry((host.clone(), port)).or_default();
         let could = lookup.found.is_some() || lookup.answered_at.is_none();

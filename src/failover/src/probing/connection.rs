@@ -1,66 +1,69 @@
-//! The connections of a probe, and what is unanswered on them.
+//! A probe's connections, and the requests pending on them.
 
 use cfgserver_model::Instant;
 
-/// A place for a connection to the instance. The connection in one of the two is the main one, whichever that is; the other
-/// one is opened while the main one is silent.
+/// One of a probe's two connection slots. Either can hold the main connection; the other is used
+/// while the main one is unresponsive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slot {
-    /// The main connection goes here at first.
+    /// The slot that initially holds the main connection.
     A,
-    /// And the one beside it here.
+    /// The slot that initially holds the second connection.
     B,
 }
 
+/// A request that a probe sends to its instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
     Ping,
     Info,
-    /// `CLIENT SETNAME`: for people; the answer is of no interest.
+    /// `CLIENT SETNAME`: labels the connection for operators. The reply is ignored.
     Name,
-    /// `PUBSUB NUMSUB`: how many Sentinels listen on the instance.
+    /// `PUBSUB NUMSUB`: counts the Sentinels subscribed to the instance.
     Sentinels,
-    /// `CLIENT LIST`: which ones.
+    /// `CLIENT LIST`: identifies the subscribed Sentinels.
     SentinelList,
     /// `CONFIG GET save`: INFO does not show whether the instance takes snapshots.
     SavePoints,
-    /// `SCRIPT KILL`; only what the next `PING` is answered with is of interest.
+    /// `SCRIPT KILL`. The reply is ignored; the next `PING` shows the effect.
     ScriptKill,
 }
 
+/// A failed connection attempt, or the end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// What the failure means for the instance.
     pub kind: FailureKind,
-    /// The error, for people.
+    /// The error message for operators.
     pub text: String,
 }
 
-/// What a failed connection means for an instance.
+/// The cause of a connection failure, as far as it matters to failure detection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FailureKind {
-    /// The instance, or its host, refused it.
+    /// The instance or its host refused the connection.
     Refused,
     Closed,
-    /// The instance refused the user or the password.
+    /// The instance rejected the credentials.
     Login,
     /// One side does not accept the certificate of the other.
     Certificate,
-    /// Nothing: this node cannot open connections, for this reason.
+    /// This node cannot open connections, for the given reason. Says nothing about the instance.
     OwnWant(String),
     Other,
 }
 
-/// A connection, or none.
+/// The state of one connection slot.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum Connection {
     #[default]
     None,
     Awaited,
-    /// It can be used, as far as the probe knows.
+    /// Connected, as far as the probe knows.
     Open(Open),
 }
 
+/// An open probe connection and its pending requests.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Open {
     pub(super) opened_at: Instant,
@@ -76,7 +79,7 @@ pub(super) struct Open {
     pub(super) counts_sentinels: bool,
     /// The instance refuses to list its clients.
     pub(super) hides_sentinels: bool,
-    /// When its save points were requested.
+    /// When the instance's save points were last requested.
     pub(super) save_points_asked_at: Option<Instant>,
 }
 
@@ -110,7 +113,7 @@ impl Open {
         }
     }
 
-    /// A request goes out.
+    /// Records that a request was sent.
     pub(super) fn sent(&mut self, request: Request, now: Instant) {
         self.pending += 1;
         match request {

@@ -1,4 +1,4 @@
-//! What the probes of one group have in common.
+//! State shared by the probes of one group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,18 +7,18 @@ use cfgserver_model::{Address, Age, Group, Instant, Sighting};
 
 use crate::detection::ProbeLevels;
 
-/// How long a group is watched closely after a request for its INFO.
+/// How long a group is probed closely after a request for fresh INFO.
 const ALERT_MS: Age = 3_000;
 
-/// What the probes of a group go by.
+/// The input shared by all probes of a group: its record, the probe levels, and the alert state.
 #[derive(Clone, Debug)]
 pub struct GroupContext {
     pub group: Arc<Group>,
-    /// How closely this node watches while nothing is going on.
+    /// How closely this node probes while the group is healthy.
     pub levels: ProbeLevels,
-    /// The probe of the primary finds it down, or silent for half of the time.
+    /// The primary is Down, or has been unresponsive for half of down-after.
     pub(super) suspect: bool,
-    /// Watch closely until then.
+    /// Until when the group is probed closely.
     alert_until: Instant,
     /// Counts the requests for fresh INFO.
     info_requests: u64,
@@ -26,17 +26,17 @@ pub struct GroupContext {
     pub(super) moved: BTreeMap<Address, Arc<Sighting>>,
 }
 
-/// What the probe of a primary thinks of it.
+/// The primary probe's assessment, shared with the group's other probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suspicion {
-    /// It is down, or silent for half of the time.
+    /// The primary is Down, or has been unresponsive for half of down-after.
     pub suspect: bool,
-    /// It has just been found down: fresh INFO of the replicas is wanted.
+    /// The primary has just been judged Down, so fresh INFO of the replicas is needed.
     pub newly_down: bool,
 }
 
 impl GroupContext {
-    /// A group of which nothing is known yet.
+    /// Creates a context without any observations.
     pub fn new(group: Arc<Group>, levels: ProbeLevels) -> Self {
         Self {
             group,
@@ -48,7 +48,8 @@ impl GroupContext {
         }
     }
 
-    /// Passes on to the probes at their new addresses what was seen of members that move: only that shows how old a replica's data is.
+    /// Passes the sightings of moved members to the probes at their new addresses. Only this
+    /// history shows how stale a replica's data is.
     pub fn hand_over(&mut self, moves: &[(Address, Address)], seen: &BTreeMap<Address, Sighting>) {
         let last = |from| {
             seen.get(from)
@@ -63,13 +64,14 @@ impl GroupContext {
         self.moved.extend(handed);
     }
 
-    /// Fresh INFO of all instances is wanted.
+    /// Requests fresh INFO from all instances, and probes closely for a while.
     pub fn request_info(&mut self, now: Instant) {
         self.info_requests += 1;
         self.alert_until = self.alert_until.max(now.plus(ALERT_MS));
     }
 
-    /// Takes over what the probe of the primary thinks. Returns whether that is new to the other probes.
+    /// Applies the primary probe's assessment. Returns whether the other probes need the updated
+    /// context.
     pub fn take_suspicion(&mut self, suspicion: Suspicion) -> bool {
         let changed = self.suspect != suspicion.suspect || suspicion.newly_down;
         self.suspect = suspicion.suspect;
@@ -77,12 +79,13 @@ impl GroupContext {
         changed
     }
 
-    /// Something is going on in the group: watch all of it closely.
+    /// Whether the whole group must be probed closely: the primary is suspect, an outage or
+    /// failover is open, or INFO was just requested.
     pub(super) fn is_alert(&self, now: Instant) -> bool {
         self.suspect || self.group.outage.is_some() || self.group.failover.is_some() || now < self.alert_until
     }
 
-    /// Fresh INFO was requested since an earlier context.
+    /// Whether fresh INFO was requested since the context `before`.
     pub(super) fn wants_info_since(&self, before: &Self) -> bool {
         self.info_requests != before.info_requests
     }

@@ -4,7 +4,7 @@
 //! connections, answers, group context, time -> FailureDetector -> requests, sighting, events, suspicion
 //! ```
 //!
-//! Every turn takes in what happened, then brings everything up to date in [`InstanceProbe::advance`].
+//! Each turn handles one event, then brings everything up to date in [`InstanceProbe::advance`].
 
 mod answers;
 mod following;
@@ -23,16 +23,18 @@ use super::sighting_builder::{Change, SightingBuilder, verdict_event};
 use super::{NodeHealth, ProbeSettings};
 use crate::detection::{Cause, FailureDetector, PingAnswer, ProbeLevel, refuses_this_node};
 
-/// Limits of the time for one attempt to connect; in between it is half of down-after.
+/// Bounds of the connect timeout, which is otherwise half of down-after.
 const CONNECT_MS: (Age, Age) = (100, 2_000);
 /// A second connection without an answer for this long is replaced by a new one: a host that was restarted knows nothing of
 /// old connections.
 const SECOND_RENEW_MS: Age = 2_000;
-/// Pause after a refused password: more attempts only fill the instance's log.
+/// Backoff after a rejected password. More attempts would only fill the instance's log.
 const AUTH_PAUSE_MS: Age = 1_000;
-/// Unanswered INFOs at most: one as usual, and one that was requested meanwhile.
+/// Maximum number of pending INFO requests: the periodic one, and one requested meanwhile.
 const INFOS_MAX: u8 = 2;
 
+/// The I/O-free state machine that probes one instance: it takes events, and emits actions for its
+/// task to execute.
 #[derive(Debug)]
 pub struct InstanceProbe {
     address: Address,
@@ -42,7 +44,7 @@ pub struct InstanceProbe {
     detector: FailureDetector,
     sighting: SightingBuilder,
     connections: [Connection; 2],
-    /// Where the main connection is.
+    /// The slot of the main connection.
     main: Slot,
     pause: Pause,
     /// When to connect again while there is no connection.
@@ -55,68 +57,69 @@ pub struct InstanceProbe {
     /// When the last attempt to connect began.
     attempted_at: Instant,
     stalls_seen: u64,
-    /// The name of the connections, by its number.
+    /// The version of the client name that the connections have.
     named: u64,
 }
 
-/// What a turn goes by, and what comes of it.
+/// The inputs of one step of a probe, and the buffer for the resulting actions.
 #[derive(Debug)]
 pub struct Turn<'a> {
     pub now: Instant,
     pub settings: &'a ProbeSettings,
     pub runtime_settings: &'a Arc<RuntimeSettings>,
-    /// Stalls of this node are not held against the instance.
+    /// This node's stalls, which do not count against the instance.
     pub health: &'a mut NodeHealth,
-    /// This node leads. Others give no orders.
+    /// Whether this node is the leader. Only the leader sends orders.
     pub leads: bool,
-    /// The number of the name that connections have from now on.
+    /// The current version of the client name. Connections are renamed when it changes.
     pub name: u64,
-    /// An order that the instance does not let in wants to borrow a connection.
+    /// Whether an order is waiting to borrow the probe's connection, because the instance rejects
+    /// new ones.
     pub is_borrowing: bool,
-    /// What is to be done now, in this order. A turn adds to it.
+    /// The actions to execute, in order. A turn appends to them.
     pub actions: &'a mut Vec<Action>,
 }
 
-/// What a turn begins with.
+/// The event that starts a turn of a probe.
 #[derive(Debug)]
 pub enum Happening<'a> {
-    /// The moment for which the last turn asked has come.
+    /// The wake-up time returned by the last turn has come.
     Time,
-    /// The probes of the group go by something else.
+    /// The group's context has changed.
     Context(GroupContext),
     /// A connection is open, or one that was lent is back.
     Connected(Slot),
-    /// An attempt to connect failed, or a connection ended. The slot is empty.
+    /// A connection attempt failed, or a connection closed. The slot is empty.
     Ended(Slot, Failure),
     Answered(Slot, Request, &'a Reply),
-    /// The instance answered INFO, which is parsed already.
+    /// The instance replied to INFO, and the reply is already parsed.
     Informed(Slot, Arc<InstanceInfo>),
 }
 
-/// What a probe wants to be done.
+/// An action for the probe's task to execute.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// Connect, in place of what there is in the slot.
+    /// Connect, replacing whatever is in the slot.
     Connect {
         slot: Slot,
-        /// An attempt that takes longer has failed.
+        /// The connect timeout.
         limit_ms: Age,
     },
-    /// Close the connection, or give up the attempt.
+    /// Close the connection, or cancel the attempt.
     Close(Slot),
-    /// Send a request behind those that are unanswered.
+    /// Send a request, pipelined after the pending ones.
     Send(Slot, Request),
-    /// Call commands by the names that the group has for them now.
+    /// Apply the group's current `rename-command` mapping to the connection.
     RenameCommands(Slot),
-    /// Lend the connection to the order that wants one. It is awaited like a new one.
+    /// Lend the connection to the waiting order. The probe then awaits it like a new one.
     Lend(Slot),
-    /// Publish what this node sees.
+    /// Publish this node's sighting of the instance.
     Publish(Sighting, Change),
-    /// Think again about this node's vote about the group.
+    /// Recompute this node's vote for the group.
     Vote,
-    /// Put this into the context of the group, and hand the context to its probes if that changes it.
+    /// Apply this to the group's context, and pass the context to its probes if it changed.
     Suspect(Suspicion),
-    /// Publish an event of this node's own sighting.
+    /// Publish an event about this node's own observation, such as `+sdown`.
     Announce(Event),
     /// Remember a Sentinel of another cluster that watches the instance.
     NoteSentinel(Hello),
@@ -124,16 +127,16 @@ pub enum Action {
     Log(Finding),
 }
 
-/// Something that belongs into the log.
+/// An observation that the probe's task logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// The instance was judged down. That it is down is an event; the cause is in the log.
+    /// The instance was judged Down. The event reports only that; the log adds the cause.
     Down(Cause),
-    /// It was judged otherwise.
+    /// The verdict changed to Up or Unknown.
     Judged(Verdict),
-    /// The main connection is silent, and the second one is answered.
+    /// The main connection is unresponsive, but the second one got a reply.
     SecondAnswers,
-    /// A script keeps the instance from answering: send SCRIPT KILL.
+    /// A script blocks the instance, so SCRIPT KILL is sent.
     ScriptKilled,
     /// INFO cannot be used, for this reason.
     UnusableInfo(String),
@@ -142,7 +145,8 @@ pub enum Finding {
 }
 
 impl InstanceProbe {
-    /// Nothing is known of the instance. The first happening is [`Happening::Time`], at once.
+    /// Creates a probe without any observations. The caller must pass it [`Happening::Time`]
+    /// immediately.
     pub fn new(address: Address, phase: Phase, context: GroupContext, turn: &Turn<'_>) -> Self {
         let now = turn.now;
         let rules = following::rules(&context.group, address, ProbeLevel::Near, turn);
@@ -169,7 +173,7 @@ impl InstanceProbe {
         }
     }
 
-    /// One turn. Returns when the next one is due if nothing happens until then.
+    /// Handles one event. Returns when the next turn is due if nothing happens before.
     pub fn handle(&mut self, happening: Happening<'_>, turn: &mut Turn<'_>) -> Instant {
         let mut before = None;
         match happening {
@@ -195,7 +199,7 @@ impl InstanceProbe {
         self.address
     }
 
-    /// What it goes by.
+    /// Returns the group context that the probe currently uses.
     pub fn context(&self) -> &GroupContext {
         &self.context
     }
@@ -204,15 +208,16 @@ impl InstanceProbe {
         &self.detector
     }
 
-    /// The last error of the instance or the connection; empty when all is well.
+    /// Returns the last error of the instance or the connection; empty if there is none.
     pub fn last_error(&self) -> &str {
         self.sighting.last_error()
     }
 }
 
-/// Taking in what happened.
+/// Event handling.
 impl InstanceProbe {
-    /// INFO comes first on a new connection, so that nothing is thought of the wrong process.
+    /// Starts using a new connection. INFO goes first, so that no reply is attributed to the wrong
+    /// process.
     fn connected(&mut self, slot: Slot, turn: &mut Turn<'_>) {
         self.detector.able(turn.now);
         self.connections[slot as usize] = Connection::Open(Open::new(turn.now));
@@ -223,7 +228,8 @@ impl InstanceProbe {
         self.info_at = self.info_due(turn);
     }
 
-    /// A connection that had answered and then closes proves nothing: it is made again at once.
+    /// Handles a failed or closed connection. One that closes after it has replied proves nothing,
+    /// and is reopened immediately.
     fn ended(&mut self, slot: Slot, failure: &Failure, turn: &mut Turn<'_>) {
         let now = turn.now;
         let (heard, opened_at) = match (std::mem::take(self.connection(slot)), &failure.kind) {
@@ -278,9 +284,10 @@ impl InstanceProbe {
     }
 }
 
-/// Bringing everything up to date.
+/// State updates after each event.
 impl InstanceProbe {
-    /// `before`: the former context, when there is a new one.
+    /// Updates the verdict and emits the actions that are due. `before` is the previous context, if
+    /// it has just changed.
     fn advance(&mut self, before: Option<&GroupContext>, turn: &mut Turn<'_>) {
         for stall in turn.health.observe(&mut self.stalls_seen, turn.now) {
             self.detector.excuse(stall);
@@ -324,8 +331,9 @@ impl InstanceProbe {
         }
     }
 
-    /// Lends the main connection to an order that is not let in, once nothing is unanswered on it. Until it is back, the
-    /// instance gets no requests, and its silence does not count.
+    /// Lends the main connection, once nothing is pending on it, to an order whose own connection
+    /// is rejected. Until it is back, the instance gets no requests, and the missing replies do not
+    /// count.
     fn lend(&mut self, turn: &mut Turn<'_>) {
         let main = self.main;
         let at_rest = |open: &mut Open| open.heard && open.pending == 0;
@@ -335,7 +343,7 @@ impl InstanceProbe {
         }
     }
 
-    /// Sends what is due.
+    /// Sends the PING and INFO requests that are due.
     fn ask(&mut self, turn: &mut Turn<'_>) {
         let now = turn.now;
         if now >= self.ping_at {
@@ -389,8 +397,8 @@ impl InstanceProbe {
         turn.actions.extend(event.map(Action::Announce));
     }
 
-    /// The other probes of the group go by what this one thinks, if it watches the address that clients get. Probes at two addresses of
-    /// the primary would overrule each other for ever.
+    /// Shares this probe's assessment with the group, if it probes the address that clients get.
+    /// Probes at two addresses of the primary would otherwise overrule each other for ever.
     fn suspect(&mut self, turn: &mut Turn<'_>) {
         if self.address != self.context.group.primary {
             return;
@@ -430,7 +438,7 @@ impl InstanceProbe {
     }
 }
 
-/// When things are due.
+/// Scheduling.
 impl InstanceProbe {
     fn wake_at(&self, now: Instant) -> Instant {
         let main = match self.connections[self.main as usize] {

@@ -1,4 +1,5 @@
-//! What a node has to know of itself before it judges others: that it stood still, or cannot open connections.
+//! Tracks this node's own problems, which must not count against instances: stalls, and failures to
+//! open connections.
 
 use cfgserver_model::runtime_settings::{Period, RuntimeSettings};
 use cfgserver_model::{Age, Event, EventKind, Histogram, Instant};
@@ -9,9 +10,11 @@ use crate::detection::{Stall, StallDetector};
 pub const TICK_MS: Age = 50;
 /// How long a stall is shown after it ended.
 const SHOWN_MS: Age = 2_000;
-/// How often it is logged that this node cannot open connections: it concerns all instances.
+/// Minimum interval between log lines about local connection errors, which affect all instances at
+/// once.
 const OWN_WANT_EVERY_MS: Age = 10_000;
 
+/// This node's stalls, its TILT state, and the PING latency that it measures.
 #[derive(Debug)]
 pub struct NodeHealth {
     stalls: StallDetector,
@@ -24,7 +27,7 @@ pub struct NodeHealth {
 }
 
 impl NodeHealth {
-    /// A node that is well. A pause longer than `stall_ms` is a stall.
+    /// Creates the state of a healthy node. A pause longer than `stall_ms` is a stall.
     pub fn new(stall_ms: Age, now: Instant) -> Self {
         Self {
             stalls: StallDetector::new(TICK_MS, stall_ms, now),
@@ -35,7 +38,8 @@ impl NodeHealth {
         }
     }
 
-    /// The node runs. Returns the stalls since the last tick, and `+tilt` or `-tilt` when it is time for one.
+    /// Records that the node is running. Returns the stalls since the last tick, and a `+tilt` or
+    /// `-tilt` event if one is due.
     pub fn tick(&mut self, runtime_settings: &RuntimeSettings, now: Instant) -> (Vec<Stall>, Option<Event>) {
         if let Some(stall_ms) = runtime_settings.changed_ms(Period::TiltTrigger) {
             self.stalls.configure(stall_ms);
@@ -49,8 +53,9 @@ impl NodeHealth {
         (stalls, event)
     }
 
-    /// The stalls after the first `seen` ones. Every probe calls this before it judges: after a stall, any task may be the
-    /// first to run, and would take the pause for the silence of its instance.
+    /// Returns the stalls after the first `seen` ones, and advances `seen`. Every probe calls this
+    /// before it judges: after a stall any task may run first, and would blame the pause on its
+    /// instance.
     pub fn observe(&mut self, seen: &mut u64, now: Instant) -> Vec<Stall> {
         self.stalls.tick(now);
         let stalls = self.stalls.after(*seen).collect();
@@ -62,23 +67,23 @@ impl NodeHealth {
         self.stalls.count()
     }
 
-    /// The start of the last stall, while it is shown (`sentinel_tilt`).
+    /// Returns the start of the last stall, for as long as it is reported (`sentinel_tilt`).
     pub fn stalled_since(&self, now: Instant) -> Option<Instant> {
         let stall = self.stalls.last()?;
         (now.since(stall.to) < SHOWN_MS).then_some(stall.from)
     }
 
-    /// An instance took so long to answer PING.
+    /// Records the round-trip time of a PING.
     pub(super) fn answered_after(&mut self, ms: Age) {
         self.latency.observe(ms);
     }
 
-    /// How long instances took to answer PING.
+    /// Returns the histogram of PING round-trip times.
     pub fn latency(&self) -> Histogram {
         self.latency
     }
 
-    /// This node cannot open a connection. Returns whether that is to be logged.
+    /// Records that this node cannot open a connection. Returns whether to log it.
     pub(super) fn lacks_connections(&mut self, now: Instant) -> bool {
         let logs = self
             .own_want_logged_at

@@ -1,4 +1,4 @@
-//! Which instances a node watches, and how closely: all of the replicated state, no more and no less.
+//! Keeps a node's set of probes, and their levels, in line with the replicated state.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use cfgserver_state::State;
 use super::Phase;
 use crate::detection::{ProbeLevels, Probing};
 
-/// Time over which the starts of that many probes are spread, each.
+/// Time per new probe over which their starts are spread.
 const START_EACH_MS: Age = 1;
 /// Longest time over which starts are spread.
 const START_MAX_MS: Age = 1_000;
 
-/// What the probes of a node fit.
+/// The state, leader and electorate that this node's probes currently reflect.
 #[derive(Debug)]
 pub struct Roster {
     node: NodeId,
@@ -23,18 +23,19 @@ pub struct Roster {
     electorate: Vec<NodeId>,
 }
 
-/// What is to change about the probes. Carried out in the given order.
+/// A change to the set of probes. Changes must be applied in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RosterChange {
-    /// Named members have other addresses, by their former ones: [`GroupContext::hand_over`](super::GroupContext::hand_over).
+    /// Named members have moved, as pairs of old and new address; see
+    /// [`GroupContext::hand_over`](super::GroupContext::hand_over).
     Move(GroupId, Vec<(Address, Address)>),
-    /// End the probe of an instance that does not belong to its group any more.
+    /// Stop probing an instance that has left its group.
     Stop(GroupId, Address),
-    /// A group is new, or its probes go by something else from now on.
+    /// A group is new, or its record or probe levels have changed.
     Follow(Arc<Group>, ProbeLevels),
-    /// Begin to watch an instance at that moment.
+    /// Start probing an instance at the given time.
     Start(GroupId, Address, Instant),
-    /// End all probes of a group that is gone.
+    /// Stop all probes of a removed group.
     Forget(GroupId),
 }
 
@@ -53,7 +54,7 @@ impl Roster {
         &self.state
     }
 
-    /// What is to change so that the probes fit this state and this leader.
+    /// Returns the changes that bring the probes in line with this state and leader.
     pub fn follow(&mut self, state: Arc<State>, leader: Option<NodeId>, now: Instant) -> Vec<RosterChange> {
         let new = Self {
             electorate: state.electorate().collect(),

@@ -1,38 +1,40 @@
-//! When the next thing is due: phases and pauses.
+//! Probe scheduling: phase offsets and reconnect backoff.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use cfgserver_model::{Address, Age, GroupId, Instant};
 
-/// First pause between attempts to connect, after one that is made at once.
+/// Initial reconnect backoff, after one immediate retry.
 const PAUSE_FIRST_MS: Age = 10;
-/// Turns come together at most so often in a period, and at least this long apart: what is due at the same moment costs
-/// one wake-up, and its answers come together too.
+/// Timers are rounded to 1/N of their interval, or to `TOGETHER_MS` if that is less. Timers that
+/// fire together cost one wake-up, and their replies arrive together too.
 const TURNS: Age = 15;
 const TOGETHER_MS: Age = 20;
 
-/// Where an instance stands in every period, so that thousands of them are spread evenly.
+/// An instance's fixed offset within every probe interval, which spreads thousands of probes
+/// evenly.
 #[derive(Clone, Copy, Debug)]
 pub struct Phase(u64);
 
-/// Growing pauses between attempts.
+/// Exponential backoff between connection attempts.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pause(Age);
 
 impl Phase {
-    /// That of a member of a group.
+    /// Derives the phase from a hash of the group and the address.
     pub fn of(group: GroupId, address: Address) -> Self {
         let mut hasher = DefaultHasher::new();
         (group, address).hash(&mut hasher);
         Self(hasher.finish() >> 1)
     }
 
-    /// Its share of a span of time.
+    /// Returns this phase's offset within a span of time.
     pub(super) fn within(self, span_ms: Age) -> Age {
         self.0 % span_ms.max(1)
     }
 
-    /// The first moment after `now` that is its turn in a period. It has it together with its neighbours.
+    /// Returns the first time after `now` that falls on this phase of the interval, rounded so that
+    /// neighbouring phases coincide.
     pub(super) fn next(self, now: Instant, period_ms: Age) -> Instant {
         let period_ms = period_ms.max(1);
         let within = self.within(period_ms);
@@ -42,26 +44,26 @@ impl Phase {
     }
 }
 
-/// The turn of a period that something due at `due` shares with others; never one that is over.
+/// Rounds `due` down so that it coincides with other timers, unless that time has passed.
 pub(super) fn together(due: Instant, period_ms: Age, now: Instant) -> Instant {
     let turn = Instant(due.0 - due.0 % apart_ms(period_ms));
     if turn > now { turn } else { due }
 }
 
-/// How long the turns of a period are apart.
+/// Returns the granularity to which timers of this interval are rounded.
 fn apart_ms(period_ms: Age) -> Age {
     (period_ms / TURNS).clamp(1, TOGETHER_MS)
 }
 
 impl Pause {
-    /// The next pause: none the first time, then a short one that doubles up to `max_ms`.
+    /// Returns the next delay: zero the first time, then a short one that doubles up to `max_ms`.
     pub(super) fn take(&mut self, max_ms: Age) -> Age {
         let pause = self.0;
         self.0 = (pause * 2).max(PAUSE_FIRST_MS).min(max_ms);
         pause.min(max_ms)
     }
 
-    /// The next attempt is made at once.
+    /// Resets the backoff, so that the next attempt is immediate.
     pub(super) fn reset(&mut self) {
         self.0 = 0;
     }

@@ -1,4 +1,4 @@
-//! What this node's look at an instance means to others: the sighting that is published, and own events.
+//! Builds the sighting that this node publishes for an instance, and the events derived from it.
 
 use std::sync::Arc;
 
@@ -11,25 +11,26 @@ use crate::detection::{Cause, FailureDetector, Seen, WriteRefusals};
 /// How much a new sighting differs from the last one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Only in its times.
+    /// Only timestamps and other details that need no planning changed.
     Ages,
-    /// In the verdict, the role, other facts or the link: the leader has to plan the group again.
+    /// The verdict, INFO or connection state changed, so the leader has to plan the group again.
     News,
 }
 
+/// Accumulates probe results into a sighting, and tracks what has not been published yet.
 #[derive(Debug)]
 pub(super) struct SightingBuilder {
     sighting: Sighting,
-    /// Something of it was not published yet.
+    /// Whether there are unpublished changes.
     changed: bool,
-    /// What is news when it changes, as it was published last.
+    /// The significant fields as they were last published.
     published: Option<News>,
     /// The last error of PING or of the connection, and why the last INFO cannot be used; empty when all is well.
     errors: (String, String),
     write_refusals: WriteRefusals,
 }
 
-/// The parts of a sighting that are more than ages.
+/// The fields of a sighting whose change triggers planning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct News {
     verdict: Verdict,
@@ -37,7 +38,7 @@ struct News {
     refused: bool,
     has_save_points: Option<bool>,
     link: LinkState,
-    /// Every INFO is news: offsets decide between candidates.
+    /// Every INFO reply is significant, because offsets decide between candidates.
     facts_at: Option<Instant>,
 }
 
@@ -58,7 +59,8 @@ impl SightingBuilder {
         }
     }
 
-    /// Continues the history of a member that has `moved` to this address, unless that was `known` before.
+    /// Continues the history of a member that has `moved` to this address, unless that sighting was
+    /// already `known`.
     pub(super) fn inherit(&mut self, moved: Option<&Arc<Sighting>>, known: Option<&Arc<Sighting>>) {
         if let Some(former) = moved.filter(|moved| !known.is_some_and(|known| Arc::ptr_eq(known, moved))) {
             (self.sighting.written, self.sighting.in_sync_at) = (former.written.clone(), former.in_sync_at);
@@ -70,7 +72,7 @@ impl SightingBuilder {
         }
     }
 
-    /// Something was answered.
+    /// Records that the instance replied to any request.
     pub(super) fn replied(&mut self, now: Instant) {
         self.changed |= put(&mut self.sighting.reply_at, now) | put(&mut self.sighting.refused, false);
     }
@@ -88,7 +90,7 @@ impl SightingBuilder {
         self.sighting.is_ephemeral() == Some(true)
     }
 
-    /// The last error of PING or of the connection; empty when all is well again.
+    /// Sets the last PING or connection error; an empty text clears it.
     pub(super) fn error(&mut self, text: &str) {
         if self.errors.0 != text {
             text.clone_into(&mut self.errors.0);
@@ -107,7 +109,7 @@ impl SightingBuilder {
         is_news
     }
 
-    /// The last INFO could not be used.
+    /// Whether the last INFO reply was unusable.
     pub(super) fn lacks_info(&self) -> bool {
         !self.errors.1.is_empty()
     }
@@ -121,12 +123,12 @@ impl SightingBuilder {
         }
     }
 
-    /// The error that is shown; empty when all is well.
+    /// Returns the error to show; empty if there is none.
     pub(super) fn last_error(&self) -> &str {
         self.sighting.last_error()
     }
 
-    /// Notes an error that explains less than a known one.
+    /// Sets a less informative error, unless one is already recorded.
     pub(super) fn error_if_none(&mut self, text: &str) {
         if self.errors.0.is_empty() {
             self.error(text);
@@ -142,7 +144,7 @@ impl SightingBuilder {
         self.sighting.script_killed
     }
 
-    /// An INFO came. `text`: as the instance wrote it.
+    /// Records an INFO reply. `text` is the raw reply.
     pub(super) fn informed(&mut self, facts: Arc<InstanceInfo>, text: &[u8], now: Instant) {
         self.info_error("");
         if facts.role == Role::Replica {
@@ -165,7 +167,7 @@ impl SightingBuilder {
         self.sighting.facts.as_deref()
     }
 
-    /// Whether it is a master that refuses writes.
+    /// Whether the instance is a master that rejects writes.
     pub(super) fn refuses_writes(&self) -> bool {
         !self.sighting.refuses_writes.is_empty()
     }
@@ -203,13 +205,13 @@ impl SightingBuilder {
         }
     }
 
-    /// The verdict, or a fact that concerns other instances, was not published yet.
+    /// Whether the verdict or the `locked` flag changed since the last publication.
     pub(super) fn has_new_verdict(&self) -> bool {
         let published = self.published.unwrap_or_default();
         (published.verdict, published.locked) != (self.sighting.verdict, self.sighting.locked)
     }
 
-    /// The sighting, when something of it was not published yet.
+    /// Returns the sighting if it has changed, and marks it as published.
     pub(super) fn unpublished(&mut self) -> Option<(Sighting, Change)> {
         if !std::mem::take(&mut self.changed) {
             return None;
@@ -221,14 +223,14 @@ impl SightingBuilder {
     }
 }
 
-/// Puts a value into a field. Returns whether it is another one.
+/// Assigns a field, and returns whether its value changed.
 fn put<T: PartialEq>(field: &mut T, value: T) -> bool {
     let changed = *field != value;
     *field = value;
     changed
 }
 
-/// The instance as events name it.
+/// Returns the instance as events identify it.
 fn instance_ref(group: &Group, address: Address) -> InstanceRef {
     if address == group.primary {
         return InstanceRef::Primary {
@@ -243,7 +245,8 @@ fn instance_ref(group: &Group, address: Address) -> InstanceRef {
     }
 }
 
-/// `+sdown` and `-sdown`. Becoming known is no event.
+/// Returns the `+sdown` or `-sdown` event for a change of verdict. Changes between Unknown and Up
+/// have none.
 pub(super) fn verdict_event(group: &Group, address: Address, before: Verdict, after: Verdict) -> Option<Event> {
     let instance = instance_ref(group, address);
     let kind = match (before.is_down(), after.is_down()) {
@@ -254,7 +257,7 @@ pub(super) fn verdict_event(group: &Group, address: Address, before: Verdict, af
     Some(Event::seen_here(Some(group.id), kind))
 }
 
-/// `+reboot`, `+role-change` and `-role-change`.
+/// Returns the `+reboot`, `+role-change` and `-role-change` events for an INFO reply.
 pub(super) fn seen_events(group: &Group, address: Address, seen: Seen) -> impl Iterator<Item = Event> {
     let reboot = seen.rebooted.then(|| EventKind::Reboot(instance_ref(group, address)));
     let role = seen.new_role.map(|role| EventKind::RoleChange {

@@ -1,7 +1,7 @@
-//! When a node reports its votes to the leader, and what it votes.
+//! Computes this node's votes, and schedules their reports to the leader.
 //!
-//! Reports go one after another: the whole set to each new leader and after anything that went wrong, changes at once, and
-//! a refresh when nothing has changed for a while.
+//! One report is in flight at a time: all votes to each new leader and after any error, changes
+//! immediately, and a refresh when nothing has changed for a while.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,14 +14,15 @@ use crate::planner::{self, PlannerInput};
 
 /// Longest time without a report: several fit into the time after which votes expire.
 const REFRESH_MS: Age = 100;
-/// Longest wait for the answer to a report.
+/// Timeout for the leader's reply to a report.
 pub const REPORT_LIMIT_MS: Age = 1_000;
 
 /// Reports the votes of one node.
 #[derive(Debug)]
 pub struct VoteReporter {
     votes: Voter,
-    /// Groups that look for a candidate: what this node knows of their replicas changes with every INFO.
+    /// Groups that need a candidate. Their votes are recomputed for every report, because
+    /// eligibility changes with every INFO.
     seekers: BTreeSet<GroupId>,
     /// A leader is known.
     led: bool,
@@ -31,7 +32,8 @@ pub struct VoteReporter {
 }
 
 impl VoteReporter {
-    /// No vote, and no leader yet. `sequence`: above everything that an earlier process of this node has sent.
+    /// Creates a reporter without votes or a leader. `sequence` must be above every number that an
+    /// earlier process of this node has sent.
     pub fn new(sequence: u64) -> Self {
         Self {
             votes: Voter::new(sequence),
@@ -42,8 +44,8 @@ impl VoteReporter {
         }
     }
 
-    /// Another leader is known, or another term, or none (`led` is false). An answer to the former one is not awaited
-    /// any more.
+    /// Handles a new leader or term, or the loss of the leader (`led` is false). A pending reply
+    /// from the former leader is abandoned.
     pub fn leadership_changed(&mut self, led: bool, now: Instant) {
         self.votes.leadership_changed();
         self.led = led;
@@ -56,13 +58,14 @@ impl VoteReporter {
         self.led && !self.awaits_answer && !self.votes.is_whole()
     }
 
-    /// When to report although nothing has changed. `None` without a leader, or while an answer is awaited.
+    /// Returns when to report even if nothing has changed; `None` without a leader, or while a
+    /// reply is pending.
     pub fn due(&self) -> Option<Instant> {
         (self.led && !self.awaits_answer).then_some(self.due)
     }
 
-    /// The next report. `changed`: the groups of which this node may think something else than before; `sightings`: what it
-    /// sees of a group.
+    /// Builds the next report. `changed` lists the groups whose votes may have changed, and
+    /// `sightings` returns this node's sightings of a group.
     pub fn report<S: Borrow<BTreeMap<Address, Sighting>>>(
         &mut self,
         changed: BTreeSet<GroupId>,
@@ -88,7 +91,7 @@ impl VoteReporter {
         self.votes.report()
     }
 
-    /// The report was answered, or not within [`REPORT_LIMIT_MS`] (`None`).
+    /// Handles the leader's reply, or its absence (`None`) after [`REPORT_LIMIT_MS`].
     pub fn answered(&mut self, ack: Option<&VoteAck>, now: Instant) {
         self.awaits_answer = false;
         if self.votes.answered(ack) {

@@ -7,7 +7,7 @@ use super::stream::TlsOffer;
 use super::{Stream, TlsPolicy, socket};
 use crate::tls::{Tls, TlsCheck};
 
-/// A bound address that does not listen yet: connections to it are refused at once.
+/// A socket that is bound but not yet listening. Connections to it are refused immediately.
 pub struct Bound(socket::Bound);
 
 /// Binds `address`, even while old connections of it are in TIME_WAIT.
@@ -30,6 +30,7 @@ impl Bound {
     }
 }
 
+/// A TCP listener that can accept both plaintext and TLS connections on one port.
 pub struct Listener {
     socket: socket::TcpListener,
     tls: Option<(Tls, TlsPolicy)>,
@@ -37,15 +38,16 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Lets clients speak TLS, if `tls` has a certificate, or demands it.
+    /// Offers or requires TLS according to `policy`. Has no effect if `tls` has no server
+    /// certificate.
     #[must_use]
     pub fn with_tls(self, tls: &Tls, policy: TlsPolicy) -> Self {
         let tls = tls.can_accept().then(|| (tls.clone(), policy));
         Self { tls, ..self }
     }
 
-    /// Accepts clients as well that speak no TLS or have no certificate, although they must: the server has to refuse their
-    /// requests, unless these need neither.
+    /// Also accepts clients that lack the required TLS or client certificate. The server must then
+    /// reject their requests, except those that need neither.
     #[must_use]
     pub fn checking_each_request(self) -> Self {
         Self {
@@ -54,7 +56,8 @@ impl Listener {
         }
     }
 
-    /// The next connection and its remote address. Its socket options are not set yet: see [`Stream::prepare`].
+    /// Accepts the next connection and returns it with its remote address. Socket options are not
+    /// set yet: see [`Stream::prepare`].
     pub async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         let (socket, peer) = self.socket.accept().await?;
         let offer = self.tls.as_ref().and_then(|(tls, policy)| {

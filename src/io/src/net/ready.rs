@@ -1,5 +1,5 @@
-//! Reads and writes without waiting. All connections of a thread share one read buffer, because thousands of them are
-//! idle most of the time.
+//! Non-blocking reads and writes. All connections of a thread share one read buffer, because
+//! thousands of them are idle most of the time.
 
 use std::cell::RefCell;
 use std::io;
@@ -14,8 +14,8 @@ thread_local! {
     static CHUNK: RefCell<Box<[u8; ARRIVED_BYTES_MAX]>> = RefCell::new(Box::new([0; ARRIVED_BYTES_MAX]));
 }
 
-/// Whether a connect failed because this machine or process is short of descriptors, memory or local ports. Nothing was
-/// sent then: the error must not count against the other side.
+/// Whether a connect failed because this machine or process ran out of file descriptors, memory or
+/// local ports. Nothing was sent in that case, so the error must not count against the peer.
 pub fn is_local_shortage(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let shortages = [
@@ -29,14 +29,14 @@ pub fn is_local_shortage(error: &io::Error) -> bool {
     Errno::from_io_error(error).is_some_and(|errno| shortages.contains(&errno))
 }
 
-/// Whether the same can be tried again later.
+/// Whether the operation can be retried (`WouldBlock` or `Interrupted`).
 pub(super) fn is_temporary(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
 impl Stream {
-    /// Appends what has arrived to `input`. Returns the number of bytes: `None` when nothing has arrived, 0 at the end of
-    /// the stream.
+    /// Appends available bytes to `input` without blocking. Returns the byte count: `None` if no
+    /// data is available, 0 at EOF.
     pub fn take_arrived(&self, input: &mut BytesMut) -> io::Result<Option<usize>> {
         CHUNK.with_borrow_mut(|chunk| match self.try_read(chunk.as_mut_slice()) {
             Ok(count) => {
@@ -48,7 +48,7 @@ impl Stream {
         })
     }
 
-    /// Waits for bytes, and appends them to `input`. Returns their number: 0 at the end of the stream.
+    /// Waits for data and appends it to `input`. Returns the byte count, 0 at EOF.
     pub async fn receive(&self, input: &mut BytesMut) -> io::Result<usize> {
         loop {
             match self.take_arrived(input)? {
@@ -58,7 +58,7 @@ impl Stream {
         }
     }
 
-    /// Sends as much of `output` as the connection accepts without waiting. Returns the number of bytes.
+    /// Sends as much of `output` as possible without blocking. Returns the number of bytes sent.
     pub fn send_ready(&self, output: &mut impl Buf) -> io::Result<usize> {
         let before = output.remaining();
         while output.has_remaining() {

@@ -11,9 +11,11 @@ use tokio::io::Interest;
 pub(super) use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-/// Connections that may wait to be accepted. A whole fleet of proxies can reconnect at the same moment.
+/// Size of the accept queue. Large, because a whole fleet of proxies can reconnect at the same
+/// moment.
 const BACKLOG: i32 = 4096;
-/// A silent connection is probed after this time, and closed after four probes without a reply.
+/// Idle time before TCP keepalive probes start. The connection is closed after four unanswered
+/// probes.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
 pub(super) struct Bound(Socket);
@@ -51,12 +53,13 @@ pub(super) async fn connect(host_port: &str, limit: Duration) -> io::Result<TcpS
     Ok(stream)
 }
 
-/// Host names that are resolved at the same time. Each takes a thread until the system's resolver is done, which can be
-/// half a minute when no name server replies. Further calls wait, and fail at their limit.
+/// Maximum number of concurrent DNS lookups. Each blocks a thread until the system resolver
+/// returns, which can take half a minute if no name server replies. Further calls wait, and fail at
+/// their timeout.
 const LOOKUPS_MAX: usize = 16;
 static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
 
-/// Resolves `host` with the system's resolver within `limit`.
+/// Resolves `host` with the system resolver, timing out after `limit`.
 pub async fn resolve(host: String, limit: Duration) -> io::Result<Vec<IpAddr>> {
     const ANY_PORT: u16 = 0;
     let looking = async {
@@ -73,7 +76,7 @@ pub async fn resolve(host: String, limit: Duration) -> io::Result<Vec<IpAddr>> {
     tokio::time::timeout(limit, looking).await.map_err(timed_out)?
 }
 
-/// The address of this host from which it sends to `to`. Nothing is sent.
+/// Returns the local IP address that this host would use to reach `to`. No packet is sent.
 pub fn source_address(to: SocketAddr) -> io::Result<IpAddr> {
     let any = match to {
         SocketAddr::V4(_) => IpAddr::from([0_u8; 4]),
@@ -84,7 +87,7 @@ pub fn source_address(to: SocketAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-/// Sets the socket options: small writes are sent at once, and keepalive detects a peer that is gone.
+/// Enables `TCP_NODELAY`, and TCP keepalive to detect dead peers.
 pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new()
@@ -94,9 +97,10 @@ pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
-/// Reads what has arrived. A read that does not fill `chunk` has emptied the socket: then [`poll_readable`] waits for
-/// more bytes at once, which saves the next read that would find nothing. Bytes that arrive during the read are not
-/// lost: tokio only clears the readiness that it saw before the read.
+/// Reads available bytes without blocking. A short read means that the socket is drained, so
+/// readiness is cleared and [`poll_readable`] waits for more data, which saves a read that would
+/// find nothing. Bytes that arrive during the read are not missed: tokio only clears the readiness
+/// that it saw before the read.
 pub(super) fn read_arrived(stream: &TcpStream, chunk: &mut [u8]) -> io::Result<usize> {
     let mut read = None;
     let tried = stream.try_io(Interest::READABLE, || {

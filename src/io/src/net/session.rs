@@ -1,8 +1,8 @@
 //! A TLS session on a socket.
 //!
-//! The session holds bytes in both directions: decrypted ones that were not read yet, and encrypted ones that the socket
-//! has not accepted yet. So waiting for either direction sends what is unsent, and a connection with unread bytes is
-//! readable, whatever its socket says.
+//! The session buffers data in both directions: plaintext that has not been read yet, and
+//! ciphertext that the socket has not accepted yet. Waiting in either direction therefore flushes
+//! pending output, and a connection with buffered plaintext is readable regardless of its socket.
 
 use std::io::{self, BufRead, Read, Write};
 use std::sync::{Mutex, MutexGuard};
@@ -21,7 +21,7 @@ pub(super) struct Session(Mutex<State>);
 #[derive(Debug)]
 struct State {
     connection: Connection,
-    /// The sending side is closed when everything is sent.
+    /// Whether to shut down the write half once all output is flushed.
     finishing: bool,
 }
 
@@ -47,12 +47,12 @@ impl Session {
         shown.is_some_and(|certificates| !certificates.is_empty())
     }
 
-    /// Whether the socket has not accepted everything yet.
+    /// Whether encrypted output is still buffered.
     pub(super) fn has_unsent(&self) -> bool {
         self.state().connection.wants_write()
     }
 
-    /// Takes bytes that were read from the socket before the session began.
+    /// Feeds the session bytes that were read from the socket before it was created.
     pub(super) fn take(&self, socket: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
         let mut state = self.state();
         while !bytes.is_empty() && state.connection.read_tls(&mut bytes)? > 0 {
@@ -61,7 +61,7 @@ impl Session {
         Ok(())
     }
 
-    /// Reads what has arrived. Returns 0 at the end of the stream.
+    /// Reads available plaintext without blocking. Returns 0 at EOF.
     pub(super) fn read(&self, socket: &TcpStream, chunk: &mut [u8]) -> io::Result<usize> {
         let mut state = self.state();
         loop {
@@ -76,7 +76,8 @@ impl Session {
         }
     }
 
-    /// Writes as much as the session accepts: nothing while earlier bytes are unsent.
+    /// Writes as much as the session accepts. Fails with `WouldBlock` while earlier output is still
+    /// buffered.
     pub(super) fn write(&self, socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
         let mut state = self.state();
         if !state.send(socket)? {
@@ -90,7 +91,7 @@ impl Session {
         Ok(count)
     }
 
-    /// Closes the sending side, after everything that is unsent.
+    /// Sends `close_notify`, and shuts down the write half once all output is flushed.
     pub(super) fn finish(&self, socket: &TcpStream) -> io::Result<()> {
         let mut state = self.state();
         state.connection.send_close_notify();
@@ -114,7 +115,7 @@ impl Session {
         }
     }
 
-    /// Ready when bytes, the end of the stream or an error may be read.
+    /// Polls until a read would return data, EOF or an error.
     pub(super) fn poll_readable(&self, socket: &TcpStream, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = self.state();
         let nothing = |error: &io::Error| error.kind() == io::ErrorKind::WouldBlock;
@@ -126,7 +127,7 @@ impl Session {
         socket::poll_readable(socket, context)
     }
 
-    /// Ready when everything is sent and the socket accepts more.
+    /// Polls until all output is flushed and the socket is writable.
     pub(super) fn poll_writable(&self, socket: &TcpStream, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.state().poll_send(socket, context))?;
         socket::poll_writable(socket, context)
@@ -138,14 +139,14 @@ impl Session {
 }
 
 impl State {
-    /// Reads from the socket once. Returns 0 at its end.
+    /// Reads from the socket once. Returns 0 at EOF.
     fn receive(&mut self, socket: &TcpStream) -> io::Result<usize> {
         let count = self.connection.read_tls(&mut Socket(socket))?;
         self.process(socket)?;
         Ok(count)
     }
 
-    /// Decrypts what was received, and sends the reply of the session itself, such as a part of the handshake.
+    /// Decrypts received records and sends any TLS-level response, such as handshake messages.
     fn process(&mut self, socket: &TcpStream) -> io::Result<()> {
         let processed = self.connection.process_new_packets();
         // An alert tells the other side what was wrong.
@@ -154,7 +155,7 @@ impl State {
         sent.map(|_| ())
     }
 
-    /// Sends as much as the socket accepts. Returns whether that was everything.
+    /// Flushes as much output as the socket accepts. Returns whether everything was flushed.
     fn send(&mut self, socket: &TcpStream) -> io::Result<bool> {
         while self.connection.wants_write() {
             match self.connection.write_tls(&mut Socket(socket)) {
@@ -177,7 +178,7 @@ impl State {
     }
 }
 
-/// The socket as the session reads and writes it, without waiting.
+/// Non-blocking `Read` and `Write` adapter that connects rustls to the socket.
 struct Socket<'a>(&'a TcpStream);
 
 impl Read for Socket<'_> {

@@ -1,4 +1,4 @@
-//! A connection, plain or by TLS.
+//! A plaintext or TLS connection.
 
 use std::future::poll_fn;
 use std::io;
@@ -19,10 +19,11 @@ use crate::tls::{TlsCheck, TlsClient, TlsFault};
 
 /// The first byte of every TLS connection. No request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// Largest number of bytes for one read: the memory is cleared before each read.
+/// Maximum size of one read. Bounded because the buffer is zeroed before each read.
 const READ_BYTES_MAX: usize = 64 << 10;
 
-/// A connection. Only one task may wait for it at a time; that task may read and write at the same time.
+/// A plaintext or TLS connection. Only one task may wait on it at a time; that task may read and
+/// write concurrently.
 #[derive(Debug)]
 pub struct Stream {
     socket: TcpStream,
@@ -36,15 +37,16 @@ pub struct DetachedStream {
     security: Security,
 }
 
-/// What carries the bytes.
+/// The TLS state of a connection.
 #[derive(Debug)]
 struct Security {
-    /// The TLS session, or none for a plain connection. Empty until the first byte of the client decides.
+    /// The TLS session, or `None` for plaintext. Unset until the client's first byte shows which it
+    /// is.
     session: OnceLock<Option<Box<Session>>>,
     offer: Option<TlsOffer>,
 }
 
-/// TLS for a connection that was accepted.
+/// The listener's TLS settings for one accepted connection.
 #[derive(Clone, Debug)]
 pub(super) struct TlsOffer {
     pub(super) config: Arc<ServerConfig>,
@@ -53,26 +55,28 @@ pub(super) struct TlsOffer {
     pub(super) demands_certificate: bool,
 }
 
-/// What a listener with a certificate demands of its clients.
+/// Whether TLS is optional or mandatory on a listener that has a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsPolicy {
     Accepted,
     Required,
 }
 
+/// A listener requirement that a client does not meet: using TLS, or presenting a client
+/// certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unmet {
     Tls,
     Certificate,
 }
 
-/// Connects to `host:port` within `limit`, and sets the socket options.
+/// Connects to `host:port` with timeout `limit`, and sets the socket options.
 pub async fn connect(host_port: &str, limit: Duration) -> io::Result<Stream> {
     let socket = socket::connect(host_port, limit).await?;
     Ok(Stream::new(socket, Security::plain()))
 }
 
-/// Like [`connect`], by TLS if `tls` is given. The handshake is part of the limit.
+/// Like [`connect`], but uses TLS if `tls` is given. The timeout includes the handshake.
 pub async fn connect_by(tls: Option<&TlsClient>, host_port: &str, limit: Duration) -> io::Result<Stream> {
     if host_port.parse().is_ok_and(Address::is_placeholder) {
         // Another instance has taken the address of the member, so its process is gone, as behind a closed port.
@@ -142,7 +146,7 @@ impl Stream {
         socket::prepare(&self.socket)
     }
 
-    /// Whether the client still has to do its part of a TLS handshake.
+    /// Whether a TLS handshake is in progress, or is required and has not started yet.
     pub fn awaits_handshake(&self) -> bool {
         match (self.security.session.get(), &self.security.offer) {
             (Some(session), _) => session.as_ref().is_some_and(|session| session.is_handshaking()),
@@ -150,13 +154,16 @@ impl Stream {
         }
     }
 
-    /// Whether the other side speaks TLS. Known once something was read.
+    /// Whether the peer uses TLS. For an accepted connection this is known only after the first
+    /// read.
     pub fn is_encrypted(&self) -> bool {
         self.session().is_some()
     }
 
-    /// What the client lacks for requests that need everything which the listener demands. Known once a request was read;
-    /// only a listener that [checks each request](super::Listener::checking_each_request) lets it come so far.
+    /// Returns the listener's TLS requirement that this client does not meet, if any. Known once a
+    /// request has been read. Only a listener that
+    /// [checks each request](super::Listener::checking_each_request) lets such a client get this
+    /// far.
     pub fn unmet(&self) -> Option<Unmet> {
         let offer = self.security.offer.as_ref()?;
         match self.security.session.get()? {
@@ -168,12 +175,13 @@ impl Stream {
         }
     }
 
-    /// Whether bytes that were written are still here. Whoever waits for this connection sends them.
+    /// Whether written bytes are still buffered in the TLS session. Waiting on this connection
+    /// flushes them.
     pub fn has_unsent(&self) -> bool {
         self.session().is_some_and(Session::has_unsent)
     }
 
-    /// Ready when bytes, the end of the stream or an error may be read.
+    /// Polls until a read would return data, EOF or an error.
     pub fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.session() {
             None => socket::poll_readable(&self.socket, context),
@@ -181,7 +189,7 @@ impl Stream {
         }
     }
 
-    /// Resolves when bytes, the end of the stream or an error may be read.
+    /// Waits until a read would return data, EOF or an error.
     pub async fn readable(&self) -> io::Result<()> {
         poll_fn(|context| self.poll_readable(context)).await
     }
@@ -197,7 +205,7 @@ impl Stream {
         poll_fn(|context| self.poll_writable(context)).await
     }
 
-    /// Reads what has arrived, without waiting.
+    /// Reads available bytes without blocking.
     pub fn try_read(&self, chunk: &mut [u8]) -> io::Result<usize> {
         match self.security.session.get() {
             Some(None) => socket::read_arrived(&self.socket, chunk),
@@ -206,7 +214,7 @@ impl Stream {
         }
     }
 
-    /// Reads the first bytes of an accepted connection, which decide whether it is one by TLS.
+    /// Reads the first bytes of an accepted connection and detects from them whether it uses TLS.
     fn read_first(&self, chunk: &mut [u8]) -> io::Result<usize> {
         let count = socket::read_arrived(&self.socket, chunk)?;
         let Some(offer) = &self.security.offer else {
@@ -229,7 +237,7 @@ impl Stream {
         }
     }
 
-    /// Writes as much as the connection accepts without waiting.
+    /// Writes as much as possible without blocking.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self.session() {
             None if self.awaits_handshake() => Err(io::ErrorKind::NotConnected.into()),
@@ -238,7 +246,8 @@ impl Stream {
         }
     }
 
-    /// Closes the sending side. Reading is still possible, and necessary while [`Stream::has_unsent`].
+    /// Shuts down the write half. Reading is still possible, and is necessary while
+    /// [`Stream::has_unsent`] is true.
     pub fn finish(&self) -> io::Result<()> {
         match self.session() {
             None => socket::finish(&self.socket),
@@ -246,17 +255,17 @@ impl Stream {
         }
     }
 
-    /// Lets the connection be reset when it is dropped, instead of closed in order.
+    /// Makes dropping the connection send a TCP reset instead of closing gracefully.
     pub fn reset(&self) -> io::Result<()> {
         socket::reset(&self.socket)
     }
 
-    /// Ends the connection when bytes that were sent have not been received for so long.
+    /// Sets `TCP_USER_TIMEOUT`: the connection fails if sent data stays unacknowledged for `limit`.
     pub fn limit_unreceived(&self, limit: Duration) -> io::Result<()> {
         socket::limit_unreceived(&self.socket, limit)
     }
 
-    /// Both directions, for use at the same time.
+    /// Returns read and write halves that can be used concurrently.
     pub fn split(&mut self) -> (&Self, &Self) {
         (self, self)
     }

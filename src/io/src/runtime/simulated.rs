@@ -33,7 +33,7 @@ impl Runtime {
     }
 }
 
-/// Does one thing after the other.
+/// Runs the jobs sequentially.
 pub fn run_all(works: Vec<Box<dyn FnOnce() + Send + '_>>) {
     works.into_iter().for_each(|work| work());
 }

@@ -11,10 +11,10 @@ use tokio_util::sync::CancellationToken;
 use crate::lock;
 use crate::tasks::Tasks;
 
-/// Most threads that work at the same time, the caller's included.
+/// Maximum number of threads used by `run_all`, including the caller's.
 const WORKERS_MAX: usize = 4;
 
-/// A current-thread runtime on a named thread. Both end when it is dropped.
+/// A current-thread tokio runtime on a named thread. Dropping it stops both.
 pub struct Runtime {
     handle: Handle,
     stop: CancellationToken,
@@ -25,8 +25,8 @@ impl Runtime {
         Self::build(name, &mut Builder::new_current_thread())
     }
 
-    /// Starts a thread that batches its wake-ups: whenever it has nothing to do, it sleeps for `pause` before it waits
-    /// for events. Everything that happens meanwhile costs one wake-up together, and is delayed by at most `pause`.
+    /// Starts a runtime that batches wake-ups: when idle, it sleeps for `pause` before waiting for
+    /// events. All events in that interval share one wake-up and are delayed by at most `pause`.
     pub fn start_batching(name: &str, pause: Duration) -> io::Result<Self> {
         let mut builder = Builder::new_current_thread();
         builder.on_thread_park(move || thread::sleep(pause));
@@ -50,7 +50,8 @@ impl Runtime {
         &self.handle
     }
 
-    /// Runs `task` on this thread and waits for its result; `None` when the runtime ends first.
+    /// Runs `task` on this runtime and waits for its result. Returns `None` if the runtime stops
+    /// first.
     pub async fn run<T: Send + 'static>(
         &self,
         tasks: &Tasks,
@@ -69,7 +70,8 @@ impl Drop for Runtime {
     }
 }
 
-/// Does work on this thread and on others, at most one for each processor, and returns when all is done.
+/// Runs the jobs in parallel on the calling thread and on scoped threads, at most one thread per
+/// CPU, and returns when all have finished.
 pub fn run_all(works: Vec<Box<dyn FnOnce() + Send + '_>>) {
     let threads = works.len().min(WORKERS_MAX);
     let works = Mutex::new(works.into_iter());
@@ -90,7 +92,7 @@ pub fn run_all(works: Vec<Box<dyn FnOnce() + Send + '_>>) {
     });
 }
 
-/// Takes the next work. The lock ends before that begins.
+/// Takes the next job, releasing the lock before the job runs.
 fn next<T>(works: &Mutex<std::vec::IntoIter<T>>) -> Option<T> {
     lock(works).next()
 }

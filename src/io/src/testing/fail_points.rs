@@ -4,14 +4,14 @@
 //! the process if the file contains the name of that point. So a test can arm a running node after it has become the
 //! leader. In every other build a fail point does nothing.
 //!
-//! In every build, SENTINEL SIMULATE-FAILURE can end a node at two of them.
+//! In every build, `SENTINEL SIMULATE-FAILURE` can make a node exit at two of these points.
 
 use cfgserver_model::runtime_settings::Simulated;
 
 /// Exit code of a process that simulates a failure, the same as Sentinel's.
 const SIMULATED_STATUS: i32 = 99;
 
-/// A step of a failover, in the order of the steps.
+/// A step of a failover at which a test can crash the node. Variants are in execution order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailPoint {
     /// Enough nodes see the primary down; the failover is not proposed yet.
@@ -30,7 +30,7 @@ pub enum FailPoint {
     BeforeUndo,
     /// Undoing the failover is committed.
     AfterUndo,
-    /// The order to become primary again is about to be sent to the old primary.
+    /// The order to resume as primary is about to be sent to the old primary.
     BeforeTakeBack,
     /// The old primary is primary again.
     AfterTakeBack,
@@ -42,9 +42,9 @@ pub enum FailPoint {
     BeforeComplete,
     /// The switch is committed.
     AfterComplete,
-    /// The order to follow the new primary is about to be sent to a replica.
+    /// The order to replicate from the new primary is about to be sent to a replica.
     BeforeFollow,
-    /// The order to follow the new primary was sent and answered.
+    /// The order to replicate from the new primary was sent and answered.
     AfterFollow,
     /// All replicas were reconfigured; the end of the failover is not proposed yet.
     BeforeEnd,
@@ -91,7 +91,7 @@ impl FailPoint {
     }
 }
 
-/// Ends the process if SENTINEL SIMULATE-FAILURE was set for this point.
+/// Exits the process if `SENTINEL SIMULATE-FAILURE` is set for this point.
 pub fn simulated(point: FailPoint, wanted: Simulated) {
     let ends = match point {
         FailPoint::AfterOpen => wanted.after_election,

@@ -1,9 +1,10 @@
 //! The simulated machines of a simulation, which all run on one thread.
 //!
-//! A task belongs to the machine of the task that spawned it. A machine has an address, a wall clock that can be wrong,
-//! and random numbers from a seed. It can stop its process for a while, as SIGSTOP does: time passes and bytes arrive,
-//! but no task of the process runs.
-//! What does not live here: sockets (`net`), and anything outside of simulations.
+//! A task belongs to the machine of the task that spawned it. A machine has an address, a wall
+//! clock that can be skewed, and a seeded random number generator. Its process can be suspended, as
+//! with SIGSTOP: time passes and bytes arrive, but none of its tasks runs.
+//!
+//! Sockets are in `net`.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -36,7 +37,7 @@ struct Machine {
 struct State {
     /// State of the random number generator.
     random: u64,
-    /// Error of the wall clock.
+    /// Skew of the wall clock.
     wall_offset_ms: i64,
     stopped: bool,
     /// Tasks that were polled while the process was stopped.
@@ -44,7 +45,7 @@ struct State {
 }
 
 impl Host {
-    /// A machine whose random numbers follow from `seed`.
+    /// Creates a machine whose random numbers are derived from `seed`.
     pub fn new(name: impl Into<String>, address: IpAddr, seed: u64) -> Self {
         Self(Arc::new(Machine {
             name: name.into(),
@@ -58,6 +59,7 @@ impl Host {
         }))
     }
 
+    /// Returns the machine on which the current task runs.
     pub fn current() -> Option<Self> {
         CURRENT.with_borrow(Clone::clone)
     }
@@ -78,11 +80,12 @@ impl Host {
         }
     }
 
-    /// Stops the process: none of its tasks runs.
+    /// Suspends the process, like SIGSTOP: none of its tasks runs.
     pub fn stop(&self) {
         self.state().stopped = true;
     }
 
+    /// Resumes a suspended process, like SIGCONT.
     pub fn go_on(&self) {
         let waiting = {
             let mut state = self.state();
@@ -106,7 +109,7 @@ impl Host {
         (EPOCH_MS + elapsed).saturating_add_signed(self.state().wall_offset_ms)
     }
 
-    /// The next random number (SplitMix64).
+    /// Returns the next random number (SplitMix64).
     pub fn draw(&self) -> u64 {
         let mut state = self.state();
         state.random = state.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -121,6 +124,7 @@ impl Host {
     }
 }
 
+/// Binds `task` to the machine of the calling task.
 pub fn place<F: Future>(task: F) -> Placed<F> {
     Placed {
         host: Host::current(),
@@ -128,6 +132,8 @@ pub fn place<F: Future>(task: F) -> Placed<F> {
     }
 }
 
+/// A future bound to a simulated machine. It makes no progress while that machine's process is
+/// suspended.
 pub struct Placed<F> {
     host: Option<Host>,
     task: Pin<Box<F>>,

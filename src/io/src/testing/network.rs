@@ -1,10 +1,11 @@
-//! Sockets of the simulated network. They are turmoil's, changed to behave like those of a kernel:
+//! Sockets of the simulated network: turmoil's sockets, adapted to behave like a kernel's.
 //!
-//! - A cut holds bytes back instead of losing them ([`network_faults`]).
-//! - Connecting across a cut times out instead of being refused.
-//! - Connections to a stopped process are accepted by its kernel.
+//! - A partition delays bytes instead of dropping them ([`network_faults`]).
+//! - Connecting across a partition times out instead of being refused.
+//! - Connections to a suspended process are accepted by its kernel.
 //!
-//! A task of the machine's kernel waits for the end of a cut: it keeps running while the process is stopped.
+//! A task of the simulated kernel waits for a partition to heal, and keeps running while the
+//! process is suspended.
 
 mod socket;
 
@@ -23,10 +24,11 @@ use tokio::sync::mpsc;
 use super::network_faults;
 use crate::tasks;
 
-/// A connection that was detached from its runtime. Here a machine has only one runtime, so nothing changes.
+/// A connection detached from its runtime. A simulated machine has only one runtime, so this is the
+/// same type.
 pub(crate) type DetachedStream = TcpStream;
 
-/// Connections that may wait to be accepted.
+/// Size of the accept queue.
 const BACKLOG: usize = 1024;
 
 /// A bound address that does not listen yet: connections to it are refused.
@@ -122,7 +124,7 @@ pub(crate) fn read_arrived(stream: &TcpStream, chunk: &mut [u8]) -> io::Result<u
     stream.try_read(chunk)
 }
 
-/// Ready when bytes, the end of the stream or an error can be read.
+/// Polls until a read would return data, EOF or an error.
 pub(crate) fn poll_readable(stream: &TcpStream, context: &mut Context<'_>) -> Poll<io::Result<()>> {
     stream.0.poll_readable(context)
 }
@@ -136,12 +138,12 @@ pub(crate) fn reset(_stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Does nothing: nobody here goes without a word for long.
+/// Does nothing: simulated peers never vanish silently for long.
 pub(crate) fn limit_unreceived(_stream: &TcpStream, _limit: Duration) -> io::Result<()> {
     Ok(())
 }
 
-/// Closes the sending side. Reading is still possible.
+/// Shuts down the write half. Reading is still possible.
 pub(crate) fn finish(stream: &TcpStream) -> io::Result<()> {
     stream.0.finish();
     Ok(())
@@ -192,7 +194,7 @@ impl TcpStream {
 }
 
 impl Drop for TcpStream {
-    /// Closes the connection behind the bytes that are held back.
+    /// Closes the connection after any bytes delayed by a partition.
     fn drop(&mut self) {
         // `None` while the whole simulation is being dropped: there is no network any more.
         if turmoil::sim_elapsed().is_none() {

@@ -1,9 +1,11 @@
-//! Faults of the simulated network: directions that are cut, and machines that refuse connections.
+//! Fault injection for the simulated network: one-way partitions, and machines that refuse
+//! connections.
 //!
-//! There is one network per thread. A cut loses no bytes: they are held back, as TCP would send them again, and arrive
-//! when the cut ends, even if their connection was closed meanwhile.
-//! What does not live here: latency (turmoil's links), and machines that lose power (turmoil's partitions, which lose
-//! bytes).
+//! There is one network per thread. A partition loses no bytes: as with TCP retransmission, they
+//! arrive when it heals, even if their connection was closed in the meantime.
+//!
+//! Latency is simulated by turmoil's links, and power loss by turmoil's partitions, which do drop
+//! bytes.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -11,7 +13,8 @@ use std::future::poll_fn;
 use std::net::IpAddr;
 use std::task::{Context, Poll, Waker};
 
-/// A direction that can be cut: from the first machine to the second.
+/// One direction of a network link, as (source, destination). Each direction can be partitioned
+/// separately.
 pub type Way = (IpAddr, IpAddr);
 
 #[derive(Default)]
@@ -26,7 +29,7 @@ thread_local! {
     static FAULTS: RefCell<NetworkFaults> = RefCell::default();
 }
 
-/// Removes all faults: before and after a run.
+/// Removes all faults. Called before and after a simulation run.
 pub fn clear() {
     change(|faults| {
         faults.cuts.clear();
@@ -35,12 +38,12 @@ pub fn clear() {
     });
 }
 
-/// Holds back all bytes in this direction.
+/// Partitions this direction: its bytes are delayed until it heals.
 pub fn cut(way: Way) {
     change(|faults| _ = faults.cuts.insert(way));
 }
 
-/// Ends a cut. The bytes that were held back are delivered.
+/// Heals a partition and delivers the delayed bytes.
 pub fn mend(way: Way) {
     change(|faults| _ = faults.cuts.remove(&way));
 }
@@ -56,8 +59,8 @@ pub fn refuse(machine: IpAddr, refuses: bool) {
     });
 }
 
-/// Sets the machine whose process is being ended. Its connections are closed in the order in which they were opened:
-/// tokio drops the tasks in an order that differs between runs.
+/// Marks the machine whose process is being killed, so that its connections are closed in the order
+/// in which they were opened. tokio would drop the tasks in an order that differs between runs.
 pub fn dies(machine: Option<IpAddr>) {
     change(|faults| faults.dying = machine);
 }
@@ -71,7 +74,7 @@ pub fn is_open(way: Way) -> bool {
     FAULTS.with_borrow(|faults| !faults.cuts.contains(&way))
 }
 
-/// All directions that are cut.
+/// Returns all directions that are currently partitioned.
 pub fn cuts() -> Vec<Way> {
     FAULTS.with_borrow(|faults| faults.cuts.iter().copied().collect())
 }

@@ -1,10 +1,11 @@
-//! Why a connection by TLS failed, in plain words.
+//! TLS connection errors, with messages that an operator can act on.
 
 use std::io;
 
 use TlsFaultKind::{Missing, Other, Refused, Untrusted};
 use rustls::{AlertDescription, CertificateError, Error};
 
+/// A TLS connection failure, with a category and a readable message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct TlsFault {
@@ -14,14 +15,14 @@ pub struct TlsFault {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsFaultKind {
-    /// This side lacks a file that it needs.
+    /// A required local file is not configured.
     Missing,
-    /// The other side does not accept the certificate of this one.
+    /// The peer rejected our certificate.
     Refused,
-    /// This side does not accept the certificate of the other one. The reason may be its own list of CAs, or a wrong name
-    /// in its settings.
+    /// We rejected the peer's certificate. The cause may be local: the list of trusted CAs, or a
+    /// wrong server name in the settings.
     Untrusted,
-    /// Anything else, such as an expired certificate of the other side.
+    /// Any other failure, such as an expired peer certificate.
     Other,
 }
 
@@ -45,6 +46,7 @@ impl TlsFault {
         Self::new(Other, "the other side does not speak TLS")
     }
 
+    /// Returns the TLS error wrapped in `error`, if any.
     pub fn of(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
     }
@@ -75,7 +77,7 @@ impl From<Error> for TlsFault {
     }
 }
 
-/// The other side has ended the handshake.
+/// Describes the alert with which the peer aborted the handshake.
 fn of_alert(alert: AlertDescription) -> TlsFault {
     let (kind, text) = match alert {
         AlertDescription::UnknownCA => (Refused, "the other side does not know the CA of this certificate"),
@@ -102,7 +104,7 @@ fn of_alert(alert: AlertDescription) -> TlsFault {
     TlsFault::new(kind, text)
 }
 
-/// What is wrong with a certificate. The text continues a sentence about it.
+/// Describes a certificate error. The text completes a sentence whose subject is the certificate.
 pub(super) fn of_certificate(fault: &CertificateError) -> (TlsFaultKind, String) {
     let (kind, text) = match fault {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => (Other, "has expired"),

@@ -1,4 +1,4 @@
-//! Reads certificates and keys in PEM form. Errors say which file it is, and what it has instead.
+//! Reads PEM certificates and keys. Errors name the file and say what it contains instead.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -8,9 +8,10 @@ use cfgserver_model::text;
 use rustls::pki_types::pem::{self, PemObject, SectionKind};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// A longer file is probably the wrong one. All CAs of a browser have 250 KB.
+/// Maximum file size. A larger file is probably the wrong one: a browser's whole CA bundle is 250
+/// KB.
 const BYTES_MAX: u64 = 4 << 20;
-/// Access by users who are neither the owner nor in the group of a file.
+/// Permission bits for users other than the file's owner and group.
 const OTHERS: u32 = 0o007;
 
 /// Why a file of certificates or keys was refused.
@@ -108,11 +109,11 @@ impl TlsFile {
     }
 }
 
-/// Begins and ends the markers of PEM.
+/// Delimiter on both sides of a PEM marker.
 const DASHES: &str = "-----";
 
-/// PEM with each marker on a line of its own, whatever an editor did to the file, or a paste into YAML, JSON or an environment
-/// variable.
+/// Normalizes PEM so that each marker is on its own line, undoing damage from editors or from
+/// pasting into YAML, JSON or an environment variable.
 fn in_lines(content: &[u8]) -> String {
     let decoded = text::decode(content);
     // No backslash is in PEM: this is a line end that was quoted.
@@ -131,7 +132,7 @@ fn in_lines(content: &[u8]) -> String {
     lines
 }
 
-/// What is damaged. The library prints the marker as numbers.
+/// Formats a PEM error. The library would print the missing marker as a list of numbers.
 fn in_words(error: &pem::Error) -> String {
     match error {
         pem::Error::MissingSectionEnd { end_marker } => {
@@ -144,7 +145,7 @@ fn in_words(error: &pem::Error) -> String {
 
 const ENCRYPTED: &str = "the key is encrypted: save it without a passphrase (openssl pkey -in FILE -out FILE)";
 
-/// What a part of a PEM file is, and its content.
+/// A PEM section: its kind and its DER contents.
 type Section = (SectionKind, Vec<u8>);
 
 fn is_key(kind: SectionKind) -> bool {
@@ -154,7 +155,7 @@ fn is_key(kind: SectionKind) -> bool {
     )
 }
 
-/// Whether the file has a key with a passphrase, in the new or the old form.
+/// Whether the file contains a passphrase-protected key, in PKCS#8 or legacy format.
 fn is_encrypted(content: &[u8]) -> bool {
     content.windows(9).any(|word| word == b"ENCRYPTED")
 }

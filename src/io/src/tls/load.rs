@@ -1,4 +1,4 @@
-//! Turns files into what sessions need.
+//! Builds rustls configurations from certificate, key and CA files.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -26,21 +26,23 @@ use crate::clock;
 )]
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(ring::default_provider()));
 
+/// The rustls configurations built from one version of the files.
 pub(super) struct Loaded {
-    /// For accepted connections, if there is a certificate for them.
+    /// Configuration for accepted connections, if there is a server certificate.
     pub(super) server: Option<Arc<ServerConfig>>,
-    /// The same for clients that may show no certificate in the handshake, because each request is checked.
+    /// Like `server`, but the client certificate is optional in the handshake, because each request
+    /// is checked instead.
     pub(super) server_of_probes: Option<Arc<ServerConfig>>,
-    /// For connections to others, if a CA is trusted.
+    /// Configurations for outgoing connections, if a CA is configured.
     pub(super) client: Option<Clients>,
     pub(super) expiry: CertificateExpiry,
 }
 
-/// The two ways to verify a server.
+/// Client configurations with and without server name verification.
 pub(super) struct Clients {
-    /// Its certificate must have the right name.
+    /// Verifies the server name.
     pub(super) of_one_name: Arc<ClientConfig>,
-    /// Its certificate may have any name.
+    /// Accepts any server name.
     pub(super) of_any_name: Arc<ClientConfig>,
 }
 

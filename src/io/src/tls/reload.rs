@@ -1,4 +1,4 @@
-//! Follows the files: certificates are exchanged while the program runs, and expire.
+//! Reloads certificates that are rotated at run time, and warns before they expire.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -14,12 +14,12 @@ use super::{Tls, TlsFiles};
 use crate::clock::{self, Clock};
 use crate::lock;
 
-/// How often the files are looked at.
+/// Interval at which the files are checked for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
-/// How long before the end of a certificate the log begins to warn.
+/// How long before a certificate expires the warnings start.
 const WARN_BEFORE_MS: Age = 30 * DAY_MS;
 
-/// What shows that a file has changed: device, inode, size and time of the last change.
+/// File metadata used to detect changes: device, inode, size and modification time.
 pub(super) type Stamp = (u64, u64, u64, i64, i64);
 
 pub(super) fn stamps(files: &TlsFiles) -> Vec<Option<Stamp>> {
@@ -40,7 +40,7 @@ fn stamp(path: &Path) -> Option<Stamp> {
 }
 
 impl Tls {
-    /// Reads changed files again and warns of certificates that expire, until `stop` is cancelled.
+    /// Reloads changed files and warns about expiring certificates, until `stop` is cancelled.
     pub async fn follow(self, clock: Clock, stop: CancellationToken) {
         let mut warned: Option<Timestamp> = None;
         loop {
@@ -57,8 +57,9 @@ impl Tls {
         }
     }
 
-    /// Reads the files again if one of them has changed. Certificate and key are replaced one after the other: while they
-    /// do not belong together, the old ones stay in use. Returns whether there are new ones.
+    /// Reloads the files if any has changed, and returns whether new certificates are in use. A
+    /// certificate and its key are replaced one after the other, so the old pair stays in use while
+    /// the new files do not match.
     pub(super) fn reload(&self) -> bool {
         let Some(shared) = &self.0 else { return false };
         let now = stamps(&shared.files);
@@ -78,6 +79,7 @@ impl Tls {
         }
     }
 
+    /// Returns the names of the options whose certificates have expired.
     pub fn expired(&self) -> Vec<&'static str> {
         let now = Timestamp(clock::wall_ms());
         let expired = self.expiry().all().into_iter().filter(|(_, end)| *end < now);

@@ -7,7 +7,8 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 
-/// Accepts every server with a certificate of a trusted CA, whatever its name, as Redis and Sentinel do.
+/// Accepts any server certificate signed by a trusted CA, without verifying its name, as Redis and
+/// Sentinel do.
 #[derive(Debug)]
 pub(super) struct OfAnyName(pub(super) Arc<WebPkiServerVerifier>);
 

@@ -17,7 +17,7 @@ pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
     (sender, receiver)
 }
 
-/// Receivers that wait for a change, by their number.
+/// Wakers of the receivers that are waiting for a change, keyed by receiver number.
 #[derive(Debug, Default)]
 struct Waiting {
     next: u64,

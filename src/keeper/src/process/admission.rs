@@ -1,7 +1,8 @@
-//! Which replicas get the data of which group.
+//! Admission control: decides which replicas may receive which group's data.
 //!
-//! A replica is known by its address. It may come from another one: a host can have several. Then the instances with its port say
-//! which of them wants to follow this keeper.
+//! A replica is identified by its address, but on a multi-homed host it may connect from another
+//! one. The keeper then queries the instances with the same port to find the one that is waiting to
+//! replicate from it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,17 +18,19 @@ use super::copy::facts_of;
 use super::kept::Kept;
 use super::server::Replica;
 
-/// Shortest time between two copies for a replica.
+/// Minimum interval between two full resyncs of the same replica.
 const COPY_AGAIN_MS: Age = 30_000;
-/// After this time, the instance may have been replaced by an older release.
+/// How long an RDB version mismatch is remembered. After that, the instance may have been replaced
+/// by an older release.
 const UNLOADABLE_MS: Age = 600_000;
 const LOGIN_LIMIT: Duration = Duration::from_secs(2);
-/// Most instances that are asked who a replica is, and how many at once.
+/// Maximum number of instances queried to identify a replica.
 const ASKED_MAX: usize = 256;
 const ASKED_AT_ONCE: usize = 32;
 
 impl Keeper {
-    /// Whether a copy may begin. A replica that cannot use what it gets would ask for copies without end, and each costs the
+    /// Whether a full resync of this replica may begin now; if so, records it. A replica that
+    /// cannot use the data would otherwise request full resyncs endlessly, each costing the
     /// instance a fork.
     pub(super) fn may_copy(&self, replica: Address) -> bool {
         let now = self.clock.now();
@@ -38,7 +41,8 @@ impl Keeper {
         is_new
     }
 
-    /// A replica cannot load the data of an instance, and has not got them: it may have those of another one at once.
+    /// Records that the replica cannot load the RDB of `source`. It has received nothing, so it may
+    /// immediately resync from another instance.
     pub(super) fn note_unloadable(&self, replica: Address, source: Address) {
         lock(&self.unloadable).insert((replica, source), self.clock.now());
         lock(&self.copied).remove(&replica);
@@ -51,7 +55,8 @@ impl Keeper {
         unloadable.contains_key(&(replica, source))
     }
 
-    /// The address and the group of a replica that may have its data. `id` names the history that it asks for.
+    /// Identifies and authenticates a replica, and returns its known address and its group. `id` is
+    /// the replication ID in its PSYNC.
     pub(super) async fn admit(
         &self,
         address: Option<Address>,
@@ -70,7 +75,7 @@ impl Keeper {
         Ok((address, kept))
     }
 
-    /// The instance that connects from an address.
+    /// Finds the group member that is connecting from `from`.
     async fn identify(&self, from: Address, id: &str) -> Option<(Address, Arc<Kept>)> {
         let of = |address| Some((address, lock(&self.groups).of(address)?));
         let known = lock(&self.other_addresses).get(&from).copied();
@@ -97,6 +102,8 @@ impl Keeper {
         Some(found)
     }
 
+    /// Verifies the replica's credentials against an instance of the group. Any client that can
+    /// authenticate there may receive the data.
     pub(super) async fn check(&self, kept: &Arc<Kept>, replica: &Replica) -> Result<(), String> {
         // Whoever may log in to an instance of the group may have its data.
         let login = replica.login.clone();

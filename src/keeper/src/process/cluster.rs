@@ -1,4 +1,4 @@
-//! Asks the nodes which groups the keeper follows, and tells them how it is.
+//! Polls the nodes for the keeper's assigned groups, and reports the keeper's status to them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use tracing::{info, warn};
 use super::Keeper;
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// Time limit for connecting and for each reply. The groups of a large fleet take a while.
+/// Timeout for connecting and for each reply. The group list of a large fleet takes a while.
 const REPLY_LIMIT: Duration = Duration::from_secs(5);
 
-/// Follows one node after the other until the task is dropped.
+/// Polls one node at a time, moving to the next on failure, until the task is dropped.
 pub(super) async fn follow(keeper: Arc<Keeper>) {
     let nodes = &keeper.config.nodes;
     let mut faults = 0;

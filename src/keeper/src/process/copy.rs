@@ -1,4 +1,5 @@
-//! Passes a copy of all data on from an instance to a replica, which then goes on with the stream from the keeper's history.
+//! Forwards a full resync from an instance to a replica, which then continues from the keeper's
+//! replication history.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -19,18 +20,19 @@ use super::kept::Kept;
 use super::server::{Begin, Replica};
 
 const REPLY_LIMIT: Duration = Duration::from_secs(2);
-/// A replica that waits hears of it this often: it gives up after `repl-timeout`.
+/// Interval of keepalive newlines to a waiting replica, which would otherwise give up after
+/// `repl-timeout`.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
-/// Longest time without a byte from the instance.
+/// Maximum time without data from the instance.
 const SILENCE: Duration = Duration::from_secs(60);
-/// The version of a data file is in its first bytes: `REDIS0012`.
+/// Length of the RDB header, which holds the format version: `REDIS0012`.
 const HEAD_BYTES: usize = 9;
 
 fn lost(error: std::io::Error) -> String {
     format!("the replica has left: {error}")
 }
 
-/// Waits for something, and lets the replica know that it is worth waiting.
+/// Awaits `wanted` while sending keepalives to the replica.
 async fn while_waiting<T>(stream: &mut Stream, wanted: impl Future<Output = T>) -> Result<T, String> {
     tokio::pin!(wanted);
     loop {
@@ -41,7 +43,7 @@ async fn while_waiting<T>(stream: &mut Stream, wanted: impl Future<Output = T>) 
     }
 }
 
-/// Passes a copy on. Returns where the stream goes on behind it.
+/// Forwards a full resync to the replica. Returns where the replication stream continues after it.
 pub(super) async fn pass_on(
     keeper: &Keeper,
     kept: &Kept,
@@ -112,14 +114,15 @@ pub(super) async fn pass_on(
     })
 }
 
-/// The next part of a copy.
+/// Awaits the next part of the RDB transfer, with a timeout.
 async fn received<T, E: Display>(source: Address, part: impl Future<Output = Result<T, E>>) -> Result<T, String> {
     let part = tokio::time::timeout(SILENCE, part).await;
     let part = part.map_err(|_| format!("{source} is silent"))?;
     part.map_err(|error| format!("{source}: {error}"))
 }
 
-/// The instance to copy: that of the stream, unless the replica can load only the data of another one.
+/// Selects the source of the full resync: the instance that the keeper replicates from, unless the
+/// replica can only load another instance's RDB.
 async fn choose(
     keeper: &Keeper,
     kept: &Kept,
@@ -166,7 +169,7 @@ async fn choose(
     newer.ok_or(why)
 }
 
-/// Connects to an instance, and reads its INFO.
+/// Connects to an instance and reads its INFO; `None` on any failure.
 pub(super) async fn facts_of(target: &Target) -> Option<(Link, InstanceInfo)> {
     let mut link = Link::connect(target, REPLY_LIMIT).await.ok()?;
     let replies = link.call(&[request(["INFO"])], REPLY_LIMIT).await.ok()?;

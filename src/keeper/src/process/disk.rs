@@ -1,4 +1,5 @@
-//! Writes the histories of all groups to the disk, and removes what is too old or too much.
+//! Flushes all groups' replication histories to disk, and enforces the retention time and the size
+//! limit.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -18,12 +19,13 @@ use crate::KeeperConfig;
 
 const SAVE_EVERY: Duration = Duration::from_millis(500);
 const EXPIRE_EVERY: u32 = 20;
-/// A disk counts as faulty for so long after its last fault: in quiet moments, nothing is written.
+/// How long the disk counts as faulty after its last error, since idle periods have no writes to
+/// test it.
 const FAULT_MS: Age = 30_000;
-/// More than a file system keeps within the record of a file.
+/// Size of the probe file: more than a file system stores inline in an inode.
 const CHECK_BYTES: usize = 64 << 10;
 
-/// Saves until the task is dropped.
+/// Flushes and expires histories periodically, until the task is dropped.
 pub(super) async fn save(keeper: Arc<Keeper>) {
     let mut faulty_at: Option<Instant> = None;
     for round in 1_u32.. {
@@ -69,8 +71,8 @@ pub(super) async fn save(keeper: Arc<Keeper>) {
     }
 }
 
-/// Writes a small file, and removes it. A keeper without groups writes nothing else, and would report a full disk only when it is
-/// needed. Blocks.
+/// Probes the disk by writing and removing a small file. A keeper without groups writes nothing
+/// else, and would report a full disk only once it is needed. Blocks.
 fn check(folder: &Path) -> std::io::Result<()> {
     let path = folder.join("disk.check");
     let mut file = File::create(&path)?;
@@ -79,7 +81,8 @@ fn check(folder: &Path) -> std::io::Result<()> {
     written.and(fs::remove_file(&path))
 }
 
-/// Removes the oldest parts of histories, and of those that were left. Blocks.
+/// Removes the oldest segments and archived histories until the retention and size limits are met.
+/// Blocks.
 fn expire(groups: &[Arc<Kept>], config: &KeeperConfig, now: Timestamp) -> std::io::Result<()> {
     let left = left_behind::list(&config.dir)?.into_iter();
     let mut left: VecDeque<(u64, Left)> = left.map(|left| (left.bytes(), left)).collect();

@@ -1,4 +1,5 @@
-//! Which groups the keeper follows: those that the nodes want, and no others.
+//! Reconciles the keeper's groups with the assignment from the nodes, and builds the keeper's
+//! status report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,20 +15,20 @@ use super::history::History;
 use super::kept::Kept;
 use super::{Keeper, STOP_LIMIT, folder_of, joined, left_behind, source};
 
-/// A group that gets nothing for so long needs attention: a failover takes some seconds.
+/// A group without a stream for this long is reported as faulty. Longer than a failover takes.
 const FAULT_MS: Age = 15_000;
-/// A replica without a link tries again each second.
+/// How long a refused replica stays in the report. A disconnected replica retries every second.
 const STRAY_MS: Age = 5_000;
-/// Folders that could not be used are tried again after so long.
+/// Interval for retrying group directories that could not be opened.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// What the keeper has of the groups.
+/// The keeper's open groups, by name and by instance address.
 #[derive(Default)]
 pub(super) struct Groups {
     kept: BTreeMap<GroupName, (Arc<Kept>, Tasks)>,
     /// The group of each instance.
     instances: BTreeMap<Address, GroupName>,
-    /// Why a folder cannot be used.
+    /// Why a group's directory cannot be used, by group.
     unusable: BTreeMap<GroupName, String>,
 }
 
@@ -46,7 +47,7 @@ impl Groups {
         self.kept.get(name).map(|(kept, _)| kept.clone())
     }
 
-    /// The instances with this port.
+    /// Returns the instances with this port, each with its group.
     pub(super) fn with_port(&self, port: u16) -> Vec<(Address, Arc<Kept>)> {
         let own = self.instances.iter().filter(|(address, _)| address.port == port);
         let known = own.filter_map(|(address, name)| Some((*address, self.kept.get(name)?.0.clone())));
@@ -54,7 +55,8 @@ impl Groups {
     }
 }
 
-/// Does what the nodes want until the task is dropped. Their next word does not wait for that: thousands of folders take a while.
+/// Applies each new assignment until the task is dropped. Runs separately from polling the nodes,
+/// because opening thousands of directories takes a while.
 pub(super) async fn follow(keeper: Arc<Keeper>) {
     let mut wanted = keeper.wanted.subscribe();
     let mut has_begun = false;
@@ -75,7 +77,8 @@ pub(super) async fn follow(keeper: Arc<Keeper>) {
 }
 
 impl Keeper {
-    /// An earlier process of this keeper had histories of other groups.
+    /// Archives the histories of unassigned groups that a previous process of this keeper left
+    /// behind.
     async fn leave_others(&self, wanted: &KeptGroups) {
         let (dir, now) = (self.config.dir.clone(), self.clock.wall());
         let names: BTreeSet<String> = wanted.groups.keys().map(folder_of).collect();
@@ -148,7 +151,7 @@ impl Keeper {
         }
     }
 
-    /// How the keeper is; `None` before it knows what the nodes want.
+    /// Builds the keeper's status report; `None` before the first assignment has arrived.
     pub(super) fn report(&self) -> Option<KeeperReport> {
         let (wanted, now) = (self.wanted.borrow().clone()?, self.clock.now());
         let can_accept = self.config.tls.can_accept();

@@ -1,60 +1,66 @@
-//! The replication history of one group: what there is of it, and the newest bytes of its stream. Pure.
+//! The in-memory side of a group's replication history: its offset range and the newest bytes of
+//! the stream. Performs no I/O.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use cfgserver_state::keepers::{Extent, Ids};
 
-/// So much stays in memory: a replica that keeps up never waits for the disk.
+/// Bytes kept in memory after being saved, so that a replica that keeps up never waits for the
+/// disk.
 const RECENT_BYTES: u64 = 256 << 10;
-/// A quiet group has a PING now and then: each part costs more memory than its bytes.
+/// Maximum number of saved chunks kept in memory. An idle group receives only occasional PINGs,
+/// whose per-chunk overhead exceeds their size.
 const RECENT_PARTS_MAX: usize = 64;
-/// So much may wait for the disk. Of a disk that is slower or full, nothing is kept.
+/// Maximum bytes waiting to be written. If the disk is slower than that, or full, the on-disk
+/// history is dropped.
 const UNSAVED_BYTES_MAX: u64 = 64 << 20;
-/// With so much, the stream waits for the disk.
+/// Unsaved bytes above which reading the stream pauses for the disk.
 const UNSAVED_BYTES_MANY: u64 = 56 << 20;
 
-/// What a keeper has of a history.
+/// A group's replication history: its IDs and offset range, with the newest bytes buffered in
+/// memory.
 #[derive(Debug, Default)]
 pub(super) struct History {
     extent: Extent,
-    /// Rises when readers have to ask again: the history has another name, or bytes that they may have are gone.
+    /// Incremented when readers must resync: the replication ID has changed, or bytes that they may
+    /// have read were discarded.
     pub(super) generation: u64,
-    /// The first byte that is not on disk yet.
+    /// Offset of the first byte that is not yet on disk.
     unsaved: u64,
-    /// The newest bytes, with the offset of the first one of each part.
+    /// The newest chunks, each with its start offset.
     recent: VecDeque<(u64, Bytes)>,
-    /// More was received than the disk has taken.
+    /// Whether data arrived faster than the disk could absorb it.
     is_overrun: bool,
 }
 
-/// Bytes of a history.
+/// The result of reading a replication history at an offset.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Piece {
     Recent(Vec<Bytes>),
-    /// They are on disk, up to this offset.
+    /// The bytes must be read from disk, which is valid up to offset `end`.
     Saved {
         end: u64,
     },
-    /// They have not arrived yet.
+    /// The bytes have not arrived yet.
     End,
-    /// They are gone.
+    /// The bytes are no longer retained.
     Lost,
 }
 
-/// What is to be written to the disk.
+/// The part of a history that must be written to disk.
 #[derive(Debug)]
 pub(super) struct Unsaved {
     pub(super) generation: u64,
     pub(super) ids: Ids,
     pub(super) first: u64,
-    /// The offset of the first part. What the disk has from there on is outdated.
+    /// Offset of the first chunk. Anything on disk from there on is stale.
     pub(super) from: u64,
     pub(super) parts: Vec<Bytes>,
 }
 
 impl History {
-    /// A history of which everything is on disk.
+    /// Creates a history that is entirely on disk.
     pub(super) fn saved(extent: Extent) -> Self {
         Self {
             unsaved: extent.next,
@@ -67,7 +73,7 @@ impl History {
         &self.extent
     }
 
-    /// Begins another history at this offset.
+    /// Discards the history and starts a new one with replication ID `id` at offset `next`.
     pub(super) fn begin(&mut self, id: &str, next: u64) {
         *self = Self {
             generation: self.generation + 1,
@@ -75,19 +81,19 @@ impl History {
         };
     }
 
-    /// Readers have to ask again.
+    /// Forces all readers to reconnect and resync.
     pub(super) fn close(&mut self) {
         self.generation += 1;
     }
 
-    /// The history goes on under another id: a replica was promoted.
+    /// Continues the history under a new replication ID, after a replica was promoted.
     pub(super) fn rename(&mut self, id: &str) {
         if self.extent.rename(id) {
             self.generation += 1;
         }
     }
 
-    /// Removes the bytes from this offset on: the next primary does not have them.
+    /// Discards the bytes from offset `next` on, which the new primary does not have.
     pub(super) fn cut(&mut self, next: u64) {
         if next >= self.extent.next {
             return;
@@ -115,17 +121,17 @@ impl History {
         self.release();
     }
 
-    /// Whether little more can be received before the disk has taken some.
+    /// Whether the unsaved buffer is almost full, so that reading should wait for the disk.
     pub(super) fn is_nearly_overrun(&self) -> bool {
         self.extent.next - self.unsaved > UNSAVED_BYTES_MANY
     }
 
-    /// Whether the disk was too slow since this was asked last.
+    /// Returns and clears the flag that the disk was too slow.
     pub(super) fn take_overrun(&mut self) -> bool {
         std::mem::take(&mut self.is_overrun)
     }
 
-    /// Whether the newest bytes are these.
+    /// Whether the buffered stream ends with these bytes.
     pub(super) fn ends_with(&self, end: &[u8]) -> bool {
         let mut left = end;
         for (_, part) in self.recent.iter().rev() {
@@ -142,7 +148,7 @@ impl History {
         false
     }
 
-    /// The disk has everything before this offset.
+    /// Records that everything before offset `next` is on disk. Ignored if `generation` is stale.
     pub(super) fn mark_saved(&mut self, generation: u64, next: u64) {
         if self.generation == generation {
             self.unsaved = self.unsaved.max(next);
@@ -150,14 +156,16 @@ impl History {
         }
     }
 
-    /// The disk has lost everything before this offset.
+    /// Records that the disk no longer has anything before offset `first`. Ignored if `generation`
+    /// is stale.
     pub(super) fn mark_lost(&mut self, generation: u64, first: u64) {
         if self.generation == generation {
             self.extent.first = self.extent.first.max(first.min(self.extent.next));
         }
     }
 
-    /// The disk does not keep up, or fails. What is in memory is all that there is, and is written anew.
+    /// Drops the on-disk part because the disk is too slow or failing. The newest bytes in memory
+    /// become the whole history, and are written again.
     pub(super) fn forget_saved(&mut self) {
         self.release_before(self.extent.next);
         self.extent.first = self.recent.front().map_or(self.extent.next, |(from, _)| *from);
@@ -179,7 +187,7 @@ impl History {
         }
     }
 
-    /// The bytes from this offset on, or where they are.
+    /// Returns the bytes from `offset` on if they are in memory, or else where they are.
     pub(super) fn read(&self, offset: u64) -> Piece {
         if offset >= self.extent.next {
             return Piece::End;
@@ -198,7 +206,7 @@ impl History {
         Piece::Recent(parts)
     }
 
-    /// What the disk lacks, and what it may still have that is outdated.
+    /// Returns the bytes to write to disk, and the offset from which the disk's content is stale.
     pub(super) fn unsaved(&self) -> Unsaved {
         let parts = match self.read(self.unsaved) {
             Piece::Recent(parts) => parts,

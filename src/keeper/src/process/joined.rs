@@ -1,12 +1,13 @@
-//! What a keeper does for joined pools. All that decides is in `cfgserver_relay`.
+//! The keeper's I/O for joined (active-active) pools. All decisions are made in `cfgserver_relay`.
 //!
-//! ```text
-//! for each joined group of its region   notes      publishes when writes arrived, and which deletions were expiries
-//! for each pair that it is given        relay      claims both sides (begin), reads both streams, and writes to both primaries
-//!                                       keys       lists all keys: to fill a side, and to compare both
-//!                                       account    what is reported of all that; outdated saves the writes that have lost
-//! while an operator checks pools        check      counts the writes that would not fit
-//! ```
+//! | scope | module | job |
+//! |---|---|---|
+//! | each joined group in its region | `notes` | Publishes when writes arrived, and which deletions were expiries. |
+//! | each assigned pair | `relay` | Claims both sides (`begin`), reads both streams, and writes to both primaries. |
+//! | | `keys` | Scans all keys, for the initial sync and to compare both sides. |
+//! | | `account` | Collects the statistics to report. |
+//! | | `outdated` | Saves the writes that lost a conflict. |
+//! | while an operator checks pools | `check` | Counts the writes that joined pools would not support. |
 
 mod account;
 mod begin;
@@ -33,24 +34,26 @@ use tracing::{info, warn};
 use super::kept::Kept;
 use super::{Keeper, STOP_LIMIT};
 
-/// A keeper that has heard no node for so long may have been replaced.
+/// Relays stop after this long without a reply from a node, because the keeper may have been
+/// replaced.
 const UNHEARD_MS: Age = 3_000;
 const RETRY: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(1);
-/// Two relays that both take themselves for the right one leave each other so much time.
+/// Backoff after being displaced, so that two relays that both consider themselves assigned give
+/// each other time.
 const REPLACED: Duration = Duration::from_secs(2);
 
-/// Why a relay does not run.
+/// Why a relay stopped or could not start.
 #[derive(Debug, thiserror::Error)]
 enum Halt {
     #[error("no side is known to have all data")]
     Undecided,
     #[error("another relay has claimed a side")]
     Replaced,
-    /// The next one can begin at once.
+    /// A transient condition; a new relay can start immediately.
     #[error("{0}")]
     Again(&'static str),
-    /// One side takes no writes. The other direction has gone on.
+    /// One side rejects writes. The other direction kept running in the meantime.
     #[error("{0}")]
     Refused(String),
     #[error("{0}")]
@@ -58,35 +61,36 @@ enum Halt {
 }
 
 impl Halt {
-    /// A failure on the connection to an instance or a keeper.
+    /// Returns a closure that wraps a connection error to the instance or keeper at `place`.
     fn of(place: impl std::fmt::Display) -> impl Fn(LinkError) -> Self {
         move |error| Self::Fault(format!("{place}: {error}"))
     }
 }
 
-/// The pair of a relay, and its account.
+/// A pair assigned to this keeper, with its relay task and statistics.
 struct Given {
     pair: watch::Sender<Pair>,
     account: Arc<Mutex<Account>>,
     tasks: Tasks,
 }
 
-/// The work of one keeper for joined pools.
+/// A keeper's state for joined pools: its relays, their statistics, and any running check.
 #[derive(Default)]
 pub(super) struct JoinedWork {
     given: Mutex<BTreeMap<GroupName, Given>>,
-    /// What relays have counted that run elsewhere now, by the names of the joined pools.
+    /// Counters from relays that have moved to another keeper, by joined pool name.
     earlier: Mutex<BTreeMap<String, Account>>,
-    /// Why groups get no notes.
+    /// Why notes cannot be published, by group.
     unnoted: Mutex<BTreeMap<GroupName, String>>,
     check: Mutex<Option<CheckReport>>,
-    /// When a node replied last.
+    /// When a node last replied.
     pub(super) heard_at: Mutex<Instant>,
-    /// When the comparison may read its next keys: all pairs share one pace.
+    /// When the key comparison may read its next page. All pairs share one rate limit.
     compares_at: Mutex<Instant>,
 }
 
-/// Takes the notes of a group while it is joined, and counts its writes while it is checked, until the task is dropped.
+/// Publishes a group's notes while it is joined, and counts its writes while it is being checked,
+/// until the task is dropped.
 pub(super) async fn attend(keeper: Arc<Keeper>, kept: Arc<Kept>) {
     let mut wanted = kept.wanted.subscribe();
     if wanted
@@ -103,7 +107,7 @@ pub(super) async fn attend(keeper: Arc<Keeper>, kept: Arc<Kept>) {
     }
 }
 
-/// Runs the relays that the nodes want, until the task is dropped.
+/// Starts and stops relays to match the nodes' assignment, until the task is dropped.
 pub(super) async fn follow(keeper: Arc<Keeper>) {
     let mut wanted = keeper.wanted.subscribe();
     while let Ok(Some(now)) = wanted.wait_for(Option::is_some).await.map(|now| now.clone()) {
@@ -157,7 +161,7 @@ async fn apply(keeper: &Arc<Keeper>, wanted: &KeptGroups) {
     }
 }
 
-/// Starts one relay after the other.
+/// Runs the pair's relay, and restarts it with backoff whenever it stops.
 async fn keep_running(keeper: Arc<Keeper>, mut wanted: watch::Receiver<Pair>, account: Arc<Mutex<Account>>) {
     let (mut gaps, mut pause) = (begin::Gaps::default(), RETRY);
     loop {
@@ -212,7 +216,7 @@ impl Keeper {
         }
     }
 
-    /// How its relays are, by the names of the joined pools.
+    /// Returns the status of this keeper's relays, by joined pool name.
     pub(super) fn joined_reports(&self) -> BTreeMap<String, JoinedReport> {
         let (now, wall, work) = (self.clock.now(), self.clock.wall(), &self.joined);
         let mut reports = BTreeMap::from_iter(
@@ -228,7 +232,7 @@ impl Keeper {
         reports
     }
 
-    /// The joined groups that get no notes, and why.
+    /// Returns the joined groups for which notes cannot be published, with the reasons.
     pub(super) fn unnoted(&self) -> BTreeMap<GroupName, String> {
         lock(&self.joined.unnoted).clone()
     }

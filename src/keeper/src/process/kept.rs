@@ -1,7 +1,9 @@
-//! One group in a keeper: its history, shared by the task that receives it, those that pass it on, and the disk.
+//! One group in a keeper: its replication history, shared by the receiving task, the sending tasks
+//! and the disk writer.
 //!
-//! It also has what the replicas behind a keeper have acknowledged. A primary gets that and nothing else: for `WAIT` a replica
-//! counts as if it followed the primary itself, and the keeper never does.
+//! It also tracks the offsets that downstream replicas have acknowledged. Only those are
+//! acknowledged to a primary, so for `WAIT` a replica counts as if it were attached directly, and
+//! the keeper itself never counts.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,37 +20,40 @@ use super::history::{History, Piece};
 use super::left_behind;
 use super::log::Log;
 
-/// What a keeper knows of one group.
+/// A keeper's runtime state for one group: its history, its disk log and its upstream source.
 #[derive(Debug)]
 pub(super) struct Kept {
     pub(super) name: GroupName,
-    /// As the nodes want it.
+    /// The group's assignment from the nodes.
     pub(super) wanted: watch::Sender<KeptGroup>,
     history: Mutex<History>,
-    /// Changes whenever readers should look at the history.
+    /// Signals readers that the history has changed.
     changed: watch::Sender<()>,
     log: Arc<Mutex<DiskLog>>,
     source: Mutex<Source>,
-    /// How many replicas get its stream.
+    /// Number of replicas currently receiving the stream.
     pub(super) replicas: AtomicUsize,
     pub(super) acknowledged: Acknowledged,
-    /// Something was received since the disk was written last. Thousands of groups are asked for that twice a second.
+    /// Whether the history has changed since the last flush. An atomic, because thousands of groups
+    /// are polled twice a second.
     has_news: AtomicBool,
     disk_bytes: AtomicU64,
 }
 
-/// Where the stream comes from.
+/// Status of a group's connection to the instance that the keeper replicates from.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Source {
-    /// The instance, since when; `None`: none sends anything.
+    /// The instance and the time of connecting; `None` while no stream is received.
     pub(super) connected: Option<(Address, Instant)>,
-    /// Since when there is none; `None` also before the first one was tried.
+    /// Since when no stream has been received; also `None` before the first attempt.
     pub(super) idle_since: Option<Instant>,
-    /// What speaks against those that were tried.
+    /// The errors from the instances that were tried.
     pub(super) fault: Option<String>,
-    /// The primary would count the keeper as a replica: those behind the keeper have to follow the primary itself.
+    /// Whether the primary would count the keeper towards `min-replicas-to-write`. Downstream
+    /// replicas must then replicate from the primary directly.
     pub(super) is_counted: bool,
-    /// Nothing else speaks against it: there is no other instance.
+    /// Whether `min-replicas-to-write` is the only blocker: the primary is the only available
+    /// source.
     pub(super) is_left_out: bool,
 }
 
@@ -59,7 +64,7 @@ struct DiskLog {
 }
 
 impl Kept {
-    /// Goes on with what is on disk. Blocks.
+    /// Opens the group's directory and resumes from the history on disk. Blocks.
     pub(super) fn open(name: GroupName, wanted: KeptGroup, folder: PathBuf, now: Timestamp) -> io::Result<Self> {
         let (log, known) = Log::open(&folder, now)?;
         let history = known.map(History::saved);
@@ -82,7 +87,7 @@ impl Kept {
         lock(&self.history)
     }
 
-    /// Changes the history, and wakes those who pass it on.
+    /// Modifies the history and wakes its readers.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut History) -> T) -> T {
         let result = change(&mut self.history());
         self.has_news.store(true, Ordering::Release);
@@ -102,7 +107,8 @@ impl Kept {
         *lock(&self.source) = source;
     }
 
-    /// Waits for the bytes from this offset on. `None`: the reader has to ask again.
+    /// Waits for the bytes from `offset` on. Returns `None` if the reader must resync, because the
+    /// generation changed or the bytes are gone.
     pub(super) async fn read(&self, generation: u64, offset: u64) -> Option<Vec<Bytes>> {
         let mut changed = self.changed.subscribe();
         loop {
@@ -125,7 +131,8 @@ impl Kept {
         }
     }
 
-    /// What is on disk behind `end` is outdated, or not there yet.
+    /// Reads from disk at `offset`, up to `end`. Anything on disk after `end` is stale or not yet
+    /// written.
     async fn read_saved(&self, generation: u64, (offset, end): (u64, u64)) -> Option<Vec<Bytes>> {
         let log = self.log.clone();
         let reading = move || match &mut lock(&log).log {
@@ -150,7 +157,7 @@ impl Kept {
         }
     }
 
-    /// Writes what the disk lacks. Blocks. Returns whether anything was written.
+    /// Writes the unsaved bytes to disk, and returns whether there were any. Blocks.
     pub(super) fn save(&self, now: Timestamp) -> io::Result<bool> {
         let mut disk = lock(&self.log);
         if !self.has_news.swap(false, Ordering::AcqRel) {
@@ -183,13 +190,14 @@ impl Kept {
         self.disk_bytes.load(Ordering::Relaxed)
     }
 
-    /// Bytes on disk, and when the newest of the oldest file were written.
+    /// Returns the size on disk, and when the oldest segment was last written unless it is the only
+    /// one.
     pub(super) fn on_disk(&self) -> (u64, Option<Timestamp>) {
         let disk = lock(&self.log);
         disk.log.as_ref().map_or((0, None), |log| (log.bytes(), log.oldest()))
     }
 
-    /// Removes the oldest file, if there is another one. Blocks.
+    /// Removes the oldest segment, unless it is the only one. Blocks.
     pub(super) fn remove_oldest(&self) -> io::Result<()> {
         let mut disk = lock(&self.log);
         if let Some(first) = disk.log.as_mut().map(Log::remove_oldest).transpose()?.flatten() {
@@ -200,8 +208,9 @@ impl Kept {
         Ok(())
     }
 
-    /// Puts the bytes from this offset on aside, or the whole history: what a former primary wrote last may be nowhere else. Blocks,
-    /// and other groups are saved meanwhile.
+    /// Archives the history from offset `from` on, or all of it for `None`, because a former
+    /// primary's last writes may exist nowhere else. Blocks, but other groups can be saved
+    /// meanwhile.
     pub(super) fn leave_behind(&self, from: Option<u64>, now: Timestamp) -> io::Result<()> {
         self.save(now)?;
         let Some(from) = from else {
@@ -230,21 +239,24 @@ impl Kept {
     }
 }
 
+/// The offsets that a group's downstream replicas have acknowledged.
 #[derive(Debug, Default)]
 pub(super) struct Acknowledged {
-    /// The last offset of each replica, with the generation of the history that it is of.
+    /// For each replica session, the history generation and the last acknowledged offset.
     replicas: Mutex<BTreeMap<u64, (u64, u64)>>,
     sessions: AtomicU64,
-    /// Changes when the primary should hear at once.
+    /// Signals that the primary should be sent an acknowledgement immediately.
     pub(super) news: watch::Sender<()>,
-    /// The primary has asked for acknowledgements, and sends nothing behind that offset.
+    /// The stream offset at which the primary last requested acknowledgements, with nothing sent
+    /// after it.
     pub(super) asked: watch::Sender<u64>,
-    /// It ends once everything is acknowledged: the keeper has it all, and passes it on.
+    /// Whether the primary is shutting down and waiting for everything to be acknowledged. The
+    /// keeper then acknowledges all that it has, and forwards it.
     is_stopping: AtomicBool,
 }
 
 impl Acknowledged {
-    /// A replica that gets the stream from now on.
+    /// Allocates a session ID for a replica that starts receiving the stream.
     pub(super) fn session(&self) -> u64 {
         self.sessions.fetch_add(1, Ordering::Relaxed)
     }
@@ -253,6 +265,7 @@ impl Acknowledged {
         lock(&self.replicas).remove(&session);
     }
 
+    /// Records a replica's acknowledged offset, and signals if it is the highest so far.
     pub(super) fn take(&self, session: u64, generation: u64, offset: u64) {
         let before = self.highest(generation);
         lock(&self.replicas).insert(session, (generation, offset));
@@ -261,7 +274,7 @@ impl Acknowledged {
         }
     }
 
-    /// The last offset that a replica has; 0 if there is none.
+    /// Returns the highest offset that any replica has acknowledged in this generation; 0 if none.
     pub(super) fn highest(&self, generation: u64) -> u64 {
         let replicas = lock(&self.replicas);
         let own = replicas.values().filter(|(of, _)| *of == generation);

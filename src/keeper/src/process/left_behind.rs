@@ -1,10 +1,10 @@
-//! Histories that the keeper does not need any more. They may have writes that nobody else has: a former primary that is gone, or
-//! was restarted, has lost them.
+//! Archives histories that the keeper no longer serves, and recovers lost writes from them. They
+//! may hold the only copy of writes that a dead or restarted former primary has lost.
 //!
 //! ```text
-//! orders/                      the history of the group
-//! orders.1700000000000.left/   what it had until then, or what the present primary does not have
-//! lost.writes/                 the writes in it that a switch has lost, as commands
+//! orders/                      the group's live history
+//! orders.1700000000000.left/   its history up to that time, or the part that the current primary lacks
+//! lost.writes/                 the writes in it that a switch lost, as commands
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,28 +28,31 @@ use tracing::{info, warn};
 use super::log::{self, Log};
 use super::{Keeper, folder_of};
 
-/// No name of a group becomes a folder with a dot.
+/// Suffix of archive directories. An encoded group name never contains a dot, so it cannot collide.
 const LEFT: &str = "left";
 const DRAFT: &str = "draft";
 const SAVED: &str = "lost.writes";
 const SAVED_BYTES_MAX: u64 = 1 << 30;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The keeper hears of a switch before or after it leaves the history.
+/// How many times to search for a switch's lost writes, since the keeper may learn of the switch
+/// before it archives the history.
 const LOOKS: u32 = 60;
-/// How far before its end a history is left, so that the selected database is found.
+/// Bytes before the divergence point that are archived too, so that the selected database can be
+/// found.
 pub(super) const BEFORE_BYTES: u64 = 16 << 20;
-/// So far before the fork the selected database is searched, if it is not nearer.
+/// Increasing distances before the divergence point to search for the last SELECT.
 const SEARCHED_BYTES: [u64; 3] = [1 << 20, 16 << 20, 64 << 20];
 
-/// Longest time for asking the present primary about deleted keys.
+/// Timeout for querying the current primary about deleted keys.
 const ASK_LIMIT: Duration = Duration::from_secs(10);
 
-/// Finds out which of the keys that the former primary of a group has deleted had only expired.
+/// Callback that determines which of the keys deleted by a group's former primary had merely
+/// expired.
 type Ask<'a> = &'a dyn Fn(&LeftBehind, &[DeletedKey]) -> Answers;
 
-/// A history that was left.
+/// An archived replication history on disk.
 pub(super) struct Left {
-    /// The folder that it was in.
+    /// Name of the group directory that it was archived from.
     folder: String,
     pub(super) at: Timestamp,
     pub(super) path: PathBuf,
@@ -61,17 +64,17 @@ fn beside(folder: &Path, ending: &str) -> PathBuf {
     name.into()
 }
 
-/// Where a part of the history in this folder is written, until it is complete.
+/// Returns the temporary directory in which a partial archive of `folder` is built.
 pub(super) fn draft_of(folder: &Path) -> PathBuf {
     beside(folder, DRAFT)
 }
 
-/// A part of the history in `folder` is complete.
+/// Renames the completed `draft` into a timestamped archive of `folder`.
 pub(super) fn finish(draft: &Path, folder: &Path, now: Timestamp) -> io::Result<()> {
     fs::rename(draft, beside(folder, &format!("{}.{LEFT}", now.0)))
 }
 
-/// Leaves the whole history in this folder.
+/// Archives the whole history in this directory.
 pub(super) fn leave(folder: &Path, now: Timestamp) -> io::Result<()> {
     match finish(folder, folder, now) {
         // Nothing has arrived since it began.
@@ -80,7 +83,8 @@ pub(super) fn leave(folder: &Path, now: Timestamp) -> io::Result<()> {
     }
 }
 
-/// Leaves the histories that an earlier process of this keeper had of other groups than these. Blocks.
+/// Archives the histories of all groups except `groups`, left by a previous process of this keeper,
+/// and removes unfinished drafts. Blocks.
 pub(super) fn leave_others(dir: &Path, groups: &BTreeSet<String>, now: Timestamp) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
@@ -98,7 +102,7 @@ pub(super) fn leave_others(dir: &Path, groups: &BTreeSet<String>, now: Timestamp
     Ok(())
 }
 
-/// All that was left, the oldest first.
+/// Lists all archived histories, oldest first.
 pub(super) fn list(dir: &Path) -> io::Result<Vec<Left>> {
     let mut all = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -125,7 +129,7 @@ impl Left {
     }
 }
 
-/// Looks for what the nodes ask about, until the task is dropped.
+/// Searches the archives for the lost writes that the nodes request, until the task is dropped.
 pub(super) async fn look(keeper: Arc<Keeper>) {
     let mut looks: BTreeMap<(GroupName, Revision), u32> = BTreeMap::new();
     loop {
@@ -176,7 +180,7 @@ pub(super) async fn look(keeper: Arc<Keeper>) {
     }
 }
 
-/// Saves what is behind the forks in histories that were left. Blocks.
+/// Saves the writes after each requested divergence point from the archived histories. Blocks.
 fn save(
     dir: &Path,
     asked: &BTreeMap<GroupName, LeftBehind>,
@@ -205,7 +209,8 @@ fn save(
     Ok(found)
 }
 
-/// `None`: this is another history, or nothing was written behind the fork.
+/// Saves the lost writes from one archive. Returns `None` if it is a different history or has no
+/// writes after the divergence point.
 fn save_from(
     dir: &Path,
     place: &Path,
@@ -268,7 +273,8 @@ fn write(
     })
 }
 
-/// The commands from the offset `first` on. What cannot be read ends them: those before it are whole.
+/// Iterates over the commands from offset `first` on. Stops at unreadable data; all commands before
+/// it are complete.
 fn commands(log: &mut Log, extent: &Extent, first: u64, database: Option<u32>) -> impl Iterator<Item = StreamCommand> {
     let (mut next, mut input) = (first, BytesMut::new());
     let mut reader = CommandReader::new(first, database);
@@ -291,7 +297,7 @@ fn commands(log: &mut Log, extent: &Extent, first: u64, database: Option<u32>) -
     })
 }
 
-/// The database that is selected at an offset, if the history says so.
+/// Returns the database selected at offset `first`, if the history shows it.
 fn selected(log: &mut Log, extent: &Extent, first: u64) -> io::Result<Option<u32>> {
     for searched in SEARCHED_BYTES {
         let begin = extent.first.max(first.saturating_sub(searched));

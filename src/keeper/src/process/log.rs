@@ -1,4 +1,4 @@
-//! The log of one group on disk: its history, in files of some megabytes.
+//! The on-disk log of one group's replication history, in segment files of up to 64 MiB.
 //!
 //! ```text
 //! history.json           the ids of the history
@@ -6,8 +6,8 @@
 //! 00000000000067108965   the next ones
 //! ```
 //!
-//! A file ends where a block is damaged. What is behind it counts as lost, and is asked for again: the log never has a hole.
-//! All methods block.
+//! A segment ends at its first corrupt block. Everything after it counts as lost and is requested
+//! again, so the log never has a hole. All methods block.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -21,26 +21,27 @@ use cfgserver_state::keepers::{Extent, Ids};
 
 const IDS: &str = "history.json";
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// A file is not continued when it is older, so that old bytes can go.
+/// Maximum age of the active segment. It is then rotated, so that old data can expire.
 const FILE_MS_MAX: Age = 4 * 3_600_000;
 const HEADER_BYTES: usize = 16;
 const BLOCK_BYTES_MAX: usize = 256 << 10;
-/// The place of a block is remembered after so many bytes.
+/// Spacing of the entries in a segment's sparse block index.
 const MARK_EVERY_BYTES: u64 = 1 << 20;
 
-/// Whether there is a history in this folder.
+/// Whether this directory contains a replication history.
 pub(super) fn is_in(folder: &Path) -> bool {
     folder.join(IDS).is_file()
 }
 
+/// One group's replication history on disk, as segment files of checksummed blocks.
 #[derive(Debug)]
 pub(super) struct Log {
     folder: PathBuf,
     files: VecDeque<LogFile>,
     ids: Ids,
-    /// The offset behind the last block: what is written there follows without a look at the file.
+    /// The offset after the last block. A write at this offset appends without inspecting the file.
     next: u64,
-    /// Where the last reader stopped: its next read begins there.
+    /// Where the last read stopped, cached for sequential readers.
     read_to: Option<BlockPosition>,
 }
 
@@ -49,11 +50,11 @@ struct LogFile {
     first: u64,
     bytes: u64,
     begun_at: Timestamp,
-    /// Blocks and their places, in order.
+    /// Sparse index of (replication offset, file position) for blocks, in order.
     marks: Vec<(u64, u64)>,
 }
 
-/// The place of a block.
+/// The location of a block: its segment, replication offset and file position.
 #[derive(Clone, Copy, Debug)]
 struct BlockPosition {
     file: u64,
@@ -62,7 +63,8 @@ struct BlockPosition {
 }
 
 impl Log {
-    /// Opens the log in a folder, and creates it if necessary. The second value is the history in it.
+    /// Opens the log in a directory, creating it if necessary. Also returns the extent of the
+    /// history that it contains, if any.
     pub(super) fn open(folder: &Path, now: Timestamp) -> io::Result<(Self, Option<Extent>)> {
         fs::create_dir_all(folder)?;
         let ids = match fs::read(folder.join(IDS)) {
@@ -109,7 +111,7 @@ impl Log {
         self.folder.join(format!("{first:020}"))
     }
 
-    /// Cuts the newest file off behind its last good block. Returns the next offset.
+    /// Truncates the newest segment after its last valid block. Returns the next offset.
     fn repair(&mut self, first: u64) -> io::Result<u64> {
         let mut file = File::open(self.path(first))?;
         let (mut offset, mut position) = (first, 0);
@@ -121,7 +123,7 @@ impl Log {
         Ok(offset)
     }
 
-    /// Cuts the newest file off at this position.
+    /// Truncates the newest segment at this file position.
     fn shorten(&mut self, position: u64) -> io::Result<()> {
         let Some(path) = self.files.back().map(|file| self.path(file.first)) else {
             return Ok(());
@@ -139,8 +141,8 @@ impl Log {
         self.files.iter().map(|file| file.bytes).sum()
     }
 
-    /// Writes the bytes from the offset `from` on, which replace what is there. `first` is the first offset of the history:
-    /// nothing before it belongs to it.
+    /// Writes `parts` at offset `from`, replacing anything from there on, and returns the next
+    /// offset. `first` is the history's first offset; nothing before it belongs to the history.
     pub(super) fn write(
         &mut self,
         ids: &Ids,
@@ -245,7 +247,8 @@ impl Log {
         Ok(())
     }
 
-    /// The place of the block with this offset, or of the end of its file, and the file from there on; `None` if no file has it.
+    /// Locates the block that contains `offset`, or the end of its segment, and returns the file
+    /// positioned there; `None` if no segment covers the offset.
     fn find(&self, offset: u64) -> io::Result<Option<(BlockPosition, File)>> {
         let index = self.files.partition_point(|file| file.first <= offset);
         let Some(known) = index.checked_sub(1).map(|index| &self.files[index]) else {
@@ -277,7 +280,7 @@ impl Log {
         Ok(Some((place, file)))
     }
 
-    /// Some of the bytes from this offset on. An error: they are not there, or damaged.
+    /// Reads a chunk starting at `offset`. Fails if the bytes are missing or corrupt.
     pub(super) fn read(&mut self, offset: u64) -> io::Result<Vec<u8>> {
         let lost = || io::Error::new(io::ErrorKind::InvalidData, "a block is damaged or missing");
         let (mut place, mut file) = self.find(offset)?.ok_or_else(lost)?;
@@ -298,7 +301,7 @@ impl Log {
         Ok(found)
     }
 
-    /// Removes the oldest file, unless it is the only one. Returns the first offset that is left.
+    /// Removes the oldest segment, unless it is the only one. Returns the new first offset.
     pub(super) fn remove_oldest(&mut self) -> io::Result<Option<u64>> {
         if self.files.len() < 2 {
             return Ok(None);
@@ -309,7 +312,8 @@ impl Log {
         Ok(self.files.front().map(|file| file.first))
     }
 
-    /// When the newest bytes of the oldest file were written, if there is another one.
+    /// Returns when the oldest segment was last written, or when the log was opened if that is
+    /// later; `None` if it is the only segment.
     pub(super) fn oldest(&self) -> Option<Timestamp> {
         self.files.get(1).map(|file| file.begun_at)
     }
@@ -335,7 +339,7 @@ fn length(header: &[u8; HEADER_BYTES]) -> u32 {
     u32::from_le_bytes([header[8], header[9], header[10], header[11]])
 }
 
-/// The next block, if it begins at this offset and is whole.
+/// Reads the next block; `None` unless it starts at `offset` and is intact.
 fn read_block(file: &mut File, offset: u64) -> io::Result<Option<Vec<u8>>> {
     let mut found = [0; HEADER_BYTES];
     match file.read_exact(&mut found) {

@@ -1,4 +1,4 @@
-//! The primary side: replicas connect to a keeper as to the primary of their group.
+//! The keeper's downstream side: serves PSYNC to replicas as if it were their group's primary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -21,18 +21,21 @@ use tracing::{info, warn};
 use super::kept::Kept;
 use super::{Keeper, copy, source};
 
-/// With this option of `REPLCONF`, a relay of joined pools names the group whose stream it wants.
+/// The `REPLCONF` option with which a relay of joined pools names the group whose stream it
+/// requests.
 pub(super) const RELAY_OPTION: &str = "relay-of";
-/// Longest time without a byte from a replica. It acknowledges each second.
+/// Maximum time without data from a client before its PSYNC.
 const SILENCE: Duration = Duration::from_secs(60);
-/// How long a replica waits that is ahead of the keeper.
+/// Poll interval while a replica that is ahead waits for the keeper to catch up.
 const CATCH_UP_LOOK: Duration = Duration::from_millis(5);
 const CATCH_UP_LOOKS: usize = 200;
-/// A replica that lacks so much was away for long. Others behind it have lost their link to it as well: they try again each second,
-/// and find only the newest megabyte in its memory. So they get the time to come back before it goes on.
+/// Lag above which a replica counts as having been disconnected for long.
+///
+/// Its sub-replicas have then lost their link too. They retry every second and find only the newest
+/// megabyte in its backlog, so the stream is delayed to let them reconnect first.
 const AWAY_BYTES: u64 = 256 << 10;
 const COME_BACK: Duration = Duration::from_secs(2);
-/// Small parts are sent together.
+/// Size of the buffer that coalesces small chunks.
 const TOGETHER_BYTES: usize = 16 << 10;
 const LIMITS: Limits = Limits {
     bulk_bytes_max: 1 << 10,
@@ -42,14 +45,14 @@ const LIMITS: Limits = Limits {
     has_inline: true,
 };
 
-/// What a replica has said of itself.
+/// The credentials and `REPLCONF` options that a replica sent before PSYNC.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replica {
-    /// The request with which it has logged in.
+    /// The replica's AUTH command, if it sent one.
     pub(super) login: Option<Vec<Bytes>>,
     /// `REPLCONF`: options and their last values.
     options: BTreeMap<String, String>,
-    /// `REPLCONF capa`, which comes several times.
+    /// The values of all `REPLCONF capa` options.
     capabilities: BTreeSet<String>,
 }
 
@@ -127,7 +130,7 @@ async fn session(keeper: &Keeper, mut stream: Stream, peer: SocketAddr) -> std::
     }
 }
 
-/// Takes the options of REPLCONF; returns whether the replica expects a reply.
+/// Records the options of a REPLCONF, and returns whether the replica expects a reply.
 fn configure(replica: &mut Replica, words: &[Bytes]) -> bool {
     let text = |word: &Bytes| String::from_utf8_lossy(word).into_owned();
     for pair in words.chunks(2) {
@@ -152,16 +155,17 @@ async fn send(stream: &mut Stream, reply: &Reply) -> std::io::Result<()> {
     stream.flush().await
 }
 
-/// Refuses PSYNC for now. A replica tries again after this error, and keeps its data. After others it may ask for a copy.
+/// Rejects PSYNC with NOMASTERLINK, after which a replica keeps its data and retries. Other errors
+/// may make it request a full resync.
 async fn refuse(stream: &mut Stream, why: &str) -> std::io::Result<()> {
     send(stream, &Reply::error(format!("NOMASTERLINK {why}"))).await
 }
 
-/// What the history of a group has for a replica.
+/// How a group's history can serve a replica's PSYNC.
 struct Offered {
     offer: Offer,
     generation: u64,
-    /// The present id of the history.
+    /// The history's current replication ID.
     id: String,
 }
 
@@ -186,19 +190,19 @@ async fn find_offer(kept: &Kept, id: &str, offset: Option<u64>) -> Offered {
     offered
 }
 
-/// From where on a replica gets the stream.
+/// Where and how a replica starts receiving the replication stream.
 pub(super) struct Begin {
     pub(super) generation: u64,
     pub(super) from: u64,
-    /// What the history of the keeper lacks comes from an instance.
+    /// A stream from an instance that supplies the bytes older than the keeper's history.
     pub(super) earlier: Option<StreamLink>,
-    /// The replica takes nothing behind its copy before it has acknowledged that.
+    /// Whether the stream must wait until the replica has acknowledged its full resync.
     pub(super) after_copy: bool,
-    /// Others may have to come back to the replica before.
+    /// Delay before sending, which lets the replica's sub-replicas reconnect first.
     pub(super) pause: Duration,
 }
 
-/// How long a replica waits that asks for the byte `from`.
+/// Returns how long to delay the stream for a replica that requests offset `from`.
 fn pause_of(kept: &Kept, from: u64) -> Duration {
     let group = kept.wanted.borrow();
     let elsewhere = group
@@ -212,7 +216,7 @@ fn pause_of(kept: &Kept, from: u64) -> Duration {
     }
 }
 
-/// Answers PSYNC, and passes the stream on until one side ends.
+/// Answers PSYNC, and forwards the stream until either side disconnects.
 async fn synchronise(
     keeper: &Keeper,
     mut stream: Stream,
@@ -284,7 +288,8 @@ async fn synchronise(
     ended
 }
 
-/// A relay gets the stream as a replica does, but never a copy, and it acknowledges nothing.
+/// Serves the stream to a relay. Unlike a replica, a relay never gets a full resync and sends no
+/// acknowledgements.
 async fn serve_relay(
     keeper: &Keeper,
     mut stream: Stream,

@@ -1,6 +1,7 @@
-//! The replica side: takes the stream of a group from one of its instances.
+//! The keeper's upstream side: replicates a group's stream from one of its instances.
 //!
-//! A primary takes a keeper that follows it for a replica. So the keeper looks whether it does harm, and leaves or helps then.
+//! A primary treats an attached keeper as a replica. The keeper therefore monitors the primary, and
+//! disconnects or intervenes where that would do harm.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,33 +20,38 @@ use super::Keeper;
 use super::history::History;
 use super::kept::{Kept, Source};
 
-/// Time limit for connecting and for each reply.
+/// Timeout for connecting and for each reply.
 const REPLY_LIMIT: Duration = Duration::from_secs(2);
-/// Instances close the connection of a replica that they do not hear for `repl-timeout`: 60 s, and few set less than 10 s. With
-/// thousands of quiet groups, most of what a keeper does is to acknowledge.
+/// Interval between acknowledgements. Instances drop a replica that is quiet for `repl-timeout`: 60
+/// s by default, and rarely set below 10 s. With thousands of idle groups, acknowledging is most of
+/// a keeper's work.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(3);
-/// An instance sends PING every 10 s unless `repl-ping-replica-period` is longer. One that is silent for so long is asked.
+/// An instance that has sent nothing for this long is probed. Instances send PING every 10 s unless
+/// `repl-ping-replica-period` is longer.
 const SILENCE: Duration = Duration::from_secs(12);
-/// An instance whose host is gone receives nothing.
+/// How long sent data may stay undelivered, which detects a host that is gone.
 const UNRECEIVED: Duration = Duration::from_secs(5);
-/// For a disk that is slower, the stream does not wait.
+/// Maximum time that reading the stream pauses for a slow disk.
 const DISK_LIMIT: Duration = Duration::from_secs(3);
 const DISK_LOOK_EVERY: Duration = Duration::from_millis(10);
 const RETRY: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// Another history begins only after all instances were asked so often: one of them may not have followed the new primary yet.
+/// Failed rounds over all instances before a new history may be started. One of them may not
+/// replicate from the new primary yet.
 const PATIENCE: u32 = 10;
 
-/// The end of a stream behind which the primary sends nothing until it has acknowledgements.
+/// The encoded `REPLCONF GETACK *`, after which the primary sends nothing until it has
+/// acknowledgements.
 const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
 const PING: &[u8] = b"*1\r\n$4\r\nping\r\n";
-/// The most pings that fit into the default `shutdown-timeout`.
+/// Maximum number of PINGs that fit into the default `shutdown-timeout`.
 const SHUTDOWN_PINGS_MAX: usize = 10;
 
-/// Why an instance is not followed.
+/// Why the keeper cannot replicate from an instance.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NoStream {
-    /// A primary with `min-replicas-to-write`.
+    /// The instance is a primary with `min-replicas-to-write`, and would count the keeper as a
+    /// replica.
     #[error("{}", COUNTS)]
     CountsKeeper,
     #[error("{}", Backlog::MISSING)]
@@ -62,7 +68,8 @@ impl From<&str> for NoStream {
     }
 }
 
-/// Follows the group until the task is dropped.
+/// Replicates the group from the first usable instance, reconnecting as needed, until the task is
+/// dropped.
 pub(super) async fn follow(kept: Arc<Kept>, tls: Tls, followed: Followed, clock: Clock) {
     let mut wanted = kept.wanted.subscribe();
     let mut failures = 0_u32;
@@ -116,7 +123,8 @@ pub(super) async fn follow(kept: Arc<Kept>, tls: Tls, followed: Followed, clock:
     }
 }
 
-/// A primary keeps a history from the moment when a replica asks for a copy. The groups of joined pools need not have one.
+/// Makes a primary create its replication backlog, which it does only once a replica requests a
+/// full resync. Groups of joined pools may have no replica.
 async fn begin_backlog(target: &Target) {
     if let Ok(mut link) = Link::connect(target, REPLY_LIMIT).await {
         // With this capability the primary waits for further replicas before it forks, and this one is gone by then.
@@ -146,7 +154,8 @@ async fn receive(
     }
 }
 
-/// The stream of an instance, and whether that is a primary.
+/// Starts a partial resync from an instance and aligns the local history with it. Returns the
+/// stream, and whether the instance is a primary.
 async fn connect(
     kept: &Arc<Kept>,
     target: &Target,
@@ -191,7 +200,7 @@ async fn connect(
     Ok((link, backlog.is_of_primary()))
 }
 
-/// Connects to an instance, and asks what it has.
+/// Connects to an instance and queries the range of its replication backlog.
 pub(super) async fn ask(target: &Target) -> Result<(Link, Backlog), NoStream> {
     let mut link = Link::connect(target, REPLY_LIMIT).await?;
     let requests = [request(["INFO"]), request(["REPLCONF", "capa", "psync2"])];
@@ -222,8 +231,8 @@ pub(super) async fn ask(target: &Target) -> Result<(Link, Backlog), NoStream> {
     Ok((link, backlog.with_size(size.unwrap_or(0))))
 }
 
-/// The history from a byte on that the keeper never had, if the instance that it follows still has it: a keeper that has just begun
-/// has less than that.
+/// Opens a stream from the upstream instance at an offset older than the keeper's history, if its
+/// backlog still has it. A freshly started keeper has less than that backlog.
 pub(super) async fn earlier(keeper: &Keeper, kept: &Kept, id: &str, offset: u64) -> Option<StreamLink> {
     if !kept.history().extent().began_behind(id, offset) {
         return None;
@@ -279,13 +288,15 @@ async fn pass(kept: &Kept, link: &mut StreamLink, target: &Target, is_primary: b
     }
 }
 
-/// Whether the stream ends with a request for acknowledgements. Pings may follow it: a primary keeps sending them while it shuts down.
+/// Whether the stream ends with GETACK, possibly followed by PINGs, which a primary keeps sending
+/// while it shuts down.
 fn awaits_acknowledgement(history: &History) -> bool {
     let is_followed_by = |pings| history.ends_with(&[GETACK, &PING.repeat(pings)].concat());
     history.ends_with(GETACK) || history.ends_with(PING) && (1..=SHUTDOWN_PINGS_MAX).any(is_followed_by)
 }
 
-/// A burst, or a large value, would cost the whole history. The instance keeps what is not read meanwhile.
+/// Applies backpressure until the disk catches up; otherwise a burst or a large value would cost
+/// the whole history. The instance buffers the unread data meanwhile.
 async fn wait_for_disk(kept: &Kept) {
     let saved = async {
         while kept.history().is_nearly_overrun() {
@@ -295,7 +306,7 @@ async fn wait_for_disk(kept: &Kept) {
     _ = tokio::time::timeout(DISK_LIMIT, saved).await;
 }
 
-/// The byte before which everything has arrived, as the instance is to count it.
+/// Returns the offset to acknowledge to the instance, as the first byte not yet received.
 fn arrived(kept: &Kept, is_primary: bool) -> u64 {
     let (next, generation) = {
         let history = kept.history();
@@ -312,14 +323,17 @@ fn arrived(kept: &Kept, is_primary: bool) -> u64 {
     }
 }
 
-/// A setting can be changed, and `FAILOVER` typed, at any time.
+/// Interval for polling a primary, since its settings can change and `FAILOVER` can be issued at
+/// any time.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// With thousands of groups, all looks together are this far apart.
+/// Minimum average spacing between polls across all primaries, which matters with thousands of
+/// groups.
 const LOOKS_APART: Duration = Duration::from_millis(1);
-/// A primary that stops holds writes back: only pings follow its request for acknowledgements. After one for `WAIT`, much may.
+/// How long the stream must be idle after a GETACK to suggest a shutdown. A stopping primary pauses
+/// writes so that only PINGs follow, whereas much may follow a GETACK for `WAIT`.
 const QUIET: Duration = Duration::from_millis(30);
 
-/// Counts the primaries that are looked at: there is a weak reference for each.
+/// Counts the primaries being polled, through one weak reference each, to scale the poll interval.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Followed(Arc<()>);
 
@@ -330,10 +344,12 @@ impl Followed {
     }
 }
 
-/// Why a primary must not be followed any longer.
+/// Error message for a primary that would count the keeper towards `min-replicas-to-write`.
 pub(super) const COUNTS: &str = "it has min-replicas-to-write, and would count this keeper as a replica";
 
-/// Looks at the primary that the group follows. Returns when it must not be followed any longer.
+/// Polls the upstream primary: detects its shutdown, and aborts a `FAILOVER` that is waiting for
+/// the keeper. Returns when the keeper must stop replicating from it because of
+/// `min-replicas-to-write`.
 pub(super) async fn attend(kept: &Kept, target: &Target, followed: &Followed) {
     let _counted = Arc::downgrade(&followed.0);
     kept.acknowledged.set_stopping(false);
@@ -385,7 +401,7 @@ pub(super) async fn attend(kept: &Kept, target: &Target, followed: &Followed) {
     }
 }
 
-/// Sends a request on a connection that is opened when there is none.
+/// Sends a request, opening the connection first if necessary.
 async fn call(link: &mut Option<Link>, target: &Target, words: [&str; 2]) -> Result<Reply, LinkError> {
     let mut open = match link.take() {
         Some(open) => open,

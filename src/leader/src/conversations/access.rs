@@ -1,6 +1,7 @@
-//! Asks instances who may log in there, and finds out what one that joins a group lacks.
+//! Reads the users and passwords of instances, and determines which credentials a joining instance
+//! lacks.
 //!
-//! What does not live here: what follows from the replies (`crate::planned_work`).
+//! The replies are evaluated in `crate::planned_work`.
 
 use bytes::Bytes;
 use cfgserver_failover::detection::AskError;
@@ -11,15 +12,15 @@ use futures_util::future::join;
 use crate::conversations::{ASK_LIMIT, LeaderContext, Request};
 use crate::planned_work::{Access, Admission, Joined};
 
-/// Whether it is tried what the nodes may change.
+/// Whether to also send trial commands that test what the nodes may change on the instance.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tries {
-    /// The instance is to join a group.
+    /// Send the trial commands: the instance is about to join a group.
     Yes,
     No,
 }
 
-/// The replies of an instance to these requests, and who may log in there.
+/// Sends `requests` to an instance. Returns their replies, and the instance's access configuration.
 pub(super) async fn ask(
     context: &dyn LeaderContext,
     login: InstanceLogin,
@@ -38,7 +39,8 @@ pub(super) async fn ask(
     Ok((replies, Access::read(&answers, as_stranger.first())))
 }
 
-/// Notes whether replicas of the group of `primary` could log in at an instance, where the nodes cannot give it their user.
+/// Tests the credentials of `primary`'s replicas on an instance to which the nodes cannot copy that
+/// user. Records a failure in `access`.
 pub(super) async fn try_replica_login(
     context: &dyn LeaderContext,
     login: InstanceLogin,
@@ -53,7 +55,8 @@ pub(super) async fn try_replica_login(
     access.refuses_replicas = tried.err().map(|error| error.to_string());
 }
 
-/// What an instance lacks before it can copy `source`, a member of the group.
+/// Determines the changes that a joining instance needs before it can replicate from `source`, a
+/// member of the group.
 pub(super) async fn admission(
     context: &dyn LeaderContext,
     group: Joined<'_>,
@@ -63,12 +66,13 @@ pub(super) async fn admission(
     try_admission(context, group, newcomer, source).await?
 }
 
-/// Why an instance could not join; `None` also if it or the primary does not answer.
+/// Returns why an instance cannot join. `None` if it can, or if it or the primary is unreachable.
 pub(super) async fn refusal(context: &dyn LeaderContext, group: Joined<'_>, newcomer: Address) -> Option<String> {
     try_admission(context, group, newcomer, group.primary).await.ok()?.err()
 }
 
-/// The outer error is an instance that does not answer.
+/// Checks whether an instance can join. The outer error means that an instance could not be
+/// queried; the inner one is the blocker.
 async fn try_admission(
     context: &dyn LeaderContext,
     group: Joined<'_>,

@@ -1,4 +1,5 @@
-//! `CFG BALANCE` on the leader: checks it, and puts the wishes into the log.
+//! Handles `CFG BALANCE` on the leader: runs the preflight checks and commits the placement goals
+//! to the log.
 
 use cfgserver_model::By;
 use cfgserver_state::Command;
@@ -10,7 +11,8 @@ use crate::conversations::{LeaderContext, LeaderSees};
 use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::{BalanceRequest, check_balance};
 
-/// Gives primaries their wishes.
+/// Plans a rebalance and, unless the request is a dry run, commits a placement goal for each
+/// primary that has to move.
 pub(super) async fn balance(
     context: &dyn LeaderContext,
     request: &BalanceRequest,

@@ -1,6 +1,7 @@
-//! Changes that are checked against the fleet before they are proposed, and again if the fleet has changed meanwhile.
+//! Optimistic concurrency for operator changes: check against the fleet, propose, and check again
+//! if the fleet changed in between.
 //!
-//! What does not live here: the checks.
+//! The caller supplies the checks.
 
 use std::sync::Arc;
 
@@ -10,19 +11,19 @@ use cfgserver_state::{Command, Outcome, Rejection, State};
 use crate::conversations::LeaderContext;
 use crate::messages::{WriteError, WriteReply};
 
-/// How often a change is checked.
+/// Maximum number of check-and-propose attempts.
 const TRIES: usize = 5;
 
-/// One change that an operator asks for.
+/// Retry state of one change requested by an operator.
 pub(super) struct CheckedChange<'a> {
     context: &'a dyn LeaderContext,
     by: By,
-    /// What the check is about, for the refusal after the last one.
+    /// Subject of the check, such as "the fleet". Named in the error when the attempts run out.
     subject: &'static str,
     tries_left: usize,
 }
 
-/// A change that has been applied.
+/// Result of a change that has been committed and applied.
 pub(super) struct Applied {
     pub(super) outcome: Outcome,
     pub(super) revision: Revision,
@@ -38,7 +39,8 @@ impl<'a> CheckedChange<'a> {
         }
     }
 
-    /// The term and the state for the next check.
+    /// Starts the next attempt and returns the current term and state. Fails if no attempts are
+    /// left or this node is not the leader.
     pub(super) fn next_check(&mut self) -> Result<(Term, Arc<State>), WriteError> {
         let keeps_changing = || WriteError::Refused(format!("{} keeps changing: try again", self.subject));
         self.tries_left = self.tries_left.checked_sub(1).ok_or_else(keeps_changing)?;
@@ -46,8 +48,8 @@ impl<'a> CheckedChange<'a> {
         Ok((term, self.context.state()))
     }
 
-    /// Proposes the command that passed the check. `None`: the fleet has changed since then, and the change must be checked
-    /// again.
+    /// Proposes a command that passed its check. Returns `None` if the fleet has changed since
+    /// then, so that the check must be repeated.
     pub(super) async fn propose(&self, command: Command) -> Result<Option<Applied>, WriteError> {
         match self.context.propose(command, self.by.clone()).await? {
             WriteReply::Outcome {

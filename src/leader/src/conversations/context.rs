@@ -1,4 +1,4 @@
-//! What a conversation sees of the leader, and what it may do.
+//! The interface through which conversations read the leader's state and act.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -24,26 +24,27 @@ use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::Observed;
 use crate::rollout::KnownSettings;
 
-/// The clients of former primaries: when each was asked, as a revision, and where they connect from.
+/// Client hosts of each former primary, with the state revision at which the instance was queried.
 pub type FormerClients = BTreeMap<Address, (Revision, BTreeSet<IpAddr>)>;
 
-/// The leader around a conversation.
+/// Environment of a conversation: the leader's state, clock, connections and log. Implemented by
+/// the node and the simulators.
 pub trait LeaderContext: Send + Sync {
     fn node(&self) -> NodeId;
-    /// The term, while this node leads.
+    /// Returns the current Raft term, or `None` if this node is not the leader.
     fn term(&self) -> Option<Term>;
-    /// This node leads, and no other can, right now.
+    /// Whether this node holds the leader lease, so that no other node can be the leader right now.
     fn holds_lease(&self) -> bool;
     fn state(&self) -> Arc<State>;
     fn sightings(&self) -> &dyn Sightings;
-    /// What this node sees of all instances of a group.
+    /// Returns this node's sightings of all instances of a group.
     fn seen(&self, group: GroupId) -> BTreeMap<Address, Sighting>;
     fn registry(&self) -> MutexGuard<'_, Registry>;
     fn redis_settings(&self) -> MutexGuard<'_, KnownSettings>;
     fn keepers(&self) -> MutexGuard<'_, Keepers>;
     fn former_clients(&self) -> MutexGuard<'_, FormerClients>;
     fn redis_clusters(&self) -> MutexGuard<'_, KnownClusters>;
-    /// Requests that change instances, and were sent and not answered yet.
+    /// Returns the counter of in-flight requests that change instances.
     fn orders(&self) -> &AtomicUsize;
 
     fn now(&self) -> Instant;
@@ -51,28 +52,30 @@ pub trait LeaderContext: Send + Sync {
     fn sleep(&self, time: Duration) -> BoxFuture<'static, ()>;
 
     fn links(&self) -> &dyn OrderLinks;
-    /// The addresses of a host, or why there are none.
+    /// Resolves a host name to its IP addresses.
     fn resolve(&self, host: &HostName, limit: Duration) -> BoxFuture<'static, Result<Vec<IpAddr>, String>>;
-    /// Puts a command into the log, `by` an operator if one asked for it; resolves when it is applied on this node.
+    /// Proposes a command to the Raft log; `by` is the operator who requested it, if any. Resolves
+    /// once it is applied on this node.
     fn propose(&self, command: Command, by: By) -> BoxFuture<'static, Result<WriteReply, WriteError>>;
-    /// Lets the probe read INFO of a group's instances at once.
+    /// Makes the probe read INFO from a group's instances immediately.
     fn request_info(&self, group: GroupId);
-    /// Has the engine plan a group again.
+    /// Schedules a group for replanning by the engine.
     fn mark_dirty(&self, group: GroupId);
 
-    /// An order of a failover or a repair is written right now.
+    /// Hook called right before a failover or repair order is written to the connection.
     fn order_leaves(&self, _order: &Order) {}
-    /// Such an order was carried out.
+    /// Hook called after a failover or repair order has succeeded.
     fn order_carried_out(&self, _order: &Order) {}
 }
 
-/// The fleet as the leader of a term sees it at one moment.
+/// The fleet as observed by the leader of one term at one point in time.
 pub struct LeaderSees<'a> {
     pub context: &'a dyn LeaderContext,
     pub term: Term,
     pub state: &'a State,
     pub now: Instant,
-    /// Redis Clusters that were just asked. Of the others, the last picture counts.
+    /// Snapshots of the Redis Clusters that were just queried. For all others, the last cached
+    /// snapshot is used.
     pub fresh: BTreeMap<RedisClusterName, Arc<ClusterPicture>>,
 }
 
@@ -168,7 +171,8 @@ impl Observed for LeaderSees<'_> {
     }
 }
 
-/// Whether clients on a host are still connected to the former primary of a group, or that is not known yet.
+/// Whether clients on `host` are still connected to the group's former primary. Also true while
+/// that is unknown.
 fn uses_former(state: &State, clients: &FormerClients, group: &Group, host: IpAddr) -> bool {
     let switch = group.switches.last();
     let Some(switch) = switch.filter(|switch| is_of_group(state, group, switch.from)) else {
@@ -180,14 +184,16 @@ fn uses_former(state: &State, clients: &FormerClients, group: &Group, host: IpAd
     }
 }
 
-/// Whether an instance is a member of a group, or joins it or has left it by plan. Another one at its address may serve other
-/// clients, and must not get the password of the group.
+/// Whether an instance is a member of the group, is joining it, or was removed from it by planned
+/// work. Any other instance may serve unrelated clients and must not be sent the group's password.
 pub(super) fn is_of_group(state: &State, group: &Group, address: Address) -> bool {
     group.members.contains_key(&address) || state.outsider(address) == Some(group.id)
 }
 
-/// A request on its way that changes an instance, counted until it is answered or dropped. Count it before `may_write` is asked:
-/// a hand-over ends the lease first, and then waits until none is under way.
+/// Guard that counts a request that changes an instance as in flight until the guard is dropped.
+///
+/// Create it before calling `may_write`: a leadership handover first ends the lease, and then waits
+/// until nothing is in flight.
 pub struct UnderWay<'a>(&'a AtomicUsize);
 
 impl<'a> UnderWay<'a> {

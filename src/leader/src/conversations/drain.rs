@@ -1,6 +1,7 @@
-//! `CFG DRAIN` on the leader: asks instances for the settings that decide what a reboot costs, and puts the drain into the log.
+//! Handles `CFG DRAIN` on the leader: reads the instance settings that determine the impact of a
+//! reboot, and commits the drain.
 //!
-//! What does not live here: what speaks against a drain, and its steps (`crate::planned_work`).
+//! The preflight checks and the steps of a drain are in `crate::planned_work`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,7 +18,8 @@ use crate::conversations::{ASK_LIMIT, LeaderContext, LeaderSees, all};
 use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::{DrainRequest, InstanceSettings, Obstacle, ObstacleKind, check_drain};
 
-/// How long after a request for INFO a drain is checked again that lacked a copy.
+/// Delay between requesting fresh INFO and rechecking a drain that was blocked for lack of a
+/// healthy replica.
 const SECOND_CHECK: Duration = Duration::from_millis(600);
 
 pub(super) async fn drain(
@@ -69,7 +71,7 @@ pub(super) async fn drain(
     }
 }
 
-/// Nodes that are known by a host name, and where that is now.
+/// Current IP addresses of the nodes that are registered by host name.
 type NamedNodes = BTreeMap<String, Vec<IpAddr>>;
 
 async fn named_nodes(context: &dyn LeaderContext, state: &State) -> NamedNodes {
@@ -85,7 +87,8 @@ async fn named_nodes(context: &dyn LeaderContext, state: &State) -> NamedNodes {
     all(resolved).await
 }
 
-/// The nodes that are known by a host name and run on the hosts, if the others are no majority without the drained hosts.
+/// Returns a blocker that lists the nodes on the requested hosts, if Raft would lose its majority
+/// without all drained hosts. Includes nodes that are registered by host name.
 fn lost_majority(state: &State, request: &DrainRequest, named: &NamedNodes) -> Option<Obstacle> {
     let places = |node: &Node| match node.host().parse::<IpAddr>() {
         Ok(ip) => vec![ip],
@@ -108,7 +111,8 @@ fn lost_majority(state: &State, request: &DrainRequest, named: &NamedNodes) -> O
     (!rows.is_empty()).then_some(Obstacle { kind, rows })
 }
 
-/// The settings of all instances of the groups that have one on the hosts. Instances that refuse are left out.
+/// Reads the settings of all instances of the groups and Redis Clusters that have an instance on
+/// the hosts. Omits instances that refuse.
 async fn settings_around(
     context: &dyn LeaderContext,
     state: &State,
@@ -129,7 +133,7 @@ async fn settings_around(
     read_settings(context, instances).await
 }
 
-/// How the nodes log in at the members of a group.
+/// Returns the address and credentials of each member of a group.
 pub(super) fn logins(group: &Group) -> Vec<InstanceLogin> {
     let members = group.members.keys();
     members
@@ -137,7 +141,8 @@ pub(super) fn logins(group: &Group) -> Vec<InstanceLogin> {
         .collect()
 }
 
-/// The settings that decide about the loss of a replica, of each instance that shows them.
+/// Reads the settings that determine the impact of losing a replica. Omits instances that do not
+/// reveal them.
 pub(super) async fn read_settings(
     context: &dyn LeaderContext,
     instances: Vec<InstanceLogin>,

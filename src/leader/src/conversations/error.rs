@@ -15,23 +15,23 @@ pub enum LinkError {
     /// The other side closed or reset the connection.
     #[error("connection closed")]
     Closed,
-    /// No reply within the limit. The connection cannot be used any more.
+    /// No reply arrived within the timeout. The connection is no longer usable.
     #[error("timed out")]
     TimedOut,
     /// The reply is not RESP, or exceeds a limit.
     #[error("protocol error: {0}")]
     Protocol(String),
-    /// The instance refused the user or the password; its error text.
+    /// Authentication failed. Holds the instance's error text.
     #[error("{0}")]
     Auth(String),
     /// One side does not accept the certificate of the other.
     #[error("TLS: {0}")]
     Certificate(String),
-    /// This node cannot open a connection, for example because it is out of descriptors. It does not count against the
-    /// instance.
+    /// This node cannot open a connection, for example because it is out of file descriptors. Does
+    /// not count against the instance.
     #[error("this node cannot open a connection: {0}")]
     OwnWant(String),
-    /// Any other error of the system.
+    /// Any other operating system error.
     #[error("{0}")]
     Other(String),
 }
@@ -57,7 +57,7 @@ impl From<LinkError> for AskError {
     }
 }
 
-/// Why an order was not carried out, or why that is not known.
+/// Why an order failed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OrderError {
     /// The connection failed. If the order was sent, its effect is unknown until the probe has read INFO again.
@@ -78,10 +78,10 @@ pub enum OrderError {
     /// The instance refused the order; its error text.
     #[error("refused: {0}")]
     Refused(String),
-    /// A later generation of this cluster acts on the instance. The order was not sent.
+    /// A later generation of this cfgserver cluster manages the instance. The order was not sent.
     #[error("the nodes at {others} act for a later generation of this cluster")]
     Replaced {
-        /// Where its nodes are.
+        /// Addresses of the later generation's nodes.
         others: Arc<str>,
         generation: u64,
     },

@@ -1,4 +1,4 @@
-//! The one way in which a conversation changes an instance.
+//! The fence: the only path by which a conversation changes an instance.
 
 use std::time::Duration;
 
@@ -10,22 +10,26 @@ use cfgserver_state::State;
 
 use crate::conversations::{InstanceConnection, LeaderContext, OrderError, Request, UnderWay};
 
-/// What must hold while a conversation changes something. Right before each write it is checked that the connection leads to
-/// the process that is meant, that the change is still wanted, that this cluster gives orders, and that this node leads.
+/// Preconditions for changing an instance. Right before each write, the fence checks that the
+/// connection leads to the expected process, that the change is still desired, that this cluster
+/// may reconfigure instances, and that this node holds the leader lease.
 #[derive(Clone, Copy)]
 pub struct Fence<'a> {
     pub context: &'a dyn LeaderContext,
+    /// Run id of the expected process.
     pub process: &'a RunId,
-    /// Whether the change is wanted, by the present state and the last INFO on the connection.
+    /// Whether the change is still desired, given the current state and the last INFO read on the
+    /// connection.
     pub is_wanted: &'a (dyn Fn(&State, &InstanceInfo) -> bool + Sync),
-    /// Longest wait for the replies to one write.
+    /// Timeout for the replies to one write.
     pub limit: Duration,
 }
 
 impl Fence<'_> {
-    /// CONFIG REWRITE, which is part of most orders, may wait for a slow disk.
+    /// Timeout for an order. Most orders include `CONFIG REWRITE`, which may wait for a slow disk.
     pub const ORDER_LIMIT: Duration = Duration::from_secs(2);
 
+    /// Whether all preconditions hold right now, given the last INFO read on the connection.
     pub fn may_write(&self, facts: &InstanceInfo) -> bool {
         let state = self.context.state();
         let is_meant = facts.run_id == *self.process;
@@ -33,7 +37,7 @@ impl Fence<'_> {
         is_meant && state.gives_orders() && (self.is_wanted)(&state, facts) && leads()
     }
 
-    /// Sends requests; the replies may be refusals.
+    /// Sends requests if the preconditions hold. The replies may include error replies.
     pub async fn send(
         &self,
         connection: &mut dyn InstanceConnection,
@@ -45,7 +49,7 @@ impl Fence<'_> {
         connection.send(requests, &may_write, self.limit).await
     }
 
-    /// Sends requests of which none may be refused. The error is the first refusal.
+    /// Sends requests that must all succeed. Fails with the first error reply.
     pub async fn configure(
         &self,
         connection: &mut dyn InstanceConnection,
@@ -55,7 +59,8 @@ impl Fence<'_> {
         first_refusal(&replies).map_or(Ok(()), |text| Err(OrderError::Refused(text)))
     }
 
-    /// An error names another process, which says more than that nothing may be written.
+    /// Fails with the run id found if the connection leads to another process. That is more
+    /// informative than a generic fence failure.
     fn check_process(&self, connection: &dyn InstanceConnection) -> Result<(), OrderError> {
         let found = &connection.facts().run_id;
         match found == self.process {

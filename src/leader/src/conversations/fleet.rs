@@ -1,6 +1,7 @@
-//! `plan` and `apply` of a fleet file, on the leader: asks the instances that the file names, and puts the change into the log.
+//! Handles `plan` and `apply` of a fleet file on the leader: queries the instances named in the
+//! file, and commits the change.
 //!
-//! What does not live here: what the plan is (`crate::fleet`).
+//! The plan itself is computed in `crate::fleet`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,11 +24,12 @@ use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::Newcomers;
 use crate::rollout::SeenSettings;
 
-/// How old the known settings of instances may be.
+/// Maximum age of cached instance settings in small fleets. The age allowed grows with the number
+/// of groups.
 const SETTINGS_MS_MIN: Age = 1_000;
 const SETTINGS_MS_PER_GROUP: Age = 5;
 
-/// Carries out `CFG PLAN` and `CFG APPLY`.
+/// Handles `CFG PLAN` and `CFG APPLY`.
 pub async fn apply_fleet(
     context: &dyn LeaderContext,
     request: &FleetRequest,
@@ -60,19 +62,19 @@ pub async fn apply_fleet(
     }
 }
 
-/// What instances have replied for a plan.
+/// The instances' replies that a fleet plan is based on.
 struct Replies {
-    /// INFO of the instances of new groups, or why there is none.
+    /// INFO of each instance of a new group, or the error.
     facts: BTreeMap<Address, Result<InstanceInfo, AskError>>,
-    /// Those that are to join.
+    /// Replies of joining instances and their primaries.
     members: instance_changes::Asked,
-    /// Some keys of groups that are to be split.
+    /// Key samples of the groups that are to be split.
     samples: BTreeMap<GroupName, Result<GroupSample, String>>,
-    /// Which Sentinels watch them.
+    /// The Sentinels that monitor each instance.
     sentinels: BTreeMap<Address, SeenSentinels>,
     /// The settings of the instances of new groups.
     settings: BTreeMap<Address, SeenSettings>,
-    /// The seeds of Redis Clusters.
+    /// Replies of each Redis Cluster's seeds.
     seeds: BTreeMap<RedisClusterName, SeenSeeds>,
     /// The instances of pools that are to be joined.
     joined: BTreeMap<Address, Result<JoinedInstance, String>>,
@@ -150,7 +152,7 @@ fn make_plan(
     fleet::plan(state, request, &around)
 }
 
-/// Some keys of each group that is to be split.
+/// Samples the keys of each group that is to be split.
 async fn sample_keys(
     context: &dyn LeaderContext,
     state: &State,
@@ -170,7 +172,7 @@ async fn sample_keys(
     all(asked).await
 }
 
-/// Asks the instances that there are for the settings of the file.
+/// Refreshes the cached values of the file's Redis settings from the existing instances.
 async fn ask_for_wanted_settings(context: &dyn LeaderContext, state: &State, request: &FleetRequest) {
     let asked = fleet::settings_to_ask(state, request);
     if asked.is_empty() {
@@ -194,7 +196,7 @@ async fn ask_for_wanted_settings(context: &dyn LeaderContext, state: &State, req
     ask_for_settings(context, due, ASKED_AT_ONCE).await;
 }
 
-/// What the instances of new groups have of the settings of the file.
+/// Reads the current values of the file's Redis settings from the instances of new groups.
 async fn settings_of_new_groups(
     context: &dyn LeaderContext,
     state: &State,
@@ -212,7 +214,8 @@ async fn settings_of_new_groups(
     all(asked).await
 }
 
-/// Who may log in at the instances of new groups that have several.
+/// Reads the access configuration of the instances of each new group that has more than one
+/// instance.
 async fn ask_for_access(context: &dyn LeaderContext, state: &State, request: &FleetRequest) -> Newcomers {
     let groups = fleet::groups_to_make(state, request).into_iter();
     let several = groups.filter(|(group, _)| group.instances.len() > 1);
@@ -225,7 +228,7 @@ async fn ask_for_access(context: &dyn LeaderContext, state: &State, request: &Fl
     all(asked).await
 }
 
-/// INFO of the instances of new groups, or why there is none.
+/// Reads INFO from the instances of new groups.
 async fn ask_new_instances(
     context: &dyn LeaderContext,
     term: Term,
@@ -247,8 +250,8 @@ async fn ask_new_instances(
     all(asked).await
 }
 
-/// The Sentinels that watch the instances of the file at this moment: what the probes know of them is up to a minute old, and new
-/// groups are not probed. Instances that do not answer are missing.
+/// Queries which Sentinels currently monitor the file's instances. Probe data can be up to a minute
+/// old, and new groups are not probed. Omits unreachable instances.
 async fn ask_for_sentinels(
     context: &dyn LeaderContext,
     state: &State,

@@ -1,4 +1,5 @@
-//! The clients that former primaries still have: proxies that do not report by themselves.
+//! Tracks the clients still connected to former primaries, to detect proxies that do not report
+//! their own state.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -9,8 +10,8 @@ use cfgserver_model::resp::{ClientLine, Reply, request};
 use crate::conversations::context::is_of_group;
 use crate::conversations::{ASK_LIMIT, FormerClients, LeaderContext, all};
 
-/// Asks former primaries which clients they still have, while planned work moves primaries and proxies are known that do not report
-/// by themselves.
+/// Reads `CLIENT LIST` from the former primaries of groups with planned work, if any Sentinel-aware
+/// proxies are known. Those do not report whether they have switched.
 pub async fn look_at_former_clients(context: &dyn LeaderContext) {
     let state = context.state();
     let has_old_proxies = |term| context.registry().of(term, context.now()).has_old_proxies();
@@ -42,7 +43,8 @@ pub async fn look_at_former_clients(context: &dyn LeaderContext) {
     *context.former_clients() = clients;
 }
 
-/// Where ordinary clients without a name connect from: proxies do not name themselves, nodes do.
+/// Returns the hosts of the normal, unnamed clients in a `CLIENT LIST` reply. Proxies set no client
+/// name; nodes do.
 fn client_hosts(list: &[u8]) -> BTreeSet<IpAddr> {
     let clients = ClientLine::all(list).filter(|line| {
         let is_normal = line.field("flags").is_some_and(|flags| flags.contains('N'));

@@ -1,6 +1,7 @@
-//! `SENTINEL FAILOVER ... ALLOW-OLD-DATA` of a half whose own copies are gone: the former primary of the group that was split has one.
+//! Handles `SENTINEL FAILOVER ... ALLOW-OLD-DATA` for a half of a split that has lost its data. The
+//! former primary of the original group still has a stale copy.
 //!
-//! What does not live here: the failover, which goes on like any other (`cfgserver_failover::planner`).
+//! The failover then runs like any other, in `cfgserver_failover::planner`.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -20,7 +21,9 @@ use crate::conversations::{Fence, LeaderContext, LeaderSees};
 use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::{Observed, StaleReads, is_former_primary};
 
-/// Makes the former primary the candidate, if an operator means it. `None`: the request is about the replicas of the group.
+/// Makes the pre-split primary the failover candidate if the operator allows old data, and either
+/// names it or the half has lost its data. Returns `None` if the request is an ordinary failover to
+/// one of the group's replicas.
 pub async fn take_back(
     context: &dyn LeaderContext,
     name: &GroupName,
@@ -102,7 +105,8 @@ async fn promote(
     }
 }
 
-/// Gives an instance the setting back that it had before it was put aside. As a replica it would refuse reads later.
+/// Re-enables stale reads on an instance that served them before it was detached. Otherwise it
+/// would later refuse reads as a replica.
 async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceLogin, term: Term, facts: &InstanceInfo) {
     let served = facts.primary_host.parse() == Ok::<Ipv4Addr, _>(InstanceInfo::DETACHED_SERVED);
     if !served || !facts.is_detached() {
@@ -125,7 +129,7 @@ async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceLogin, te
     }
 }
 
-/// What speaks against the former primary.
+/// Returns why the former primary cannot be promoted, if there is a blocker.
 fn against(state: &State, group: &Group, former: Address, facts: &Result<InstanceInfo, AskError>) -> Option<String> {
     match facts {
         Err(error) => Some(format!("{former} is unknown: {error}")),

@@ -1,5 +1,5 @@
-//! Resolves host names, on the leader only. The addresses become replicated state; all other nodes, and everything that
-//! must not wait, use those.
+//! Resolves host names, on the leader only. The addresses become replicated state, which all other
+//! nodes and all code that must not block use instead.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,12 +12,15 @@ use crate::conversations::{LeaderContext, at_once, visits};
 use crate::fleet::FleetRequest;
 use crate::messages::{Monitoring, WriteError, WriteReply};
 
-/// Longest wait for the resolver: less than a forwarded write may take.
+/// Resolver timeout. Shorter than the timeout of a forwarded write.
 const RESOLVE_LIMIT: Duration = Duration::from_secs(3);
-/// Names of a fleet file that are resolved at the same time. More would spend their time limit waiting for the resolver.
+/// Maximum number of concurrent lookups for a fleet file. More would time out while queuing for the
+/// resolver.
 const RESOLVED_AT_ONCE: usize = 8;
 
-/// Finds out where a host is, for a group. `known` is the address of the member with this name.
+/// Resolves a host for a group. `known` is the recorded address of the member with this name. If
+/// the name no longer resolves to that address, or the host is an IP address, also reads INFO from
+/// the instance there.
 pub async fn look_for_host(
     context: &dyn LeaderContext,
     group: &Group,
@@ -59,7 +62,8 @@ async fn instance_at(
     Some((address, visits::look(context, login).await.ok()?))
 }
 
-/// The address of an instance that an operator names: the one on record in its group, or else the resolver's.
+/// Returns the address of an instance that an operator names: the one recorded in its group, or
+/// else the resolver's.
 pub(super) async fn locate(
     context: &dyn LeaderContext,
     state: &State,
@@ -85,7 +89,8 @@ pub(super) async fn locate(
     addresses.iter().find(is_member).or(addresses.first()).copied()
 }
 
-/// The request with the addresses of all instances that its fleet gives by name. Names that do not resolve stay unresolved.
+/// Returns the request with all instance host names resolved. Names that do not resolve get an
+/// unresolved placeholder address.
 pub(super) async fn locate_fleet(context: &dyn LeaderContext, state: &State, request: &FleetRequest) -> FleetRequest {
     let mut request = request.clone();
     let groups = request
@@ -109,7 +114,8 @@ pub(super) async fn locate_fleet(context: &dyn LeaderContext, state: &State, req
     request
 }
 
-/// MONITOR of a host name. Where the group has it already, the address is known without asking.
+/// Handles `MONITOR` with a host name. Skips the lookup if the group already has an address for
+/// that name.
 pub async fn monitor(context: &dyn LeaderContext, wanted: Monitoring, by: By) -> Result<WriteReply, WriteError> {
     let state = context.state();
     if !state.header().shared.resolve_hostnames {

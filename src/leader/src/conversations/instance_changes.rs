@@ -1,6 +1,7 @@
-//! `CFG REPLICA ADD` and `REMOVE` on the leader: asks the instances, and puts what is wanted into the log.
+//! Handles `CFG REPLICA ADD` and `REMOVE` on the leader: queries the instances and commits the
+//! desired membership.
 //!
-//! What does not live here: what speaks against an instance (`crate::planned_work`), and how it joins (`visits`).
+//! The preflight checks are in `crate::planned_work`; the join itself is in `visits`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::planned_work::{
     Access, GroupData, MemberWish, MembersRequest, NewcomerInfo, Newcomers, check_members, setting_value,
 };
 
-/// Notes what instances a group is to have.
+/// Checks a membership request and commits the group's desired instances.
 pub(super) async fn change(
     context: &dyn LeaderContext,
     request: &MembersRequest,
@@ -69,7 +70,7 @@ pub(super) async fn change(
     }
 }
 
-/// The request with the address of the instance that it names.
+/// Returns the request with its instance's host name resolved to an address.
 async fn located(
     context: &dyn LeaderContext,
     state: &State,
@@ -95,16 +96,16 @@ async fn located(
     }
 }
 
-/// What instances replied before they join their groups.
+/// Replies collected before instances join their groups.
 pub(super) struct Asked {
-    /// Those that are to join.
+    /// Replies of the joining instances.
     pub(super) newcomers: Newcomers,
-    /// Who may log in at the primaries of their groups, as far as these answer.
+    /// Access configuration of each affected group's primary, if it was reachable.
     primaries: BTreeMap<GroupId, Access>,
 }
 
 impl Asked {
-    /// What the new instances of a group must take over.
+    /// Returns the data and access configuration that a group's joining instances must take on.
     pub(super) fn data_of(&self, context: &dyn LeaderContext, group: &Group) -> GroupData {
         GroupData {
             access: self.primaries.get(&group.id).cloned(),
@@ -113,8 +114,8 @@ impl Asked {
     }
 }
 
-/// Asks instances that are to join, and the primaries of their groups. Not on order connections: opening one would close that
-/// of a visit.
+/// Queries joining instances and the primaries of their groups. Avoids order connections, because
+/// opening one would close that of a running visit.
 pub(super) async fn ask(context: &dyn LeaderContext, joining: Vec<(Arc<Group>, Address)>) -> Asked {
     let groups: BTreeMap<GroupId, Arc<Group>> = joining.iter().map(|(group, _)| (group.id, group.clone())).collect();
     let primaries = groups.into_values().map(|group| async move {
@@ -135,7 +136,7 @@ pub(super) async fn ask(context: &dyn LeaderContext, joining: Vec<(Arc<Group>, A
     }
 }
 
-/// What is to be known of an instance before it joins, or why that is not.
+/// Reads the INFO, settings and access configuration needed to decide whether an instance can join.
 pub(super) async fn look_at(
     context: &dyn LeaderContext,
     login: InstanceLogin,

@@ -1,4 +1,5 @@
-//! Joined pools on the leader: `CFG JOINED`, and what a plan asks of the instances of pools that are to be joined.
+//! Joined (active-active) pools on the leader: handles `CFG JOINED`, and queries the instances of
+//! pools that a fleet plan would join.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +15,7 @@ use super::{ASK_LIMIT, LeaderContext, all};
 use crate::fleet::{FleetRequest, JoinedInstance, instances_to_be_joined};
 use crate::messages::{WriteError, WriteReply};
 
+/// Handles `CFG JOINED`: commits the requested change, if any, and returns the status.
 pub(super) async fn carry_out(
     context: &dyn LeaderContext,
     wanted: &JoinedRequest,
@@ -75,7 +77,8 @@ fn change_for(state: &State, wanted: &JoinedRequest, now: Timestamp) -> Result<O
     })
 }
 
-/// The pools that a name stands for: joined ones, one pool, or all that begin with it and a hyphen.
+/// Returns the pools that a name refers to: a joined pair, a single pool, or all pools whose names
+/// start with it and a hyphen.
 fn checked_pools(state: &State, name: &PoolName) -> Result<BTreeSet<PoolName>, String> {
     if Regions::of(state).is_none() {
         return Err("the fleet has no regions, and so no keeper that could read the streams".to_owned());
@@ -94,7 +97,7 @@ fn checked_pools(state: &State, name: &PoolName) -> Result<BTreeSet<PoolName>, S
     }
 }
 
-/// Asks the instances of pools that the file joins anew.
+/// Reads INFO and permissions from the instances of pools that the file newly joins.
 pub(super) async fn ask_instances(
     context: &dyn LeaderContext,
     state: &State,

@@ -1,4 +1,4 @@
-//! Commits which keeper passes the writes of each group on to other regions, while this node leads.
+//! Leader task that commits which keeper forwards each group's replication stream to other regions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,20 +14,22 @@ use tracing::{info, warn};
 use crate::conversations::{ASK_LIMIT, LeaderContext, all};
 use crate::planned_work::setting_value;
 
-/// Each one is an entry of the log. The others are committed in the next rounds.
+/// Maximum number of keeper findings of one kind committed per round, since each is a log entry.
+/// The rest wait for later rounds.
 const COMMANDS_MAX: usize = 50;
-/// For so long the `min-replicas-to-write` of a primary is taken as read.
+/// How long a primary's `min-replicas-to-write` is cached.
 const WANTED_MS: Age = 30_000;
 
-/// All changes of this time are one entry of the log.
+/// Interval between rounds. All keeper assignments that change within it share one log entry.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A new leader knows no keeper before that has reported.
+/// Time allowed for keepers to report. A new leader knows no keeper until it has reported.
 const REPORTED: Duration = Duration::from_secs(5);
 
-/// How many replicas the primaries want, and when they were asked. `None`: the nodes may not read it.
+/// Each primary's `min-replicas-to-write`, and when it was queried. `None` if it could not be read.
 type WantedReplicas = BTreeMap<GroupId, (Option<u64>, Instant)>;
 
-/// Looks at what keepers report, and commits what follows from that, until this leadership ends.
+/// Periodically evaluates keeper reports and commits the resulting changes, until this term's
+/// leadership ends.
 pub async fn watch_keepers(context: &dyn LeaderContext, term: Term) {
     context.sleep(REPORTED).await;
     let mut wanted = WantedReplicas::new();
@@ -43,7 +45,8 @@ pub async fn watch_keepers(context: &dyn LeaderContext, term: Term) {
     }
 }
 
-/// Finds the groups whose replicas in other regions have to follow the primary itself.
+/// Finds the groups whose remote replicas must replicate directly from the primary, to satisfy its
+/// `min-replicas-to-write`.
 async fn count(context: &dyn LeaderContext, wanted: &mut WantedReplicas) {
     let (state, now) = (context.state(), context.now());
     let keepers: Vec<IpAddr> = {

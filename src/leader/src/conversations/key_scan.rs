@@ -1,6 +1,7 @@
-//! Looks through the keys of a primary: a sample before a group is split, and all of them when each half deletes those of the other.
+//! Scans a primary's keys: a sample before a split, and all of them afterwards, when each half
+//! deletes the other half's keys.
 //!
-//! What does not live here: which keys are deleted, and when a part is looked through (`crate::planned_work`).
+//! `crate::planned_work` decides which keys are deleted and when a batch is scanned.
 
 use bytes::Bytes;
 use cfgserver_failover::detection::databases;
@@ -16,11 +17,11 @@ use crate::planned_work::{CleanOrder, Cleaned, KeyFate, ScanPlace, key_fate, may
 
 const OTHER_PROCESS: &str = "another process runs there now";
 
-/// The connection on which a scan goes on: its place means nothing in another process.
+/// The connection kept between batches of a scan. A scan cursor is meaningless in another process.
 pub type KeptScan = Option<Box<dyn InstanceConnection>>;
 
-/// Looks through a part of the keys of a group, and deletes those that another group has. All on one connection: the keys are
-/// deleted in the process in which they were found.
+/// Scans one batch of a group's keys, and deletes those that belong to another group. Uses a single
+/// connection, so that keys are deleted in the process in which they were found.
 pub async fn clean(
     context: &dyn LeaderContext,
     term: Term,
@@ -90,17 +91,17 @@ pub async fn clean(
     })
 }
 
-/// A part of the keys of an instance.
+/// One batch of keys returned by `SCAN`.
 pub(super) struct Found {
     place: ScanPlace,
     pub(super) keys: Vec<Bytes>,
-    /// `None`: there are no more.
+    /// Where the scan continues; `None` if it is complete.
     pub(super) next: Option<ScanPlace>,
 }
 
-/// How a primary is asked.
+/// How queries reach the primary.
 enum Way<'a> {
-    /// On connections of their own.
+    /// A new connection for each query.
     Apart(&'a dyn LeaderContext, &'a Group),
     On(&'a mut dyn InstanceConnection),
 }
@@ -119,7 +120,8 @@ impl Way<'_> {
     }
 }
 
-/// So many keys of a primary, from a place on; `None` if it has none.
+/// Scans about `keys` keys of a primary, starting at `from`. Returns `None` if a new scan finds no
+/// database with keys.
 async fn scan(way: &mut Way<'_>, from: Option<&ScanPlace>, keys: u64) -> Result<Option<Found>, String> {
     let databases = read_databases(way.ask(vec![request(["INFO", "keyspace"])]).await?.first())?;
     let first = || {
@@ -163,7 +165,8 @@ async fn scan(way: &mut Way<'_>, from: Option<&ScanPlace>, keys: u64) -> Result<
     Ok(Some(Found { place, keys, next }))
 }
 
-/// Some keys of a group, if this node may look at them and delete some; and the replicas that its instances need for writes.
+/// Returns a sample of a group's keys, and the highest `min-replicas-to-write` of its instances.
+/// Fails if this node may not scan or delete keys.
 pub(super) async fn sample(context: &dyn LeaderContext, group: &Group, keys: u64) -> Result<GroupSample, String> {
     // Deletes nothing: it shows whether this user may.
     let unlink = request(["UNLINK", "cfgserver:no-such-key"]);

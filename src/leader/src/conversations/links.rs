@@ -1,4 +1,4 @@
-//! The way to the instances: real connections in a node, simulated ones in the simulators.
+//! Traits for connections to instances: real ones in a node, simulated ones in the simulators.
 
 use std::time::Duration;
 
@@ -14,12 +14,13 @@ use crate::conversations::{LinkError, OrderError};
 use crate::fleet::SeenSentinels;
 use crate::leadership::Others;
 
-/// A request to an instance, word by word.
+/// A Redis command as a list of args.
 pub type Request = Vec<Bytes>;
 
 /// Opens connections to instances.
 pub trait OrderLinks: Send + Sync + 'static {
-    /// Opens a connection of the leader of `term`, closes those of others, and reads INFO on it.
+    /// Opens an order connection for the leader of `term`, closes those of other leaders, and reads
+    /// INFO.
     fn open(
         &self,
         to: InstanceLogin,
@@ -27,8 +28,8 @@ pub trait OrderLinks: Send + Sync + 'static {
         limit: Duration,
     ) -> BoxFuture<'static, Result<Box<dyn OrderConnection>, OrderError>>;
 
-    /// The same where no new connection is let in ([`OrderError::Full`]): takes the one that this node has had for long, which
-    /// is wanted back soon.
+    /// Fallback for `open` when the instance accepts no new connections ([`OrderError::Full`]).
+    /// Borrows the probe's long-lived connection, which must be returned soon.
     fn borrow(
         &self,
         _to: InstanceLogin,
@@ -38,7 +39,8 @@ pub trait OrderLinks: Send + Sync + 'static {
         Box::pin(async { Err(OrderError::Full) })
     }
 
-    /// Opens a connection on which the leader of `term` changes settings or keys, beside that for orders.
+    /// Opens a connection, separate from the order connection, on which the leader of `term`
+    /// changes settings or keys.
     fn open_beside(
         &self,
         _to: InstanceLogin,
@@ -48,7 +50,7 @@ pub trait OrderLinks: Send + Sync + 'static {
         Box::pin(async { Err(OrderError::Full) })
     }
 
-    /// Sends requests that change nothing; the replies may be refusals.
+    /// Sends read-only requests. The replies may include error replies.
     fn ask(
         &self,
         _to: InstanceLogin,
@@ -58,7 +60,7 @@ pub trait OrderLinks: Send + Sync + 'static {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Opens a connection for questions that are asked again and again.
+    /// Opens a persistent connection for repeated read-only queries.
     fn open_for_questions(
         &self,
         _to: InstanceLogin,
@@ -67,17 +69,18 @@ pub trait OrderLinks: Send + Sync + 'static {
         Box::pin(async { Err(LinkError::Refused.into()) })
     }
 
-    /// The nodes of other clusters that act on an instance.
+    /// Returns the nodes of other cfgserver clusters that manage an instance.
     fn others(&self, _to: InstanceLogin, _limit: Duration) -> BoxFuture<'static, Result<Others, OrderError>> {
         Box::pin(async { Ok(Others::default()) })
     }
 
-    /// The Sentinels that watch an instance.
+    /// Returns the Sentinels that monitor an instance.
     fn sentinels(&self, _to: InstanceLogin, _limit: Duration) -> BoxFuture<'static, Result<SeenSentinels, OrderError>> {
         Box::pin(async { Ok(SeenSentinels::None) })
     }
 
-    /// Which commands an instance refuses, and who may log in there if `_with_logins`; `None` if that cannot be found out now.
+    /// Checks which commands an instance refuses and, if `_with_logins`, which users it has. `None`
+    /// if that cannot be determined now.
     fn reception(
         &self,
         _to: InstanceLogin,
@@ -87,39 +90,41 @@ pub trait OrderLinks: Send + Sync + 'static {
         Box::pin(async { Ok(Some(Reception::default())) })
     }
 
-    /// Counts what an instance has written since the fork, and saves it if this node has a folder for that.
+    /// Counts an instance's writes since it diverged from the primary, and saves them if this node
+    /// has a lost-writes directory.
     fn own_writes(&self, _leaver: Leaver) -> BoxFuture<'static, (Result<LossCount, String>, Option<SavedWrites>)> {
         Box::pin(async { (Err(LinkError::TimedOut.to_string()), None) })
     }
 }
 
-/// An instance that has writes of its own.
+/// Parameters for counting an instance's writes that the current primary lacks.
 #[derive(Clone, Debug)]
 pub struct Leaver {
     pub group: std::sync::Arc<Group>,
     pub login: InstanceLogin,
-    /// Where its history leaves that of the present primary.
+    /// The point at which its replication history diverges from the current primary's.
     pub fork: Fork,
-    /// The present primary. It knows which keys have expired.
+    /// The current primary, which is queried for which keys have expired.
     pub primary: InstanceLogin,
     pub now: Timestamp,
 }
 
-/// What must hold right before a write, with the last INFO that was read on the connection.
+/// Predicate checked right before a write, given the last INFO read on the connection.
 pub type MayWrite<'a> = &'a (dyn Fn(&InstanceInfo) -> bool + Sync);
 
-/// A connection on which nothing is changed. It is of no use after an error.
+/// A connection for read-only queries. Unusable after an error.
 pub trait QuestionConnection: Send + Sync {
-    /// Sends requests; the replies may be refusals.
+    /// Sends requests. The replies may include error replies.
     fn ask<'a>(&'a mut self, requests: &'a [Request], limit: Duration)
     -> BoxFuture<'a, Result<Vec<Reply>, OrderError>>;
 }
 
-/// A connection of a leader to one process.
+/// A leader's connection to one Redis process.
 pub trait InstanceConnection: Send {
-    /// INFO as it was read last on it.
+    /// Returns the INFO last read on this connection.
     fn facts(&self) -> &InstanceInfo;
-    /// Sends requests; the replies may be refusals. Calls `may_write` right before the write.
+    /// Sends requests, calling `may_write` right before the write. The replies may include error
+    /// replies.
     fn send<'a>(
         &'a mut self,
         _requests: &'a [Request],
@@ -130,16 +135,16 @@ pub trait InstanceConnection: Send {
     }
 }
 
-/// One on which orders go out.
+/// A connection on which the leader sends orders.
 pub trait OrderConnection: InstanceConnection {
-    /// It is wanted back.
+    /// Whether the connection is borrowed from the probe and must be returned.
     fn is_borrowed(&self) -> bool {
         false
     }
     /// Reads INFO again.
     fn refresh(&mut self, limit: Duration) -> BoxFuture<'_, Result<InstanceInfo, OrderError>>;
-    /// Gives an order to the process `expected`. Calls `may_write` right before the write. Returns INFO after the order, if it
-    /// could be read.
+    /// Sends an order to the process `expected`, calling `may_write` right before the write.
+    /// Returns the INFO after the order, if it could be read.
     fn execute<'a>(
         &'a mut self,
         order: &'a Order,

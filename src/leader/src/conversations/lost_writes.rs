@@ -1,10 +1,13 @@
-//! What a stray or former primary has alone: as a replica it deletes that. So the leader reads it before it gives the order.
+//! Accounts for writes that exist only on a stray or former primary. Becoming a replica discards
+//! them, so the leader reads them before it sends the order.
 //!
 //! ```text
-//! hold writes back -> close connections of clients -> read since the fork -> commit what was lost -> order -> let writes go on
+//! pause writes -> disconnect clients -> read the writes since the divergence
+//!     -> commit the loss report -> send the order -> unpause writes
 //! ```
 //!
-//! What does not live here: where the fork is (`cfgserver_failover::planner`), and the files (`cfgserver_node::lost_writes`).
+//! The divergence point is computed in `cfgserver_failover::planner`; the files are written in
+//! `cfgserver_node::lost_writes`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +25,8 @@ use crate::conversations::{Fence, Leaver, OrderConnection, OrderError, within};
 
 const REQUEST_LIMIT: Duration = Duration::from_millis(200);
 const COMMIT_LIMIT: Duration = Duration::from_millis(500);
-/// Longer than reading and the order take. A pause that a dead leader leaves ends by itself.
+/// Duration of the write pause. Outlasts the read and the order, and expires on its own if the
+/// leader dies.
 const HOLD_MS: Age = 10_000;
 
 /// Whether writes are held back, and have to go on after the order.
@@ -122,7 +126,7 @@ impl Leaving<'_> {
         writes
     }
 
-    /// Commits what a replica has received and the new primary has not.
+    /// Commits a report on data that a replica received and the new primary did not.
     async fn report_surplus(&self, Surplus { switch, bytes }: Surplus) {
         // The report about a former primary or its keeper covers these writes, and says more.
         let last = self
@@ -153,7 +157,8 @@ impl Leaving<'_> {
         self.commit(lost).await;
     }
 
-    /// What a process has taken since its start, if it is another one than the group knew: what that one had is gone. `None`: nothing.
+    /// Reports the writes accepted since startup by a process that replaced the one the group knew,
+    /// whose data is gone. `None` if there are none.
     async fn read_since_start(&self, why: &str, start: Option<&Fork>) -> Option<(Loss, Option<SavedWrites>)> {
         // With its data it has loaded the end of the history that it goes on from.
         if let Some(start) = start
@@ -168,7 +173,8 @@ impl Leaving<'_> {
         self.changed(why).await.map(|loss| (loss, None))
     }
 
-    /// How much a process has written whose stream cannot be read, with the reason. `None`: nothing, or it does not say that.
+    /// Estimates from INFO counters how much a process has written when its stream cannot be read.
+    /// `None` if it wrote nothing or the counters are unavailable.
     async fn changed(&self, why: &str) -> Option<Loss> {
         let asked = ["persistence", "commandstats"].map(|section| request(["INFO", section]));
         let links = self.fence.context.links();
@@ -186,14 +192,16 @@ impl Leaving<'_> {
         (taken > 0).then(|| unknown(&why, None))
     }
 
-    /// Whether the group never had the instance. One that was its primary may still get writes when it has left.
+    /// Whether the instance has never been a full member of the group. A former primary does not
+    /// count as new: it may still receive writes after leaving.
     fn is_new(&self) -> bool {
         let member = self.group.members.get(&self.address);
         let was_primary = self.group.switches_from(self.address).next().is_some();
         member.is_none_or(|member| member.joining) && !was_primary
     }
 
-    /// Holds writes back, and closes the connections of clients: they look up the primary again. Reads INFO after that.
+    /// Pauses writes and closes client connections, so that clients look up the primary again. Then
+    /// rereads INFO.
     async fn hold(&self, connection: &mut dyn OrderConnection) -> Result<(), OrderError> {
         let fence = Fence {
             limit: REQUEST_LIMIT,
@@ -210,7 +218,7 @@ impl Leaving<'_> {
         connection.refresh(REQUEST_LIMIT).await.map(|_| ())
     }
 
-    /// Counts what was written since the fork, and saves it if this node has a folder for that.
+    /// Counts the writes since `fork`, and saves them if this node has a lost-writes directory.
     async fn read(&self, fork: &Fork) -> (Result<Loss, String>, Option<SavedWrites>) {
         let context = self.fence.context;
         let leaver = Leaver {
@@ -272,7 +280,7 @@ fn unknown(why: &str, bytes_max: Option<u64>) -> Loss {
     Loss::Unknown { why, bytes_max }
 }
 
-/// What was lost. An error: nothing but deletions that may be those of expired keys.
+/// Converts a count into a loss. Fails if it contains only deletions that may be key expirations.
 fn loss(count: LossCount) -> Result<Loss, String> {
     if count.writes == 0 && count.at_least {
         return Err("it has deleted keys that may have expired".to_owned());
@@ -280,7 +288,7 @@ fn loss(count: LossCount) -> Result<Loss, String> {
     Ok(Loss::Counted(count))
 }
 
-/// What the instance has written since the fork, signs of life included.
+/// Returns an upper bound on the bytes written since `fork`. Includes replication pings.
 fn bytes_max(facts: &InstanceInfo, fork: &Fork) -> Option<u64> {
     Some((facts.primary_offset + 1).saturating_sub(fork.first))
 }

@@ -1,5 +1,6 @@
-//! `SENTINEL SET name mode manage` and its like, while Sentinels of others watch the group: two systems that replace a primary can
-//! choose two different ones. The instances are asked at that moment, since the Sentinels may just have been stopped.
+//! Guards `SENTINEL SET name mode manage` and similar commands while foreign Sentinels monitor the
+//! group: two failover systems can promote two different primaries. The instances are queried at
+//! request time, since the Sentinels may just have been stopped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use crate::conversations::{ASK_LIMIT, LeaderContext, all};
 use crate::fleet::{SeenSentinels, two_managers};
 use crate::messages::WriteError;
 
-/// The group that a command takes from mode `observe` to `manage`. A client that gives the mode twice insists on it.
+/// Returns the group that a command switches from mode `observe` to `manage`. Returns `None` if the
+/// mode is given twice, which overrides the guard.
 pub fn to_be_managed(state: &State, command: &Command) -> Option<GroupName> {
     let (Command::Set { name, settings } | Command::Configure { name, settings, .. }) = command else {
         return None;
@@ -29,7 +31,7 @@ pub fn to_be_managed(state: &State, command: &Command) -> Option<GroupName> {
     (group.config.mode == Mode::Observe && is_managed).then(|| name.clone())
 }
 
-/// Refuses to manage a group that Sentinels watch.
+/// Fails if foreign Sentinels monitor the group.
 pub async fn check_managers(context: &dyn LeaderContext, name: &GroupName) -> Result<(), WriteError> {
     let state = context.state();
     let Some(group) = state.group_named(name.as_str()) else {

@@ -1,5 +1,5 @@
-//! Work on order connections: opening one, reading INFO, giving an order. The engine decides which job runs when
-//! (`crate::leadership`).
+//! Jobs on order connections: opening one, reading INFO, sending an order. The engine in
+//! `crate::leadership` schedules them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use crate::conversations::lost_writes::{Leaving, Writes, let_go_on};
 use crate::conversations::{Fence, LeaderContext, LinkError, OrderConnection, OrderError, UnderWay, give_way, may_act};
 use crate::leadership::{ConnectionId, Job, News, Owner};
 
-/// Longest wait for a connection, its INFO included.
+/// Timeout for opening a connection, including its first INFO.
 const OPEN_LIMIT: Duration = Duration::from_millis(1_000);
-/// Longest wait for INFO on a connection.
+/// Timeout for INFO on an open connection.
 const READ_LIMIT: Duration = Duration::from_millis(500);
 
 /// The result of a job, and its connection.
 pub struct JobDone {
     pub id: ConnectionId,
-    /// `None` if it could not be opened, or has failed.
+    /// `None` if the connection could not be opened or has failed.
     pub connection: Option<Box<dyn OrderConnection>>,
     pub news: News,
 }
@@ -34,6 +34,7 @@ impl JobDone {
         Self { id, connection, news }
     }
 
+    /// Returns who owns the connection: the probe if it is borrowed, otherwise the leader.
     pub fn owner(&self) -> Owner {
         match &self.connection {
             Some(connection) if connection.is_borrowed() => Owner::Probe,
@@ -42,8 +43,8 @@ impl JobDone {
     }
 }
 
-/// Opens a connection. For the orders of a failover one is borrowed where no other is let in, or this node has no
-/// descriptor for one.
+/// Opens an order connection. With `may_borrow` (for failover orders), borrows the probe's
+/// connection if the instance is at `maxclients` or this node is out of file descriptors.
 pub async fn open_for_orders(
     context: &dyn LeaderContext,
     term: Term,
@@ -70,7 +71,7 @@ pub async fn open_for_orders(
     JobDone::new(id, connection, News::Opened(facts))
 }
 
-/// Does a job on an open connection.
+/// Runs a job on an open order connection.
 pub async fn do_job(
     context: &dyn LeaderContext,
     term: Term,
@@ -172,7 +173,8 @@ pub(super) async fn send_order(
     result
 }
 
-/// *One leader orders*: whether the group still wants an order, by the state, the sightings and the last INFO of this moment.
+/// *One leader orders*: whether an order is still valid, given the current state, the sightings and
+/// the last INFO.
 fn is_wanted(
     state: &State,
     sightings: &BTreeMap<Address, Sighting>,

@@ -1,16 +1,17 @@
-//! What the nodes say to the nodes of Redis Clusters.
+//! Conversations with the nodes of Redis Clusters.
 //!
 //! ```text
-//! questions   every node of cfgserver asks every node of a Redis Cluster, and draws the picture
-//! watch       does that for ever; on the leader it also takes the next step
-//! orders      the orders of a step, each through a `Fence`
-//! requests    what operators ask for
-//! seeds       which Redis Clusters the seeds of a fleet file lead to
-//! slot_run    jobs on slots, with slot_views (what all primaries say of them), slot_keys (MIGRATE) and sizes, over calls
-//! survey      the largest and hottest slots, for the status
+//! questions   every cfgserver node queries every Redis Cluster node, and builds a snapshot
+//! watch       repeats that forever; on the leader it also takes the next step
+//! orders      sends the orders of a step, each through a `Fence`
+//! requests    handles operator requests
+//! seeds       discovers Redis Clusters from the seeds of a fleet file
+//! slot_run    runs slot jobs, using slot_views (each primary's view of a slot),
+//!             slot_keys (MIGRATE), sizes, and calls (cached connections)
+//! survey      finds the largest and hottest slots, for the status
 //! ```
 //!
-//! What does not live here: which step is next (`cfgserver_redis_cluster`).
+//! `cfgserver_redis_cluster` decides which step is next.
 
 mod calls;
 mod orders;

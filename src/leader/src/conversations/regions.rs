@@ -1,4 +1,5 @@
-//! `CFG REGION SWITCH`, `HOME` and `TAKEOVER` on the leader: checks them, and puts what is wanted into the log.
+//! Handles `CFG REGION SWITCH`, `HOME` and `TAKEOVER` on the leader: runs the preflight checks and
+//! commits the desired state.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use crate::conversations::{LeaderContext, LeaderSees};
 use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::{SwitchRequest, TakeoverRequest, check_switch, check_takeover};
 
-/// Gives the primaries of groups a place in another region.
+/// Commits placement goals that move the primaries of groups to another region.
 pub(super) async fn switch(
     context: &dyn LeaderContext,
     request: &SwitchRequest,
@@ -59,7 +60,8 @@ pub(super) async fn switch(
     }
 }
 
-/// Has a region decide in joined pools. Returns whether these are still as they were checked.
+/// Makes `region` the decider (authoritative region) of these joined pools. Returns `false` if they
+/// have changed since the check.
 async fn decide(checked: &CheckedChange<'_>, names: &BTreeSet<PoolName>, region: &str) -> Result<bool, WriteError> {
     let change = JoinedChange::Decide {
         names: names.clone(),
@@ -68,7 +70,7 @@ async fn decide(checked: &CheckedChange<'_>, names: &BTreeSet<PoolName>, region:
     Ok(names.is_empty() || checked.propose(Command::Joined(change)).await?.is_some())
 }
 
-/// The primaries of all groups that may move, and their replicas in the region that they may move to.
+/// Returns the primaries of all groups that may move, and their replicas in the target region.
 fn moving(state: &State, request: &SwitchRequest) -> Vec<InstanceLogin> {
     let Some(regions) = Regions::of(state) else {
         return Vec::new();
@@ -85,7 +87,7 @@ fn moving(state: &State, request: &SwitchRequest) -> Vec<InstanceLogin> {
     asked
 }
 
-/// Lets groups leave a region that is lost.
+/// Commits a takeover, which lets groups fail over out of a lost region.
 pub(super) async fn take_over(
     context: &dyn LeaderContext,
     request: &TakeoverRequest,

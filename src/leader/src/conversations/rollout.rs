@@ -1,7 +1,7 @@
-//! Gives Redis instances the settings that are wanted of them while a roll-out is open, and looks at them now and then
-//! otherwise.
+//! Applies the desired Redis settings to instances during a rollout, and otherwise polls them
+//! periodically for drift.
 //!
-//! What does not live here: which group is changed when, and what stops a roll-out (`crate::rollout`).
+//! `crate::rollout` decides which group is changed when, and what stops a rollout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,27 +15,27 @@ use crate::conversations::{ASK_LIMIT, ASKED_AT_ONCE, LeaderContext, at_once, rol
 use crate::messages::WriteReply;
 use crate::rollout::{KnownSettings, RolloutEngine, RolloutStep, RolloutView, SeenSettings, WantedSettings, wanted};
 
-/// How soon a new roll-out is noticed.
+/// Interval between checks for a new rollout.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Pause after a failed commit.
+/// Backoff after a failed commit.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Without a roll-out every instance is asked this often, few at a time.
+/// Interval at which each instance is checked for drift while no rollout is open.
 const DRIFT_MS: Age = 300_000;
 const DRIFT_AT_ONCE: usize = 8;
-/// How often it is looked which instances are due.
+/// Interval between searches for instances that are due for a drift check.
 const DRIFT_EVERY_MS: Age = 10_000;
-/// A committed step is looked for this often until this node shows it.
+/// Polling interval while waiting for this node to apply a committed step.
 const APPLIED_EVERY: Duration = Duration::from_millis(5);
 
-/// What a leadership remembers of roll-outs.
+/// Rollout state kept for the duration of one leadership.
 #[derive(Default)]
 struct Turns {
     engine: RolloutEngine,
     drift_at: Instant,
 }
 
-/// Gives instances the settings that are wanted of them, until this leadership ends.
+/// Runs the loop that applies the desired settings to instances, until this term's leadership ends.
 pub async fn roll_out(context: &dyn LeaderContext, term: Term) {
     // Another leader may have changed instances since.
     *context.redis_settings() = KnownSettings::default();
@@ -45,7 +45,7 @@ pub async fn roll_out(context: &dyn LeaderContext, term: Term) {
     }
 }
 
-/// The next step of the open roll-out, or a look at the settings of some instances.
+/// Takes the next step of the open rollout, or checks some instances for drift.
 async fn take_turn(context: &dyn LeaderContext, term: Term, turns: &mut Turns) {
     let state = context.state();
     let due = |age_max| due_for_settings(context, &state, &|group| wanted(&state, group), age_max);
@@ -69,7 +69,7 @@ async fn take_turn(context: &dyn LeaderContext, term: Term, turns: &mut Turns) {
     }
 }
 
-/// Commits how far the roll-out is, and waits until this node has applied it.
+/// Commits the rollout's progress, and waits until this node has applied it.
 async fn note(context: &dyn LeaderContext, engine: &mut RolloutEngine, news: RolloutNews) {
     let stage = news.stage.clone();
     match context.propose(Command::RollOut(news), None).await {
@@ -102,7 +102,7 @@ fn log(stage: &RolloutStage) {
     }
 }
 
-/// One look at what is wanted, what instances have, and how they are.
+/// Calls `with` on a view of the desired settings, the observed settings and the instances' health.
 pub(super) fn look_at_settings<T>(
     context: &dyn LeaderContext,
     state: &State,
@@ -118,10 +118,10 @@ pub(super) fn look_at_settings<T>(
     })
 }
 
-/// Instances that have to be asked, with what is wanted of them.
+/// Instances that are due for a query, each with its desired settings.
 type Due = Vec<(InstanceLogin, Arc<WantedSettings>)>;
 
-/// The instances that have to be asked, but for those that were asked within `age_max`.
+/// Returns the instances whose settings must be queried, except those queried within `age_max`.
 pub(super) fn due_for_settings(
     context: &dyn LeaderContext,
     state: &State,
@@ -133,7 +133,7 @@ pub(super) fn due_for_settings(
     due.into_iter().map(login).collect()
 }
 
-/// Asks instances for their settings.
+/// Queries the instances' settings, `number` instances at a time, and caches the results.
 pub(super) async fn ask_for_settings(context: &dyn LeaderContext, due: Due, number: usize) {
     let asked = due.into_iter().map(|(login, wanted)| async move {
         let address = login.address;
@@ -143,7 +143,7 @@ pub(super) async fn ask_for_settings(context: &dyn LeaderContext, due: Due, numb
     at_once::<_, ()>(number, asked).await;
 }
 
-/// What an instance has of the settings that are wanted.
+/// Reads an instance's current values of the desired settings.
 pub(super) async fn read_settings(
     context: &dyn LeaderContext,
     login: InstanceLogin,

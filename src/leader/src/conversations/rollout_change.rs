@@ -1,4 +1,5 @@
-//! Changes the settings of instances: what each one lacks, on the connection on which that was read.
+//! Applies settings to instances. Changes only the values that differ, on the same connection on
+//! which they were read.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,10 +20,11 @@ use crate::conversations::standing::open_beside;
 use crate::conversations::{ASK_LIMIT, Fence, InstanceConnection, LeaderContext, OrderError, Request, may_act};
 use crate::rollout::{Changed, Difference, RolloutEngine, SeenSettings, WantedSettings, instances, may_change, wanted};
 
-/// CONFIG REWRITE may wait for a slow disk.
+/// Timeout for a settings change. `CONFIG REWRITE` may wait for a slow disk.
 const CHANGE_LIMIT: Duration = Duration::from_secs(10);
 
-/// Changes groups at the same time, and the instances of each one after the other. When one fails, no further one is begun.
+/// Changes the groups concurrently, and the instances of each group one at a time. After a failure,
+/// no further instance is started.
 pub(super) async fn groups(
     context: &dyn LeaderContext,
     term: Term,
@@ -65,7 +67,7 @@ pub(super) async fn groups(
     }
 }
 
-/// The change of one instance.
+/// The settings change of one instance.
 struct Change<'a> {
     context: &'a dyn LeaderContext,
     term: Term,
@@ -75,7 +77,7 @@ struct Change<'a> {
 }
 
 impl Change<'_> {
-    /// `None` if it has what is wanted, as far as that is known.
+    /// Applies the desired settings. Returns `None` if the instance is not known to need a change.
     async fn carry_out(&self) -> Option<Changed> {
         let (context, group, address) = (self.context, self.group, self.address);
         let state = context.state();
@@ -144,7 +146,7 @@ impl Change<'_> {
         })
     }
 
-    /// The settings that the instance has, read on the connection on which they are changed.
+    /// Reads the instance's settings on the connection that is used to change them.
     async fn read(
         &self,
         connection: &mut dyn InstanceConnection,
@@ -154,7 +156,7 @@ impl Change<'_> {
         Ok(read_replies(wanted, replies))
     }
 
-    /// Changes settings, while the roll-out that asked for it goes on.
+    /// Changes settings, provided that the rollout that requested them is still running.
     async fn change(
         &self,
         connection: &mut dyn InstanceConnection,
@@ -179,7 +181,8 @@ impl Change<'_> {
         change_settings(&fence, connection, settings).await
     }
 
-    /// What the instance does not do for its clients, as a new one sees it.
+    /// Returns the ways in which the instance currently restricts its clients, as observed on a new
+    /// connection.
     async fn stopped(&self) -> BTreeSet<Stop> {
         let settings = DECISIVE.iter().map(|name| request(["CONFIG", "GET", name]));
         let requests: Vec<Request> = std::iter::once(request(["INFO"])).chain(settings).collect();
@@ -192,7 +195,8 @@ impl Change<'_> {
         }
     }
 
-    /// Gives the instance its former values on the connection that is still open: no other may be let in any more.
+    /// Rolls the instance back to its previous values. Uses the open connection, since new ones may
+    /// now be refused.
     async fn take_back(
         &self,
         connection: &mut dyn InstanceConnection,
@@ -218,7 +222,7 @@ impl Change<'_> {
         })
     }
 
-    /// It is left alone until it is asked again.
+    /// Records the instance as unreachable. It is skipped until it is queried again.
     fn unreachable(&self, seen: SeenSettings) -> Changed {
         self.know(seen);
         Changed::NotSent

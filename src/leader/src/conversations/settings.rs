@@ -9,13 +9,13 @@ use crate::rollout::{SeenSettings, WantedSettings, asked_for};
 /// The settings that match one pattern, with their values; or the error text of the instance.
 pub(super) type ConfigReply = Result<Vec<(String, String)>, String>;
 
-/// Requests for the settings of which values are wanted.
+/// Builds the `CONFIG GET` requests for the desired settings.
 pub(super) fn requests_for(wanted: &WantedSettings) -> Vec<Request> {
     let get = |name| request(["CONFIG", "GET", name]);
     asked_for(wanted).map(|setting| get(setting.first_name)).collect()
 }
 
-/// What an instance has of the settings that are wanted, by its replies.
+/// Parses an instance's `CONFIG GET` replies into its observed settings.
 pub(super) fn read_replies(wanted: &WantedSettings, replies: Vec<Reply>) -> SeenSettings {
     SeenSettings::read(wanted, replies.into_iter().map(pairs).collect())
 }
@@ -39,8 +39,9 @@ pub(super) fn pairs(reply: Reply) -> ConfigReply {
     }
 }
 
-/// Changes settings and saves the configuration, in one transaction if the instance accepts one. The inner error is that of
-/// CONFIG REWRITE: the settings hold until the instance restarts.
+/// Changes settings and saves the configuration, in one transaction if the instance accepts one.
+/// The inner error is from `CONFIG REWRITE`: the settings then last only until the instance
+/// restarts.
 pub(super) async fn change_settings(
     fence: &Fence<'_>,
     connection: &mut dyn InstanceConnection,
@@ -61,24 +62,25 @@ pub(super) async fn change_settings(
     }
 }
 
-/// How changes are sent.
+/// How setting changes are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
-    /// All together.
+    /// In one `MULTI`/`EXEC` transaction.
     Transaction,
-    /// A full instance refuses transactions, also those that give it more memory.
+    /// As separate commands. An instance that is out of memory refuses transactions, even those
+    /// that raise its limit.
     OneByOne,
 }
 
-/// What came of a change.
+/// Result of a settings change.
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
-    /// The settings hold; the error is that of CONFIG REWRITE.
+    /// The settings are in effect. Holds the result of `CONFIG REWRITE`.
     Set(Result<(), String>),
     Refused(String),
     /// Nothing was changed, because CONFIG REWRITE is forbidden.
     NotSaved(String),
-    /// Nothing was changed, because the instance is full.
+    /// Nothing was changed, because the instance is out of memory.
     OutOfMemory,
 }
 

@@ -1,4 +1,4 @@
-//! Where the settings of instances differ from what is wanted, and from each other.
+//! Reports where instance settings differ from the desired values, and from each other.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use crate::conversations::settings::pairs;
 use crate::conversations::{LeaderContext, all};
 use crate::rollout::{ConfigSurvey, FleetConfig, SettingPlace, SettingsReport, instances};
 
-/// Longest wait for all settings of an instance.
+/// Timeout for reading all settings of an instance.
 const READ_LIMIT: Duration = Duration::from_secs(3);
 
-/// How far the roll-out is, and which instances are not as wanted.
+/// Returns the rollout's progress, and the instances that differ from the desired settings.
 pub fn report_settings(context: &dyn LeaderContext) -> SettingsReport {
     look_at_settings(context, &context.state(), SettingsReport::new)
 }
 
-/// Asks all instances for the settings that match a pattern.
+/// Queries all instances for the settings that match a pattern.
 pub async fn survey_settings(context: &dyn LeaderContext, pattern: &str) -> FleetConfig {
     let state = context.state();
     let places = state.groups().flat_map(|group| {

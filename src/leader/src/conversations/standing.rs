@@ -1,7 +1,9 @@
-//! A restored or recovered cluster beside others: looks for their nodes on the instances, and begins to give orders when there
+//! Keeps a restored or recovered cluster from competing with another cfgserver cluster. Searches
+//! the instances' client lists for other clusters' nodes, and starts sending orders only once there
 //! are none.
 //!
-//! What does not live here: whose a connection is (`crate::leadership`), and what the cluster does meanwhile (`cfgserver_state`).
+//! `crate::leadership` identifies the owner of a connection; `cfgserver_state` defines how the
+//! cluster behaves meanwhile.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,31 +17,32 @@ use tracing::{info, warn};
 use crate::conversations::{InstanceConnection, LeaderContext, OrderError};
 use crate::leadership::Others;
 
-/// Pause between two looks.
+/// Interval between polls while this cluster only observes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The same once no other cluster acts: only a few instances are asked then.
+/// Interval between polls once no other cluster is active. Only a few instances are queried then.
 const LOOK_AGAIN_EVERY: Duration = Duration::from_secs(10);
 const ASKED_AGAIN: usize = 4;
-/// Longest wait for CLIENT LIST.
+/// Timeout for `CLIENT LIST`.
 const LIMIT: Duration = Duration::from_secs(1);
-/// Instances that are asked at the same time.
+/// Maximum number of instances that are queried concurrently.
 const ASKED_AT_ONCE: usize = 16;
-/// For so long no node of another cluster may have been seen. One that is restarted is back earlier.
+/// How long no node of another cluster must have been observed. A restarting node is back sooner.
 const GONE_MS: Age = 10_000;
-/// An instance that has not answered for so long is not waited for.
+/// How long to wait for an instance's first verdict before ignoring it.
 const SETTLED_MS: Age = 3_000;
 
-/// What one leadership found.
+/// State of one leadership's search for nodes of other cfgserver clusters.
 #[derive(Default)]
 pub struct StandingLooks {
-    /// Where other nodes were seen last: asked first, so that one question is enough while they stay.
+    /// The instance on which other nodes were last observed. Queried first, so that one query is
+    /// enough while they remain.
     seen_at: Option<Address>,
     gone_since: Option<Instant>,
     rounds: usize,
 }
 
-/// Looks for nodes of other clusters, and commits what this one does from now on, if that changes. Returns the pause until the next
-/// look; `None` while none is needed.
+/// Searches for nodes of other clusters, and commits any resulting change in whether this cluster
+/// may send orders. Returns the interval until the next poll, or `None` while none is needed.
 pub async fn look_for_others(context: &dyn LeaderContext, looks: &mut StandingLooks) -> Option<Duration> {
     let state = context.state();
     let pause = match state.header().standing {
@@ -55,7 +58,7 @@ pub async fn look_for_others(context: &dyn LeaderContext, looks: &mut StandingLo
 }
 
 impl StandingLooks {
-    /// What the cluster is to do from now on, if that changes.
+    /// Polls the instances, and returns the cluster's new status if it changes.
     async fn next(&mut self, context: &dyn LeaderContext, state: &State) -> Option<Standing> {
         let standing = &state.header().standing;
         let mut instances = answering(context, state.groups().map(AsRef::as_ref))?;
@@ -89,8 +92,8 @@ impl StandingLooks {
     }
 }
 
-/// The instances of groups that answer, replicas first: they have fewer clients. `None` while some have yet to answer, or none
-/// does.
+/// Returns the groups' reachable instances, replicas first because they have fewer clients. `None`
+/// while some still await a verdict, or if none is reachable.
 fn answering<'a>(context: &dyn LeaderContext, groups: impl Iterator<Item = &'a Group>) -> Option<Vec<InstanceLogin>> {
     let (mut instances, mut has_groups) = (Vec::new(), false);
     for group in groups {
@@ -112,7 +115,7 @@ fn answering<'a>(context: &dyn LeaderContext, groups: impl Iterator<Item = &'a G
     (!instances.is_empty() || !has_groups).then_some(instances)
 }
 
-/// The first instance on which nodes of other clusters act, and these.
+/// Returns the first instance that nodes of other clusters manage, and those nodes.
 async fn find_others(context: &dyn LeaderContext, instances: Vec<InstanceLogin>) -> Option<(Address, Others)> {
     let asked = instances.into_iter().map(|login| async move {
         let address = login.address;
@@ -129,8 +132,8 @@ async fn find_others(context: &dyn LeaderContext, instances: Vec<InstanceLogin>)
     None
 }
 
-/// Whether this cluster may give an order to an instance of a group. Before the first order it looks for other clusters
-/// once more, and commits that it acts.
+/// Whether this cluster may send orders to a group's instances. Before its first order it checks
+/// once more for other clusters, and commits that it is active.
 pub async fn may_act(context: &dyn LeaderContext, group: &Group) -> bool {
     may_act_on(context, || {
         answering(context, std::iter::once(group)).unwrap_or_default()
@@ -138,7 +141,8 @@ pub async fn may_act(context: &dyn LeaderContext, group: &Group) -> bool {
     .await
 }
 
-/// The same for any instances.
+/// Whether this cluster may send orders. Before its first order it checks `instances` once more for
+/// other clusters.
 pub(super) async fn may_act_on(context: &dyn LeaderContext, instances: impl FnOnce() -> Vec<InstanceLogin>) -> bool {
     let state = context.state();
     match state.header().standing {
@@ -154,7 +158,8 @@ pub(super) async fn may_act_on(context: &dyn LeaderContext, instances: impl FnOn
     context.state().header().standing == Standing::Acts
 }
 
-/// Opens a connection for settings or keys, and gives way if it shows a later generation of this cluster.
+/// Opens a connection for changing settings or keys. Stops this cluster from sending orders if the
+/// instance reveals a later generation of it.
 pub(super) async fn open_beside(
     context: &dyn LeaderContext,
     (login, term): (InstanceLogin, Term),
@@ -167,7 +172,7 @@ pub(super) async fn open_beside(
     opened
 }
 
-/// A later generation of this cluster acts: this one gives no orders from now on.
+/// Commits that a later generation has replaced this cluster, which sends no orders from now on.
 pub async fn give_way(context: &dyn LeaderContext, others: Arc<str>, generation: u64) {
     let state = context.state();
     if !state.header().standing.only_watches() {
@@ -175,7 +180,7 @@ pub async fn give_way(context: &dyn LeaderContext, others: Arc<str>, generation:
     }
 }
 
-/// Commits whether the cluster gives orders, unless that has changed since `state`.
+/// Commits whether the cluster may send orders, unless that has changed since `state`.
 async fn stand(context: &dyn LeaderContext, state: &State, next: Standing) {
     let on = state.header().standing.clone();
     let text = format!("this cluster {next}");

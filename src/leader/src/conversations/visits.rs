@@ -1,6 +1,8 @@
-//! Visits to instances that are no members: those that join a group by plan, and those that have left one.
+//! Visits: polls of and orders to non-members, which are either joining a group by planned work or
+//! have left one.
 //!
-//! What does not live here: which one is visited when, and whether an order may be written (`crate::planned_work`).
+//! `crate::planned_work` decides which instance is visited when, and whether an order may be
+//! written.
 
 use std::time::Duration;
 
@@ -15,10 +17,11 @@ use crate::conversations::{Fence, LeaderContext, OrderConnection, OrderError, Re
 use crate::planned_work::{Admission, StaleReads, Visit, VisitOrder, may_order, setting_value};
 use crate::rollout::{Difference, wanted};
 
-/// Longest wait for INFO, and for a connection.
+/// Timeout for connecting, and for INFO.
 const LOOK_LIMIT: Duration = Duration::from_millis(1_000);
 
-/// Carries out a visit. Returns INFO of the instance.
+/// Polls, attaches or detaches a non-member instance, as `visit` specifies. Returns the instance's
+/// INFO.
 pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Result<InstanceInfo, AskError> {
     let Some(group) = context.state().group(visit.group).cloned() else {
         return Err(AskError::other("its group is gone"));
@@ -45,13 +48,13 @@ pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Re
     done
 }
 
-/// INFO of an instance.
+/// Reads an instance's INFO on a separate connection.
 pub(super) async fn look(context: &dyn LeaderContext, login: InstanceLogin) -> Result<InstanceInfo, AskError> {
     let replies = context.links().ask(login, vec![request(["INFO"])], LOOK_LIMIT).await;
     read_info(replies?.first())
 }
 
-/// The facts of an INFO reply, or why there are none.
+/// Parses an INFO reply.
 pub(super) fn read_info(reply: Option<&Reply>) -> Result<InstanceInfo, AskError> {
     match reply {
         Some(Reply::Bulk(info) | Reply::Verbatim(info)) => parse_info(info).map_err(AskError::other),
@@ -60,8 +63,9 @@ pub(super) fn read_info(reply: Option<&Reply>) -> Result<InstanceInfo, AskError>
     }
 }
 
-/// Has a process follow an address. On one connection: the process is the one that is meant, clients cannot write any more
-/// where Redis can hold them back (6.2), it is still as it was, and then the order.
+/// Makes a process replicate from an address. On one connection: verifies the process, pauses
+/// client writes where Redis supports that (6.2 and later), checks that nothing has changed, and
+/// then sends the order.
 async fn turn(
     context: &dyn LeaderContext,
     term: Term,
@@ -120,7 +124,8 @@ async fn turn(
     found.ok_or(OrderError::Refused("no INFO after the order".to_owned()))
 }
 
-/// A connection to an instance that may get the order as it is now.
+/// Opens an order connection, and fails unless the fence allows writing to the instance in its
+/// current state.
 async fn open(
     context: &dyn LeaderContext,
     login: InstanceLogin,
@@ -135,7 +140,8 @@ async fn open(
     }
 }
 
-/// Requests that give an instance which joins what the fleet file wants of its group: before it serves clients.
+/// Builds the requests that give a joining instance its group's desired Redis settings, before it
+/// serves clients.
 async fn wanted_settings(context: &dyn LeaderContext, visit: &Visit, login: InstanceLogin) -> Vec<Request> {
     let state = context.state();
     let group = state

@@ -1,5 +1,5 @@
-//! Splits that an operator has cancelled: an `apply` has begun them, and the groups have not become two. A file that is applied every
-//! night does not begin them again.
+//! Splits that an operator cancelled: an `apply` started them, but the groups were never divided.
+//! Applying the same file again, for example nightly, does not restart them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,8 @@ use super::groups::texts;
 use super::plan::Draft;
 use super::{RefusalCode, WantedSplit};
 
-/// Takes the cancelled splits out of a draft, and lists them as left alone. `--overwrite` begins them again.
+/// Removes the cancelled splits from a draft and lists them as left alone. `--overwrite` restarts
+/// them.
 pub(super) fn leave_alone(draft: &mut Draft<'_>) -> BTreeMap<GroupName, WantedSplit> {
     let last = draft.state.header().fleet.clone();
     let Some(last) = last.filter(|_| !draft.request.overwrite) else {
@@ -50,7 +51,7 @@ pub(super) fn leave_alone(draft: &mut Draft<'_>) -> BTreeMap<GroupName, WantedSp
     cancelled
 }
 
-/// What lets instances join that hold keys.
+/// Formats the `--discard-data` options that let these non-empty instances join.
 pub fn discard_options(holding: &[Address]) -> String {
     holding
         .iter()
@@ -58,7 +59,8 @@ pub fn discard_options(holding: &[Address]) -> String {
         .collect()
 }
 
-/// The splits that this `apply` and earlier ones have begun, each with its instances. One that the file no longer has is forgotten.
+/// Returns the splits started by this and earlier applies, each with its instances. Drops those
+/// that the file no longer has.
 pub(super) fn begun(draft: &Draft<'_>, last: &AppliedFile) -> BTreeMap<GroupName, Vec<Address>> {
     if draft.state.header().level < BEGUN_SPLITS_LEVEL {
         return last.splits.clone();

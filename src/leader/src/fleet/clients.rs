@@ -1,5 +1,5 @@
-//! Whether the proxies of a pool refuse the clients that its file does not list. Only BDRP can, and with one list for all pools of a
-//! process.
+//! Warns where a pool's client allowlist is not enforced. Only BDRP can enforce one, and it has a
+//! single list for all pools of a process.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use cfgserver_state::proxies::ClientLists;
 use super::effects::few;
 use super::plan::Draft;
 
-/// Adds to the plan where `clients` protects nothing. `after` is the state with everything applied.
+/// Adds warnings to the plan where `clients` has no effect. `after` is the state with the whole
+/// change applied.
 pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
     let request = draft.request;
     let pools = request.fleet.pools.keys().filter(|pool| request.covers_pool(pool));
@@ -45,13 +46,13 @@ pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
     draft.plan.mind.extend(lines);
 }
 
-/// The clients of a pool; `None` if it has no such list.
+/// Returns a pool's client allowlist, or `None` if it has none.
 fn clients_of<'a>(state: &'a State, pool: &PoolName) -> Option<&'a Clients> {
     let pool = state.pool(pool.as_str())?;
     Some(&pool.config.clients).filter(|clients| !clients.is_empty())
 }
 
-/// Names pools that share a BDRP, and not their clients.
+/// Returns warnings for pools that share a BDRP process but have different allowlists.
 fn in_one_process(lists: &[(&PoolName, ClientLists)], after: &State) -> BTreeSet<String> {
     let shared = lists
         .iter()

@@ -1,18 +1,20 @@
-//! The comparison of one value: as the last `apply` set it, as it is now, and as the file has it.
+//! Three-way comparison of one value: last applied, current, and in the file.
 
+/// Result of comparing a value's last applied, current and file versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueVerdict {
-    /// The file has the present value.
+    /// The file already has the current value.
     Same,
     /// The value of the file is applied.
     Apply,
-    /// The value was changed since the last `apply`, and the file was not: it stays, and is shown.
+    /// The live value changed since the last `apply` and the file did not. The live value stays and
+    /// is shown in the plan.
     Keep,
-    /// Both were changed since: refused.
+    /// Both the live value and the file changed since the last `apply`. The apply is refused.
     Conflict,
 }
 
-/// Compares a value; `last` is what the last `apply` set, if one did.
+/// Compares a value three ways. `last` is the value set by the last `apply`, if any.
 pub fn compare<T: PartialEq + ?Sized>(last: Option<&T>, present: &T, file: &T) -> ValueVerdict {
     match last {
         _ if file == present => ValueVerdict::Same,

@@ -1,5 +1,5 @@
-//! What a change does to the settings of groups that exist. It is applied to a copy of the state, so that the plan shows what
-//! happens and not what somebody wrote.
+//! Describes how a change affects the settings of existing groups. The change is applied to a copy
+//! of the state, so that the plan shows the actual effect and not just the text of the file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use super::plan::{Draft, FleetPlanLine};
 use super::settings::{rows, text};
 use super::{RefusalCode, clients, homes, joined, newcomers, quorum, redis, regions, sentinels};
 
-/// Names of groups in one line: those that keep a value of their own are many.
+/// Maximum number of names listed in one line. Many groups may override a value.
 const NAMED_MAX: usize = 2;
 
-/// Adds to the plan what changes of the settings of groups.
+/// Adds the changes of group settings, and the related warnings, to the plan.
 pub(super) fn describe(draft: &mut Draft<'_>) {
     let Some(mut after) = applied(draft) else { return };
     if quorum::give_back(draft, &after) {
@@ -63,7 +63,7 @@ pub(super) fn describe(draft: &mut Draft<'_>) {
     redis::describe(draft, &after);
 }
 
-/// The state with the change; `None` if it cannot be applied.
+/// Returns a copy of the state with the change applied, or `None` if it is rejected.
 fn applied(draft: &mut Draft<'_>) -> Option<State> {
     let mut after = draft.state.clone();
     let at = after.header().now;
@@ -80,7 +80,7 @@ fn applied(draft: &mut Draft<'_>) -> Option<State> {
     Some(after)
 }
 
-/// Names what is easily overlooked in a file that does not say it: it takes values back.
+/// Warns about easily overlooked effects, such as values that revert because the file omits them.
 fn warn(draft: &mut Draft<'_>, after: &State) {
     let (mut managed, mut locked_out, mut by_tls) = (0, 0, 0);
     outvoted(draft, after);
@@ -110,7 +110,8 @@ fn warn(draft: &mut Draft<'_>, after: &State) {
     }
 }
 
-/// Names groups that cannot fail over, also where the plan changes nothing: all would seem well.
+/// Warns about groups whose quorum exceeds the number of voting nodes, so that they cannot fail
+/// over. Warns even if the plan changes nothing, since all would otherwise seem healthy.
 fn outvoted(draft: &mut Draft<'_>, after: &State) {
     let electorate = after.electorate().count();
     let asks_for_more = |group: &&Arc<Group>| group.config.quorum as usize > electorate && electorate > 0;
@@ -136,7 +137,7 @@ fn differs(row: &Row, before: &Group, after: &Group) -> bool {
     }
 }
 
-/// Where a change comes from.
+/// Returns the level (group, pool or defaults) that causes a setting's change.
 fn cause(draft: &Draft<'_>, after: &State, before: &Group, group: &Group, row: &Row) -> Source {
     let own = draft.change.settings.get(&group.name);
     let is_changed = own.is_some_and(|own| own.settings.iter().any(|setting| settings::is_of(row, setting)));
@@ -149,7 +150,8 @@ fn cause(draft: &Draft<'_>, after: &State, before: &Group, group: &Group, row: &
     }
 }
 
-/// A default that is replaced, or new, is shown even if no group inherits it: groups of tomorrow will.
+/// Adds changed and new defaults to the plan even if no group inherits them yet: future groups
+/// will.
 fn replaced_defaults(draft: &Draft<'_>, passed_on: &mut BTreeMap<(String, usize), (String, String, usize)>) {
     let (Some(before), Some(file)) = (draft.state.defaults(), &draft.change.file) else {
         return;
@@ -180,7 +182,7 @@ fn groups_change(count: usize) -> String {
     }
 }
 
-/// Groups that have another value of their own.
+/// Describes the groups that override a setting with a different value.
 fn keepers(after: &State, of: &str, row: &Row, to: &str) -> String {
     let is_in = |group: &Group| {
         let mut pools = after.pools_of(&group.name).iter();
@@ -199,7 +201,7 @@ fn keepers(after: &State, of: &str, row: &Row, to: &str) -> String {
     format!("; {} {verb} {value} (set in {names})", keepers.len())
 }
 
-/// The first names, and how many there are besides.
+/// Formats the first few names, followed by a count of the rest.
 pub(super) fn few(mut names: impl Iterator<Item = String>) -> String {
     let mut shown: Vec<String> = names.by_ref().take(NAMED_MAX).collect();
     let rest = names.count();

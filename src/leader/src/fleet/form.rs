@@ -1,21 +1,23 @@
-//! Which instance of a new group is the primary.
+//! Determines which instance of a new group is the primary.
 //!
-//! Every fresh Redis reports `role:master`, so the role alone means nothing: what counts is whom an instance follows, and
-//! which one has data.
+//! Every fresh Redis reports `role:master`, so the role alone means nothing. The choice depends on
+//! which instance has replicas or data.
 
 use std::collections::BTreeMap;
 
 use cfgserver_failover::detection::AskError;
 use cfgserver_model::{Address, InstanceInfo, RedisCluster, Role, RunId};
 
+/// The primary and the instances of a new group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Formed {
     pub primary: Address,
-    /// All instances, in the order of the file, with the process of each that has yet to be made a replica.
+    /// All instances, in file order, with the run id of each that has yet to be made a replica.
     pub instances: Vec<(Address, Option<RunId>)>,
 }
 
-/// Finds the primary among instances from their INFO, or an error for each; gives all reasons why there is none.
+/// Determines a new group's primary from the INFO of its instances. Returns the blockers if there
+/// is no clear primary.
 pub fn form(
     instances: &[Address],
     seen: &BTreeMap<Address, Result<InstanceInfo, AskError>>,
@@ -88,7 +90,7 @@ pub fn form(
     })
 }
 
-/// Whether a replica has a copy of what a primary goes on with.
+/// Whether a replica shares the primary's replication history, judging by replication ids.
 fn has_history_of(replica: &InstanceInfo, primary: &InstanceInfo) -> bool {
     let lineages = replica.lineage.as_ref().zip(primary.lineage.as_ref());
     lineages.is_some_and(|(its, of)| its.replid == of.replid || Some(&its.replid) == of.replid2.as_ref())

@@ -1,4 +1,4 @@
-//! The groups of the file: new ones are formed, others must be as the file has them.
+//! Plans the groups of a fleet file: creates new ones, and reconciles existing ones with the file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use super::plan::{Draft, FleetPlanLine};
 use super::settings::{FileSettings, own_of, plan_group};
 use super::{FleetGroup, FleetRequest, Formed, RefusalCode, form, instances, sentinels, splits, wanted_splits};
 
-/// The groups that have yet to be made, with the configuration to reach their instances with: INFO of these decides which one
-/// is the primary.
+/// Returns the groups that have yet to be created, each with the configuration for connecting to
+/// its instances. Their INFO decides which one is the primary.
 pub fn groups_to_make<'a>(state: &State, request: &'a FleetRequest) -> Vec<(&'a FleetGroup, GroupConfig)> {
     if request.is_about_settings() {
         return Vec::new();
@@ -31,7 +31,8 @@ pub fn groups_to_make<'a>(state: &State, request: &'a FleetRequest) -> Vec<(&'a 
         .collect()
 }
 
-/// Whether the group is from a backup that is older than its last move: its primary was not found, and the file has others.
+/// Whether the group was restored from a backup that predates its last move: its primary was not
+/// found, and the file lists other instances.
 fn lacks_instances(group: &Group, wanted: &FleetGroup) -> bool {
     group.unproven && wanted.instances.iter().any(|address| !group.has_address(*address))
 }
@@ -77,8 +78,8 @@ pub(super) fn plan(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
     }
 }
 
-/// Whether the fleet file may have a setting. Programs are run on the nodes, which decide about that; and an automatic
-/// failover is switched off for a while only.
+/// Whether a setting is allowed in the fleet file. Scripts are not, because the nodes that run them
+/// control those. Neither is disabling automatic failover, which is only temporary.
 pub fn may_be_in_file(row: &Row) -> bool {
     !matches!(row.kind, Kind::Program { .. } | Kind::Automatic)
 }
@@ -159,7 +160,8 @@ fn new(draft: &mut Draft<'_>, file: &FileSettings<'_>, name: &GroupName, wanted:
     );
 }
 
-/// What speaks against instances where clients could not log in after the next switch, or everybody could.
+/// Returns blockers for instances whose authentication differs from the primary's: after the next
+/// switch, clients would be locked out, or anyone could connect.
 fn strangers(draft: &Draft<'_>, formed: &Formed) -> Vec<String> {
     let access = |address: &Address| {
         draft
@@ -214,8 +216,9 @@ fn existing(draft: &mut Draft<'_>, file: &FileSettings<'_>, group: &Arc<Group>, 
     instances::unfinished(draft, group, &wanted.instances);
 }
 
-/// Plans the own settings of a group, and notes what the file sets. A mode that the group has because of Sentinels counts as that of
-/// the last file: a file that has one changes it, and one without leaves it alone.
+/// Plans a group's own settings, and records what the file sets. A mode imposed because of foreign
+/// Sentinels counts as set by the last file: a file that specifies a mode changes it, and one that
+/// does not leaves it alone.
 fn plan_settings(
     draft: &mut Draft<'_>,
     file: &FileSettings<'_>,

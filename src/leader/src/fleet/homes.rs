@@ -1,4 +1,5 @@
-//! The home regions of pools: each is a region, and a group has one at most.
+//! Validates the home regions of pools: each must be a known region, and a group may have at most
+//! one.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,8 @@ use cfgserver_state::{Regions, State};
 use super::RefusalCode;
 use super::plan::Draft;
 
-/// Refuses homes that cannot be, and names the groups that a new one concerns. `after` is the state with everything applied.
+/// Refuses invalid homes, and warns about the groups that a new home affects. `after` is the state
+/// with the whole change applied.
 pub(super) fn check(draft: &mut Draft<'_>, after: &State) {
     for pool in after.pools().filter(|pool| !pool.config.home.is_empty()) {
         let (name, home) = (&pool.name, &pool.config.home);
@@ -34,7 +36,7 @@ pub(super) fn check(draft: &mut Draft<'_>, after: &State) {
     }
 }
 
-/// The first group of a pool that another pool wants elsewhere.
+/// Describes the first group of a pool that also belongs to a pool with a different home.
 fn other_home(state: &State, pool: &Pool) -> Option<String> {
     let (name, home) = (&pool.name, &pool.config.home);
     pool.config.servers.iter().find_map(|server| {
@@ -46,7 +48,7 @@ fn other_home(state: &State, pool: &Pool) -> Option<String> {
     })
 }
 
-/// Lines about the groups of a pool whose primaries are not at home.
+/// Returns warnings about the groups of a pool whose primaries are outside its home region.
 fn away(state: &State, regions: Regions<'_>, pool: &Pool) -> Vec<String> {
     let (name, home) = (&pool.name, pool.config.home.as_str());
     let names = BTreeSet::from_iter(pool.config.servers.iter().map(|server| server.group.as_str()));

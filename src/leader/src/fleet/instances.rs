@@ -1,4 +1,5 @@
-//! The instances of groups that exist: those that the file adds join, and those that it had before leave.
+//! Plans the membership of existing groups: instances added to the file join, and those removed
+//! from it leave.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use super::plan::{Draft, FleetPlanLine, Unfinished};
 use super::{FleetRequest, RefusalCode, ValueVerdict, compare, wanted_splits};
 use crate::planned_work::{Objections, check_members};
 
-/// The instances that are to join groups that exist: they are asked before there is a plan. Those that are on their way
-/// already are not asked again.
+/// Returns the instances that are to join existing groups, which must be queried before planning.
+/// Skips those that are already joining.
 pub fn instances_to_join<'a>(
     state: &'a State,
     request: &'a FleetRequest,
@@ -51,7 +52,7 @@ pub fn instances_to_join<'a>(
     joining.chain(parts)
 }
 
-/// The instances that a group has, or is to have: those that join and leave are on their way.
+/// Returns a group's instances as they will be once pending joins and removals have finished.
 fn present(state: &State, group: &Group) -> BTreeSet<Address> {
     let mut present: BTreeSet<Address> = group.members.keys().copied().collect();
     if let Some(membership) = state.membership(group.id) {
@@ -67,8 +68,9 @@ fn present(state: &State, group: &Group) -> BTreeSet<Address> {
     present
 }
 
-/// Members that were in no file stay: replicas may be attached by hand. So the group is as wanted when it has all
-/// instances of the file, and none that the file had before.
+/// Plans a group's membership. Members that were never in a file stay, since replicas may be
+/// attached by hand. So a group is up to date when it has all instances of the file, and none that
+/// were removed from it.
 pub(super) fn plan(draft: &mut Draft<'_>, group: &Group, file: &[Address], last: Option<&AppliedGroup>) {
     let file: BTreeSet<Address> = file.iter().copied().collect();
     let last = last.map(|last| last.instances.iter().copied().collect::<BTreeSet<Address>>());
@@ -113,8 +115,9 @@ pub(super) fn plan(draft: &mut Draft<'_>, group: &Group, file: &[Address], last:
     }
 }
 
-/// Whether the file has all that others have changed since the last `apply`. That is so after a restore: the members that joined and
-/// left since the backup were seen again, and the file of that time has them.
+/// Whether the file already reflects all membership changes made since the last `apply`. This
+/// happens after a restore: the members that joined and left since the backup have been
+/// rediscovered, and the latest file agrees with them.
 fn knows_changes(file: &BTreeSet<Address>, present: &BTreeSet<Address>, last: Option<&BTreeSet<Address>>) -> bool {
     let mut changed = last.into_iter().flat_map(|last| last.symmetric_difference(present));
     changed.all(|address| file.contains(address) == present.contains(address))
@@ -163,7 +166,8 @@ fn change(draft: &mut Draft<'_>, group: &Group, file: &BTreeSet<Address>, last: 
     }
 }
 
-/// What was applied before and has yet to be reached.
+/// Adds to the plan the instances that an earlier `apply` changed and that have not finished
+/// joining, syncing or leaving.
 pub(super) fn unfinished(draft: &mut Draft<'_>, group: &Group, file: &[Address]) {
     // The primary itself has nothing to follow.
     let copies = |address: &&Address| {

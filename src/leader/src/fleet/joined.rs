@@ -1,4 +1,5 @@
-//! `[joined.NAME]`: two pools whose servers of the same name have the same keys, each pool in a region of its own.
+//! Plans `[joined.NAME]` sections: two active-active pools in different regions, whose servers of
+//! the same name hold the same keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,19 +17,20 @@ use super::plan::{Draft, FleetPlanLine};
 use super::settings::FileSettings;
 use super::{FleetRequest, RefusalCode};
 
-/// With a smaller backlog, a keeper that restarts has a gap in its history after a few seconds of writes.
+/// Smallest `repl-backlog-size` that draws no warning. With less, a restarting keeper gets a gap in
+/// its history after a few seconds of writes.
 const BACKLOG_BYTES_MIN: u64 = 16 << 20;
 
 /// Shown in every plan that covers joined pools, so that it also reaches operators who have joined them already.
 const PREVIEW: &str = "Joined pools are a preview and can lose acknowledged writes. Do not use them for caches, rate \
                        limits or presence: see docs/joined-pools.md.";
 
-/// An instance of a pool that is to be joined.
+/// INFO and permissions of an instance in a pool that is to be joined.
 #[derive(Clone, Debug)]
 pub struct JoinedInstance {
     facts: InstanceInfo,
     info: String,
-    /// What its user may not do.
+    /// The commands that the nodes' user may not run there.
     denied: Option<String>,
 }
 
@@ -75,7 +77,7 @@ fn config<'a>(state: &'a State, request: &'a FleetRequest, pool: &PoolName) -> O
         .or_else(|| Some(&state.pool(pool.as_str())?.config))
 }
 
-/// The instances that a group has, or that the file gives it.
+/// Returns a group's current members together with the instances that the file lists for it.
 fn instances(state: &State, request: &FleetRequest, group: &GroupName) -> BTreeSet<Address> {
     let listed = request
         .fleet
@@ -94,7 +96,7 @@ fn groups_of(config: &PoolConfig) -> BTreeSet<&GroupName> {
     config.servers.iter().map(|server| &server.group).collect()
 }
 
-/// The instances of the pools that the file joins anew.
+/// Returns the instances of the pools that the file newly joins.
 pub fn instances_to_be_joined(state: &State, request: &FleetRequest) -> Vec<InstanceLogin> {
     let sections = request.fleet.joined.iter();
     let new = sections.filter(|(name, pools)| is_covered(request, pools) && is_new(state, name, pools));
@@ -133,7 +135,8 @@ fn refuse(draft: &mut Draft<'_>, name: &PoolName, why: impl std::fmt::Display) {
     );
 }
 
-/// Adds the sections of the file to the change. `after` is the state with the rest of it: only that has the regions of new groups.
+/// Adds the file's `[joined]` sections to the change. `after` is the state with the rest of the
+/// change applied; only that has the regions of new groups.
 pub(super) fn plan(draft: &mut Draft<'_>, after: &State) {
     let (state, request) = (draft.state, draft.request);
     let mut all = BTreeMap::from_iter(after.joins().pools.iter().map(|(name, joined)| (name, &joined.pools)));
@@ -208,7 +211,8 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &PoolName, joined: &Joined) {
     ));
 }
 
-/// Both pools with their regions, or all that speaks against them. `owners` has the groups of other sections.
+/// Returns both pools with their regions, or all blockers. `owners` holds the groups claimed by
+/// other sections.
 fn sides<'a>(
     state: &'a State,
     name: &PoolName,
@@ -267,7 +271,8 @@ fn sides<'a>(
     }
 }
 
-/// Why a key would not be on servers of the same name, in groups with the same keys.
+/// Returns why the two pools would not map each key to servers of the same name, in groups that
+/// hold the same keys.
 fn ring_fault(one: &Pool, other: &Pool) -> Option<String> {
     let [own, others] =
         [one, other].map(|pool| BTreeMap::from_iter(pool.config.servers.iter().map(|server| (&server.name, server))));
@@ -311,7 +316,8 @@ fn region<'a>(state: &State, regions: Regions<'a>, groups: &[&Group]) -> Result<
     }
 }
 
-/// Keepers switch these events on, and a roll-out would switch them off again.
+/// Returns a blocker if the desired `notify-keyspace-events` lacks expiry events. Keepers enable
+/// those, and a rollout would disable them again.
 fn events_fault(state: &State, group: &Group) -> Option<String> {
     let (events, source) = state.wanted_redis(group).remove("notify-keyspace-events")?;
     (!has_expired_events(events)).then(|| {
@@ -319,7 +325,7 @@ fn events_fault(state: &State, group: &Group) -> Option<String> {
     })
 }
 
-/// Checks the instances of pools that are joined anew. Returns the side that is filled.
+/// Checks the instances of newly joined pools. Returns the side that receives the initial sync.
 fn check_new(draft: &mut Draft<'_>, after: &State, name: &PoolName, sides: [(&Pool, &str); 2]) -> Option<usize> {
     let (state, request, around) = (draft.state, draft.request, draft.around);
     let (mut reasons, mut seen) = (Vec::new(), [Vec::new(), Vec::new()]);
@@ -381,7 +387,8 @@ fn check_new(draft: &mut Draft<'_>, after: &State, name: &PoolName, sides: [(&Po
     fill
 }
 
-/// Copies of keys pass between the groups of each server, in both directions.
+/// Returns a blocker if paired groups run Redis versions that cannot load each other's data. Keys
+/// are copied in both directions.
 fn release_fault(draft: &Draft<'_>, sides: [(&Pool, &str); 2]) -> Option<String> {
     let releases = |server: &PoolServer| {
         let all = instances(draft.state, draft.request, &server.group).into_iter();

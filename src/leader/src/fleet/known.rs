@@ -1,4 +1,5 @@
-//! What the files of a fleet have to say: the fleet as it is, except for edits of the files that are not applied yet.
+//! Computes the desired contents of a fleet file: the live fleet, plus any edits of the file that
+//! are not applied yet.
 
 use std::collections::BTreeSet;
 
@@ -12,19 +13,21 @@ use super::present::without_secrets;
 use super::settings::{rows, text, with};
 use super::{Fleet, FleetGroup, may_be_in_file, present};
 
-/// The fleet as it is, and as the last `apply` wanted it: so an edit of the file can be told from a change of the fleet.
+/// The live fleet and the last applied fleet. Together they distinguish an edit of the file from a
+/// change of the live fleet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KnownFleet {
-    /// As it is.
+    /// The live fleet.
     pub present: Fleet,
-    /// As the last `apply` wanted it; `None` if there was none.
+    /// The fleet as the last `apply` specified it; `None` if there was none.
     pub applied: Option<Fleet>,
+    /// Digests of the most recently applied files.
     pub digests: Vec<String>,
 }
 
 impl KnownFleet {
-    /// What a node knows. Passwords are left out.
+    /// Builds both fleets from the replicated state. Passwords are left out.
     pub fn of(state: &State) -> Self {
         let present = present(state);
         let file = state.header().fleet.as_deref();
@@ -47,13 +50,14 @@ impl KnownFleet {
         }
     }
 
-    /// The last `apply`, if the file was edited since: what is as it was then, and differs from the file, is an edit.
+    /// Returns the last applied fleet if the file was edited since. A value that is unchanged in
+    /// the live fleet but differs in the file is then an edit.
     fn edited_since(&self, file: &Fleet) -> Option<&Fleet> {
         let is_known = self.digests.contains(&file.digest());
         self.applied.as_ref().filter(|_| !is_known)
     }
 
-    /// What the file has to say.
+    /// Three-way merge of the file, the last apply and the live fleet.
     pub fn wanted(&self, file: &Fleet) -> Fleet {
         self.merge(file, self.edited_since(file))
     }
@@ -123,7 +127,8 @@ impl KnownFleet {
     }
 }
 
-/// A group that is in the file and in the cluster. `wanted` has what it inherits by the file.
+/// Merges a group that exists in both the file and the live fleet. `wanted` supplies the settings
+/// that it inherits according to the file.
 fn merge_group(
     wanted: &Fleet,
     present: &Fleet,
@@ -175,7 +180,7 @@ fn merge_group(
     FleetGroup::new(places, OwnSettings { settings, redis })
 }
 
-/// What a group inherits, the last level counting most.
+/// Returns the levels of settings that a group inherits. Later levels take precedence.
 fn levels<'a>(fleet: &'a Fleet, group: &'a GroupName) -> impl Iterator<Item = &'a [Setting]> {
     let serves = move |name: &&PoolName| {
         let servers = fleet.pools.get(*name).map(|pool| pool.servers.as_slice());
@@ -188,7 +193,7 @@ fn levels<'a>(fleet: &'a Fleet, group: &'a GroupName) -> impl Iterator<Item = &'
         .map(|own| own.settings.as_slice())
 }
 
-/// The present instances in the order of the file. New ones take the places of those that are gone.
+/// Returns the current instances in file order. New ones take the positions of those that are gone.
 fn in_place(file: &[Endpoint], present: &[Endpoint]) -> Vec<Endpoint> {
     let mut new = present.iter().filter(|place| !file.contains(place)).cloned();
     let mut placed: Vec<Endpoint> = Vec::new();
@@ -202,7 +207,7 @@ fn in_place(file: &[Endpoint], present: &[Endpoint]) -> Vec<Endpoint> {
     placed
 }
 
-/// The settings of the cluster, and the passwords of the file, which the cluster does not return.
+/// Returns the live settings plus the file's passwords, which the cluster does not reveal.
 fn with_secrets_of(file: &OwnSettings, mut present: OwnSettings) -> OwnSettings {
     let secrets = file.settings.iter().filter(|setting| settings::row(setting).is_secret);
     present.settings.extend(secrets.cloned());

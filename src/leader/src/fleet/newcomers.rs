@@ -1,4 +1,5 @@
-//! Settings of new instances that stop their group later. The plan names them, unless the fleet file replaces them.
+//! Warns about settings of joining instances that would later break their group, unless the fleet
+//! file overrides them.
 
 use cfgserver_model::Address;
 use cfgserver_model::text::count;
@@ -9,7 +10,8 @@ use super::plan::Draft;
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 const PRIORITY: &str = "replica-priority";
 
-/// Adds to the plan which new instances could not serve as primaries. `after` is the state with everything applied.
+/// Adds warnings for joining instances that could not serve as primaries. `after` is the state with
+/// the whole change applied.
 pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
     let (mut refusing, mut never) = (Vec::new(), Vec::new());
     for (name, new) in &draft.change.members {

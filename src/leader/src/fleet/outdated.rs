@@ -6,7 +6,8 @@ use cfgserver_state::ObjectKind;
 use super::plan::Draft;
 use super::{ALLOW_REVERT, RefusalCode};
 
-/// An old file must not take the fleet back.
+/// Refuses a file that was applied before and has since been superseded, so that it cannot revert
+/// the fleet.
 pub(super) fn check_age(draft: &mut Draft<'_>) {
     let (request, last) = (draft.request, draft.state.header().fleet.as_deref());
     let digests = last.map_or(&[][..], |last| last.digests.as_slice());
@@ -23,7 +24,8 @@ pub(super) fn check_age(draft: &mut Draft<'_>) {
     }
 }
 
-/// `--revision`: only a change of what this plan touches matters.
+/// Implements `--revision`: refuses the plan if anything that it touches has changed since that
+/// revision.
 pub(super) fn check_revision(draft: &mut Draft<'_>) {
     let Some(revision) = draft.request.revision else {
         return;
@@ -71,7 +73,8 @@ pub(super) fn check_revision(draft: &mut Draft<'_>) {
     draft.refuse(RefusalCode::Conflict, &[], lines);
 }
 
-/// The defaults, and the pools with other settings, that a plan changes. Only the history knows when those changed last.
+/// Returns the inherited settings (the defaults, and those of pools) that a plan changes. Only the
+/// history records when they last changed.
 fn passed_on(draft: &Draft<'_>) -> Vec<(ObjectKind, String)> {
     let (state, change) = (draft.state, &draft.change);
     let is_there = |name: &&PoolName| !change.pools.contains_key(*name) && state.pool(name.as_str()).is_some();

@@ -1,4 +1,5 @@
-//! What an `apply` would do, what it refuses, and what it leaves alone.
+//! The fleet plan: the changes that an `apply` would make, its blockers, and the values that it
+//! leaves alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -19,45 +20,48 @@ use super::{
 };
 use crate::planned_work::{GroupData, Newcomers};
 
-/// Most bytes of one `apply` in the log. Ten thousand groups in a thousand pools have about a quarter; the nodes have to
-/// get it within the time that a leader may be silent.
+/// Maximum size of one `apply` in the Raft log. Ten thousand groups in a thousand pools take about
+/// a quarter of it. Nodes must receive the entry within the election timeout.
 const ENTRY_BYTES_MAX: usize = 8 << 20;
 
-/// So many changes are shown with their authors: each is looked for in all of the history.
+/// Maximum number of left-alone values shown with their authors. Each lookup searches the whole
+/// history.
 const AUTHORS_MAX: usize = 100;
 
-/// What a plan needs to know besides the replicated state.
+/// The observations that a fleet plan needs besides the replicated state.
 pub struct Surroundings<'a> {
-    /// INFO of the instances of new groups, or why there is none.
+    /// INFO of each instance of a new group, or the error.
     pub seen: &'a BTreeMap<Address, Result<InstanceInfo, AskError>>,
     /// How many keys a group has, if this node knows.
     pub keys: &'a dyn Fn(&Group) -> Option<u64>,
-    /// The instances that are to join groups, and those of new groups, as far as they answer.
+    /// Query results for the instances that are to join groups, and for those of new groups.
     pub newcomers: &'a Newcomers,
-    /// What these must take over.
+    /// The data and access configuration that a group's joining instances must take on.
     pub data: &'a dyn Fn(&Group) -> GroupData,
-    /// Some keys of the groups that are to be split.
+    /// Key samples of the groups that are to be split.
     pub samples: &'a BTreeMap<GroupName, Result<GroupSample, String>>,
     /// The proxies without an agent that may use a pool.
     pub old_proxies: &'a dyn Fn(&PoolName) -> Vec<String>,
-    /// The proxies of a pool that move keys by themselves.
+    /// The proxies of a pool that remap keys on their own, by ejecting failed servers.
     pub ejecting_proxies: &'a dyn Fn(&PoolName) -> Vec<String>,
-    /// The proxies that keep a later ring of a pool than the backup has from which the cluster was restored, and not that of the file.
+    /// The proxies whose ring for a pool is newer than the restored backup, and differs from the
+    /// file's.
     pub outrunning_proxies: &'a dyn Fn(&Pool, &PoolConfig) -> Vec<String>,
-    /// What the proxies of a pool can do with its list of clients.
+    /// Whether and how the proxies of a pool can enforce its client allowlist.
     pub client_lists: &'a dyn Fn(&PoolName) -> ClientLists,
-    /// Sentinels among the clients of the instances that were asked for them.
+    /// The Sentinels found among the clients of each queried instance.
     pub sentinels: &'a BTreeMap<Address, SeenSentinels>,
     /// The seeds of Redis Clusters that are new or have changed.
     pub seeds: &'a BTreeMap<RedisClusterName, SeenSeeds>,
-    /// The instances of pools that are to be joined, and the keepers that run.
+    /// Query results for the instances of pools that are to be joined.
     pub joined: &'a BTreeMap<Address, Result<JoinedInstance, String>>,
+    /// Addresses of the live keepers.
     pub keepers: &'a [Address],
-    /// What is known of an instance of a group that exists.
+    /// Returns the observations of an instance of an existing group.
     pub instance: &'a dyn Fn(&Group, Address) -> InstanceFacts,
 }
 
-/// The plan of an `apply`, for people and programs.
+/// The plan of an `apply`, for both display and JSON output.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct FleetPlan {
@@ -68,32 +72,37 @@ pub struct FleetPlan {
     /// How many groups the cluster has.
     pub groups: usize,
     pub changes: Vec<FleetPlanLine>,
-    /// The hosts of Sentinels that watch new groups, and groups that may leave mode `observe`.
+    /// Hosts of the Sentinels that monitor new groups, or groups that may leave mode `observe`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub sentinels: BTreeMap<GroupName, BTreeSet<IpAddr>>,
-    /// Such groups whose instances do not show whether Sentinels watch them.
+    /// New groups, and groups that may leave mode `observe`, whose instances do not reveal whether
+    /// Sentinels monitor them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unseen_sentinels: Vec<GroupName>,
-    /// Groups in mode `observe` that Sentinels watched when they were made. No file says so.
+    /// Groups that are in mode `observe` because Sentinels monitored them at creation, not because
+    /// a file says so.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub observed: Vec<GroupName>,
-    /// What to mind before it is applied.
+    /// Warnings to consider before applying.
     pub mind: Vec<String>,
-    /// Instances get other settings, one after the other.
+    /// Whether the plan starts a rollout of Redis settings to the instances.
     pub rollout: bool,
-    /// Why nothing can be applied.
+    /// Blockers. If there are any, nothing is applied.
     pub refused: Vec<FleetRefusal>,
-    /// Changed since the last `apply`, and left alone.
+    /// Values that were changed since the last `apply`, and are left alone.
     pub kept: Vec<Kept>,
-    /// Instances of cancelled splits that still hold a copy. To begin these splits again, `--discard-data` has to name them.
+    /// Instances of cancelled splits that still hold data. Restarting these splits requires naming
+    /// them with `--discard-data`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub holding: Vec<Address>,
-    /// Applied before, and not reached yet.
+    /// Instance changes from an earlier `apply` that are still in progress.
     pub unfinished: Vec<Unfinished>,
-    /// Pools and groups that were applied before and are in the file no longer. They stay without `--prune`.
+    /// Pools and groups that were applied before but are no longer in the file. They stay unless
+    /// `--prune` is given.
     pub unlisted: Vec<String>,
 }
 
+/// One change in a fleet plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "change", rename_all = "kebab-case", rename_all_fields = "kebab-case")]
 pub enum FleetPlanLine {
@@ -125,12 +134,12 @@ pub enum FleetPlanLine {
         group: GroupName,
         leaving: Vec<Address>,
         joining: Vec<Address>,
-        /// Memory that the data takes; 0 if that is not known.
+        /// Memory used by the data; 0 if unknown.
         bytes: u64,
-        /// The primary leaves, too.
+        /// Whether the primary is among the leaving instances, which requires a switchover.
         switches: bool,
     },
-    /// A part of a group becomes one of its own, with its keys.
+    /// Part of a group becomes a new group, taking its keys along.
     SplitGroup {
         pool: PoolName,
         /// The new group.
@@ -138,12 +147,12 @@ pub enum FleetPlanLine {
         /// The group that has its keys now.
         from: GroupName,
         instances: Vec<Address>,
-        /// Memory that the data takes; 0 if that is not known.
+        /// Memory used by the data; 0 if unknown.
         bytes: u64,
         /// The share of the pool's keys that go to new groups, in percent.
         keys: String,
     },
-    /// A group is removed. Its instances go on.
+    /// A group is removed. Its instances keep running.
     RemoveGroup {
         group: GroupName,
     },
@@ -152,17 +161,17 @@ pub enum FleetPlanLine {
         /// `defaults`, or a pool.
         of: String,
         value: ValueChange,
-        /// How many groups change, and which ones keep a value of their own.
+        /// How many groups are affected, and which ones override the value.
         note: String,
     },
     /// A setting of groups changes.
     ChangeGroups {
         groups: Vec<GroupName>,
-        /// The setting, the same change in all.
+        /// The setting and its change, identical in all these groups.
         value: ValueChange,
     },
     ChangeZones,
-    /// The regions differ.
+    /// The region definitions change.
     ChangeRegions,
     AddRedisCluster {
         name: RedisClusterName,
@@ -175,24 +184,24 @@ pub enum FleetPlanLine {
         name: RedisClusterName,
         values: Vec<ValueChange>,
     },
-    /// A Redis Cluster gets other shards or replicas, or its first ones.
+    /// A Redis Cluster is bootstrapped, or its shards or replicas change.
     ReshapeRedisCluster {
         name: RedisClusterName,
         shards_before: usize,
         shards: usize,
-        /// What happens, and what it costs.
+        /// Description of the steps and their impact.
         lines: Vec<String>,
     },
-    /// A Redis Cluster is no longer watched. Its nodes go on.
+    /// A Redis Cluster is no longer monitored. Its nodes keep running.
     RemoveRedisCluster {
         name: RedisClusterName,
     },
-    /// Two pools are joined, or in another order. The first one decides.
+    /// Two pools are joined, or their order changes. The first one is the decider.
     JoinPools {
         name: PoolName,
         pools: [PoolName; 2],
         regions: [String; 2],
-        /// The pool that gets all keys of the other one.
+        /// The pool that receives the initial sync of all keys from the other one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         fill: Option<PoolName>,
     },
@@ -202,57 +211,61 @@ pub enum FleetPlanLine {
 }
 
 impl FleetPlanLine {
-    /// Whether it only changes a setting: that costs nothing.
+    /// Whether the line only changes a setting, which causes no disruption.
     pub fn is_setting(&self) -> bool {
         matches!(self, Self::ChangeSetting { .. } | Self::ChangeGroups { .. })
     }
 }
 
+/// A blocker that prevents an `apply`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FleetRefusal {
     /// First word of the error reply.
     pub code: RefusalCode,
-    /// Where it stands in the file, such as `pools`, `sigma`, `server001`; empty if it is about no place.
+    /// Path of the entry in the file, such as `pools`, `sigma`, `server001`; empty if the blocker
+    /// is not about a specific entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub place: Vec<String>,
-    /// The reason, and below it what to do.
+    /// The reason, followed by advice on how to fix it.
     pub lines: Vec<String>,
-    /// The option with which it is applied all the same, if the rest of the plan does not depend on that: then it is complete.
+    /// The option that overrides this blocker. Set only if the rest of the plan does not depend on
+    /// it, so that the plan is complete.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub option: String,
 }
 
-/// A value that was changed since the last `apply`.
+/// A value that was changed outside the file since the last `apply`, and that the plan leaves
+/// alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
-    /// Of which pool or group.
+    /// Name of the pool or group.
     pub of: String,
-    /// The change since.
+    /// The change since the last `apply`.
     #[serde(flatten)]
     pub value: ValueChange,
-    /// By whom, when and why, as far as the history knows.
+    /// Who changed the value, when and why, if the history records it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub author: String,
 }
 
-/// An instance that is not as the last `apply` wants it.
+/// An instance that has not yet reached the state requested by the last `apply`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unfinished {
     pub group: GroupName,
     pub instance: Address,
-    /// It has yet to leave the group, not to join it.
+    /// Whether the instance is leaving the group, as opposed to joining it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leaves: bool,
 }
 
 impl FleetRefusal {
-    /// The error reply: one line.
+    /// Formats the blocker as a one-line error reply.
     pub fn as_reply(&self) -> String {
         format!("{} {}", self.code, self.lines.join(" "))
     }
 }
 
-/// A plan in the making, and the change that carries it out.
+/// A fleet plan under construction, and the state change that implements it.
 pub(super) struct Draft<'a> {
     pub(super) state: &'a State,
     pub(super) request: &'a FleetRequest,
@@ -273,7 +286,7 @@ impl Draft<'_> {
         });
     }
 
-    /// Refuses a complete plan, unless an operator insists by an option.
+    /// Adds a blocker to an otherwise complete plan. An operator can override it with `option`.
     pub(super) fn refuse_without(
         &mut self,
         option: &str,
@@ -287,7 +300,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Leaves a value of a group alone that was changed since the last `apply`.
+    /// Records that a group's value, changed since the last `apply`, is left alone.
     pub(super) fn keep(&mut self, group: &GroupName, value: ValueChange) {
         let history = (self.plan.kept.len() < AUTHORS_MAX).then(|| self.state.history());
         let latest = history.and_then(|history| history.latest(ObjectKind::Group, group.as_str(), &value.name));
@@ -306,13 +319,14 @@ impl Draft<'_> {
         });
     }
 
-    /// Whether a group exists once the plan is applied, or would if it could be made.
+    /// Whether a group exists already or is in the file, even if its creation is blocked.
     pub(super) fn will_have(&self, group: &GroupName) -> bool {
         self.state.group_named(group.as_str()).is_some() || self.request.fleet.groups.contains_key(group)
     }
 }
 
-/// Compares the file with the state. The change is only to be applied if nothing is refused.
+/// Compares the file with the state, and returns the plan and the change. Apply the change only if
+/// the plan has no blockers.
 pub fn plan(state: &State, request: &FleetRequest, around: &Surroundings<'_>) -> (FleetPlan, FleetChange) {
     let cluster = state.header().cluster.as_ref();
     let mut draft = Draft {
@@ -373,7 +387,7 @@ fn is_for_another_cluster(draft: &mut Draft<'_>) -> bool {
     true
 }
 
-/// The beginning of a cluster's id, which is enough to tell clusters apart.
+/// Returns a prefix of a cluster id that is long enough to tell clusters apart.
 fn short(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
@@ -410,7 +424,8 @@ fn check_names(draft: &mut Draft<'_>) {
     }
 }
 
-/// Zones, and which files were applied. A part of a file counts for neither.
+/// Plans the zones, the regions and the record of applied files. A partial apply changes none of
+/// these.
 fn plan_file(draft: &mut Draft<'_>) {
     let last = draft.state.header().fleet.as_deref().cloned();
     if draft.request.is_partial() {

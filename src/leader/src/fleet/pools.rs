@@ -1,4 +1,5 @@
-//! The pools of the file. A change that sends keys to another server is refused with the share of keys that it moves.
+//! Plans the pools of a fleet file. A change that remaps keys to another server is refused, stating
+//! the share of keys affected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -113,7 +114,8 @@ fn existing(draft: &mut Draft<'_>, pool: &Arc<Pool>, wanted: &PoolConfig) {
     put(draft, &pool.name, pool.changed, config);
 }
 
-/// After a restore only the file can tell whether the cluster has the ring that the proxies run.
+/// Refuses a pool whose proxies run a newer ring than the restored backup. Only the file can
+/// confirm which ring is right.
 fn refuse_older(draft: &mut Draft<'_>, pool: &Pool, proxies: &[String]) {
     let (name, first) = (&pool.name, proxies.first().map_or("", String::as_str));
     let (more, verb) = match proxies.len() {
@@ -133,14 +135,14 @@ fn by_name(config: &PoolConfig) -> BTreeMap<&ServerName, &PoolServer> {
     config.servers.iter().map(|server| (&server.name, server)).collect()
 }
 
-/// The change of a pool that moves its keys.
+/// The part of a pool change that remaps keys, phrased for the error message.
 struct Cause {
     /// The subject of the sentence, and its verb.
     subject: String,
     verb: &'static str,
-    /// The server that it is about.
+    /// The server concerned, if any.
     server: Option<ServerName>,
-    /// What to do instead.
+    /// A suggested alternative.
     advice: &'static str,
 }
 
@@ -254,7 +256,7 @@ fn refuse_moves(draft: &mut Draft<'_>, pool: &Pool, config: &PoolConfig, share: 
     }
 }
 
-/// The keys of all groups of a pool, if they are known.
+/// Returns the total number of keys in a pool, if it is known for all of its groups.
 fn keys_of(draft: &Draft<'_>, config: &PoolConfig) -> Option<u64> {
     let groups: BTreeSet<&GroupName> = config.servers.iter().map(|server| &server.group).collect();
     let keys = |group: &GroupName| (draft.around.keys)(draft.state.group_named(group.as_str())?);
@@ -265,7 +267,7 @@ fn keys_of(draft: &Draft<'_>, config: &PoolConfig) -> Option<u64> {
         .filter(|keys| *keys > 0)
 }
 
-/// `1.9 of 230 million`, or `19 of 230`.
+/// Formats a share, such as `1.9 of 230 million` or `19 of 230`.
 fn out_of(some: u128, all: u64) -> String {
     const MILLION: u128 = 1_000_000;
     let all = u128::from(all);

@@ -1,11 +1,11 @@
-//! The fleet as it is, in the form of its file.
+//! Exports the live fleet in the form of a fleet file.
 
 use cfgserver_model::{Address, Endpoint, Group, OwnSettings, Setting, settings};
 use cfgserver_state::{Source, State};
 
 use super::{Fleet, FleetGroup, may_be_in_file};
 
-/// The fleet as it is now. Passwords are left out.
+/// Returns the live fleet in the form of a fleet file. Passwords are left out.
 pub fn present(state: &State) -> Fleet {
     let pools = state
         .pools()

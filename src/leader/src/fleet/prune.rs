@@ -1,4 +1,5 @@
-//! Pools and groups that a file had, and that are in no file any more. They go only when their number is given.
+//! Plans the removal of pools and groups that were applied once but are no longer in any file. They
+//! are removed only if `--prune` gives their exact count.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The quorum of groups for which no file and no operator has one: that of a majority of the nodes. With the built-in one, a node
-//! that is cut off by itself could start a failover.
+//! The quorum of groups for which neither a file nor an operator sets one: a majority of the nodes.
+//! With the built-in default, a single partitioned node could start a failover.
 
 use std::sync::Arc;
 
@@ -13,8 +13,9 @@ pub(super) fn majority(state: &State) -> u32 {
     state.electorate().count() as u32 / 2 + 1
 }
 
-/// Gives groups this quorum whose own is in the file no longer: an inherited value would stay without a change. Returns whether there
-/// are any. `after`: the state with the rest of the plan.
+/// Resets to the majority quorum the groups whose quorum was removed from the file; they would
+/// otherwise keep the old value. Returns whether there are any. `after` is the state with the rest
+/// of the plan applied.
 pub(super) fn give_back(draft: &mut Draft<'_>, after: &State) -> bool {
     let (state, quorum) = (draft.state, majority(after));
     let has_lost = |group: &&Arc<Group>| {

@@ -1,4 +1,4 @@
-//! What a change does to the settings of Redis instances: which of them have to change, going by what they have now.
+//! Plans changes to Redis settings: which instances must change, based on their current values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,24 +13,26 @@ use super::effects::few;
 use super::plan::{Draft, FleetPlanLine};
 use crate::rollout::{self, Difference, Permit, SeenSettings, WantedSettings, instances, is_meant, of_group};
 
-/// From this share of its memory on an instance deletes keys, or refuses writes, soon.
+/// Memory usage, in percent of `maxmemory`, at which an instance will soon evict keys or refuse
+/// writes.
 const FULL_PERCENT: u64 = 95;
 
+/// The observations of one instance that a fleet plan uses.
 #[derive(Clone, Debug, Default)]
 pub struct InstanceFacts {
     pub settings: Option<SeenSettings>,
-    /// The memory that it uses, and its limit, in bytes; 0 for no limit.
+    /// Used memory and memory limit, in bytes. A limit of 0 means unlimited.
     pub memory: Option<(u64, u64)>,
-    /// The text of its last INFO.
+    /// The text of the instance's last INFO.
     pub info: Option<Arc<[u8]>>,
-    /// A Sentinel of others that watches its group.
+    /// A foreign Sentinel that monitors the instance's group.
     pub foreign: Option<Address>,
-    /// It cannot load the data of its primary before its own upgrade.
+    /// Whether the instance must be upgraded before it can load its primary's data.
     pub needs_upgrade: bool,
 }
 
 impl InstanceFacts {
-    /// What the instance does not do as it is, and what it does not do with other values.
+    /// Returns the instance's restrictions under its current settings, and under `values`.
     fn stops(&self, seen: &SeenSettings, values: &WantedSettings) -> [BTreeSet<Stop>; 2] {
         let info = self.info.as_deref().unwrap_or_default();
         let present = |name: &str| seen.value(redis_settings::find(name)?.name).map(str::to_owned);
@@ -45,7 +47,8 @@ impl InstanceFacts {
     }
 }
 
-/// Which settings instances are asked for before a plan: those of the file, and those that are wanted already.
+/// Returns the Redis settings to query before planning: those in the file, and those that are
+/// already desired.
 pub fn settings_to_ask(state: &State, request: &super::FleetRequest) -> WantedSettings {
     let fleet = &request.fleet;
     let passed_on = std::iter::once(&fleet.defaults).chain(fleet.pool_settings.values());
@@ -67,7 +70,7 @@ pub fn settings_to_ask(state: &State, request: &super::FleetRequest) -> WantedSe
     asked
 }
 
-/// Refuses values that no instance can have.
+/// Refuses Redis setting values that are invalid or not in normal form.
 pub(super) fn check(draft: &mut Draft<'_>) {
     let fleet = &draft.request.fleet;
     let named = |of: &str, name: &str| vec![of.to_owned(), name.to_owned()];
@@ -94,7 +97,8 @@ pub(super) fn check(draft: &mut Draft<'_>) {
     }
 }
 
-/// A setting on which the pools of a group do not agree, and that the group does not have of its own.
+/// Returns a Redis setting on which a group's pools disagree, and which the group does not set
+/// itself.
 pub(super) fn disagreement<'a>(
     pools: impl Iterator<Item = Option<&'a OwnSettings>>,
     own: Option<&WantedSettings>,
@@ -109,18 +113,20 @@ pub(super) fn disagreement<'a>(
     names.find(is_open).map(|name| format!("redis.{name}"))
 }
 
-/// A setting that gets one value from one place.
+/// The instances and groups that receive one setting value from one source.
 #[derive(Default)]
 struct Changing {
-    /// How many instances change, by the value that they have.
+    /// Number of changing instances, by their current value.
     from: BTreeMap<String, u64>,
     groups: BTreeSet<GroupName>,
 }
 
-/// By the place that gives the value, the name of the setting, and its new value.
+/// The impact of each change, keyed by the source of the value, the setting's name and its new
+/// value.
 type AllChanging = BTreeMap<(Source, &'static str, String), Changing>;
 
-/// Notes what an instance of a group gets. `wanted`: the values, and where they are from.
+/// Records the changes to one instance of a group. `wanted` holds the desired values and their
+/// sources.
 fn note_changes(
     changing: &mut AllChanging,
     group: &Group,
@@ -139,7 +145,7 @@ fn note_changes(
     }
 }
 
-/// What an instance is to get that does not say what it has.
+/// Returns the changes assumed for an instance whose current settings are unknown.
 fn unseen(before: &WantedSettings, values: &WantedSettings) -> Vec<Difference> {
     let is_new = |(name, value): &(&String, &String)| before.get(*name) != Some(*value);
     let difference = |(name, value): (&String, &String)| {
@@ -152,7 +158,7 @@ fn unseen(before: &WantedSettings, values: &WantedSettings) -> Vec<Difference> {
     values.iter().filter(is_new).filter_map(difference).collect()
 }
 
-/// What the plan says about instances besides the settings themselves.
+/// Collects the plan's warnings about instances that a settings change affects.
 #[derive(Default)]
 struct Minded {
     changing: BTreeSet<GroupName>,
@@ -164,7 +170,8 @@ struct Minded {
     unsaved: u64,
 }
 
-/// Adds to the plan which instances change, and begins a roll-out if any does. `after` is the state with everything applied.
+/// Adds the changing instances to the plan, and starts a rollout if there are any. `after` is the
+/// state with the whole change applied.
 pub(super) fn describe(draft: &mut Draft<'_>, after: &State) {
     let only: Vec<String> = draft.request.names().map(str::to_owned).collect();
     let mut changing = AllChanging::new();
@@ -277,7 +284,7 @@ fn put(draft: &mut Draft<'_>, after: &State, source: &Source, name: &str, to: &s
         .push(FleetPlanLine::ChangeSetting { of, value, note });
 }
 
-/// Instances that another level gives another value.
+/// Describes the instances that get a different value from another level.
 fn keepers(after: &State, of: &Source, setting: &RedisSetting, to: &str) -> String {
     let is_in = |group: &Group| match of {
         Source::Pool(pool) => after.pools_of(&group.name).contains(pool),
@@ -315,7 +322,7 @@ impl Minded {
         }
     }
 
-    /// Counts an instance that deletes keys, or refuses writes, because of the change.
+    /// Counts an instance that would evict keys or refuse writes because of the change.
     fn note_memory(
         &mut self,
         facts: &InstanceFacts,

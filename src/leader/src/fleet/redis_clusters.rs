@@ -1,4 +1,5 @@
-//! The Redis Clusters of the file. Only `apply` changes their sections; the shards and replicas that they have may differ from those.
+//! Plans the Redis Clusters of a fleet file. Only `apply` changes their sections, but their actual
+//! shards and replicas may drift from those.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,21 +16,23 @@ use super::plan::{Draft, FleetPlanLine, Kept};
 use super::request::FleetRequest;
 use super::settings::{text, with};
 
-/// The first word of its sections.
+/// Prefix of the Redis Cluster sections in a fleet file.
 const SECTION: &str = "redis-clusters";
 
-/// What the seeds of a section have answered, and the Redis Cluster of the first one that knows slots.
+/// The replies of a section's seeds, and the Redis Cluster discovered through the first seed that
+/// knows any slots.
 #[derive(Clone, Debug)]
 pub struct SeenSeeds {
     pub seeds: BTreeMap<String, Result<(Address, Arc<NodeAnswers>), String>>,
     pub cluster: RedisCluster,
     pub picture: ClusterPicture,
-    /// What it takes to reach `shards` and `replicas`, if they are new.
+    /// The plan for reaching the section's `shards` and `replicas`, if those are new.
     pub reshaping: Option<(SlotGoal, PlannedSlots)>,
 }
 
-/// The sections whose seeds are asked, with the login there. One that is as it was is not: a nightly `apply` must not fail for a seed
-/// that is down, or was replaced.
+/// Returns the sections whose seeds must be queried, with their connection settings. Unchanged
+/// sections are skipped, so that a nightly `apply` does not fail on a seed that is down or was
+/// replaced.
 pub fn seeds_to_ask<'a>(
     state: &State,
     request: &'a FleetRequest,
@@ -48,7 +51,8 @@ fn config(request: &FleetRequest, wanted: &RedisClusterConfig) -> GroupConfig {
     settings::inherited(&GroupConfig::default(), levels.into_iter())
 }
 
-/// The sections that are meant. An exported file has no passwords: those that it does not name stay.
+/// Returns the sections that the request selects. Keeps the current passwords if the file has none,
+/// as is the case after an export.
 fn wanted<'a, 'b>(
     state: &'b State,
     request: &'a FleetRequest,
@@ -99,7 +103,7 @@ pub(super) fn plan(draft: &mut Draft<'_>) {
     }
 }
 
-/// Adds the change of shards and replicas to the plan. Returns the work that begins with it.
+/// Adds the change of shards and replicas to the plan. Returns the work that it starts.
 fn reshape(draft: &mut Draft<'_>, seen: &SeenSeeds) -> Option<(SlotGoal, BTreeSet<Address>)> {
     let (name, (goal, planned)) = (&seen.cluster.name, seen.reshaping.as_ref()?);
     let (shape, founds) = (seen.cluster.config.shape, *goal == SlotGoal::Found);
@@ -145,7 +149,7 @@ fn refuse_if_busy(draft: &mut Draft<'_>, known: &RedisCluster) -> bool {
     true
 }
 
-/// `status NAME` must know what is meant.
+/// Refuses a Redis Cluster named like a pool or group, which would make `status NAME` ambiguous.
 fn refuse_taken_names(draft: &mut Draft<'_>) {
     let (state, fleet) = (draft.state, &draft.request.fleet);
     let known = state.redis_clusters().map(|cluster| &cluster.name);
@@ -195,7 +199,8 @@ fn refuse_shared_spares(draft: &mut Draft<'_>) {
     }
 }
 
-/// Refuses what no file can have. `cfgserver` does not send it, but any client may.
+/// Validates a section, and refuses it if no fleet file could contain it. The CLI never sends such
+/// a section, but other clients may.
 fn is_possible(draft: &mut Draft<'_>, name: &RedisClusterName, wanted: &RedisClusterConfig) -> bool {
     let mut rows = wanted.settings.iter().map(settings::row);
     let foreign = rows.find(|row| !RedisClusterConfig::SETTINGS.contains(&row.name));
@@ -220,7 +225,8 @@ fn is_possible(draft: &mut Draft<'_>, name: &RedisClusterName, wanted: &RedisClu
     false
 }
 
-/// Why a seed does not lead to the Redis Cluster that has these nodes. One that is down is not known to be wrong.
+/// Returns why a seed does not belong to `cluster`. A known node that is merely down is not an
+/// error.
 fn seed_fault(seen: &SeenSeeds, seed: &String, cluster: &RedisCluster) -> Option<String> {
     match seen.seeds.get(seed)? {
         Ok((_, answers)) if cluster.nodes.contains_key(&answers.view.id) => None,
@@ -361,7 +367,7 @@ fn mind_spares(draft: &mut Draft<'_>, seen: &SeenSeeds) {
     }
 }
 
-/// Takes a Redis Cluster off the record that is in no file any more.
+/// Removes the record of a Redis Cluster that is no longer in any file.
 pub(super) fn remove(draft: &mut Draft<'_>, cluster: &RedisCluster) {
     if refuse_if_busy(draft, cluster) {
         return;

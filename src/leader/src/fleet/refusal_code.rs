@@ -18,7 +18,7 @@ pub enum RefusalCode {
     UnknownGroup,
     Watched,
     WrongCluster,
-    /// A code of a later release.
+    /// A code introduced by a later release.
     Unknown(String),
 }
 

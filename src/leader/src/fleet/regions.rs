@@ -1,4 +1,4 @@
-//! Regions of the fleet file: each zone is in one, and what they mean for failovers.
+//! Validates the regions of a fleet file, and describes their effect on failovers.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use cfgserver_state::{Regions, State};
 use super::RefusalCode;
 use super::plan::Draft;
 
-/// Refuses regions that cannot be.
+/// Refuses invalid regions: unknown zones, a zone in two regions, or a region named after a zone
+/// outside it.
 pub(super) fn check(draft: &mut Draft<'_>) {
     let fleet = &draft.request.fleet;
     let mut owners: BTreeMap<&str, &str> = BTreeMap::new();
@@ -35,7 +36,8 @@ pub(super) fn check(draft: &mut Draft<'_>) {
     }
 }
 
-/// Adds to the plan how automatic failovers change with the regions. `after` is the state with everything applied.
+/// Warns how changed zones or regions affect automatic failovers. `after` is the state with the
+/// whole change applied.
 pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
     let lists = |state: &State| {
         let file = state.header().fleet.as_ref();

@@ -1,4 +1,5 @@
-//! What is sent to a node: the fleet as the file has it, and how it is to be applied.
+//! The request sent to a node for `plan` and `apply`: the fleet described by the file, and the
+//! options.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +11,12 @@ use cfgserver_model::{
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 
-/// The fleet as its file describes it. Groups that are made for servers of pools stand among the groups.
+/// The fleet as its file describes it. Groups that are created for the servers of pools are
+/// included in `groups`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Fleet {
-    /// The beginning of the cluster's id: the file of another cluster is refused.
+    /// A prefix of the cluster id. A file meant for another cluster is refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
     /// Zones, each with its network prefixes.
@@ -23,30 +25,33 @@ pub struct Fleet {
     /// Regions, each with its zones.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub regions: BTreeMap<String, Vec<String>>,
-    /// What all groups inherit.
+    /// Settings that all groups inherit.
     #[serde(skip_serializing_if = "OwnSettings::is_empty")]
     pub defaults: OwnSettings,
     pub pools: BTreeMap<PoolName, PoolConfig>,
-    /// What the groups of pools inherit.
+    /// Settings that the groups of each pool inherit.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub pool_settings: BTreeMap<PoolName, OwnSettings>,
     pub groups: BTreeMap<GroupName, FleetGroup>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub redis_clusters: BTreeMap<RedisClusterName, RedisClusterConfig>,
-    /// Joined pools. The first of each two decides at first.
+    /// Joined (active-active) pool pairs. The first pool of each pair is the initial decider.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub joined: BTreeMap<PoolName, [PoolName; 2]>,
 }
 
+/// One group in a fleet file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FleetGroup {
-    /// Its instances; empty if the file only has settings for it. Roles are not in the file.
+    /// The group's instances; empty if the file only has settings for it. Roles are not in the
+    /// file.
     pub instances: Vec<Address>,
-    /// Those that are given by name. A file knows no addresses for them: the leader replaces the [stand-ins](Address::unresolved).
+    /// The instances that are given by host name. The file has no addresses for them, so the leader
+    /// replaces the [placeholders](Address::unresolved).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<(Address, HostName)>,
-    /// What it does not inherit.
+    /// The group's own settings, as opposed to inherited ones.
     #[serde(skip_serializing_if = "OwnSettings::is_empty")]
     pub own: OwnSettings,
 }
@@ -58,7 +63,7 @@ impl FleetGroup {
         group
     }
 
-    /// The instances as the file has them: by name or by address.
+    /// Returns the instances as the file gives them: by host name or by address.
     pub fn places(&self) -> Vec<Endpoint> {
         let place = |address: &Address| {
             let named = self.hosts.iter().find(|(named, _)| named == address);
@@ -68,6 +73,7 @@ impl FleetGroup {
         self.instances.iter().map(place).collect()
     }
 
+    /// Replaces the instances and their host names.
     pub fn set_places(&mut self, places: impl IntoIterator<Item = Endpoint>) {
         (self.instances, self.hosts) = Default::default();
         for Endpoint { address, host } in places {
@@ -77,62 +83,66 @@ impl FleetGroup {
     }
 }
 
-/// `plan` or `apply`.
+/// A `plan` or `apply` request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default, deny_unknown_fields)]
 pub struct FleetRequest {
     pub fleet: Fleet,
-    /// The names of its files, for people. A client that asks again and again sends none: then settings of instances may be as they
-    /// were a moment ago.
+    /// File names, for display. A client that polls repeatedly sends none, which allows recently
+    /// cached instance settings to be used.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<String>,
-    /// Apply the plan. Without it nothing changes.
+    /// Whether to apply the plan. If false, nothing changes.
     pub apply: bool,
-    /// Refuse if what the plan changes has changed after this revision.
+    /// Refuses the plan if anything that it touches has changed after this revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<Revision>,
-    /// Only these pools, with their groups, and these groups; all if there are none. [`ONLY_SETTINGS`]: only their settings.
+    /// Restricts the plan to these pools (with their groups) and groups; empty means all.
+    /// [`ONLY_SETTINGS`] restricts it to their settings.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub only: Vec<String>,
-    /// Remove so many pools and groups that are in the file no longer.
+    /// Removes the pools and groups that are no longer in the file. Must equal their count.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prune: Option<u64>,
-    /// Pools whose keys may be lost.
+    /// Pools whose keys may be remapped to other servers, and thus lost.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub allow_key_moves: Vec<PoolName>,
-    /// How long the first group has new Redis settings before the others get them.
+    /// Soak time: how long the first group runs with new Redis settings before the others get them.
     #[serde(skip_serializing_if = "is_default")]
     pub soak_ms: Age,
-    /// Apply the file also where something was changed since the last `apply`.
+    /// Whether the file also overwrites values that were changed since the last `apply`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub overwrite: bool,
     /// Instances that may lose their data when they join a group.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub discard_data: Vec<Address>,
-    /// Keys in a group that the pool has elsewhere stay in both halves when it is split.
+    /// Whether to split a group even though it holds keys that the pool maps elsewhere. Such keys
+    /// stay in both halves.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_foreign_keys: bool,
-    /// Proxies for which no step of a split waits.
+    /// Proxies that a split does not wait for.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignore_proxy: Vec<String>,
     /// Pools whose keys are replaced when they are joined.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fill: Vec<PoolName>,
-    /// The nodes may manage groups that Sentinels watch.
+    /// Whether the nodes may manage groups that Sentinels also monitor.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub beside_sentinels: bool,
 }
 
-/// The option that applies a file which a later `apply` has replaced. `apply` names the revision then, so no request has it.
+/// The option that permits applying a file that a later `apply` has superseded. The CLI then sends
+/// `revision`, so the request has no field for it.
 pub const ALLOW_REVERT: &str = "--allow-revert";
 /// The option that sets [`FleetRequest::beside_sentinels`].
 pub const BESIDE_SENTINELS: &str = "--beside-sentinels";
 
-/// The word of `--only` that means settings, unless a pool or a group is called so.
+/// The `--only` value that selects settings, unless a pool or group has this name.
 pub const ONLY_SETTINGS: &str = "settings";
 
 impl Fleet {
-    /// Recognises the same content of a file, whatever its comments, its order, and the addresses of its host names.
+    /// Returns a hash of the file's content that ignores comments, ordering, and the addresses that
+    /// host names resolve to.
     pub fn digest(&self) -> String {
         let as_written = |place: Endpoint| match place.host {
             Some(host) => Endpoint::named(host, place.address.port),
@@ -146,7 +156,7 @@ impl Fleet {
         Md5::digest(content).iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// The passwords in it, which no message may repeat.
+    /// Returns the file's passwords, which must not appear in any message.
     pub fn secrets(&self) -> impl Iterator<Item = &Password> {
         let groups = self.groups.values().map(|group| &group.own);
         let own = std::iter::once(&self.defaults)
@@ -168,26 +178,26 @@ impl FleetRequest {
         self.covers(pool.as_str()) || joined.any(|(name, pools)| pools.contains(pool) && self.covers(name.as_str()))
     }
 
-    /// Whether a group is meant: by its own name, or as a server's of a pool that is.
+    /// Whether the request selects a group, by name or through a selected pool.
     pub(super) fn covers_group(&self, group: &GroupName) -> bool {
         let serves = |pool: &PoolConfig| pool.servers.iter().any(|server| server.group == *group);
         let mut pools = self.fleet.pools.iter();
         self.covers(group.as_str()) || pools.any(|(name, pool)| self.covers_pool(name) && serves(pool))
     }
 
-    /// Only settings are meant: no pools, no new groups, no instances.
+    /// Whether the request selects only settings: no pools, new groups or instances.
     pub(super) fn is_about_settings(&self) -> bool {
         let names = self.fleet.pools.keys().map(PoolName::as_str);
         let mut names = names.chain(self.fleet.groups.keys().map(GroupName::as_str));
         self.only.iter().any(|only| only == ONLY_SETTINGS) && !names.any(|name| name == ONLY_SETTINGS)
     }
 
-    /// Whether only some pools or groups are meant.
+    /// Whether the request selects only some pools or groups.
     pub(super) fn is_partial(&self) -> bool {
         self.names().next().is_some()
     }
 
-    /// The pools and groups that are meant; all if there are none.
+    /// Returns the names of the selected pools and groups. Empty means all.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         let is_name = !self.is_about_settings();
         let names = self.only.iter().map(String::as_str);

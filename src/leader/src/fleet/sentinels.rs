@@ -1,5 +1,6 @@
-//! Groups that Sentinels of others watch. Two systems that replace primaries can choose two different ones, so such a group begins
-//! in mode `observe`, and a plan that ends this mode names the Sentinels.
+//! Handles groups that foreign Sentinels monitor. Two failover systems can promote two different
+//! primaries, so such a group starts in mode `observe`, and a plan that ends this mode lists the
+//! Sentinels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -15,25 +16,26 @@ use super::plan::Draft;
 use super::settings::FileSettings;
 use super::{BESIDE_SENTINELS, FleetRequest, RefusalCode};
 
-/// A Sentinel sends requests every second. One that has sent none for so long is gone: its host may have died without closing its
-/// connections.
+/// Idle time after which a Sentinel counts as gone. Sentinels send requests every second, but a
+/// host may die without closing its connections.
 const GONE_S: u64 = 60;
-/// Hosts that a text names.
+/// Maximum number of hosts listed in a message.
 const HOSTS_MAX: usize = 3;
 
-/// Sentinels among the clients of an instance.
+/// The Sentinels found among an instance's clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SeenSentinels {
     None,
-    /// They connect from these hosts; empty if the instance does not show from where.
+    /// Sentinels connect from these hosts. Empty if the instance does not reveal their addresses.
     From(BTreeSet<IpAddr>),
-    /// The instance does not show its clients to the user of the nodes.
+    /// The nodes' user is not allowed to list the instance's clients.
     Hidden,
 }
 
 impl SeenSentinels {
-    /// Reads the replies to `PUBSUB NUMSUB __sentinel__:hello` and `CLIENT LIST`. A Sentinel that may not name its connections is
-    /// found by its subscription, and one that may not subscribe by the names.
+    /// Parses the replies to `PUBSUB NUMSUB __sentinel__:hello` and `CLIENT LIST`. A Sentinel that
+    /// may not name its connections is detected by its subscription, and one that may not subscribe
+    /// by its connection names.
     pub fn read(subscribers: Option<&Reply>, clients: Option<&Reply>) -> Self {
         let subscribers = match subscribers {
             Some(Reply::Array(items)) => match items.get(1) {
@@ -67,7 +69,7 @@ impl SeenSentinels {
         }
     }
 
-    /// What two instances of a group show together.
+    /// Combines the observations from two instances of a group.
     pub fn and(self, other: &Self) -> Self {
         match (self, other) {
             (Self::From(mut hosts), Self::From(others)) => {
@@ -82,8 +84,8 @@ impl SeenSentinels {
     }
 }
 
-/// The instances whose Sentinels matter to a request, with the configuration to reach each group with: those of new groups, and of
-/// groups that may leave mode `observe`.
+/// Returns the instances to check for Sentinels, with each group's connection settings: those of
+/// new groups, and of groups that may leave mode `observe`.
 pub fn instances_to_watch(state: &State, request: &FleetRequest) -> Vec<(Vec<Address>, GroupConfig)> {
     let new = groups_to_make(state, request).into_iter();
     let mut instances: Vec<_> = new.map(|(group, config)| (group.instances.clone(), config)).collect();
@@ -93,7 +95,8 @@ pub fn instances_to_watch(state: &State, request: &FleetRequest) -> Vec<(Vec<Add
     instances
 }
 
-/// Whether a group may leave mode `observe`. Others are not asked: an `apply` that waits makes plan after plan.
+/// Whether a group may leave mode `observe`. Other groups are not queried, because a waiting
+/// `apply` replans repeatedly.
 fn may_leave(state: &State, request: &FleetRequest, file: &FileSettings<'_>, group: &Group) -> bool {
     if group.config.mode != Mode::Observe {
         return false;
@@ -115,7 +118,7 @@ fn has_mode(own: &OwnSettings) -> bool {
     own.settings.iter().any(|setting| settings::is_of(&MODE, setting))
 }
 
-/// The same settings with mode `observe`.
+/// Returns the settings with the mode set to `observe`.
 pub(super) fn observing(own: &OwnSettings) -> OwnSettings {
     let mut own = own.clone();
     own.settings.retain(|setting| !settings::is_of(&MODE, setting));
@@ -123,13 +126,14 @@ pub(super) fn observing(own: &OwnSettings) -> OwnSettings {
     own
 }
 
-/// Whether a new group begins in mode `observe`, although no file says so.
+/// Whether a new group starts in mode `observe` because Sentinels monitor it and the file sets no
+/// mode.
 pub(super) fn begins_observed(draft: &Draft<'_>, file: &FileSettings<'_>, name: &GroupName, own: &OwnSettings) -> bool {
     !file.has_mode(name, own) && draft.plan.sentinels.contains_key(name)
 }
 
-/// Whether a group stays in mode `observe`, although no file says so: Sentinels watched it when it was applied first. That they
-/// are gone is for an operator to say, since they may come back.
+/// Whether a group stays in mode `observe` although no file says so, because Sentinels monitored it
+/// at its first apply. They may come back, so only an operator can declare them gone.
 pub(super) fn stays_observed(
     draft: &Draft<'_>,
     file: &FileSettings<'_>,
@@ -145,7 +149,7 @@ pub(super) fn stays_observed(
         && last.map_or_else(is_watched, |last| last.observed)
 }
 
-/// Notes the Sentinels that were found, by their groups.
+/// Records the detected Sentinels in the plan, by group.
 pub(super) fn note(draft: &mut Draft<'_>) {
     let (state, seen) = (draft.state, draft.around.sentinels);
     if seen.is_empty() {
@@ -171,7 +175,7 @@ fn of<'a>(seen: &BTreeMap<Address, SeenSentinels>, instances: impl IntoIterator<
     found.fold(SeenSentinels::None, SeenSentinels::and)
 }
 
-/// Refuses to have the nodes manage groups that Sentinels watch, unless an operator insists.
+/// Refuses to manage groups that Sentinels monitor, unless `--beside-sentinels` is given.
 pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
     let mut watched = BTreeMap::new();
     let mut unseen = Vec::new();
@@ -198,7 +202,8 @@ pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
     draft.plan.mind.extend(unknown_managers(&unseen));
 }
 
-/// Says which Sentinels would manage groups together with the nodes; `None` without any.
+/// Formats a warning about Sentinels that would manage groups alongside the nodes. `None` if there
+/// are none.
 pub fn two_managers(watched: &BTreeMap<GroupName, BTreeSet<IpAddr>>) -> Option<String> {
     (!watched.is_empty()).then(|| {
         format!(
@@ -208,7 +213,7 @@ pub fn two_managers(watched: &BTreeMap<GroupName, BTreeSet<IpAddr>>) -> Option<S
     })
 }
 
-/// Says of which groups it cannot be seen whether Sentinels watch them; `None` without any.
+/// Formats a warning about groups that cannot be checked for Sentinels. `None` if there are none.
 pub fn unknown_managers(groups: &[GroupName]) -> Option<String> {
     let groups = named(groups.iter())?;
     Some(format!(
@@ -216,7 +221,7 @@ pub fn unknown_managers(groups: &[GroupName]) -> Option<String> {
     ))
 }
 
-/// `a Sentinel at 10.0.0.1 watches orders`
+/// Formats which Sentinels monitor which groups, such as `A Sentinel at 10.0.0.1 watches orders`.
 pub fn watching(watched: &BTreeMap<GroupName, BTreeSet<IpAddr>>) -> String {
     let hosts: BTreeSet<String> = watched.values().flatten().map(ToString::to_string).collect();
     let shown: Vec<&str> = hosts.iter().take(HOSTS_MAX).map(String::as_str).collect();
@@ -230,7 +235,7 @@ pub fn watching(watched: &BTreeMap<GroupName, BTreeSet<IpAddr>>) -> String {
     format!("{subject} {}", named(watched.keys()).unwrap_or_default())
 }
 
-/// `orders`, or `12 groups, such as orders`; `None` without any.
+/// Formats groups as `orders` or `12 groups, such as orders`. `None` if there are none.
 fn named<'a>(mut groups: impl ExactSizeIterator<Item = &'a GroupName>) -> Option<String> {
     let number = groups.len() as u64;
     let first = groups.next()?;

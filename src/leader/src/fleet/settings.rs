@@ -1,4 +1,5 @@
-//! Settings of the file: those of the whole fleet and of pools, which groups inherit, and the groups' own.
+//! Plans the group settings of a fleet file: fleet defaults and pool settings, which groups
+//! inherit, and each group's own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +11,13 @@ use cfgserver_state::{AppliedGroup, OwnChange, State};
 use super::plan::Draft;
 use super::{Fleet, FleetRequest, RefusalCode, ValueVerdict, compare, groups, quorum, redis};
 
-/// The settings of each row, as a configuration has them.
+/// Normalized settings, keyed by the name of their row in the settings table.
 type Rows = BTreeMap<&'static str, Vec<Setting>>;
 
-/// What the file says about settings, besides those of groups.
+/// The inheritable settings of a fleet file: defaults and pool settings.
 pub(super) struct FileSettings<'a> {
     fleet: &'a Fleet,
-    /// For pools and groups that are applied by themselves: the defaults of the file that the cluster does not have yet.
+    /// For a partial apply: the file's defaults that the cluster does not have yet.
     carried: OwnSettings,
     pools_of: BTreeMap<&'a GroupName, Vec<&'a PoolName>>,
 }
@@ -45,7 +46,7 @@ impl<'a> FileSettings<'a> {
         }
     }
 
-    /// What a group inherits by the file.
+    /// Returns the levels of settings that a group inherits according to the file.
     fn levels(&self, group: &GroupName) -> impl Iterator<Item = &'a [Setting]> {
         let pools = self.pools_of.get(group).into_iter().flatten();
         let pools = pools.filter_map(|name| self.fleet.pool_settings.get(*name));
@@ -53,23 +54,24 @@ impl<'a> FileSettings<'a> {
         levels.map(|level| level.settings.as_slice())
     }
 
-    /// What a group has by the file. Without any quorum that is the one of `known`.
+    /// Returns the configuration that a group inherits from the file. If the file sets no quorum,
+    /// that of `known` is kept.
     fn inherited(&self, group: &GroupName, known: &GroupConfig) -> GroupConfig {
         settings::inherited(known, self.levels(group))
     }
 
-    /// The configuration of a group that has yet to be made.
+    /// Returns the configuration of a group that has yet to be created.
     pub(super) fn config(&self, group: &GroupName, own: &OwnSettings) -> GroupConfig {
         with(&self.inherited(group, &GroupConfig::default()), &own.settings)
     }
 
-    /// Whether the file says if the nodes manage the group.
+    /// Whether the file sets the group's mode, at any level.
     pub(super) fn has_mode(&self, group: &GroupName, own: &OwnSettings) -> bool {
         self.has(&settings::MODE, group, own)
     }
 
-    /// The quorum of a new group: a majority if the file has none, so that no node that is cut off by itself can start a
-    /// failover.
+    /// Returns a new group's quorum. Defaults to a majority, so that a single partitioned node
+    /// cannot start a failover.
     pub(super) fn quorum(&self, state: &State, group: &GroupName, own: &OwnSettings) -> u32 {
         match self.has(&settings::QUORUM, group, own) {
             true => self.config(group, own).quorum,
@@ -83,7 +85,8 @@ impl<'a> FileSettings<'a> {
     }
 }
 
-/// Plans what the groups of pools inherit. Only `apply` changes that, so nothing can have changed since.
+/// Plans the settings that pools pass on to their groups. Only `apply` changes those, so they
+/// cannot have drifted.
 pub(super) fn plan_pools(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
     let request = draft.request;
     let none = OwnSettings::default();
@@ -103,8 +106,8 @@ pub(super) fn plan_pools(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
     redis::check(draft);
 }
 
-/// Refuses what no file can have. `cfgserver` does not send it, but any client may: nodes would run a program without having
-/// been asked.
+/// Refuses settings that no fleet file may contain. The CLI never sends them, but another client
+/// could otherwise make the nodes run a script without their consent.
 fn refuse_programs(draft: &mut Draft<'_>) {
     let fleet = &draft.request.fleet;
     let pools = fleet.pool_settings.iter().map(|(name, own)| (name.as_str(), own));
@@ -117,7 +120,8 @@ fn refuse_programs(draft: &mut Draft<'_>) {
     }
 }
 
-/// A group of two pools must not depend on which one counts more.
+/// Refuses a group whose pools disagree on a setting, so that the result never depends on pool
+/// precedence.
 fn refuse_contradictions(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
     let request = draft.request;
     for (group, pools) in file.pools_of.iter().filter(|(_, pools)| pools.len() > 1) {
@@ -159,7 +163,8 @@ fn contradiction(group: &GroupName, pools: &[&PoolName], name: &str) -> String {
     format!("group {group} serves the pools {pools}, and they do not agree on {name}: set it in [groups.{group}]")
 }
 
-/// Plans the own settings of a group that exists. Gives what the file sets, for the next comparison.
+/// Plans an existing group's own settings. Returns the settings from the file, for the next
+/// three-way comparison.
 pub(super) fn plan_group(
     draft: &mut Draft<'_>,
     file: &FileSettings<'_>,
@@ -227,8 +232,8 @@ pub(super) fn plan_group(
     own
 }
 
-/// The own settings of a group. One that is applied by itself has the defaults of the file among them that the cluster does
-/// not have yet: a pool that is not applied cannot pass them on.
+/// Returns a group's own settings. If the group is applied without its pool, they include the
+/// file's defaults that the cluster lacks, since the pool cannot pass them on.
 pub(super) fn own_of(draft: &Draft<'_>, file: &FileSettings<'_>, group: &GroupName, own: &OwnSettings) -> OwnSettings {
     let is_by_itself = draft.request.is_partial() && !is_in_covered_pool(draft, file, group);
     if is_by_itself {
@@ -243,7 +248,8 @@ fn is_in_covered_pool(draft: &Draft<'_>, file: &FileSettings<'_>, group: &GroupN
     pools.any(|pool| draft.request.covers_pool(pool))
 }
 
-/// Commands that have their usual names again: a rename that is not wanted any more is taken back by its usual name.
+/// Returns the settings that undo command renames which are no longer desired, by renaming each
+/// command to its original name.
 fn forgotten(row: &Row, present: Option<&Vec<Setting>>, wanted: &[Setting]) -> Vec<Setting> {
     let renamed = |settings: &[Setting]| -> BTreeSet<String> {
         let command = |setting: &Setting| match setting {
@@ -268,7 +274,7 @@ pub(super) fn text(row: &Row, config: &GroupConfig) -> String {
     (row.value)(config, Timestamp(0)).to_string()
 }
 
-/// A configuration with other settings. New names of commands replace all earlier ones.
+/// Returns `config` with `wanted` applied. Command renames in `wanted` replace all earlier ones.
 pub(super) fn with(config: &GroupConfig, wanted: &[Setting]) -> GroupConfig {
     let mut config = config.clone();
     if wanted
@@ -283,7 +289,7 @@ pub(super) fn with(config: &GroupConfig, wanted: &[Setting]) -> GroupConfig {
     config
 }
 
-/// Settings as a configuration has them: the same value is the same, however it was written.
+/// Normalizes settings, so that equal values compare equal however they were written.
 pub(super) fn rows(settings: &[Setting]) -> Rows {
     let mut all = in_config(&with(&GroupConfig::default(), settings));
     all.retain(|name, _| settings.iter().any(|setting| settings::row(setting).name == *name));
@@ -303,8 +309,9 @@ fn in_config(config: &GroupConfig) -> Rows {
     rows
 }
 
-/// What `wanted` has, and `present` has not. What is no longer wanted has its built-in value, except for the quorum: with the
-/// built-in one, a node that is cut off could begin a failover by itself.
+/// Returns the settings of `wanted` that differ from `present`. Removed settings revert to their
+/// built-in defaults, except the quorum: with its default, a single partitioned node could start a
+/// failover.
 fn difference(wanted: &OwnSettings, present: &OwnSettings) -> OwnSettings {
     let (new, old) = (rows(&wanted.settings), rows(&present.settings));
     let built_in = in_config(&GroupConfig::default());
@@ -322,7 +329,7 @@ fn difference(wanted: &OwnSettings, present: &OwnSettings) -> OwnSettings {
     }
 }
 
-/// The settings of `own`, and where it has none, those of `below`.
+/// Overlays `own` on `below`.
 fn over(below: &OwnSettings, own: &OwnSettings) -> OwnSettings {
     let is_replaced = |setting: &Setting| {
         own.settings

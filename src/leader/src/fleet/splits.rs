@@ -1,7 +1,7 @@
-//! Servers of the file whose groups do not exist yet, and whose keys one group has: they get groups of their own, and take their
-//! keys along.
+//! Plans splits. If the file assigns servers to a new group and one existing group holds all their
+//! keys, the new group is split off and takes those keys along.
 //!
-//! What does not live here: the steps (`crate::planned_work`).
+//! The steps of a split are in `crate::planned_work`.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,30 +19,30 @@ use super::settings::{FileSettings, own_of};
 use super::{FleetGroup, FleetRequest, RefusalCode, discard_options};
 use crate::planned_work::{GroupData, Waits, check_members, waits_for_group};
 
-/// So many keys of a group are looked at before it is split.
+/// Number of keys sampled from a group before it is split.
 pub const SAMPLED_KEYS: u64 = 10_000;
 
-/// What the primary of a group that is to be split shows.
+/// Preflight data from a group that is to be split.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupSample {
-    /// Some of its keys.
+    /// A sample of the primary's keys.
     pub keys: Vec<Bytes>,
-    /// The most replicas that an instance of the group needs to accept writes.
+    /// The highest `min-replicas-to-write` among the group's instances.
     pub min_replicas: u64,
 }
 
-/// A part of a group that is to become one of its own.
+/// A part of a group that the file turns into a new group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WantedSplit {
     pub pool: PoolName,
-    /// The group that has its keys.
+    /// The group that currently holds the keys.
     pub from: GroupName,
     pub(super) servers: BTreeSet<ServerName>,
     /// The share of the pool's keys that go to new groups.
     pub(super) keys: Share,
 }
 
-/// The splits that a file asks for, by the names of the new groups.
+/// Returns the splits that a file requests, keyed by the name of the new group.
 pub fn wanted_splits(state: &State, request: &FleetRequest) -> BTreeMap<GroupName, WantedSplit> {
     let mut splits = BTreeMap::new();
     if request.is_about_settings() {
@@ -81,8 +81,8 @@ pub fn wanted_splits(state: &State, request: &FleetRequest) -> BTreeMap<GroupNam
     splits
 }
 
-/// Whether all instances of a new group copy the one that has its keys: a split had begun, and the cluster is from an older backup. Then
-/// no key has to move.
+/// Whether all instances of a new group already replicate from the source group. This happens if a
+/// split had begun and the cluster was restored from an older backup. No key has to move then.
 fn has_its_keys(state: &State, request: &FleetRequest, group: &GroupName, from: &GroupName) -> bool {
     let instances = request.fleet.groups.get(group).map(|group| &group.instances);
     let from = state.group_named(from.as_str());
@@ -90,7 +90,8 @@ fn has_its_keys(state: &State, request: &FleetRequest, group: &GroupName, from: 
     instances.is_some_and(|instances| instances.iter().all(is_copy))
 }
 
-/// The groups of servers that do not exist, with instances.
+/// Returns the groups that a pool's servers name, that do not exist yet, and that have instances in
+/// the file.
 fn new_groups<'a>(state: &State, request: &FleetRequest, wanted: &'a PoolConfig) -> BTreeSet<&'a GroupName> {
     let is_new = |group: &&GroupName| {
         let has_instances = |group: &FleetGroup| !group.instances.is_empty();
@@ -106,9 +107,11 @@ fn new_groups<'a>(state: &State, request: &FleetRequest, wanted: &'a PoolConfig)
         .collect()
 }
 
+/// The source group and the servers of each new group.
 type Parts = BTreeMap<GroupName, (GroupName, BTreeSet<ServerName>)>;
 
-/// The new groups that get all of their keys from one other group. `None` if keys go any other way.
+/// Returns the new groups that get all their keys from a single existing group. `None` if any keys
+/// would move in another way.
 fn of_pool(present: &PoolConfig, wanted: &PoolConfig, new: &BTreeSet<&GroupName>) -> Option<Parts> {
     if new.is_empty() || present.rules != wanted.rules {
         return None;
@@ -138,7 +141,7 @@ fn of_pool(present: &PoolConfig, wanted: &PoolConfig, new: &BTreeSet<&GroupName>
     Some(parts)
 }
 
-/// Gives servers that are to get groups of their own the groups that have their keys now.
+/// Points servers that are about to be split off at the groups that currently hold their keys.
 pub(super) fn before_splits(draft: &Draft<'_>, config: &mut PoolConfig) {
     for server in &mut config.servers {
         let pending = draft
@@ -152,7 +155,8 @@ pub(super) fn before_splits(draft: &Draft<'_>, config: &mut PoolConfig) {
     }
 }
 
-/// Gives groups that are on their way out of others the servers that the file has given them since. Returns whether there are any.
+/// Adds to pending splits the servers that the file has since assigned to their new groups. Returns
+/// whether there are any.
 pub(super) fn add_servers(draft: &mut Draft<'_>, pool: &Pool, wanted: &PoolConfig) -> bool {
     let mut has_more = false;
     for (name, split) in pool.splits.iter().filter(|(_, split)| split.is_pending()) {
@@ -181,7 +185,8 @@ pub(super) fn add_servers(draft: &mut Draft<'_>, pool: &Pool, wanted: &PoolConfi
     has_more
 }
 
-/// A group that is on its way out of another one. Its instances copy already: others can take their place when it is there.
+/// Plans a group whose split is in progress. Its instances are already replicating, so they cannot
+/// be changed until the split is done.
 pub(super) fn unfinished(draft: &mut Draft<'_>, name: &GroupName, wanted: &FleetGroup) {
     let others = draft.state.pending_split(name.as_str()).filter(|split| {
         let file: BTreeSet<&Address> = wanted.instances.iter().collect();
@@ -207,7 +212,7 @@ pub(super) fn unfinished(draft: &mut Draft<'_>, name: &GroupName, wanted: &Fleet
     draft.plan.unfinished.extend(wanted.instances.iter().map(instance));
 }
 
-/// Plans all splits, each group with all of its parts.
+/// Plans all splits, handling all parts of a source group together.
 pub(super) fn plan(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
     let mut parted: BTreeMap<GroupName, Vec<(GroupName, WantedSplit)>> = BTreeMap::new();
     for (name, split) in &draft.splits {
@@ -305,7 +310,7 @@ fn plan_group(draft: &mut Draft<'_>, file: &FileSettings<'_>, group: &Arc<Group>
     }
 }
 
-/// How instances that hold keys can join all the same.
+/// Returns advice on the options that let non-empty instances join anyway.
 fn ways_out(draft: &Draft<'_>, pool: &PoolName, with_keys: &[Address]) -> Vec<String> {
     if with_keys.is_empty() {
         return Vec::new();
@@ -322,7 +327,8 @@ fn ways_out(draft: &Draft<'_>, pool: &PoolName, with_keys: &[Address]) -> Vec<St
     is_restored.then_some(known).into_iter().chain([unneeded]).collect()
 }
 
-/// What speaks against a split of a group, besides the new instances. `parting`: the instances of the other halves.
+/// Returns the blockers for splitting a group, apart from the join checks of the new instances.
+/// `parting` holds the instances of the new halves.
 fn against(
     draft: &Draft<'_>,
     group: &Group,
@@ -416,7 +422,8 @@ fn against(
     faults
 }
 
-/// Why a new instance would refuse writes as the primary of its half.
+/// Returns a blocker if a new instance would refuse writes as the primary of its half, because of
+/// `min-replicas-to-write`.
 fn lacks_replicas(draft: &Draft<'_>, address: Address) -> Option<String> {
     let mut halves = draft.request.fleet.groups.values();
     let half = halves.find(|half| half.instances.contains(&address))?;
@@ -429,7 +436,8 @@ fn lacks_replicas(draft: &Draft<'_>, address: Address) -> Option<String> {
     })
 }
 
-/// Keys that the pool has elsewhere. After the split both halves would have them.
+/// Returns a blocker if the sample has keys that the pool maps to other groups. After the split
+/// both halves would hold them.
 fn foreign(draft: &Draft<'_>, split: &WantedSplit, group: &GroupName, keys: &[Bytes]) -> Option<String> {
     let pool = draft
         .state

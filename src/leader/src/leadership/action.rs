@@ -1,4 +1,4 @@
-//! What the engine wants done, and what came of work on order connections, as values.
+//! The actions that the engine emits, and the results of jobs on order connections.
 
 use std::sync::Arc;
 
@@ -9,99 +9,111 @@ use cfgserver_state::Command;
 use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::{CleanOrder, Visit};
 
-/// Something that the driver is to do, in the order in which it comes. `R` is the way back to an operator.
+/// An action for the driver to carry out, in the order emitted. `R` is the handle for replying to
+/// an operator.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LeaderAction<R> {
-    /// Put a command into the log. The result goes to [`LeaderEngine::proposed`](super::LeaderEngine::proposed).
+    /// Proposes a command to the log. The result goes to
+    /// [`LeaderEngine::proposed`](super::LeaderEngine::proposed).
     Propose {
-        /// The group that it is about, as it was planned.
+        /// The affected group, as it was when the command was planned.
         group: Arc<Group>,
         command: Command,
     },
-    /// Put a command of planned work into the log. Its result is not needed: the state shows it.
+    /// Proposes a planned-work command to the log. The result is not reported back, since the state
+    /// shows it.
     Commit(Command),
-    /// Open an order connection, and read INFO on it. The result goes to [`LeaderEngine::done`](super::LeaderEngine::done).
+    /// Opens an order connection and reads INFO on it. The result goes to
+    /// [`LeaderEngine::done`](super::LeaderEngine::done).
     Connect {
-        /// Its name from now on.
+        /// The id of the new connection.
         id: ConnectionId,
-        /// The group, with the settings to log in with.
+        /// The group, whose configuration has the credentials.
         group: Arc<Group>,
-        /// An order of a failover waits for it: where no new connection is let in, the probe lends its own.
+        /// Whether the probe's connection may be borrowed if the instance accepts no new one. Set
+        /// while a failover is open.
         may_borrow: bool,
     },
-    /// Do a job on an open connection. The result goes to [`LeaderEngine::done`](super::LeaderEngine::done).
+    /// Runs a job on an open connection. The result goes to
+    /// [`LeaderEngine::done`](super::LeaderEngine::done).
     Run { id: ConnectionId, job: Job },
-    /// Close a connection. No job is under way on it.
+    /// Closes a connection that has no job in flight.
     Close(ConnectionId),
-    /// Resolve a host. If that is not where the member is, or the host is an IP address, also read INFO there. The result goes to
+    /// Resolves a host. Also reads INFO there if the result differs from the member's address, or
+    /// the host is an IP address. The result goes to
     /// [`LeaderEngine::looked`](super::LeaderEngine::looked).
     Look {
-        /// The group that has the name.
+        /// The group that uses the host name.
         group: Arc<Group>,
         host: Host,
-        /// The port behind it.
+        /// The instance's port.
         port: u16,
-        /// Where the member that has it is, by what is known.
+        /// The last known address of the member with this name.
         known: Option<Address>,
     },
-    /// Do something at an instance that is no member. The result goes to [`LeaderEngine::visited`](super::LeaderEngine::visited).
+    /// Polls or reconfigures a non-member instance. The result goes to
+    /// [`LeaderEngine::visited`](super::LeaderEngine::visited).
     Visit(Visit),
-    /// Delete keys that another group has. The result goes to [`LeaderEngine::cleaned`](super::LeaderEngine::cleaned).
+    /// Deletes keys that belong to another group after a split. The result goes to
+    /// [`LeaderEngine::cleaned`](super::LeaderEngine::cleaned).
     Clean(CleanOrder),
-    /// Have the probe read INFO of all members of a group now.
+    /// Makes the probe read INFO from all members of a group immediately.
     RefreshInfo(GroupId),
+    /// Sends the result of a request to the operator.
     Answer {
         reply: R,
         result: Result<WriteReply, WriteError>,
     },
-    /// Refuse an operator's request for a reason that only holds while this node leads: without the lease the reply is
-    /// [`WriteError::NoLeader`], because another node may know better.
+    /// Refuses an operator's request for a reason that is only valid while this node is the leader.
+    /// Without the lease the reply is [`WriteError::NoLeader`], because another node may have newer
+    /// state.
     Refuse { reply: R, why: WriteError },
 }
 
-/// One order connection. A later one to the same instance has another serial.
+/// Identifies one order connection. A later connection to the same instance has a different serial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionId {
     pub group: GroupId,
     pub address: Address,
-    /// Unique in the leadership.
+    /// Unique within one leadership.
     pub serial: u64,
 }
 
-/// Whose connection the leader uses.
+/// The owner of a connection that the leader uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// Its own.
+    /// The leader opened the connection itself.
     Leader,
-    /// The probe has lent it, and waits for it.
+    /// The connection is borrowed from the probe, which is waiting to get it back.
     Probe,
 }
 
+/// A job to run on an order connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Job {
-    /// Read INFO again.
+    /// Rereads INFO.
     Read,
-    /// Give an order to the process with this run id.
+    /// Sends an order to one specific process.
     Order {
-        /// To which process.
+        /// Run id of the target process.
         run_id: RunId,
         order: Order,
     },
 }
 
-/// What came of work on an order connection.
+/// The result of opening an order connection, or of running a job on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
-    /// It was opened and INFO was read, or not.
+    /// Result of opening the connection and reading INFO.
     Opened(Result<InstanceInfo, LinkFault>),
-    /// INFO was read again, or not.
+    /// Result of rereading INFO.
     Read(Result<InstanceInfo, LinkFault>),
-    /// An order was answered, or not. INFO after it, if it could be read.
+    /// Result of an order, with the INFO after it if that could be read.
     Answered(Result<Option<InstanceInfo>, OrderFault>),
 }
 
 impl News {
-    /// Whether the connection is still of use. The driver drops one that is not.
+    /// Whether the connection is still usable. If not, the driver drops it.
     pub fn keeps_connection(&self) -> bool {
         match self {
             Self::Opened(result) | Self::Read(result) => result.is_ok(),

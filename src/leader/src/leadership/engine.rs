@@ -1,4 +1,4 @@
-//! The engine: which groups are planned when, and what follows from a plan.
+//! The engine: decides when each group is planned, and turns plans into actions.
 
 #[cfg(test)]
 mod tests;
@@ -22,34 +22,36 @@ use crate::leadership::{ConnectionId, Job, LeaderAction, News, Owner};
 use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::PlannedWatch;
 
-/// All groups are compared with the log at most this often. The leader's own proposals do not wait for that.
+/// Minimum interval between scans of the state for changed groups. The leader's own proposals do
+/// not wait for a scan.
 const SCAN_EVERY_MS: Age = 5;
-/// The longest sleep: nothing is left to a wake that a bug forgot.
+/// Maximum sleep, as a safety net against a missed wakeup.
 const SLEEP_MS_MAX: Age = 1_000;
-/// How long a group rests after a proposal that was not carried out.
+/// Backoff before a group is replanned after a failed or rejected proposal.
 const FAILED_PROPOSAL_MS: Age = 100;
-/// The same after one that came too late.
+/// Backoff after a proposal that was rejected because the group had changed.
 const MOVED_PROPOSAL_MS: Age = 5;
 
-/// One leadership of one term. `R` is the way back to an operator.
+/// The leader's scheduling state for one term. `R` is the handle for replying to an operator.
 ///
 /// After each call the driver carries out [`take_actions`](Self::take_actions).
 #[derive(Debug)]
 pub struct LeaderEngine<R> {
     since: Instant,
     memories: BTreeMap<GroupId, PlannerState>,
-    /// The state in which changes were looked for last, and when that was.
+    /// The state that was last scanned for changes.
     scanned: Arc<State>,
     scanned_at: Instant,
-    /// The log has moved since.
+    /// Whether the log has advanced since the last scan.
     scan: bool,
     dirty: BTreeSet<GroupId>,
     timers: Timers,
     votes_expire_at: Option<Instant>,
     proposing: BTreeMap<GroupId, Proposal<R>>,
-    /// What a group's proposal made must be applied here before the group is planned again.
+    /// The revision of each group's last proposal, which this node must apply before replanning the
+    /// group.
     awaited: BTreeMap<GroupId, Revision>,
-    /// Not planned before this moment.
+    /// Backoff deadline before which a group is not replanned.
     held_until: BTreeMap<GroupId, Instant>,
     requests: BTreeMap<GroupId, VecDeque<FailoverRequest<R>>>,
     connections: OrderConnections,
@@ -61,35 +63,35 @@ pub struct LeaderEngine<R> {
 #[derive(Debug)]
 struct Proposal<R> {
     command: Command,
-    /// The operator's request that waits for it.
+    /// The failover request that is waiting for this proposal.
     request: Option<FailoverRequest<R>>,
 }
 
-/// How far leadership has been given away.
+/// Progress of a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HandOver {
     No,
-    /// A node reaches more. Orders that are under way come first.
+    /// This other node reaches more instances. In-flight orders must finish first.
     Wanted(NodeId),
-    /// Nothing is planned until that is settled.
+    /// Leadership was offered. Nothing is planned until the outcome is known.
     Offered,
 }
 
-/// A plan before anything of it is started, for logs and checks.
+/// A plan and its context before any action is started, for logging and checks.
 #[derive(Debug)]
 pub struct PlanContext<'a> {
     pub memory: &'a PlannerState,
-    /// Since when automatic failover was held back at the plan before this one.
+    /// Since when automatic failover had been blocked, as of the previous plan.
     pub held_back_before: Option<Instant>,
-    /// The operator's request; `None` for what the leader does by itself.
+    /// Options of the failover request; `None` if the leader acts on its own.
     pub options: Option<FailoverOptions>,
-    /// Planned work asks for it, not an operator.
+    /// Whether planned work made the request, as opposed to an operator.
     pub is_planned_work: bool,
     pub plan: &'a FailoverPlan,
     pub now: Instant,
 }
 
-/// When groups are planned.
+/// Scheduling of groups.
 impl<R> LeaderEngine<R> {
     pub fn new(now: Instant) -> Self {
         Self {
@@ -112,17 +114,18 @@ impl<R> LeaderEngine<R> {
         }
     }
 
-    /// What is to be done, in this order.
+    /// Takes the pending actions, in the order in which they must be carried out.
     pub fn take_actions(&mut self) -> Vec<LeaderAction<R>> {
         std::mem::take(&mut self.actions)
     }
 
-    /// These groups have news: sightings, votes, or commands that an instance refuses.
+    /// Schedules groups for replanning because their sightings, votes or refused commands have
+    /// changed.
     pub fn mark(&mut self, groups: impl IntoIterator<Item = GroupId>) {
         self.dirty.extend(groups);
     }
 
-    /// The log was applied here up to this revision.
+    /// Notifies the engine that this node has applied the log up to revision `applied`.
     pub fn log_moved(&mut self, applied: Revision) {
         self.scan = true;
         let arrived = self.awaited.iter().filter(|(_, awaited)| **awaited <= applied);
@@ -130,7 +133,8 @@ impl<R> LeaderEngine<R> {
         self.awaited.retain(|_, awaited| *awaited > applied);
     }
 
-    /// Takes the groups that have news or whose time has come. They are to be planned now.
+    /// Takes the groups that must be planned now, because they are dirty or their timer has
+    /// expired.
     pub fn due(&mut self, state: &Arc<State>, votes: &mut VoteTable, now: Instant) -> BTreeSet<GroupId> {
         if self.scan && self.scanned_at.plus(SCAN_EVERY_MS) <= now {
             self.look_for_changes(state);
@@ -145,7 +149,8 @@ impl<R> LeaderEngine<R> {
         }
     }
 
-    /// Makes groups dirty that changed in the log; all of them when other nodes vote now, or when the cluster may act again.
+    /// Marks the groups that changed in the log as dirty. Marks all groups if the electorate
+    /// changed, or whether the cluster may send orders.
     fn look_for_changes(&mut self, state: &Arc<State>) {
         let changed = state.groups_changed_since(&self.scanned);
         self.dirty.extend(changed.map(|(id, _)| id));
@@ -157,7 +162,7 @@ impl<R> LeaderEngine<R> {
         self.scanned = state.clone();
     }
 
-    /// When to look again if nothing happens before.
+    /// Returns when the engine must run again if no event arrives first.
     pub fn wake_at(&self, now: Instant) -> Instant {
         let scan_at = self.scan.then(|| self.scanned_at.plus(SCAN_EVERY_MS));
         let has_news = self.hand_over == HandOver::No && !self.dirty.is_empty();
@@ -168,7 +173,7 @@ impl<R> LeaderEngine<R> {
         wake_at.map_or(latest, |at| at.min(latest)).max(now.plus(1))
     }
 
-    /// The group, if it can be planned now. One that is gone is forgotten.
+    /// Returns the group if it can be planned now. Forgets a group that was removed.
     pub fn ready(&mut self, id: GroupId, state: &State, now: Instant) -> Option<Arc<Group>> {
         self.timers.set(id, None);
         let Some(group) = state.group(id) else {
@@ -200,10 +205,10 @@ impl<R> LeaderEngine<R> {
     }
 }
 
-/// Plans one group, and starts the actions of the plan.
+/// Planning of one group.
 impl<R> LeaderEngine<R> {
-    /// Plans a group that is [`ready`](Self::ready). `scene` is what is seen of it; `note` sees the plan, and nothing
-    /// follows from that.
+    /// Plans a group that is [`ready`](Self::ready), and starts the plan's actions. `scene` holds
+    /// the group's observations. `note` is shown the plan, and cannot affect it.
     pub fn plan(
         &mut self,
         group: &Arc<Group>,
@@ -244,7 +249,8 @@ impl<R> LeaderEngine<R> {
         self.timers.set(id, wake_at.map(|at| at.max(now.plus(1))));
     }
 
-    /// An operator's request first, if it can be granted.
+    /// Plans the first queued failover request that can be granted, or else runs the automatic
+    /// planner.
     fn decide(
         &mut self,
         scene: &PlannerInput<'_>,
@@ -322,7 +328,8 @@ impl<R> LeaderEngine<R> {
         }
     }
 
-    /// The connection that the order was planned on is gone.
+    /// Reports an order's outcome as unknown, because the connection that it was planned on is
+    /// gone.
     fn order_lost(&mut self, id: GroupId, address: Address, now: Instant) {
         if let Some(memory) = self.memories.get_mut(&id) {
             memory.answered(address, Err(OrderFault::Unknown), now);
@@ -331,19 +338,21 @@ impl<R> LeaderEngine<R> {
     }
 }
 
-/// What comes back.
+/// Results of actions.
 impl<R> LeaderEngine<R> {
-    /// The command that is being proposed for a group.
+    /// Returns the command that is currently being proposed for a group.
     pub fn proposing(&self, id: GroupId) -> Option<&Command> {
         self.proposing.get(&id).map(|proposal| &proposal.command)
     }
 
-    /// The operator whose request the proposal of a group carries out.
+    /// Returns the reply handle of the operator whose request a group's pending proposal carries
+    /// out.
     pub fn requester(&self, id: GroupId) -> Option<&R> {
         self.proposing.get(&id)?.request.as_ref()?.reply.as_ref()
     }
 
-    /// A proposal came back. `applied` is the revision up to which the log was applied here.
+    /// Handles the result of a proposal. `applied` is the revision up to which this node has
+    /// applied the log.
     pub fn proposed(&mut self, id: GroupId, result: Result<WriteReply, WriteError>, applied: Revision, now: Instant) {
         let Some(proposal) = self.proposing.remove(&id) else {
             return;
@@ -389,7 +398,7 @@ impl<R> LeaderEngine<R> {
         }
     }
 
-    /// A job on an order connection is done, or the connection was opened.
+    /// Handles the result of opening an order connection, or of a job on one.
     pub fn done(&mut self, id: ConnectionId, news: News, owner: Owner, now: Instant) {
         let all = self.connections.done(id, news, owner, now, &mut self.actions);
         let Some(memory) = self.memories.get_mut(&id.group) else {
@@ -406,7 +415,8 @@ impl<R> LeaderEngine<R> {
         }
     }
 
-    /// A host name was resolved, or could not be (`None`). Returns whether that differs from the last time.
+    /// Handles the result of resolving a host name; `found` is `None` on failure. Returns whether
+    /// it differs from the previous result.
     pub fn looked(&mut self, id: GroupId, host: &Host, port: u16, found: Option<FoundHost>, now: Instant) -> bool {
         let Some(memory) = self.memories.get_mut(&id) else {
             return false;
@@ -416,9 +426,9 @@ impl<R> LeaderEngine<R> {
     }
 }
 
-/// Operators, and the end.
+/// Operator requests, and the end of leadership.
 impl<R> LeaderEngine<R> {
-    /// SENTINEL FAILOVER; `None`: there is no group of that name.
+    /// Queues a `SENTINEL FAILOVER` request. `group` is `None` if no group has the requested name.
     pub fn failover(&mut self, group: Option<GroupId>, options: FailoverOptions, reply: R) {
         let Some(id) = group else {
             return self.refuse(reply, WriteError::NoSuchGroup);
@@ -433,7 +443,7 @@ impl<R> LeaderEngine<R> {
         self.actions.push(LeaderAction::Refuse { reply, why });
     }
 
-    /// CFG EXPLAIN: what is known of a group, looked at as the next plan would.
+    /// Handles `CFG EXPLAIN`: describes a group as the next plan would evaluate it.
     pub fn explain(&self, scene: &PlannerInput<'_>, voices: &Voices, now: Instant) -> Vec<String> {
         let known = self.memories.get(&scene.group.id).cloned();
         let mut memory = known.unwrap_or_else(|| PlannerState::new(self.since));
@@ -441,16 +451,17 @@ impl<R> LeaderEngine<R> {
         planner::explain(scene, &memory, Some(voices), now)
     }
 
-    /// What is remembered of a group.
+    /// Returns the planner's state for a group.
     pub fn memory(&self, id: GroupId) -> Option<&PlannerState> {
         self.memories.get(&id)
     }
 
+    /// Whether any order is in flight or queued.
     pub fn has_orders(&self) -> bool {
         self.connections.have_orders()
     }
 
-    /// The node that leadership is to be given to, once no order is under way.
+    /// Returns the node that leadership will be transferred to once no order is in flight.
     pub fn successor(&self) -> Option<NodeId> {
         match self.hand_over {
             HandOver::Wanted(node) => Some(node),
@@ -458,8 +469,9 @@ impl<R> LeaderEngine<R> {
         }
     }
 
-    /// *Leadership follows reach*: the node to offer leadership to now. The driver closes all order connections
-    /// first, and reports when this node leads on all the same ([`leads_on`](Self::leads_on)).
+    /// *Leadership follows reach*: returns the node to offer leadership to now. The driver first
+    /// closes all order connections, and calls [`leads_on`](Self::leads_on) if this node remains
+    /// the leader anyway.
     pub fn hand_over(&mut self, now: Instant) -> Option<NodeId> {
         let to = self.successor().filter(|_| !self.has_orders())?;
         self.hand_over = HandOver::Offered;
@@ -470,13 +482,14 @@ impl<R> LeaderEngine<R> {
         Some(to)
     }
 
-    /// Leadership was offered long enough ago, and is still here.
+    /// Resumes planning after an offer of leadership has timed out without a transfer.
     pub fn leads_on(&mut self) {
         self.hand_over = HandOver::No;
         self.dirty.extend(self.memories.keys());
     }
 
-    /// Leadership has ended: the replies to the operators that still wait.
+    /// Consumes the engine when leadership ends. Returns the error replies for the operators that
+    /// are still waiting.
     pub fn leave(self) -> impl Iterator<Item = (R, WriteError)> {
         let waiting = self.requests.into_values().flatten();
         let proposed = self.proposing.into_values().filter_map(|proposal| proposal.request);

@@ -1,5 +1,5 @@
-//! The order connections of a leader: one per instance that may need orders. One job at a time goes over each; what comes
-//! meanwhile waits behind it.
+//! The leader's order connections: one per instance that may need orders. Each runs one job at a
+//! time and queues the rest.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -9,36 +9,38 @@ use cfgserver_model::{Address, Age, Group, GroupId, Instant};
 
 use crate::leadership::{ConnectionId, Job, LeaderAction, News, Owner};
 
-/// A connection that nothing needs is closed after this long.
+/// Idle timeout of an order connection.
 const IDLE_MS: Age = 10_000;
-/// The same of a connection that the probe has lent: until it is back this node sees nothing of the instance.
+/// Idle timeout of a connection borrowed from the probe. Until it is returned, this node cannot
+/// observe the instance.
 const BORROWED_IDLE_MS: Age = 100;
 
 #[derive(Debug, Default)]
 pub(super) struct OrderConnections {
     slots: BTreeMap<(GroupId, Address), Slot>,
     last_serial: u64,
-    /// Connections that were replaced while an order was under way on them.
+    /// Serials of connections that were replaced while an order was in flight on them.
     replaced: BTreeSet<u64>,
 }
 
+/// State and job queue of one order connection.
 #[derive(Debug)]
 struct Slot {
     serial: u64,
-    /// The group when the connection was made, for its login.
+    /// The group as it was when the connection was opened, to detect changed credentials.
     group: Arc<Group>,
-    /// A job is under way, or the connection is being opened.
+    /// Whether a job is in flight, or the connection is being opened.
     busy: bool,
     owner: Owner,
-    /// What waits for the job that is under way.
+    /// Jobs waiting behind the one in flight.
     queue: VecDeque<Job>,
     used_at: Instant,
-    /// Orders that are under way or wait.
+    /// Number of orders in flight or queued.
     orders: u32,
 }
 
 impl Slot {
-    /// When it is closed unless it is used again. `None`: not before its group is at rest.
+    /// Returns the idle deadline of the connection. `None` while its group is not at rest.
     fn ends_at(&self, at_rest: bool) -> Option<Instant> {
         match self.owner {
             Owner::Probe if !self.busy => Some(self.used_at.plus(BORROWED_IDLE_MS)),
@@ -73,7 +75,7 @@ impl OrderConnections {
         self.replaced.clear();
     }
 
-    /// Opens a connection in place of an existing one. Returns whether an order waited on that one: it is dropped.
+    /// Opens a connection, replacing any existing one. Returns whether that dropped a queued order.
     pub(super) fn open<R>(
         &mut self,
         group: &Arc<Group>,
@@ -120,7 +122,7 @@ impl OrderConnections {
         waiting > 0
     }
 
-    /// Does a job on a connection, once what came before it is done. False: there is no connection.
+    /// Queues a job on a connection. Returns `false` if there is no such connection.
     pub(super) fn enqueue<R>(
         &mut self,
         place: (GroupId, Address),
@@ -136,8 +138,8 @@ impl OrderConnections {
         true
     }
 
-    /// A job is done, or the connection was opened. What waited behind it goes on, or fails with it. All that has news for
-    /// the memory of the group.
+    /// Handles a finished job or a newly opened connection. Starts the next queued job, or fails
+    /// all queued jobs if the connection is lost. Returns the events for the group's planner state.
     pub(super) fn done<R>(
         &mut self,
         id: ConnectionId,
@@ -170,7 +172,8 @@ impl OrderConnections {
         std::iter::once(news).chain(lost).collect()
     }
 
-    /// Closes the connections of a group that were made with other settings than these, as soon as no order is on them.
+    /// Closes a group's connections that were opened with outdated credentials or command renames,
+    /// unless they have pending orders.
     pub(super) fn close_outdated<R>(&mut self, group: &Group, actions: &mut Vec<LeaderAction<R>>) -> Vec<Address> {
         self.close(
             group.id,
@@ -182,12 +185,12 @@ impl OrderConnections {
         )
     }
 
-    /// Closes the connections of a group, as soon as no order is on them.
+    /// Closes a group's connections, except those with pending orders.
     pub(super) fn close_all_of<R>(&mut self, group: GroupId, actions: &mut Vec<LeaderAction<R>>) {
         self.close(group, |_, _| true, actions);
     }
 
-    /// Closes the connections of a group that are not `wanted` any more or were not used for long.
+    /// Closes a group's connections that are no longer `wanted`, or whose idle timeout has expired.
     pub(super) fn close_idle<R>(
         &mut self,
         group: GroupId,
@@ -200,7 +203,8 @@ impl OrderConnections {
         self.close(group, |address, slot| !wanted(address) || ended(slot), actions)
     }
 
-    /// When [`close_idle`](Self::close_idle) closes the next connection of a group unless that is used again.
+    /// Returns the earliest idle deadline among a group's connections, for
+    /// [`close_idle`](Self::close_idle).
     pub(super) fn next_end(&self, group: GroupId, at_rest: bool) -> Option<Instant> {
         let idle = self.of(group).filter(|(_, slot)| slot.orders == 0);
         idle.filter_map(|(_, slot)| slot.ends_at(at_rest)).min()

@@ -1,7 +1,9 @@
-//! Whose connections an instance has: those of this cluster, of its earlier and later generations, and of other clusters.
+//! Identifies the owners of an instance's connections: this cluster, an earlier or later generation
+//! of it, or another cluster.
 //!
-//! Each node names its connections. So a cluster that was restored from a backup finds out that the nodes of the former one still
-//! act, and those learn that they are replaced. Released versions name no cluster: their nodes are known by their ids.
+//! Each node names its connections. That lets a cluster restored from a backup detect that the
+//! former cluster's nodes are still active, and lets those detect that they were replaced. Older
+//! releases do not put the cluster in the name, so their nodes are recognized by id.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,25 +12,27 @@ use std::sync::Arc;
 use cfgserver_model::resp::ClientLine;
 use cfgserver_model::{OwnCluster, Side, Term};
 
-/// A node sends requests every few seconds. One that has sent none for so long is gone: its host may have died without closing
-/// its connections.
+/// Idle time after which a node counts as gone. Nodes send requests every few seconds, but a host
+/// may die without closing its connections.
 const GONE_S: u64 = 60;
-/// Hosts that a text names.
+/// Maximum number of hosts listed in a message.
 const NAMED_MAX: usize = 3;
 
+/// A cfgserver node's connection, parsed from an instance's `CLIENT LIST`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeConnection<'a> {
-    /// Its id on the instance.
+    /// The client id on the instance.
     pub id: u64,
-    /// The name between `cfgserver-` and its last word.
+    /// The part of the client name between `cfgserver-` and the `-leader-TERM` or `-probe` suffix.
     pub place: &'a str,
-    /// The term of the leader that gives orders on it; `None`: it gives none.
+    /// The leader's term if this is an order connection; `None` for a probe connection.
     pub term: Option<Term>,
     host: &'a str,
     side: Option<Side>,
     idle_s: u64,
 }
 
+/// The cluster that a node's connection belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whose {
     /// A node of this cluster.
@@ -37,12 +41,12 @@ pub enum Whose {
     Earlier,
     /// A node of a later generation.
     Later,
-    /// A node of another cluster, or of a released version that this cluster does not know.
+    /// A node of another cluster, or an unknown node of an older release.
     Other,
 }
 
 impl<'a> NodeConnection<'a> {
-    /// The connections of nodes in CLIENT LIST.
+    /// Parses all connections of cfgserver nodes from a `CLIENT LIST` reply.
     pub fn all(list: &'a [u8]) -> impl Iterator<Item = Self> {
         ClientLine::all(list).filter_map(Self::read)
     }
@@ -63,11 +67,12 @@ impl<'a> NodeConnection<'a> {
         })
     }
 
-    /// The beginning of the id of the node.
+    /// Returns the node id prefix from the client name.
     pub fn node(&self) -> &'a str {
         self.place.split_once('/').map_or(self.place, |(node, _)| node)
     }
 
+    /// Classifies the connection relative to this cluster.
     pub fn whose(&self, own: &OwnCluster) -> Whose {
         match &self.side {
             Some(side) if side.cluster != own.side.cluster => Whose::Other,
@@ -81,23 +86,24 @@ impl<'a> NodeConnection<'a> {
         }
     }
 
-    /// Whether its cluster gives orders, as far as its name shows.
+    /// Whether the connection is live and, judging by its name, belongs to a cluster that sends
+    /// orders.
     fn acts(&self) -> bool {
         self.side.as_ref().is_none_or(|side| side.acts) && self.idle_s < GONE_S
     }
 }
 
-/// Nodes of other clusters that act on instances.
+/// Nodes of other cfgserver clusters that manage an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Others {
     hosts: BTreeSet<String>,
-    /// Hosts of a later generation of this cluster, and the latest one.
+    /// Hosts of later generations of this cluster. `generation` is the highest of these.
     later: BTreeSet<String>,
     generation: u64,
 }
 
 impl Others {
-    /// Those that CLIENT LIST shows.
+    /// Collects the active nodes of other clusters from a `CLIENT LIST` reply.
     pub fn in_list(list: &[u8], own: &OwnCluster) -> Self {
         let mut found = Self::default();
         for link in NodeConnection::all(list).filter(NodeConnection::acts) {
@@ -121,11 +127,12 @@ impl Others {
         self.hosts.is_empty()
     }
 
+    /// Formats the nodes' hosts for a message.
     pub fn text(&self) -> Arc<str> {
         text(&self.hosts)
     }
 
-    /// Where nodes of a later generation of this cluster are, and that generation.
+    /// Returns the hosts and the number of a later generation of this cluster, if one was found.
     pub fn later(&self) -> Option<(Arc<str>, u64)> {
         (!self.later.is_empty()).then(|| (text(&self.later), self.generation))
     }

@@ -1,11 +1,12 @@
-//! Which replicas may serve reads: the leader looks now and then, and commits what has changed.
+//! Decides which replicas may serve reads. The leader polls periodically and commits any changes.
 //!
 //! ```text
-//! fitness of each replica, what is committed, operators' decisions -> look -> the groups that change
+//! replica eligibility, committed sets, operator overrides -> poll -> the groups that change
 //! ```
 //!
-//! A replica that is unfit loses its reads at once, and gets them back when it has been fit for a while: a set that changes
-//! all the time would restart proxies all the time. What does not live here: when a replica is fit (`cfgserver_model::pools`).
+//! An ineligible replica stops serving reads immediately, and resumes only after it has been
+//! eligible for a while: a flapping set would restart proxies constantly. Eligibility is defined in
+//! `cfgserver_model::pools`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,36 +14,37 @@ use cfgserver_model::pools::{Fitness, Pool, PoolName, fitness};
 use cfgserver_model::{Address, GroupId, GroupName, Instant, Sighting, Timestamp};
 use cfgserver_state::State;
 
-/// What one leadership remembers of replicas that wait for their reads. The next leader begins to wait anew.
+/// Tracks the replicas that are waiting to serve reads again. A new leader restarts the wait.
 #[derive(Debug, Default)]
 pub struct ReadWatch {
-    /// Since when each has been fit.
+    /// Since when each waiting replica has been eligible.
     fit_since: BTreeMap<PoolName, BTreeMap<Address, Instant>>,
 }
 
-/// Which spare replica is taken first; then the one that is fewer bytes behind.
+/// Preference among fallback replicas, best first. Ties are broken by replication lag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
-    /// It is fit, but not for long.
+    /// Eligible, but not yet for long enough.
     Fit,
-    /// It serves reads now.
+    /// Lagging, but currently serving reads.
     Serving,
-    /// It is unfit, and serves none.
+    /// Lagging, and not serving reads.
     Unfit,
 }
 
-/// What becomes of a replica.
+/// Whether a replica is to serve reads.
 enum ReadRole {
-    /// It serves reads.
+    /// Serves reads.
     In,
-    /// It serves none.
+    /// Does not serve reads.
     Out,
-    /// It serves them if there are too few others; the lowest rank first.
+    /// Serves reads only if there are too few others. Holds the rank (lowest first) and the lag in
+    /// bytes.
     Spare(Rank, u64),
 }
 
 impl ReadWatch {
-    /// The groups of a pool whose replicas change, with those that may serve reads from now on.
+    /// Returns the pool's groups whose set of read replicas changes, each with its new set.
     pub fn look(
         &mut self,
         state: &State,

@@ -1,4 +1,4 @@
-//! Operators' requests that wait for a failover, and the errors with which they are refused.
+//! Pending failover requests, and the errors with which they are refused.
 
 use std::sync::Arc;
 
@@ -8,15 +8,17 @@ use cfgserver_state::Rejection;
 
 use crate::messages::{WriteError, WriteReply};
 
-/// SENTINEL FAILOVER: answered with its first commit.
+/// A pending `SENTINEL FAILOVER` or planned switchover. An operator gets the reply after its first
+/// commit.
 #[derive(Debug)]
 pub(super) struct FailoverRequest<R> {
     pub(super) options: FailoverOptions,
-    /// The way back to the operator; `None`: planned work asks for it.
+    /// The handle for replying to the operator; `None` if planned work made the request.
     pub(super) reply: Option<R>,
 }
 
-/// The reply to the operator after the first commit. `None`: the group moved on, the failover is planned again.
+/// Returns the reply to the operator after the first commit. `None` if the group changed meanwhile,
+/// so that the failover must be replanned.
 pub(super) fn answer(result: Result<WriteReply, WriteError>) -> Option<Result<WriteReply, WriteError>> {
     match result.as_ref().ok().and_then(WriteReply::rejection) {
         None => Some(result),
@@ -27,7 +29,7 @@ pub(super) fn answer(result: Result<WriteReply, WriteError>) -> Option<Result<Wr
     }
 }
 
-/// Why planned work is refused, for people.
+/// Formats why a planned switchover was refused, for display.
 pub(super) fn in_words(why: &WriteError) -> String {
     match why {
         WriteError::NoGoodReplica(reasons) => {

@@ -1,4 +1,4 @@
-//! SENTINEL RESET: the leader knows which replicas are unreachable.
+//! Plans `SENTINEL RESET`. It runs on the leader, which knows which replicas are unreachable.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,10 @@ use cfgserver_state::{Command, Rejection, ResetGroup, State};
 
 use crate::messages::{WriteError, WriteReply};
 
-/// How often it is planned again when groups moved on meanwhile.
+/// Maximum number of attempts when groups change concurrently.
 const ATTEMPTS: u32 = 5;
 
+/// A pending `SENTINEL RESET`, with its remaining attempts.
 #[derive(Debug)]
 pub struct Reset {
     pattern: Vec<u8>,
@@ -20,7 +21,7 @@ pub struct Reset {
 }
 
 impl Reset {
-    /// Of the groups whose names match a glob pattern.
+    /// Creates a reset of the groups whose names match a glob pattern.
     pub fn new(pattern: Vec<u8>) -> Self {
         Self {
             pattern,
@@ -28,7 +29,7 @@ impl Reset {
         }
     }
 
-    /// The command to propose next, or the reply to the operator instead.
+    /// Returns the command to propose next, or the error to send to the operator.
     pub fn plan(
         &mut self,
         state: &State,
@@ -66,7 +67,8 @@ impl Reset {
         Ok(Command::Reset { groups })
     }
 
-    /// The reply to the operator after a proposal. `None`: groups moved on, the reset is planned again.
+    /// Returns the reply to the operator after a proposal. `None` if groups changed meanwhile, so
+    /// that the reset must be replanned.
     pub fn answer(result: Result<WriteReply, WriteError>) -> Option<Result<WriteReply, WriteError>> {
         match result.as_ref().ok().and_then(WriteReply::rejection) {
             Some(Rejection::Moved | Rejection::NoSuchGroup) => None,
@@ -76,8 +78,8 @@ impl Reset {
     }
 }
 
-/// Whether planned work expects a member back: it is to leave its group, or its host is rebooted. Forgotten, it would come
-/// back as a new replica, and nothing would take it out, or give it its role back.
+/// Whether planned work expects a member to come back: it is being removed, or its host is drained.
+/// If forgotten, it would return as a new replica, and nothing would remove it or restore its role.
 fn is_on_record(state: &State, group: &Group, address: Address) -> bool {
     let membership = state.membership(group.id);
     let leaves = membership.is_some_and(|membership| membership.leaving.contains(&address));

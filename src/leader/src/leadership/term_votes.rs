@@ -23,7 +23,7 @@ impl Default for TermVotes {
 }
 
 impl TermVotes {
-    /// The votes for the leader of this term. Those of another term are dropped.
+    /// Returns the vote table for `term`, dropping the votes of any other term.
     pub fn of(&mut self, term: Term) -> &mut VoteTable {
         if self.term != term {
             self.term = term;

@@ -1,4 +1,4 @@
-//! When each group is to be planned again.
+//! Per-group timers for replanning.
 
 use std::collections::{BTreeMap, BTreeSet};
 

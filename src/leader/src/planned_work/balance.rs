@@ -1,6 +1,7 @@
-//! `CFG BALANCE`: primaries are spread over hosts and zones again, as they were before failovers.
+//! `CFG BALANCE`: spreads primaries evenly over hosts and zones again, for example after failovers.
 //!
-//! It decides once: each primary that is to move gets a wish, and moves by the steps of `steps.rs`.
+//! The plan is computed once. Each primary that has to move gets a placement goal, which `steps.rs`
+//! carries out.
 
 mod shards;
 mod spread;
@@ -30,46 +31,47 @@ use super::wishes::{check_group, refusals, wishes_end};
 use super::{MOVES_AT_ONCE, Observed};
 use crate::planned_work::plan::{by_restarts, proxies_follow};
 
-/// How many hosts and groups are named.
+/// Maximum number of hosts listed in the summary.
 const NAMED: usize = 10;
 
+/// Arguments of `CFG BALANCE`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct BalanceRequest {
     pub reason: String,
-    /// Only look.
+    /// Dry run: only return the plan.
     pub check: bool,
 }
 
-/// What spreading the primaries does, or why it cannot be: the reply to `CFG BALANCE`.
+/// The reply to `CFG BALANCE`: the planned moves and their impact, or the blockers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct BalancePlan {
-    /// Why nothing may move now.
+    /// Blockers that currently prevent all moves.
     pub refused: Vec<String>,
-    /// Hosts that have another number of primaries afterwards.
+    /// Hosts whose number of primaries changes.
     pub hosts: Vec<HostChange>,
     pub moves: Vec<PrimaryMove>,
-    /// How many of them are those of shards of Redis Clusters.
+    /// How many of the moves concern Redis Cluster shards.
     #[serde(skip_serializing_if = "is_default")]
     pub shard_moves: u64,
-    /// How many of them move at the same time.
+    /// How many primaries move concurrently.
     pub moves_at_once: u64,
-    /// Proxies that use their groups.
+    /// Number of proxies that use the moving groups.
     pub proxies: u64,
-    /// How many of them restart for a new primary.
+    /// How many of these proxies restart for a new primary.
     pub restarts: u64,
-    /// Groups that stay where they are, by reason.
+    /// Groups that cannot move, keyed by reason.
     pub left_alone: BTreeMap<String, Vec<String>>,
 }
 
-/// How many primaries a host has.
+/// The number of primaries on a host before and after a rebalance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostChange {
-    /// Its IP address.
+    /// The host's IP address.
     pub host: String,
     pub now: u64,
-    /// Afterwards.
+    /// Number of primaries after the rebalance.
     pub then: u64,
 }
 
@@ -87,14 +89,15 @@ impl PrimaryMove {
     }
 }
 
-/// Whose primary moves.
+/// The group or shard whose primary may move.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     Group(GroupId),
     Shard(RedisClusterName, ShardNumber),
 }
 
-/// Looks for the fewest moves after which no other would even the hosts out further. The second value begins them.
+/// Plans a rebalance: the fewest moves after which no further move would make the hosts more even.
+/// Returns the plan, and the change that starts it.
 pub fn check_balance(
     state: &State,
     request: &BalanceRequest,
@@ -192,7 +195,7 @@ pub fn check_balance(
     (plan, PlannedWorkChange::wishes(wishes, shards))
 }
 
-/// The replicas that could be the primary instead, or why it stays.
+/// Returns the replicas that are eligible to become the primary, or why the primary must stay.
 fn candidates(look: GroupView<'_>, foreign: Option<Address>) -> Result<Vec<Address>, String> {
     let (state, group) = (look.state, look.group);
     check_group(look, foreign)?;
@@ -209,7 +212,7 @@ fn candidates(look: GroupView<'_>, foreign: Option<Address>) -> Result<Vec<Addre
 }
 
 impl BalancePlan {
-    /// What happens, and what it costs.
+    /// Formats the planned moves and their impact.
     pub fn summary(&self) -> Vec<String> {
         if self.moves.is_empty() {
             return vec!["primaries are spread evenly".to_owned()];

@@ -1,6 +1,6 @@
-//! What speaks against a drain, all of it at once, and what the drain costs.
+//! Preflight checks of a drain: collects all blockers at once, and estimates the impact.
 //!
-//! What does not live here: how the settings of instances are read, and how the result is printed.
+//! Instance settings are read, and the result is printed, elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,31 +18,32 @@ use super::settings::{InstanceSettings, info_field};
 use super::shards::ShardCheck;
 use super::{DrainPlan, MOVES_AT_ONCE, Observed, Obstacle, ObstacleKind, Waits, waits_for_group};
 
-/// A reboot takes about so long. What lasts shorter is over before the host is back.
+/// Assumed duration of a reboot. A backlog that covers less runs out before the host is back.
 const REBOOT_MS: Age = 5 * 60_000;
-/// Offsets that were read closer together say nothing about how much is written.
+/// Minimum interval between two offset readings for estimating the write rate.
 const RATE_MS_MIN: Age = 500;
 
+/// Arguments of `CFG DRAIN`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct DrainRequest {
     pub hosts: BTreeSet<IpAddr>,
-    /// After this time they are expected back.
+    /// How long the hosts are expected to be away.
     pub for_ms: Age,
     pub reason: String,
-    /// Only look.
+    /// Dry run: only return the plan.
     pub check: bool,
-    /// Move what can move, and leave the rest.
+    /// Whether to move the primaries that can move, even if others cannot.
     pub partly: bool,
-    /// Instances may need a full copy when they are back.
+    /// Whether to accept that instances may need a full resync when they return.
     pub full_copies: bool,
-    /// Redis before 6.2 may lose its last writes.
+    /// Whether to accept that Redis before 6.2 may lose its last writes.
     pub write_loss: bool,
-    /// Proxies that no step waits for.
+    /// Proxies that the drain does not wait for.
     pub ignored_proxies: BTreeSet<String>,
 }
 
-/// What is gathered while all groups are looked at.
+/// Accumulates the plan and the blockers while all groups are checked.
 struct Check<'a> {
     state: &'a State,
     request: &'a DrainRequest,
@@ -51,11 +52,12 @@ struct Check<'a> {
     now: Instant,
     plan: DrainPlan,
     copies: BTreeMap<GroupId, BTreeSet<Address>>,
-    /// What speaks against it: kind, then what and why.
+    /// Blockers by kind, each as subject and reason.
     found: BTreeMap<ObstacleKind, Vec<(String, String)>>,
 }
 
-/// Looks for everything that speaks against a drain. The second value begins it.
+/// Runs the preflight checks of a drain. Returns the plan with all blockers, and the record that
+/// starts the drain.
 pub fn check_drain(
     state: &State,
     request: &DrainRequest,
@@ -128,7 +130,7 @@ impl Check<'_> {
         self.request.hosts.contains(&host) || is_drained
     }
 
-    /// Whether a member stands on a host that will be away.
+    /// Whether a member is on a host that is being drained or already drained.
     fn takes_away(&self, group: &Group, member: Address) -> bool {
         group.is_on(member, |host| self.is_away(host))
     }
@@ -140,7 +142,7 @@ impl Check<'_> {
             .push((what.to_string(), why.to_string()));
     }
 
-    /// What is about the cluster, not about a group.
+    /// Runs the checks that concern the whole cluster instead of one group.
     fn cluster(&mut self) {
         match self.state.header().planned_work.at(self.times.wall) {
             PlannedWork::On => {}
@@ -265,7 +267,8 @@ impl Check<'_> {
         self.copies.insert(group.id, copies);
     }
 
-    /// Whether the primary accepts writes while the host is away, and has a backlog for the time after that.
+    /// Checks that the next primary will accept writes while the host is away, and that its backlog
+    /// will cover that time.
     fn next_primary(&mut self, group: &Group, (next, copies): (Address, u64), seen: &BTreeMap<Address, Sighting>) {
         let Some(settings) = self.settings.get(&next) else {
             return self.unread_settings(group, (next, copies), seen);
@@ -288,7 +291,8 @@ impl Check<'_> {
         }
     }
 
-    /// The settings of the next primary cannot be read. INFO shows whether a minimum of replicas is in force, but not which.
+    /// Checks a next primary whose settings cannot be read. INFO shows whether
+    /// `min-replicas-to-write` is set, but not its value.
     fn unread_settings(&mut self, group: &Group, (next, copies): (Address, u64), seen: &BTreeMap<Address, Sighting>) {
         let info = seen.get(&next).and_then(|sighting| sighting.info.as_deref());
         let Some(good) = info.and_then(|info| info_field(info, "min_slaves_good_slaves")) else {
@@ -302,7 +306,7 @@ impl Check<'_> {
         }
     }
 
-    /// How long the writes of a group fit into the backlog; `None` if that cannot be told.
+    /// Estimates how long the backlog lasts at the group's write rate; `None` if that is unknown.
     fn backlog_ms(
         &self,
         group: &Group,
@@ -326,7 +330,7 @@ impl Check<'_> {
         full_ms.into_iter().chain(freed_ms).min()
     }
 
-    /// Whether an instance can go on from where it was after a restart.
+    /// Adds a blocker if an instance would need a full resync after a restart.
     fn restart(&mut self, group: &Group, address: Address, seen: &BTreeMap<Address, Sighting>) {
         let sighting = seen.get(&address);
         let facts = sighting.and_then(|sighting| sighting.facts.as_ref());

@@ -1,4 +1,5 @@
-//! What `CFG CHANGES` replies: as JSON, and as lines for people. Programs read the fields: they keep their names and meanings.
+//! The reply to `CFG CHANGES`, as JSON and as text. Programs read the JSON fields, so their names
+//! and meanings must stay stable.
 
 use std::net::IpAddr;
 
@@ -16,75 +17,76 @@ use super::{
     unused_rows,
 };
 
-/// A drain that has waited for so long is held: somebody has to look.
+/// Time without progress after which planned work is shown as `HELD` and needs an operator's
+/// attention.
 pub const HELD_MS: Age = 60_000;
 
-/// Planned work that is left to do.
+/// Status of all unfinished planned work.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct PlannedStatus {
-    /// Whether it goes on.
+    /// Whether planned work is on, paused or off.
     pub planned_work: PlannedWork,
-    /// The cluster was restored or recovered and only watches: nodes of another one act on the instances, at these hosts.
+    /// Hosts of another cluster's nodes that manage the instances. Set while this cluster, after a
+    /// restore or recovery, only observes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub others: Option<String>,
-    /// Hosts that are drained, or get their primaries back.
+    /// Hosts that are drained, or are getting their primaries back.
     pub drains: Vec<DrainRow>,
-    /// Primaries that are spread over hosts and zones.
+    /// The rebalance or region switch in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub balance: Option<BalanceRow>,
     /// Redis Clusters in which primaries move or nodes are replaced.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub redis_clusters: Vec<ClusterRow>,
-    /// Groups that become two.
+    /// Splits in progress.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub splits: Vec<SplitRow>,
-    /// Groups that became two, and still have some keys twice.
+    /// Finished splits whose halves still both hold some keys.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unsure: Vec<SplitRow>,
-    /// Groups whose instances change.
+    /// Groups whose membership is changing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<MembersRow>,
-    /// How long the copies that are left will take; `None` while none was measured.
+    /// Estimated time for the remaining full resyncs; `None` until one has been measured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copies_left_ms: Option<Age>,
-    /// Instances that have left their groups, and keep their memory until their owner stops them.
+    /// Instances that have left their groups, and still use memory until their owner stops them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unused: Vec<UnusedRow>,
 }
 
-/// A host that is drained, or gets its primaries back.
+/// Status of a host that is drained, or is getting its primaries back.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct DrainRow {
-    /// Its IP address.
+    /// The host's IP address.
     pub host: String,
-    /// How far it is.
     pub phase: DrainPhase,
-    /// None of its instances answers.
+    /// Whether all instances on the host are unreachable.
     #[serde(skip_serializing_if = "is_default")]
     pub down: bool,
-    /// When it is expected back: milliseconds since 1970.
+    /// When the host is expected back, in milliseconds since the Unix epoch.
     pub until_ms: Timestamp,
-    /// Why it is drained.
+    /// The operator's reason for the drain.
     pub reason: String,
-    /// The primaries that it had and has not got back.
+    /// Number of primaries that the host had and has not got back.
     pub primaries: u64,
-    /// The primaries that are left to move.
+    /// Number of primaries left to move.
     pub left: u64,
-    /// What the next step waits for.
+    /// Reasons why the next step is waiting.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
-    /// For how long nothing has moved on.
+    /// Time since the last progress.
     pub waits_ms: Age,
-    /// The longest time for which a move held writes back; 0 while that is not known.
+    /// The longest write pause caused by one of the moves; 0 while unknown.
     pub longest_pause_ms: Age,
 }
 
 impl DrainRow {
     const PROXY: &str = "proxy ";
 
-    /// A proxy as the subject of a line in [`waits`](Self::waits). Part of the wire format.
+    /// Formats a proxy as the subject of a line in [`waits`](Self::waits). Part of the wire format.
     pub(super) fn proxy(address: &str) -> String {
         format!("{}{address}", Self::PROXY)
     }
@@ -95,7 +97,7 @@ impl DrainRow {
     }
 }
 
-/// How far a drain is.
+/// Phase of a drain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DrainPhase {
@@ -109,7 +111,7 @@ pub enum DrainPhase {
 }
 
 impl DrainPhase {
-    /// How far the drain of a host is.
+    /// Returns the phase of a host's drain.
     pub fn of(state: &State, host: IpAddr, drain: &Drain) -> Self {
         match drain.stage {
             DrainStage::Moving => Self::Moving,
@@ -121,21 +123,22 @@ impl DrainPhase {
     }
 }
 
-/// What all kinds of planned work have in common that wait for something, each in its own row of [`PlannedStatus`].
+/// Common interface of the rows in [`PlannedStatus`] that describe work which may be waiting.
 pub trait PlannedRow {
+    /// Formats the row as one line of text.
     fn line(&self, wall: Timestamp) -> String;
-    /// What the next step waits for, and for how long nothing has moved on.
+    /// Returns why the next step is waiting, and the time since the last progress.
     fn waits(&self) -> (&[String], Age);
-    /// Leaves out the figures that only grow or shrink.
+    /// Removes the figures that change continuously, so that rows can be compared.
     fn without_progress(&mut self);
 
-    /// Whether somebody has to look.
+    /// Whether the work has been stuck for long enough to need an operator's attention.
     fn is_held(&self) -> bool {
         let (waits, waits_ms) = self.waits();
         waits_ms >= HELD_MS && !waits.is_empty()
     }
 
-    /// How long it has waited, by what that means.
+    /// Returns the waiting time rounded down to either 0 or the threshold for being stuck.
     fn rounded_wait(&self) -> Age {
         if self.is_held() { HELD_MS } else { 0 }
     }
@@ -182,7 +185,7 @@ impl PlannedRow for DrainRow {
 }
 
 impl PlannedStatus {
-    /// What every node knows: without what the leader sees.
+    /// Builds the status from the replicated state alone, without the leader's observations.
     pub fn recorded(state: &State, wall: Timestamp) -> Self {
         Self {
             planned_work: state.header().planned_work.at(wall),
@@ -198,7 +201,8 @@ impl PlannedStatus {
         }
     }
 
-    /// What the leader has seen, for the present state: a drain may have begun or moved on since.
+    /// Carries the leader's observations in `self` over to the current state, in which work may
+    /// have started or advanced since.
     #[must_use]
     pub fn updated(self, state: &State, wall: Timestamp) -> Self {
         let mut status = Self::recorded(state, wall);
@@ -237,7 +241,7 @@ impl PlannedStatus {
         status
     }
 
-    /// Adds what the leader sees of Redis Clusters.
+    /// Adds the leader's observations of Redis Clusters.
     #[must_use]
     pub fn with_pictures(mut self, state: &State, pictures: Pictures<'_>) -> Self {
         let rows = state
@@ -247,7 +251,8 @@ impl PlannedStatus {
         self
     }
 
-    /// The same without the figures that only grow or shrink: while it stays equal, no step is taken.
+    /// Returns a copy without the figures that change continuously. While that stays equal, no step
+    /// has been taken.
     #[must_use]
     pub fn steps(&self) -> Self {
         let mut steps = self.clone();
@@ -264,6 +269,7 @@ impl PlannedStatus {
         steps
     }
 
+    /// Whether any joining instance is in a full resync.
     pub fn copies(&self) -> bool {
         self.groups.iter().any(|row| row.phase == MembersPhase::Copying)
     }
@@ -272,7 +278,7 @@ impl PlannedStatus {
         self.rows().next().is_none() && self.groups.is_empty()
     }
 
-    /// All that is left to do, but for groups whose instances change: those are summed up.
+    /// Returns all rows except membership changes, which are summarized separately.
     fn rows(&self) -> impl Iterator<Item = &dyn PlannedRow> {
         let drains = self.drains.iter().map(|row| row as &dyn PlannedRow);
         let balance = self.balance.iter().map(|row| row as &dyn PlannedRow);
@@ -282,7 +288,7 @@ impl PlannedStatus {
             .chain(self.splits.iter().map(|row| row as &dyn PlannedRow))
     }
 
-    /// The same for people, at `wall`.
+    /// Formats the status as text, at wall-clock time `wall`.
     pub fn lines(&self, wall: Timestamp) -> Vec<String> {
         let mut lines: Vec<String> = paused(self.planned_work, wall).into_iter().collect();
         if self.planned_work == PlannedWork::Off {
@@ -309,7 +315,7 @@ fn waiting_lines((waits, waits_ms): (&[String], Age)) -> impl Iterator<Item = St
     waits.iter().map(move |why| format!("  {mark}: {why}"))
 }
 
-/// The drains as they are committed, in the order of their hosts.
+/// Builds the drains' rows from the replicated state, ordered by host.
 pub(super) fn drain_rows(state: &State) -> Vec<DrainRow> {
     let rows = state.drains().map(|(host, drain)| {
         let phase = DrainPhase::of(state, *host, drain);
@@ -338,7 +344,7 @@ pub(super) fn drain_rows(state: &State) -> Vec<DrainRow> {
     rows.collect()
 }
 
-/// That an operator has paused planned work, and how it goes on; `None` if none has.
+/// Formats a notice that planned work is paused, and how to resume it. `None` if it is not paused.
 pub fn paused(planned_work: PlannedWork, wall: Timestamp) -> Option<String> {
     let end = match planned_work.at(wall) {
         PlannedWork::Off | PlannedWork::On => return None,

@@ -1,6 +1,7 @@
-//! Instances that join and leave groups: what they are at a moment, and which orders they may get.
+//! Instances that join or leave groups: their current state, and the orders that they may be sent.
 //!
-//! They are no members, so no probe watches them: the leader visits them.
+//! They are not members, so no probe monitors them. The leader polls and reconfigures them in
+//! visits instead.
 
 mod access;
 mod check;
@@ -22,12 +23,13 @@ pub use rows::{MembersPhase, MembersRow, UnusedRow};
 pub(super) use rows::{group_lines, members_rows, unused_rows};
 use serde::{Deserialize, Serialize};
 
-/// Instances report their age in whole seconds, and clocks differ.
+/// Tolerance for a process's start time. Instances report uptime in whole seconds, and clocks
+/// differ.
 const START_MS: Age = 5_000;
-/// A former primary that is lost is started again within this time.
+/// Time within which a lost former primary is assumed to be restarted.
 const RESTARTED_MS: Age = 600_000;
 
-/// `CFG REPLICA ADD` and `REMOVE`
+/// Arguments of `CFG REPLICA ADD` and `REMOVE`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct MembersRequest {
@@ -39,18 +41,19 @@ pub struct MembersRequest {
     pub wish: MemberWish,
 }
 
+/// The requested membership change of one instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MemberWish {
-    /// It joins the group, if it is empty.
+    /// The instance joins the group, provided that it is empty.
     Join,
-    /// It joins the group, and its data is deleted.
+    /// The instance joins the group, and its data is discarded.
     JoinAndDiscard,
     Leave,
 }
 
 impl MembersRequest {
-    /// All instances that are to join and to leave, with those that are on their way already.
+    /// Returns all instances that are to join and to leave, including changes already in progress.
     pub fn wanted(&self, state: &State, group: &Group) -> (BTreeSet<Address>, BTreeSet<Address>) {
         let known = state.membership(group.id);
         let mut joining: BTreeSet<Address> = known.iter().flat_map(|known| known.joining.keys().copied()).collect();
@@ -73,14 +76,14 @@ impl MembersRequest {
         (joining, leaving)
     }
 
-    /// The instances whose data may be discarded.
+    /// Returns the instances whose data may be discarded.
     pub fn discard(&self) -> BTreeSet<Address> {
         let is_named = self.wish == MemberWish::JoinAndDiscard;
         is_named.then_some(self.address).into_iter().collect()
     }
 }
 
-/// Something to do at an instance that is no member.
+/// A poll of, or an order to, an instance that is joining a group or has left it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Visit {
     pub group: GroupId,
@@ -88,51 +91,53 @@ pub struct Visit {
     pub order: VisitOrder,
 }
 
-/// What to do at an instance that is no member.
+/// The action of a visit to a non-member instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VisitOrder {
-    /// Read INFO.
+    /// Reads INFO.
     Look,
-    /// Have this process copy a member.
+    /// Makes this process replicate from a member.
     Copy { run_id: RunId, from: Address },
-    /// Have this process follow nothing, and serve neither reads nor writes.
+    /// Makes this process a replica of an unreachable address, so that it serves neither reads nor
+    /// writes.
     Detach { run_id: RunId },
 }
 
-/// An instance that joins, by its INFO.
+/// State of a joining instance, according to its INFO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Newcomer {
-    /// It runs as another process, which may join as well.
+    /// The instance restarted, and the new process may also join.
     Restarted(RunId),
-    /// It cannot join, for this reason.
+    /// The instance cannot join, for this reason.
     Unfit(String),
-    /// It can begin to copy.
+    /// The instance can start replicating.
     Free,
-    /// It copies a member, or tries to.
+    /// The instance is in, or waiting for, a full resync from a member.
     Copies {
         from: Address,
-        /// The copy is on its way.
+        /// Whether the transfer has started.
         is_running: bool,
     },
-    /// It is in sync with a replica, and can follow the primary.
+    /// The instance is in sync with a replica, and can switch to the primary.
     Copied,
+    /// The instance is in sync with the primary.
     InSync,
 }
 
-/// The member that an instance follows.
+/// Returns the member that an instance replicates from.
 fn follows(group: &Group, facts: &InstanceInfo) -> Option<Address> {
     let named = group.with_names_found(facts);
     let followed = named.as_ref().unwrap_or(facts).primary;
     followed.filter(|followed| facts.role == Role::Replica && group.members.contains_key(followed))
 }
 
-/// Whether a replica has a whole copy, and gets what is written.
+/// Whether a replica has finished its full resync and is receiving writes.
 fn has_copied(facts: &InstanceInfo) -> bool {
     let is_copying = facts.is_copying();
     (facts.primary_link_up && !is_copying) || defects::is_on(Mutation::JoinsBeforeItsCopy)
 }
 
-/// What an instance that joins is by its INFO.
+/// Classifies a joining instance by its INFO.
 pub(super) fn judge(group: &Group, joining: &Joining, facts: &InstanceInfo) -> Newcomer {
     let (followed, is_copying) = (follows(group, facts), facts.is_copying());
     let may_discard = joining.may_discard || defects::is_on(Mutation::JoinsWithOtherData);
@@ -164,9 +169,10 @@ pub(super) fn judge(group: &Group, joining: &Joining, facts: &InstanceInfo) -> N
     }
 }
 
-/// Whether an instance must not go on as it is: it has left the group, and still follows it or could take writes of clients
-/// that know it as its primary; or its copies break off again and again. A process that is neither the recorded one nor has
-/// its data belongs to a new owner of the address.
+/// Whether an instance must be detached. Either it has left the group, but still replicates from it
+/// or could accept writes from clients that take it for the primary; or its full resyncs keep
+/// failing. A process that is not the recorded one and lacks its data belongs to a new owner of the
+/// address, and is left alone.
 pub(super) fn must_detach(
     state: &State,
     (group, membership): (&Group, &Membership),
@@ -197,21 +203,21 @@ pub(super) fn must_detach(
     membership.held.is_some() && same_process && follows_group && !facts.primary_link_up
 }
 
-/// Whether a master at the address of a former primary is that instance, started again without what `CONFIG REWRITE` had written:
-/// containers begin with the files of their image. Proxies that do not follow yet still write there, so that the address has no new
-/// owner but one with data of its own.
+/// Whether a master at a former primary's address is that instance, restarted without what `CONFIG
+/// REWRITE` had saved, as containers are. Proxies that have not switched yet still write there, so
+/// only a process with data of its own counts as a new owner.
 fn is_restarted(state: &State, group: &Group, since: Timestamp, facts: &InstanceInfo) -> bool {
     let has_other_data = matches!(facts.loaded, Loaded::Snapshot(keys) if keys > 0) && !group.has_history_of(facts);
     facts.role == Role::Primary && began(state, facts) + START_MS >= since.0 && !has_other_data
 }
 
-/// When a process was started.
+/// Returns a process's start time, in milliseconds since the Unix epoch.
 fn began(state: &State, facts: &InstanceInfo) -> Age {
     state.header().now.0.saturating_sub(facts.uptime_s * 1_000)
 }
 
-/// Whether this is the former primary of a group that was split: by its process, by its data, or because it was put aside. Another server
-/// may have its address by now.
+/// Whether an instance is the former primary of a split group, judging by its run id, its data, or
+/// its being detached. An unrelated instance may have taken over its address.
 pub fn is_former_primary(state: &State, group: &Group, facts: &InstanceInfo) -> bool {
     let process = state.former_primary(group).and_then(|address| {
         let membership = state.membership(state.outsider(address)?)?;
@@ -222,7 +228,7 @@ pub fn is_former_primary(state: &State, group: &Group, facts: &InstanceInfo) -> 
     is_it || facts.is_detached() || group.has_history_of(facts)
 }
 
-/// Whether the order of a visit may be written now. `facts` is the last INFO on its connection.
+/// Whether a visit's order may be written now. `facts` is the last INFO read on its connection.
 pub fn may_order(state: &State, visit: &Visit, facts: &InstanceInfo, wall: Timestamp) -> bool {
     let Some((group, membership)) = state.group(visit.group).zip(state.membership(visit.group)) else {
         return false;

@@ -1,4 +1,4 @@
-//! Which instances of a group are in sync, and which could become its primary.
+//! Determines which instances of a group are in sync, and which are eligible to become its primary.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,25 +14,25 @@ use cfgserver_state::State;
 use crate::planned_work::Observed;
 use crate::planned_work::placement::Seen;
 
-/// How far a replica may be behind to take over by plan: clients wait while it catches up.
+/// Maximum replication lag of a switchover target. Clients wait while it catches up.
 const BEHIND_BYTES_MAX: u64 = 64 << 20;
 
-/// The replicas that could take over.
+/// A group's replicas, divided by their eligibility for a switchover.
 #[derive(Debug, Default)]
 pub(super) struct Successors {
-    /// Those that could, the best first.
+    /// The eligible replicas, best first.
     pub(super) fit: Vec<Address>,
-    /// The others, and why they could not.
+    /// The ineligible replicas, each with the reason.
     pub(super) unfit: BTreeMap<Address, String>,
 }
 
 impl Successors {
-    /// The best one among those that are wanted.
+    /// Returns the best eligible replica that matches the predicate.
     pub(super) fn best_of(&self, is_wanted: impl Fn(&Address) -> bool) -> Option<Address> {
         self.fit.iter().copied().find(is_wanted)
     }
 
-    /// What speaks against the others.
+    /// Formats why the ineligible replicas cannot take over.
     pub(super) fn against(&self) -> String {
         if self.unfit.is_empty() {
             return "has no replica elsewhere".to_owned();
@@ -42,7 +42,7 @@ impl Successors {
     }
 }
 
-/// What one node sees of a group, to choose a replica by.
+/// One node's observations of a group, used to choose a switchover target.
 #[derive(Clone, Copy)]
 pub(crate) struct GroupView<'a> {
     pub(super) state: &'a State,
@@ -50,7 +50,7 @@ pub(crate) struct GroupView<'a> {
     pub(super) seen: &'a BTreeMap<Address, Sighting>,
     pub(super) times: Times,
     pub(super) now: Instant,
-    /// Who knows which users its instances lack, if that speaks against one.
+    /// Source of the users that instances lack, if missing users are to count as a blocker.
     logins: Option<&'a dyn Observed>,
     purpose: Purpose,
 }
@@ -68,7 +68,7 @@ impl<'a> GroupView<'a> {
         }
     }
 
-    /// The same for the primary of the half that a split parts.
+    /// Returns a view for choosing the primary of the half that a split creates.
     pub(super) fn for_twin(self) -> Self {
         Self {
             purpose: Purpose::Twin,
@@ -76,7 +76,8 @@ impl<'a> GroupView<'a> {
         }
     }
 
-    /// The same for a move that nobody has just asked for: clients must be able to log in at the next primary.
+    /// Returns a view that also requires clients to be able to authenticate at the next primary.
+    /// Used for moves that no operator has just requested.
     pub(super) fn minding_logins(self, seen: &'a dyn Observed) -> Self {
         Self {
             logins: Some(seen),
@@ -84,7 +85,7 @@ impl<'a> GroupView<'a> {
         }
     }
 
-    /// Why clients of the present primary could not log in at another instance.
+    /// Returns a blocker if clients of the current primary could not authenticate at this instance.
     fn lacks_users(self, address: Address) -> Option<String> {
         let users = self.logins?.lacking_logins(self.group).remove(&address)?;
         let users = users.join(", ");
@@ -93,7 +94,7 @@ impl<'a> GroupView<'a> {
         ))
     }
 
-    /// The replicas that could take over, by the rules of a failover that loses no write.
+    /// Classifies the replicas by the rules of a switchover that loses no write.
     pub(super) fn successors(self) -> Successors {
         let selection = self.with_scene(|scene, memory| select(scene, memory, self.purpose, self.now));
         let unfit = selection.unfit.iter().map(|(address, why)| (*address, why.to_string()));
@@ -110,7 +111,8 @@ impl<'a> GroupView<'a> {
         successors
     }
 
-    /// The replicas that have the data, in any region, also those that would refuse writes as the primary.
+    /// Returns the replicas that have the data, in any region, including those that would refuse
+    /// writes as the primary.
     pub(super) fn copies(self) -> BTreeSet<Address> {
         let replicas = self.group.replicas().map(|(address, _)| *address);
         let is_whole = |address| self.fault(address).is_none_or(|fault| fault.is_good_copy());
@@ -118,7 +120,8 @@ impl<'a> GroupView<'a> {
         replicas.filter(has_copy).collect()
     }
 
-    /// The next primary if no wanted replica stands in the region of the present one: then the group itself moves away.
+    /// Returns an eligible replica in a remote region, if none of the replicas matching the
+    /// predicate is in the primary's region. The group then moves as a whole.
     pub(super) fn abroad(self, is_wanted: impl Fn(&Address) -> bool) -> Option<Address> {
         let home = self.state.region(self.group.primary);
         let mut wanted: Vec<Address> = self.group.replicas().map(|(address, _)| *address).collect();
@@ -128,7 +131,7 @@ impl<'a> GroupView<'a> {
         wanted.first().copied().filter(|_| is_leaving)
     }
 
-    /// What speaks against a replica that is named, in whatever region it stands.
+    /// Returns why a specific replica cannot take over, regardless of its region.
     pub(super) fn against(self, address: Address) -> Option<String> {
         let fault = self.fault(address).map(|fault| fault.to_string());
         fault
@@ -136,7 +139,8 @@ impl<'a> GroupView<'a> {
             .or_else(|| self.lacks_users(address))
     }
 
-    /// Why another instance could not follow a replica as the primary: its release is older. The present primary counts, too.
+    /// Returns a blocker if another instance, including the current primary, runs too old a release
+    /// to replicate from this replica.
     pub(super) fn left_behind(self, address: Address) -> Option<String> {
         let (other, _) = left_behind(self.group, self.seen, address, |other| !self.state.is_drained(other.ip))?;
         Some(format!(
@@ -144,12 +148,12 @@ impl<'a> GroupView<'a> {
         ))
     }
 
-    /// What the failover planner has against it.
+    /// Returns why the failover planner considers a replica ineligible.
     fn fault(self, address: Address) -> Option<Unfit> {
         self.with_scene(|scene, memory| replica_fault(scene, memory, self.purpose, address, self.now))
     }
 
-    /// Lets the failover planner look at the group.
+    /// Calls `look` with the failover planner's input for this group, and a fresh planner state.
     pub(super) fn with_scene<T>(self, look: impl FnOnce(&PlannerInput<'_>, &PlannerState) -> T) -> T {
         let scene = PlannerInput {
             group: self.group,
@@ -162,14 +166,14 @@ impl<'a> GroupView<'a> {
         look(&scene, &PlannerState::new(self.now))
     }
 
-    /// Why a replica would refuse writes as the primary, as far as that is certain.
+    /// Returns why a replica would refuse writes as the primary, if that is certain.
     pub(super) fn hindrance(self, address: Address) -> Option<String> {
         let facts = |address: &Address| self.seen.get(address)?.facts.as_deref();
         let found = hindrance(facts(&address)?, facts(&self.group.primary))?;
         found.is_certain().then(|| found.to_string())
     }
 
-    /// Why a replica is too far behind, if it is.
+    /// Returns a blocker if a replica is disconnected or lags too far behind.
     fn lag(self, address: Address) -> Option<String> {
         let facts = self.seen.get(&address)?.facts.as_ref()?;
         if !facts.primary_link_up {
@@ -183,7 +187,8 @@ impl<'a> GroupView<'a> {
     }
 }
 
-/// Why an instance is neither the primary nor a replica in sync; `None` if it is one of them.
+/// Returns why an instance is neither a healthy primary nor an in-sync replica; `None` if it is one
+/// of them.
 pub(super) fn out_of_sync(
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
@@ -193,7 +198,8 @@ pub(super) fn out_of_sync(
     Some(needs_upgrade(group, seen, address).map_or(fault.into(), Cow::Owned))
 }
 
-/// Why the data of an instance cannot stand for that of the group: it is not in sync, or has dropped keys.
+/// Returns why an instance does not hold the group's full data: it is out of sync, or has dropped
+/// keys.
 pub(super) fn is_no_copy(
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
@@ -209,8 +215,9 @@ pub(super) fn is_no_copy(
     })
 }
 
-/// What speaks against a drain of the host of an instance that is not in sync. An instance that needs its upgrade to load the data
-/// of the primary is no copy before that, and the drain may be for that upgrade.
+/// Returns why an out-of-sync instance blocks the drain of its host. One that needs an upgrade to
+/// load the primary's data does not block: it cannot sync before that, and the drain may be for
+/// that upgrade.
 pub(super) fn holds_host(
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
@@ -220,7 +227,8 @@ pub(super) fn holds_host(
     out_of_sync(group, seen, address).filter(|_| !is_cured)
 }
 
-/// Whether an instance is down. One that refuses the login of the nodes answers, and may well serve others.
+/// Whether an instance is down. One that rejects the nodes' credentials does not count: it answers,
+/// and may well serve other clients.
 pub(super) fn is_dead(sighting: &Sighting) -> bool {
     sighting.verdict.is_down() && !sighting.locked
 }
@@ -257,7 +265,8 @@ fn fault(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) ->
     }
 }
 
-/// Whether a bridge is still needed: another replica copies it, and can take its place. Without a bridge, a region copies anew.
+/// Whether a bridge is still needed: another replica replicates from it, and could take its place.
+/// Without a bridge, the region needs a full resync.
 pub(super) fn passes_on(state: &State, group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) -> bool {
     let follows = |(other, member): (&Address, &Member)| {
         let facts = seen.get(other).filter(|sighting| sighting.verdict == Verdict::Up);
@@ -267,7 +276,7 @@ pub(super) fn passes_on(state: &State, group: &Group, seen: &BTreeMap<Address, S
     !group.bridges.is_empty() && group.replicas().any(follows)
 }
 
-/// Whether a replica copies the primary, itself or through a bridge.
+/// Whether a replica replicates from the primary, directly or through a bridge.
 fn follows_group(group: &Group, facts: &InstanceInfo) -> bool {
     let is_source = |followed| followed == group.primary || group.bridges.contains(&followed);
     facts.primary.is_some_and(is_source)

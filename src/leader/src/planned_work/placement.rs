@@ -1,13 +1,14 @@
-//! Where the primary of a group should be: one answer to all that is wanted of it.
+//! Primary placement: resolves competing goals for where a group's primary should run.
 //!
-//! | what is wanted, the strongest first | record |
+//! | goal, highest priority first | record |
 //! |---|---|
 //! | an operator takes the instance out of the group | [`Membership::leaving`](cfgserver_model::Membership) |
 //! | no primary on a drained host | [`Drain`](cfgserver_model::Drain) |
 //! | back on the host that was drained | [`Drain::primaries`](cfgserver_model::Drain) |
 //! | primaries spread over hosts and zones | [`Group::wish`] |
 //!
-//! The next primary fulfils the wish that moves it and all stronger ones. A weaker wish waits while a stronger one is open.
+//! The next primary must satisfy the goal that moves it and all higher-priority goals. A goal waits
+//! while one of higher priority is open.
 
 use std::collections::BTreeMap;
 
@@ -16,21 +17,22 @@ use cfgserver_state::State;
 
 use super::instances::GroupView;
 
-/// What is wanted of the place of a primary, the strongest first.
+/// A reason to move a group's primary. Variants are ordered by priority, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Wish {
-    /// Away from an instance that leaves the group.
+    /// Move off an instance that is leaving the group.
     Leave,
-    /// Away from a drained host.
+    /// Move off a drained host.
     Drain,
-    /// Back on this instance, whose host was drained.
+    /// Move back to this instance, whose host is no longer drained.
     Return(Address),
-    /// On this instance, which evens out the hosts.
+    /// Move to this instance, for a rebalance or region switch.
     Spread(Address),
 }
 
 impl Wish {
-    /// The strongest open wish for a group; `None` if its primary is where it should be.
+    /// Returns a group's open goal of highest priority; `None` if its primary is where it should
+    /// be.
     pub(super) fn strongest(state: &State, group: &Group) -> Option<Self> {
         let primary = group.primary;
         if leaves(state, group.id, primary) {
@@ -46,7 +48,7 @@ impl Wish {
         back.map(|taken| Self::Return(taken.address)).or_else(wish)
     }
 
-    /// The next primary, or why there is none now.
+    /// Selects the next primary for this goal, or explains why no instance qualifies now.
     pub(super) fn destination(self, look: GroupView<'_>) -> Result<Address, String> {
         let (state, group) = (look.state, look.group);
         let successors = look.successors();
@@ -73,7 +75,8 @@ impl Wish {
     }
 }
 
-/// Whether an instance may become the primary for a wish that is weaker than those about instances and hosts.
+/// Whether an instance may become the primary for a lower-priority goal: it is neither leaving the
+/// group nor on a drained host.
 pub(super) fn may_lead(state: &State, group: &Group, address: Address) -> bool {
     !leaves(state, group.id, address) && !state.has_drained(group, address)
 }
@@ -84,5 +87,5 @@ fn leaves(state: &State, group: GroupId, address: Address) -> bool {
     membership.is_some_and(|membership| membership.leaving.contains(&address))
 }
 
-/// What one node sees of the instances of a group.
+/// One node's sightings of a group's instances.
 pub(super) type Seen = BTreeMap<Address, Sighting>;

@@ -1,4 +1,4 @@
-//! What a drain does and costs, or why it cannot be: the reply to `CFG DRAIN`, and its words for people.
+//! The reply to `CFG DRAIN`: a drain's moves and impact, or its blockers, and their text form.
 
 use cfgserver_model::text::{amount, count, count_that, have, span};
 use cfgserver_model::{Age, is_default};
@@ -6,87 +6,89 @@ use serde::{Deserialize, Serialize};
 
 use super::DrainRequest;
 
-/// How many rows an obstacle shows.
+/// Maximum number of rows shown per kind of blocker.
 const ROWS_SHOWN: usize = 10;
 
-/// What a drain does and costs, or why it cannot be.
+/// The moves and impact of a drain, and any blockers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct DrainPlan {
     pub hosts: Vec<String>,
-    /// What speaks against it, and was not accepted.
+    /// Blockers that the operator has not overridden.
     pub refused: Vec<Obstacle>,
-    /// Instances on the hosts.
+    /// Number of instances on the hosts.
     pub instances: u64,
-    /// How many of them are primaries.
+    /// Number of primaries on the hosts.
     pub primaries: u64,
-    /// Primaries that can move.
+    /// Number of primaries that can move.
     pub moves: u64,
-    /// How many of them move at the same time.
+    /// How many primaries move concurrently.
     pub moves_at_once: u64,
-    /// Groups that have a single copy while the hosts are away.
+    /// Number of groups left with a single copy of their data while the hosts are away.
     pub one_copy: u64,
-    /// How many of the moves are those of shards of Redis Clusters.
+    /// How many of the moves concern Redis Cluster shards.
     #[serde(skip_serializing_if = "is_default")]
     pub shard_moves: u64,
-    /// Shards that have a single copy while the hosts are away.
+    /// Number of shards left with a single copy of their data while the hosts are away.
     #[serde(skip_serializing_if = "is_default")]
     pub one_copy_shards: u64,
-    /// Proxies that use the groups.
+    /// Number of proxies that use the affected groups.
     pub proxies: u64,
-    /// How many of them restart for a new primary.
+    /// How many of these proxies restart for a new primary.
     pub restarts: u64,
-    /// How long the writes fit into the smallest backlog; `None` if that is not known.
+    /// How long the shortest-lasting replication backlog covers the writes; `None` if unknown.
     pub backlog_ms: Option<Age>,
-    /// Memory of the instances on the hosts: what full copies would transfer.
+    /// Memory used by the instances on the hosts, which is what full resyncs would transfer.
     pub data_bytes: u64,
-    /// The same for people, once that is added. `CFG DRAIN` does not have it.
+    /// The plan as text, if added later. The reply to `CFG DRAIN` omits it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lines: Vec<String>,
 }
 
+/// All blockers of one kind that prevent a drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Obstacle {
     pub kind: ObstacleKind,
-    /// Where, and why.
+    /// The subject and the reason of each blocker.
     pub rows: Vec<(String, String)>,
 }
 
-/// What speaks against a drain, the worst first.
+/// Kinds of drain blockers, most severe first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ObstacleKind {
     /// Planned work is off or paused.
     PlannedWork,
-    /// Nothing is known of the host.
+    /// No known instance or node runs on the host.
     UnknownHost,
     /// The nodes of cfgserver would lose their majority.
     Majority,
     /// A Redis Cluster would lose the majority of its primaries.
     ShardMajority,
-    /// No instance elsewhere has the data and could be the primary.
+    /// No instance on another host has the data and is eligible to be the primary.
     NoReplica,
-    /// The group is left to others, or has other troubles.
+    /// Planned work may not touch the group, for example because another system manages it.
     LeftAlone,
     /// The primary would refuse writes without the host.
     MinReplicas,
     /// The next primary would refuse writes, because its last snapshot failed.
     FailedSnapshot,
-    /// The next primary would refuse clients that log in at the present one.
+    /// The next primary would reject clients that can authenticate at the current one.
     MissingUsers,
     /// The primary may refuse writes without the host: the nodes may not read its settings.
     UnreadSettings,
-    /// A proxy would go on sending requests to the former primary.
+    /// A proxy's agent is unreachable, so the proxy would keep sending requests to the former
+    /// primary.
     SilentProxy,
-    /// The primary cannot hold writes back while it hands over.
+    /// The primary's Redis version cannot pause writes during the switchover.
     OldRedis,
-    /// An instance would need a full copy when it is back.
+    /// An instance would need a full resync when it returns.
     FullCopies,
 }
 
 impl ObstacleKind {
-    /// Whether the operator accepts it.
+    /// Whether the request overrides this kind of blocker.
     pub(super) fn is_accepted(self, request: &DrainRequest) -> bool {
         match self {
             Self::ShardMajority | Self::NoReplica | Self::LeftAlone => request.partly,
@@ -105,7 +107,8 @@ impl ObstacleKind {
 }
 
 impl DrainPlan {
-    /// Why the hosts cannot be drained, and what to type; empty if they can.
+    /// Formats the blockers, each with advice on how to resolve it. Empty if the hosts can be
+    /// drained.
     pub fn refusal(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for obstacle in &self.refused {
@@ -121,6 +124,7 @@ impl DrainPlan {
         lines
     }
 
+    /// Formats the blockers as a single line, for an error reply.
     pub fn refusal_line(&self) -> String {
         let lines = self.refusal();
         let lines: Vec<&str> = lines.iter().map(|line| line.trim().trim_end_matches('.')).collect();
@@ -189,7 +193,7 @@ impl DrainPlan {
         Some(text.to_owned())
     }
 
-    /// What happens, and what it costs.
+    /// Formats the drain's moves and impact.
     pub fn summary(&self) -> Vec<String> {
         let (hosts, instances) = (self.hosts.join(", "), count(self.instances, "instance"));
         let mut lines = vec![match self.primaries {
@@ -234,7 +238,7 @@ impl DrainPlan {
         lines
     }
 }
-/// How many of the moves are those of shards, as the end of a sentence.
+/// Formats a sentence suffix that says how many of the moves concern Redis Cluster shards.
 pub(super) fn in_redis_clusters(moves: u64) -> String {
     match moves {
         0 => String::new(),
@@ -242,12 +246,12 @@ pub(super) fn in_redis_clusters(moves: u64) -> String {
     }
 }
 
-/// `2 proxies follow`
+/// Formats a count such as `2 proxies follow`.
 pub(super) fn proxies_follow(proxies: u64) -> String {
     count_that(proxies, "proxy", ["follows", "follow"])
 }
 
-/// What the clients of proxies notice that restart for a new primary, as the end of a sentence.
+/// Formats a sentence suffix that says how many proxies restart, making their clients reconnect.
 pub(super) fn by_restarts(restarts: u64) -> String {
     match restarts {
         0 => String::new(),

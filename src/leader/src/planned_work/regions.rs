@@ -1,7 +1,8 @@
-//! Primaries move to another region: as a planned switch while both are well, or as a takeover when one is lost.
+//! Moves primaries to another region: by a planned switch while both regions are healthy, or by a
+//! takeover when one is lost.
 //!
-//! A switch gives each group a wish, as `CFG BALANCE` does. A takeover moves nothing itself: it lets automatic failovers leave the lost
-//! region.
+//! A switch gives each group a placement goal, as `CFG BALANCE` does. A takeover moves nothing
+//! itself; it allows automatic failovers out of the lost region.
 
 mod switch;
 mod takeover;
@@ -13,10 +14,10 @@ use cfgserver_state::State;
 pub use switch::{SwitchPlan, SwitchRequest, check_switch};
 pub use takeover::{TakeoverPlan, TakeoverRequest, check_takeover};
 
-/// Groups that stay where they are, by reason.
+/// Groups that do not move, keyed by reason.
 pub type Staying = BTreeMap<String, Vec<String>>;
 
-/// The joined pools that are meant and have a side in a region that does not decide yet.
+/// Returns the selected joined pools that have a side in `region` which is not yet the decider.
 fn turning_to(state: &State, region: &str, is_meant: impl Fn(&PoolName, &Joined) -> bool) -> BTreeSet<PoolName> {
     let all = state.joins().pools.iter();
     let turning =

@@ -1,11 +1,11 @@
-//! The settings of a Redis instance that decide what a reboot costs.
+//! The Redis settings that determine the impact of rebooting an instance.
 
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Instant, Logins};
 
 use super::plan::ObstacleKind;
 
-/// What is read of an instance before its host is drained.
+/// The settings read from an instance before its host is drained.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InstanceSettings {
     /// `save` is set: a snapshot is written at shutdown.
@@ -16,16 +16,17 @@ pub struct InstanceSettings {
     pub min_replicas_to_write: u64,
     /// `repl-backlog-size`
     pub backlog_bytes: u64,
-    /// `repl-backlog-ttl`; 0: the backlog stays.
+    /// `repl-backlog-ttl`; 0 means that the backlog is never freed.
     pub backlog_ttl_s: u64,
     /// `master_repl_offset`, and when it was read.
     pub offset: Option<(u64, Instant)>,
-    /// Who may log in; `None` if the nodes may not read that.
+    /// The instance's ACL users; `None` if the nodes may not read them.
     pub logins: Option<Logins>,
 }
 
 impl InstanceSettings {
-    /// Which users of a primary could not log in here, and whether everybody could, as far as the nodes may read that.
+    /// Returns a blocker if some of `primary`'s users could not authenticate here, or if this
+    /// instance would let anyone in. `None` also if the nodes may not read the users.
     pub fn lacks_users(&self, primary: &Self) -> Option<String> {
         let (own, wanted) = self.logins.as_ref().zip(primary.logins.as_ref())?;
         let is_open = own.let_everybody_in() && !wanted.let_everybody_in();
@@ -40,7 +41,8 @@ impl InstanceSettings {
         (!faults.is_empty()).then(|| faults.join("; "))
     }
 
-    /// Why the instance would refuse writes or clients as the primary of so many copies, itself included.
+    /// Returns why the instance would refuse writes or clients as the primary. `copies` is the
+    /// number of healthy instances, including this one.
     pub(super) fn against_leading(&self, primary: Option<&Self>, copies: u64) -> Vec<(ObstacleKind, String)> {
         let (wanted, left) = (self.min_replicas_to_write, copies.saturating_sub(1));
         let too_few =
@@ -53,7 +55,7 @@ impl InstanceSettings {
             .collect()
     }
 
-    /// The settings that are read, by names that every version knows.
+    /// The settings to read, under the names that every Redis version accepts.
     pub const NAMES: [&'static str; 6] = [
         "save",
         "appendonly",
@@ -63,8 +65,8 @@ impl InstanceSettings {
         "repl-backlog-ttl",
     ];
 
-    /// The settings from the replies to CONFIG GET of each of [`Self::NAMES`], to INFO and to ACL LIST; `None` if one of the
-    /// settings is missing or refused.
+    /// Parses the replies to `CONFIG GET` for each of [`Self::NAMES`], to INFO and to `ACL LIST`.
+    /// `None` if a setting is missing or was refused.
     pub fn read(replies: &[Reply], now: Instant) -> Option<Self> {
         let [save, appends, replicas, lag, backlog, ttl, info, users] = replies else {
             return None;
@@ -89,7 +91,7 @@ impl InstanceSettings {
     }
 }
 
-/// The value in a reply to CONFIG GET with one name.
+/// Extracts the value from a `CONFIG GET` reply for a single setting.
 pub fn setting_value(reply: &Reply) -> Option<&str> {
     let value = match reply {
         Reply::Array(pair) => pair.get(1)?,
@@ -99,7 +101,7 @@ pub fn setting_value(reply: &Reply) -> Option<&str> {
     value.as_text()
 }
 
-/// A field of an INFO reply.
+/// Extracts a field from an INFO reply.
 pub(super) fn info_field<'a>(info: &'a [u8], name: &str) -> Option<&'a str> {
     let mut lines = info
         .split(|byte| *byte == b'\n')

@@ -1,6 +1,7 @@
-//! The shards of Redis Clusters in planned work: what speaks against a drain of their hosts, and what `CFG CHANGES` shows of them.
+//! Redis Cluster shards in planned work: the preflight checks for draining their hosts, and their
+//! status in `CFG CHANGES`.
 //!
-//! What does not live here: their steps (`cfgserver_redis_cluster`).
+//! Their steps are in `cfgserver_redis_cluster`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,7 +16,7 @@ use super::document::PlannedRow;
 use super::plan::{DrainPlan, ObstacleKind};
 use super::settings::InstanceSettings;
 
-/// One Redis Cluster with nodes on hosts that are to be drained.
+/// Drain preflight check of one Redis Cluster that has nodes on the drained hosts.
 pub(super) struct ShardCheck<'a> {
     pub(super) scene: ClusterScene<'a>,
     pub(super) hosts: &'a BTreeSet<IpAddr>,
@@ -29,7 +30,7 @@ impl ShardCheck<'_> {
         self.hosts.contains(&node.address.ip) || self.scene.state.is_drained(node.address.ip)
     }
 
-    /// Adds the cost to the plan, and returns the obstacles: kind, where and why.
+    /// Adds the impact to the plan, and returns the blockers as kind, subject and reason.
     pub(super) fn run(mut self) -> Vec<(ObstacleKind, String, String)> {
         let (picture, name) = (self.scene.picture, &self.scene.cluster.name);
         let here = picture
@@ -114,17 +115,17 @@ impl ShardCheck<'_> {
     }
 }
 
-/// The work that is left in a Redis Cluster, apart from drains.
+/// Status of the unfinished work in a Redis Cluster, apart from drains.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct ClusterRow {
     pub name: String,
-    /// What is left to do.
+    /// Descriptions of the remaining work.
     pub work: Vec<String>,
-    /// What the next step waits for.
+    /// Reasons why the next step is waiting.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
-    /// For how long nothing has moved on.
+    /// Time since the last progress.
     pub waits_ms: Age,
 }
 
@@ -143,7 +144,8 @@ impl PlannedRow for ClusterRow {
 }
 
 impl ClusterRow {
-    /// The row by the record, and by the leader's picture if there is one; `None` if nothing is left to do.
+    /// Builds the row from the cluster record and, if available, the leader's snapshot. `None` if
+    /// no work is left.
     pub fn of(cluster: &RedisCluster, picture: Option<&ClusterPicture>) -> Option<Self> {
         let place = |id| {
             cluster

@@ -1,11 +1,13 @@
-//! Servers that get a group of their own, and take their keys along: a split of their group.
+//! Splits: some servers of a group get a group of their own, and take their keys along.
 //!
 //! ```text
-//! all copies in sync, all proxies know the names -> two primaries at one moment -> all proxies know them
-//!     -> the former primary joins its group again -> each half deletes the keys of the other
+//! new replicas in sync, all proxies know the new names -> promote two primaries at once
+//!     -> all proxies have switched -> the former primary rejoins its group
+//!     -> each half deletes the other's keys
 //! ```
 //!
-//! What does not live here: which servers may (`crate::fleet`), and how two primaries come about (`cfgserver_failover::planner`).
+//! `crate::fleet` decides which servers may be split off; `cfgserver_failover::planner` promotes
+//! the two primaries.
 
 mod cleaning;
 mod steps;
@@ -20,42 +22,45 @@ pub(super) use steps::Splitting;
 
 use super::document::PlannedRow;
 
-/// A group that becomes two.
+/// Status of a split in `CFG CHANGES`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct SplitRow {
     pub pool: String,
-    /// The group that it is a part of, or was.
+    /// The group being split.
     pub from: String,
     /// The new group.
     pub group: String,
     pub phase: SplitPhase,
-    /// What the next step waits for.
+    /// Reasons why the next step is waiting.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
-    /// For how long nothing has moved on.
+    /// Time since the last progress.
     pub waits_ms: Age,
-    /// Keys that were looked at in both halves, and those of them that were deleted.
+    /// Number of keys scanned in both halves. `keys_deleted` counts those that were deleted.
     #[serde(skip_serializing_if = "is_default")]
     pub keys_seen: u64,
     #[serde(skip_serializing_if = "is_default")]
     pub keys_deleted: u64,
-    /// Keys that stay in both halves, because it is not known where all proxies send them.
+    /// Number of keys kept in both halves, because not all proxies are known to route them the same
+    /// way.
     #[serde(skip_serializing_if = "is_default")]
     pub keys_unsure: u64,
 }
 
+/// Phase of a split.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SplitPhase {
-    /// Its instances copy the old group.
+    /// The new group's instances are syncing from the source group.
     #[default]
     Copying,
-    /// Proxies have yet to send the keys to the new group.
+    /// Proxies have yet to route the keys to the new group.
     Following,
-    /// Both groups delete the keys of the other.
+    /// Each half is deleting the other's keys.
     Cleaning,
-    /// Both have, and some keys stay in both: it is not known where all proxies send them.
+    /// Cleanup is done, but some keys remain in both halves because not all proxies are known to
+    /// route them the same way.
     Unsure,
 }
 
@@ -90,7 +95,7 @@ impl PlannedRow for SplitRow {
     }
 }
 
-/// The splits as they are committed.
+/// Builds the splits' rows from the replicated state.
 pub(super) fn split_rows(state: &State) -> Vec<SplitRow> {
     let row = |(pool, group, split): (&_, &_, &cfgserver_model::pools::Split)| {
         let pool: &std::sync::Arc<cfgserver_model::pools::Pool> = pool;

@@ -1,4 +1,4 @@
-//! Whether planned work may go on: one answer for every kind of it.
+//! Decides whether planned work may proceed. The same rules apply to every kind of it.
 
 use std::fmt;
 
@@ -6,15 +6,16 @@ use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{Address, Group, LeftAlone, PlannedWork, Timestamp};
 use cfgserver_state::State;
 
+/// Why planned work may not proceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waits {
-    /// No operator has ever switched it on.
+    /// No operator has enabled planned work yet.
     Off,
-    /// An operator has paused it.
+    /// An operator has paused planned work.
     Paused,
-    /// The group is left to its operators.
+    /// The group is in mode `observe`, or its automatic failover is off.
     LeftAlone(LeftAlone),
-    /// A Sentinel of others, at this address, watches the group and may fail over.
+    /// A foreign Sentinel at this address monitors the group, and may fail it over.
     ForeignSentinel(Address),
     FailoverOpen,
     Outage,
@@ -34,8 +35,8 @@ impl fmt::Display for Waits {
     }
 }
 
-/// Why planned work on a group waits at `wall`; `None` if it may go on. `foreign` is a Sentinel of others that watches the
-/// group, as far as the leader knows of one.
+/// Returns why planned work on a group must wait at time `wall`; `None` if it may proceed.
+/// `foreign` is a foreign Sentinel that monitors the group, if the leader knows of one.
 pub fn waits(state: &State, group: &Group, foreign: Option<Address>, wall: Timestamp) -> Option<Waits> {
     match state.header().planned_work.at(wall) {
         PlannedWork::On => waits_for_group(group, foreign, wall),
@@ -44,7 +45,7 @@ pub fn waits(state: &State, group: &Group, foreign: Option<Address>, wall: Times
     }
 }
 
-/// Why the group itself makes planned work wait, whatever the switch says.
+/// Returns why the group's own state blocks planned work, regardless of the cluster-wide switch.
 pub fn waits_for_group(group: &Group, foreign: Option<Address>, wall: Timestamp) -> Option<Waits> {
     if let Some(why) = group.config.left_alone(wall) {
         Some(Waits::LeftAlone(why))

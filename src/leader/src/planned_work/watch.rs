@@ -1,12 +1,15 @@
-//! The next steps of the drains that are wanted: the leader compares them with what it sees.
+//! The reconciliation loop of planned work: compares the desired state with the leader's
+//! observations, and emits the next steps.
+//!
+//! A drain proceeds as follows:
 //!
 //! ```text
-//! primaries on the host ----> move some, wait until the proxies follow, again
-//! none left, all in sync ---> the host may be rebooted
-//! other processes, in sync -> the drain ends, the primaries move back
+//! primaries on the host -------> move some, wait until the proxies have switched, repeat
+//! none left, all in sync ------> the host may be rebooted
+//! new processes, all in sync --> the drain ends, and the primaries move back
 //! ```
 //!
-//! All that is remembered here is lost with the leadership, and costs its successor a moment at most.
+//! All state here is volatile. Losing it with the leadership delays the next leader only briefly.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,88 +34,94 @@ use super::placement::Wish;
 use super::split::Splitting;
 use super::{BalanceRow, CleanOrder, DrainRow, PlannedStatus, Visit, drain_rows, waits};
 
-/// How many primaries move at the same time. Proxies that restart for a change do so once for all of them.
+/// Maximum number of concurrent switchovers. Proxies that restart for a change do so once for all
+/// of them.
 pub const MOVES_AT_ONCE: usize = 4;
-/// How often is looked while something is to move, and while a host is away.
+/// Polling interval while work is in progress.
 const LOOK_EVERY_MS: Age = 50;
+/// Polling interval while idle, such as while a drained host is away.
 const LOOK_IDLE_MS: Age = 500;
-/// Groups that are looked at in a millisecond at most, on average: failovers are planned on the same thread.
+/// Maximum average number of groups polled per millisecond. Failovers are planned on the same
+/// thread.
 const LOOKS_PER_MS: Age = 20;
-/// A new leader moves nothing before the nodes have sent it the proxies that they know.
+/// Grace period in which a new leader moves nothing, so that the nodes can report their proxies.
 const PROXIES_KNOWN_MS: Age = 2_000;
-/// How long a group rests after a move that was refused or given up.
+/// Backoff after a move that was refused or aborted.
 const REFUSED_MS: Age = 2_000;
-/// When a step is committed again that had no effect.
+/// Delay before a step that had no effect is committed again.
 const COMMIT_AGAIN_MS: Age = 1_000;
-/// How often INFO is asked for while an instance is not in sync.
+/// Interval between INFO requests while an instance is not in sync.
 const REFRESH_EVERY_MS: Age = 300;
 
-/// What is wrong with a proxy that no step may leave behind.
+/// Wait reason for a proxy that has not switched to the current primary yet.
 const LAGS: &str = "still sends requests to a former primary";
-/// Why a proxy would not follow the next step.
+/// Wait reason for a proxy that would miss the next step, because its agent is unreachable.
 pub(super) const SILENT: &str = "its agent is silent (if the proxy is gone: cfgserver forget-proxy ADDRESS)";
 
-/// What the leader sees of the fleet.
+/// The leader's observations of instances and proxies, as planned work needs them.
 pub trait Observed {
     fn sightings(&self, group: GroupId) -> BTreeMap<Address, Sighting>;
-    /// The proxies that run an earlier version of a pool, and those of which nobody knows what they run.
+    /// Returns the proxies that run an older version of a pool, or whose version is unknown.
     fn behind(&self, _pool: &PoolName, _version: Revision) -> Vec<String> {
         Vec::new()
     }
-    /// The processors of all proxies of a pool but those; `None` if they differ, or one does not say.
+    /// Returns the signedness of `char` shared by a pool's proxies, except the ignored ones. `None`
+    /// if they differ or one does not report it.
     fn chars(&self, _pool: &PoolName, _ignored: &BTreeSet<String>) -> Option<CharSign> {
         None
     }
-    /// The last picture of a Redis Cluster.
+    /// Returns the last snapshot of a Redis Cluster.
     fn redis_cluster(&self, _name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
         None
     }
 
-    /// A Sentinel of others that watches a group.
+    /// Returns a foreign Sentinel that monitors a group.
     fn foreign_sentinel(&self, _group: GroupId) -> Option<Address> {
         None
     }
-    /// The users of the primary that could not log in at replicas of a group.
+    /// Returns, for each replica of a group, the primary's users that could not authenticate there.
     fn lacking_logins(&self, _group: &Group) -> BTreeMap<Address, Vec<String>> {
         BTreeMap::new()
     }
-    /// The proxies that use these groups, and whether each has followed their last moves.
+    /// Returns the proxies that use these groups, and whether each has picked up their last
+    /// switches.
     fn proxies(&self, _groups: &BTreeSet<GroupId>) -> BTreeMap<String, bool> {
         BTreeMap::new()
     }
-    /// How many proxies that use these groups restart for a new primary.
+    /// Returns how many of these groups' proxies restart for a new primary.
     fn restarting_proxies(&self, _groups: &BTreeSet<GroupId>) -> u64 {
         0
     }
-    /// The proxies that use these groups and would not follow a move, because their agents are silent, and for how long.
+    /// Returns these groups' proxies that would miss a switch because their agents are unreachable,
+    /// and for how long they have been.
     fn silent_proxies(&self, _groups: &BTreeSet<GroupId>) -> BTreeMap<String, Age> {
         BTreeMap::new()
     }
 }
 
-/// Something to do for planned work.
+/// An action that planned work asks the engine to take.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlannedStep {
-    /// Move the primary of a group.
+    /// Switches a group's primary over to another instance.
     Move {
         group: GroupId,
         to: Address,
-        /// The last writes may be lost: Redis before 6.2.
+        /// Whether the last writes may be lost, as with Redis before 6.2.
         write_loss: bool,
     },
-    /// Make a group two: both instances become primaries at one moment.
+    /// Splits a group in two, by promoting both instances at the same time.
     Part { group: GroupId, to: Address, twin: Address },
-    /// Delete keys that another group has. The result goes to [`PlannedWatch::cleaned`].
+    /// Deletes keys that belong to another group. The result goes to [`PlannedWatch::cleaned`].
     Clean(CleanOrder),
-    /// Put a command into the log. Its effect shows in the state.
+    /// Proposes a command to the log. Its effect shows in the state.
     Commit(Command),
-    /// Read INFO of the instances of a group now.
+    /// Reads INFO from a group's instances immediately.
     Refresh(GroupId),
-    /// Do something at an instance that is no member. The result goes to [`PlannedWatch::visited`].
+    /// Polls or reconfigures a non-member instance. The result goes to [`PlannedWatch::visited`].
     Visit(Visit),
 }
 
-/// What one leadership remembers of planned work.
+/// Computes the next steps of planned work, and holds its volatile state for one leadership.
 #[derive(Debug, Default)]
 pub struct PlannedWatch {
     since: Instant,
@@ -120,27 +129,27 @@ pub struct PlannedWatch {
     /// Why a move was refused, and when.
     refused: BTreeMap<GroupId, (String, Instant)>,
     given_up: GivenUpMoves,
-    /// For how long writes were held back by the last move of a group.
+    /// Duration of the write pause in each group's last move.
     pauses: BTreeMap<GroupId, Age>,
-    /// What each drain had reached, and since when.
+    /// Each drain's last progress, and since when.
     reached: Last<IpAddr, (Revision, u64)>,
-    /// What was committed last, and when.
+    /// Each drain's last committed step, and when.
     committed: Last<IpAddr, Revision>,
     refreshed: BTreeMap<GroupId, Instant>,
     rows: Vec<DrainRow>,
-    /// Primaries that are spread.
+    /// Status of the rebalance or region switch in progress.
     balance: Option<BalanceRow>,
-    /// How many of them were left, and since when.
+    /// Number of primaries left in that rebalance or switch, and since when.
     spreading: Last<(), u64>,
     wishes_committed: Last<(), Revision>,
-    /// The groups that began to move for a wish lately, and when.
+    /// Groups that recently started moving for a placement goal, and when.
     pub(super) last_wishes: BTreeMap<GroupId, Instant>,
     outsiders: instance_changes::Outsiders,
     pub(super) splitting: Splitting,
 }
 
 impl PlannedWatch {
-    /// A leadership that begins now.
+    /// Creates the state for a leadership that starts at `now`.
     pub fn new(now: Instant) -> Self {
         Self {
             since: now,
@@ -148,34 +157,36 @@ impl PlannedWatch {
         }
     }
 
-    /// When to look next; `None` while there is no planned work.
+    /// Returns the time of the next poll; `None` while there is no planned work.
     pub fn look_at(&self, state: &State) -> Option<Instant> {
         state.has_planned_work().then_some(self.look_at)
     }
 
-    /// Whether to look now.
+    /// Whether a poll is due now.
     pub fn is_due(&self, state: &State, now: Instant) -> bool {
         self.has_parted(state) || self.look_at(state).is_some_and(|at| at <= now)
     }
 
-    /// A move was refused, or given up.
+    /// Records that a group's move was refused or aborted.
     pub fn refused(&mut self, group: GroupId, why: String, now: Instant) {
         self.refused.insert(group, (why, now));
     }
 
-    /// An operator wants the next move of a group now, however many were given up.
+    /// Clears a group's backoff because an operator has resumed it, however many moves were
+    /// aborted.
     pub fn resumed(&mut self, state: &State, group: GroupId) {
         self.refused.remove(&group);
         self.given_up.resume(group, state.header().now);
         self.look_at = Instant::default();
     }
 
-    /// A primary has moved; its writes were held back for so long.
+    /// Records that a primary has moved, with a write pause of `pause_ms`.
     pub fn moved(&mut self, group: GroupId, pause_ms: Age) {
         self.pauses.insert(group, pause_ms);
     }
 
-    /// What was seen last. [`PlannedStatus::updated`] adds what is on record.
+    /// Returns the status as of the last poll. [`PlannedStatus::updated`] adds the replicated
+    /// state.
     pub fn status(&self, state: &State) -> PlannedStatus {
         PlannedStatus {
             planned_work: state.header().planned_work,
@@ -192,7 +203,8 @@ impl PlannedWatch {
         }
     }
 
-    /// The next steps. `is_busy` says whether a failover of a group is being asked for.
+    /// Compares the desired and observed state, and returns the next steps. `is_busy` says whether
+    /// a group has a pending failover request.
     pub fn look(
         &mut self,
         state: &State,
@@ -246,7 +258,8 @@ impl PlannedWatch {
         fleet.steps
     }
 
-    /// Adds the next steps of one host; returns what it waits for, and how many primaries are left to move.
+    /// Adds the next steps of one drained host. Returns its wait reasons, and the number of
+    /// primaries left to move.
     fn look_at_host(
         &mut self,
         fleet: &mut Fleet<'_>,
@@ -289,12 +302,13 @@ impl PlannedWatch {
         (reasons, left as u64 + shards.left)
     }
 
-    /// Whether the nodes have sent this leader the proxies that they know.
+    /// Whether this leader has been in office long enough for the nodes to have reported their
+    /// proxies.
     pub(super) fn knows_proxies(&self, now: Instant) -> bool {
         now.since(self.since) >= PROXIES_KNOWN_MS
     }
 
-    /// Why a primary cannot move now.
+    /// Returns why a group's primary cannot move now.
     pub(super) fn held_back(&self, fleet: &Fleet<'_>, group: &Group) -> Option<String> {
         let foreign = fleet.seen.foreign_sentinel(group.id);
         let waits = waits(fleet.state, group, foreign, fleet.times.wall);
@@ -320,7 +334,8 @@ impl PlannedWatch {
         }
     }
 
-    /// No primary is left on the host: whether it may be rebooted, or has been.
+    /// Handles a drained host without primaries: commits that it may be rebooted, or that it is
+    /// back.
     fn look_at_instances(
         &mut self,
         fleet: &mut Fleet<'_>,
@@ -376,12 +391,12 @@ impl PlannedWatch {
         }
     }
 
-    /// For how long as many primaries as now were left to spread.
+    /// Returns how long the number of primaries left to move has been `left`.
     pub(super) fn spreads_for(&mut self, left: u64, now: Instant) -> Age {
         now.since(self.spreading.since((), left, now))
     }
 
-    /// Commits a change of wishes once, and again if nothing came of it.
+    /// Commits a change of placement goals once, and retries later if it had no effect.
     pub(super) fn commit_wishes(&mut self, fleet: &mut Fleet<'_>, change: PlannedWorkChange) {
         if self.wishes_committed.is_due((), fleet.state.revision(), fleet.now) {
             fleet.steps.push(PlannedStep::Commit(Command::Planned { change }));
@@ -396,7 +411,7 @@ impl PlannedWatch {
         }
     }
 
-    /// Commits a change once, and again if nothing came of it.
+    /// Commits a change once, and retries later if it had no effect.
     fn commit(&mut self, fleet: &mut Fleet<'_>, (host, on): (IpAddr, Revision), change: PlannedWorkChange) {
         if self.committed.is_due(host, on, fleet.now) {
             fleet.steps.push(PlannedStep::Commit(Command::Planned { change }));
@@ -404,7 +419,7 @@ impl PlannedWatch {
     }
 }
 
-/// The members of a group on a host, but for those in quarantine.
+/// Returns a group's members on a host, except those in quarantine.
 fn own_on(group: &Group, host: IpAddr) -> impl Iterator<Item = (&Address, &Member)> {
     let members = group
         .members
@@ -413,7 +428,7 @@ fn own_on(group: &Group, host: IpAddr) -> impl Iterator<Item = (&Address, &Membe
     members.filter(|(_, member)| member.quarantine.is_none())
 }
 
-/// A planned failover is under way, and its primary has not moved yet.
+/// Whether a switchover is in progress and has not changed the primary yet.
 pub(super) fn moves_by_plan(group: &Group) -> bool {
     let failover = group.failover.as_ref();
     failover.is_some_and(|open| open.kind.is_planned() && open.is_undecided())

@@ -1,4 +1,5 @@
-//! What all moves of primaries by wishes need: `CFG BALANCE` and `CFG REGION SWITCH`.
+//! Checks shared by the requests that create placement goals: `CFG BALANCE` and `CFG REGION
+//! SWITCH`.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +11,16 @@ use super::placement::Wish;
 use super::watch::SILENT;
 use super::{Observed, Waits, paused, waits_for_group};
 
-/// What has not moved after this time stays.
+/// Lifetime of a placement goal. Primaries that have not moved by then stay.
 const WISHES_MS: Age = 60 * 60_000;
 
-/// Until when wishes that begin now hold.
+/// Returns the expiry time of placement goals that are created now.
 pub(super) fn wishes_end(times: Times) -> Timestamp {
     Timestamp(times.log.0.saturating_add(WISHES_MS))
 }
 
-/// Why the primaries of these groups may not move now, whatever their instances are like.
+/// Returns the blockers for moving these groups' primaries that do not depend on their instances:
+/// planned work being off or paused, and unreachable proxy agents.
 pub(super) fn refusals(state: &State, groups: &BTreeSet<GroupId>, seen: &dyn Observed, wall: Timestamp) -> Vec<String> {
     if groups.is_empty() {
         return Vec::new();
@@ -30,7 +32,8 @@ pub(super) fn refusals(state: &State, groups: &BTreeSet<GroupId>, seen: &dyn Obs
     off.into_iter().chain(paused(work, wall)).chain(silent).collect()
 }
 
-/// Whether a wish may move the primary of a group, or why not. `foreign` is a Sentinel of others that watches it.
+/// Checks whether a placement goal may move a group's primary. `foreign` is a foreign Sentinel that
+/// monitors the group.
 pub(super) fn check_group(look: GroupView<'_>, foreign: Option<Address>) -> Result<(), String> {
     let (state, group) = (look.state, look.group);
     if let Some(why) = waits_for_group(group, foreign, look.times.wall) {

@@ -1,7 +1,8 @@
-//! What a leader does next about an open roll-out.
+//! Decides the leader's next step in an open rollout.
 //!
-//! It goes by the record and by what instances have, so that a new leader continues it. What the engine remembers besides only
-//! watches the instances that this leadership has changed.
+//! Decisions rest on the replicated record and the instances' observed settings, so a new leader
+//! can continue a rollout. The engine's own state only serves to monitor the instances that this
+//! leadership has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,57 +12,59 @@ use cfgserver_state::{FirstGroup, Rollout, RolloutNews, RolloutStage, State};
 
 use super::{KnownSettings, Permit, WantedSettings, is_paused, of_group};
 
-/// Groups that are changed at the same time.
+/// Maximum number of groups that are changed concurrently.
 const GROUPS_AT_ONCE: usize = 32;
-/// What instances have is asked again before a round through all groups, if it is older.
+/// Maximum age of the observed settings at the start of a pass over all groups.
 const KNOWN_MS_MAX: Age = 60_000;
-/// An instance counts as well after its change when INFO is this much newer.
+/// A changed instance counts as healthy only by an INFO read at least this long after the change.
 const SETTLE_MS: Age = 1_000;
 const LOOK_AGAIN_MS: Age = 200;
 const LATER_MS: Age = 1_000;
 
-/// One look at the fleet.
+/// The inputs of a rollout decision at one point in time.
 pub struct RolloutView<'a> {
     pub state: &'a State,
-    /// The settings that are wanted of the instances of a group.
+    /// Returns the desired settings of a group's instances.
     pub wanted: &'a dyn Fn(&Group) -> WantedSettings,
-    /// What instances have.
+    /// The instances' observed settings.
     pub known: &'a KnownSettings,
     pub sightings: &'a dyn Sightings,
-    /// The date; the log's time is not behind the state.
+    /// Wall-clock and log time. The log time is never behind the state.
     pub times: Times,
     pub now: Instant,
 }
 
+/// The leader's next action in a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RolloutStep {
     Idle,
-    /// Ask the instances for their settings, but for those that were asked within this time.
+    /// Queries the instances' settings, except those queried within this many milliseconds.
     Ask(Age),
-    /// Commit how far it is.
+    /// Commits the rollout's progress.
     Note(RolloutNews),
-    /// Give the instances of these groups what is wanted of them, at the same time.
+    /// Applies the desired settings to these groups concurrently.
     Change(Vec<GroupId>),
-    /// Look again after so many milliseconds. The probe sends INFO to these groups meanwhile.
+    /// Waits this many milliseconds, while the probe reads INFO from these groups.
     Wait(Age, BTreeSet<GroupId>),
 }
 
-/// What came of changing an instance.
+/// Result of changing one instance's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// It has its settings; the error text if CONFIG REWRITE failed.
+    /// The settings are in effect. Holds the error text if `CONFIG REWRITE` failed.
     Set(Result<(), String>),
-    /// It refused one, or has another value than it was given.
+    /// The instance refused a setting, or reports another value than it was given.
     Refused(String),
-    /// It refused clients from then on, and has its former values again; what it refused.
+    /// The new values made the instance refuse clients, so a rollback was attempted. Holds the
+    /// description.
     RefusedClients(String),
-    /// It did not reply to the change.
+    /// The instance did not reply to the change.
     Silent(String),
     /// Nothing was sent.
     NotSent,
 }
 
-/// An instance that was changed, until it is seen well.
+/// A changed instance that has not been observed healthy since.
 #[derive(Clone, Copy, Debug)]
 struct Watched {
     group: GroupId,
@@ -69,16 +72,16 @@ struct Watched {
     since: Instant,
 }
 
-/// Where a group is in the roll-out.
+/// A group's status in a rollout.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SettingPlace {
     /// There is nothing to change.
     Done,
-    /// It can be changed now.
+    /// The group can be changed now.
     Ready,
-    /// Its failover goes first.
+    /// The group must wait for a failover or an initial sync.
     Later,
-    /// It is left alone.
+    /// The group is skipped.
     Left,
 }
 
@@ -88,27 +91,28 @@ enum Health {
     Ill(&'static str),
 }
 
-/// What one leadership does about roll-outs.
+/// Rollout state machine of one leadership.
 #[derive(Debug, Default)]
 pub struct RolloutEngine {
-    /// The roll-out that all of this is about.
+    /// Revision at which the tracked rollout began.
     begun: Revision,
-    /// When the instances were asked last.
+    /// When the instances' settings were last queried.
     asked: Option<Instant>,
-    /// The last group of this round through all groups.
+    /// The last group handled in the current pass over all groups.
     after: Option<GroupName>,
-    /// Instances that were well before their change.
+    /// Instances that were healthy before their change.
     well: BTreeSet<Address>,
     watched: BTreeMap<Address, Watched>,
-    /// Instances that got their change from this leadership.
+    /// Instances that this leadership has tried to change.
     tried: BTreeSet<Address>,
-    /// Why the roll-out stops.
+    /// The failure that stops the rollout.
     fault: Option<RolloutStage>,
     unsaved: BTreeSet<Address>,
     saved: BTreeSet<Address>,
 }
 
 impl RolloutEngine {
+    /// Returns the next step of the open rollout.
     pub fn next(&mut self, look: &RolloutView<'_>) -> RolloutStep {
         let Some(rollout) = look.state.rollout().filter(|rollout| rollout.is_open()) else {
             *self = Self::default();
@@ -158,7 +162,7 @@ impl RolloutEngine {
         }
     }
 
-    /// Notes what came of changing an instance.
+    /// Records the result of changing an instance.
     pub fn changed(&mut self, group: &Group, address: Address, changed: Changed, now: Instant) {
         self.tried.insert(address);
         let reason = match changed {
@@ -196,13 +200,14 @@ impl RolloutEngine {
         })
     }
 
-    /// Forgets what is committed now.
+    /// Clears the pending progress after it has been committed.
     pub fn noted(&mut self) {
         self.unsaved.clear();
         self.saved.clear();
     }
 
-    /// The first group that is well, or else the first that can be changed.
+    /// Chooses the canary: the first healthy group that can be changed, or else the first that can
+    /// be changed at all.
     fn choose_first(&mut self, look: &RolloutView<'_>, rollout: &Rollout) -> RolloutStep {
         let (mut chosen, mut later) = (None, false);
         for group in look.state.groups_by_name() {
@@ -341,8 +346,8 @@ impl RolloutEngine {
         }
     }
 
-    /// An instance that is not well since it was changed. Those that are, and those that left their group, are watched no
-    /// longer.
+    /// Returns the stopped stage if an instance has become unhealthy since its change. Stops
+    /// monitoring instances that are healthy or have left their group.
     fn fallen(&mut self, look: &RolloutView<'_>) -> Option<RolloutStage> {
         let mut fallen = None;
         self.watched.retain(|address, watched| {
@@ -373,14 +378,15 @@ impl RolloutEngine {
     }
 }
 
-/// Whether a group is among those that a roll-out is for: by its name, or by that of a pool.
+/// Whether `only` selects a group, by its name or that of one of its pools. An empty list selects
+/// all.
 pub fn is_meant(state: &State, only: &[String], group: &Group) -> bool {
     let is_named = |name: &str| only.iter().any(|only| only == name);
     let mut pools = state.pools_of(&group.name).iter();
     only.is_empty() || is_named(group.name.as_str()) || pools.any(|pool| is_named(pool.as_str()))
 }
 
-/// The instances of a group in the order in which they are changed: the primary is the last.
+/// Returns a group's instances in rollout order, with the primary last. Omits quarantined ones.
 pub fn instances(group: &Group) -> Vec<Address> {
     let replicas = group.replicas().map(|(address, _)| *address);
     let all = replicas.chain(std::iter::once(group.primary));
@@ -393,8 +399,9 @@ pub fn instances(group: &Group) -> Vec<Address> {
     all.filter(is_ours).collect()
 }
 
-/// Whether the instances of a group may be changed right now, by the roll-out that was planned with `planned`. `foreign` is a
-/// Sentinel of others that watches the group.
+/// Whether the rollout that began at revision `begun` may change a group's instances right now.
+/// `planned` is the group as it was when the step was planned; `foreign` is a foreign Sentinel that
+/// monitors it.
 pub fn may_change(state: &State, begun: Revision, planned: &Group, foreign: Option<Address>, wall: Timestamp) -> bool {
     let is_open = |rollout: &Arc<Rollout>| rollout.is_open() && rollout.begun == begun;
     let group = state.group(planned.id).filter(|group| group.primary == planned.primary);
@@ -410,7 +417,8 @@ fn stopped(group: &Group, instance: Address, reason: &str) -> RolloutStage {
     }
 }
 
-/// An instance of the first group that is not well any more. A failover has reasons of its own.
+/// Returns an instance of the canary group that has become unhealthy. Ignores the group during a
+/// failover, which has causes of its own.
 fn ill(look: &RolloutView<'_>, group: &Group, first: &FirstGroup) -> Option<(Address, &'static str)> {
     if group.failover.is_some() {
         return None;
@@ -422,7 +430,7 @@ fn ill(look: &RolloutView<'_>, group: &Group, first: &FirstGroup) -> Option<(Add
     })
 }
 
-/// How an instance is, by an INFO that is not older than `since`.
+/// Returns an instance's health, judging by an INFO that is no older than `since`.
 fn health(look: &RolloutView<'_>, group: &Group, address: Address, since: Instant) -> Health {
     let Some(sighting) = look.sightings.sighting(group.id, address) else {
         return Health::Unknown;

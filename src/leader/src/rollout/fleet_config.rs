@@ -1,4 +1,4 @@
-//! Where the instances of a fleet differ in any setting.
+//! Finds the Redis settings on which a fleet's instances differ from each other.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +7,20 @@ use cfgserver_model::{Address, GroupName};
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 
-/// Most values of one setting that are told apart, and most instances that are named for each.
+/// Maximum number of distinct values tracked per setting.
 const VALUES_MAX: usize = 50;
+/// Maximum number of instances listed per value.
 const PLACES_MAX: usize = 50;
-/// What is shown of a secret.
+/// Placeholder shown instead of a secret.
 const HIDDEN: &str = "(hidden)";
 
-/// What `CFG CONFIG` replies, as JSON.
+/// The JSON reply to `CFG CONFIG`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct FleetConfig {
     /// How many instances answered.
     pub instances: u64,
-    /// How many settings have one value on all of them.
+    /// Number of settings that have the same value on all instances that answered.
     pub same: u64,
     /// The settings that differ, by name.
     pub settings: Vec<SettingRow>,
@@ -27,21 +28,22 @@ pub struct FleetConfig {
     pub silent: Vec<String>,
 }
 
+/// A setting on which instances differ.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingRow {
     pub name: String,
-    /// Its values, the most frequent one first.
+    /// The setting's values, most frequent first.
     pub values: Vec<ValueRow>,
 }
 
-/// A value, and who has it.
+/// One value of a setting, and the instances that have it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ValueRow {
-    /// The value as people write it.
+    /// The value in human-readable form.
     pub value: String,
-    /// How many instances have it.
+    /// Number of instances with this value.
     pub instances: u64,
-    /// Some of them.
+    /// A sample of the instances with this value.
     pub places: Vec<SettingPlace>,
 }
 
@@ -52,6 +54,7 @@ pub struct SettingPlace {
     pub group: GroupName,
 }
 
+/// Accumulates the instances' `CONFIG GET` replies for `CFG CONFIG`.
 #[derive(Debug, Default)]
 pub struct ConfigSurvey {
     instances: u64,
@@ -60,6 +63,7 @@ pub struct ConfigSurvey {
 }
 
 impl ConfigSurvey {
+    /// Adds one instance's settings.
     pub fn add(&mut self, place: &SettingPlace, settings: Vec<(String, String)>) {
         self.instances += 1;
         // Redis replies with each name that a setting has.
@@ -77,13 +81,13 @@ impl ConfigSurvey {
         }
     }
 
-    /// Adds an instance that did not answer, or refused.
+    /// Adds an instance that was unreachable or refused the query.
     pub fn add_silent(&mut self, place: &SettingPlace, reason: &str) {
         self.silent
             .push(format!("{} ({}): {reason}", place.address, place.group));
     }
 
-    /// What differs.
+    /// Returns the report of the settings that differ.
     pub fn finish(mut self) -> FleetConfig {
         let (same, several): (Vec<_>, Vec<_>) = self.settings.into_iter().partition(|(_, values)| values.len() == 1);
         let row = |(name, values): (String, BTreeMap<String, ValueRow>)| {
@@ -109,8 +113,8 @@ impl ConfigSurvey {
     }
 }
 
-/// A setting by its present name; `None` for one that instances must have for themselves. Of a secret only a digest is kept,
-/// to see whether it differs.
+/// Normalizes a setting to its current name; `None` for settings that are specific to each
+/// instance. Of a secret only a digest is kept, to detect differences.
 fn readable((name, value): (String, String)) -> Option<(String, String)> {
     let name = name.to_ascii_lowercase();
     if is_of_one_instance(&name) {

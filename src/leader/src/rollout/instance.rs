@@ -1,4 +1,4 @@
-//! The settings that an instance has, compared with what is wanted of it.
+//! Compares an instance's observed settings with the desired ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,40 +10,41 @@ use cfgserver_state::State;
 
 use crate::rollout::WantedSettings;
 
-/// What a roll-out needs on an instance.
+/// The ACL permissions that a rollout needs on an instance.
 const PERMISSIONS: &str = "+config|get +config|set +config|rewrite";
 
-/// An instance that has not replied for so long is away. Until then it may only have lost a connection, as at a change of its role.
+/// Time without a reply after which an instance counts as unreachable. Until then it may only have
+/// dropped a connection, as on a role change.
 const AWAY_MS: Age = 10_000;
 
-/// What an instance replied when it was asked for its settings.
+/// The result of querying an instance's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SeenSettings {
-    /// The values by name; `None` where its version has no such setting.
+    /// The values by name; `None` for a setting that the instance's version lacks.
     Values(BTreeMap<&'static str, Option<String>>),
-    /// It did not answer; why.
+    /// The instance did not answer.
     Silent(AskError),
-    /// It refuses CONFIG to this login, or knows it by another name; its error text.
+    /// The instance denies `CONFIG` to this user, or has renamed the command. Holds the error text.
     Refuses(Arc<str>),
 }
 
-/// A setting that is not as wanted.
+/// A setting whose current value differs from the desired one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     pub setting: &'static RedisSetting,
-    /// The wanted value, in its normal form.
+    /// The desired value, in normal form.
     pub wanted: String,
-    /// What the instance has.
+    /// The instance's current value.
     pub present: String,
 }
 
-/// The settings of which values are wanted, in the order in which they are asked for.
+/// Returns the definitions of the desired settings, in the order in which they are queried.
 pub fn asked_for(wanted: &WantedSettings) -> impl Iterator<Item = &'static RedisSetting> + '_ {
     wanted.keys().filter_map(|name| find(name))
 }
 
 impl SeenSettings {
-    /// What an instance has, from its replies to CONFIG GET of each setting that is [`asked_for`].
+    /// Parses an instance's replies to `CONFIG GET`, one for each setting in [`asked_for`].
     pub fn read(wanted: &WantedSettings, replies: Vec<Result<Vec<(String, String)>, String>>) -> Self {
         let mut values = BTreeMap::new();
         for (setting, reply) in asked_for(wanted).zip(replies) {
@@ -80,7 +81,7 @@ impl SeenSettings {
         differences
     }
 
-    /// The settings among `names` that the instance seems to have as wanted, and may have otherwise.
+    /// Returns the settings among `names` that appear to match the desired value, but may not.
     pub fn unsure(&self, wanted: &WantedSettings, names: &BTreeSet<String>) -> Vec<Difference> {
         let unsure = names.iter().filter_map(|name| {
             let (setting, wanted) = (find(name)?, wanted.get(name)?);
@@ -94,7 +95,8 @@ impl SeenSettings {
         unsure.collect()
     }
 
-    /// Whether it was asked for all of these. One that did not answer is not asked again for each new setting.
+    /// Whether all of these settings were queried. Also true for an instance that did not answer,
+    /// so that it is not queried again for each new setting.
     fn covers(&self, wanted: &WantedSettings) -> bool {
         let Self::Values(values) = self else { return true };
         asked_for(wanted).all(|setting| values.contains_key(setting.name))
@@ -108,21 +110,22 @@ impl SeenSettings {
     }
 }
 
-/// What one leadership knows of the settings of instances. The next leader asks anew.
+/// Cache of the instances' observed settings, for one leadership. The next leader queries them
+/// again.
 #[derive(Debug, Default)]
 pub struct KnownSettings {
     instances: BTreeMap<Address, (Instant, SeenSettings)>,
-    /// The last values of instances that do not reply, and since when they do not.
+    /// The last values of instances that have stopped replying, and since when they have.
     silenced: BTreeMap<Address, (Instant, SeenSettings)>,
 }
 
 impl KnownSettings {
-    /// What an instance replied last.
+    /// Returns an instance's last query result.
     pub fn get(&self, address: Address) -> Option<&SeenSettings> {
         self.instances.get(&address).map(|(_, seen)| seen)
     }
 
-    /// Notes what an instance replied.
+    /// Stores an instance's query result.
     pub fn put(&mut self, address: Address, seen: SeenSettings, now: Instant) {
         let is_silent = matches!(seen, SeenSettings::Silent(_));
         match self.instances.insert(address, (now, seen)) {
@@ -132,7 +135,8 @@ impl KnownSettings {
         }
     }
 
-    /// The same as [`KnownSettings::get`], but the last values of an instance that has stopped replying a moment ago.
+    /// Like [`KnownSettings::get`], but returns the last values of an instance that only just
+    /// stopped replying.
     pub fn last_values(&self, address: Address, now: Instant) -> Option<&SeenSettings> {
         match self.silenced.get(&address) {
             Some((since, last)) if now.since(*since) < AWAY_MS => Some(last),
@@ -140,8 +144,8 @@ impl KnownSettings {
         }
     }
 
-    /// The instances that have to be asked, with their groups and what is wanted of them: those that were not asked for
-    /// `age_max`, or never for all of it. Forgets instances that are gone.
+    /// Returns the instances to query, with their groups and desired settings: those not queried
+    /// within `age_max`, or not for all of these settings. Also forgets instances that are gone.
     pub fn due<'a>(
         &mut self,
         state: &'a State,

@@ -1,29 +1,29 @@
-//! Whether planned work may go on now: in the whole cluster, and in one group.
+//! Decides whether a rollout may proceed now, cluster-wide and in one group.
 
 use cfgserver_model::{Address, Group, LeftAlone, PlannedWork, Timestamp};
 use cfgserver_state::State;
 
 use crate::planned_work::{Waits, waits_for_group};
 
-/// Whether the leader may do planned work in a group.
+/// Whether a rollout may change a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Permit {
-    /// It may.
+    /// The group may be changed now.
     Granted,
-    /// A failover goes first.
+    /// A failover must finish first.
     Later,
-    /// The group is left alone; why.
+    /// The group is skipped, for this reason.
     Refused(String),
 }
 
-/// Whether the roll-out of settings may go on. An `apply` is an order by itself: it needs nobody to switch planned work on,
-/// but a pause holds it.
+/// Whether rollouts are paused. An `apply` is an explicit request, so it does not need planned work
+/// to be enabled, but a pause still blocks it.
 pub fn is_paused(state: &State, wall: Timestamp) -> bool {
     let planned_work = state.header().planned_work.at(wall);
     matches!(planned_work, PlannedWork::Paused | PlannedWork::PausedUntil(_))
 }
 
-/// Whether a group may be changed. `foreign` is a Sentinel of others that watches it.
+/// Decides whether a rollout may change a group. `foreign` is a foreign Sentinel that monitors it.
 pub fn of_group(group: &Group, foreign: Option<Address>, wall: Timestamp) -> Permit {
     if group.failover.is_some() {
         return Permit::Later;

@@ -1,4 +1,4 @@
-//! How far a roll-out is, and which instances are not as wanted, for people and programs.
+//! Reports a rollout's progress, and the instances that differ from the desired settings.
 
 use std::collections::BTreeMap;
 
@@ -8,59 +8,59 @@ use serde::{Deserialize, Serialize};
 
 use super::{Permit, RolloutView, SeenSettings, instances, is_paused, of_group};
 
-/// How many names a row has.
+/// Maximum number of examples per row.
 const NAMES_MAX: usize = 20;
 
-/// What `CFG ROLLOUT` replies, as JSON.
+/// The JSON reply to `CFG ROLLOUT`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct SettingsReport {
     /// The last roll-out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
-    /// An operator has paused planned work: an open roll-out waits.
+    /// Whether an operator has paused planned work, which also pauses an open rollout.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
-    /// How long the first group still has its settings alone.
+    /// Remaining soak time of the canary group.
     pub soak_left_ms: Age,
-    /// Instances of which settings are wanted.
+    /// Number of instances that have desired settings.
     pub instances: u64,
-    /// Those that have all of them.
+    /// Number of instances that match all their desired settings.
     pub as_wanted: u64,
     /// The settings that differ.
     pub settings: Vec<SettingDifference>,
-    /// Instances that differ, or may, and that no roll-out changes now, by the reason.
+    /// Instances that differ, or may differ, but that no rollout can change now, grouped by reason.
     pub left_alone: Vec<LeftAlone>,
-    /// Instances that run with their settings, and lose them at a restart.
+    /// Instances that run with the desired settings, but would lose them on a restart.
     pub unsaved: Vec<Address>,
 }
 
-/// A setting that some instances have otherwise than wanted.
+/// A setting whose value on some instances differs from the desired one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct SettingDifference {
     pub setting: String,
     /// How many instances differ.
     pub instances: u64,
-    /// Some of them, each with its group, what it has and what is wanted.
+    /// Some of the differing instances, each with its group, current value and desired value.
     pub examples: Vec<String>,
 }
 
-/// A number, and the first names.
+/// A count, and the first few examples.
 type Counted = (u64, Vec<String>);
 
-/// Instances that are left alone for one reason.
+/// Instances that a rollout skips for the same reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct LeftAlone {
     pub reason: String,
     pub instances: u64,
-    /// Some of them, each with its group.
+    /// Some of the skipped instances, each with its group.
     pub examples: Vec<String>,
 }
 
 impl SettingsReport {
-    /// What one look at the fleet shows.
+    /// Builds the report from a view of the fleet.
     pub fn new(look: &RolloutView<'_>) -> Self {
         let mut report = Self {
             rollout: look.state.rollout().map(|rollout| rollout.as_ref().clone()),

@@ -1,20 +1,21 @@
-//! What was denied: the entries of ACL LOG.
+//! The log of denied requests behind `ACL LOG`.
 
 use std::collections::VecDeque;
 
 use crate::{Age, Instant};
 
-/// Entries that are kept, as in Redis.
+/// Maximum number of entries, as in Redis.
 const ENTRIES_MAX: usize = 128;
-/// How many of the last entries are searched for one of the same kind.
+/// Number of recent entries searched for a duplicate.
 const SEARCHED_MAX: usize = 10;
-/// How long such an entry is counted up instead of followed by another one.
+/// Window within which a duplicate increments the existing entry instead of adding a new one.
 const SAME_MS: Age = 60_000;
-/// Bytes of a name or channel that are kept.
+/// Length at which names and channels are truncated.
 const TEXT_BYTES_MAX: usize = 128;
 
 named_enum! {
-    /// Why something was denied. A later reason tells more: it was found after the earlier ones had been ruled out.
+    /// Why a request was denied. Later variants are more specific: they are only reached once the
+    /// earlier ones are ruled out.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum Reason {
         /// The user may not send this command.
@@ -25,23 +26,24 @@ named_enum! {
         Channel = "channel",
     }
 
-    /// As ACL LOG names it.
+    /// Returns the name shown by `ACL LOG`.
     pub fn name;
 }
 
+/// A request or authentication attempt that the ACL denied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denial {
     pub reason: Reason,
-    /// The command or channel, or the command with which the client tried to log in.
+    /// The denied command or channel, or the command with which the client tried to authenticate.
     pub object: String,
-    /// The user, or the name with which the client tried to log in.
+    /// The user, or the name under which the client tried to authenticate.
     pub user: String,
-    /// The line of the connection in CLIENT LIST.
+    /// The connection's line in `CLIENT LIST`.
     pub client: String,
 }
 
 impl Denial {
-    /// A denial whose texts are no longer than what is kept.
+    /// Creates a denial, truncating `object` and `user` to the stored length.
     pub fn new(reason: Reason, object: &[u8], user: &[u8], client: String) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]).into_owned();
         Self {
@@ -53,21 +55,22 @@ impl Denial {
     }
 }
 
+/// An `ACL LOG` entry: a denial and how often it was repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoggedDenial {
     pub denial: Denial,
-    /// How many of them there were.
+    /// Number of occurrences.
     pub count: u64,
-    /// When the last one was.
+    /// Time of the latest occurrence.
     pub at: Instant,
 }
 
-/// The last denials, the latest first. Full: the oldest entry is dropped.
+/// The most recent denials, newest first. When full, the oldest entry is dropped.
 #[derive(Debug, Default)]
 pub struct DenialLog(VecDeque<LoggedDenial>);
 
 impl DenialLog {
-    /// Adds a denial, or counts it where the same one is logged already.
+    /// Adds a denial, or increments the count of a recent identical entry.
     pub fn note(&mut self, denial: Denial, now: Instant) {
         let same = |LoggedDenial { denial: known, at, .. }: &LoggedDenial| {
             now.since(*at) <= SAME_MS

@@ -1,43 +1,47 @@
-//! As which user a connection acts.
+//! The authentication state of a client connection.
 
 use bytes::Bytes;
 
 use super::{User, UserName, Users};
 use crate::Revision;
 
-/// As which user a connection acts.
+/// The authentication state of a client connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Login {
-    /// The default one, until the node knows the users of its cluster.
+    /// Acts as the default user until the node has loaded the cluster's users.
     #[default]
     Unsettled,
-    /// None: the default user needs a password.
+    /// Not authenticated, and the default user requires a password.
     Required,
+    /// Acts as this user.
     User(Identity),
+    /// The connection's user has been deleted.
     Deleted,
 }
 
-/// A user that a connection acts as. A password that is changed later does not end that.
+/// The user that a connection acts as. Stays valid if the user's password changes later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub name: UserName,
-    /// The revision that made the user: another user of that name is not this one.
+    /// The revision at which the user was created. Distinguishes it from a later user of the same
+    /// name.
     pub created: Revision,
-    /// How the connection came to be this user.
+    /// How the connection authenticated.
     pub proof: Proof,
 }
 
-/// How a connection came to be its user.
+/// How a connection authenticated as its user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proof {
-    /// Its client knew a password.
+    /// The client supplied a password.
     Password,
-    /// None was needed.
+    /// The user requires no password.
     Nothing,
 }
 
 impl Login {
-    /// The login of a connection that sends its first request, or the first one after RESET.
+    /// Returns the state of a connection at its first request, or at its first request after
+    /// `RESET`.
     pub fn first(users: &Users) -> Self {
         let user = users.default_user();
         if user.is_open() {
@@ -47,7 +51,7 @@ impl Login {
         }
     }
 
-    /// The same login after users have changed.
+    /// Returns the state after the set of users has changed.
     pub fn after(self, users: &Users) -> Self {
         match self {
             Self::Unsettled | Self::Required => Self::first(users),
@@ -63,12 +67,13 @@ impl Login {
         }
     }
 
+    /// Whether the client authenticated with a password.
     pub fn is_proved(&self) -> bool {
         matches!(self, Self::User(identity) if identity.proof == Proof::Password)
     }
 
-    /// Whether a connection with these subscriptions stays open when the users of its cluster are these. Subscriptions
-    /// were allowed when they were made: one that is not allowed now was taken away.
+    /// Whether a connection with these subscriptions may stay open given `users`. Subscriptions
+    /// were permitted when they were made, so one that is denied now has been revoked.
     pub fn may_stay<'a>(
         &self,
         users: &Users,
@@ -89,7 +94,7 @@ impl Login {
 }
 
 impl Identity {
-    /// The identity of a client that has just logged in as this user.
+    /// Creates the identity of a client that has just authenticated as this user.
     pub fn new(name: UserName, user: &User) -> Self {
         Self {
             name,

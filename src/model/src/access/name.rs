@@ -16,7 +16,7 @@ text_type!(UserName, InvalidUserName);
 pub struct InvalidUserName;
 
 impl UserName {
-    /// The user of every connection that has not logged in.
+    /// The user of every connection that has not authenticated.
     pub const DEFAULT: &'static str = "default";
     /// Longest accepted name, in bytes.
     pub const BYTES_MAX: usize = 255;

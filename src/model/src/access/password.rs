@@ -1,4 +1,4 @@
-//! Passwords of users: only their SHA-256 is kept.
+//! User passwords, stored only as SHA-256 hashes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ impl PasswordHash {
         Self(digits.into())
     }
 
-    /// A hash from its hex digits; `None` when the text is not one.
+    /// Parses a hash from 64 lowercase hex digits. Returns `None` for any other text.
     pub fn parse(digits: &str) -> Option<Self> {
         let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
         (digits.len() == DIGITS && digits.bytes().all(is_digit)).then(|| Self(digits.into()))
@@ -34,7 +34,7 @@ impl PasswordHash {
         &self.0
     }
 
-    /// Whether it is one of `known`. The time that this takes depends on their number alone.
+    /// Whether this hash is in `known`. Runs in constant time for a given length of `known`.
     pub fn is_among(&self, known: &[Self]) -> bool {
         let equals = |one: &Self| one.0.as_bytes().ct_eq(self.0.as_bytes());
         known

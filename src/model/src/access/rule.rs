@@ -1,4 +1,4 @@
-//! One rule of ACL SETUSER, and what is wrong with it.
+//! Parsing and validation of `ACL SETUSER` rules.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use super::PasswordHash;
 #[serde(from = "String")]
 pub struct Rule(Arc<str>);
 
-/// Why a rule was refused. The texts are Redis's.
+/// Why an ACL rule was rejected. The messages are those of Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleFault {
     /// No such rule, or a pattern with a space.
     #[error("Syntax error")]
     Syntax,
-    /// `+name`, `-name`, `+@name`.
+    /// `+name`, `-name` or `+@name` with an unknown command or category.
     #[error("Unknown command or category name in ACL")]
     UnknownCommand,
     /// `~pattern` after `~*`.
@@ -37,7 +37,7 @@ pub enum RuleFault {
     /// `<password` or `!hash` of a password that the user does not have.
     #[error("The password you are trying to remove from the user does not exist")]
     NoSuchPassword,
-    /// `#text` or `!text`.
+    /// `#text` or `!text` where the text is not a valid hash.
     #[error("The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters")]
     NotAHash,
     /// `+container|name|argument`.
@@ -46,7 +46,7 @@ pub enum RuleFault {
 }
 
 impl Rule {
-    /// An argument of ACL SETUSER as a rule.
+    /// Converts an `ACL SETUSER` argument to a rule, hashing any cleartext password.
     pub fn new(argument: &[u8]) -> Result<Self, RuleFault> {
         match argument {
             [b'>', password @ ..] => Ok(Self::hashed('#', password)),
@@ -66,7 +66,7 @@ impl Rule {
         &self.0
     }
 
-    /// The rule for messages: without what may be a password.
+    /// Returns the rule for use in messages, with anything that may be a password redacted.
     pub fn masked(&self) -> &str {
         if self.0.starts_with(['#', '!']) {
             "******"
@@ -88,11 +88,11 @@ impl fmt::Debug for Rule {
     }
 }
 
-/// A selector, `(...)`, that is never closed: the argument that opens it.
+/// Error for a selector `(...)` that is never closed. Holds the argument that opened it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unmatched(pub Vec<u8>);
 
-/// Joins the arguments of a selector, `(~a +ping)`, which clients may send as several.
+/// Joins each selector such as `(~a +ping)` into one argument; clients may send it as several.
 pub fn merge(arguments: &[impl AsRef<[u8]>]) -> Result<Vec<Vec<u8>>, Unmatched> {
     let mut merged = Vec::new();
     let mut open: Option<(Vec<u8>, &[u8])> = None;
@@ -119,15 +119,15 @@ pub fn merge(arguments: &[impl AsRef<[u8]>]) -> Result<Vec<Vec<u8>>, Unmatched> 
     }
 }
 
-/// The commands and categories that rules can name.
+/// The commands and categories that ACL rules can refer to.
 pub trait Vocabulary {
-    /// What is called this, in lower case: `ping`, `client`, `client|kill`.
+    /// Looks up a command by its lowercase name, such as `ping`, `client` or `client|kill`.
     fn command(&self, name: &str) -> Option<CommandKind>;
     /// Whether there is a category of this name, in lower case and without `@`.
     fn has_category(&self, name: &str) -> bool;
 }
 
-/// What a name of a command stands for.
+/// Whether a command name refers to a plain command, a container or a subcommand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandKind {
     /// A command without subcommands.
@@ -137,7 +137,8 @@ pub enum CommandKind {
     Subcommand,
 }
 
-/// Every name that any version may know. The node that received a rule has checked it against its own commands.
+/// A vocabulary that accepts every name, since other versions may know other commands. The node
+/// that received a rule has already validated it against its own command table.
 pub struct AnyVersion;
 
 impl Vocabulary for AnyVersion {

@@ -1,4 +1,5 @@
-//! A set of permissions: keys, channels and commands. A user has one, and any number of further ones in parentheses.
+//! ACL selectors: sets of key, channel and command permissions. A user has one root selector and
+//! any number of additional ones in parentheses.
 
 use std::fmt;
 
@@ -12,35 +13,36 @@ use crate::resp::{glob_matches, split_line};
 const ALL_COMMANDS: &str = "+@all";
 const NO_COMMANDS: &str = "-@all";
 
-/// One set of permissions. A request is allowed when one set of its user allows all of it.
+/// An ACL selector: one set of key, channel and command permissions. A request is allowed if a
+/// single selector of its user allows all of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Selector {
-    /// Keys. There are none here: these are only kept and shown.
+    /// Key patterns. cfgserver has no keys, so these are only stored and displayed.
     pub keys: Patterns<KeyPattern>,
     /// Channels, as glob patterns.
     pub channels: Patterns<String>,
-    /// `+@all` or `-@all`, and what changes that, in the order in which it holds.
+    /// `+@all` or `-@all`, followed by the command rules that modify it, in evaluation order.
     pub commands: Vec<String>,
 }
 
-/// What patterns allow.
+/// The keys or channels that a selector allows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Patterns<T> {
     All,
-    /// What one of them matches.
+    /// Only names that match one of these patterns.
     Only(Vec<T>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyPattern {
     pub pattern: String,
-    /// What may be done to the keys.
+    /// The access granted to matching keys.
     pub access: KeyAccess,
 }
 
-/// What may be done to keys.
+/// The kind of access that a key pattern grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyAccess {
@@ -52,17 +54,19 @@ pub enum KeyAccess {
     All,
 }
 
+/// A command's name and ACL categories.
 #[derive(Clone, Copy, Debug)]
 pub struct CommandSpec<'a> {
-    /// In lower case, `container|name` in a container.
+    /// Lowercase name; `container|name` for a subcommand.
     pub name: &'a str,
     pub categories: &'a [&'static str],
 }
 
+/// The parts of a request that ACL rules are checked against.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     pub command: CommandSpec<'a>,
-    /// The argument behind its name.
+    /// The first argument after the command name.
     pub argument: Option<&'a Bytes>,
     pub channels: &'a [Bytes],
     pub patterns: &'a [Bytes],
@@ -162,7 +166,8 @@ impl Selector {
         Ok(())
     }
 
-    /// Appends a rule about commands, and removes what it makes void: the same name, and subcommands of the name.
+    /// Appends a command rule and removes the rules that it supersedes: those for the same name and
+    /// for its subcommands.
     fn change_commands(&mut self, rule: String, vocabulary: &dyn Vocabulary) -> Result<(), RuleFault> {
         let (sign, name) = rule.split_at(1);
         check_command(sign, name, vocabulary)?;
@@ -175,7 +180,8 @@ impl Selector {
         Ok(())
     }
 
-    /// Whether it allows the whole request; else what it denies, and which of the channels or patterns.
+    /// Checks whether this selector allows the whole request. The error holds the reason and the
+    /// index of the denied channel or pattern.
     pub(super) fn check(&self, subject: &Subject<'_>) -> Result<(), (Reason, usize)> {
         if !self.allows_command(subject) {
             return Err((Reason::Command, 0));
@@ -193,7 +199,8 @@ impl Selector {
         self.channels.allow(|known| glob_matches(known.as_bytes(), channel))
     }
 
-    /// Whether it allows a pattern of channels: only one that it has itself.
+    /// Whether a pattern subscription is allowed. The pattern must literally equal one of the
+    /// selector's, unless all channels are allowed.
     pub(super) fn allows_pattern(&self, pattern: &[u8]) -> bool {
         self.channels.allow(|known| known.as_bytes() == pattern)
     }
@@ -238,13 +245,13 @@ impl Selector {
         }
     }
 
-    /// Bytes that it takes, about.
+    /// Returns the approximate size in bytes.
     pub(super) fn size(&self) -> usize {
         self.commands().len() + self.keys().len() + self.channels().len()
     }
 }
 
-/// As in the line of a user in a configuration file.
+/// Formats the selector as in a `user` line of a Redis configuration file.
 impl fmt::Display for Selector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reset = if self.channels == Patterns::All {
@@ -272,7 +279,8 @@ fn joined(parts: impl Iterator<Item = String>) -> String {
     parts.collect::<Vec<_>>().join(" ")
 }
 
-/// A pattern without spaces and control characters: it must stay one word in the line of its user.
+/// Rejects a pattern with whitespace or control characters: it must remain one token in the user's
+/// ACL line.
 fn checked(pattern: &str) -> Result<String, RuleFault> {
     let odd = |letter: char| letter.is_whitespace() || letter.is_control();
     if pattern.contains(odd) {

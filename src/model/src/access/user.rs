@@ -8,28 +8,30 @@ use super::rule::{RuleFault, Vocabulary};
 use super::{PasswordHash, Reason, Rule, Selector, Subject};
 use crate::Revision;
 
-/// A user. `default()` is what ACL SETUSER makes of a new name: switched off, without any permission.
+/// An ACL user. `default()` is what `ACL SETUSER` creates for a new name: disabled, with no
+/// permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct User {
-    /// Clients can log in.
+    /// Whether clients can authenticate as this user.
     pub enabled: bool,
-    /// Any password is right.
+    /// Whether any password is accepted.
     pub nopass: bool,
-    /// A setting of Redis, without any meaning here.
+    /// Redis's payload sanitization flag. Stored, but has no effect in cfgserver.
     #[serde(skip_serializing_if = "Payload::is_unset")]
     pub payload: Payload,
-    /// In the order in which they were added.
+    /// Password hashes, in the order in which they were added.
     pub passwords: Vec<PasswordHash>,
     pub root: Selector,
-    /// Further sets of permissions; each allows requests by itself.
+    /// Additional selectors; each can allow a request on its own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub selectors: Vec<Selector>,
-    /// The revision that made the user. One that is deleted and made again is another user.
+    /// The revision at which the user was created. A user that is deleted and recreated is a
+    /// different user.
     pub created: Revision,
 }
 
-/// `sanitize-payload` and `skip-sanitize-payload`.
+/// The ACL flags `sanitize-payload` and `skip-sanitize-payload`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Payload {
@@ -48,7 +50,7 @@ impl Payload {
 }
 
 impl User {
-    /// The default user as long as it was never changed: every connection may do everything.
+    /// Returns the default user in its initial state: no password and all permissions.
     pub fn unlimited() -> Self {
         Self {
             enabled: true,
@@ -58,12 +60,14 @@ impl User {
         }
     }
 
-    /// Connections can act as this user without having logged in, if it is the default one.
+    /// Whether the user is enabled and needs no password. For the default user, connections then
+    /// need not authenticate.
     pub fn is_open(&self) -> bool {
         self.enabled && self.nopass
     }
 
-    /// Whether a client with this password may log in. The time that this takes says nothing about the password.
+    /// Whether a client can authenticate with this password. Timing reveals nothing about the
+    /// password.
     pub fn accepts(&self, password: &[u8]) -> bool {
         let known = PasswordHash::of(password).is_among(&self.passwords);
         self.enabled & (self.nopass | known)
@@ -120,8 +124,8 @@ impl User {
         std::iter::once(&self.root).chain(&self.selectors)
     }
 
-    /// Whether one set of permissions allows the whole request; else the most telling reason against it, and which channel or
-    /// pattern that is about.
+    /// Checks whether any one selector allows the whole request. The error holds the most specific
+    /// reason and the index of the denied channel or pattern.
     pub fn check(&self, subject: &Subject<'_>) -> Result<(), (Reason, usize)> {
         let mut denied = (Reason::Command, 0);
         for selector in self.all() {
@@ -143,7 +147,7 @@ impl User {
         self.all().any(|selector| selector.allows_pattern(pattern))
     }
 
-    /// Words about the user, as GETUSER shows them.
+    /// Returns the flags shown by `ACL GETUSER`.
     pub fn flags(&self) -> Vec<&'static str> {
         let mut flags = vec![if self.enabled { "on" } else { "off" }];
         flags.extend(self.nopass.then_some("nopass"));
@@ -155,14 +159,14 @@ impl User {
         flags
     }
 
-    /// Bytes that it takes, about.
+    /// Returns the approximate size in bytes.
     pub(super) fn size(&self) -> usize {
         let passwords = self.passwords.iter().map(|hash| hash.as_str().len());
         passwords.chain(self.all().map(Selector::size)).sum()
     }
 }
 
-/// The rules that make this user from nothing, as a configuration file and ACL LIST have them.
+/// Formats the rules that recreate this user, as in a configuration file or `ACL LIST`.
 impl fmt::Display for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.flags().join(" "))?;

@@ -6,23 +6,25 @@ use std::sync::{Arc, LazyLock};
 use super::rule::{RuleFault, Vocabulary};
 use super::{Rule, User, UserName};
 
-/// More users than any fleet has; the whole set is copied at each change.
+/// Maximum number of users, far more than any fleet needs. The whole set is cloned on each change.
 const USERS_MAX: usize = 4_096;
-/// Bytes of the rules of one user: room for every command of Redis by name, and for hundreds of patterns.
+/// Maximum size of one user's rules: enough for every Redis command by name and hundreds of
+/// patterns.
 const USER_BYTES_MAX: usize = 1 << 16;
 
 static UNLIMITED: LazyLock<Arc<User>> = LazyLock::new(|| Arc::new(User::unlimited()));
 
-/// The users that were set. The default user exists without that.
+/// The ACL users that were explicitly configured. The default user exists even without a record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Users(BTreeMap<UserName, Arc<User>>);
 
+/// Why `ACL SETUSER` was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AclRefusal {
-    /// A rule is wrong; the others did not take effect either.
+    /// A rule is invalid; none of the rules took effect.
     #[error("Error in ACL SETUSER modifier '{rule}': {fault}")]
     Rule {
-        /// The rule, without what may be a password.
+        /// The rule, with any possible password redacted.
         rule: String,
         fault: RuleFault,
     },
@@ -48,7 +50,7 @@ impl Users {
         self.0.get(UserName::DEFAULT).unwrap_or(&UNLIMITED)
     }
 
-    /// All users with their names, in the order of these.
+    /// Returns all users by name, including the default user.
     pub fn all(&self) -> BTreeMap<UserName, &Arc<User>> {
         let set = self.0.iter().map(|(name, user)| (name.clone(), user));
         std::iter::once((UserName::default(), self.default_user()))
@@ -56,17 +58,17 @@ impl Users {
             .collect()
     }
 
-    /// The users that were set, with their names.
+    /// Returns the explicitly configured users with their names.
     pub fn records(&self) -> impl Iterator<Item = (&UserName, &Arc<User>)> {
         self.0.iter()
     }
 
-    /// The record of a user, if it was set.
+    /// Returns a user only if it was explicitly configured.
     pub fn record(&self, name: &UserName) -> Option<&Arc<User>> {
         self.0.get(name)
     }
 
-    /// The user as these rules would make it, all or nothing.
+    /// Returns the user that applying all of `rules` would produce, without modifying `self`.
     pub fn after(&self, name: &UserName, rules: &[Rule], vocabulary: &dyn Vocabulary) -> Result<User, AclRefusal> {
         let known = self.get(name.as_str());
         if known.is_none() && self.0.len() >= USERS_MAX {
@@ -92,7 +94,7 @@ impl Users {
         self.0.insert(name, Arc::new(user));
     }
 
-    /// Takes a user out; the default one gets back what it may do at first.
+    /// Removes a user. Removing the default user restores its initial, unrestricted permissions.
     pub fn take(&mut self, name: &UserName) -> Option<Arc<User>> {
         self.0.remove(name)
     }

@@ -1,7 +1,7 @@
-//! Which clients the proxies of a pool serve.
+//! The client IP allowlist of a pool's proxies.
 //!
-//! Of the proxies only BDRP can refuse clients, so the limits are those of its list. What does not live here: the form of that
-//! list (`cfgserver_agent::output::clients`).
+//! BDRP is the only proxy that can reject clients, so the limits here are those of its allowlist.
+//! The file format is in `cfgserver_agent::output::clients`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,22 +12,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Network, NetworkError};
 
-/// The clients of a pool, and what they may do. Without any, its proxies serve everybody.
+/// The client address ranges that a pool's proxies serve, with their access rights. If empty, all
+/// clients are served.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Clients(BTreeMap<ClientRange, Rights>);
 
-/// IPv4 addresses that begin with the same bits: `10.1.0.0/24`, or a single one.
+/// An IPv4 CIDR range such as `10.1.0.0/24`, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ClientRange {
     first: Ipv4Addr,
-    /// How many bits all of them share. Of two ranges with the same first address, the larger one comes first.
+    /// The prefix length. Of two ranges with the same first address, the larger sorts first.
     prefix: u32,
 }
 
 named_enum! {
-    /// What a client may do.
+    /// Whether a client may read, write, or both.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub enum Rights {
         #[serde(rename = "r")]
@@ -38,7 +39,7 @@ named_enum! {
         Both = "rw",
     }
 
-    /// The same in the files of people, and of BDRP.
+    /// Returns the spelling used in fleet files and in BDRP's allowlist.
     pub fn word;
 }
 
@@ -48,12 +49,12 @@ pub enum ClientRangeError {
     Form(String),
     #[error("'{0}' is IPv6, and BDRP only knows clients by IPv4 addresses")]
     Ipv6(String),
-    /// The address has bits behind the prefix.
+    /// The address has host bits set.
     #[error(transparent)]
     NotFirst(NetworkError),
 }
 
-/// Clients that BDRP could not tell from others.
+/// Why BDRP could not enforce an allowlist correctly.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientsFault {
     #[error("{inner} is a part of {outer}, which has other rights: an address has one of r, w and rw")]
@@ -68,7 +69,7 @@ pub enum ClientsFault {
 }
 
 impl ClientsFault {
-    /// The range that is wrong.
+    /// Returns the offending range.
     pub fn range(&self) -> Option<ClientRange> {
         match self {
             Self::Overlap { inner, .. } => Some(*inner),
@@ -87,7 +88,7 @@ fn listed(ranges: &[ClientRange]) -> String {
 }
 
 impl Rights {
-    /// The rights of this word. BDRP takes both letters in any order.
+    /// Parses `r`, `w` or `rw`. As in BDRP, `wr` is accepted too.
     pub fn named(word: &str) -> Option<Self> {
         let word = if word == "wr" { "rw" } else { word };
         Self::ALL.into_iter().find(|rights| rights.word() == word)
@@ -95,7 +96,7 @@ impl Rights {
 }
 
 impl ClientRange {
-    /// The largest range that a list has room for.
+    /// The largest range that fits in an allowlist.
     const LARGEST: Self = Self {
         first: Ipv4Addr::UNSPECIFIED,
         prefix: 32 - Clients::ADDRESSES_MAX.ilog2(),
@@ -106,7 +107,7 @@ impl ClientRange {
         Ipv4Addr::from_bits(self.first.to_bits() | behind)
     }
 
-    /// How many addresses it has.
+    /// Returns the number of addresses in the range.
     fn size(self) -> u64 {
         1 << (32 - self.prefix)
     }
@@ -149,7 +150,7 @@ impl fmt::Display for ClientRange {
 }
 
 impl Clients {
-    /// So many addresses BDRP reads; it ignores the rest (`WHITELIST_MAX_NUMS`).
+    /// Number of addresses that BDRP reads; it ignores the rest (`WHITELIST_MAX_NUMS`).
     const ADDRESSES_MAX: u64 = 10_000;
 
     /// Adds a range; returns whether it is new.
@@ -170,7 +171,8 @@ impl Clients {
         self.0.get(&range).copied()
     }
 
-    /// Each address once. Only for clients that are [checked](Self::check): there are billions of addresses.
+    /// Expands the ranges into individual addresses. Call only on a [validated](Self::check) list:
+    /// an arbitrary range can hold billions.
     pub fn addresses(&self) -> BTreeMap<Ipv4Addr, Rights> {
         let all = self.iter().flat_map(|(range, rights)| {
             let addresses = range.first.to_bits()..=range.last().to_bits();
@@ -179,7 +181,8 @@ impl Clients {
         all.collect()
     }
 
-    /// Finds what BDRP could not list.
+    /// Validates that BDRP can enforce this list: no conflicting overlaps, not too many addresses,
+    /// and not too far apart.
     pub fn check(&self) -> Result<(), ClientsFault> {
         // Of two ranges that overlap, one has the other one, and comes first.
         let mut apart: Vec<(ClientRange, Rights)> = Vec::new();
@@ -206,9 +209,10 @@ impl Clients {
     }
 }
 
-/// BDRP sorts its list by the difference of two addresses, as a signed number of 32 bits, and searches it by halves. So more than
-/// half of all addresses must be free between two clients, or before the first and behind the last one: otherwise the order goes
-/// round in a circle, and clients are refused that are in the list. `ranges`: in their order, none within another one.
+/// Checks that the ranges fit within half of the address space, allowing for wraparound. BDRP sorts
+/// its list by the signed 32-bit difference of two addresses and binary-searches it. Otherwise that
+/// order is cyclic, and BDRP rejects clients that are in the list. `ranges` must be sorted and must
+/// not contain one another.
 fn check_distances(ranges: &[ClientRange]) -> Result<(), ClientsFault> {
     const HALF: u32 = 1 << 31;
     let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else {

@@ -1,10 +1,12 @@
-//! Differences between two configurations of a pool, for people.
+//! A human-readable diff of two pool configurations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ValueChange;
 use crate::pools::{ClientRange, PoolConfig, PoolServer, Rights, ServerName};
 
+/// Lists the values that differ between two configurations. If none does, reports a change in the
+/// order of the servers.
 pub fn differences(before: &PoolConfig, after: &PoolConfig) -> Vec<ValueChange> {
     let mut values = Vec::new();
     let mut value = |name: &str, from: String, to: String| {

@@ -1,4 +1,4 @@
-//! Whether a replica is fit to serve reads, by what one node sees of its group.
+//! Decides whether a replica is eligible to serve reads, from one node's observations of its group.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,17 +6,18 @@ use std::fmt;
 use crate::pools::ReadRules;
 use crate::{Address, Group, InstanceInfo, Role, Sighting, Verdict};
 
-/// Whether a replica is fit to serve reads.
+/// Whether a replica is eligible to serve reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fitness {
-    /// In sync, and not further behind than its pool allows.
+    /// The replica is in sync, and its replication lag is within the pool's limit.
     Fit,
-    /// It answers, but its data is old: so many bytes behind its primary; `None`: cut off from it.
+    /// The replica responds, but its data is stale. Holds the lag in bytes, or `None` if its link
+    /// is down or it is resyncing.
     Behind(Option<u64>),
-    /// Reads would fail, or find other data.
+    /// Reads would fail or return the wrong data, for the given reason.
     Useless(&'static str),
-    /// That cannot be told now, for example because the primary is down. Then nothing changes: without a primary no data
-    /// gets older.
+    /// Eligibility cannot be determined now, for example because the primary is down. The previous
+    /// decision stands: without a primary, no replica falls further behind.
     Unknown,
 }
 
@@ -32,7 +33,8 @@ impl fmt::Display for Fitness {
     }
 }
 
-/// Whether a replica is fit for the reads of a pool with these rules. `sightings` are those of its group.
+/// Decides whether the replica at `address` may serve reads under `rules`. `sightings` are those of
+/// its group.
 pub fn fitness(group: &Group, address: Address, rules: &ReadRules, sightings: &BTreeMap<Address, Sighting>) -> Fitness {
     let Some(member) = group.members.get(&address) else {
         return Fitness::Useless("not in the group");
@@ -78,8 +80,8 @@ pub fn fitness(group: &Group, address: Address, rules: &ReadRules, sightings: &B
     }
 }
 
-/// How many bytes a replica lacks that copies the keeper, which the primary does not list: its own offset beside what the primary had
-/// written by then.
+/// Returns the lag in bytes of a replica that replicates from the keeper, and so is not listed by
+/// the primary. Compares its offset with the primary's offset at the time of its INFO.
 fn behind_keeper(group: &Group, facts: &InstanceInfo, seen: &Sighting, primary: &Sighting) -> Option<u64> {
     let replid = &facts.lineage.as_ref().filter(|_| group.follows_keeper(facts))?.replid;
     let written = primary.written.until(replid, seen.facts_at?)?;

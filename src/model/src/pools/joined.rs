@@ -1,4 +1,5 @@
-//! The record of joined pools: two pools in different regions with the same data, which clients write in both.
+//! Replicated records of joined (active-active) pools: two pools in different regions that hold the
+//! same data and both accept writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,43 +8,49 @@ use serde::{Deserialize, Serialize};
 use super::PoolName;
 use crate::{Address, Revision, Timestamp, is_default};
 
-/// All that is replicated about joined pools. How far their data are is in Redis.
+/// All replicated state about joined pools. Relay progress is stored in Redis, not here.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Joins {
-    /// By the name of their section, which no pool has.
+    /// The joined pairs, keyed by the name of their fleet file section, which is not the name of
+    /// any pool.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub pools: BTreeMap<PoolName, Joined>,
-    /// The keepers that the leader hears, while there are joined pools. Each relay runs on one of them.
+    /// The keepers that currently report to the leader; tracked only while there are joined pools.
+    /// Each relay runs on one of them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub keepers: BTreeSet<Address>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<StreamCheck>,
 }
 
+/// Two pools that are joined for active-active replication.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joined {
-    /// In the order of the file. A side is a place here.
+    /// The two pools, in fleet file order. A "side" is an index into this array.
     pub pools: [PoolName; 2],
     pub regions: [String; 2],
-    /// The revision at which the file changed it last.
+    /// The revision at which the fleet file last changed this record.
     pub changed: Revision,
-    /// The side that is to decide. The relays run in the other region.
+    /// The side that should be the decider. The relays run in the other region.
     pub decider: usize,
-    /// When the pools were joined, in milliseconds since 1970. Marks from before that are void.
+    /// When the pools were joined, in Unix milliseconds. Earlier relay marks are invalid.
     pub epoch: u64,
-    /// The side that is replaced where no mark vouches for either, and when that was ordered.
+    /// The side to overwrite in an initial sync when neither side has a valid mark, and when that
+    /// was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fill: Option<(usize, u64)>,
-    /// When operators ordered a comparison of all keys, and copies of big keys; 0 when the order has served. Until then it holds for
-    /// every keeper that gets a pair.
+    /// When an operator requested a comparison of all keys (`big` is the same for copying big
+    /// keys); 0 once the request has been served. Until then it applies to every keeper that is
+    /// assigned a pair.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compare: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub big: u64,
 }
 
-/// Keepers read the streams of these pools, and count what would not fit if they were joined.
+/// A dry run for joining pools: keepers read the replication streams of `pools` and count the
+/// writes that would be incompatible with joining them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamCheck {
     pub pools: BTreeSet<PoolName>,

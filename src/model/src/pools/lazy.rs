@@ -1,21 +1,21 @@
-//! A value that follows from the record in which it stands.
+//! A lazily computed cache field for a record.
 
 use std::sync::OnceLock;
 
-/// A value that follows from the rest of its record, and is made once it is needed. A copy of the record, which may be
-/// changed, begins without it, and comparisons ignore it.
+/// A value derived from the rest of its record and computed on first use. A clone starts empty,
+/// because the cloned record may be modified. Comparisons ignore the value.
 #[derive(Debug)]
 pub struct Lazy<T>(OnceLock<T>);
 
 impl<T> Lazy<T> {
-    /// The value; others who need it meanwhile wait for it.
+    /// Returns the value, computing it on first use. Concurrent callers wait for that.
     pub fn get(&self, make: impl FnOnce() -> T) -> &T {
         self.0.get_or_init(make)
     }
 }
 
 impl<T: Clone> Lazy<T> {
-    /// The value as it is in a record that was changed since: a defect for tests.
+    /// Clones the cached value although the record has changed. Used only by a seeded defect.
     pub(super) fn outdated(&self) -> Self {
         Self(self.0.clone())
     }

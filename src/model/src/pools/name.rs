@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{GroupName, NameError};
 
-/// The name of a pool. It has the rules of a group's name, because groups are named after pools.
+/// The name of a pool. Follows the rules for group names, because groups are named after pools.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PoolName(GroupName);
@@ -32,7 +32,7 @@ impl PoolName {
         self.0.as_str()
     }
 
-    /// The name of the group that is made for a server of this pool.
+    /// Returns the name of the group created for one of this pool's servers: `POOL-SERVER`.
     pub fn group_of(&self, server: &ServerName) -> Result<GroupName, NameError> {
         GroupName::new(format!("{self}-{server}"))
     }
@@ -50,7 +50,8 @@ impl fmt::Display for PoolName {
     }
 }
 
-/// The name of a server in the ring of its pool. It never changes when its address does.
+/// The name of a server in its pool's hash ring. It stays the same when the server's address
+/// changes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct ServerName(Arc<str>);
@@ -62,7 +63,8 @@ text_type!(ServerName, ServerNameError);
 pub struct ServerNameError;
 
 impl ServerName {
-    /// Longest accepted name, in bytes: with more, proxies would hash only its beginning. A host name and a port fit.
+    /// Maximum length in bytes. Proxies would hash only a prefix of a longer name. A host name and
+    /// port fit.
     const BYTES_MAX: usize = 260;
 
     pub fn new(name: &str) -> Result<Self, ServerNameError> {

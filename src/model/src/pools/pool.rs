@@ -1,4 +1,4 @@
-//! A pool, and what is configured of it.
+//! A pool and its configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,17 +11,18 @@ use crate::pools::{Clients, ClientsFault, Lazy, PoolName, Readable, ServerName, 
 use crate::ring::{CharSign, Distribution, Ring, RingServer, Rules};
 use crate::{Address, GroupName, OwnSettings, Revision, is_default};
 
+/// The replicated state of a pool: a keyspace that proxies shard across groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pool {
     pub name: PoolName,
     pub config: Arc<PoolConfig>,
-    /// The revision at which the configuration changed, or the primary of a server's group got another address. So one
-    /// version is one document for proxies, on every node.
+    /// The revision of the last change to the configuration or to the address of a server's
+    /// primary. Each version identifies one topology document, the same on every node.
     pub version: Revision,
     /// The revision of the last change of the configuration.
     pub changed: Revision,
-    /// The revision at which the primary of a server's group got another address last; 0 if none has. A proxy that runs an
-    /// earlier version still sends requests to the old address.
+    /// The revision at which a server's primary last changed address; 0 if none has. A proxy
+    /// running an earlier version still sends requests to the old address.
     #[serde(default, skip_serializing_if = "is_default")]
     pub moved: Revision,
     /// Which replicas may serve reads.
@@ -30,16 +31,16 @@ pub struct Pool {
     /// Settings that its groups inherit.
     #[serde(default, skip_serializing_if = "OwnSettings::is_empty")]
     pub own: Arc<OwnSettings>,
-    /// Servers that get groups of their own, by the names of these groups.
+    /// Splits in progress, keyed by the name of the new group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub splits: Arc<BTreeMap<GroupName, Split>>,
-    /// The document for proxies, as bytes.
+    /// The serialized topology document for proxies, cached on first use.
     #[serde(skip)]
     pub document: Lazy<Bytes>,
 }
 
 impl Pool {
-    /// A pool that was configured so at `revision`.
+    /// Creates a pool whose configuration was set at `revision`.
     pub fn new(name: PoolName, config: Arc<PoolConfig>, revision: Revision) -> Self {
         Self {
             name,
@@ -54,7 +55,7 @@ impl Pool {
         }
     }
 
-    /// The pool under another configuration.
+    /// Returns the pool with a new configuration and version.
     pub fn configured(&self, config: Arc<PoolConfig>, revision: Revision) -> Self {
         Self {
             moved: self.moved,
@@ -65,7 +66,8 @@ impl Pool {
         }
     }
 
-    /// The pool with another number of requests or another home, if nothing else differs: no proxy needs a new document for that.
+    /// Returns the pool with `config` and an unchanged version, if `config` differs only in
+    /// `requests_per_second` or `home`. Proxies need no new topology document for those.
     pub fn with_same_document(&self, config: &Arc<PoolConfig>) -> Option<Self> {
         let changed = PoolConfig {
             requests_per_second: config.requests_per_second,
@@ -79,7 +81,8 @@ impl Pool {
         })
     }
 
-    /// The pool under a new version, because its document names something that is not its own.
+    /// Returns the pool with a new version, for when data outside the pool that appears in its
+    /// topology document has changed.
     pub fn renewed(&self, revision: Revision) -> Self {
         Self {
             version: revision,
@@ -87,7 +90,7 @@ impl Pool {
         }
     }
 
-    /// The configuration that the pool has once its servers have their own groups.
+    /// Returns the configuration that the pool will have once its pending splits complete.
     pub fn wanted(&self) -> Arc<PoolConfig> {
         let pending = || self.splits.iter().filter(|(_, split)| split.is_pending());
         if pending().next().is_none() {
@@ -100,7 +103,8 @@ impl Pool {
         Arc::new(config)
     }
 
-    /// The pool of a backup. Proxies may have followed later versions than that had, with other addresses.
+    /// Returns the pool as restored from a backup, with all versions raised to `revision`. Proxies
+    /// may be running later versions than the backup's, with other addresses.
     pub fn restored(&self, revision: Revision) -> Self {
         let mut pool = Self {
             version: revision,
@@ -115,8 +119,8 @@ impl Pool {
         pool
     }
 
-    /// The pool after the primary of a group got another address. It costs nothing that grows with the pool: a host may die
-    /// with a thousand primaries.
+    /// Returns the pool after the primary of `group` changed address. The cost does not grow with
+    /// the pool's size, because a failed host may hold a thousand primaries.
     pub fn after_move(&self, group: &GroupName, primary: Address, revision: Revision) -> Self {
         let mut pool = Self {
             version: revision,
@@ -137,47 +141,51 @@ impl Pool {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PoolConfig {
-    /// What the ring is computed from, besides the servers.
+    /// Hash function, distribution and hash tag of the ring.
     pub rules: Rules,
-    /// The servers. Their order means nothing to proxies.
+    /// The pool's servers. Their order does not matter to proxies.
     pub servers: Vec<PoolServer>,
-    /// Servers that share the keys of another one -> that one. Only `ketama` needs them: there a new server would take keys of all
-    /// others.
+    /// Maps each part to the server whose keys it shares. Only `ketama` needs parts: there, a new
+    /// server would take keys from all the others.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub parts: BTreeMap<ServerName, ServerName>,
     /// Which replicas may serve reads.
     #[serde(skip_serializing_if = "is_default")]
     pub reads: ReadRules,
-    /// With more than that, the pool needs attention; 0: never. Nothing is refused.
+    /// Request rate above which the pool is flagged as needing attention; 0 disables this. No
+    /// requests are rejected.
     #[serde(skip_serializing_if = "is_default")]
     pub requests_per_second: u64,
-    /// Which clients its proxies serve, where they can refuse others.
+    /// The client allowlist, for proxies that support one.
     #[serde(skip_serializing_if = "Clients::is_empty")]
     pub clients: Clients,
-    /// The region in which its primaries belong; empty if it has none.
+    /// The home region of the pool's primaries; empty for none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub home: String,
     #[serde(skip)]
     ring: Lazy<Ring>,
 }
 
+/// One server of a pool: a named position in the hash ring, backed by a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolServer {
     pub name: ServerName,
-    /// Its share of the keys, in proportion to the other servers.
+    /// The server's share of the keys, relative to the other servers.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub weight: u32,
-    /// The group that has its keys. A group that a pool uses cannot be removed, so that a name always means the same one.
+    /// The group that stores the server's keys. A group in use by a pool cannot be removed, so the
+    /// name always refers to the same group.
     pub group: GroupName,
 }
 
-/// Where proxies send a key.
+/// The group to which proxies route a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyOwner<'a> {
     Group(&'a GroupName),
-    /// To the first one from processors whose `char` has a sign, and to the second one from others.
+    /// The first group for proxies on CPUs with signed `char`, the second for those with unsigned
+    /// `char`.
     Either(&'a GroupName, &'a GroupName),
-    /// The ring gives keys no place.
+    /// The ring does not assign keys to a fixed server.
     Anywhere,
 }
 
@@ -189,16 +197,16 @@ fn is_one(weight: &u32) -> bool {
     *weight == 1
 }
 
-/// Which replicas may serve reads of a pool, where its proxies can use them.
+/// A pool's policy for reading from replicas, for proxies that support it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct ReadRules {
     pub read_replicas: bool,
-    /// A replica that is further behind gets no reads.
+    /// A replica with more replication lag than this gets no reads.
     pub max_replica_lag_bytes: u64,
-    /// How long a replica must have been fit before it gets reads again.
+    /// How long a replica must have been eligible before it gets reads again.
     pub read_return_after_seconds: u64,
-    /// So many replicas keep getting reads even if they are unfit, unless they are dead.
+    /// This many replicas keep getting reads even if they are ineligible, unless they are down.
     pub min_replicas_to_read: u32,
 }
 
@@ -227,7 +235,7 @@ pub enum PoolFault {
     NeedsNoParts(ServerName),
     #[error("server '{0}' is part of another one, and all parts have the same share: leave its weight out")]
     WeighedPart(ServerName),
-    /// The proxies cannot add the weights.
+    /// The sum of the weights would overflow in the proxies.
     #[error("the weights add up to more than {}: write smaller ones", i32::MAX)]
     TooHeavy,
     #[error("clients: {0}")]
@@ -235,7 +243,7 @@ pub enum PoolFault {
 }
 
 impl PoolFault {
-    /// The server that is wrong.
+    /// Returns the offending server, if the error concerns one.
     pub fn server(&self) -> Option<&ServerName> {
         match self {
             Self::SameName(server)
@@ -249,7 +257,7 @@ impl PoolFault {
 }
 
 impl PoolConfig {
-    /// A configuration without further settings.
+    /// Creates a configuration with defaults for all other settings.
     pub fn new(rules: Rules, servers: Vec<PoolServer>) -> Self {
         Self {
             rules,
@@ -258,7 +266,7 @@ impl PoolConfig {
         }
     }
 
-    /// Gives these servers another group.
+    /// Assigns `servers` to `group`.
     pub fn regroup(&mut self, servers: &BTreeSet<ServerName>, group: &GroupName) {
         let named = |server: &&mut PoolServer| servers.contains(&server.name);
         let regrouped = self.servers.iter_mut().filter(named);
@@ -301,7 +309,7 @@ impl PoolConfig {
         Ok(self.clients.check()?)
     }
 
-    /// The ring, which is computed once.
+    /// Returns the hash ring, computing it on first use.
     pub fn ring(&self) -> &Ring {
         let servers = self.servers.iter().map(|server| RingServer {
             name: server.name.as_str(),
@@ -311,7 +319,8 @@ impl PoolConfig {
         self.ring.get(|| Ring::with_parts(&self.rules, servers))
     }
 
-    /// The servers of a group have its address as their name, as in a proxy's file without names: a defect for tests.
+    /// Names a group's servers after its primary's address, as in a proxy file without server
+    /// names. Used only by a seeded defect.
     fn named_by_address(&self, group: &GroupName, primary: Address) -> Self {
         let mut config = self.clone();
         for server in config.servers.iter_mut().filter(|server| server.group == *group) {
@@ -322,17 +331,18 @@ impl PoolConfig {
         config
     }
 
-    /// The server that has a key for proxies on x86-64; `None` when that may be any.
+    /// Returns the server that owns `key` for proxies on x86-64, or `None` if it can be any server.
     pub fn server_of(&self, key: &[u8]) -> Option<&PoolServer> {
         self.server_for(CharSign::Signed, key)
     }
 
-    /// The same for proxies on processors with such a `char`.
+    /// Returns the server that owns `key` for proxies whose C `char` has the given signedness.
     pub fn server_for(&self, chars: CharSign, key: &[u8]) -> Option<&PoolServer> {
         self.servers.get(self.ring().server_for(chars, key)?)
     }
 
-    /// The group that has a key, for all proxies whatever their processor is if `chars` is not known.
+    /// Returns the group that owns `key`. If `chars` is `None`, considers both signed and unsigned
+    /// `char`.
     pub fn owner_of(&self, key: &[u8], chars: Option<CharSign>) -> KeyOwner<'_> {
         let group = |chars| self.server_for(chars, key).map(|server| &server.group);
         let all = match chars {

@@ -1,4 +1,4 @@
-//! Which replicas may serve reads of a pool, as the leader has committed it.
+//! The replicas that may serve a pool's reads, as committed by the leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,18 +9,19 @@ use serde::{Deserialize, Serialize};
 use crate::pools::PoolConfig;
 use crate::{Address, GroupName, Revision};
 
-/// Which replicas may serve reads of a pool. It has a version of its own, so that no proxy that reads from primaries has to
-/// restart for it.
+/// The replicas that may serve a pool's reads. Versioned separately from the pool, so that proxies
+/// that read only from primaries need not restart when it changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Readable {
     /// The revision of the last change; 0 if the leader has committed nothing yet.
     pub version: Revision,
-    /// The replicas of each group. A group is missing until the leader has seen all of its replicas.
+    /// The read replicas of each group. A group is absent until the leader has observed all of its
+    /// replicas.
     groups: OrdMap<GroupName, Arc<BTreeSet<Address>>>,
 }
 
 impl Readable {
-    /// Nothing is committed.
+    /// Whether nothing has been committed yet.
     pub(super) fn is_unknown(&self) -> bool {
         self.version == 0
     }
@@ -30,7 +31,7 @@ impl Readable {
         self.groups.get(group).map(AsRef::as_ref)
     }
 
-    /// Takes over the replicas of a group.
+    /// Sets the read replicas of a group, raising the version if they changed.
     pub fn put(&mut self, group: &GroupName, replicas: BTreeSet<Address>, revision: Revision) {
         if self.of(group) != Some(&replicas) {
             self.groups.insert(group.clone(), Arc::new(replicas));
@@ -38,7 +39,7 @@ impl Readable {
         }
     }
 
-    /// A replica was promoted: it is none any more.
+    /// Removes a replica that was promoted to primary.
     pub(super) fn promoted(&mut self, group: &GroupName, primary: Address, revision: Revision) {
         if let Some(replicas) = self.of(group).filter(|replicas| replicas.contains(&primary)) {
             let mut replicas = replicas.clone();
@@ -47,7 +48,8 @@ impl Readable {
         }
     }
 
-    /// Instances have left a group. Until the leader has seen their new group, nothing is known of that.
+    /// Removes instances that have left `group`. Their new group stays absent until the leader has
+    /// observed it.
     pub fn parted(&mut self, group: &GroupName, instances: &[Address], revision: Revision) {
         if let Some(replicas) = self.of(group) {
             let left = replicas.iter().filter(|address| !instances.contains(address));
@@ -56,7 +58,7 @@ impl Readable {
         }
     }
 
-    /// What is left of it under another configuration of the pool.
+    /// Returns the entries that still apply under a new pool configuration.
     pub(super) fn under(&self, config: &PoolConfig, revision: Revision) -> Self {
         if !config.reads.read_replicas {
             return Self::default();

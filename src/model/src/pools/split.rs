@@ -1,9 +1,9 @@
-//! Servers of a pool that get a group of their own, and take their keys along.
+//! Splits: moving some servers of a pool, with their keys, to a new group.
 //!
 //! ```text
-//! Copying    the instances of the new group copy the old one; proxies learn the names of the servers
-//! Following  each half has a primary; proxies learn where they are, and the former primary waits outside
-//! Cleaning   each half deletes the keys of the other one
+//! Copying    the new group's instances replicate from the old group; proxies pick up the server names
+//! Following  each half has a primary; proxies pick up their addresses, and the former primary waits outside
+//! Cleaning   each half deletes the other half's keys
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,64 +14,66 @@ use serde::{Deserialize, Serialize};
 use crate::pools::ServerName;
 use crate::{Address, GroupName, OwnSettings, Revision, Timestamp};
 
-/// Servers that are to have a group of their own.
+/// The record of a split: servers that are moving to a new group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Split {
-    /// The group that has their keys until then.
+    /// The group that holds the servers' keys until the cutover.
     pub from: GroupName,
     pub servers: BTreeSet<ServerName>,
-    /// The group and all groups that part from it: together they have its keys.
+    /// The source group and all groups that split from it. Together they hold its keys.
     pub kin: BTreeSet<GroupName>,
-    /// The instances of the new group, in the order of the file.
+    /// The instances of the new group, in fleet file order.
     pub instances: Vec<Address>,
-    /// Down votes that a failover of the new group asks for, at least 1.
+    /// Down votes needed for a failover of the new group, at least 1.
     pub quorum: u32,
-    /// What the new group does not inherit.
+    /// The new group's setting overrides.
     #[serde(default, skip_serializing_if = "OwnSettings::is_empty")]
     pub own: OwnSettings,
-    /// Proxies that run an earlier version of the pool do not know the names of the servers.
+    /// The pool version that introduced the server names. Proxies running an earlier version do not
+    /// know them.
     #[serde(default)]
     pub names: Revision,
     #[serde(default)]
     pub since: Timestamp,
-    /// The revision of its last step.
+    /// Revision of the split's last step.
     #[serde(default)]
     pub version: Revision,
-    /// Proxies for which no step waits, because an operator says so.
+    /// Proxies that no step waits for, at an operator's request.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub ignored_proxies: BTreeSet<String>,
     #[serde(default)]
     pub stage: SplitStage,
-    /// The replication id under which each half goes on with the data that it got when they parted. A primary without it may have
-    /// lost that data: then the former primary and the other half have the last copies. Nodes of earlier versions do not keep this.
+    /// The replication id with which each half continued from the data it had at the cutover. A
+    /// primary without that id may have lost the data, in which case the former primary and the
+    /// other half hold the last copies. Nodes running older versions do not store this.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub histories: BTreeMap<GroupName, Arc<str>>,
 }
 
-/// How far a split is.
+/// The stage of a split.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SplitStage {
     #[default]
     Copying,
     Following {
-        /// The primary of both halves before.
+        /// The primary of the group before it was split.
         former: Address,
     },
     Cleaning {
-        /// The groups that still have keys of the other half.
+        /// The groups that still hold keys of the other half.
         left: BTreeSet<GroupName>,
     },
 }
 
 impl Split {
-    /// Whether the servers still have the old group.
+    /// Whether the servers still belong to the source group.
     pub fn is_pending(&self) -> bool {
         self.stage == SplitStage::Copying
     }
 
-    /// Whether the halves may delete the keys of each other.
+    /// Whether the halves may delete each other's keys.
     pub fn is_cleaning(&self) -> bool {
         matches!(self.stage, SplitStage::Cleaning { .. })
     }

@@ -1,4 +1,4 @@
-//! The document that the proxies of a pool route by.
+//! The topology document by which a pool's proxies route requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,23 +9,24 @@ use crate::pools::{Clients, PoolName, ServerName};
 use crate::ring::Rules;
 use crate::{Address, GroupName, Network, Revision, is_default};
 
-/// The document that the proxies of a pool route by. One version is one document, on every node and for ever, so it has
-/// only what changes with the version: no host names, and never a password. `reads` is the same under a version of its own.
+/// The document by which a pool's proxies route requests. A version always identifies the same
+/// document on every node, so it contains only data that changes with the version: no host names,
+/// and never a password. `reads` follows the same rule under its own version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topology {
-    /// The cluster: an agent that is pointed at another one can tell.
+    /// The cluster id, so that an agent can detect that it was pointed at another cluster.
     pub cluster: String,
     pub pool: PoolName,
     pub version: Revision,
-    /// The version at which a server got another address last; 0 if none has. A proxy that runs an earlier one must not
-    /// wait with its restart.
+    /// The version at which a server's address last changed; 0 if none has. A proxy running an
+    /// earlier version must not delay its restart.
     pub moved: Revision,
-    /// How a key becomes a server.
+    /// How keys are mapped to servers.
     #[serde(flatten)]
     pub rules: Rules,
     /// The servers, in the order of the pool.
     pub servers: Vec<TopologyServer>,
-    /// Which clients the proxies serve; empty: all.
+    /// The client allowlist; empty allows all clients.
     #[serde(default, skip_serializing_if = "Clients::is_empty")]
     pub clients: Clients,
     /// Which replicas may serve reads, in pools with `read-replicas yes`, once that is known.
@@ -33,14 +34,16 @@ pub struct Topology {
     pub reads: Option<TopologyReads>,
 }
 
+/// The read replica section of a topology document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopologyReads {
-    /// The version of this part.
+    /// The version of this section.
     pub version: Revision,
-    /// The replicas of each server. A server is missing until all of its replicas were seen.
+    /// The read replicas of each server. A server is absent until all of its replicas have been
+    /// observed.
     pub replicas: BTreeMap<ServerName, BTreeSet<ReadReplica>>,
-    /// Where the regions are, so that an agent finds its own. The first network that has an address counts; none if the fleet
-    /// has no regions.
+    /// The networks of each region, so that an agent can find its own. The first network that
+    /// contains an address wins. Empty if the fleet has no regions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<RegionNetworks>,
 }
@@ -49,7 +52,7 @@ pub struct TopologyReads {
 pub struct ReadReplica {
     #[serde(flatten)]
     pub address: Address,
-    /// Its region; empty if that is unknown, or the fleet has none.
+    /// The replica's region; empty if unknown or if the fleet has no regions.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub region: String,
 }
@@ -61,10 +64,10 @@ pub struct RegionNetworks {
     pub networks: Vec<String>,
 }
 
-/// Which pool a proxy follows under the name of joined pools: the one of its own region.
+/// Maps the name of a joined pair to its pools: a proxy uses the pool of its own region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sides {
-    /// By region.
+    /// The pool of each region.
     pub pools: BTreeMap<String, PoolName>,
     pub regions: Vec<RegionNetworks>,
 }
@@ -84,8 +87,8 @@ impl TopologyReads {
         RegionNetworks::region_of(&self.regions, ip)
     }
 
-    /// The replicas of each server that a proxy in region `home` reads from: those there, and all if there is none, or the
-    /// region is unknown (empty).
+    /// Returns, for each server, the replicas that a proxy in region `home` reads from: those in
+    /// that region, or all if it has none or `home` is empty.
     pub fn near(&self, home: &str) -> BTreeMap<ServerName, BTreeSet<Address>> {
         let is_near = |replica: &ReadReplica| !home.is_empty() && replica.region == home;
         let near = |replicas: &BTreeSet<ReadReplica>| {
@@ -104,10 +107,11 @@ impl TopologyReads {
 pub struct TopologyServer {
     /// Its name in the ring.
     pub name: ServerName,
-    /// Missing for a part: whoever does not know parts must refuse the document, and not send keys to the wrong server.
+    /// Omitted for a part, so that a reader that does not support parts rejects the document
+    /// instead of misrouting keys.
     #[serde(default, skip_serializing_if = "is_default")]
     pub weight: u32,
-    /// The server whose keys it shares.
+    /// The server whose keys this part shares.
     #[serde(default, rename = "part-of", skip_serializing_if = "Option::is_none")]
     pub part_of: Option<ServerName>,
     pub group: GroupName,

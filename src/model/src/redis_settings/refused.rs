@@ -1,6 +1,6 @@
-//! Settings of Redis that are not for a whole fleet, and what to do instead.
+//! Redis settings that cannot be managed fleet-wide, with advice on what to do instead.
 
-/// Settings that belong to one instance: they differ from one to the next by purpose.
+/// Settings that intentionally differ from one instance to the next.
 const OF_ONE_INSTANCE: &[&str] = &[
     "aclfile",
     "aof_rewrite_cpulist",
@@ -35,7 +35,7 @@ const OF_ONE_INSTANCE: &[&str] = &[
     "unixsocket",
 ];
 
-/// What Redis reads only when it starts.
+/// Settings that Redis reads only at startup.
 const ONLY_AT_START: &[&str] = &[
     "always-show-logo",
     "cluster-enabled",
@@ -58,7 +58,7 @@ const ONLY_AT_START: &[&str] = &[
     "unixsocketperm",
 ];
 
-/// Others, each with its reason.
+/// Other rejected settings, each with its reason.
 const OTHERS: &[(&str, &str)] = &[
     (
         "appendonly",
@@ -79,7 +79,7 @@ const OTHERS: &[(&str, &str)] = &[
     ),
 ];
 
-/// Why a setting that Redis has cannot be wanted of a fleet, with what to do instead.
+/// Returns why a Redis setting cannot be managed fleet-wide, and what to do instead.
 pub(super) fn instead(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
     let name = name.as_str();
@@ -108,13 +108,13 @@ pub(super) fn instead(name: &str) -> Option<&'static str> {
     found.map(|(_, instead)| *instead)
 }
 
-/// Whether instances have different values by purpose.
+/// Whether the setting intentionally differs between instances.
 pub fn is_of_one_instance(name: &str) -> bool {
     OF_ONE_INSTANCE.contains(&name)
 }
 
-/// Whether nobody may see the value. By the end of the name, because other systems have names of their own: `masterauth` is
-/// `primaryauth` in Valkey.
+/// Whether the setting's value must be hidden. Matches on the name's suffix, because forks use
+/// their own names: `masterauth` is `primaryauth` in Valkey.
 pub fn is_secret(name: &str) -> bool {
     ["auth", "pass", "password", "secret"]
         .iter()

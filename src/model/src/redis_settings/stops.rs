@@ -1,52 +1,54 @@
-//! What the settings of an instance stop at once: writes, replication, connections of clients.
+//! Detects disruptions caused by an instance's settings: rejected writes, broken replication,
+//! closed client connections.
 //!
-//! The same rules serve a plan, which has the wanted values and the last INFO, and a roll-out, which asks right before and right
-//! after a change.
+//! The same rules serve a plan, which uses the desired values and the latest INFO, and a rollout,
+//! which queries the instance right before and after a change.
 
 use std::collections::BTreeSet;
 
 use super::value::{CLASSES, buffer_limits, bytes};
 use crate::resp::{Reply, info_fields};
 
-/// The defaults of Redis, for instances that were not asked.
+/// Redis's defaults, assumed when an instance's value is unknown.
 const MAX_LAG_S: u64 = 10;
 const PING_PERIOD_S: u64 = 10;
-/// Replies of this size are usual. A limit below it closes connections at once.
+/// A common reply size. An output buffer limit below it closes connections immediately.
 const REPLY_BYTES: u64 = 1 << 20;
 const REPLICA_CLASS: usize = 1;
 
-/// Something that an instance does not do because of its settings, the worst first.
+/// A disruption caused by an instance's settings. Variants are ordered by severity, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stop {
-    /// Writes: it has fewer replicas in sync than `min-replicas-to-write`.
+    /// Writes are rejected: fewer replicas are in sync than `min-replicas-to-write`.
     TooFewReplicas,
-    /// Writes: it uses more than `maxmemory`, and has no keys that it may delete.
+    /// Writes are rejected: memory use exceeds `maxmemory`, and no keys can be evicted.
     Full,
-    /// Writes: its last save has failed, and `stop-writes-on-bgsave-error` is set.
+    /// Writes are rejected: the last save failed, and `stop-writes-on-bgsave-error` is set.
     FailedSave,
-    /// New connections: it has as many as `maxclients` allows.
+    /// New connections are rejected: `maxclients` is reached.
     Clients,
-    /// Reads from a replica that has no link to its primary.
+    /// Reads are rejected on a replica whose replication link is down.
     StaleReads,
-    /// Connections with large requests or replies.
+    /// Connections with large requests or replies are closed.
     LargeClients,
-    /// Replication: the primary closes connections that a copy needs.
+    /// The primary closes replication links, because the output buffer limit is too small for a
+    /// full resync.
     ReplicaBuffer,
-    /// Replication: replicas wait for the next PING for less time than it takes to come.
+    /// Replication links time out, because `repl-timeout` is not longer than the PING interval.
     ReplicaTimeout,
-    /// Connections that are idle for so many seconds.
+    /// Connections are closed after this many idle seconds.
     IdleClients(u64),
-    /// Writes after the next failover: one replica fewer is too few.
+    /// Writes will be rejected after the next failover, which leaves one replica too few.
     WritesAfterFailover,
 }
 
 impl Stop {
-    /// Whether clients get errors from now on.
+    /// Whether clients get errors immediately.
     pub fn refuses_clients(self) -> bool {
         self <= Self::StaleReads
     }
 
-    /// What groups with such an instance do, for one and for several.
+    /// Returns the verb that describes this disruption in a message, in singular and plural form.
     pub fn verbs(self) -> [&'static str; 2] {
         match self {
             Self::TooFewReplicas | Self::Full | Self::FailedSave | Self::Clients | Self::StaleReads => {
@@ -58,7 +60,7 @@ impl Stop {
         }
     }
 
-    /// What that is about, and the cause.
+    /// Returns the text that follows the verb: what is affected, and the cause.
     pub fn what(self) -> String {
         let text = match self {
             Self::TooFewReplicas => "all writes: fewer replicas are in sync than min-replicas-to-write",
@@ -81,7 +83,7 @@ impl Stop {
         text.to_owned()
     }
 
-    /// Whether this was so already if `before` was.
+    /// Whether `before` already implied this disruption.
     fn follows_from(self, before: Self) -> bool {
         match (self, before) {
             (Self::IdleClients(now), Self::IdleClients(before)) => before <= now,
@@ -90,7 +92,7 @@ impl Stop {
     }
 }
 
-/// The settings that decide what is stopped, by the names that every version knows.
+/// The settings that can cause a disruption, under the names that every Redis version knows.
 pub const DECISIVE: [&str; 15] = [
     "min-slaves-to-write",
     "min-slaves-max-lag",
@@ -109,13 +111,14 @@ pub const DECISIVE: [&str; 15] = [
     "timeout",
 ];
 
-/// What is stopped by `after` and was not by `before`.
+/// Returns the disruptions in `after` that `before` did not already imply.
 pub fn begun(before: &BTreeSet<Stop>, after: &BTreeSet<Stop>) -> BTreeSet<Stop> {
     let is_new = |stop: &&Stop| !before.iter().any(|before| stop.follows_from(*before));
     after.iter().filter(is_new).copied().collect()
 }
 
-/// What an instance does not do. `value` has its settings, by any of their names; `info` is its INFO.
+/// Returns the disruptions that an instance's settings cause. `value` looks up a setting by any of
+/// its names; `info` is the instance's INFO reply.
 pub fn stops(value: &dyn Fn(&str) -> Option<String>, info: &[u8]) -> BTreeSet<Stop> {
     let info = Info(info);
     let number = |name: &str| value(name)?.parse::<u64>().ok();
@@ -191,7 +194,7 @@ pub fn stops(value: &dyn Fn(&str) -> Option<String>, info: &[u8]) -> BTreeSet<St
     found
 }
 
-/// INFO of the primary of a new group whose replicas are all in sync.
+/// Returns a synthetic INFO reply for the primary of a new group whose replicas are all in sync.
 pub fn info_of_new_group(replicas: usize) -> String {
     let lines = (0..replicas).map(|number| format!("slave{number}:state=online,lag=0\r\n"));
     format!(
@@ -200,7 +203,7 @@ pub fn info_of_new_group(replicas: usize) -> String {
     )
 }
 
-/// The text of INFO.
+/// The raw text of an INFO reply.
 #[derive(Clone, Copy)]
 struct Info<'a>(&'a [u8]);
 
@@ -213,7 +216,7 @@ impl<'a> Info<'a> {
         self.lines().find(|(field, _)| *field == name).map(|(_, value)| value)
     }
 
-    /// 0 if it is missing.
+    /// Returns a numeric field, or 0 if it is missing.
     fn number(self, name: &str) -> u64 {
         self.field(name).and_then(|value| value.parse().ok()).unwrap_or(0)
     }
@@ -242,7 +245,8 @@ impl<'a> Info<'a> {
     }
 }
 
-/// What the replies to INFO and to CONFIG GET of each of [`DECISIVE`] say is stopped.
+/// Returns the current disruptions, given the replies to INFO and to `CONFIG GET` for each of
+/// [`DECISIVE`].
 pub fn stopped_now(replies: &[Reply]) -> BTreeSet<Stop> {
     let Some((Reply::Bulk(info), settings)) = replies.split_first() else {
         return BTreeSet::new();

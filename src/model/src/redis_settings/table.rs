@@ -1,4 +1,4 @@
-//! The table of the settings: names, values and versions as Redis has them.
+//! The table of supported Redis settings, with their names, value ranges and first versions.
 
 use crate::redis_settings::{Effect, Kind, RedisSetting};
 
@@ -7,7 +7,7 @@ const INT: i64 = i32::MAX as i64;
 /// Largest number where Redis has a `long`.
 const LONG: i64 = i64::MAX;
 const MIB: u64 = 1 << 20;
-/// Redis takes no less, whatever is set.
+/// The minimum backlog size that Redis enforces, whatever is configured.
 const BACKLOG_MIN: u64 = 16 << 10;
 
 const fn row(name: &'static str, kind: Kind, since: &'static str) -> RedisSetting {
@@ -21,7 +21,7 @@ const fn row(name: &'static str, kind: Kind, since: &'static str) -> RedisSettin
 }
 
 impl RedisSetting {
-    /// Its first name, under which old versions know it.
+    /// Sets the setting's original name, by which old versions know it.
     const fn was(self, first_name: &'static str) -> Self {
         Self { first_name, ..self }
     }

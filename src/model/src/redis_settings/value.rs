@@ -1,8 +1,9 @@
-//! Values of Redis settings: how they are written, and when two of them mean the same.
+//! Parsing, normalization and comparison of Redis setting values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+/// The value type of a Redis setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// `yes` or `no`.
@@ -11,11 +12,12 @@ pub enum Kind {
     Number { min: i64, max: i64 },
     /// Bytes, also with a unit: `1gb` is 1073741824, `1g` is 1000000000.
     Size { min: u64 },
-    /// `maxmemory`: bytes, 0 for no limit. So little that it must be a mistake is refused: Redis would delete all keys.
+    /// `maxmemory`: bytes, or 0 for no limit. An implausibly small value is rejected, because Redis
+    /// would evict all keys.
     Memory,
     /// Bytes, or a share of `maxmemory` in percent.
     SizeOrShare,
-    /// One of some words.
+    /// One of a fixed set of words.
     Choice(&'static [&'static str]),
     /// `save`: pairs of seconds and changes.
     SavePoints,
@@ -25,7 +27,7 @@ pub enum Kind {
     KeyspaceEvents,
 }
 
-/// The least `maxmemory` that can be meant.
+/// The smallest plausible `maxmemory`.
 const MEMORY_MIN: u64 = 1 << 20;
 const UNITS: [(&str, u64); 3] = [("gb", 1 << 30), ("mb", 1 << 20), ("kb", 1 << 10)];
 /// Classes of clients, as CONFIG GET names them.
@@ -38,7 +40,7 @@ const OTHER_EVENTS: &str = "KEmnoc";
 const HIDDEN_EVENTS: &str = "nocdt";
 
 impl Kind {
-    /// The one way in which a value is compared and sent.
+    /// Validates a value and returns the canonical form in which it is compared and sent.
     pub(super) fn normal(self, value: &str) -> Result<String, String> {
         let value = value.trim();
         let wrong = || format!("'{value}' is not valid: {self}");
@@ -89,7 +91,7 @@ impl Kind {
         }
     }
 
-    /// Whether a reply to CONFIG GET has what is wanted.
+    /// Whether a `CONFIG GET` reply matches the desired value.
     pub(super) fn holds(self, wanted: &str, present: &str) -> bool {
         if self == Self::BufferLimits {
             // Classes that are not named keep their limits.
@@ -107,12 +109,12 @@ impl Kind {
         self.normal(present).is_ok_and(|present| present == wanted)
     }
 
-    /// Whether CONFIG GET shows the same for other values than the wanted one.
+    /// Whether `CONFIG GET` would show the same reply for values other than the desired one.
     pub(super) fn is_unsure(self, wanted: &str, present: &str) -> bool {
         self == Self::KeyspaceEvents && present.contains('A') && self.holds(wanted, present)
     }
 
-    /// A value for people.
+    /// Formats a value for display, showing an empty one as `(empty)`.
     pub fn shown(self, value: &str) -> String {
         match value {
             "" => "(empty)".to_owned(),
@@ -120,7 +122,8 @@ impl Kind {
         }
     }
 
-    /// A value as people write it: sizes with the largest unit in which they are whole.
+    /// Formats a value as a user would write it: sizes use the largest unit that divides them
+    /// evenly.
     pub fn written(self, value: &str) -> String {
         let has_unit = matches!(self, Self::Size { .. } | Self::Memory | Self::SizeOrShare);
         match value.parse::<u64>() {
@@ -133,7 +136,7 @@ impl Kind {
     }
 }
 
-/// What may be written.
+/// Describes the accepted values, for error messages.
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -189,7 +192,7 @@ fn save_points(text: &str) -> Option<String> {
     valid.then(|| pairs.collect::<Vec<_>>().join(" "))
 }
 
-/// The limits by the place of their class.
+/// Parses output buffer limits, keyed by the index of their class in `CLASSES`.
 pub(super) fn buffer_limits(text: &str) -> Option<BTreeMap<usize, [u64; 3]>> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let (limits, []) = words.as_chunks::<4>() else {
@@ -205,14 +208,14 @@ pub(super) fn buffer_limits(text: &str) -> Option<BTreeMap<usize, [u64; 3]>> {
     limits.iter().map(limit).collect()
 }
 
-/// The letters, with those for which `A` stands.
+/// Returns the event letters with `A` expanded.
 fn event_letters(text: &str) -> BTreeSet<char> {
     let all = if text.contains('A') { EVENTS } else { "" };
     let letters = text.trim_matches('"').chars().filter(|letter| *letter != 'A');
     letters.chain(all.chars()).collect()
 }
 
-/// The letters in the order of CONFIG GET, with `A` for all that it stands for.
+/// Normalizes event letters to the order of `CONFIG GET`, using `A` where possible.
 fn events(text: &str) -> Option<String> {
     let letters = text.trim_matches('"');
     let known = |letter: char| letter == 'A' || EVENTS.contains(letter) || OTHER_EVENTS.contains(letter);

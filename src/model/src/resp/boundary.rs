@@ -6,6 +6,7 @@
 
 use super::number::parse_number;
 
+/// Size and nesting limits for one decoded reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AnswerLimits {
     /// Depth of nested arrays.
@@ -20,7 +21,7 @@ pub struct AnswerLimits {
 }
 
 impl AnswerLimits {
-    /// For instances. `CLIENT LIST` may be longer, and is read in pieces.
+    /// Limits for replies from Redis instances. `CLIENT LIST` may be longer, and is read in pieces.
     pub const INSTANCE: Self = Self {
         depth_max: 32,
         elements_max: 1 << 16,
@@ -29,7 +30,7 @@ impl AnswerLimits {
         answer_bytes_max: 16 << 20,
     };
 
-    /// For values of clients, and lists of their keys.
+    /// Limits for replies that carry application values or key lists.
     pub const DATA: Self = Self {
         elements_max: 1 << 20,
         bulk_bytes_max: 512 << 20,
@@ -37,7 +38,7 @@ impl AnswerLimits {
         ..Self::INSTANCE
     };
 
-    /// For other nodes.
+    /// Limits for replies from other nodes.
     pub const PEER: Self = Self {
         depth_max: 32,
         elements_max: 1 << 20,
@@ -47,7 +48,7 @@ impl AnswerLimits {
     };
 }
 
-/// Why bytes are not a reply. The connection cannot be used any more.
+/// A protocol error in a reply. The connection is unusable afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AnswerError {
     #[error("unknown type '{}'", .0.escape_ascii())]
@@ -70,7 +71,7 @@ pub enum AnswerError {
     Malformed(String),
 }
 
-/// The scan of one reply, which can stop at any byte.
+/// A resumable scanner that finds the end of one reply.
 #[derive(Debug)]
 pub(super) struct Boundary {
     limits: AnswerLimits,

@@ -1,16 +1,18 @@
 //! The lines of CLIENT LIST: one connection each, as `key=value` words.
 
+/// One line of a `CLIENT LIST` reply.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientLine<'a>(pub &'a str);
 
 impl<'a> ClientLine<'a> {
-    /// The connections of a list, without lines that are not in UTF-8.
+    /// Splits a `CLIENT LIST` reply into lines, skipping those that are not UTF-8.
     pub fn all(list: &'a [u8]) -> impl Iterator<Item = Self> {
         let lines = list.split(|byte| *byte == b'\n');
         lines.filter_map(|line| std::str::from_utf8(line).ok().map(Self))
     }
 
-    /// A value. A client may have named itself like another key: only the beginning of a word is one.
+    /// Returns the value of `key`. Matches only at the start of a word, because a client's name may
+    /// look like another field.
     pub fn field(self, key: &str) -> Option<&'a str> {
         let mut words = self.0.split(' ');
         words.find_map(|word| word.strip_prefix(key)?.strip_prefix('='))

@@ -12,6 +12,7 @@ use super::inline::split_line;
 use super::number::parse_number;
 use super::words::Words;
 
+/// Size limits for one decoded request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     pub bulk_bytes_max: usize,
@@ -21,7 +22,7 @@ pub struct Limits {
     pub line_bytes_max: usize,
     /// Bytes of one request; every argument counts [`Limits::ARGUMENT_BYTES`] more than its length.
     pub request_bytes_max: usize,
-    /// Whether a request may be a line without lengths.
+    /// Whether inline commands are accepted.
     pub has_inline: bool,
 }
 
@@ -29,7 +30,8 @@ impl Limits {
     /// Overhead of an argument in memory.
     pub const ARGUMENT_BYTES: usize = 64;
 
-    /// For clients: Redis's limits of lines and elements, and as many bytes as a control plane needs.
+    /// Limits for clients: Redis's limits on lines and elements, and enough bytes for a control
+    /// plane.
     pub const CLIENT: Self = Self {
         bulk_bytes_max: 1 << 20,
         elements_max: 1 << 20,
@@ -38,7 +40,8 @@ impl Limits {
         has_inline: true,
     };
 
-    /// For clients that have not logged in and have to: a login is short, and any number of strangers may connect.
+    /// Limits for clients that still have to authenticate. `AUTH` is short, and any number of
+    /// unknown clients may connect.
     pub const BEFORE_LOGIN: Self = Self {
         bulk_bytes_max: 16 << 10,
         elements_max: 1 << 10,
@@ -47,7 +50,7 @@ impl Limits {
         has_inline: true,
     };
 
-    /// For authenticated nodes of the cluster.
+    /// Limits for authenticated nodes of the cluster.
     pub const PEER: Self = Self {
         bulk_bytes_max: 64 << 20,
         elements_max: 1 << 10,
@@ -71,8 +74,8 @@ impl Request {
     }
 }
 
-/// Why bytes are not a request. Displays as the text behind `-ERR Protocol error: `. The connection cannot be used any
-/// more.
+/// A protocol error in a request. Displays as the text after `-ERR Protocol error: `. The
+/// connection is unusable afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
     /// `*` without a valid count.
@@ -81,7 +84,7 @@ pub enum ProtocolError {
     /// `$` without a valid length.
     #[error("invalid bulk length")]
     BulkLength,
-    /// An inline command where none may be.
+    /// An inline command where those are not allowed.
     #[error("a command begins with '{}'", .0.escape_ascii())]
     NoCommand(u8),
     /// An argument that is not a bulk string.
@@ -156,7 +159,8 @@ impl Decoder {
         }
     }
 
-    /// A decoder for requests that are many, and are dropped in about their order: their short arguments share allocations.
+    /// Creates a decoder for high-volume streams whose requests are dropped roughly in order. Short
+    /// arguments share allocations.
     pub fn for_stream(limits: Limits) -> Self {
         Self {
             words: Words::Shared(BytesMut::new()),

@@ -1,6 +1,6 @@
 //! The lines of a reply to INFO.
 
-/// The names and values.
+/// Iterates over the `name:value` pairs of an INFO reply.
 pub fn info_fields(info: &[u8]) -> impl Iterator<Item = (&str, &str)> {
     let lines = info.split(|byte| *byte == b'\n');
     let lines = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unbalanced;
 
-/// The arguments of a line without its line end; none for a blank line.
+/// Splits a line, given without its terminator, into arguments. A blank line yields none.
 pub fn split_line(line: &[u8]) -> Result<Vec<Bytes>, Unbalanced> {
     let mut arguments = Vec::new();
     let mut rest = line;

@@ -1,5 +1,6 @@
-//! A map of texts that is encoded while it is built. The list of a thousand groups has 45,000 fields and is built ten
-//! times a second, so fields are written as bytes without intermediate values.
+//! A string map that is RESP-encoded as it is built. The list of a thousand groups has 45,000
+//! fields and is built ten times a second, so fields are written as bytes without intermediate
+//! values.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -8,14 +9,14 @@ use bytes::BytesMut;
 
 use super::encode::{put_bulk, put_ip, put_number};
 
-/// Names and values as bulk strings, in insertion order.
+/// Field names and values, already encoded as bulk strings, in insertion order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     fields: usize,
     encoded: BytesMut,
 }
 
-/// A type that can be the value of a field.
+/// A type that can be encoded as the value of a field.
 pub trait Value {
     /// Appends the value as a bulk string.
     fn put(&self, out: &mut BytesMut);

@@ -27,6 +27,7 @@ impl Protocol {
     }
 }
 
+/// A RESP reply, independent of the protocol version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// `+text`; CR and LF in it are replaced by spaces when it is encoded.
@@ -94,7 +95,7 @@ impl Reply {
         }
     }
 
-    /// The value behind a name: in a map, or in the flat array that a client of RESP2 gets.
+    /// Looks up `name` in a map reply, or in the flat array that represents a map in RESP2.
     pub fn value(&self, name: &str) -> Option<&Self> {
         let is_it = |key: &Self| key.as_text() == Some(name);
         match self {

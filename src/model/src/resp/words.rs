@@ -1,16 +1,16 @@
-//! Where the arguments of decoded requests get their memory.
+//! Memory allocation for the arguments of decoded requests.
 
 use bytes::{Buf, Bytes, BytesMut};
 
 /// Arguments from this size on stay in the read buffer; smaller ones are copied, so that a stored name does not keep
 /// the buffer alive.
 const COPY_BELOW: usize = 16 << 10;
-/// Small enough for the fast lists of the allocator.
+/// Size of a shared block: small enough for the allocator's fast path.
 const BLOCK_BYTES: usize = 960;
-/// A longer argument would leave much of a block unused.
+/// Longest argument stored in a shared block. A longer one would leave much of a block unused.
 const SHARED_BYTES_MAX: usize = BLOCK_BYTES / 4;
 
-/// The words that nearly every request of a client begins with. They need no allocation.
+/// Arguments that start nearly every client request. They are static and need no allocation.
 const USUAL: [&[u8]; 6] = [
     b"SENTINEL",
     b"sentinel",
@@ -20,16 +20,19 @@ const USUAL: [&[u8]; 6] = [
     b"INFO",
 ];
 
+/// The allocation strategy for request arguments.
 #[derive(Debug)]
 pub(super) enum Words {
-    /// Each has its own.
+    /// Each argument has its own allocation.
     Own,
-    /// Short ones share blocks, and each keeps its whole block alive. This is the rest of the last block.
+    /// Short arguments share blocks, and each keeps its whole block alive. Holds the unused rest of
+    /// the last block.
     Shared(BytesMut),
 }
 
 impl Words {
-    /// A copy of an argument. `unread` bytes are in the read buffer, this argument among them: a quiet stream gets small blocks.
+    /// Copies an argument. `unread` is the number of bytes in the read buffer, including this
+    /// argument, so a quiet stream gets small blocks.
     pub(super) fn copy(&mut self, text: &[u8], unread: usize) -> Bytes {
         match self {
             Self::Shared(block) if text.len() <= SHARED_BYTES_MAX => {

@@ -1,18 +1,20 @@
-//! The hash functions of twemproxy, with their departures from the textbook: a key must go where the proxy puts it.
+//! twemproxy's hash functions, including their deviations from the standard algorithms: a key must
+//! map to the same server as in the proxy.
 //!
-//! Several of them add the bytes of a key as C's `char`, which is signed on x86-64 and not on ARM.
+//! Several of them read key bytes as C `char`, which is signed on x86-64 and unsigned on ARM.
 
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 
 named_enum! {
+    /// A hash function that a twemproxy pool can be configured with.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(try_from = "String", into = "&'static str")]
     pub enum KeyHash {
         OneAtATime = "one_at_a_time",
         /// `md5`: the first four bytes of the digest.
         Md5 = "md5",
-        /// `crc16`: XMODEM, with what was shifted out of the sixteen bits.
+        /// `crc16`: XMODEM, without truncation to sixteen bits.
         Crc16 = "crc16",
         /// `crc32`: fifteen bits of it, as in libmemcached.
         Crc32 = "crc32",
@@ -26,17 +28,18 @@ named_enum! {
         Fnv32 = "fnv1_32",
         Fnv32a = "fnv1a_32",
         Hsieh = "hsieh",
-        /// `murmur`: the second version, seeded with the length.
+        /// `murmur`: MurmurHash2, seeded with the key length.
         Murmur = "murmur",
         /// `jenkins`: lookup3.
         Jenkins = "jenkins",
     }
 
-    /// Its name in a proxy's file.
+    /// Returns the name used in a proxy's configuration file.
     pub fn name;
 }
 
-/// Whether C's `char` has a sign on the processor of a proxy: several functions give keys with bytes beyond ASCII another hash then.
+/// Whether C `char` is signed on a proxy's CPU. Several hash functions give different results for
+/// non-ASCII keys depending on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CharSign {
@@ -47,13 +50,13 @@ pub enum CharSign {
 }
 
 impl CharSign {
-    /// That of programs on this machine.
+    /// The signedness of `char` on this machine.
     pub const OWN: Self = match std::ffi::c_char::MIN {
         0 => Self::Unsigned,
         _ => Self::Signed,
     };
 
-    /// A byte as a `char` becomes an unsigned number.
+    /// Converts a byte as C converts a `char` to `uint32_t`, sign-extending it if signed.
     fn widened(self, byte: u8) -> u32 {
         match self {
             Self::Signed => i32::from(byte as i8) as u32,
@@ -85,12 +88,12 @@ impl KeyHash {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
 
-    /// The hash of a key that is not empty, on x86-64.
+    /// Hashes a non-empty key as a proxy on x86-64 does.
     pub fn of(self, key: &[u8]) -> u32 {
         self.by(CharSign::Signed, key)
     }
 
-    /// The hash of a key that is not empty.
+    /// Hashes a non-empty key with the given `char` signedness.
     pub(super) fn by(self, chars: CharSign, key: &[u8]) -> u32 {
         match self {
             Self::OneAtATime => one_at_a_time(chars, key),
@@ -108,7 +111,7 @@ impl KeyHash {
         }
     }
 
-    /// How many values it has, from 0 on.
+    /// Returns the number of possible hash values, which start at 0.
     pub(super) fn values(self) -> u64 {
         match self {
             Self::Crc32 => 1 << 15,

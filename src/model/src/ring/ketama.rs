@@ -1,26 +1,27 @@
 //! The points of a `ketama` ring.
 //!
-//! The proxies compute the number of points of a server in single precision. Another rounding would move keys, so this
-//! file, and no other one of `core`, does the same.
+//! The proxies compute a server's number of points in single-precision floating point. Different
+//! rounding would move keys, so this file does the same, as the only exception in the pure crates.
 #![allow(clippy::float_arithmetic, reason = "the proxies round in single precision")]
 
 use super::hash::md5_words;
 
-/// Points of a server, if all weigh the same. Four of them come from one digest.
+/// Points per server when all weights are equal. Each MD5 digest yields four.
 const POINTS_PER_SERVER: f32 = 160.0;
 const POINTS_PER_DIGEST: f32 = 4.0;
 /// Longest text that a proxy hashes.
 const TEXT_BYTES_MAX: usize = 272;
 
-/// A point of the ring: a server has the hashes up to it.
+/// A point on the ring. Its server owns the hashes after the previous point, up to `value`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Point {
     pub(super) value: u32,
-    /// Its server, by its place in the order of the proxy.
+    /// Index of the point's server in the proxy's sort order.
     pub(super) server: usize,
 }
 
-/// The points of all servers, sorted by value. Of equal ones the first server's is the first, as in the proxy.
+/// Returns the points of all servers, sorted by value. Ties go to the earlier server, as in the
+/// proxy.
 pub(super) fn points(servers: &[(&str, u32)]) -> Vec<Point> {
     let total = servers
         .iter()

@@ -1,4 +1,4 @@
-//! The share of keys that another ring puts elsewhere.
+//! Estimates the fraction of keys that a ring change moves to another server.
 
 use std::fmt;
 
@@ -6,18 +6,19 @@ use super::ketama::Point;
 use super::{Ring, Table};
 use crate::ring::{Distribution, KeyHash, SLOTS};
 
-/// Most hashes that are looked up one by one, if that gives the exact share.
+/// Maximum number of hashes to enumerate for an exact result.
 const LOOKUPS_MAX: u64 = 1 << 20;
-/// Evenly spread hashes that stand for all, if it does not.
+/// Number of evenly spread hashes to sample otherwise.
 const SAMPLES: u64 = 1 << 16;
-/// Most hashes between two points of a ring that stand for the others there.
+/// Maximum number of hashes sampled between two neighbouring points of a ring.
 const TURN_MAX: u64 = 1 << 10;
 /// Odd, and far from every simple fraction of 2^32: its multiples are spread evenly.
 const STEP: u32 = 0x9e37_79b9;
 
+/// A fraction of a pool's keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Share {
-    /// Millionths, rounded up: no moved key counts as none.
+    /// Parts per million, rounded up so that a non-zero fraction never becomes zero.
     pub millionths: u64,
 }
 
@@ -31,13 +32,12 @@ impl Share {
         }
     }
 
-    /// No key at all.
     pub fn is_none(self) -> bool {
         self.millionths == 0
     }
 }
 
-/// In percent, with one digit behind the point below 10.
+/// Formats as a percentage, with one decimal place below 10 %.
 impl fmt::Display for Share {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.millionths {
@@ -52,9 +52,11 @@ impl fmt::Display for Share {
     }
 }
 
-/// The share of keys whose server in `after` is another one than in `before`, by `same`, which gets the places of the two
-/// in their pools. Exact where both rings go by the same hash and repeat themselves soon enough; else by evenly spread
-/// hashes. Another hash tag moves further keys, those that have its characters.
+/// Returns the fraction of keys whose server differs between `before` and `after`. `same` receives
+/// the two servers' indices in their pools and says whether they are the same server.
+///
+/// Exact if both rings use the same hash function and have a short enough period; otherwise
+/// sampled. Does not count the additional keys that a changed hash tag moves.
 pub fn moved(before: &Ring, after: &Ring, same: impl Fn(usize, usize) -> bool) -> Share {
     let differ = |one: u32, other: u32| match (before.server_at(one), after.server_at(other)) {
         (Some(one), Some(other)) => !same(one, other),
@@ -99,7 +101,7 @@ fn scattered(hash: u32) -> u32 {
     hash ^ (hash >> 16)
 }
 
-/// After how many hashes both rings begin again.
+/// Returns the number of hashes after which both rings repeat.
 fn period(before: &Ring, after: &Ring) -> Option<u64> {
     let period = |ring: &Ring| match &ring.table {
         Table::Weights(_) if ring.rules.distribution == Distribution::Slot => Some(u64::from(SLOTS)),
@@ -117,7 +119,8 @@ fn common_multiple(one: u64, other: u64) -> u64 {
     one / divisor.max(1) * other
 }
 
-/// Two `ketama` rings: between two neighbouring points of either one, only the parts of servers take turns.
+/// Compares two `ketama` rings interval by interval. Between neighbouring points of either ring,
+/// only the parts of a server alternate.
 fn between_points(
     one: &[Point],
     other: &[Point],

@@ -1,4 +1,5 @@
-//! Settings as changes: a configuration is the defaults with settings put on them, one after another.
+//! Converts between a group's configuration and the list of setting changes that produces it from
+//! the defaults.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +10,15 @@ use super::{
 };
 use crate::{GroupConfig, Setting, Timestamp};
 
-/// The value that takes an own value back.
+/// The value that removes an override, so that the setting is inherited again.
 pub const INHERIT: &str = "inherit";
 
-/// Commands of one group that have another name. Redis has some 240, of which a handful is ever sent.
+/// Maximum number of renamed commands per group. Redis has about 240 commands, of which cfgserver
+/// sends only a handful.
 const RENAMED_MAX: usize = 256;
 
-/// Makes the table out of lines `ROW: Change(field)`, and one in brackets for renamed commands, which are a change each.
-/// A field, or a [`Setting`], without a line does not compile.
+/// Builds the table from lines `ROW: Change(field)`, plus one in brackets for renamed commands,
+/// each of which is a separate change. A field or [`Setting`] without a line fails to compile.
 macro_rules! table {
     (
         $($row:ident: $change:ident($field:ident),)*
@@ -26,6 +28,7 @@ macro_rules! table {
         /// All settings, in the order of CFG GROUPS.
         pub static TABLE: &[&Row] = &[$(&$row,)* &$renames, $(&$later_row,)*];
 
+        /// Returns every value of `config` as a setting change.
         pub fn all(config: &GroupConfig) -> Vec<Setting> {
             let GroupConfig { $($field,)* renamed, $($later_field,)* } = config;
             let others = [
@@ -39,6 +42,7 @@ macro_rules! table {
             others.into_iter().chain(renamed).collect()
         }
 
+        /// Returns the table row that describes `setting`.
         pub fn row(setting: &Setting) -> &'static Row {
             match setting {
                 $(Setting::$change(_) => &$row,)*
@@ -49,7 +53,7 @@ macro_rules! table {
             }
         }
 
-        /// Puts a value in its place. Renames and inherited values have none.
+        /// Stores a setting's value in its field. Ignores command renames and `Inherit`.
         fn replace(config: &mut GroupConfig, setting: &Setting) {
             match setting {
                 $(Setting::$change(value) => config.$field.clone_from(value),)*
@@ -84,15 +88,15 @@ table! {
     ACCEPT_LOSS_AFTER: AcceptLossAfterMs(accept_loss_after_ms),
 }
 
-/// The settings that make this configuration out of the defaults.
+/// Returns the settings in which `config` differs from the defaults.
 pub fn changes(config: &GroupConfig) -> Vec<Setting> {
     let defaults = all(&GroupConfig::default());
     let own = all(config).into_iter();
     own.filter(|setting| !defaults.contains(setting)).collect()
 }
 
-/// The configuration with values that are accepted today. Earlier versions took fewer milliseconds, which count as much as the
-/// least that is accepted: so a file with this value changes nothing.
+/// Returns `config` with each duration raised to its accepted minimum. Older versions accepted
+/// smaller values, which behave like the minimum, so a file with the raised value changes nothing.
 pub fn accepted(config: &GroupConfig) -> GroupConfig {
     let mut config = config.clone();
     for row in TABLE {
@@ -105,6 +109,7 @@ pub fn accepted(config: &GroupConfig) -> GroupConfig {
     config
 }
 
+/// Returns the cluster feature level that this change requires.
 pub fn level(setting: &Setting) -> u32 {
     match setting {
         // Older nodes know neither the word nor the settings that are newer than they are.
@@ -113,7 +118,7 @@ pub fn level(setting: &Setting) -> u32 {
     }
 }
 
-/// The rows of which two configurations have different values.
+/// Returns the rows whose values differ between two configurations.
 pub fn differing(before: &GroupConfig, after: &GroupConfig) -> Vec<&'static Row> {
     if before == after {
         return Vec::new();
@@ -127,7 +132,8 @@ pub fn differing(before: &GroupConfig, after: &GroupConfig) -> Vec<&'static Row>
     TABLE.iter().copied().filter(differs).collect()
 }
 
-/// Puts a setting in its place. Gives its value as subscribers see it; `None`: no group can have this value.
+/// Applies a setting to `config`. Returns its value as published to subscribers, or `None` if the
+/// value is invalid.
 pub fn put(config: &mut GroupConfig, setting: &Setting) -> Option<String> {
     match setting {
         Setting::Quorum(0) | Setting::DownAfterMs(0) | Setting::FailoverTimeoutMs(0) | Setting::ParallelSyncs(0) => {
@@ -150,7 +156,7 @@ pub fn put(config: &mut GroupConfig, setting: &Setting) -> Option<String> {
     }
 }
 
-/// The same name twice restores the usual name.
+/// Renames a command. Renaming it to itself restores its standard name.
 fn rename(renamed: &mut BTreeMap<String, String>, command: &str, to: &str) -> Option<()> {
     if command.is_empty() || to.is_empty() {
         return None;

@@ -1,10 +1,10 @@
-//! Inheritance: a configuration from the settings of the whole fleet, of pools, and of the group itself.
+//! Setting inheritance: computes a group's configuration from fleet, pool and group settings.
 
 use super::{RENAME_COMMAND, Row, change, put, row};
 use crate::{GroupConfig, GroupOwn, Setting};
 
-/// The configuration of a group that keeps its own values from `config`, and inherits the others. Of several levels that set
-/// the same, the last one counts.
+/// Returns a group's effective configuration: its overrides from `config`, and everything else from
+/// `levels`. Later levels take precedence.
 pub fn inherit<'a>(config: &GroupConfig, own: &GroupOwn, levels: impl Iterator<Item = &'a [Setting]>) -> GroupConfig {
     // One down vote is never enough by default: without a quorum to inherit, a group keeps the one that it has.
     let mut inherited = GroupConfig {
@@ -23,12 +23,14 @@ pub fn inherit<'a>(config: &GroupConfig, own: &GroupOwn, levels: impl Iterator<I
     inherited
 }
 
-/// The configuration of a group that has nothing of its own. Without a quorum to inherit it is that of `known`.
+/// Returns the configuration of a group with no overrides. If no level sets a quorum, that of
+/// `known` is used.
 pub fn inherited<'a>(known: &GroupConfig, levels: impl Iterator<Item = &'a [Setting]>) -> GroupConfig {
     inherit(known, &GroupOwn::nothing(), levels)
 }
 
-/// A level that renames commands replaces the names that an earlier one gave, like every other value.
+/// Applies one level's settings. A level that renames commands replaces all renames of earlier
+/// levels, like any other value.
 fn put_level(config: &mut GroupConfig, level: &[Setting]) {
     if level.iter().any(|setting| is_of(&RENAME_COMMAND, setting)) {
         config.renamed.clear();
@@ -39,11 +41,12 @@ fn put_level(config: &mut GroupConfig, level: &[Setting]) {
     }
 }
 
+/// Whether `setting` is a value of the row `wanted`.
 pub fn is_of(wanted: &Row, setting: &Setting) -> bool {
     std::ptr::eq(row(setting), wanted)
 }
 
-/// The settings of one row in a configuration: one, or a rename per command.
+/// Returns one row's settings from a configuration: a single one, or one per renamed command.
 pub fn of_row(config: &GroupConfig, wanted: &Row) -> Vec<Setting> {
     let mut settings = change::all(config);
     settings.retain(|setting| is_of(wanted, setting));

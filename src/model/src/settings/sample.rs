@@ -1,4 +1,4 @@
-//! A configuration for tests, also for those of the program.
+//! Sample settings for tests, including those of other crates.
 
 use crate::settings::{Kind, Row, TABLE, put};
 use crate::{Automatic, GroupConfig, Setting};

@@ -1,7 +1,7 @@
-//! Decoder of text files as editors save them, for every file that people write.
+//! Decodes user-edited text files, whichever editor saved them.
 //!
-//! Byte order marks, UTF-16 and CR line ends are decoded, so that a file means the same in each form. Not here: opening
-//! files, and the meaning of their lines.
+//! Byte order marks, UTF-16 and CR line endings are normalized, so that a file means the same in
+//! each form. Opening and parsing files is left to the callers.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use std::borrow::Cow;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a character is not in UTF-8: save the file as UTF-8")]
 pub struct NotUtf8 {
-    /// Its line, counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
 }
 
@@ -33,7 +33,8 @@ pub fn read(content: &[u8]) -> Result<String, NotUtf8> {
     Ok(text)
 }
 
-/// The content of a file as bytes in UTF-8, for readers that also accept lines with other bytes.
+/// Normalizes a file's encoding to UTF-8 without validating it, for readers that accept arbitrary
+/// bytes in a line.
 pub fn decode(content: &[u8]) -> Cow<'_, [u8]> {
     let mut bytes = match utf16(content) {
         Some(text) => Cow::Owned(text.into_bytes()),
@@ -81,8 +82,8 @@ fn is_comment(begin: &[u8]) -> bool {
     (0..begin.len()).any(|at| opens(&at))
 }
 
-/// The likely reason why a line is not understood: an invisible or look-alike character, a code fence, a placeholder.
-/// Never contains a value.
+/// Returns a likely, easily overlooked reason why a line fails to parse: an invisible or look-alike
+/// character, a code fence, or a placeholder. The message never contains a value from the line.
 pub fn overlooked(line: &str) -> Option<String> {
     if line.trim_start().starts_with("```") {
         return Some("the line is a code fence of Markdown: delete it".to_owned());

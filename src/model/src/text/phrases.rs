@@ -1,8 +1,8 @@
-//! Numbers in words.
+//! Human-readable formatting of counts, durations, sizes and times.
 
 use crate::{Age, DAY_MS, Loss, LossCount, Timestamp};
 
-/// The beginning of a text, in whole characters.
+/// Truncates `text` to at most `bytes_max` bytes, at a character boundary.
 pub fn shortened(text: &str, bytes_max: usize) -> &str {
     let mut end = text.len().min(bytes_max);
     while !text.is_char_boundary(end) {
@@ -11,7 +11,7 @@ pub fn shortened(text: &str, bytes_max: usize) -> &str {
     &text[..end]
 }
 
-/// A length of time: `350 ms`, `3.1 s`, `12 s`, `2 min 55 s`, `3 h 5 min`, `4 d 2 h`.
+/// Formats a duration: `350 ms`, `3.1 s`, `12 s`, `2 min 55 s`, `3 h 5 min`, `4 d 2 h`.
 pub fn span(ms: Age) -> String {
     let seconds = ms / 1_000;
     let (minutes, hours) = (seconds / 60, seconds / 3_600);
@@ -32,7 +32,7 @@ fn two((larger, unit): (u64, &str), (smaller, its_unit): (u64, &str)) -> String 
     }
 }
 
-/// A number of things: `1 host`, `20 hosts`, `2 proxies`, `2 keys`.
+/// Formats a count with its pluralized noun: `1 host`, `20 hosts`, `2 proxies`, `2 keys`.
 pub fn count(number: u64, noun: &str) -> String {
     let stem = noun
         .strip_suffix('y')
@@ -44,23 +44,23 @@ pub fn count(number: u64, noun: &str) -> String {
     }
 }
 
-/// A number of things, and what they do: `1 instance changes`, `2 instances change`.
+/// Formats a count with its noun and a matching verb: `1 instance changes`, `2 instances change`.
 pub fn count_that(number: u64, noun: &str, [one, several]: [&str; 2]) -> String {
     let verb = if number == 1 { one } else { several };
     format!("{} {verb}", count(number, noun))
 }
 
-/// `1 node is`, `2 nodes are`.
+/// Formats a count with "is" or "are": `1 node is`, `2 nodes are`.
 pub fn are(number: u64, noun: &str) -> String {
     count_that(number, noun, ["is", "are"])
 }
 
-/// `1 group has`, `2 groups have`.
+/// Formats a count with "has" or "have": `1 group has`, `2 groups have`.
 pub fn have(number: u64, noun: &str) -> String {
     count_that(number, noun, ["has", "have"])
 }
 
-/// What a switch has lost: `7 writes to 5 keys were lost (924 bytes)`.
+/// Describes the writes lost in a switch: `7 writes to 5 keys were lost (924 bytes)`.
 pub fn lost(loss: &Loss) -> String {
     match loss {
         Loss::Counted(LossCount { writes: 0, .. }) => "no write was lost".to_owned(),
@@ -85,7 +85,7 @@ pub fn lost(loss: &Loss) -> String {
     }
 }
 
-/// An amount of data in whole units: `212 MiB`, `12 GiB`; `None` if it is not worth a word.
+/// Formats a size in whole MiB or GiB: `212 MiB`, `12 GiB`. Returns `None` below 1 MiB.
 pub fn amount(bytes: u64) -> Option<String> {
     match bytes >> 20 {
         0 => None,
@@ -94,13 +94,13 @@ pub fn amount(bytes: u64) -> Option<String> {
     }
 }
 
-/// A part of an amount of data, in one unit: `1.2 of 2.5 TiB`.
+/// Formats a part and its whole in one unit: `1.2 of 2.5 TiB`.
 pub fn part_of(part: u64, whole: u64) -> String {
     let (unit, name) = unit_for(part.max(whole));
     format!("{} of {} {name}", in_units(part, unit), in_units(whole, unit))
 }
 
-/// An amount of data: `1.2 TiB`, `120 GiB`, `900 KiB`.
+/// Formats a size in bytes: `1.2 TiB`, `120 GiB`, `900 KiB`.
 pub fn data_size(bytes: u64) -> String {
     let (unit, name) = unit_for(bytes);
     format!("{} {name}", in_units(bytes, unit))
@@ -120,7 +120,7 @@ fn in_units(bytes: u64, unit: u64) -> String {
     }
 }
 
-/// `until 06:00 UTC`, with the date if that is another day.
+/// Formats a deadline as `until 06:00 UTC`, adding the date if it is not today.
 pub fn until(end: Timestamp, now: Timestamp) -> String {
     let ((today, _), (date, time)) = (now.date_and_time(), end.date_and_time());
     let time = time.get(..5).unwrap_or(&time);

@@ -1,6 +1,6 @@
-//! What a misspelt word was probably meant to be.
+//! Spelling suggestions for "did you mean" messages.
 
-/// The known word that is most like this one, if one is like it at all.
+/// Returns the known word with the smallest edit distance to `word`, if it is close enough.
 pub fn closest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
     // A third of the letters may differ, and a typing error in a short word.

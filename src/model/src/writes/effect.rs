@@ -1,39 +1,40 @@
-//! What the commands of a replication stream do to keys.
+//! Determines whether a replicated command is a write, and which keys it modifies.
 
 use bytes::Bytes;
 
-/// What a command of a replication stream does.
+/// The effect of one command in a replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect<'a> {
-    /// Nothing that a client asked for: a sign of life, or a question to the replica.
+    /// Replication housekeeping (`PING`, `REPLCONF`) that no client requested.
     Upkeep,
-    /// It selects a database, or begins or ends a transaction.
+    /// `SELECT`, `MULTI` or `EXEC`.
     Frame,
-    /// A message to subscribers, of which nothing remains.
+    /// A Pub/Sub message, which changes no data.
     Message,
-    /// It changes data. The keys are those that it names and changes; none if it changes a whole database, or scripts.
+    /// A write, with the keys that it names and modifies. Empty if it changes a whole database, or
+    /// scripts.
     Write(Vec<&'a [u8]>),
 }
 
-/// Which arguments of a command are keys that it changes.
+/// Which arguments of a command are the keys that it modifies.
 #[derive(Clone, Copy)]
 enum Keys {
     None,
-    /// The one at this place.
+    /// The argument at this index.
     At(usize),
     /// The first two arguments.
     FirstTwo,
-    /// From the first argument on, one of so many.
+    /// Every n-th argument, starting with the first.
     Every(usize),
-    /// Every second one behind the number of keys, which is the first argument.
+    /// Every second argument after the key count, which is the first argument.
     CountedPairs,
-    /// Those behind the number of keys, which is the second argument.
+    /// The arguments after the key count, which is the second argument.
     Counted,
-    /// The one behind the last `STORE` or `STOREDIST`.
+    /// The argument after the last `STORE` or `STOREDIST`.
     Stored,
 }
 
-/// The commands whose only changed key is not the first argument.
+/// The commands that do not simply modify the key in their first argument.
 const EXCEPTIONS: [(&str, Keys); 30] = [
     ("ACL", Keys::None),
     ("BITOP", Keys::At(2)),
@@ -68,7 +69,7 @@ const EXCEPTIONS: [(&str, Keys); 30] = [
 ];
 
 impl<'a> Effect<'a> {
-    /// The effect of a command: its name and its arguments.
+    /// Classifies a command, given as its name and arguments.
     pub fn of(words: &'a [Bytes]) -> Self {
         let Some(name) = words.first() else {
             return Self::Upkeep;

@@ -1,16 +1,20 @@
-//! Which parts of its keys a write replaces, adds to or changes. Two writes can be applied in either order if their parts allow it.
+//! Determines which parts of its keys a write replaces, adds to or modifies. That decides whether
+//! two writes commute.
 //!
-//! A command that is not listed here changes the whole of each key that [`Effect`] names.
+//! A command that is not listed here is assumed to modify the whole of each key that [`Effect`]
+//! names.
 
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
 use super::Effect;
 
-/// Lua passes at most 8,000 words to a command, and ends the script at a longer one.
+/// Maximum number of arguments per command. Lua passes at most 8,000 to a command, and aborts the
+/// script on a longer one.
 pub const WORDS_MAX: usize = 7_000;
 
-/// The type of a value with members. A string has one member, without a name.
+/// The Redis type of a value whose members are tracked separately. A string has a single, unnamed
+/// member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     String,
@@ -19,29 +23,34 @@ pub enum Kind {
     SortedSet,
 }
 
+/// The part of a key that a write accesses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
     /// The value and the time to live.
     Whole,
     /// The time to live.
     Time,
+    /// One member of the value: a hash field, a set or sorted set member, or a string's contents.
     Member(Kind, Bytes),
 }
 
+/// How a write accesses a part of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// The result does not depend on what was there.
+    /// Overwrites the part; the result does not depend on its previous value.
     Replaces,
-    /// It replaces or removes the part, with a result that depends on the rest of the key: the last member takes the key with it.
+    /// Overwrites or removes the part, with a result that depends on the rest of the key: removing
+    /// the last member deletes the key.
     Edits,
-    /// The order of several additions does not matter.
+    /// A commutative addition: the order of several does not matter.
     Adds,
-    /// The result depends on what was there.
+    /// The result depends on the previous value.
     Changes,
-    /// The key is a source of another one.
+    /// Reads the key as input for another key.
     Reads,
 }
 
+/// One access of a write to a part of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Touch {
     pub key: Bytes,
@@ -49,61 +58,66 @@ pub struct Touch {
     pub way: Way,
 }
 
-/// What the result for a key depends on.
+/// The inputs on which a write's result for a key depends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// The key itself.
+    /// Only the key itself.
     Own,
     /// All keys of the command.
     Linked,
-    /// Keys that it does not name, or the moment at which it runs.
+    /// Keys that the command does not name, or the time at which it runs.
     Unknown,
 }
 
-/// A command that changes keys.
+/// A command that modifies keys, with the parts that it accesses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
+    /// The command name and its arguments.
     pub words: Vec<Bytes>,
-    /// Never empty. A command that repeats its arguments for several members or keys has one for each.
+    /// The accesses; never empty. A variadic command has one per member or key.
     pub touches: SmallVec<[Touch; 1]>,
     pub reach: Reach,
-    /// It gives its key a moment of expiry, which may have passed when it is applied elsewhere.
+    /// Whether the command sets an absolute expiry time, which may have passed when it is applied
+    /// elsewhere.
     pub has_time: bool,
     repeated: Option<Repeated>,
 }
 
-/// From the word `first` on, each `step` words can stand without the others.
+/// The variadic tail of a command: from index `first`, each run of `step` arguments is independent
+/// of the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Repeated {
     first: usize,
     step: usize,
 }
 
+/// The argument layout of a known write command.
 #[derive(Clone, Copy)]
 enum Form {
-    /// Each key, one in so many words, is replaced.
+    /// Replaces keys; every n-th argument is a key.
     Keys(usize),
-    /// Members behind the key: one in `step` words, at this place among them.
+    /// Members after the key: type, access, arguments per member, and the member's index among
+    /// those.
     Members(Kind, Way, usize, usize),
-    /// Elements, from this place on.
+    /// Elements, starting at this index.
     Elements(usize),
     /// `HSETEX`
     Fields,
     Counter,
-    /// A number for the member at this place is added.
+    /// Increments the member at this index.
     MemberCounter(Kind, usize),
     Set,
     Restore,
     Time,
-    /// It reads the keys from this place on: all, or as many as the number before says.
+    /// Reads the keys from this index on. `CountedStore` reads as many as its key count says.
     Store(usize),
     CountedStore,
-    /// It reads the key at this place.
+    /// Reads the key at this index.
     Source(usize),
     Unknown,
 }
 
-/// No name here is longer.
+/// Upper bound on the length of the command names listed here.
 const NAME_BYTES_MAX: usize = 24;
 
 fn form(name: &[u8]) -> Option<Form> {
@@ -145,7 +159,7 @@ fn number<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
 }
 
 impl Write {
-    /// `None` for a command that changes no key.
+    /// Analyses a command. Returns `None` if it modifies no key.
     pub fn of(words: Vec<Bytes>) -> Option<Self> {
         let form = form(words.first()?);
         let mut write = Self {
@@ -184,7 +198,8 @@ impl Write {
         }
     }
 
-    /// `None` if the words do not have the plain form.
+    /// Fills in the accesses for `form`. Returns `None` if the arguments do not have that simple
+    /// layout.
     fn read(&mut self, form: Form) -> Option<()> {
         let (words, key) = (&self.words, self.words.get(1)?);
         let has = |from: usize, option: &str| {
@@ -287,7 +302,8 @@ impl Write {
         self.words.iter().map(Bytes::len).sum()
     }
 
-    /// The command with only some of its touches; `None` without any. One that cannot be divided stays only if all are wanted.
+    /// Returns the command restricted to the accesses selected by `is_wanted`, or `None` if none
+    /// remains. A command that cannot be split is kept only if all are selected.
     pub fn only(&self, mut is_wanted: impl FnMut(&Touch) -> bool) -> Option<Self> {
         let repeated = self.repeated.filter(|_| self.touches.len() > 1);
         let Some(Repeated { first, step }) = repeated else {
@@ -299,7 +315,8 @@ impl Write {
         Self::of(Some(words).filter(|words| words.len() > first)?)
     }
 
-    /// Commands of at most [`WORDS_MAX`] words with the same effect; `None` if there are none.
+    /// Splits the command into equivalent commands of at most [`WORDS_MAX`] arguments. Returns
+    /// `None` if it is too long and cannot be split.
     pub fn pieces(&self) -> Option<SmallVec<[Vec<Bytes>; 1]>> {
         if self.words.len() <= WORDS_MAX {
             return Some(smallvec![self.words.clone()]);
@@ -310,7 +327,8 @@ impl Write {
     }
 }
 
-/// Whether this is `HSETEX key KEEPTTL FIELDS 1 field value`: so Redis 8 replicates `HINCRBYFLOAT`.
+/// Whether this is `HSETEX key KEEPTTL FIELDS 1 field value`, which is how Redis 8 replicates
+/// `HINCRBYFLOAT`.
 pub fn is_float_field(words: &[Bytes]) -> bool {
     words.len() == 7 && words[0].eq_ignore_ascii_case(b"HSETEX") && words[2] == "KEEPTTL" && words[3] == "FIELDS"
 }

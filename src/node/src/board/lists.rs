@@ -1,8 +1,9 @@
-//! Cache of the lists of all groups: clients that request one within a moment share it.
+//! Short-lived cache of the replies that list all groups, so that concurrent clients share one
+//! rendering.
 //!
-//! Addresses, settings and verdicts in a list are as new as the reply; ages and the last INFO may be
-//! [`CachedLists::AGE_MS_MAX`] old, in the metrics of a large fleet [`metrics_age_ms`].
-//! What does not live here: the content of a list.
+//! Addresses, settings and verdicts in a cached list are always current. Ages and INFO values may
+//! be up to [`CachedLists::AGE_MS_MAX`] stale, or [`metrics_age_ms`] in the metrics of a large
+//! fleet. Callers render the content.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,23 +15,24 @@ use cfgserver_model::{Age, Instant, Naming, Revision};
 use cfgserver_state::State;
 use cfgserver_state::sentinel::{GroupLines, Layout};
 
-/// The lists that were made last.
+/// Cache of the most recently rendered fleet-wide replies: group lists, status and metrics.
 #[derive(Debug, Default)]
 pub struct CachedLists {
     masters: Shelf<(Protocol, Naming), Bytes>,
     lines: Shelf<(Layout, Naming), Arc<GroupLines>>,
     status: Shelf<bool, String>,
     metrics: Shelf<(), String>,
-    /// When the metrics were asked for last, in milliseconds.
+    /// Time of the last metrics request, in milliseconds.
     metrics_asked: AtomicU64,
-    /// Changes with every verdict and role that this node sees.
+    /// Generation counter, incremented whenever an observed verdict or role changes.
     verdicts: AtomicU64,
 }
 
-/// One list of each kind.
+/// Cache that holds one rendered list per variant `K`.
 #[derive(Debug)]
 struct Shelf<K, T>(Mutex<Vec<(K, Kept<T>)>>);
 
+/// A rendered list, with the revision, verdict generation and time at which it was rendered.
 #[derive(Debug)]
 struct Kept<T> {
     revision: Revision,
@@ -40,15 +42,17 @@ struct Kept<T> {
 }
 
 impl CachedLists {
-    /// How old ages in a list may be.
+    /// Maximum time for which a cached list is reused, which bounds the staleness of the ages in
+    /// it.
     pub const AGE_MS_MAX: Age = 100;
 
+    /// Records a metrics request, which keeps pre-rendering active for large fleets.
     pub fn metrics_are_read(&self, now: Instant) {
         self.metrics_asked.store(now.0, Ordering::Relaxed);
     }
 
-    /// Whether the metrics of a large fleet should be made again now. Prometheus reads them less often than they get old, so it
-    /// would wait for them each time.
+    /// Whether the metrics of a large fleet should be pre-rendered now. They expire faster than
+    /// Prometheus scrapes, so every scrape would otherwise wait for rendering.
     pub fn metrics_are_due(&self, state: &State, now: Instant) -> bool {
         let age_ms_max = metrics_age_ms(state.group_count());
         let asked_at = Instant(self.metrics_asked.load(Ordering::Relaxed));
@@ -69,19 +73,20 @@ impl CachedLists {
         now.since(kept.made_at) >= due_ms
     }
 
-    /// A number that changes with every verdict and role that this node sees.
+    /// Returns a generation counter that changes whenever an observed verdict or role changes.
     pub(super) fn verdicts(&self) -> u64 {
         self.verdicts.load(Ordering::Acquire)
     }
 
-    /// Marks the lists as outdated: a verdict or a role has changed. Call this after the change can be seen.
+    /// Invalidates the cached lists after a verdict or role change. Call it after the change is
+    /// visible to readers.
     pub fn verdict_changed(&self) {
         self.verdicts.fetch_add(1, Ordering::Release);
     }
 }
 
-/// How old values in the metrics of a fleet may be. To make them takes about 10 microseconds a group, so this is one to two
-/// percent of a processor.
+/// Returns the maximum age of cached metrics for a fleet of this size. Rendering takes about 10
+/// microseconds per group, so this costs one to two percent of a CPU.
 fn metrics_age_ms(groups: usize) -> Age {
     match groups {
         0..LARGE_FLEET => CachedLists::AGE_MS_MAX,
@@ -89,11 +94,11 @@ fn metrics_age_ms(groups: usize) -> Age {
     }
 }
 
-/// Smallest number of groups for which metrics are made in advance.
+/// Minimum number of groups for which metrics are pre-rendered.
 const LARGE_FLEET: usize = 2_000;
-/// How long before their greatest age the metrics are made again.
+/// How long before they expire the metrics are pre-rendered.
 const DUE_EARLIER_MS: Age = 1_000;
-/// Metrics that are not read for so long are not made in advance any more.
+/// Pre-rendering stops when the metrics have not been requested for this long.
 const ASKED_MS_MAX: Age = 150_000;
 
 impl<K, T> Default for Shelf<K, T> {
@@ -103,7 +108,8 @@ impl<K, T> Default for Shelf<K, T> {
 }
 
 impl<K: PartialEq, T: Clone> Shelf<K, T> {
-    /// The list, encoded again when the cached one is outdated. Other callers wait for it instead of encoding another.
+    /// Returns the cached list, rendering it again if it is stale. Concurrent callers wait instead
+    /// of rendering their own.
     fn get(&self, kind: K, verdicts: &AtomicU64, view: &View<'_>, make: impl FnOnce() -> T) -> T {
         self.get_younger(CachedLists::AGE_MS_MAX, kind, verdicts, view, make)
     }

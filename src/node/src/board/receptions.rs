@@ -1,16 +1,16 @@
-//! How the instances treat the nodes and clients, as far as they were asked.
+//! Results of access checks on instances: the commands each denies to this node, and its ACL users.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{Address, Group, GroupId, InstanceLogin, Logins, Permission, Reception};
 
-/// What is known of instances.
+/// The latest access check of each instance: denied commands and ACL users.
 #[derive(Default)]
 pub(super) struct Receptions {
-    /// Which commands the members of a group refuse, and under which login.
+    /// The commands that each member denies, with the credentials that were checked.
     refused: BTreeMap<GroupId, BTreeMap<Address, (InstanceLogin, Vec<Permission>)>>,
-    /// Members with the same users share them.
+    /// The ACL users of each member. Members with identical users share one allocation.
     logins: BTreeMap<GroupId, BTreeMap<Address, Arc<Logins>>>,
 }
 
@@ -27,7 +27,8 @@ fn remove<T>(all: &mut BTreeMap<GroupId, BTreeMap<Address, T>>, group: GroupId, 
 }
 
 impl Receptions {
-    /// Records what an instance replied to this login. Returns whether that changes anything.
+    /// Records an instance's access check with the given credentials. Returns whether anything
+    /// changed.
     pub(super) fn put(&mut self, group: GroupId, login: InstanceLogin, reception: Reception) -> bool {
         let address = login.address;
         let has_other_logins = self.put_logins(group, address, reception.logins);
@@ -54,11 +55,13 @@ impl Receptions {
         !is_same
     }
 
-    /// Forgets an instance. Returns whether anything was known of it.
+    /// Removes an instance's access check. Returns whether one was recorded.
     pub(super) fn forget(&mut self, group: GroupId, address: Address) -> bool {
         remove(&mut self.refused, group, address) | remove(&mut self.logins, group, address)
     }
 
+    /// Returns the commands that each member denies, ignoring checks made with outdated
+    /// credentials.
     pub(super) fn refused(&self, group: &Group) -> BTreeMap<Address, Vec<Permission>> {
         let members = self.refused.get(&group.id).into_iter().flatten();
         let current = members.filter(|(address, (login, _))| *login == InstanceLogin::new(**address, &group.config));
@@ -67,6 +70,7 @@ impl Receptions {
             .collect()
     }
 
+    /// Returns, for each member, the primary's ACL users that the member lacks.
     pub(super) fn lacking_logins(&self, group: &Group) -> BTreeMap<Address, Vec<String>> {
         let members = self.logins.get(&group.id);
         let Some((members, primary)) = members.and_then(|members| Some((members, members.get(&group.primary)?))) else {

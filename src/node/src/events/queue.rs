@@ -1,8 +1,8 @@
-//! The bounded queue of one subscriber.
+//! The bounded event queue of one subscriber.
 //!
-//! Full: the queue drops everything and stays closed. It never drops a single event and continues: a subscriber that
-//! missed a switch would use the old primary without knowing, while one that is disconnected connects again and looks
-//! it up.
+//! On overflow the queue drops everything and stays closed. It never skips an event and continues:
+//! a subscriber that missed a switch would keep using the old primary, whereas a disconnected one
+//! reconnects and looks the primary up again.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,10 +16,10 @@ use futures_util::task::AtomicWaker;
 
 use super::thread_waker::ThreadWaker;
 
-/// What an event counts besides its channel and payload: its RESP frame and its entry in the queue.
+/// Bytes charged per event on top of its channel and payload, for its RESP framing and queue entry.
 const EVENT_BYTES: usize = 64;
 
-/// An empty list of batches that has room for more than this is freed.
+/// An empty queue whose capacity exceeds this many batches is deallocated.
 const KEEP_BATCHES: usize = 64;
 
 /// Events that were published together. All queues share them, so that a large burst costs each queue one entry.
@@ -28,19 +28,19 @@ pub(super) struct Batch {
     bytes: usize,
 }
 
-/// What is published at once, as each kind of subscription takes it.
+/// Events published together, as one batch per subscription filter.
 pub(super) struct Publication {
     everything: Arc<Batch>,
     switches: Arc<Batch>,
 }
 
-/// The events of one subscriber that were not taken yet.
+/// The undelivered events of one subscriber.
 pub(super) struct Queue {
     bytes_max: usize,
     content: Mutex<Content>,
-    /// Events were pushed since the last wake.
+    /// Whether events were pushed since the last wake.
     has_new: AtomicBool,
-    /// The task of the subscriber.
+    /// Waker of the subscriber's task.
     waiter: AtomicWaker,
     /// Wakes the subscribers of its thread; `None` when the publisher wakes it directly.
     thread_waker: Option<Arc<ThreadWaker>>,
@@ -48,27 +48,29 @@ pub(super) struct Queue {
 
 #[derive(Default)]
 struct Content {
-    /// None is empty or taken as a whole.
+    /// Queued batches, each with at least one undelivered event.
     batches: VecDeque<Arc<Batch>>,
     /// How many events of the first batch were taken.
     taken: usize,
-    /// Of the events that were not taken.
+    /// Total size of the undelivered events.
     bytes: usize,
     overflowed: bool,
     wanted: Wanted,
 }
 
+/// Selects the events that are queued for a subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Wanted {
     #[default]
     Everything,
-    /// Only changes of a primary's address, also those of a group that is monitored again. Most subscribers are proxies
-    /// and want nothing else; most events are others.
+    /// Only changes of a primary's address, including those of a group that is monitored again.
+    /// Most subscribers are proxies that need nothing else, while most events are of other kinds.
     Switches,
 }
 
+/// Result of pushing events into a subscriber's queue.
 pub(super) enum Pushed {
-    /// The number of batches in the queue.
+    /// The events fit. Holds the number of batches now in the queue.
     Queued(usize),
     Overflowed,
 }
@@ -123,7 +125,8 @@ impl Queue {
         }
     }
 
-    /// Appends the wanted events, or closes the queue if they do not fit. Does not wake the subscriber.
+    /// Appends the events that pass the filter, or closes the queue if they do not fit. Does not
+    /// wake the subscriber.
     pub(super) fn push(&self, publication: &Publication) -> Pushed {
         let mut content = self.lock();
         let batch = match content.wanted {
@@ -142,7 +145,7 @@ impl Queue {
         Pushed::Queued(content.batches.len())
     }
 
-    /// Number of batches that were not taken as a whole.
+    /// Returns the number of batches with undelivered events.
     pub(super) fn batches(&self) -> usize {
         self.lock().batches.len()
     }
@@ -153,7 +156,7 @@ impl Queue {
         self.has_new.store(true, Ordering::Relaxed);
     }
 
-    /// Takes the next event, if it belongs to a state of at most the revision `up_to`.
+    /// Takes the next event if its revision is at most `up_to`.
     pub(super) fn pop(&self, up_to: Revision) -> Option<Arc<Published>> {
         let mut content = self.lock();
         let event = content.first().filter(|event| belongs(event, up_to))?.clone();

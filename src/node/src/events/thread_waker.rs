@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 /// Notifies the task that wakes the subscribers of one runtime.
 pub(super) struct ThreadWaker {
     runtime: Id,
-    /// Notified, and that task has not run since.
+    /// Whether the task was notified and has not run since.
     pending: AtomicBool,
     notify: Notify,
 }
@@ -29,7 +29,7 @@ impl ThreadWaker {
         Handle::try_current().is_ok_and(|runtime| runtime.id() == self.runtime)
     }
 
-    /// Notifies the task. Events must be in the queues before.
+    /// Notifies the waker task. Enqueue the events first.
     pub(super) fn notify(&self) {
         if !self.pending.swap(true, Ordering::AcqRel) {
             self.notify.notify_one();

@@ -1,4 +1,4 @@
-//! Carries out what the engine wants, and gives it the results of proposals.
+//! Executes the leader engine's actions and feeds their results back to it.
 
 use cfgserver_failover::detection::AskError;
 use cfgserver_failover::planner::FoundHost;
@@ -14,14 +14,14 @@ use crate::leader::leadership::Leader;
 use crate::leader::operator_requests::Reply;
 use crate::leader::plan_log;
 
-/// What came of a proposal.
+/// Result of a Raft proposal.
 pub(super) struct Proposed {
-    /// `None`: it was about planned work.
+    /// The affected group; `None` for a step of planned work.
     group: Option<GroupId>,
     result: Result<WriteReply, WriteError>,
 }
 
-/// What came of looking for a host name.
+/// Result of resolving a member's host name.
 pub(super) struct Looked {
     group: GroupId,
     host: Host,
@@ -29,13 +29,13 @@ pub(super) struct Looked {
     found: Result<FoundHost, String>,
 }
 
-/// What came of a visit.
+/// Result of contacting an instance that is not a group member.
 pub(super) struct Visited {
     address: Address,
     result: Result<InstanceInfo, AskError>,
 }
 
-/// What came of an order to look through keys, and the connection for the next part.
+/// Result of one batch of key cleanup after a split, with the connection for the next batch.
 pub(super) struct Cleaned {
     order: CleanOrder,
     result: Result<planned_work::Cleaned, String>,
@@ -43,7 +43,7 @@ pub(super) struct Cleaned {
 }
 
 impl Leader {
-    /// Starts what the engine wants. Nothing of it is waited for here.
+    /// Starts the engine's pending actions without waiting for them.
     pub(super) fn act(&mut self) {
         for action in self.engine.take_actions() {
             match action {
@@ -91,7 +91,7 @@ impl Leader {
         }
     }
 
-    /// A job is done, or a connection was opened.
+    /// Handles a finished job or connection attempt.
     pub(super) fn job_done(&mut self, done: JobDone) {
         let owner = done.owner();
         let JobDone { id, connection, news } = done;
@@ -99,7 +99,8 @@ impl Leader {
         self.engine.done(id, news, owner, self.shared.now());
     }
 
-    /// Refuses a request. Without the lease another node may know better.
+    /// Rejects a request. Without the lease the error is `NoLeader` instead, because another node
+    /// may have newer state.
     pub(super) fn refuse(&self, reply: Reply, why: WriteError) {
         let holds = self.shared.proposals.holds_lease();
         reply.send(Err(if holds { why } else { WriteError::NoLeader }));
@@ -120,7 +121,8 @@ impl Leader {
         }));
     }
 
-    /// A host name was looked up. Logs once that it cannot be resolved any more, and once that it can again.
+    /// Handles a host name lookup. Logs once when the name stops resolving, and once when it
+    /// recovers.
     pub(super) fn looked(&mut self, looked: Looked) {
         let Looked {
             group,
@@ -140,7 +142,7 @@ impl Leader {
         }
     }
 
-    /// Does something at an instance that is no member.
+    /// Starts an operation on an instance that is not a group member.
     fn visit(&self, visit: Visit) {
         let (shared, term) = (self.shared.clone(), self.term);
         self.visits.push(Box::pin(async move {
@@ -154,7 +156,7 @@ impl Leader {
         self.engine.visited(address, result, self.shared.now());
     }
 
-    /// Has a part of the keys of a group looked through.
+    /// Starts the next batch of key cleanup for a split group.
     fn clean(&mut self, order: CleanOrder) {
         let (shared, term) = (self.shared.clone(), self.term);
         let mut kept = self.cleaners.remove(&order.group).flatten();
@@ -181,7 +183,7 @@ impl Leader {
         }));
     }
 
-    /// A proposal came back.
+    /// Passes the result of a proposal to the engine.
     pub(super) fn proposed(&mut self, proposed: Proposed) {
         let Proposed { group, result } = proposed;
         let Some(group) = group else { return };
@@ -205,7 +207,7 @@ impl Leader {
     }
 }
 
-/// The stop points before and after a commit.
+/// Returns the fail points before and after committing this command.
 fn points(command: &Command) -> Option<(FailPoint, FailPoint)> {
     match command {
         Command::OpenFailover { .. } | Command::OpenSplit { .. } => Some((FailPoint::BeforeOpen, FailPoint::AfterOpen)),

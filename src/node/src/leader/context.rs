@@ -1,4 +1,4 @@
-//! The leader as its conversations see it.
+//! The node's implementation of `LeaderContext`, the environment of the leader's conversations.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -116,7 +116,7 @@ impl LeaderContext for LeaderState {
     }
 }
 
-/// The stop points before and after an order.
+/// Returns the fail points before and after sending this order.
 fn points(order: &Order) -> Option<(FailPoint, FailPoint)> {
     match order {
         Order::Promote => Some((FailPoint::BeforePromote, FailPoint::AfterPromote)),

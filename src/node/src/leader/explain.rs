@@ -1,4 +1,4 @@
-//! CFG EXPLAIN on the leader: what it knows of a group, looked at as the next plan would.
+//! `CFG EXPLAIN` on the leader: evaluates a group from the same input that the next plan would use.
 
 use cfgserver_failover::planner::{PlannerInput, Voices};
 use cfgserver_leader::messages::{WriteError, WriteReply};

@@ -1,4 +1,4 @@
-//! Takes what keepers report, and lists them.
+//! Handles keeper requests on the leader: records their reports and lists them.
 
 use cfgserver_io::lock;
 use cfgserver_leader::messages::{WriteError, WriteReply};

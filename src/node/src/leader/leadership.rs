@@ -1,4 +1,4 @@
-//! One leadership, from its first moment to its last: the loop that feeds the engine.
+//! The event loop that drives the leader engine for one Raft term.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,31 +20,32 @@ use crate::leader::act::{Cleaned, Looked, Proposed, Visited};
 use crate::leader::operator_requests::{OperatorRequest, Reply, Wanted};
 use crate::leader::{LeaderState, plan_log};
 
-/// How long leadership may take to leave after it was handed over.
+/// Timeout for this node to step down after a leadership transfer.
 const LEAVE_LIMIT: Duration = Duration::from_secs(2);
 
-/// How long a hand-over waits for requests that delete keys: a failover may need it.
+/// How long a leadership transfer waits for in-flight key deletions. Short, because a failover may
+/// depend on the transfer.
 const CLEANING_LIMIT: Duration = Duration::from_millis(200);
 
-/// A node's leadership of one term.
+/// The leader's engine and in-flight operations for one term.
 pub(super) struct Leader {
     pub(super) shared: Arc<LeaderState>,
     pub(super) term: Term,
     pub(super) engine: LeaderEngine<Reply>,
-    /// The warnings that were logged and still hold.
+    /// Warnings that were already logged and still apply.
     warned: BTreeMap<GroupId, Vec<String>>,
-    /// Order connections on which no job is under way.
+    /// Order connections without a running job.
     pub(super) idle: BTreeMap<ConnectionId, Box<dyn OrderConnection>>,
-    /// The others, each with its job.
+    /// Running jobs, each owning its order connection.
     pub(super) jobs: FuturesUnordered<BoxFuture<'static, JobDone>>,
     pub(super) proposals: FuturesUnordered<BoxFuture<'static, Proposed>>,
     /// Host names that are being resolved.
     pub(super) lookups: FuturesUnordered<BoxFuture<'static, Looked>>,
-    /// Visits to instances that are no members.
+    /// In-flight operations on instances that are not group members.
     pub(super) visits: FuturesUnordered<BoxFuture<'static, Visited>>,
-    /// Parts of the keys of split groups that are being looked through.
+    /// In-flight batches of key cleanup for split groups.
     pub(super) cleaning: FuturesUnordered<BoxFuture<'static, Cleaned>>,
-    /// The connections for the next parts.
+    /// Connections kept for the next cleanup batch of each group.
     pub(super) cleaners: BTreeMap<GroupId, KeptScan>,
 }
 
@@ -65,7 +66,7 @@ impl Leader {
         }
     }
 
-    /// Leads until leadership ends.
+    /// Runs the event loop until this node loses leadership.
     pub(super) async fn lead(
         mut self,
         leadership: &mut watch::Receiver<Leadership>,
@@ -112,7 +113,7 @@ impl Leader {
         now.me && now.term == self.term
     }
 
-    /// Takes what has come meanwhile, so that a burst is planned as one.
+    /// Handles all results that are already available, so that a burst is planned in one pass.
     fn drain(&mut self) {
         while let Some(Some(done)) = self.jobs.next().now_or_never() {
             self.job_done(done);
@@ -204,7 +205,8 @@ impl Leader {
         }
     }
 
-    /// *Leadership follows reach*. No order is on its way any more.
+    /// Transfers leadership to a node with better connectivity (*Leadership follows reach*). No
+    /// order may be in flight.
     async fn hand_over(&mut self, to: NodeId, leadership: &mut watch::Receiver<Leadership>) {
         self.idle.clear();
         self.jobs.clear();

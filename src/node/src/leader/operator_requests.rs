@@ -1,4 +1,5 @@
-//! What only a leader can answer: SENTINEL FAILOVER, SENTINEL RESET, and the votes of the nodes.
+//! Requests that only the leader can handle, such as `SENTINEL FAILOVER`, `SENTINEL RESET` and vote
+//! reports.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,26 +24,28 @@ use tokio::sync::{mpsc, oneshot};
 use crate::leader::queue::Queue;
 use crate::leader::{LeaderState, keepers, proxies};
 
-/// What operators may have waiting at a leader. They are people: more is a script gone wild, and is refused.
+/// Maximum number of operator requests queued on the leader. More than this indicates a runaway
+/// script and is rejected.
 pub(super) const ASKS_MAX: usize = 1024;
 
-/// What an operator wants of the leader, about one group.
+/// An operator's request to the leader about one group.
 pub(super) struct OperatorRequest {
     pub(super) name: GroupName,
     pub(super) wanted: Wanted,
     pub(super) reply: Reply,
 }
 
+/// The operation that an operator requests for a group.
 pub(super) enum Wanted {
-    /// SENTINEL FAILOVER: answered with its first commit.
+    /// `SENTINEL FAILOVER`: answered when the failover's first log entry commits.
     Failover(FailoverOptions),
-    /// CFG EXPLAIN: answered at once.
+    /// `CFG EXPLAIN`: answered immediately.
     Explanation,
-    /// CFG CHANGES RESUME: the next planned move need not wait.
+    /// `CFG CHANGES RESUME`: lets the next planned move start without waiting.
     NextMove,
 }
 
-/// The way back to an operator.
+/// Reply channel for an operator's request, with the operator's identity.
 #[derive(Debug)]
 pub(super) struct Reply {
     sender: oneshot::Sender<Result<WriteReply, WriteError>>,
@@ -50,7 +53,7 @@ pub(super) struct Reply {
 }
 
 impl Reply {
-    /// Who the operator is.
+    /// Returns the operator who made the request.
     pub(super) fn by(&self) -> By {
         self.by.clone()
     }
@@ -61,7 +64,7 @@ impl Reply {
     }
 }
 
-/// The leader's desk.
+/// The node's `LeaderApi`: answers leader-only requests or queues them for the responsible task.
 pub(super) struct OperatorRequests {
     pub(super) shared: Arc<LeaderState>,
     pub(super) asks: mpsc::Sender<OperatorRequest>,

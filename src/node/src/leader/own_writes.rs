@@ -1,4 +1,5 @@
-//! Reads what a former primary has written alone, and saves it in the folder of this node.
+//! Reads the writes that a former primary accepted after it diverged, and saves them in this node's
+//! lost-writes directory.
 
 use std::io;
 use std::time::Duration;
@@ -9,16 +10,18 @@ use cfgserver_redis::{OwnWritesError, ResyncError, Target, read_own_writes};
 
 use crate::LostWritesFolder;
 
-/// How many instances are read at the same time: after the loss of a region, all its primaries come back at once.
+/// Maximum number of instances read concurrently. After a region outage, all its primaries return
+/// at once.
 pub(super) const READERS: usize = 8;
-/// Longest time for which an instance waits until it is read.
+/// Timeout for waiting for a free reader slot.
 pub(super) const TURN_LIMIT: Duration = Duration::from_secs(3);
-/// Longest time for reading. An order waits no longer for what was lost.
+/// Timeout for reading the lost writes, which bounds how long they delay an order.
 const READ_LIMIT: Duration = Duration::from_secs(3);
-/// Longest time for what is not written to the file by then.
+/// Timeout for finishing the file after reading has ended.
 const SAVE_LIMIT: Duration = Duration::from_millis(200);
 
-/// Counts what was written since the fork, and saves it if there is a folder.
+/// Counts a former primary's writes since the point of divergence, and saves them if a directory is
+/// configured.
 pub(super) async fn read(
     leaver: Leaver,
     target: Target,

@@ -1,5 +1,6 @@
-//! Finds out now and then which commands each instance refuses to this node, and which users it has. Runs on every node, because each
-//! shows what is wrong with them in `warning` of SENTINEL MASTER.
+//! Periodically checks which commands each instance denies to this node, and which ACL users it
+//! has. Runs on every node, because each reports such problems in the `warning` field of `SENTINEL
+//! MASTER`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,41 +14,44 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use crate::leader::LeaderState;
 
-/// Permissions change rarely, and what is refused shows in the instance's log of denials.
+/// Interval between checks of an instance. Long, because permissions rarely change and denials show
+/// up in the instance's ACL log.
 const EVERY_MS: Age = 300_000;
-/// An instance that refuses to list its users is asked for them again so often: each time it logs a denial.
+/// Retry interval for an instance that refuses to list its users. Each attempt adds a denial to its
+/// ACL log.
 const USERS_EVERY_MS: Age = 6 * 3_600_000;
-/// Pause before an instance that could not answer, or lacks users of its primary, is checked again.
+/// Backoff before rechecking an instance that did not answer or lacks some of its primary's users.
 const RETRY_MS: Age = 15_000;
-/// Longest wait for an answer.
+/// Timeout for an instance's reply.
 const LIMIT: Duration = Duration::from_millis(1_000);
-/// How many instances are checked at the same time.
+/// Maximum number of instances checked concurrently.
 const ASKED_MAX: usize = 8;
-/// Changes of groups are looked at together, so often at most.
+/// Minimum interval between scans for changed groups, so that changes are batched.
 const SCAN_EVERY_MS: Age = 100;
-/// The longest sleep.
+/// Maximum time that the check loop sleeps.
 const SLEEP_MS_MAX: Age = 10_000;
 
 /// An instance of a group.
 type InstanceKey = (GroupId, Address);
 
-/// What came of asking.
+/// A finished access check: the instance, the credentials used, and the result.
 type Told = (InstanceKey, InstanceLogin, Result<Option<Reception>, OrderError>);
 
-/// The instances, and when each is checked next.
+/// Schedule of the next access check for each instance.
 #[derive(Default)]
 struct Rounds {
     targets: BTreeMap<InstanceKey, (InstanceLogin, Instant)>,
-    /// The processes that were checked. One that was started again may lack users that were never saved.
+    /// Run id of each checked instance. A restarted process may lack users that were never
+    /// persisted.
     processes: BTreeMap<InstanceKey, Option<RunId>>,
     queue: BTreeSet<(Instant, InstanceKey)>,
-    /// Instances that refuse to list their users, and when they did.
+    /// Instances that refuse to list their users, with the time of the refusal.
     secretive: BTreeMap<InstanceKey, Instant>,
 }
 
 impl Rounds {
-    /// Follows the present members of a group. Another process is checked at once, as is an instance with another login, or other names of
-    /// commands.
+    /// Syncs the schedule with a group's current members, and returns the removed ones. An instance
+    /// is checked immediately if its run id, credentials or renamed commands changed.
     fn follow(&mut self, id: GroupId, group: Option<&Arc<Group>>, now: Instant) -> Vec<InstanceKey> {
         let members = group.into_iter().flat_map(|group| {
             let ours = group.members.iter().filter(|(_, member)| member.quarantine.is_none());
@@ -83,13 +87,13 @@ impl Rounds {
         self.queue.insert((due, place));
     }
 
-    /// Whether an instance is asked for its users now.
+    /// Whether the next check of an instance should also list its users.
     fn asks_for_users(&self, place: &InstanceKey, now: Instant) -> bool {
         let refused_at = self.secretive.get(place);
         refused_at.is_none_or(|at| now.since(*at) >= USERS_EVERY_MS)
     }
 
-    /// The next instance that is due. It is due again if the check has not ended within the usual period.
+    /// Returns the next instance that is due, and reschedules it one regular interval ahead.
     fn take(&mut self, now: Instant) -> Option<(InstanceKey, InstanceLogin)> {
         let (_, place) = self.queue.first().copied().filter(|(due, _)| *due <= now)?;
         let target = self.targets.get(&place)?.0.clone();
@@ -98,7 +102,7 @@ impl Rounds {
     }
 }
 
-/// Runs until the node stops.
+/// Runs the access checks until the node stops.
 pub(super) async fn run(shared: Arc<LeaderState>) {
     let (board, clock) = (shared.board.clone(), shared.clock);
     let mut revision = board.watch_revision();

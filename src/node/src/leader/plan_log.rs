@@ -1,4 +1,4 @@
-//! Log lines of the leader about its plans, for what no event reports.
+//! Logs the leader's planning decisions that no event reports.
 
 use cfgserver_failover::planner::{Action, HeldBack, PlannerInput, Purpose, held_back, select};
 use cfgserver_leader::leadership::PlanContext;
@@ -7,7 +7,7 @@ use cfgserver_model::{FailoverKind, Group, GroupId, Times};
 use cfgserver_state::{Command, Rejection};
 use tracing::{debug, error, info, warn};
 
-/// Logs a proposal after which nothing is promoted. The events report all others.
+/// Logs a proposal that does not lead to a promotion. Events report the others.
 pub(super) fn proposal(group: &Group, command: &Command, now: Times) {
     match command {
         Command::Outage { votes, replicas, .. } => {
@@ -58,7 +58,7 @@ pub(super) fn proposal(group: &Group, command: &Command, now: Times) {
     }
 }
 
-/// What came of a proposal, where no event shows it.
+/// Logs a rejected or failed proposal, which no event reports.
 pub(super) fn proposed(group: GroupId, command: &Command, result: &Result<WriteReply, WriteError>) {
     match result {
         Ok(reply) => match reply.rejection() {
@@ -76,7 +76,7 @@ pub(super) fn proposed(group: GroupId, command: &Command, result: &Result<WriteR
     }
 }
 
-/// Logs once that automatic failover is off while this leader would act.
+/// Logs once that the leader would fail over a group but automatic failover is off.
 pub(super) fn maintenance(scene: &PlannerInput<'_>, planned: &PlanContext<'_>) {
     if planned.held_back_before.is_none() && planned.memory.held_back_since().is_some() {
         let automatic = scene.group.config.automatic;
@@ -87,7 +87,7 @@ pub(super) fn maintenance(scene: &PlannerInput<'_>, planned: &PlanContext<'_>) {
     }
 }
 
-/// What an operator should change, each once for as long as it holds.
+/// Logs each of a group's configuration warnings once, for as long as it applies.
 pub(super) fn warnings(group: &Group, known: &mut Vec<String>, now: Vec<String>) {
     for warning in now.iter().filter(|warning| !known.contains(warning)) {
         warn!(target: "cfgserver::control", group = %group.name, warning, "group needs attention");
@@ -95,7 +95,7 @@ pub(super) fn warnings(group: &Group, known: &mut Vec<String>, now: Vec<String>)
     *known = now;
 }
 
-/// A defect of the planner; and the replicas that a failover which is about to open leaves out, and why.
+/// Logs a planner defect, and the replicas that an imminent failover skips, with reasons.
 pub(super) fn plan(scene: &PlannerInput<'_>, planned: &PlanContext<'_>) {
     if let Some(defect) = &planned.plan.defect {
         error!(target: "cfgserver::control", group = %scene.group.name, defect, "please report this");

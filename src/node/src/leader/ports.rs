@@ -1,4 +1,4 @@
-//! What the control needs of the floor below, as traits: tests put fakes in their place.
+//! Traits for the leader service's access to Raft and DNS, so that tests can substitute fakes.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -10,21 +10,23 @@ use cfgserver_raft::consensus::Leadership;
 use cfgserver_state::Command;
 use futures_util::future::BoxFuture;
 
-/// The log and the leadership.
+/// The leader service's access to the Raft log and leadership.
 pub trait Proposals: Send + Sync + 'static {
-    /// Puts a command into the log, `by` an operator if one asked for it; resolves when it is applied on this node.
+    /// Proposes a command, and resolves when it is applied on this node. `by` names the requesting
+    /// operator, if any.
     fn propose(&self, command: Command, by: By) -> BoxFuture<'static, Result<WriteReply, WriteError>>;
-    /// This node leads, and no other can, right now.
+    /// Whether this node holds the leader lease, so that no other node can be leader right now.
     fn holds_lease(&self) -> bool;
-    /// The leadership, and every change of it.
+    /// Subscribes to the current leadership and its changes.
     fn leadership(&self) -> watch::Receiver<Leadership>;
-    /// Gives leadership to a node.
+    /// Transfers leadership to another node.
     fn hand_over(&self, to: NodeId) -> BoxFuture<'static, Result<(), WriteError>>;
 }
 
-/// Where host names are.
+/// Resolves host names to IP addresses.
 pub trait Names: Send + Sync + 'static {
-    /// The IP addresses of a host, those of IPv4 first: old proxies understand no others. An empty list, or an error
-    /// text, if there are none or no name server answers within `limit`.
+    /// Returns the IP addresses of a host, IPv4 first because Sentinel-aware proxies support
+    /// nothing else. Returns an empty list or an error if there are none, or if no name server
+    /// answers within `limit`.
     fn resolve(&self, host: &HostName, limit: Duration) -> BoxFuture<'static, Result<Vec<IpAddr>, String>>;
 }

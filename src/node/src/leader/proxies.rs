@@ -1,4 +1,5 @@
-//! What nodes and agents ask the leader about proxies. All of it is answered from memory.
+//! Handles proxy requests from nodes and agents on the leader, entirely from the in-memory
+//! registry.
 
 use cfgserver_io::lock;
 use cfgserver_leader::messages::{WriteError, WriteReply};

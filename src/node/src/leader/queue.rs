@@ -1,34 +1,38 @@
-//! Requests that may take longer than a leader may be silent: each kind waits for a task of its own.
+//! Queues for slow leader requests. Each kind has its own task, so that it cannot stall the leader
+//! loop.
 
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::By;
 use cfgserver_raft::consensus::Working;
 use tokio::sync::{mpsc, oneshot};
 
-/// Requests of one kind that may wait. They come from people: more is a script gone wild, and is refused.
+/// Maximum number of queued requests of one kind. More than this indicates a runaway script and is
+/// rejected.
 pub(super) const WAITING_MAX: usize = 16;
 
-/// A request, and the way back.
+/// A queued request, with its author and reply channel.
 pub(super) struct Asked<T> {
     pub(super) request: T,
     pub(super) by: By,
     pub(super) reply: oneshot::Sender<Result<WriteReply, WriteError>>,
 }
 
-/// Takes requests of one kind.
+/// Sending side of a bounded queue for one kind of leader request.
 pub(super) struct Queue<T> {
     waiting: mpsc::Sender<Asked<T>>,
-    /// What is said when too many wait.
+    /// Error message for a full queue.
     full: &'static str,
 }
 
 impl<T: Send + 'static> Queue<T> {
-    /// The queue, and its end for the task that carries out the requests.
+    /// Creates the queue, and the receiver for the task that executes its requests.
     pub(super) fn new(full: &'static str) -> (Self, mpsc::Receiver<Asked<T>>) {
         let (waiting, asked) = mpsc::channel(WAITING_MAX);
         (Self { waiting, full }, asked)
     }
 
+    /// Enqueues a request and returns a future for its reply. The request is refused if the queue
+    /// is full.
     pub(super) fn ask(&self, request: T, by: By) -> Working {
         let (reply, replied) = oneshot::channel();
         let sent = self.waiting.try_send(Asked { request, by, reply });

@@ -1,5 +1,5 @@
-//! Commits which replicas may serve reads of pools, while this node leads. A task of its own: a large fleet must not hold up
-//! failovers.
+//! On the leader, commits which replicas may serve reads for each pool. Runs in its own task, so
+//! that a large fleet does not delay failovers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use tracing::{info, warn};
 use crate::leader::LeaderState;
 use crate::leader::services::next_term;
 
-/// All changes of this time are one entry of the log.
+/// Interval between evaluations. All changes within one interval become a single log entry.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Runs until the node stops.
+/// Keeps the set of read replicas up to date whenever this node leads, until the node stops.
 pub(super) async fn run(shared: Arc<LeaderState>) {
     let mut leadership = shared.proposals.leadership();
     while let Some(term) = next_term(&mut leadership).await {

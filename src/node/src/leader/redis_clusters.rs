@@ -1,6 +1,7 @@
-//! The tasks that watch Redis Clusters, one for each. They run on every node; on the leader they also take the next steps.
+//! Monitors each Redis Cluster in its own loop. The loops run on every node; on the leader they
+//! also execute the next steps.
 //!
-//! What does not live here: the questions and the steps (`cfgserver_leader::conversations::redis_clusters`).
+//! The queries and steps are in `cfgserver_leader::conversations::redis_clusters`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::LeaderState;
 
-/// Runs until the node stops.
+/// Monitors every Redis Cluster in the replicated state until the node stops.
 pub(super) async fn run(shared: Arc<LeaderState>) {
     let mut revision = shared.board.watch_revision();
     let (mut names, mut watches) = (BTreeSet::new(), FuturesUnordered::new());

@@ -1,6 +1,7 @@
-//! The tasks in which the leader has its longer conversations: none of them may hold up a failover.
+//! Background tasks that run the leader's longer conversations, so that none of them delays a
+//! failover.
 //!
-//! What does not live here: the conversations (`cfgserver_leader::conversations`).
+//! The conversations themselves are in `cfgserver_leader::conversations`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +19,10 @@ use tokio::sync::{mpsc, oneshot};
 use crate::leader::LeaderState;
 use crate::leader::queue::{Asked, WAITING_MAX};
 
-/// How often former primaries are asked for their clients.
+/// Interval at which former primaries are polled for their remaining clients.
 const CLIENTS_EVERY: Duration = Duration::from_millis(500);
 
-/// Carries out requests about planned work, one after the other.
+/// Executes planned-work requests sequentially.
 pub(super) async fn plan_work(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<Asked<PlannedRequest>>) {
     while let Some(Asked { request, by, reply }) = asked.recv().await {
         // A client that disconnected needs no answer.
@@ -29,13 +30,14 @@ pub(super) async fn plan_work(shared: Arc<LeaderState>, mut asked: mpsc::Receive
     }
 }
 
-/// Carries out `CFG PLAN` and `CFG APPLY`, one after the other.
+/// Executes `CFG PLAN` and `CFG APPLY` requests sequentially.
 pub(super) async fn apply_fleets(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<Asked<FleetRequest>>) {
     while let Some(Asked { request, by, reply }) = asked.recv().await {
         _ = reply.send(conversations::apply_fleet(shared.as_ref(), &request, by).await);
     }
 }
 
+/// Polls former primaries for clients that are still connected.
 pub(super) async fn watch_former_clients(shared: Arc<LeaderState>) {
     loop {
         tokio::time::sleep(CLIENTS_EVERY).await;
@@ -43,7 +45,7 @@ pub(super) async fn watch_former_clients(shared: Arc<LeaderState>) {
     }
 }
 
-/// Looks for nodes of other clusters while this one may not act yet.
+/// Checks instances for nodes of other cfgserver clusters while this cluster may not act yet.
 pub(super) async fn watch_others(shared: Arc<LeaderState>) {
     let mut leadership = shared.proposals.leadership();
     let mut revision = shared.board.watch_revision();
@@ -62,6 +64,7 @@ pub(super) async fn watch_others(shared: Arc<LeaderState>) {
     }
 }
 
+/// Runs the rollout of Redis settings during each term that this node leads.
 pub(super) async fn roll_out(shared: Arc<LeaderState>) {
     let mut leadership = shared.proposals.leadership();
     while let Some(term) = next_term(&mut leadership).await {
@@ -76,7 +79,7 @@ pub(super) async fn watch_keepers(shared: Arc<LeaderState>) {
     }
 }
 
-/// Waits until this node leads; `None` if it ends.
+/// Waits until this node is the leader and returns the term, or `None` on shutdown.
 pub(super) async fn next_term(leadership: &mut watch::Receiver<Leadership>) -> Option<Term> {
     loop {
         let leading = *leadership.borrow_and_update();
@@ -87,7 +90,8 @@ pub(super) async fn next_term(leadership: &mut watch::Receiver<Leadership>) -> O
     }
 }
 
-/// Answers questions about settings. Only one at a time asks all instances, and the others do not wait for it.
+/// Answers queries about Redis settings. Queries that survey all instances run one at a time and do
+/// not block the others.
 pub(super) async fn answer_queries(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<Asked<SettingsQuery>>) {
     let shared = &shared;
     let (surveys, mut wanted) = mpsc::channel::<(String, oneshot::Sender<_>)>(WAITING_MAX);

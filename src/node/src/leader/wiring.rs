@@ -1,4 +1,4 @@
-//! The real things behind the control's traits.
+//! Production implementations of the leader service's traits: Raft, DNS and Redis connections.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ impl Proposals for Handle {
     }
 }
 
-/// The machine's own resolver.
+/// Resolves host names with the operating system's resolver.
 pub struct Resolver;
 
 impl Names for Resolver {
@@ -63,19 +63,20 @@ impl Names for Resolver {
     }
 }
 
-/// Links to real instances.
+/// Opens the leader's connections to real Redis instances.
 pub struct RedisLinks {
     node: MyId,
     lender: Arc<ConnectionLender>,
     tls: Tls,
-    /// Knows the cluster.
+    /// Source of the cluster identity and the lost-writes directory.
     board: Option<Arc<Board>>,
-    /// Turns to read what former primaries have alone.
+    /// Limits concurrent reads of lost writes from former primaries.
     readers: Arc<Semaphore>,
 }
 
 impl RedisLinks {
-    /// Links that are named after this node, with its certificates. Where no new ones are let in they are borrowed.
+    /// Creates a connector that names connections after this node and uses its certificates. If an
+    /// instance accepts no more clients, the probe's connection is borrowed from `lender`.
     pub fn new(node: MyId, lender: Arc<ConnectionLender>, tls: Tls) -> Self {
         Self {
             node,
@@ -86,7 +87,7 @@ impl RedisLinks {
         }
     }
 
-    /// The same for a node of a cluster, whose links name that.
+    /// Attaches the board, so that connection names also identify this node's cluster.
     #[must_use]
     pub fn of_cluster(self, board: Arc<Board>) -> Self {
         let board = Some(board);
@@ -98,7 +99,8 @@ impl RedisLinks {
         state.map(|state| state.own_cluster()).unwrap_or_default()
     }
 
-    /// A target with the certificates of this node, and the name of a connection of its leader there.
+    /// Returns the connection target with this node's certificates, and the client name for the
+    /// leader's connection to it.
     fn named(&self, to: InstanceLogin, term: Term) -> (Target, LeaderName) {
         let name = LeaderName {
             node: self.node.clone(),

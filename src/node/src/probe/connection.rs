@@ -1,4 +1,4 @@
-//! A connection to an instance: carries the requests of the probe there, and the answers back.
+//! A probe's connection to a Redis instance: sends requests and matches replies to them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,22 +14,25 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 static PING: [Bytes; 1] = [Bytes::from_static(b"PING")];
 
-/// A connection is lent for so long, at most.
+/// Timeout for getting back a connection that was lent to the leader.
 const LOAN_LIMIT: Duration = Duration::from_secs(15);
 
-/// TLS handshakes that the probe has under way at the same time: each takes about a millisecond of its one thread.
+/// Maximum number of concurrent TLS handshakes. Each costs the single probe thread about a
+/// millisecond.
 pub(super) const HANDSHAKES_MAX: usize = 128;
 
+/// State of one probe connection to an instance.
 #[derive(Default)]
 pub(super) enum Connection {
     #[default]
     None,
-    /// It is being opened, or is lent.
+    /// Still connecting, or lent to the leader.
     Awaited(BoxFuture<'static, Result<HeldLink, LinkError>>),
-    /// It can be used. The requests are those that were not answered yet.
+    /// Ready for use, with the requests that await a reply.
     Open(HeldLink, VecDeque<Request>),
 }
 
+/// An event on a probe connection: connected, reply received, or closed.
 pub(super) enum News {
     Connected,
     Answered(Request, Answer),
@@ -37,7 +40,7 @@ pub(super) enum News {
 }
 
 impl Connection {
-    /// Begins to connect, in place of what there is.
+    /// Starts connecting, replacing any existing connection.
     pub(super) fn connect(&mut self, target: Target, limit_ms: Age, handshakes: Arc<Semaphore>) {
         let limit = Duration::from_millis(limit_ms);
         *self = Self::Awaited(Box::pin(async move {
@@ -50,7 +53,7 @@ impl Connection {
         }));
     }
 
-    /// Queues a request. `name`: what this connection is called on the instance.
+    /// Queues a request. `name` is the client name for `CLIENT SETNAME`.
     pub(super) fn send(&mut self, what: Request, name: &str) {
         let Self::Open(link, requests) = self else { return };
         requests.push_back(what);
@@ -66,14 +69,15 @@ impl Connection {
         }
     }
 
-    /// The instance has other names for commands from now on.
+    /// Applies the target's current renamed commands to the open connection.
     pub(super) fn follow_names(&mut self, target: &Target) {
         if let Self::Open(link, _) = self {
             link.follow_names(target);
         }
     }
 
-    /// Lends the connection to the order that wants one. Until it is back, this is as if it were being opened.
+    /// Lends the connection to an order that is waiting for one. Until it is returned, it counts as
+    /// still connecting.
     pub(super) fn lend(&mut self, address: Address, lender: &ConnectionLender) {
         let Self::Open(link, _) = std::mem::take(self) else {
             return;
@@ -88,7 +92,7 @@ impl Connection {
         }));
     }
 
-    /// Waits for what happens next; for ever without a connection. Can be dropped while it waits.
+    /// Waits for the next event, forever if there is no connection. Cancellation safe.
     pub(super) async fn news(&mut self) -> News {
         let error = match self {
             Self::None => std::future::pending().await,
@@ -112,15 +116,15 @@ impl Connection {
     }
 }
 
-/// Waits until fewer TLS handshakes are under way. The time limit of a handshake begins afterwards. Otherwise most of some
-/// thousand handshakes that begin together would end at their limit, and begin again.
+/// Waits for a TLS handshake permit. The handshake timeout starts only afterwards; otherwise most
+/// of several thousand simultaneous handshakes would time out and restart.
 async fn turn(handshakes: &Semaphore, limit: Duration) -> Result<SemaphorePermit<'_>, LinkError> {
     let busy = || LinkError::OwnWant("busy with the TLS handshakes of other instances".to_owned());
     let turn = tokio::time::timeout(limit, handshakes.acquire()).await;
     turn.map_err(|_| busy())?.map_err(|_| busy())
 }
 
-/// What an error means for the instance.
+/// Classifies a connection error for failure detection.
 pub(super) fn failure(error: LinkError) -> Failure {
     let text = error.to_string();
     let kind = match error {

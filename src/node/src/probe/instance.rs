@@ -1,4 +1,4 @@
-//! The task that watches one instance: it carries out what [`InstanceProbe`] decides.
+//! The task that probes one instance by executing the decisions of [`InstanceProbe`].
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use tracing::{debug, info, warn};
 use super::connection::{Connection, News, failure};
 use super::{ProbeState, lock};
 
+/// The probe state machine of one instance, with its two connections.
 pub(super) struct Instance {
     shared: Arc<ProbeState>,
     context: Arc<watch::Sender<GroupContext>>,
@@ -22,7 +23,8 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    /// Watches until `stop` is cancelled, which the task checks when the context changes.
+    /// Probes the instance until `stop` is cancelled, which is checked whenever the context
+    /// changes.
     pub(super) async fn run(
         shared: Arc<ProbeState>,
         context: Arc<watch::Sender<GroupContext>>,
@@ -87,7 +89,7 @@ impl Instance {
         }
     }
 
-    /// Has the probe take a turn, and carries out what it wants. Returns when the next turn is due.
+    /// Advances the probe by one step and executes its actions. Returns when the next step is due.
     fn turn(&mut self, happening: Happening<'_>) -> Instant {
         // All probes run on one thread and share the list, so that a PING allocates nothing.
         let mut actions = std::mem::take(&mut *lock(&self.shared.actions));

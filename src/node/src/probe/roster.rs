@@ -1,4 +1,5 @@
-//! One task for each instance of the replicated state: starts, informs and stops them as [`probing::Roster`] decides.
+//! Runs one probe task per instance in the replicated state, starting, updating and stopping them
+//! as [`probing::Roster`] decides.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::ProbeState;
 use super::instance::Instance;
 
+/// The probe tasks of one group: their shared context and stop tokens.
 struct Watched {
     context: Arc<watch::Sender<GroupContext>>,
     members: BTreeMap<Address, CancellationToken>,
@@ -26,7 +28,7 @@ struct Roster {
     groups: BTreeMap<GroupId, Watched>,
 }
 
-/// Follows the board's state until the node stops.
+/// Keeps the probe tasks in sync with the board's state until the node stops.
 pub(super) async fn run(
     shared: Arc<ProbeState>,
     node: NodeId,
@@ -70,12 +72,12 @@ pub(super) async fn run(
 }
 
 impl Roster {
-    /// The tasks have been stopped: they look at that when their context changes.
+    /// Wakes all probe tasks so that they notice they were cancelled.
     fn end(&self) {
         self.groups.values().for_each(Watched::wake);
     }
 
-    /// Starts, informs and stops tasks so that they fit the state and the leader.
+    /// Starts, updates and stops probe tasks to match the state and the current leader.
     fn follow(&mut self, state: Arc<State>, leader: Option<NodeId>) {
         self.shared.name_links(&state);
         for change in self.wanted.follow(state, leader, self.shared.clock.now()) {
@@ -138,7 +140,7 @@ impl Roster {
         });
     }
 
-    /// An order wants to borrow the connection to an instance: the task looks at that in its next turn.
+    /// Wakes an instance's probe task because an order wants to borrow its connection.
     fn lend(&self, address: Address) {
         let group = self.wanted.state().group_at(address);
         if let Some(watched) = group.and_then(|group| self.groups.get(&group.id)) {
@@ -155,7 +157,7 @@ impl Roster {
 }
 
 impl Watched {
-    /// Has every task of the group take a turn.
+    /// Wakes every probe task of the group.
     fn wake(&self) {
         self.context.send_modify(|_| {});
     }

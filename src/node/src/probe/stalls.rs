@@ -1,4 +1,4 @@
-//! Looks for stalls of this node all the time, and publishes `+tilt` and `-tilt`.
+//! Detects stalls of this node's process, and publishes `+tilt` and `-tilt`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Sends this node's votes to the leader when they are due by [`VoteReporter`].
+//! Sends this node's votes to the leader on the schedule of [`VoteReporter`].
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use tracing::debug;
 
 use super::{ProbeState, Votes, lock};
 
-/// The groups about which this node may think something else than before. Bounded by the number of groups.
+/// The groups for which this node's vote may have changed. Bounded by the number of groups.
 #[derive(Default)]
 pub(super) struct Changes {
     groups: Mutex<BTreeSet<GroupId>>,
@@ -30,7 +30,7 @@ impl Changes {
         std::mem::take(&mut *lock(&self.groups))
     }
 
-    /// Resolves when there is something to take.
+    /// Waits until at least one group is marked.
     async fn wait(&self) {
         while lock(&self.groups).is_empty() {
             self.notify.notified().await;
@@ -38,7 +38,7 @@ impl Changes {
     }
 }
 
-/// Sends reports as long as the node has leaders.
+/// Sends vote reports to the current leader, restarting on each leadership change.
 pub(super) async fn run(shared: Arc<ProbeState>, votes: Arc<dyn Votes>) {
     let mut leadership = votes.leadership();
     let mut reporter = VoteReporter::new(shared.clock.wall().0);
@@ -57,7 +57,7 @@ pub(super) async fn run(shared: Arc<ProbeState>, votes: Arc<dyn Votes>) {
     }
 }
 
-/// Sends one report after another to the same leader.
+/// Sends vote reports to one leader, one at a time.
 async fn report(reporter: &mut VoteReporter, shared: &ProbeState, votes: &dyn Votes) {
     let clock = shared.clock;
     while let Some(due) = reporter.due() {

@@ -1,4 +1,5 @@
-//! Starts and kills the process of one script. It has its own process group, no input, and the output of the node.
+//! Spawns and kills script processes. Each has its own process group and no stdin, and inherits the
+//! node's stdout and stderr.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt;
@@ -8,8 +9,11 @@ use cfgserver_state::scripts::{CommandLine, End};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::{Child, Command};
 
+/// Why a script could not be spawned.
 pub(super) enum NotStarted {
+    /// The system is out of processes or memory.
     NoProcess(io::Error),
+    /// The program cannot be executed.
     NoProgram(io::Error),
 }
 
@@ -34,7 +38,8 @@ pub(super) fn kill(process: u32) {
     }
 }
 
-/// How a process ended. If the system cannot say, it counts as killed, so that the script is tried again.
+/// Converts a process's exit status. An unknown status counts as killed, so that the script is
+/// retried.
 pub(super) fn end(status: io::Result<ExitStatus>) -> End {
     let Ok(status) = status else {
         return End::Signal(Signal::KILL.as_raw());

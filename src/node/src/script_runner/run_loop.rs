@@ -1,4 +1,4 @@
-//! The loop of the service: receives events, starts scripts, and waits until they end.
+//! The script runner's event loop: receives events, starts scripts and waits for them to exit.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,12 +20,12 @@ use super::process::{self, NotStarted};
 use super::{RunnerParts, Runs};
 use crate::events::Subscription;
 
-/// A new leader runs the client-reconfig-script again for switches of this long ago, because the script of the old
-/// leader may not have finished.
+/// A new leader reruns the client-reconfig-script for switches within this window, because the
+/// previous leader's script may not have finished.
 const REPEATED_MS: Age = 60_000;
 /// The signal that `-script-error` shows when no process could be created.
 const NO_PROCESS: i32 = 99;
-/// The exit code that stands for a program that cannot be executed.
+/// The exit code reported for a program that cannot be executed.
 const NO_PROGRAM: i32 = 2;
 
 type Ended = (JobId, io::Result<ExitStatus>);
@@ -39,9 +39,10 @@ pub(super) struct RunLoop {
     leads_since: Option<Revision>,
     /// For each group the revision of the last switch for which this node has run the script.
     handled_switches: BTreeMap<GroupId, Revision>,
-    /// The current state, and the one before: the script of a removed group is only in the latter.
+    /// The current and the previous state. A removed group's script is found only in the previous
+    /// one.
     states: [Arc<State>; 2],
-    /// It was logged that scripts are set, but not run.
+    /// Whether the warning that scripts are configured but disabled was logged.
     warned_disabled: bool,
 }
 
@@ -114,7 +115,7 @@ impl RunLoop {
 }
 
 impl RunLoop {
-    /// Takes a change of leadership over. A new leader repeats the scripts of recent switches.
+    /// Handles a leadership change. A new leader reruns the scripts of recent switches.
     fn follow_leadership(&mut self) {
         let leads = self.parts.leadership.borrow_and_update().me;
         if leads == self.leads_since.is_some() {
@@ -205,7 +206,7 @@ impl RunLoop {
     }
 }
 
-/// Starts and ends processes.
+/// Starting and reaping of script processes.
 impl RunLoop {
     /// Kills scripts that take too long, starts those that are due, and publishes the queue on the board.
     fn advance(&mut self) {

@@ -7,7 +7,7 @@ pub(super) fn subscribes(request: &Request) -> bool {
     is_one_of(request, &[b"SUBSCRIBE", b"PSUBSCRIBE"])
 }
 
-/// Whether the request subscribes the connection to other events than `+switch-master`.
+/// Whether the request subscribes to anything other than `+switch-master`.
 pub(super) fn subscribes_beyond_switches(request: &Request) -> bool {
     subscribes(request) && request.0.iter().skip(1).any(|name| name != SWITCH_CHANNEL)
 }
@@ -17,18 +17,20 @@ pub(super) fn reads_counters(request: &Request) -> bool {
     is_one_of(request, &[b"INFO"])
 }
 
-/// Whether the request is the first line of an HTTP request: a web page can let a browser on this machine send one.
+/// Whether the request looks like part of an HTTP request, which a web page could make a local
+/// browser send.
 pub(super) fn is_http(request: &Request) -> bool {
     is_one_of(request, &[b"POST", b"Host:"])
 }
 
+/// Whether the request authenticates: `AUTH`, or `HELLO` with `AUTH`.
 pub(super) fn logs_in(request: &Request) -> bool {
     let names_user = request.0.iter().any(|word| word.eq_ignore_ascii_case(b"AUTH"));
     names_user && is_one_of(request, &[b"AUTH", b"HELLO"])
 }
 
-/// Whether the request is one that an operator needs while the node has too many connections: to log in, to find the cause,
-/// or to close some.
+/// Whether an operator needs this request when the node is at its connection limit: to
+/// authenticate, diagnose or close connections.
 pub(super) fn is_for_operators(request: &Request) -> bool {
     let subcommand = request.0.get(1).map(|argument| argument.to_ascii_uppercase());
     let about_clients = matches!(subcommand.as_deref(), Some(b"LIST" | b"KILL"));

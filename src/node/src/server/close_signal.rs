@@ -1,7 +1,7 @@
-//! Asks one connection to close at once, or to finish because the server stops.
+//! Signals a connection to close immediately, or to drain because the server is stopping.
 //!
-//! A connection polls this together with its socket, thousands of times a second. So it is a set of flags and one
-//! waker: a `CancellationToken` takes a lock at each poll.
+//! A connection polls the signal along with its socket thousands of times a second. It is therefore
+//! a set of atomic flags and one waker; a `CancellationToken` would take a lock on every poll.
 
 use std::future::{Future, poll_fn};
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -20,7 +20,7 @@ pub(super) enum CloseReason {
     Draining,
 }
 
-/// Tells one connection when to close. Only the task of that connection may wait for it.
+/// Signals one connection to close. Only that connection's task may wait on it.
 #[derive(Debug, Default)]
 pub(super) struct CloseSignal {
     flags: AtomicU8,
@@ -46,7 +46,7 @@ impl CloseSignal {
         self.raised(DRAINING)
     }
 
-    /// Ready after either of them, for a task that polls other sources as well.
+    /// Polls for a kill or drain request, for a task that also polls other sources.
     pub(super) fn poll_reason(&self, context: &Context<'_>) -> Poll<CloseReason> {
         self.poll_raised(KILLED | DRAINING, context).map(|()| {
             if self.has(KILLED) {

@@ -1,12 +1,12 @@
-//! One connection: requests are answered in their order, events are sent between the replies.
+//! A client connection: requests are answered in order, with events interleaved between replies.
 //!
-//! The connection works in steps. A step loads the board's state once, passes the events up to the revision of that
-//! state to the session, and answers requests from the same state, so that a client never sees an older state after a
-//! newer one. Then it writes all output at once.
+//! The connection works in steps. Each step loads the board's state once, delivers the events up to
+//! its revision, and answers requests from that same state, so a client never sees an older state
+//! after a newer one. It then writes all output at once.
 //!
-//! Full: while more than `output_bytes_high` of output is unsent, the connection reads nothing, answers nothing and
-//! takes no events from the hub. That slows a client down that only sends requests; the queue of a subscriber fills up
-//! in the hub, and then its connection is closed.
+//! Backpressure: while more than `output_bytes_high` is unsent, the connection reads nothing,
+//! answers nothing and takes no events from the hub. This throttles a client that sends without
+//! reading. A subscriber's queue fills up in the hub, and its connection is then closed.
 
 mod events;
 mod hold;
@@ -42,10 +42,11 @@ use super::{ServerState, users};
 use crate::events::Subscription;
 use crate::proxies::ConnectedProxy;
 
-/// Requests that are taken from the input in one step, so that one busy connection does not delay the others of its
-/// thread.
+/// Maximum number of requests handled per step, so that a busy connection does not starve the
+/// others on its thread.
 const STEP_REQUESTS_MAX: usize = 128;
-/// Unsent bytes from which on a subscriber gets no further events. They wait in the hub, where all subscribers share them.
+/// High watermark for a subscriber's unsent output. Further events wait in the hub, where all
+/// subscribers share them.
 const SUBSCRIBER_BYTES_HIGH: usize = 16 << 10;
 
 pub(super) async fn serve(
@@ -78,38 +79,38 @@ struct Connection {
     registration: Registration,
     session: Session,
     input: Input,
-    /// Taken from the input, not answered yet.
+    /// Decoded requests that are not answered yet.
     requests: VecDeque<Request>,
     output: Output,
     subscription: Option<Subscription>,
-    /// A thread was chosen for its events.
+    /// Whether the connection has been assigned its subscriber thread.
     on_subscriber_thread: bool,
     /// The subscriptions that the registry has counted.
     topics: Topics,
-    /// Of the state from which requests were answered last.
+    /// Revision of the state from which requests were last answered.
     revision: Revision,
-    /// The last change of users in that state.
+    /// Revision of the last ACL user change in that state.
     users_changed: Revision,
-    /// A request changed what CLIENT LIST and INFO show of this connection, and the registry was not updated yet.
+    /// Whether the registry's `CLIENT LIST` and `INFO` data for this connection is stale.
     listing_outdated: bool,
     write: Option<PendingWrite>,
-    /// The old proxy that is connected, if it is one.
+    /// Registration of the client as a Sentinel-aware proxy, if it is one.
     proxy: Option<ConnectedProxy>,
     /// Why the next request has to wait.
     hold: Option<Hold>,
-    /// Since when requests that arrived together are deferred for a better reply.
+    /// When the current batch of pipelined requests was first deferred for a better reply.
     deferred_since: Option<Instant>,
-    /// Since when the client has to do its part of a TLS handshake.
+    /// Since when the server has been waiting for the client's TLS handshake.
     securing_since: Option<Instant>,
     phase: Phase,
 }
 
-/// A write that the cluster is carrying out. Later requests wait for it, events do not.
+/// A write that the cluster is executing. It blocks later requests, but not events.
 struct PendingWrite {
     stage: WriteStage,
-    /// The `+monitor` of this group is sent after the reply.
+    /// The group that this write adds. Its `+monitor` event is sent after the reply.
     monitors: Option<GroupName>,
-    /// That `+monitor`, while it waits for the reply. Later events stay in the hub.
+    /// The `+monitor` event that is waiting for the reply. Later events stay in the hub.
     held_event: Option<Arc<Published>>,
 }
 
@@ -123,13 +124,14 @@ impl PendingWrite {
 enum WriteStage {
     /// The cluster has not replied yet.
     Running(BoxFuture<'static, DatedReply>),
-    /// The outcome is known. Events that belong before the reply may not be sent yet.
+    /// The outcome is known, but events that precede the reply may still be unsent.
     Done(DatedReply),
 }
 
-/// A reply, and the revision up to which events are sent before it.
+/// A reply, with the revision up to which events must be sent before it.
 type DatedReply = (Reply, Revision);
 
+/// Lifecycle phase of a client connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
     Open,
@@ -139,16 +141,17 @@ enum Phase {
     Flushing,
     /// Closed at once, unsent output is dropped.
     Closed,
-    /// Reset at once: the server stops, and nothing was ever read.
+    /// Reset immediately: the server is stopping and the client never sent anything.
     Reset,
 }
 
+/// The action that a connection takes after a step.
 enum Next {
     Wait,
     Step,
     /// Pass the connection to the peer transport: another node sent this request.
     HandOver(Request),
-    /// Move to the thread of a subscriber: the next request subscribes.
+    /// Move to a subscriber thread, because a pending request subscribes.
     Move,
     Close,
 }
@@ -272,13 +275,13 @@ impl Connection {
         }
     }
 
-    /// Whether another node sent the request. The port for old proxies accepts no other nodes.
+    /// Whether a peer sent the request. The port for Sentinel-aware proxies accepts no peers.
     fn is_from_peer(&self, request: &Request) -> bool {
         self.session.listener_mode() != ListenerMode::LegacyProxy && self.shared.peers.is_peer_request(request.name())
     }
 
-    /// Whether requests are still taken from the input. After the client has closed its side they are: it sent them
-    /// before.
+    /// Whether buffered input is still decoded. This continues after a half-close, because the
+    /// client sent those requests before it.
     fn reads_requests(&self) -> bool {
         matches!(self.phase, Phase::Open | Phase::Finishing(None))
     }

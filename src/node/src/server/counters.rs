@@ -18,7 +18,8 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 /// How many sampling periods a rate is averaged over.
 const SAMPLES: usize = 4;
 
-/// Counts since the start, and the last rates. Each counter is exact, but they are not read at the same moment.
+/// Totals since startup and the latest rates. Each counter is exact, but they are not read as an
+/// atomic snapshot.
 #[derive(Default)]
 pub(super) struct Counters {
     connections: AtomicU64,
@@ -98,7 +99,7 @@ impl ServerState {
     }
 }
 
-/// Measures rates, and looks what is wrong with the node, for ever.
+/// Periodically samples rates and CPU time, and runs the node's self-check. Never returns.
 pub(super) async fn sample(shared: Arc<ServerState>) {
     let counters = &shared.counters;
     let (mut samples, mut self_check) = (VecDeque::new(), SelfCheck::default());

@@ -1,9 +1,9 @@
-//! Connections for monitoring, by HTTP/1.1. Each path is a request that clients can send by RESP too (`cfgserver_api::http`).
+//! HTTP/1.1 connections for monitoring. Each path maps to a request that is also available over
+//! RESP (`cfgserver_api::http`).
 //!
-//! They do not count as clients: a node that has too many clients must still say so. No connection keeps a place that another
-//! needs, and each request logs in by itself.
-//!
-//! Full: one connection more than [`CONNECTIONS_MAX`] ends the oldest.
+//! These connections do not count toward the client limit, so that a node at its limit can still
+//! report that. Each request authenticates separately. Beyond [`CONNECTIONS_MAX`], a new connection
+//! evicts the oldest.
 
 use std::io;
 use std::sync::Arc;
@@ -25,13 +25,14 @@ use super::local::with_random_bytes;
 use super::over_limit::Slot;
 use super::socket::{address_text, close, write};
 
+/// Maximum number of concurrent HTTP connections.
 pub const CONNECTIONS_MAX: usize = 128;
-/// How long a connection may be idle between two requests. Prometheus asks once a minute at least.
+/// Idle timeout between requests. Prometheus scrapes at least once a minute.
 const IDLE: Duration = Duration::from_secs(150);
-/// How long a client may take to send a request, and how long to read the response.
+/// Timeout for receiving a request, and separately for sending its response.
 const TRANSFER: Duration = Duration::from_secs(10);
 
-/// Serves a connection until it ends, or a newer one needs its place.
+/// Serves an HTTP connection until it closes or is evicted by a newer one.
 pub(super) async fn serve(stream: Stream, slot: Slot, shared: Arc<ServerState>) {
     let served = tokio::select! {
         biased;
@@ -76,7 +77,8 @@ async fn serve_requests(stream: &Stream, shared: &Arc<ServerState>) -> io::Resul
     }
 }
 
-/// The next request, or the response to what is none; `None` when the client has left or sends nothing.
+/// Reads the next request, or returns the error response for a malformed one. Returns `None` on
+/// disconnect or timeout.
 async fn receive(
     stream: &Stream,
     input: &mut BytesMut,
@@ -106,7 +108,7 @@ async fn receive(
     tokio::time::timeout(TRANSFER, complete).await.unwrap_or(Ok(None))
 }
 
-/// Waits for more bytes. Returns whether the client still sends.
+/// Waits for more bytes. Returns false at end of stream.
 async fn read(stream: &Stream, input: &mut BytesMut, shared: &ServerState) -> io::Result<bool> {
     stream.readable().await?;
     let count = stream.take_arrived(input)?;
@@ -134,8 +136,9 @@ async fn send(
     Ok(())
 }
 
-/// The response to a client that lacks TLS or a certificate, unless a probe needs neither. Comes before the login, which such a
-/// client may have sent in clear text.
+/// Returns the refusal for a client without the required TLS or client certificate; only health
+/// probes are exempt. Checked before authentication, because such a client may have sent its
+/// credentials in plaintext.
 fn refusal_of_all_but_probes(stream: &Stream, target: &str) -> Option<HttpResponse> {
     let reason = match stream.unmet()? {
         Unmet::Tls => "this port speaks TLS",
@@ -144,7 +147,8 @@ fn refusal_of_all_but_probes(stream: &Stream, target: &str) -> Option<HttpRespon
     Some(HttpResponse::only_probes(target, reason))
 }
 
-/// Compresses the response for a client that can read that. Large ones take a while.
+/// Compresses the response if the client accepts gzip. Runs on the survey thread, because large
+/// responses are slow.
 async fn compressed(response: HttpResponse, request: &HttpRequest, shared: &Arc<ServerState>) -> HttpResponse {
     if !request.takes_gzip {
         return response;
@@ -195,7 +199,7 @@ async fn respond(request: &HttpRequest, stream: &Stream, shared: &Arc<ServerStat
 }
 
 impl ServerState {
-    /// Carries a request out, and returns its reply.
+    /// Executes a request and returns its reply.
     pub(super) async fn ask(self: &Arc<Self>, session: &mut Session, request: &Request) -> Reply {
         self.counters.command();
         let (mut effect, users) =

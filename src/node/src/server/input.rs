@@ -20,6 +20,7 @@ pub(super) struct Input {
     has_received: bool,
 }
 
+/// Result of one non-blocking read from a client socket.
 pub(super) enum Read {
     Bytes(usize),
     Nothing,
@@ -55,7 +56,7 @@ impl Input {
         })
     }
 
-    /// The next request; `None` when it is not complete.
+    /// Decodes the next request. Returns `None` if no complete one is buffered.
     pub(super) fn next(&mut self, now: Instant) -> Result<Option<Request>, ProtocolError> {
         let request = self.decoder.decode(&mut self.bytes)?;
         self.exhausted = request.is_none();
@@ -70,7 +71,7 @@ impl Input {
         Ok(request)
     }
 
-    /// Since when the last request has been incomplete; [`Input::next`] updates it.
+    /// Returns since when a partial request has been buffered, as updated by [`Input::next`].
     pub(super) fn incomplete_since(&self) -> Option<Instant> {
         self.incomplete_since
     }

@@ -1,4 +1,4 @@
-//! Accepts connections, and continues when the process is out of file descriptors.
+//! The accept loop, which keeps running when the process is out of file descriptors.
 
 use std::io;
 use std::net::IpAddr;
@@ -12,11 +12,12 @@ use tracing::{info, warn};
 use super::registry::ConnectionKind;
 use super::{ServerState, connection, http, over_limit};
 
-/// Pause after a failed accept: without it a process that is out of descriptors would try in a busy loop.
+/// Backoff after a failed accept, so that a process that is out of descriptors does not spin.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// A failure that persists is logged at every hundredth attempt: every ten seconds.
 const LOG_EVERY: u64 = 100;
 
+/// The protocol that a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Service {
     Resp(ListenerMode),
@@ -56,8 +57,8 @@ fn is_about_one_connection(error: &io::Error) -> bool {
     matches!(error.kind(), ConnectionAborted | ConnectionReset | Interrupted)
 }
 
-/// Serves a connection, or lets it wait for its refusal when the limit is reached. When there are too many of those as
-/// well, no further connection is accepted.
+/// Serves a connection, or treats it as over-limit if the limit is reached. Blocks the accept loop
+/// while there is no over-limit slot either.
 async fn admit(stream: Stream, service: Service, shared: &Arc<ServerState>) {
     if let Err(error) = stream.prepare() {
         // The client has left already: the first read will fail.

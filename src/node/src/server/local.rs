@@ -1,4 +1,4 @@
-//! Carries out the effects of a request that concern only this node.
+//! Executes the effects of a request that concern only this node.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::ServerState;
 use crate::board::Board;
 
 impl ServerState {
-    /// Carries out `act`; `peer` is the client that requested it.
+    /// Executes a node-local effect requested by the client at `peer`.
     pub(super) fn act(&self, act: Local, peer: &str) {
         let now = self.clock.now();
         match act {
@@ -65,7 +65,7 @@ impl ServerState {
     }
 }
 
-/// The reply to a request that needs random bytes.
+/// Renders a reply that needs random bytes.
 pub(super) fn with_random_bytes(render: RenderRandom) -> Reply {
     match random::bytes() {
         Ok(bytes) => render(&bytes),
@@ -73,10 +73,10 @@ pub(super) fn with_random_bytes(render: RenderRandom) -> Reply {
     }
 }
 
-/// Bytes of one reply with lost writes.
+/// Maximum bytes of lost writes per reply.
 const PART_BYTES: usize = 1 << 20;
 
-/// The local file system: scripts, and lost writes.
+/// File system access for commands: checks script paths and reads lost writes.
 pub(super) struct Disk(pub(super) Arc<Board>);
 
 impl Files for Disk {

@@ -1,4 +1,4 @@
-//! Limits log lines about clients: one a minute for each host.
+//! Rate-limits log lines about clients to one per minute and host.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -6,12 +6,12 @@ use std::sync::Mutex;
 use cfgserver_io::lock;
 use cfgserver_model::{Age, Instant};
 
-/// A host is named again after this time.
+/// Minimum interval between log lines about the same host.
 const EVERY_MS: Age = 60_000;
-/// Hosts that are remembered. Full: further ones are not logged until a minute has passed for others.
+/// Maximum number of hosts tracked. Further hosts are not logged until an entry expires.
 const HOSTS_MAX: usize = 1024;
 
-/// When each host was named last.
+/// Per-host log rate limiter: records when each host was last logged.
 #[derive(Default)]
 pub(super) struct LoggedHosts(Mutex<BTreeMap<String, Instant>>);
 

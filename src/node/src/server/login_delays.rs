@@ -1,6 +1,6 @@
-//! Holds back the replies to wrong passwords: longer each time, for each address that clients connect from.
+//! Delays replies to wrong passwords, with exponential backoff per client address.
 //!
-//! Full: an address for which there is no room gets the longest delay.
+//! When the table is full, an untracked address gets the maximum delay.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -16,10 +16,10 @@ const DELAY_MS: Age = 10;
 const DELAY_MS_MAX: Age = 1_000;
 /// How long an address is remembered after its last wrong password.
 const REMEMBERED_MS: Age = 60_000;
-/// The part of an IPv6 address that a host cannot choose.
+/// Length of the IPv6 prefix that a host cannot choose.
 const NETWORK_BITS: u32 = 64;
 
-/// The delays of all addresses from which a wrong password came lately.
+/// Backoff state of each address that recently sent a wrong password.
 #[derive(Default)]
 pub(super) struct LoginDelays(BTreeMap<IpAddr, Failures>);
 
@@ -29,7 +29,7 @@ struct Failures {
 }
 
 impl LoginDelays {
-    /// How long the reply to a wrong password from this address is held back.
+    /// Records a wrong password from this address and returns the delay for its reply.
     pub(super) fn next_ms(&mut self, address: IpAddr, now: Instant) -> Age {
         let address = network(address.to_canonical());
         let is_recent = |failures: &Failures| now.since(failures.at) < REMEMBERED_MS;
@@ -58,7 +58,8 @@ impl ServerState {
     }
 }
 
-/// The address, or the network of an IPv6 host: it has more addresses than can be remembered.
+/// Returns the tracking key: an IPv4 address itself, or the /64 network of an IPv6 host, which has
+/// too many addresses to track individually.
 fn network(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(_) => address,

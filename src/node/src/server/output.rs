@@ -13,7 +13,7 @@ use cfgserver_model::resp::{Protocol, Reply, encode};
 use super::ServerState;
 use super::socket::write;
 
-/// An encoded reply from this size on is not copied.
+/// Pre-encoded replies of at least this size are sent without copying.
 const SHARED_FROM: usize = 16 << 10;
 /// An empty buffer that was larger than this is freed, so that idle connections hold no memory.
 const KEEP_BYTES: usize = 16 << 10;

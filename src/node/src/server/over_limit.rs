@@ -1,11 +1,11 @@
-//! Connections beyond the limit: the first request is read, and decides whether the connection is served or refused.
+//! Connections beyond the limit: the first request decides whether one is served or refused.
 //!
-//! Other nodes may use the whole reserve, and operators on this machine half of it. Every other client gets an error
-//! reply and is closed. A connection is not closed in order before its first request was read, because old proxies exit
-//! then. The reserve is not for the port of old proxies: they run on the same machine and send the requests that
-//! operators send.
+//! Peers may use the whole reserve, and local operators half of it. Any other client gets an error
+//! reply and is closed. A connection is never closed gracefully before its first request was read,
+//! because that makes Sentinel-aware proxies exit. The reserve does not apply to the proxy port:
+//! those proxies run on the same machine and send the same requests as operators.
 //!
-//! Full: the number of these connections is bounded by [`Slots`].
+//! [`Slots`] bounds the number of these connections.
 
 mod slots;
 
@@ -27,13 +27,13 @@ use super::socket::{close_with, reset};
 use super::{ServerState, connection};
 
 const REFUSAL: &str = "ERR max number of clients reached";
-/// An old proxy sends its first request sooner than this. A connection that is silent for longer is no old proxy: it
-/// gets the error reply instead of a reset.
+/// A Sentinel-aware proxy sends its first request within this time. A connection that is idle for
+/// longer is not one, so it gets the error reply instead of a reset.
 const SILENT_MS: Age = 100;
 
 enum First {
     Request(Request),
-    /// The bytes are no request.
+    /// The bytes are not a valid request.
     Malformed(ProtocolError),
     /// No request arrived in time.
     Silence,

@@ -1,4 +1,4 @@
-//! CLIENT PAUSE: holds the requests of clients back. Requests of other nodes are never paused.
+//! `CLIENT PAUSE`: suspends client requests. Peer requests are never paused.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -23,7 +23,7 @@ pub(super) struct Pauses {
 }
 
 impl Pauses {
-    /// Begins a pause. It can extend a pause that is in force, but neither shorten it nor release requests from it.
+    /// Starts a pause. An active pause can be extended or widened, but never shortened or narrowed.
     pub(super) fn begin(&self, until: Instant, held: Held, now: Instant) {
         self.until.fetch_max(until.0, Ordering::Relaxed);
         self.pause.send_modify(|pause| {
@@ -42,7 +42,7 @@ impl Pauses {
         self.pause.send_replace(None);
     }
 
-    /// The pause that this request has to wait for.
+    /// Returns the active pause that applies to this request, if any.
     pub(super) fn of(&self, request: &Request, now: Instant) -> Option<Pause> {
         if now.0 >= self.until.load(Ordering::Relaxed) {
             return None;

@@ -14,7 +14,7 @@ use tracing::warn;
 /// Limit on the warnings since the start, because each one is remembered.
 const WARNINGS_MAX: usize = 1024;
 
-/// The warnings since the start: host of the proxy, shorter name, longer name.
+/// The prefix warnings logged since startup, as (proxy host, shorter name, longer name).
 #[derive(Default)]
 pub(super) struct PrefixWarnings(Mutex<BTreeSet<(String, GroupName, GroupName)>>);
 

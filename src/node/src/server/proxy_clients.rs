@@ -1,4 +1,4 @@
-//! Which clients may connect to the port for old proxies.
+//! The allowlist of the port for Sentinel-aware proxies.
 
 use std::net::IpAddr;
 
@@ -7,9 +7,9 @@ use tracing::warn;
 
 use super::logged_hosts::LoggedHosts;
 
-/// The clients that `proxy-allow` names.
+/// Checks clients against `proxy-allow`.
 pub(super) struct ProxyClients {
-    /// `None`: all.
+    /// Allowed networks; `None` allows all.
     allowed: Option<Networks>,
     logged: LoggedHosts,
 }

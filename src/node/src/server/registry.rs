@@ -16,6 +16,7 @@ use super::ServerOptions;
 use super::close_signal::CloseSignal;
 use super::topics::{TopicCounts, Topics};
 
+/// Tracks the open connections and enforces the connection limit.
 pub(super) struct Registry {
     clock: Clock,
     inner: Mutex<Inner>,
@@ -25,25 +26,26 @@ pub(super) struct Registry {
 #[derive(Default)]
 struct Inner {
     connections_max: usize,
-    /// How many of them are kept for other nodes and operators.
+    /// Number of connections reserved for peers and operators.
     reserve: usize,
     /// Registered connections. One that was killed counts until its task has ended.
     connected: usize,
     last_id: u64,
     rows: BTreeMap<u64, Row>,
     close_signals: BTreeMap<u64, Arc<CloseSignal>>,
-    /// The server stops: a connection that is registered now has to finish at once.
+    /// Whether the server is stopping, so that newly registered connections must drain immediately.
     draining: bool,
-    /// Connections without subscriptions are left out.
+    /// Subscriptions of each connection that has any.
     topics: BTreeMap<u64, Topics>,
     topic_counts: TopicCounts,
-    /// Connections on the port for old proxies are left out: no client logs in there.
+    /// Authentication state of each connection, except on the port for Sentinel-aware proxies,
+    /// where clients do not authenticate.
     logins: BTreeMap<u64, Login>,
     known_users: KnownUsers,
 }
 
 struct Row {
-    /// The line at the time `at`.
+    /// The `CLIENT LIST` line as of `at`.
     line: String,
     at: Instant,
     activity: Arc<Mutex<Activity>>,
@@ -57,11 +59,11 @@ struct Activity {
     request: &'static str,
 }
 
-/// What a connection is for. It decides whether the connection may use the reserve.
+/// The purpose of a connection, which decides how much of the reserve it may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectionKind {
     Client,
-    /// A client on this machine that sends requests for operators.
+    /// A local client that sends operator requests.
     Operator,
     Peer,
 }
@@ -129,7 +131,8 @@ impl Registry {
         killed.len()
     }
 
-    /// Lets every connection finish because the server stops, also those that are registered later.
+    /// Signals all connections to drain because the server is stopping, including those registered
+    /// later.
     pub(super) fn drain(&self) {
         let mut inner = self.lock();
         inner.draining = true;
@@ -218,6 +221,7 @@ impl Registration {
         &self.close_signal
     }
 
+    /// Sets the connection's `CLIENT LIST` line.
     pub(super) fn set_line(&self, line: String) {
         let row = Row {
             line,

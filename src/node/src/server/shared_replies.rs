@@ -1,4 +1,4 @@
-//! Replies that take long to make: clients that ask while one is made share it.
+//! Request coalescing: clients that request an expensive reply while it is being rendered share it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -7,23 +7,25 @@ use cfgserver_io::lock;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Instant, Revision};
 
-/// The replies to one request, by who may read them.
+/// Coalesces concurrent identical requests, separately for each audience.
 #[derive(Default)]
 pub(super) struct SharedReplies(Mutex<BTreeMap<Audience, Arc<Shelf>>>);
 
-/// [`Session::audience`](cfgserver_api::commands::Session::audience)
+/// Key for the clients that may see the same reply; see
+/// [`Session::audience`](cfgserver_api::commands::Session::audience).
 type Audience = (String, bool);
 type Shelf = tokio::sync::Mutex<Option<Made>>;
 
 struct Made {
-    /// Of the state that it began with.
+    /// Revision of the state when rendering started.
     revision: Revision,
     at: Instant,
     reply: Reply,
 }
 
 impl SharedReplies {
-    /// A reply that is ready after the client asked, and knows all changes from before that. `now` returns the present revision too.
+    /// Returns a reply that was completed after this call began and reflects all earlier changes,
+    /// rendering one if needed. `now` returns the current revision and time.
     pub(super) async fn get(
         &self,
         audience: Audience,

@@ -1,4 +1,4 @@
-//! Sends on a socket, and closes it so that the last reply arrives.
+//! Socket helpers that write output and close a connection without losing its last reply.
 
 use std::io;
 use std::net::SocketAddr;
@@ -38,8 +38,8 @@ pub(super) async fn close_with(stream: &Stream, error: &str, shared: &ServerStat
     }
 }
 
-/// Resets a connection from which nothing was read. An old proxy exits when a connection is closed in order right after
-/// it was accepted; a reset looks to it like a server that is not running.
+/// Resets a connection from which nothing was read. A Sentinel-aware proxy exits if a connection is
+/// closed gracefully right after the accept, but treats a reset like a server that is down.
 pub(super) fn reset(stream: Stream) {
     // An error means that the client has left already.
     let _ = stream.reset();
@@ -53,8 +53,8 @@ pub(super) fn write(stream: &Stream, output: &mut impl Buf, shared: &ServerState
     Ok(())
 }
 
-/// Closes a connection in order. While the server stops, it does not wait for the client: it only sends what the connection
-/// still holds.
+/// Closes a connection gracefully. While the server is stopping, it only flushes buffered output
+/// and does not wait for the client.
 pub(super) async fn close(mut stream: &Stream, shared: &ServerState) {
     if shared.tasks.stopping().is_cancelled() {
         // An error means that the client has left already.

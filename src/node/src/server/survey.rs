@@ -1,5 +1,5 @@
-//! Replies with everything that the node knows. With thousands of groups they take long to make, so they have a thread of their
-//! own: the threads of clients go on answering lookups.
+//! Surveys: replies that cover the whole fleet. With thousands of groups they are slow to render,
+//! so they run on a dedicated thread while the client threads keep answering lookups.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +15,15 @@ use crate::server::ServerState;
 const PREPARE_EVERY: Duration = Duration::from_millis(500);
 
 impl ServerState {
-    /// Makes the reply when its turn comes: one at a time, so that many clients cannot keep all processors busy. There is
-    /// none only while the node stops.
+    /// Renders a reply on the survey thread, one at a time so that clients cannot occupy all CPUs.
+    /// Returns `None` only while the node is stopping.
     pub(super) async fn survey(self: Arc<Self>, survey: Survey) -> Option<Reply> {
         let node = self.clone();
         let made = async move { node.look(survey) };
         self.surveys.run(&self.tasks, "survey", made).await
     }
 
-    /// Keeps the metrics of a large fleet ready while they are read.
+    /// Keeps the metrics of a large fleet pre-rendered while they are being scraped.
     pub(super) async fn keep_metrics(self: Arc<Self>) {
         let lists = &self.board.lists;
         // Readers come back soon after a restart.
@@ -36,7 +36,7 @@ impl ServerState {
         }
     }
 
-    /// Keeps the curves of the load.
+    /// Periodically samples the load for the load graphs.
     pub(super) async fn keep_load(self: Arc<Self>) {
         loop {
             let pause_ms = Loads::pause_ms(&self.board.state());
@@ -45,7 +45,7 @@ impl ServerState {
         }
     }
 
-    /// Passes everything that the node knows now.
+    /// Calls `with` on a view of the node's current state.
     pub(super) fn look<T>(&self, with: impl FnOnce(&View<'_>) -> T) -> T {
         let (node, state) = self.present();
         let stats = self.stats(state.revision());

@@ -14,6 +14,7 @@ use cfgserver_io::tasks::Tasks;
 use tokio::runtime::Handle;
 use tracing::info;
 
+/// Numbers of threads that serve client connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ThreadCounts {
     /// Threads for new connections; at least one.
@@ -23,12 +24,12 @@ pub struct ThreadCounts {
 }
 
 impl ThreadCounts {
-    /// More threads would not answer more requests: they would wait for each other at the data that they share.
+    /// Maximum number of request threads. More would only contend for shared data.
     const REQUESTS_MAX: usize = 4;
 
-    /// The numbers for this machine. Half of the processors answer requests and the other half is for the rest of the
-    /// node, or for clients on the same machine. Events are rare and short, so subscribers may use twice as many
-    /// threads.
+    /// Returns the thread counts for this machine. Half of the CPUs answer requests; the rest are
+    /// left for the node's other work and for local clients. Events are rare and short, so
+    /// subscribers may use twice as many threads.
     pub(super) fn of_this_machine() -> Self {
         let processors = available_parallelism().map_or(1, usize::from);
         let requests = (processors / 2).clamp(1, Self::REQUESTS_MAX);
@@ -42,7 +43,7 @@ impl ThreadCounts {
 /// The threads, and the counters that spread connections over them.
 pub(super) struct Threads {
     all: Vec<Runtime>,
-    /// The first so many get new connections.
+    /// Number of threads, from the start of `all`, that get new connections.
     for_requests: usize,
     next_connection: AtomicUsize,
     next_subscriber: AtomicUsize,
@@ -64,12 +65,13 @@ impl Threads {
         &self.all
     }
 
-    /// The thread on which connections are accepted.
+    /// Returns the thread that accepts connections.
     pub(super) fn first(&self) -> &Runtime {
         &self.all[0]
     }
 
-    /// Serves a connection that was just accepted, on the next thread in turn. Must be called on the first thread.
+    /// Serves a newly accepted connection on the next thread, round-robin. Must be called on the
+    /// first thread.
     pub(super) fn serve<F>(
         &self,
         tasks: &Tasks,
@@ -85,7 +87,7 @@ impl Threads {
         }
     }
 
-    /// The next thread in turn for a subscriber; `None` when that is the current thread.
+    /// Picks a subscriber's thread, round-robin. Returns `None` if it is the current thread.
     pub(super) fn for_subscriber(&self) -> Option<&Runtime> {
         let index = self.next_subscriber.fetch_add(1, Ordering::Relaxed) % self.all.len();
         let thread = &self.all[index];
@@ -93,6 +95,7 @@ impl Threads {
     }
 }
 
+/// Moves a connection to another thread and serves it there.
 pub(super) fn serve_on<F>(
     thread: &Runtime,
     tasks: &Tasks,

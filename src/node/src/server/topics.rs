@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+/// The channels and patterns that one connection subscribes to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Topics {
     pub(super) channels: BTreeSet<Bytes>,

@@ -1,5 +1,6 @@
-//! What users mean to connections: closes those whose user was deleted, or may not hear what they subscribe to any more, and
-//! limits the requests of clients that have not logged in. Warns of a port that is open to other machines.
+//! Enforces ACL users on connections: closes those whose user was deleted or lost access to a
+//! subscription, and limits the requests of unauthenticated clients. Also warns if a port is open
+//! to remote clients.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use tracing::{info, warn};
 
 use super::ServerState;
 
-/// Whether the client can do nothing before it has logged in.
+/// Whether the client must authenticate before it can do anything.
 pub(super) fn must_log_in(session: &Session, shared: &ServerState) -> bool {
     match session.login() {
         Some(Login::Required) => true,
@@ -19,7 +20,8 @@ pub(super) fn must_log_in(session: &Session, shared: &ServerState) -> bool {
     }
 }
 
-/// The limits of the next request: tight as long as the client has to log in.
+/// Returns the size limits for the next request, which are tight until the client has
+/// authenticated.
 pub(super) fn limits(must_log_in: bool, shared: &ServerState) -> Limits {
     if must_log_in {
         Limits::BEFORE_LOGIN
@@ -28,7 +30,7 @@ pub(super) fn limits(must_log_in: bool, shared: &ServerState) -> Limits {
     }
 }
 
-/// Follows the users of the cluster.
+/// Applies changes of the cluster's ACL users to the open connections.
 pub(super) async fn follow(shared: Arc<ServerState>) {
     let (mut revision, mut settled) = (shared.board.watch_revision(), shared.board.watch_settled());
     let mut exposure = None;

@@ -1,4 +1,4 @@
-//! Documents to which the leader adds what only it knows: the same by RESP and by HTTP.
+//! Completes JSON documents with data that only the leader has, identically for RESP and HTTP.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +13,12 @@ use serde::de::DeserializeOwned;
 
 use super::ServerState;
 
-/// How long the leader may take to add its part: it may just have died, and the document is needed then.
+/// Timeout for the leader's part of a document. The leader may just have died, which is when the
+/// document is needed most.
 const REST_LIMIT: Duration = Duration::from_secs(1);
 
 impl ServerState {
-    /// The document that a client has asked for.
+    /// Renders a document for a RESP request, including the leader's data.
     pub(super) async fn whole(self: Arc<Self>, mut session: Session, made: Survey, whole: Whole) -> Reply {
         let audience = session.audience();
         let reply = async {
@@ -28,7 +29,7 @@ impl ServerState {
         self.share(audience, whole, reply).await
     }
 
-    /// The same for a request by HTTP.
+    /// Executes an HTTP request for a document, and adds the leader's data.
     pub(super) async fn ask_whole(self: &Arc<Self>, session: &mut Session, question: &Request, whole: Whole) -> Reply {
         let audience = session.audience();
         let reply = async {
@@ -38,7 +39,7 @@ impl ServerState {
         self.share(audience, whole, reply).await
     }
 
-    /// Clients that ask for the whole fleet at the same time get the same reply.
+    /// Coalesces concurrent requests for the full fleet status into one reply.
     async fn share(&self, audience: (String, bool), whole: Whole, reply: impl Future<Output = Reply>) -> Reply {
         let now = || (self.board.state().revision(), self.clock.now());
         match whole {
@@ -62,7 +63,8 @@ impl ServerState {
         }
     }
 
-    /// Adds to a document what the user may see of the rest.
+    /// Runs a document's follow-up requests, as far as the user is permitted, and merges their
+    /// replies into it.
     async fn add_rest<T>(
         self: &Arc<Self>,
         session: &mut Session,

@@ -1,9 +1,10 @@
-//! What a node has acknowledged, and which commands it understands. Nodes exchange these facts once a second.
+//! Status that peers exchange once a second: how much a node has durably acknowledged, and which
+//! feature level it supports.
 //!
-//! A node that was started on an older copy of its data directory has forgotten entries and votes that the other nodes
-//! rely on, and would vote for a leader that lacks acknowledged writes. Its peers remember how far it was. The node ends
-//! itself when a peer reports that, before its first vote (`elections`).
-//! What does not live here: the disk, and how often the facts are exchanged (`monitors`).
+//! A node started on a stale copy of its data directory has forgotten entries and votes that its
+//! peers rely on, and would vote for a leader that lacks acknowledged writes. Peers remember its
+//! progress, and the node exits when one reports more than it has, before its first vote
+//! (`elections`). The exchange is scheduled in `monitors`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -25,25 +26,27 @@ use super::types::{Metrics, Vote};
 use crate::peers::RoundTrip;
 use crate::storage::Room;
 
-/// Facts that a node reports about itself. Nodes of the first release report none.
+/// The status that a node reports about itself in a ping. Nodes of the first release report none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Acknowledged {
-    /// The newest commands that it understands ([`LEVEL`]).
+    /// The highest feature level that the node supports ([`LEVEL`]).
     pub(super) level: u32,
-    /// The latest term in which its vote is on its disk.
+    /// The latest term in which the node's vote is durable.
     pub(super) term: Term,
-    /// The last committed entry that is on its disk.
+    /// Index of the last committed entry that is durable on the node.
     pub(super) index: u64,
-    /// Its disk has little room: it should not lead.
+    /// Whether the node is low on disk space and should not lead.
     pub(super) lacks_room: bool,
-    /// The round trip that it is set to, in milliseconds; 0 from nodes that know only the usual one.
+    /// The node's configured round-trip time in milliseconds; 0 from versions that support only the
+    /// default.
     pub(super) round_trip_ms: u64,
     pub(super) release: Release,
     pub(super) complaints: Complaints,
 }
 
-/// The reply: facts about the called node, and the furthest state that it remembers of the caller.
+/// Reply to a ping: the callee's own status, and the highest progress that it remembers of the
+/// caller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Acknowledgements {
@@ -51,18 +54,19 @@ pub(super) struct Acknowledgements {
     pub(super) yours: Acknowledged,
 }
 
-/// How far the log and the votes of this node are on its disk.
+/// Tracks how much of this node's log and vote is durable on disk.
 #[derive(Debug, Default)]
 pub(super) struct Durable {
     term: AtomicU64,
-    /// The last entry on the disk. Entries that are not committed may still be removed.
+    /// Index of the last durable entry. Uncommitted entries may still be truncated.
     end: AtomicU64,
-    /// A vote is being written: openraft's core waits for that, and handles no messages of a leader meanwhile.
+    /// Whether a vote is being persisted. openraft's core blocks on that and handles no leader
+    /// messages meanwhile.
     writes_vote: watch::Sender<bool>,
 }
 
 impl Durable {
-    /// Whether openraft's core waits for the disk.
+    /// Subscribes to whether openraft's core is blocked persisting a vote.
     pub(super) fn watch_votes(&self) -> watch::Receiver<bool> {
         self.writes_vote.subscribe()
     }
@@ -71,20 +75,22 @@ impl Durable {
         self.writes_vote.send_replace(now);
     }
 
+    /// Records that a vote is durable.
     pub(super) fn voted(&self, vote: &Vote) {
         self.term.fetch_max(vote.leader_id.term, Ordering::SeqCst);
     }
 
-    /// Whether the entry at `index` is on the disk.
+    /// Whether the entry at `index` is durable.
     pub(super) fn has(&self, index: u64) -> bool {
         index <= self.end.load(Ordering::SeqCst)
     }
 
+    /// Records that the log is durable up to `index`.
     pub(super) fn reached(&self, index: u64) {
         self.end.fetch_max(index, Ordering::SeqCst);
     }
 
-    /// Entries from `index` on were removed.
+    /// Records that the entries from `index` on were removed.
     pub(super) fn truncated(&self, index: u64) {
         self.end.fetch_min(index.saturating_sub(1), Ordering::SeqCst);
     }
@@ -95,7 +101,8 @@ impl Acknowledged {
         RoundTrip::from_ms(self.round_trip_ms)
     }
 
-    /// The further one of both, fact by fact.
+    /// Merges in a newer report: keeps the higher term and index, and takes all other fields from
+    /// `other`.
     pub(super) fn max(self, other: Self) -> Self {
         Self {
             level: other.level,
@@ -110,6 +117,7 @@ impl Acknowledged {
 }
 
 impl Core {
+    /// Returns the status that this node reports to its peers.
     pub(super) fn acknowledged(&self) -> Acknowledged {
         let committed = self.metrics().local_committed.map_or(0, |id| id.index);
         Acknowledged {
@@ -123,7 +131,8 @@ impl Core {
         }
     }
 
-    /// Takes the facts that another node reports, and returns the furthest state that is known of that node.
+    /// Records a peer's report and builds the reply, which includes the highest progress known of
+    /// that peer.
     pub(super) fn remember(&self, from: NodeId, acknowledged: Acknowledged) -> Acknowledgements {
         let metrics = self.metrics();
         let confirmed = Acknowledged {
@@ -136,7 +145,8 @@ impl Core {
         }
     }
 
-    /// Remembers facts about a node, and returns the furthest state that is known of it.
+    /// Records a peer's report and returns the highest progress known of it. Warns if its
+    /// round-trip setting differs.
     pub(super) fn learn(&self, id: NodeId, acknowledged: Acknowledged) -> Acknowledged {
         let theirs = acknowledged.round_trip();
         if theirs != self.round_trip && self.contacts.round_trip(id) != Some(theirs) {
@@ -146,8 +156,9 @@ impl Core {
         self.contacts.remember(id, acknowledged)
     }
 
-    /// How long the leader's lease lasts after a request that a majority answered was sent. The voter with the shortest
-    /// `--round-trip-ms` is the first that would elect another leader.
+    /// Returns the duration of the leader lease, counted from sending a request that a majority
+    /// acknowledged. It follows the voter with the shortest `--round-trip-ms`, which would be the
+    /// first to elect another leader.
     pub(super) fn lease(&self) -> Duration {
         let own = self.round_trip;
         if own == RoundTrip::default() {
@@ -160,7 +171,7 @@ impl Core {
         lease(shortest.map_or(own, |shortest| shortest.min(own)))
     }
 
-    /// Ends this node if a peer remembers more of its log or votes than it has now.
+    /// Fails this node if a peer remembers more of its log or votes than it has now.
     pub(super) fn compare_with(&self, peer: NodeId, remembered: Acknowledged) {
         let (term, end) = (
             self.durable.term.load(Ordering::SeqCst),
@@ -179,7 +190,8 @@ impl Core {
         }
     }
 
-    /// The highest level that every member understands; `None` until each has reported its level.
+    /// Returns the highest feature level that all members support, or `None` until each has
+    /// reported its level.
     pub(super) fn common_level(&self, metrics: &Metrics) -> Option<u32> {
         let members = metrics.membership_config.nodes().map(|(id, _)| *id);
         let levels = members.map(|id| {
@@ -193,7 +205,7 @@ impl Core {
     }
 }
 
-/// The last committed entry that a follower has acknowledged to this leader.
+/// Returns the last committed entry that a follower has acknowledged to this leader.
 fn confirmed_to(metrics: &Metrics, id: NodeId) -> u64 {
     let committed = metrics.cluster_committed.map_or(0, |id| id.index);
     matched(metrics, id).unwrap_or(0).min(committed)

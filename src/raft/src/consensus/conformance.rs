@@ -1,4 +1,4 @@
-//! openraft's own storage suite, on every store.
+//! Runs openraft's storage conformance suite against each store.
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ impl ApplySink for Deaf {
     fn replaced(&self, _: Arc<State>, _: Arc<State>) {}
 }
 
-/// Builds empty stores; the guard keeps what a store lives in.
+/// Builds empty stores, each with a guard that keeps its backing directory alive.
 struct Builder<F>(F);
 
 impl<F, G> StoreBuilder<TypeConfig, LogStore, StateMachine, G> for Builder<F>

@@ -1,19 +1,20 @@
-//! When this node takes part in elections.
+//! Rules for when this node may vote or campaign. The election itself is openraft's.
 //!
-//! A leader relies on its lease: for that long after a majority answered, no other node can be elected, because voters
-//! that have just received a message of a leader elect none. openraft does not hold these rules, so they are held here:
+//! A leader relies on its lease: for that long after a majority acknowledged it, no other node can
+//! be elected, because voters that recently heard from a leader grant no votes. openraft does not
+//! enforce the following rules, so this module does:
 //!
-//! - A restarted node has forgotten which leader it followed. It neither votes nor stands before one lease has passed.
-//! - A voter may need seconds to write its vote to a slow disk. As long as such a vote is on its way no new term begins,
-//!   which would make it worthless.
-//! - While a node writes its own vote, openraft handles no messages of a leader. If that took long, the node waits for
-//!   one lease before it stands.
-//! - Terms that end without a leader follow each other ever more slowly.
-//! - Two nodes that stand at the same moment would each vote for itself, and the term would end without a leader. Only the
-//!   one with the lower id continues.
-//! - A new leader takes no writes before a majority has answered. It sends a heartbeat at once.
-//!
-//! What does not live here: the election itself, which is openraft's.
+//! - A restarted node has forgotten which leader it followed. It neither votes nor campaigns until
+//!   one lease has passed.
+//! - A voter may need seconds to persist its vote on a slow disk. While such a vote is pending, the
+//!   candidate starts no new term, which would void it.
+//! - While a node persists its own vote, openraft handles no leader messages. If that was slow, the
+//!   node waits one lease before it campaigns.
+//! - Consecutive terms without a leader back off exponentially.
+//! - Two nodes that campaign simultaneously would split the vote, so only the one with the lower id
+//!   continues.
+//! - A new leader accepts no writes until a majority has answered, so it sends a heartbeat
+//!   immediately.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -32,39 +33,43 @@ use super::tuning::lease;
 use super::types::Metrics;
 use crate::peers::RoundTrip;
 
-/// While a vote was written for longer than this, messages of a leader may have gone unhandled.
+/// If persisting a vote takes longer than this, leader messages may have gone unhandled.
 const SLOW_MS: u64 = 100;
-/// Within this, leaders learn that a node was restarted with a shorter round trip. For the usual round trip.
+/// Time within which leaders learn that a node restarted with a shorter round-trip setting. Scaled
+/// with the configured round trip.
 const TOLD_WITHIN: Duration = Duration::from_secs(2);
-/// Spreads the nodes that may stand again at the same moment. For the usual round trip.
+/// Maximum jitter between nodes that may campaign again at the same time. Scaled with the
+/// configured round trip.
 const SPREAD_MS: u64 = 250;
-/// Pause after the second term in a row that ended without a leader; it doubles with each that follows.
+/// Backoff after the second consecutive term without a leader. It doubles with each further one.
 const PAUSE_MS: u64 = 500;
 const PAUSE_MAX_MS: u64 = 4_000;
 
-/// Whether this node may vote, and stand as a candidate.
+/// State that decides whether this node may vote and campaign.
 pub(super) struct Elections {
     me: NodeId,
-    /// Until then the node may have promised a leader, before it was started, not to elect another one.
+    /// Until this time, a leader's lease from before the restart may still rely on this node not
+    /// electing another.
     promised_until: Instant,
-    /// Nodes that are being asked whether they would vote for this one.
+    /// Nodes to which a pre-vote request is in flight.
     asked: Mutex<BTreeSet<NodeId>>,
-    /// Votes that live nodes are writing to their disks.
+    /// Number of votes that live nodes are still persisting.
     awaited: watch::Sender<usize>,
     retired: watch::Sender<bool>,
 }
 
-/// A vote for this node that another node is writing. Dropped when the vote has arrived, or will not arrive.
+/// Guard for a vote that a peer is still persisting. Dropped when the vote arrives or is abandoned.
 pub(super) struct AwaitedVote<'a>(&'a Elections);
 
-/// A pre-vote request to a node. Dropped when it is answered, or will not be.
+/// Guard for an in-flight pre-vote request. Dropped when it is answered or abandoned.
 pub(super) struct Question<'a> {
     elections: &'a Elections,
     to: NodeId,
 }
 
-/// For how long a restarted node must keep the promise that it gave leaders with the round trip `before`. Leaders rely on
-/// a longer one until they learn of the change.
+/// Returns how long a restarted node must refuse to vote, to honor leases granted with its previous
+/// round-trip setting `before`. If the setting was shortened, leaders rely on the longer lease
+/// until they learn of the change.
 pub(super) fn promise(before: RoundTrip, now: RoundTrip) -> Duration {
     if before > now {
         before.stretch(TOLD_WITHIN) + lease(before)
@@ -74,7 +79,7 @@ pub(super) fn promise(before: RoundTrip, now: RoundTrip) -> Duration {
 }
 
 impl Elections {
-    /// Node `me`, which may be bound by a promise until then.
+    /// Creates the election state of node `me`, which must not vote before `promised_until`.
     pub(super) fn new(me: NodeId, promised_until: Instant) -> Self {
         let forgets = defects::is_on(Mutation::VotesAtOnce);
         let promised_until = if forgets { Instant::default() } else { promised_until };
@@ -87,31 +92,33 @@ impl Elections {
         }
     }
 
-    /// Waits until no leader relies any more on what this node promised before it was started.
+    /// Waits until no lease from before this node's restart can still be valid.
     pub(super) async fn await_end_of_promise(&self, clock: Clock) {
         if clock.now() < self.promised_until {
             clock.sleep_until(self.promised_until).await;
         }
     }
 
+    /// Registers a vote that a peer is still persisting. This node starts no new term while the
+    /// guard lives.
     pub(super) fn awaits_vote(&self) -> AwaitedVote<'_> {
         self.awaited.send_modify(|count| *count += 1);
         AwaitedVote(self)
     }
 
-    /// Notes that a pre-vote request is on its way to a node.
+    /// Registers an in-flight pre-vote request to a node.
     pub(super) fn ask(&self, to: NodeId) -> Question<'_> {
         lock(&self.asked).insert(to);
         Question { elections: self, to }
     }
 
-    /// Whether this node has precedence over another one that stands for the same term.
+    /// Whether this node takes precedence over another that is campaigning at the same time.
     pub(super) fn goes_before(&self, other: NodeId) -> bool {
         let asked = lock(&self.asked);
         self.me < other && asked.contains(&other)
     }
 
-    /// Keeps this node, which was removed, from standing.
+    /// Stops this node from campaigning, because it was removed from the cluster.
     pub(super) fn retire(&self) {
         self.retired.send_replace(true);
     }
@@ -130,7 +137,7 @@ impl Drop for Question<'_> {
     }
 }
 
-/// Terms in a row in which this node stood and nobody was elected.
+/// Counts consecutive terms in which this node campaigned and no leader was elected.
 #[derive(Debug, Default)]
 struct Failures {
     term: Term,
@@ -138,7 +145,8 @@ struct Failures {
 }
 
 impl Failures {
-    /// The pause in milliseconds that begins with these figures, if one does; for the usual round trip.
+    /// Updates the count from Raft's metrics. Returns the unscaled backoff in milliseconds, if one
+    /// starts now.
     fn note(&mut self, metrics: &Metrics) -> Option<u64> {
         if metrics.current_leader.is_some() {
             self.count = 0;
@@ -154,7 +162,7 @@ impl Failures {
     }
 }
 
-/// A random part of [`SPREAD_MS`].
+/// Returns a random jitter below [`SPREAD_MS`].
 fn spread_ms() -> u64 {
     // Without random numbers the nodes still differ by when they heard the last leader.
     let [byte] = random::bytes().unwrap_or([0]);
@@ -162,7 +170,8 @@ fn spread_ms() -> u64 {
 }
 
 impl Core {
-    /// Takes back, on the disk too, what this node promised leaders when it was set to a longer round trip.
+    /// Persists the shorter round-trip setting, once leases granted with the longer one have
+    /// expired.
     async fn end_promise(&self) {
         let mut identity = self.identity.lock().await;
         if identity.round_trip() <= self.round_trip {
@@ -175,7 +184,8 @@ impl Core {
         }
     }
 
-    /// Lets this node stand as a candidate when it may, and only then.
+    /// Enables and disables openraft's elections according to this module's rules, for as long as
+    /// Raft runs.
     pub(super) async fn govern_elections(&self) {
         let elections = &self.elections;
         let spread_ms = || self.round_trip.stretch_ms(spread_ms());

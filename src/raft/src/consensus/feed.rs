@@ -1,9 +1,9 @@
 //! Publishes applied entries to the services of the node, and decides when the node is ready.
 //!
-//! A starting node is behind. Until it has applied the commit index that the first leader reports (or no leader reports one
-//! for the grace period), changes are collected and then published as one difference. After that each applied entry is
-//! published by itself.
-//! What does not live here: openraft, and how a difference is computed (`cfgserver_state::differences`).
+//! A starting node lags behind. Until it has applied the commit index that the first leader
+//! reports, or has heard from no leader for the grace period, changes are accumulated and then
+//! published as a single diff (`cfgserver_state::differences`). After that, entries are published
+//! as they are applied.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,33 +12,35 @@ use cfgserver_io::{lock, watch};
 use cfgserver_model::{Event, Instant, Term};
 use cfgserver_state::{Command, Entry, State};
 
-/// How long a starting node waits for a leader before it answers from the state that it has.
+/// How long a starting node waits for a leader before it serves its local state.
 pub(crate) const GRACE_MS: u64 = 5_000;
 
-/// Where applied entries go, in log order. Called on the Raft thread: it must not block.
+/// Receives applied entries in log order. Called on the Raft thread, so it must not block.
 pub trait ApplySink: Send + Sync {
-    /// Entries were applied: the state after them, and their events in order.
+    /// Called after entries were applied, with the resulting state and their events in order.
     fn applied(&self, state: Arc<State>, events: Vec<Event>);
-    /// The state moved as a whole: at start (from nothing to what was on disk, then to what was caught up with) and
-    /// when a snapshot arrived.
+    /// Called when the whole state is replaced: at startup (from empty to the stored state, then to
+    /// the caught-up state) and when a snapshot is installed.
     fn replaced(&self, before: Arc<State>, after: Arc<State>);
-    /// One entry was applied; called for each, before any of it is published. For tests that compare nodes.
+    /// Called for each applied entry before it is published. For tests that compare nodes.
     fn entry(&self, _entry: Applied<'_>) {}
-    /// A snapshot replaced the state. For tests that compare nodes.
+    /// Called when a snapshot replaces the state. For tests that compare nodes.
     fn snapshot(&self, _index: u64, _state: &State) {}
 }
 
+/// One applied log entry, with the resulting state.
 #[derive(Clone, Copy, Debug)]
 pub struct Applied<'a> {
     pub index: u64,
     /// The term of the leader that proposed it.
     pub term: Term,
-    /// The command and its outcome; `None` for an entry of Raft itself.
+    /// The command and its outcome; `None` for a blank or membership entry.
     pub command: Option<(&'a Entry, &'a cfgserver_state::Applied)>,
     pub state: &'a State,
 }
 
-/// The applied state, and how it is published.
+/// Holds the applied state and publishes it to the `ApplySink`, deferring changes until the node
+/// has caught up.
 pub(crate) struct Feed {
     sink: Arc<dyn ApplySink>,
     gate: Mutex<Gate>,
@@ -49,10 +51,11 @@ pub(crate) struct Feed {
 struct Gate {
     state: Arc<State>,
     applied: u64,
-    /// Set while the node collects.
+    /// Set while the node is catching up after startup.
     collecting: Option<Collecting>,
 }
 
+/// Progress of catching up after startup.
 struct Collecting {
     before: Arc<State>,
     /// Commit index to reach.
@@ -62,7 +65,7 @@ struct Collecting {
 }
 
 impl Feed {
-    /// Publishes the state from the disk, and collects changes from then on.
+    /// Publishes the stored state, and defers further changes until the node has caught up.
     pub(super) fn start(sink: Arc<dyn ApplySink>, state: State, applied: u64, now: Instant) -> Self {
         let state = Arc::new(state);
         sink.replaced(Arc::default(), state.clone());
@@ -83,6 +86,7 @@ impl Feed {
         }
     }
 
+    /// Whether the node has caught up, or its grace period has expired.
     pub(super) fn ready(&self) -> bool {
         self.ready.load(Ordering::Acquire)
     }
@@ -111,7 +115,7 @@ impl Feed {
         self.sink.entry(entry);
     }
 
-    /// Publishes a switch that is only proposed: a defect for tests.
+    /// Publishes a switch that is only proposed. An injected defect for tests.
     pub(crate) fn foretell(&self, entry: &Entry) {
         if matches!(entry.command, Command::CompletePromotion { .. }) {
             let mut state = State::clone(&self.state());
@@ -120,7 +124,7 @@ impl Feed {
         }
     }
 
-    /// A snapshot up to `index` replaced the state.
+    /// Replaces the state with a snapshot up to `index`.
     pub(super) fn replaced(&self, index: u64, state: State) {
         self.sink.snapshot(index, &state);
         let mut gate = self.gate();
@@ -134,7 +138,8 @@ impl Feed {
         self.applied.send_replace(index);
     }
 
-    /// A message of a leader arrived; `committed` is the commit index of its own term, once it has one.
+    /// Records a message from a leader. `committed` is its commit index, once it has committed in
+    /// its own term.
     pub(crate) fn heard(&self, committed: Option<u64>, now: Instant) {
         if self.ready() {
             return;

@@ -1,13 +1,13 @@
-//! How a cluster begins, and how a node comes to belong to one.
+//! Cluster bootstrap, and how a new node joins a cluster.
 //!
 //! ```text
-//! lowest founder: Probe all (reachable? empty?) -> cluster id -> Form all -> initialize with all as voters
-//! other founders: Probe all (does one have data already?) until formed
-//! leader, for a node that waits: Probe (empty? waiting?) -> Adopt
+//! initial peer, lowest id: Probe all (reachable? empty?) -> cluster id -> Form all -> initialize
+//! other initial peers:     Probe all (does any have data already?) until bootstrapped
+//! leader, adding a node:   Probe (empty? waiting?) -> Adopt
 //! ```
 //!
-//! An empty node that meets data never forms a cluster: it may be a member that lost its disk.
-//! What does not live here: handshakes (`peers`), and changes of the membership (`membership`).
+//! An empty node that finds a peer with data never bootstraps a cluster, because it may be a member
+//! that lost its disk. Handshakes are in `peers`, and membership changes are in `membership`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,40 +26,45 @@ use super::records::{decode, encode};
 use super::shared::{Core, Waiting};
 use crate::peers::{Call, CallError, Links};
 
-/// One question to a founder.
+/// Timeout for one bootstrap or membership call to a peer.
 pub(super) const PROBE_LIMIT: Duration = Duration::from_secs(2);
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
-/// How often missing founders are logged, in rounds.
+/// Number of bootstrap rounds between log lines about missing peers.
 const ROUNDS_PER_LINE: u64 = 50;
 
-/// What a node reports about itself.
+/// A node's reply to a bootstrap probe: its identity and whether it belongs to a cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Probed {
-    /// It has a log: it belongs to a cluster for good.
+    /// Whether the node has a Raft log, and so belongs to a cluster permanently.
     pub(super) initialised: bool,
     pub(super) cluster: Option<ClusterId>,
     pub(super) node: Node,
     pub(super) waits: Waits,
-    /// The newest commands that it understands ([`LEVEL`]); 0 from nodes that do not report it.
+    /// The highest feature level that the node supports ([`LEVEL`]); 0 from versions that do not
+    /// report it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) level: u32,
 }
 
-/// What a node waits for, as others see it.
+/// How a probed node is waiting to get into a cluster, if at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Waits {
+    /// Already in a cluster, or bootstrapping alone.
     Nothing,
+    /// Waiting to bootstrap with these peers.
     Founders(BTreeMap<NodeId, String>),
+    /// Waiting to be added (`--join`).
     Adoption,
 }
 
-/// The founding, or the taking in: the node belongs to this cluster from now on.
+/// Message that assigns a node to a cluster, during bootstrap or when it is added.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Belongs {
     pub(super) cluster: ClusterId,
 }
 
+/// Queries a peer's bootstrap status over a new connection.
 pub(super) async fn probe(links: &Links, to: Option<NodeId>, address: &str) -> Result<Probed, CallError> {
     let answer = links
         .contact(to, address)
@@ -68,7 +73,7 @@ pub(super) async fn probe(links: &Links, to: Option<NodeId>, address: &str) -> R
     decode(&answer).map_err(|error| CallError::Failed(error.to_string()))
 }
 
-/// Why a node that has no data must not start, by what a peer reports.
+/// Returns why this empty node must not start, if the probed peer already belongs to a cluster.
 pub(super) fn meets_data(id: Option<NodeId>, address: &str, probed: &Probed) -> Option<String> {
     if defects::is_on(Mutation::EmptyNodeFounds) {
         return None;
@@ -82,6 +87,7 @@ pub(super) fn meets_data(id: Option<NodeId>, address: &str, probed: &Probed) -> 
 }
 
 impl Core {
+    /// Returns this node's reply to a bootstrap probe.
     pub(super) async fn probed(&self) -> Result<Probed, String> {
         let initialised = self.raft.is_initialized().await.map_err(|error| error.to_string())?;
         Ok(Probed {
@@ -98,11 +104,13 @@ impl Core {
         })
     }
 
+    /// Accepts the cluster id from the peer that is bootstrapping the cluster.
     pub(super) async fn formed(&self, body: &[u8]) -> Result<Vec<u8>, String> {
         let founders = matches!(self.waiting, Waiting::Founders(_));
         self.belong(body, founders, Origin::Founded).await
     }
 
+    /// Accepts the cluster id from the leader that is adding this node.
     pub(super) async fn adopted(&self, body: &[u8]) -> Result<Vec<u8>, String> {
         let waits = self.waiting == Waiting::Adoption;
         self.belong(body, waits, Origin::Adopted).await
@@ -118,7 +126,7 @@ impl Core {
         Ok(Vec::new())
     }
 
-    /// Belongs to `cluster` from now on; durable when this returns.
+    /// Durably records that this node belongs to `cluster`.
     async fn set_cluster(&self, cluster: ClusterId, origin: Origin) -> Result<(), String> {
         let mut identity = self.identity.lock().await;
         if identity.cluster.as_ref().is_some_and(|other| *other != cluster) {
@@ -138,6 +146,7 @@ impl Core {
         Ok(())
     }
 
+    /// Bootstraps a single-node cluster.
     pub(super) async fn found_alone(&self) -> Result<(), String> {
         let cluster = self.local.cluster().map_or_else(draw_cluster, Ok);
         let cluster = cluster.map_err(|error| error.to_string())?;
@@ -154,7 +163,8 @@ impl Core {
         Ok(())
     }
 
-    /// Waits until the founders of a cluster have met. The lowest of them forms it.
+    /// Probes the initial peers until the cluster is bootstrapped. The node with the lowest id
+    /// initializes it.
     pub(super) async fn found(self: Arc<Self>, founders: BTreeMap<NodeId, String>) {
         let lowest = founders.keys().next() == Some(&self.me);
         let mut rounds = 0_u64;
@@ -219,7 +229,8 @@ impl Core {
         }
     }
 
-    /// Gives the cluster its id and its first members: all founders are reachable and empty.
+    /// Assigns the cluster id and initializes the membership, once all initial peers are reachable
+    /// and empty.
     async fn form(&self, founders: &BTreeMap<NodeId, String>, nodes: BTreeMap<NodeId, Node>) -> Result<(), Missing> {
         let cluster = self.local.cluster().map_or_else(draw_cluster, Ok);
         let cluster = cluster.map_err(|error| Missing::Refused(error.to_string()))?;
@@ -247,9 +258,9 @@ impl Core {
     }
 }
 
-/// Why a cluster is not founded yet.
+/// Why the cluster could not be bootstrapped in this round.
 enum Missing {
-    /// Not all founders are reachable and ready. May pass.
+    /// These peers are unreachable or not ready. May be transient.
     Nodes(BTreeMap<NodeId, String>),
     Refused(String),
 }

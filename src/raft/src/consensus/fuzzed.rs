@@ -1,5 +1,5 @@
-//! What is read from disks and peers, for fuzzing: any bytes are an error or a value, never a panic, never a part of
-//! a value.
+//! Fuzz targets for data read from disk or from peers. Any input must yield an error or a complete
+//! value, never a panic or a partial value.
 
 mod directory;
 mod samples;
@@ -25,7 +25,7 @@ use super::records::{decode, encode};
 use super::service::{ForwardBody, Forwarded};
 use super::types::{LogEntry, TypeConfig};
 
-/// What decodes is written as bytes that mean the same.
+/// Decodes a value, and asserts that it round-trips through the encoding.
 fn stays_itself<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let value = decode::<T>(bytes).ok()?;
     let written = encode(&value);
@@ -34,7 +34,7 @@ fn stays_itself<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     Some(value)
 }
 
-/// One entry of the log, applied to a state that has been used.
+/// Fuzz target: decodes a log entry and applies it to a populated state.
 pub fn log_entry(bytes: &[u8]) {
     let Some(entry) = stays_itself::<LogEntry>(bytes) else {
         return;
@@ -58,6 +58,8 @@ fn reread(state: &State) -> State {
     State::from_records(pairs).unwrap_or_default()
 }
 
+/// Fuzz target: loads a state from its records, checks that none was lost, and applies commands to
+/// it.
 pub fn state_records(bytes: &[u8]) {
     let Some(records) = stays_itself::<Vec<(Bytes, Bytes)>>(bytes) else {
         return;
@@ -77,7 +79,7 @@ pub fn state_records(bytes: &[u8]) {
     }
 }
 
-/// Something for every group of a state.
+/// Returns commands that touch every group of a state.
 fn commands(state: &State) -> Vec<Entry> {
     let at = Timestamp(u64::MAX);
     let mut commands = vec![monitor("new", 77)];
@@ -106,7 +108,8 @@ fn commands(state: &State) -> Vec<Entry> {
     commands.into_iter().map(|command| Entry::new(command, at)).collect()
 }
 
-/// A message of a peer that has proved itself; the first byte says which.
+/// Fuzz target: decodes a message from an authenticated peer. The first byte selects the message
+/// type.
 pub fn peer_body(bytes: &[u8]) {
     let Some((kind, body)) = bytes.split_first() else {
         return;

@@ -17,83 +17,88 @@ use super::shared::{Core, led_majority_ms};
 use super::types::Metrics;
 use crate::storage::Room;
 
-/// A peer that was silent for this long is shown as down: three signs of life are missing.
+/// A peer that has not been heard from for this long, three missed pings, is shown as down.
 pub(super) const PEER_DOWN_MS: Age = 3_000;
-/// Tasks have this long to end at shutdown.
+/// Timeout for tasks to finish at shutdown.
 const SHUT_DOWN_LIMIT: Duration = Duration::from_secs(1);
 
-/// A node's place in its cluster. Cheap to clone.
+/// Handle to the local Raft node, for writes, leadership and status. Cheap to clone.
 #[derive(Clone)]
 pub struct Handle {
     pub(super) core: Arc<Core>,
 }
 
 impl Handle {
-    /// Puts a command into the log; only on the leader. Resolves when it is applied on this node.
+    /// Proposes a command on the leader. Resolves when it is applied on this node.
     pub async fn propose(&self, command: Command) -> Result<WriteReply, WriteError> {
         self.propose_by(command, None).await
     }
 
+    /// Proposes a command on the leader, and records `by` as its author.
     pub async fn propose_by(&self, command: Command, by: By) -> Result<WriteReply, WriteError> {
         self.core.propose(command, by).await.map(|done| done.reply)
     }
 
-    /// Carries out a write: here when this node leads, else forwarded to the leader, one hop. Resolves when the write is
-    /// applied on this node. Only what was not sent is tried again, until the limit of a write.
+    /// Executes a write, locally on the leader or forwarded to it in one hop. Resolves when the
+    /// write is applied on this node. Only a write that was never sent is retried, until the write
+    /// timeout.
     pub async fn write(&self, write: Write) -> Result<WriteReply, WriteError> {
         self.core.write_in_sequence(write, Requester::default()).await
     }
 
-    /// The same on behalf of a client.
+    /// Executes a write like `write`, on behalf of a client.
     pub async fn write_for(&self, write: Write, requester: Requester) -> Result<WriteReply, WriteError> {
         self.core.write_in_sequence(write, requester).await
     }
 
-    /// The present leader, and every change of it.
+    /// Subscribes to the current leadership and its changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.core.leadership.subscribe()
     }
 
-    /// How long this node, while it leads, relies on the answers of a majority.
+    /// Returns the duration of the leader lease: how long a majority's acknowledgement stays valid.
     pub fn lease(&self) -> Duration {
         self.core.lease()
     }
 
-    /// Whether this node leads, and a majority answered so recently that no other node can lead.
+    /// Whether this node is the leader and a majority acknowledged it so recently that no other
+    /// node can be.
     pub fn holds_lease(&self) -> bool {
         self.core.holds_lease()
     }
 
-    /// Whether a majority was in contact with a leader within the lease: the state that is applied here is hardly older.
+    /// Whether a majority was in contact with a leader within the lease, so that the locally
+    /// applied state is barely staler than that.
     pub fn in_contact(&self) -> bool {
         self.core.in_contact()
     }
 
-    /// Sends verdicts to the leader, also when that is this node.
+    /// Sends this node's verdicts to the leader, which may be this node.
     pub async fn report_votes(&self, report: VoteReport) -> Result<VoteAck, WriteError> {
         self.core.report_votes(report).await
     }
 
-    /// Hands over leadership: to `to`, or to the voter that is most caught up. Only on the leader.
+    /// Transfers leadership to `to`, or to the most up-to-date voter. Only on the leader.
     pub async fn hand_over(&self, to: Option<NodeId>) -> Result<(), WriteError> {
         self.core.hand_over(to).await
     }
 
-    /// Registers the leader's own logic. The first one stays.
+    /// Registers the handler for leader-only requests. Only the first call has an effect.
     pub fn set_desk(&self, leader_api: Arc<dyn LeaderApi>) {
         _ = self.core.leader_api.set(leader_api);
     }
 
+    /// Returns the latest applied state.
     pub fn state(&self) -> Arc<State> {
         self.core.feed.state()
     }
 
-    /// Which node, cluster and data directory this is.
+    /// Returns the identity of this node, its cluster and its data directory.
     pub async fn identity(&self) -> Identity {
         self.core.identity.lock().await.clone()
     }
 
-    /// Resolves when the process must end, with the reason.
+    /// Resolves with the reason when the process must exit.
     pub async fn failed(&self) -> Failure {
         let mut failure = self.core.failure.subscribe();
         match failure.wait_for(Option::is_some).await.map(|failure| failure.clone()) {
@@ -103,12 +108,12 @@ impl Handle {
         }
     }
 
-    /// What this node says of itself from now on, also to the others.
+    /// Sets the problems that this node reports about itself, in its status and to its peers.
     pub fn complain(&self, complaints: Complaints) {
         *lock(&self.core.complaints) = complaints;
     }
 
-    /// `base` with what Raft knows.
+    /// Returns `base` with the Raft, peer and disk fields filled in.
     pub fn status(&self, base: &NodeStatus) -> NodeStatus {
         let metrics = self.core.metrics();
         NodeStatus {
@@ -127,8 +132,9 @@ impl Handle {
         }
     }
 
-    /// The leader, as long as its messages arrive and a majority answers it. Raft itself remembers a dead one until the next is
-    /// elected, and one that has lost its majority still calls itself the leader.
+    /// Returns the leader, provided its messages still arrive and a majority answers it. Raft
+    /// itself remembers a dead leader until the next is elected, and a leader that lost its
+    /// majority still considers itself the leader.
     fn heard_leader(&self, metrics: &Metrics) -> Option<NodeId> {
         let leader_ms = self.contact_ms(metrics).unwrap_or(0);
         let majority_ms = self.core.majority_ms().unwrap_or(0);
@@ -171,7 +177,7 @@ impl Handle {
         }
     }
 
-    /// Ends this node's part in Raft at once. A leader should hand over before.
+    /// Stops Raft on this node immediately. A leader should transfer leadership first.
     pub async fn shut_down(&self) {
         // First, so that the monitors do not take the end of Raft for a failure.
         self.core.tasks.stopping().cancel();

@@ -1,4 +1,4 @@
-//! Which node, cluster and incarnation a data directory is.
+//! The identity stored in a data directory: node id, cluster id and incarnation.
 
 use std::io;
 
@@ -10,38 +10,43 @@ use super::records::{decode_some, encode, put_durable};
 use crate::peers::RoundTrip;
 use crate::storage::{Meta, Store};
 
-/// Written when the directory is made, and once more when the node gets its cluster.
+/// The persistent identity of a node. Written when the data directory is created, and updated when
+/// the node gets its cluster or its round-trip setting changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub node_id: NodeId,
     pub cluster: Option<ClusterId>,
     /// Random id of the directory.
     pub incarnation: String,
-    /// What the node answers to `SENTINEL MYID`.
+    /// The node's reply to `SENTINEL MYID`.
     pub my_id: MyId,
     #[serde(default)]
     pub origin: Option<Origin>,
-    /// The round trip for which leaders may rely on this node's promises, in milliseconds; 0 for the usual one.
+    /// The round-trip setting on which leaders may base their lease with this node, in
+    /// milliseconds; 0 for the default.
     #[serde(default, skip_serializing_if = "is_default")]
     pub round_trip_ms: u64,
 }
 
-/// How a node came to its cluster. Until it has a log it may only go on in the way it began.
+/// How a node entered its cluster. Until it has a log, it may only be restarted in the same mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Origin {
+    /// Bootstrapped a single-node cluster.
     Alone,
-    /// It founded one with others.
+    /// Bootstrapped a cluster with peers.
     Founded,
+    /// Was added to an existing cluster.
     Adopted,
 }
 
 impl Identity {
-    /// The identity of the directory; `None` when it is new.
+    /// Loads the identity from the store. Returns `None` for a new data directory.
     pub fn load(store: &dyn Store) -> io::Result<Option<Self>> {
         decode_some(store.get(Meta::Identity)?)
     }
 
+    /// Generates a new identity with random ids and no cluster.
     pub(crate) fn draw(node_id: NodeId, incarnation: Option<String>) -> io::Result<Self> {
         let incarnation = incarnation.map_or_else(random::hex::<16>, Ok)?;
         Ok(Self {
@@ -54,7 +59,7 @@ impl Identity {
         })
     }
 
-    /// The round trip for which leaders may rely on this node's promises.
+    /// Returns the round-trip setting on which leaders may base their lease with this node.
     pub fn round_trip(&self) -> RoundTrip {
         RoundTrip::from_ms(self.round_trip_ms)
     }
@@ -66,7 +71,7 @@ impl Identity {
         Self { round_trip_ms, ..self }
     }
 
-    /// Writes it; durable when this returns.
+    /// Durably stores the identity.
     pub async fn save(&self, store: &dyn Store) -> io::Result<()> {
         put_durable(store, Meta::Identity, encode(self))?.await
     }

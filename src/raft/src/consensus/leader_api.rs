@@ -1,4 +1,4 @@
-//! What Raft and the other services of a node exchange.
+//! The types and traits through which Raft and the node's other services interact.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,52 +14,61 @@ use cfgserver_state::Command;
 use cfgserver_state::keepers::KeeperRequest;
 use cfgserver_state::proxies::ProxyRequest;
 
+/// Future for the reply to a leader-only request.
 pub type Working = Pin<Box<dyn Future<Output = Result<WriteReply, WriteError>> + Send>>;
 
+/// Future for the result of a preflight check on the leader.
 pub type Checking = Pin<Box<dyn Future<Output = Result<(), WriteError>> + Send>>;
 
-/// What only the leader's service can do. Registered once, and called only while this node leads.
+/// Requests that only the leader service can execute. Registered once, and called only while this
+/// node leads.
 pub trait LeaderApi: Send + Sync {
+    /// Handles `SENTINEL FAILOVER`.
     fn failover(&self, name: GroupName, wish: FailoverOptions, by: By) -> Working;
+    /// Handles `CFG EXPLAIN`.
     fn explain(&self, name: GroupName) -> Working;
+    /// Handles `SENTINEL RESET` for the groups that match `pattern`.
     fn reset(&self, pattern: Vec<u8>, by: By) -> Working;
     fn monitor(&self, wanted: Monitoring, by: By) -> Working;
-    /// `CFG PLAN` and `CFG APPLY`
+    /// Handles `CFG PLAN` and `CFG APPLY`.
     fn fleet(&self, request: FleetRequest, by: By) -> Working;
     fn proxies(&self, request: ProxyRequest) -> Working;
     fn keepers(&self, request: KeeperRequest) -> Working;
-    /// `CFG DRAIN` and `CFG CHANGES`
+    /// Handles planned-work requests, such as `CFG DRAIN` and `CFG CHANGES`.
     fn planned(&self, request: PlannedRequest, by: By) -> Working;
-    /// Refuses to manage a group that Sentinels of others watch.
+    /// Preflight check: refuses to manage a group that foreign Sentinels monitor.
     fn may_manage(&self, _group: GroupName) -> Checking {
         Box::pin(async { Ok(()) })
     }
-    /// Refuses to make a group of a node of a Redis Cluster.
+    /// Preflight check: refuses to create a group from a Redis Cluster node.
     fn may_monitor(&self, _command: Command) -> Checking {
         Box::pin(async { Ok(()) })
     }
-    /// `CFG CHANGES RESUME` of a group is committed: its next move need not wait.
+    /// Called when `CFG CHANGES RESUME` for a group is committed, so that its next move starts
+    /// without waiting.
     fn resumed(&self, _group: GroupId) {}
-    /// `CFG ROLLOUT` and `CFG CONFIG`
+    /// Handles `CFG ROLLOUT` and `CFG CONFIG`.
     fn redis_settings(&self, query: SettingsQuery) -> Working;
+    /// Receives a node's vote report.
     fn votes(&self, from: NodeId, report: VoteReport) -> VoteAck;
-    /// Number of orders that were sent and not answered yet. They end within seconds.
+    /// Returns the number of in-flight orders. They finish within seconds.
     fn orders_under_way(&self) -> usize;
 }
 
+/// This node's view of who leads the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The leader, as far as this node knows.
     pub leader: Option<NodeId>,
     pub term: Term,
-    /// This node leads and has applied everything that was committed before its term.
+    /// Whether this node is the leader and has applied everything committed before its term.
     pub me: bool,
 }
 
-/// Why the process must end.
+/// Why the node's process must exit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// The node may not be what it was started as: exit code 1.
+    /// The node's data or start options conflict with its cluster: exit code 1.
     #[error("{0}")]
     Refused(String),
     /// The node was removed from its cluster: exit code 1.

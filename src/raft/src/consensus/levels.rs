@@ -1,27 +1,31 @@
-//! When the level of the cluster rises without a command that needs it: the history begins then.
+//! Raises the cluster's feature level automatically, even if no command needs it yet. The change
+//! history starts at that point.
 //!
-//! After that no node of an earlier version can join. So an upgraded cluster has an hour in which the upgrade can be taken
-//! back. A cluster that was founded by this version has no earlier one to go back to.
+//! Once the level is raised, nodes of earlier versions cannot join, so an upgraded cluster waits an
+//! hour to allow a rollback. A cluster bootstrapped by this version has nothing to roll back to and
+//! does not wait.
 
 use cfgserver_model::{Age, Instant};
 use cfgserver_state::Header;
 
-/// How long an upgrade can be taken back.
+/// How long an upgrade can be rolled back.
 const TAKE_BACK_MS: Age = 3_600_000;
 
-/// The level that every node understands, and since when this leader has known that without a break.
+/// The feature level that all nodes support, and since when this leader has continuously observed
+/// that.
 #[derive(Debug, Default)]
 pub(super) struct Understood(Option<(u32, Instant)>);
 
 impl Understood {
-    /// `common`: the level that every node understands, if all have reported theirs. A silent node may come back with an
+    /// Updates the tracker. `common` is the level that all nodes support, if all have reported
+    /// theirs. The timer restarts while any node is unreachable, because it may return with an
     /// earlier version.
     pub(super) fn look(&mut self, common: Option<u32>, hears_all: bool, now: Instant) {
         let known = self.0.filter(|(level, _)| hears_all && common == Some(*level));
         self.0 = known.or(common.map(|level| (level, now)));
     }
 
-    /// The level to which the cluster is to be raised now.
+    /// Returns the level to which the cluster should be raised now, if any.
     pub(super) fn wanted(&self, header: &Header, now: Instant) -> Option<u32> {
         let (common, since) = self.0?;
         let wanted = if now.since(since) < TAKE_BACK_MS {

@@ -1,10 +1,10 @@
-//! openraft's log and votes on a [`Store`].
+//! openraft's log and vote storage, implemented on a [`Store`].
 //!
 //! ```text
 //! append -> Store::append -> (readable) ... durable -> IOFlushed
 //! ```
 //!
-//! What does not live here: the state and snapshots (`state_machine`), and the disk (`storage`).
+//! The state and snapshots are in `state_machine`, and disk I/O is in `storage`.
 
 use std::fmt::Debug;
 use std::io;
@@ -21,7 +21,7 @@ use super::records::{decode, decode_some, encode, put_durable};
 use super::types::{LogEntry, LogId, TypeConfig, Vote};
 use crate::storage::{Meta, Store};
 
-/// Bytes of entries that one append to a follower carries at most: it must fit into its time budget.
+/// Maximum bytes of entries in one append to a follower, so that it fits within its timeout.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The log of a node. Clones read the same log.
@@ -37,7 +37,7 @@ impl LogStore {
         Self { store, durable }
     }
 
-    /// How far it is on the disk, from now on. What is there already counts.
+    /// Returns the tracker of durable progress, initialized from what is already stored.
     pub(super) fn durable(&self) -> io::Result<Arc<Durable>> {
         if let Some(vote) = decode_some(self.store.get(Meta::Vote)?)? {
             self.durable.voted(&vote);
@@ -177,7 +177,7 @@ fn entry(index: u64, bytes: &[u8]) -> io::Result<LogEntry> {
     Ok(entry)
 }
 
-/// The half-open range of indexes that `range` means.
+/// Converts `range` to a half-open range of indexes.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(index) => *index,

@@ -1,6 +1,6 @@
-//! Changes of the membership, and of who leads. On the leader.
+//! Membership changes and leadership transfer, executed on the leader.
 //!
-//! What does not live here: recording the members in the replicated state (`monitors` does, from what Raft committed).
+//! `monitors` copies the committed membership into the replicated state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,32 +25,32 @@ use crate::peers::Call;
 
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 const CHANGE_LIMIT: Duration = Duration::from_secs(10);
-/// A change waits this long for the end of another one.
+/// Timeout for waiting until another membership change has finished.
 const BUSY_LIMIT: Duration = Duration::from_secs(3);
-/// The replicated state has a new membership within this.
+/// Timeout for a new membership to appear in the replicated state.
 const TOLD_LIMIT: Duration = Duration::from_secs(5);
 const TAKE_OVER_LIMIT: Duration = Duration::from_secs(2);
 const ORDERS_LIMIT: Duration = Duration::from_secs(3);
-/// The voters that stay answer within this when another one is removed.
+/// Timeout for the remaining voters to respond before a voter is removed.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
-/// A successor answers within this over a new connection, which takes four round trips: with less time no leader could be
-/// removed, or hand over, where they are long.
+/// Timeout for a successor to answer over a new connection, which takes four round trips. With
+/// less, a leader could neither hand over nor be removed on high-latency links.
 const ALIVE_LIMIT: Duration = Duration::from_secs(2);
-/// A voter that answered within this is preferred as a successor.
+/// A voter that responded within this time is preferred as a successor.
 const LATELY: Duration = Duration::from_secs(1);
-/// How often figures are looked at while something is awaited.
+/// Interval for polling Raft's metrics while waiting for a condition.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// What a node that is to be added is already.
+/// The current membership of a node that is being added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
     Stranger,
-    /// Its addition was not finished.
+    /// An earlier attempt to add the node did not finish.
     Learner,
     Voter,
 }
 
-/// The node of this id, if it is one that can be removed.
+/// Returns the member with this id, or an error if it is unknown or the last voter.
 fn removable(metrics: &Metrics, id: NodeId) -> Result<Node, WriteError> {
     let membership = &metrics.membership_config;
     let Some(node) = membership.get_node(&id) else {
@@ -67,7 +67,8 @@ fn refused(text: impl Into<String>) -> WriteError {
 }
 
 impl Core {
-    /// Carries out a change of the cluster. This node should lead.
+    /// Executes a membership change or leadership transfer. Fails with `NoLeader` unless this node
+    /// leads.
     pub(super) async fn administer(self: &Arc<Self>, request: AdminRequest, by: By) -> Result<WriteReply, WriteError> {
         if !self.leadership.borrow().me {
             return Err(WriteError::NoLeader);
@@ -86,8 +87,8 @@ impl Core {
         }
     }
 
-    /// Waits for the end of a change whose client gave up: Raft refuses the next change until that one is committed.
-    /// Look at the members after this, not before.
+    /// Takes the membership lock, and waits for any abandoned earlier change to commit, because
+    /// Raft rejects a new one until then. Read the membership only after this call.
     async fn begin_change(&self, by: By) -> Result<tokio::sync::MutexGuard<'_, ()>, WriteError> {
         let busy = || refused("another change of the cluster is in progress");
         let changing = tokio::time::timeout(BUSY_LIMIT, self.changing.lock()).await;
@@ -123,7 +124,7 @@ impl Core {
         self.await_voter(id).await
     }
 
-    /// Takes over the address at which a member runs now.
+    /// Updates a member's address, after verifying that the member runs there.
     async fn move_node(&self, id: NodeId, address: String) -> Result<WriteReply, WriteError> {
         let metrics = self.metrics();
         let Some(known) = metrics.membership_config.get_node(&id) else {
@@ -148,7 +149,8 @@ impl Core {
         Ok(())
     }
 
-    /// A lone node that was started at another address: no other node has to find it there first.
+    /// Records the new address of a single-node cluster that was restarted elsewhere. No peer has
+    /// to verify it.
     pub(super) async fn take_own_address(&self) {
         let leads = |metrics: &Metrics| metrics.state == ServerState::Leader;
         if !self.await_metrics(TAKE_OVER_LIMIT, leads).await {
@@ -159,8 +161,8 @@ impl Core {
         }
     }
 
-    /// Lets Raft change the members. If an earlier change, whose client gave up, is committed a moment before, Raft
-    /// refuses, and the change is tried again.
+    /// Runs a Raft membership change, retrying while Raft reports that an abandoned earlier change
+    /// is still in progress.
     async fn change<T, F>(&self, change: impl Fn() -> F) -> Result<T, WriteError>
     where
         F: Future<Output = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
@@ -190,8 +192,8 @@ impl Core {
             .await
     }
 
-    /// Finishes a change that was left half way, in which both the old and the new voters decide. A voter that was being
-    /// removed stays, and does not vote.
+    /// Completes a membership change that was left in joint consensus. A voter that was being
+    /// removed stays as a learner.
     pub(super) async fn end_joint(&self) {
         let Ok(_changing) = self.changing.try_lock() else {
             return;
@@ -208,7 +210,8 @@ impl Core {
         }
     }
 
-    /// What that node already is. Refuses an id that another member has or had.
+    /// Returns the current membership of a node to be added. Rejects an id that another member has
+    /// or had.
     fn standing(&self, id: NodeId, address: &str) -> Result<Standing, WriteError> {
         let metrics = self.metrics();
         let membership = &metrics.membership_config;
@@ -226,7 +229,7 @@ impl Core {
         }
     }
 
-    /// Makes sure that the node at `address` waits to be added, and gives it the cluster's id.
+    /// Verifies that the node at `address` is waiting to be added, and assigns it the cluster id.
     async fn take_in(&self, id: NodeId, address: &str) -> Result<Node, WriteError> {
         let at = |reason: &dyn std::fmt::Display| refused(format!("node {id} at {address}: {reason}"));
         let probed = probe(&self.links, Some(id), address)
@@ -293,9 +296,9 @@ impl Core {
         self.await_told(|state| !state.nodes().contains_key(&id)).await
     }
 
-    /// Waits until a majority of the voters that stay has answered a request that is sent from now on. Without them neither
-    /// the change nor any later entry would ever be committed. Earlier answers prove nothing: a node may have died a moment
-    /// ago.
+    /// Waits until a majority of the remaining voters has acknowledged a request sent after this
+    /// call. Without them, neither the removal nor any later entry could commit. Earlier
+    /// acknowledgements prove nothing: a node may just have died.
     async fn await_rest(&self, metrics: &Metrics, leaving: NodeId) -> Result<(), WriteError> {
         let asked = self.clock.now();
         let voters = metrics.membership_config.voter_ids();
@@ -318,7 +321,8 @@ impl Core {
         }
     }
 
-    /// Informs a removed node. If the node is dead, the next node that it connects to informs it.
+    /// Notifies a node that it was removed. If it is down, the next peer it connects to notifies
+    /// it.
     async fn retire(&self, id: NodeId, address: &str) {
         let told = self
             .links
@@ -330,7 +334,7 @@ impl Core {
         }
     }
 
-    /// Hands leadership to `to`, or to the live voter that is most caught up.
+    /// Transfers leadership to `to`, or to the most up-to-date live voter.
     pub(super) async fn hand_over(&self, to: Option<NodeId>) -> Result<(), WriteError> {
         let metrics = self.metrics();
         if metrics.state != ServerState::Leader {
@@ -360,8 +364,9 @@ impl Core {
         }
     }
 
-    /// The first of these voters that answers now. Leadership that is handed to a dead node is lost until the next
-    /// election, and an answer of a moment ago does not prove that the node still lives.
+    /// Returns the first of these voters that answers a ping now. Transferring to a dead node
+    /// leaves the cluster leaderless until the next election, and a recent acknowledgement does not
+    /// prove that a node is alive.
     async fn first_alive(&self, voters: &[NodeId], metrics: &Metrics) -> Result<NodeId, WriteError> {
         let mut refusal = refused("no other voter can take over");
         for id in voters {
@@ -378,7 +383,8 @@ impl Core {
         Err(refusal)
     }
 
-    /// Waits until no order is on its way, so that none arrives after those of a successor. No new ones are sent.
+    /// Waits until no order is in flight, so that none can arrive after the successor's. No new
+    /// orders are sent meanwhile.
     async fn await_orders(&self) -> Result<(), WriteError> {
         let under_way = || {
             self.leader_api
@@ -414,7 +420,7 @@ impl Core {
         false
     }
 
-    /// Waits until the state machine knows of a change.
+    /// Waits until the applied state satisfies `holds`.
     async fn await_told(&self, holds: impl Fn(&State) -> bool) -> Result<WriteReply, WriteError> {
         let mut applied = self.feed.watch_applied();
         let told = applied.wait_for(|_| holds(&self.feed.state()));
@@ -425,12 +431,12 @@ impl Core {
     }
 }
 
-/// The last change of the members is committed.
+/// Whether the last membership change is applied.
 fn is_settled(metrics: &Metrics) -> bool {
     metrics.membership_config.log_id() <= &metrics.last_applied
 }
 
-/// A change of the voters has begun and not ended.
+/// Whether the cluster is in joint consensus, that is, in the middle of a voter change.
 pub(super) fn is_joint(metrics: &Metrics) -> bool {
     metrics.membership_config.get_joint_config().len() > 1
 }
@@ -441,7 +447,7 @@ async fn within<T>(limit: Duration, change: impl Future<Output = T>) -> Result<T
         .map_err(|_| WriteError::Unknown)
 }
 
-/// The last entry that a follower is known to have.
+/// Returns the index of the last entry that a follower is known to have.
 pub(super) fn matched(metrics: &Metrics, id: NodeId) -> Option<u64> {
     let matched = metrics.replication.as_ref()?.get(&id)?.as_ref()?;
     Some(matched.index)
@@ -452,13 +458,14 @@ fn answered(metrics: &Metrics, id: NodeId, age: Duration) -> bool {
     since_answer(metrics, id).is_some_and(|since| since < age)
 }
 
-/// How long ago this leader sent the last request that a node answered.
+/// Returns how long ago this leader sent the last request that a node acknowledged.
 pub(super) fn since_answer(metrics: &Metrics, id: NodeId) -> Option<Duration> {
     let acked = metrics.heartbeat.as_ref()?.get(&id)?.as_ref()?;
     Some(acked.elapsed())
 }
 
-/// Why a node is not removed, and what to do about it.
+/// Returns the error message for a removal that would leave the cluster without a reachable
+/// majority.
 fn stays(id: NodeId, silent: &[NodeId]) -> String {
     let silent: Vec<String> = silent.iter().map(NodeId::to_string).collect();
     let silent = silent.join(", ");
@@ -467,7 +474,8 @@ fn stays(id: NodeId, silent: &[NodeId]) -> String {
     )
 }
 
-/// The other voters: first those that answer, and among them those with the most of the log.
+/// Returns the other voters, best successor first: responsive ones, then those with the longest
+/// log.
 pub(super) fn successors(me: NodeId, metrics: &Metrics) -> Vec<NodeId> {
     let mut voters: Vec<_> = metrics.membership_config.voter_ids().filter(|id| *id != me).collect();
     let rank = |id| (answered(metrics, id, LATELY), matched(metrics, id), id);

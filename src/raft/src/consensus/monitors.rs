@@ -1,6 +1,5 @@
-//! Background tasks of a Raft node, one each for leadership, readiness, membership, failure, signs of life and disk space.
-//!
-//! What does not live here: any decision about groups.
+//! Background tasks of a Raft node: leadership and failure tracking, membership, readiness,
+//! elections, disk space and peer pings.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,22 +22,22 @@ use super::shared::{Core, nodes_of};
 use super::types::Metrics;
 use crate::peers::{Call, CallError, Purpose};
 
-/// Signs of life between nodes.
+/// Interval between pings to peers.
 const PING_EVERY: Duration = Duration::from_secs(1);
-/// The same while another node has not answered yet, so that its state is unknown.
+/// Ping interval while this node is not ready, or a new peer has not answered yet.
 const FIRST_PING_EVERY: Duration = Duration::from_millis(50);
 const PING_LIMIT: Duration = Duration::from_millis(500);
-/// How often a starting node looks at its grace period.
+/// Interval at which a starting node checks its grace period.
 const READY_TICK: Duration = Duration::from_millis(100);
-/// The members are compared this often even if Raft reports no change.
+/// Interval for reconciling the membership even if Raft reports no change.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// Pause after a command of these tasks that was refused.
+/// Backoff after a proposal of these tasks failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 type Task = fn(&Core) -> BoxFuture<'_, ()>;
 
 impl Core {
-    /// Starts the tasks on the current runtime.
+    /// Spawns the background tasks on the Raft runtime.
     pub(super) fn keep(self: &Arc<Self>) {
         let tasks: [(&'static str, Task); 6] = [
             ("raft-metrics", |core| Box::pin(core.follow_metrics())),
@@ -154,7 +153,7 @@ impl Core {
         }
     }
 
-    /// Whether every other node was heard lately.
+    /// Whether every peer was heard from recently.
     fn hears_all(&self, metrics: &Metrics, now: Instant) -> bool {
         let is_heard = |id: NodeId| {
             let heard = self.contacts.peer(id).and_then(|contact| contact.heard);
@@ -164,7 +163,8 @@ impl Core {
         nodes.all(|(id, _)| *id == self.me || is_heard(*id))
     }
 
-    /// The command that records what the replicated state lacks.
+    /// Returns the command that records a membership or cluster id still missing from the
+    /// replicated state.
     fn untold(&self, metrics: &Metrics) -> Option<Command> {
         let state = self.feed.state();
         let settled = !is_joint(metrics) && is_committed(metrics);
@@ -215,7 +215,7 @@ impl Core {
     }
 }
 
-/// Whether the present membership is committed.
+/// Whether the current membership is committed.
 fn is_committed(metrics: &Metrics) -> bool {
     *metrics.membership_config.log_id() <= metrics.local_committed
 }

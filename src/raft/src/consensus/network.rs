@@ -1,6 +1,6 @@
-//! openraft's outgoing requests over peer links.
+//! openraft's outgoing RPCs, sent over peer links.
 //!
-//! What does not live here: connections (`peers`), and the answering side (`service`).
+//! Connections are in `peers`, and the receiving side is in `service`.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -33,21 +33,24 @@ use super::shared::led_majority_ms;
 use super::types::{LogEntry, LogId, MetricsReceiver, Snapshot, SnapshotMeta, TypeConfig, Vote};
 use crate::peers::{Call, CallError, Link, Links, Pending, Purpose};
 
-/// How long a live node may take to write entries or a vote to its disk. A dead one is noticed by its connection.
+/// Timeout for RPCs that make the peer persist entries or a vote. A dead peer is detected earlier
+/// by its connection.
 const DISK_LIMIT: Duration = Duration::from_secs(10);
-/// A question that no disk takes part in.
+/// Timeout for RPCs that need no disk write.
 const QUESTION_LIMIT: Duration = Duration::from_secs(1);
-/// A vote that takes longer is being written, or the node is dead: it is asked for a sign of life.
+/// After this long without a vote reply, the peer is pinged to tell a slow disk from a dead node.
 const VOTE_IS_SLOW: Duration = Duration::from_millis(150);
 const SIGN_OF_LIFE_EVERY: Duration = Duration::from_millis(250);
 const SIGN_OF_LIFE_LIMIT: Duration = Duration::from_millis(500);
 const APPENDS_MAX: usize = 32;
 const PIECE_BYTES: usize = 512 << 10;
-/// The last piece is answered when the snapshot is installed.
+/// Timeout for one snapshot chunk. The last chunk is acknowledged only after the snapshot is
+/// installed.
 const PIECE_LIMIT: Duration = Duration::from_secs(15);
-/// Pause between attempts to reach a peer.
+/// Backoff between attempts to reach a peer.
 const BACKOFF: Duration = Duration::from_millis(50);
-/// The pause after a snapshot that did not arrive doubles up to this: all of it is sent again each time.
+/// Cap on the exponential backoff after a failed snapshot transfer. Each attempt resends the whole
+/// snapshot.
 const SNAPSHOT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 type RpcError = RPCError<TypeConfig>;
@@ -58,11 +61,12 @@ pub(crate) struct NetworkFactory {
     elections: Arc<Elections>,
 }
 
-/// Raft's metrics, once Raft runs.
+/// Receiver of Raft's metrics, set once Raft has started.
 pub(super) type Pulse = Arc<OnceLock<MetricsReceiver>>;
 
 impl NetworkFactory {
-    /// Clients over `links`. Each append carries the age of the majority's last answer, by `pulse`.
+    /// Creates a factory for clients over `links`. `pulse` supplies the age of the last majority
+    /// acknowledgement, which each append carries.
     pub(super) fn new(links: Links, pulse: Pulse, elections: Arc<Elections>) -> Self {
         Self {
             links,
@@ -99,17 +103,19 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
     }
 }
 
+/// openraft's RPC client for one peer.
 pub(crate) struct Network {
     links: Links,
     target: NodeId,
     address: String,
-    /// What its appends are for. Elections have a connection of their own.
+    /// The connection that its appends use. Elections have their own.
     purpose: Purpose,
     pulse: Pulse,
     elections: Arc<Elections>,
 }
 
-/// Log entries, or a heartbeat: openraft's request, and beside it what the leader knows of its majority.
+/// Wire format of an append or heartbeat: openraft's request, plus the age of the leader's last
+/// majority acknowledgement.
 #[derive(Serialize, Deserialize)]
 pub(super) struct AppendBody {
     vote: Vote,
@@ -119,7 +125,7 @@ pub(super) struct AppendBody {
     /// How long ago a majority answered the leader.
     #[serde(default)]
     pub(super) majority_ms: Option<Age>,
-    /// Only the leader's sign of life: its answer need not wait for the disk.
+    /// Whether this is only a heartbeat, whose reply need not wait for the disk.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) heartbeat: bool,
 }
@@ -146,6 +152,7 @@ impl AppendBody {
     }
 }
 
+/// Wire format of one chunk of a snapshot transfer.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SnapshotPiece {
     pub(super) vote: Vote,
@@ -153,12 +160,13 @@ pub(super) struct SnapshotPiece {
     pub(super) offset: u64,
     pub(super) data: Bytes,
     pub(super) last: bool,
-    /// With the last piece: what the whole must be. Nodes that are older do not send it.
+    /// Digest of the whole snapshot, sent with the last chunk. Older versions do not send it.
     #[serde(default)]
     pub(super) digest: Option<Bytes>,
 }
 
-/// What two nodes must agree on before a snapshot is installed.
+/// Returns the SHA-256 of a snapshot's metadata and data, which the receiver verifies before
+/// installing it.
 pub(super) fn digest(meta: &SnapshotMeta, data: &[u8]) -> Bytes {
     let digest = Sha256::new().chain_update(encode(meta)).chain_update(data).finalize();
     Bytes::copy_from_slice(&digest)
@@ -173,7 +181,8 @@ pub(super) struct TransferBody {
 }
 
 impl Network {
-    /// The connection to where the peer is now: openraft keeps a client although the node has moved.
+    /// Returns the link to the peer's current address. openraft keeps its client even after the
+    /// node has moved.
     fn link(&self, purpose: Purpose) -> Link {
         let metrics = self.pulse.get().map(|metrics| metrics.borrow_watched());
         let node = metrics
@@ -307,8 +316,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
 }
 
 impl Network {
-    /// Delays the next term while a live node has not answered because it is writing its vote. Ends when that node is
-    /// silent.
+    /// Keeps this node from starting a new term while a live peer is still persisting its vote.
+    /// Returns when that peer stops answering pings.
     async fn await_slow_vote(&self) {
         tokio::time::sleep(VOTE_IS_SLOW).await;
         let link = self.link(Purpose::Election);
@@ -319,7 +328,7 @@ impl Network {
         }
     }
 
-    /// Sends the pieces one after another. A higher vote of the receiver ends it early.
+    /// Sends a snapshot chunk by chunk. Stops early if the receiver has a higher vote.
     async fn send_pieces(&self, vote: Vote, snapshot: Snapshot) -> Result<SnapshotResponse<TypeConfig>, RpcError> {
         let mut offset = 0;
         loop {
@@ -343,12 +352,13 @@ impl Network {
     }
 }
 
-/// Appends on their way to one follower, in order.
+/// The pipelined, in-flight appends to one follower, in order.
 struct Pipe<'a, S> {
     network: &'a mut Network,
     input: Option<S>,
     sent: VecDeque<Sent>,
-    /// After a conflict, a higher vote, a partial success or a lost answer, later answers mean nothing.
+    /// Set after a conflict, a higher vote, a partial success or a lost reply, which make later
+    /// replies meaningless.
     broken: bool,
 }
 
@@ -360,7 +370,8 @@ struct Sent {
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipe<'_, S> {
-    /// The answer to the oldest append; `None` when all are answered and no more come.
+    /// Returns the reply to the oldest append, or `None` when all are answered and the input has
+    /// ended.
     async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
         loop {
             let room = self.sent.len() < APPENDS_MAX;

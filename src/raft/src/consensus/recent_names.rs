@@ -1,4 +1,4 @@
-//! Group names that were removed or monitored within the last seconds, for `sequences`.
+//! Group names that were removed or monitored within the last few seconds, for `sequences`.
 //!
 //! Pure: every method takes `now`.
 
@@ -8,11 +8,12 @@ use std::sync::Arc;
 use cfgserver_model::{Age, Group, GroupName, Instant, Setting, settings};
 use cfgserver_state::Command;
 
-/// The longest pause between two requests of one sequence.
+/// Maximum gap between two requests of one REMOVE/MONITOR/SET sequence.
 const SEQUENCE_MS: Age = 5_000;
-/// How often names are forgotten.
+/// Interval for pruning expired names.
 const FORGET_EVERY_MS: Age = 1_000;
 
+/// Group names that were recently removed through any node, or monitored through this one.
 #[derive(Debug, Default)]
 pub(super) struct Lately {
     names: BTreeMap<GroupName, Name>,
@@ -21,30 +22,32 @@ pub(super) struct Lately {
 
 #[derive(Debug, Default)]
 struct Name {
-    /// It was removed, and no client of this node has asked for that since.
+    /// The group's last removal, unless a client of this node has requested one since.
     removed: Option<Removed>,
-    /// A client of this node has monitored it.
+    /// When a client of this node last monitored the name.
     monitored: Option<Instant>,
 }
 
 #[derive(Debug)]
 struct Removed {
     at: Instant,
-    /// The group as it was; `None` when it was gone as soon as it was there.
+    /// The group before its removal; `None` if it was created and removed in the same batch.
     group: Option<Arc<Group>>,
 }
 
 impl Lately {
-    /// The group was removed, over whatever node.
+    /// Records that a group was removed, through any node.
     pub(super) fn removed(&mut self, name: GroupName, group: Option<Arc<Group>>, now: Instant) {
         self.name(name, now).removed = Some(Removed { at: now, group });
     }
 
+    /// Records that a client of this node monitored the name.
     pub(super) fn monitored(&mut self, name: GroupName, now: Instant) {
         self.name(name, now).monitored = Some(now);
     }
 
-    /// A client of this node removes the name. Returns whether another node has just done that.
+    /// Handles a removal by a client of this node, and clears the entry. Returns whether the group
+    /// was recently removed.
     pub(super) fn remove(&mut self, name: &GroupName, now: Instant) -> bool {
         let before = self.names.remove(name);
         before.is_some_and(|name| name.was_removed(now))
@@ -54,7 +57,8 @@ impl Lately {
         self.names.get(name).is_some_and(|name| name.was_removed(now))
     }
 
-    /// The group that another node has removed while a client of this node was setting it up.
+    /// Returns the group that another node removed while a client of this node was still setting it
+    /// up.
     pub(super) fn lost(&self, name: &GroupName, now: Instant) -> Option<Arc<Group>> {
         let name = self.names.get(name)?;
         let removed = name.removed.as_ref().filter(|_| name.was_removed(now))?;
@@ -84,7 +88,7 @@ fn is_recent(then: Instant, now: Instant) -> bool {
     now.since(then) < SEQUENCE_MS
 }
 
-/// Monitors a group again as it was, with these settings changed.
+/// Returns the command that recreates a removed group as it was, with `changed` applied.
 pub(super) fn again(group: &Group, changed: &[Setting]) -> Command {
     // The quorum is an argument of its own.
     let own = settings::changes(&group.config).into_iter();

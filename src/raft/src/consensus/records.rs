@@ -1,7 +1,7 @@
-//! Records: a format byte, then MessagePack with field names.
+//! Record encoding: a format byte, then MessagePack with field names.
 //!
-//! These are the bytes on disk and between nodes. Golden files hold them (`golden`), so that an upgrade of openraft that
-//! changes an encoding fails in a test and not in a rolling restart.
+//! This is the format on disk and between nodes. Golden files (`golden`) pin it, so that an
+//! openraft upgrade that changes an encoding fails a test instead of a rolling restart.
 
 use std::io;
 
@@ -30,7 +30,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     }
 }
 
-/// The value of an optional record.
+/// Decodes an optional record.
 pub(crate) fn decode_some<T: DeserializeOwned>(bytes: Option<Vec<u8>>) -> io::Result<Option<T>> {
     bytes.as_deref().map(decode).transpose()
 }

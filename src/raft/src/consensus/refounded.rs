@@ -1,4 +1,5 @@
-//! Makes a data directory that of the only node of a cluster: after a restore, or when the other nodes are lost.
+//! Rewrites a data directory as a single-node cluster: after a restore, or when the other nodes are
+//! lost.
 //!
 //! ```text
 //! state of a backup                   \
@@ -6,7 +7,8 @@
 //! state on the disk + its whole log   /
 //! ```
 //!
-//! The new log begins with an entry that no former node has. So a node with former data is recognised, and refused.
+//! The new log starts with an entry that no former node has, so a node with old data is detected
+//! and rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,24 +25,25 @@ use super::state_machine::{AppliedRecord, Loaded, SnapshotRecord};
 use super::types::{LogEntry, LogId, StoredMembership, Vote};
 use crate::storage::{Meta, Store};
 
-/// What a node had when it became the only one.
+/// Summary of the data with which a surviving node continues as a single-node cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survivor {
     pub node: NodeId,
-    /// The other nodes, which can never come back with their data.
+    /// Addresses of the other nodes, which can never rejoin with their data.
     pub lost: BTreeMap<NodeId, String>,
     pub groups: usize,
-    /// Entries of the log of which it did not know whether a majority had them.
+    /// Number of log entries that the node did not know to be committed.
     pub unconfirmed: u64,
 }
 
-/// What a lone survivor would go on with. Changes nothing.
+/// Returns the data with which this node would continue alone, without changing anything.
 pub fn survivor(store: &dyn Store) -> io::Result<Survivor> {
     let (identity, left) = read(store)?;
     Ok(left.survivor(&identity))
 }
 
-/// Makes the node of a data directory the only one of its cluster.
+/// Makes this node the only member of its cluster, applying its whole log, including uncommitted
+/// entries.
 pub fn go_on_alone(store: &dyn Store, now: Timestamp) -> io::Result<Survivor> {
     let (identity, left) = read(store)?;
     let survivor = left.survivor(&identity);
@@ -49,7 +52,8 @@ pub fn go_on_alone(store: &dyn Store, now: Timestamp) -> io::Result<Survivor> {
     Ok(survivor)
 }
 
-/// Makes a new data directory that of the only node of a restored cluster. The incarnation is that of the directory.
+/// Initializes a new data directory from a backup, as a single-node cluster. `incarnation` is the
+/// id of that directory.
 pub fn restore(
     store: &dyn Store,
     backup: Backup,
@@ -66,11 +70,11 @@ pub fn restore(
     write(store, &identity, &state, None, Node::default())
 }
 
-/// Everything that a directory knows.
+/// The contents of a data directory, with its whole log applied.
 struct Left {
     state: State,
     last: LogId,
-    /// The node as the others knew it.
+    /// This node's entry in the old membership.
     node: Node,
     others: BTreeMap<NodeId, String>,
     unconfirmed: u64,
@@ -123,7 +127,8 @@ fn read(store: &dyn Store) -> io::Result<(Identity, Left)> {
     Ok((identity, left))
 }
 
-/// Writes a directory whose only voter is its own node, with everything up to an entry behind `last` in the snapshot.
+/// Rewrites the store with this node as the only voter, and a snapshot of `state` at the index
+/// after `last`.
 fn write(store: &dyn Store, identity: &Identity, state: &State, last: Option<LogId>, node: Node) -> io::Result<()> {
     let saved: Option<Vote> = decode_some(store.get(Meta::Vote)?)?;
     let terms = [

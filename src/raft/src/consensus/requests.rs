@@ -1,6 +1,7 @@
-//! The requests that only the leader can carry out, one row each. A new kind of [`Write`] does not compile without its row.
+//! The routing table for leader-only requests, one row each. A new [`Write`] variant does not
+//! compile without its row.
 //!
-//! What does not live here: deadlines, retries and forwarding (`write`), and what a request does (`LeaderApi`).
+//! Deadlines, retries and forwarding are in `write`, and the handlers are behind `LeaderApi`.
 
 use std::time::Duration;
 
@@ -17,9 +18,10 @@ use cfgserver_state::Command;
 use super::leader_api::{LeaderApi, Working};
 use crate::peers::Purpose;
 
-/// How a request reaches the leader, and what carries it out there.
+/// How a request is forwarded to the leader, and which handler executes it there.
 pub(super) struct RequestRow<'a> {
-    /// The level that the leader must have. An older one cannot read the request, and the client would get "outcome unknown".
+    /// Minimum feature level of the leader. An older one cannot decode the request, and the client
+    /// would get "outcome unknown".
     pub(super) level: u32,
     pub(super) limit: Limit,
     pub(super) connection: Purpose,
@@ -27,16 +29,17 @@ pub(super) struct RequestRow<'a> {
     pub(super) handler: Handler<'a>,
 }
 
-/// How long a client waits for the reply.
+/// How long a client waits for the leader's reply.
 #[derive(Clone, Copy)]
 pub(super) enum Limit {
-    /// As long as a write may take.
+    /// The configured write timeout.
     Usual,
-    /// A new node must catch up, or thousands of instances are asked.
+    /// For requests that wait for a new node to catch up, or query thousands of instances.
     Long,
 }
 
 impl Limit {
+    /// Returns the timeout, given the configured write timeout.
     pub(super) fn or_usual(self, usual: Duration) -> Duration {
         match self {
             Usual => usual,
@@ -45,10 +48,10 @@ impl Limit {
     }
 }
 
-/// What happens to a request while the disk of the leader is short of room.
+/// How a request is treated while the leader is low on disk space.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NoRoom {
-    /// It makes the log longer, and the client can repeat it later.
+    /// Rejected, because it grows the log and the client can retry later.
     Refused,
     Done,
 }
@@ -59,9 +62,10 @@ impl NoRoom {
     }
 }
 
+/// The code path that executes a request on the leader.
 pub(super) enum Handler<'a> {
     Command(&'a Command),
-    /// The log, unless the group was monitored after `seen`.
+    /// Removes the group through the log, unless it was created after revision `seen`.
     RemoveSeen {
         name: &'a GroupName,
         seen: Revision,

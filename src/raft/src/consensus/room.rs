@@ -1,11 +1,9 @@
-//! What a node does while its disk has little room.
+//! Behavior of a node that is low on disk space. The thresholds are in `storage`.
 //!
-//! | the disk | leader | follower |
-//! |---|---|---|
-//! | short of room | hands over to a node with room; without one it refuses clients' changes, and failovers go on | follows |
-//! | full | the same | takes no entries, stays a voter, and answers lookups from what it has |
-//!
-//! What does not live here: how much room that is (`storage`).
+//! - A leader whose disk is low or full transfers leadership to a node with space. If there is
+//!   none, it rejects client writes while failovers continue.
+//! - A follower whose disk is low replicates normally. With a full disk it accepts no entries,
+//!   stays a voter, and answers lookups from its local state.
 
 use std::time::Duration;
 
@@ -19,16 +17,16 @@ use super::requests::NoRoom;
 use super::shared::Core;
 use crate::storage::Room;
 
-/// How often the leader looks whether it should lead.
+/// Interval at which the leader checks whether low disk space requires a leadership transfer.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Pause after a successor that did not take over.
+/// Backoff after a failed leadership transfer.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// The leader gets the refusal of a full disk after this time.
+/// Maximum delay before a follower with a full disk rejects an append.
 const REFUSAL_MS: Age = 5_000;
 const ROOM_LOOK_EVERY: Duration = Duration::from_millis(50);
 
 impl Core {
-    /// Refuses changes that a client can repeat later, while the disk of this leader is short of room.
+    /// Rejects writes that a client can retry later, while this leader is low on disk space.
     pub(super) fn check_room(&self, no_room: NoRoom) -> Result<(), WriteError> {
         if no_room == NoRoom::Done || self.store.room() == Room::Enough {
             return Ok(());
@@ -44,11 +42,12 @@ impl Core {
         )))
     }
 
-    /// Refuses entries while the disk is full. The refusal is sent when there is room, or after a while, because the leader
-    /// sends the entries again at once.
+    /// Rejects entries while the disk is full. The rejection is delayed until there is space or a
+    /// timeout passes, because the leader resends immediately.
     ///
-    /// Entries that have waited are never taken. Later appends on the same connection may have been answered with a
-    /// conflict meanwhile, and openraft's leader ends itself if a conflict follows an entry that was taken.
+    /// Delayed entries are never accepted. Later appends on the same connection may have been
+    /// answered with a conflict meanwhile, and openraft's leader aborts if a conflict follows an
+    /// accepted entry.
     pub(super) async fn refuse_while_full(&self) -> Result<(), String> {
         if self.store.room() != Room::Full {
             return Ok(());
@@ -60,7 +59,7 @@ impl Core {
         Err(format!("the disk of node {} is full", self.me))
     }
 
-    /// Hands leadership over while another node has more room.
+    /// Transfers leadership whenever this leader is low on disk space and another voter is not.
     pub(super) async fn yield_to_room(&self) {
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -76,7 +75,7 @@ impl Core {
         }
     }
 
-    /// The best successor of this leader among the voters that live and have room.
+    /// Returns the best successor among the live voters with enough disk space.
     fn successor_with_room(&self) -> Option<NodeId> {
         let lately = self.clock.now().minus(PEER_DOWN_MS);
         let lives = |id| {

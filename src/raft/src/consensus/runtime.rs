@@ -1,8 +1,8 @@
-//! What openraft runs on: tokio, with more patience towards other nodes.
+//! openraft's async runtime: tokio, with longer RPC timeouts.
 //!
-//! openraft gives up a request to another node after the interval of heartbeats or the shortest wait before an election.
-//! Over a slow link, or with a slow disk, the answer arrives later and would be dropped. So a request lasts as long as its
-//! connection allows (`network`).
+//! openraft times out an RPC after the heartbeat interval or the minimum election timeout. With a
+//! slow link or disk, the reply arrives later and would be dropped. This runtime extends those
+//! timeouts, so that only the ones in `network` apply.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use openraft::{OptionalSend, TokioInstant};
 #[cfg(feature = "sim")]
 use super::simulated::{MachineWatch as Watched, chance, place};
 
-/// Longer than any limit of `network`, which ends each request.
+/// Lower bound for openraft's RPC timeouts. Longer than every timeout in `network`, which ends each
+/// RPC first.
 const QUESTION_MAX: Duration = Duration::from_secs(30);
 
 #[cfg(feature = "sim")]
@@ -34,7 +35,7 @@ fn chance() -> Chance {
     TokioRuntime::thread_rng()
 }
 
-/// Where openraft gets tasks, time and chance.
+/// openraft's source of tasks, time and randomness.
 #[derive(Debug)]
 pub(crate) struct RaftRuntime(TokioRuntime);
 
@@ -67,7 +68,7 @@ impl AsyncRuntime for RaftRuntime {
         TokioRuntime::sleep_until(deadline)
     }
 
-    /// openraft asks other nodes within such a limit, and nothing else.
+    /// Extends the timeout. openraft uses this function only for RPCs to other nodes.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
         let least = if defects::is_on(Mutation::SlowAnswersDropped) {
             Duration::ZERO

@@ -1,15 +1,18 @@
 //! Sequences of REMOVE, MONITOR and SET that clients run on several nodes at the same time.
 //!
-//! Programs that were written for Sentinel set up each node by itself: they look a name up, remove it if it is there,
-//! monitor it, set its options, and give up at the first error. Separate Sentinels know nothing of each other's
-//! sequences, and each request is done. Here all nodes share one state, where one sequence meets what another one did:
+//! Tools written for Sentinel configure each node separately: they look up a name, remove it if
+//! present, monitor it, set its options, and abort at the first error. Independent Sentinels never
+//! see each other's sequences. Here all nodes share one state, so the sequences interleave, and
+//! these rules keep them from failing:
 //!
-//! - REMOVE of a name that another node has just removed is done already.
-//! - REMOVE right behind a lookup means the group that was looked up. One that was monitored since stays.
-//! - SET on a name that another node has just removed waits until it is monitored again. If it is not, and a client of
-//!   this node has just monitored it, the group comes back as it was, with the setting.
+//! - REMOVE of a name that another node has just removed succeeds.
+//! - REMOVE right after a lookup refers to the group that was looked up. A group monitored since
+//!   then stays.
+//! - SET on a name that another node has just removed waits for it to be monitored again. If that
+//!   does not happen, and a client of this node has just monitored it, the group is recreated as it
+//!   was, with the setting.
 //!
-//! What does not live here: the memory of the last seconds (`recent_names`).
+//! Recent removals are tracked in `recent_names`.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex};
@@ -26,12 +29,12 @@ use super::recent_names::{Lately, again};
 use super::service::Forwarded;
 use super::shared::Core;
 
-/// How long SET waits for a name that was just removed.
+/// How long SET waits for a just-removed name to be monitored again.
 const BACK_LIMIT: Duration = Duration::from_millis(1_000);
-/// Names that share a turn wait for each other without need.
+/// Number of lock stripes. Names on the same stripe wait for each other needlessly.
 const TURNS: usize = 64;
 
-/// Notes which groups are removed, on the way of all events to `sink`.
+/// An `ApplySink` that records group removals and forwards everything to `sink`.
 pub(super) struct Noting {
     pub(super) sink: Arc<dyn ApplySink>,
     pub(super) lately: Arc<Mutex<Lately>>,
@@ -73,8 +76,8 @@ impl ApplySink for Noting {
     }
 }
 
-/// The leader makes and removes groups of one name one after the other: what it decides from the applied state holds
-/// until its command has taken effect.
+/// Striped locks that serialize creating and removing groups of the same name on the leader, so
+/// that a decision based on the applied state stays valid until its command is applied.
 pub(super) struct Turns([tokio::sync::Mutex<()>; TURNS]);
 
 impl Default for Turns {
@@ -84,7 +87,7 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// Waits for the turn of a name, at most for `limit`.
+    /// Locks a name, waiting at most `limit`.
     pub(super) async fn of(
         &self,
         name: &GroupName,
@@ -100,7 +103,7 @@ impl Turns {
 }
 
 impl Core {
-    /// Puts a command into the log; this node must lead. Resolves when it is applied here.
+    /// Proposes a command; this node must be the leader. Resolves when it is applied here.
     pub(super) async fn propose(&self, command: Command, by: By) -> Result<Forwarded, WriteError> {
         let _turn = match &command {
             Command::Monitor { name, .. } | Command::Configure { name, .. } | Command::Remove { name } => {
@@ -111,7 +114,8 @@ impl Core {
         self.put_into_log(command, by).await
     }
 
-    /// Removes a group that a client saw at `seen`; this node must lead. One that was monitored after that stays.
+    /// Removes a group that a client observed at revision `seen`, unless it was created after that.
+    /// This node must be the leader.
     pub(super) async fn remove_seen(&self, name: GroupName, seen: Revision, by: By) -> Result<Forwarded, WriteError> {
         let _turn = self.turns.of(&name, self.write_limit).await?;
         if !self.leadership.borrow().me {
@@ -129,7 +133,8 @@ impl Core {
         self.put_into_log(Command::Remove { name }, by).await
     }
 
-    /// Carries out a write of a client of this node, as part of a sequence that may run on other nodes as well.
+    /// Executes a local client's write, tolerating the same REMOVE/MONITOR/SET sequence running on
+    /// other nodes.
     pub(super) async fn write_in_sequence(
         self: &Arc<Self>,
         write: Write,

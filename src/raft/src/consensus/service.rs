@@ -1,6 +1,6 @@
-//! Answers to the calls of other nodes.
+//! Handlers for RPCs from other nodes.
 //!
-//! What does not live here: connections (`peers`), and the calling side (`network`, `write`, `formation`).
+//! Connections are in `peers`, and the calling side is in `network`, `write` and `formation`.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -27,19 +27,23 @@ use super::shared::Core;
 use super::types::{LogEntry, LogId, Snapshot, TypeConfig, Vote};
 use crate::peers::{Answer, Call, Caller, Purpose, Service};
 
-/// A snapshot may grow to this size: far more than any fleet's state.
+/// Maximum size of an incoming snapshot, far above any fleet's state.
 const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
 
-/// A heartbeat whose answer takes longer waits for the disk.
+/// If openraft takes longer than this to answer a heartbeat, it is assumed to be waiting for the
+/// disk.
 const SLOW_HEARTBEAT: Duration = Duration::from_millis(5);
 
+/// Wire format of a write forwarded to the leader.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ForwardBody {
     write: Write,
-    /// REMOVE: the revision at which the client saw the group. A node that does not know this removes what is there.
+    /// For REMOVE, the revision at which the client observed the group. A leader that does not know
+    /// this field removes unconditionally.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     seen: Option<Revision>,
-    /// The last change of users that the asking node knew when it permitted the write.
+    /// Revision of the last ACL user change known to the forwarding node when it authorized the
+    /// write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     users: Option<Revision>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -67,14 +71,14 @@ impl ForwardBody {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Forwarded {
     pub(super) reply: WriteReply,
-    /// What the asking node must have applied before it answers its client.
+    /// Log index that the forwarding node must apply before it replies to its client.
     pub(super) index: u64,
 }
 
 /// Answers the calls of other nodes.
 pub(super) struct RaftService(pub(super) Arc<Core>);
 
-/// An error that the caller gets as text.
+/// An error that is returned to the calling node as text.
 type Told = String;
 
 impl Service for RaftService {
@@ -88,7 +92,7 @@ impl Service for RaftService {
     }
 }
 
-/// Why a node that has more than its leader does not follow.
+/// Returns the error message of a node whose applied log contradicts the leader's.
 fn refuse_leader(index: u64, leader: NodeId) -> Told {
     format!(
         "the log of node {leader}, which leads, has another entry {index} than this node has applied: a majority of the \
@@ -152,7 +156,8 @@ impl Core {
         }
     }
 
-    /// Clients' writes and this node's verdicts go to the next leader at once: they should not wait for a connection.
+    /// Pre-connects to a candidate, so that client writes and votes reach the next leader without
+    /// waiting for a connection.
     fn connect_to_candidate(&self, id: NodeId) {
         let Some(address) = self.address_of(id) else { return };
         for purpose in [Purpose::Forward, Purpose::Votes] {
@@ -187,10 +192,10 @@ impl Core {
         Ok(encode(&response))
     }
 
-    /// Answers a heartbeat before earlier entries are on the disk. openraft waits for them, and with a slow disk the leader
-    /// would lose its lease. The lease only needs this node to have handled the heartbeat. openraft's core handles one
-    /// request after the other: when a later one is answered and the node still follows that leader, the heartbeat was
-    /// handled.
+    /// Answers a heartbeat without waiting for earlier entries to be flushed. openraft would wait,
+    /// and with a slow disk the leader would lose its lease, which only requires that the heartbeat
+    /// was handled. openraft's core handles requests in order, so it was handled once a later query
+    /// shows that this node still follows that leader.
     async fn answer_heartbeat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
@@ -208,8 +213,9 @@ impl Core {
         }
     }
 
-    /// Answers the first entry of a new leader before it is on the disk, with what this node had before. openraft's leader
-    /// sends nothing else until that entry is answered, and with a slow disk all later entries would miss the first sync.
+    /// Handles an append. A new leader's first entry is answered before it is flushed, as a partial
+    /// success up to what this node already had. openraft's leader sends nothing else until that
+    /// reply, so with a slow disk all later entries would miss the first sync.
     async fn answer_entries(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
@@ -239,8 +245,9 @@ impl Core {
         }
     }
 
-    /// The first entry of a leader's request that differs from one that this node has applied. There is none unless a
-    /// majority has forgotten what it acknowledged: applied entries are never taken back.
+    /// Returns the index of the first entry in a leader's request that differs from one this node
+    /// has applied. Applied entries are never rolled back, so this happens only if a majority has
+    /// lost acknowledged data.
     fn contradiction(&self, request: &AppendEntriesRequest<TypeConfig>) -> std::io::Result<Option<u64>> {
         let metrics = self.metrics();
         // A former leader that was cut off has entries that were never committed. openraft refuses it.
@@ -270,8 +277,8 @@ impl Core {
         Ok(None)
     }
 
-    /// A message of the leader of `vote` arrived. Its commit index counts once it has committed in its own term: before
-    /// that the leader may not know everything that was committed.
+    /// Records a message from the leader of `vote`. Its commit index counts only once it has
+    /// committed in its own term; before that it may not know everything that was committed.
     fn heard_leader(&self, vote: &Vote, committed: Option<&LogId>) {
         let now = self.clock.now();
         self.contacts.heard_leader(now);
@@ -291,7 +298,7 @@ impl Core {
         Ok(encode(&response))
     }
 
-    /// Adds a piece; gives the snapshot when it was the last one.
+    /// Adds a snapshot chunk. Returns the verified snapshot after the last one.
     fn assemble(&self, from: NodeId, piece: SnapshotPiece) -> Result<Option<Snapshot>, Told> {
         let mut incoming = lock(&self.incoming);
         if piece.offset == 0 {

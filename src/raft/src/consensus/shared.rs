@@ -1,6 +1,4 @@
-//! What the parts of a Raft node share.
-//!
-//! What does not live here: openraft's own core, and what the parts do with this.
+//! State shared by the modules of a Raft node. This is not openraft's own core.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,6 +26,7 @@ use super::types::{Metrics, RaftNode, SnapshotMeta};
 use crate::peers::{Links, Local, RoundTrip};
 use crate::storage::Store;
 
+/// The shared state of a Raft node: the openraft instance, storage, peer links and bookkeeping.
 pub(crate) struct Core {
     pub(super) me: NodeId,
     pub(super) node: Node,
@@ -42,7 +41,7 @@ pub(crate) struct Core {
     pub(super) waiting: Waiting,
     /// `--round-trip-ms` of this node; see also [`Core::lease`].
     pub(super) round_trip: RoundTrip,
-    /// How long a write of a client may take.
+    /// Timeout for a client's write.
     pub(super) write_limit: Duration,
     pub(super) identity: tokio::sync::Mutex<Identity>,
     pub(super) leader_api: OnceLock<Arc<dyn LeaderApi>>,
@@ -51,38 +50,41 @@ pub(crate) struct Core {
     pub(super) contacts: Contacts,
     pub(super) elections: Arc<Elections>,
     pub(super) durable: Arc<Durable>,
-    /// Snapshots that are arriving, per sender.
+    /// Partially received snapshots, per sender.
     pub(super) incoming: Mutex<BTreeMap<NodeId, (SnapshotMeta, BytesMut)>>,
     /// Held while the membership is being changed.
     pub(super) changing: tokio::sync::Mutex<()>,
-    /// What this node says of itself.
+    /// Problems that this node reports about itself.
     pub(super) complaints: Mutex<Complaints>,
-    /// By whom the membership was changed last while this node led.
+    /// Author of the last membership change during this node's leadership.
     pub(super) members_by: Mutex<By>,
-    /// The term in which this node hands over its leadership: it sends no more orders in that term.
+    /// The term in which this node is transferring leadership. It sends no more orders in that
+    /// term.
     pub(super) handing_over: AtomicU64,
-    /// Names that were removed or monitored within the last seconds.
+    /// Group names that were removed or monitored within the last few seconds.
     pub(super) lately: Arc<Mutex<Lately>>,
     pub(super) turns: Turns,
 }
 
-/// What an empty node waits for.
+/// How an empty node gets into a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Waiting {
-    /// Nothing: it founds a cluster of its own.
+    /// Bootstraps a single-node cluster.
     Alone,
+    /// Bootstraps a cluster with these peers.
     Founders(BTreeMap<NodeId, String>),
+    /// Waits to be added to an existing cluster.
     Adoption,
 }
 
-/// When the last messages of peers arrived, and the facts that they reported.
+/// When each peer was last heard from, and the status that it reported.
 #[derive(Default)]
 pub(super) struct Contacts {
     peers: Mutex<BTreeMap<NodeId, Contact>>,
     leader: Mutex<Option<Instant>>,
-    /// The last moment at which a majority answered a leader, as far as leaders have reported here.
+    /// When a majority last acknowledged a leader, as reported to this node by leaders.
     majority: Mutex<Option<Instant>>,
-    /// The last term whose leader was answered before its first entry was on the disk, and how often.
+    /// The last term whose first entry was answered before being flushed, and how many times.
     first_answers: Mutex<(Term, u32)>,
 }
 
@@ -90,7 +92,7 @@ pub(super) struct Contacts {
 pub(super) struct Contact {
     pub(super) known: Instant,
     pub(super) heard: Option<Instant>,
-    /// The furthest state that it reported.
+    /// The peer's last report, with the highest term and index it ever reported.
     acknowledged: Option<Acknowledged>,
 }
 
@@ -110,8 +112,8 @@ impl Contacts {
         peers.entry(id).or_insert_with(|| Contact::new(now)).heard = Some(now);
     }
 
-    /// Whether the leader of `term` may be answered before its first entry is on the disk. It sends that entry again, so
-    /// only a few times.
+    /// Counts an attempt, and returns whether the first entry of `term` may be answered before it
+    /// is flushed. Limited to a few times, because the leader resends the entry.
     pub(super) fn is_first_answer(&self, term: Term) -> bool {
         const ANSWERS_MAX: u32 = 3;
         let mut answers = lock(&self.first_answers);
@@ -143,7 +145,7 @@ impl Contacts {
         *lock(&self.leader)
     }
 
-    /// Remembers facts about a node whose message has just arrived, and returns the furthest state that is known of it.
+    /// Records a peer's report, and returns the highest progress known of it.
     pub(super) fn remember(&self, id: NodeId, seen: Acknowledged) -> Acknowledged {
         let mut peers = lock(&self.peers);
         let Some(peer) = peers.get_mut(&id) else {
@@ -158,7 +160,7 @@ impl Contacts {
         self.peer(id)?.acknowledged
     }
 
-    /// The newest commands that a node understands.
+    /// Returns the highest feature level that a peer supports.
     pub(super) fn level(&self, id: NodeId) -> Option<u32> {
         self.acknowledged(id).map(|node| node.level.max(1))
     }
@@ -167,22 +169,22 @@ impl Contacts {
         self.acknowledged(id).map(|node| node.release.max(Release::FIRST))
     }
 
-    /// The round trip that a node is set to, if it was heard.
+    /// Returns a peer's round-trip setting, if it has reported one.
     pub(super) fn round_trip(&self, id: NodeId) -> Option<RoundTrip> {
         self.acknowledged(id).map(|node| node.round_trip())
     }
 
-    /// Whether a node has reported that its disk is short of room.
+    /// Whether a peer has reported low disk space.
     pub(super) fn lacks_room(&self, id: NodeId) -> bool {
         self.acknowledged(id).is_some_and(|node| node.lacks_room)
     }
 
-    /// What a node has said of itself.
+    /// Returns the problems that a peer has reported about itself.
     pub(super) fn complaints(&self, id: NodeId) -> Complaints {
         self.acknowledged(id).map(|node| node.complaints).unwrap_or_default()
     }
 
-    /// These are the other members from now on.
+    /// Sets the tracked peers, dropping former members and adding new ones.
     pub(super) fn keep(&self, members: &BTreeSet<NodeId>, now: Instant) {
         let mut peers = lock(&self.peers);
         peers.retain(|id, _| members.contains(id));
@@ -191,7 +193,7 @@ impl Contacts {
         }
     }
 
-    /// Whether the peer was not heard yet, and this node has not known of it since before `then`.
+    /// Whether the peer has never been heard from and became known only after `then`.
     pub(super) fn is_new(&self, id: NodeId, then: Instant) -> bool {
         let is_new = |peer: Contact| peer.heard.is_none() && peer.known > then;
         self.peer(id).is_none_or(is_new)
@@ -199,7 +201,7 @@ impl Contacts {
 }
 
 impl Core {
-    /// openraft's figures of this moment.
+    /// Returns a copy of openraft's current metrics.
     pub(super) fn metrics(&self) -> Metrics {
         self.raft.metrics().borrow_watched().clone()
     }
@@ -220,8 +222,8 @@ impl Core {
         alone || metrics.last_quorum_acked.is_some_and(|acked| acked.elapsed() < lease)
     }
 
-    /// Whether a majority answered a leader within the lease, as far as this node knows. On a follower that is known as
-    /// late as the messages of the leader arrive.
+    /// Whether a majority acknowledged a leader within the lease, as far as this node knows. A
+    /// follower learns this only from the leader's messages.
     pub(super) fn in_contact(&self) -> bool {
         self.majority_ms()
             .is_some_and(|age_ms| Duration::from_millis(age_ms) < self.lease())
@@ -235,12 +237,12 @@ impl Core {
         own_ms.into_iter().chain(heard_ms).min()
     }
 
-    /// Notes that this node hands over the leadership of `term`.
+    /// Whether this node is transferring its leadership of `term`.
     pub(super) fn gives_away(&self, term: Term) -> bool {
         self.handing_over.load(Ordering::SeqCst) == term
     }
 
-    /// Ends the node: its process watches for this.
+    /// Signals that the process must exit. Only the first failure is kept.
     pub(super) fn fail(&self, failure: Failure) {
         let first = |current: &mut Option<Failure>| {
             let first = current.is_none();
@@ -259,7 +261,8 @@ impl Core {
     }
 }
 
-/// How long ago a majority answered this node as the leader; `None` when it does not lead or was not answered.
+/// Returns how long ago a majority acknowledged this node as leader, or `None` if it does not lead
+/// or was never acknowledged.
 pub(super) fn led_majority_ms(metrics: &Metrics) -> Option<Age> {
     if metrics.state != ServerState::Leader {
         return None;
@@ -271,6 +274,7 @@ pub(super) fn led_majority_ms(metrics: &Metrics) -> Option<Age> {
     Some(acked.elapsed().as_millis() as Age)
 }
 
+/// Returns the members in Raft's metrics, with their current roles.
 pub(super) fn nodes_of(metrics: &Metrics) -> BTreeMap<NodeId, Node> {
     let membership = &metrics.membership_config;
     let voters: Vec<NodeId> = membership.voter_ids().collect();

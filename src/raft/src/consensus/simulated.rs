@@ -1,4 +1,4 @@
-//! What openraft gets from a simulated machine: its tasks, its chance, and an order in which tasks wake.
+//! Deterministic tasks, randomness and wake order for openraft on a simulated host.
 
 use std::convert::Infallible;
 
@@ -33,7 +33,7 @@ pub(super) fn chance() -> MachineChance {
     MachineChance
 }
 
-/// openraft's watched values: [`cfgserver_io::watch`].
+/// openraft's watch channels, implemented with [`cfgserver_io::watch`].
 pub(crate) struct MachineWatch;
 
 impl Watch for MachineWatch {

@@ -1,4 +1,4 @@
-//! From a data directory to a running node.
+//! Starts a Raft node from its data directory.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -35,14 +35,16 @@ use super::types::RaftNode;
 use crate::peers::{Acceptor, CallError, HandshakeRefusal, LinkParts, Links, Local, Secret};
 use crate::storage::{Meta, Store};
 
+/// Configuration and dependencies for starting a Raft node.
 pub struct StartOptions {
     pub node_id: NodeId,
-    /// `host:port` at which peers and clients reach it. With `--peers`, its own entry there is taken.
+    /// The `host:port` at which peers and clients reach this node. With `--peers`, the node's own
+    /// entry there is used instead.
     pub advertise: String,
-    /// How it comes to a cluster. Only an empty data directory reads this.
+    /// How the node bootstraps or joins a cluster. Applies only to an empty data directory.
     pub formation: Formation,
     pub store: Arc<dyn Store>,
-    /// Random id of the data directory, if the disk has one; drawn otherwise. Read when the directory is new.
+    /// Random id of the data directory; generated if `None`. Used only when the directory is new.
     pub incarnation: Option<String>,
     pub clock: Clock,
     pub tasks: Tasks,
@@ -53,11 +55,12 @@ pub struct StartOptions {
     pub tuning: Tuning,
 }
 
-/// How an empty node comes to a cluster.
+/// How an empty Raft node bootstraps or joins a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Formation {
+    /// Bootstraps a single-node cluster.
     Alone,
-    /// Founds one with these nodes, the own one included.
+    /// Bootstraps a cluster with these nodes, including itself.
     Peers(BTreeMap<NodeId, String>),
     /// Waits to be added; the address is a node of the cluster.
     Join(String),
@@ -67,7 +70,7 @@ pub enum Formation {
 pub enum StartError {
     #[error("the data directory cannot be read: {0}")]
     Store(#[from] io::Error),
-    /// The data directory of another node.
+    /// The data directory belongs to another node.
     #[error(
         "the data directory belongs to node {found}, not to node {asked}: start it with that node id, or choose another directory"
     )]
@@ -75,18 +78,18 @@ pub enum StartError {
     /// `--peers` does not name this node.
     #[error("--peers does not contain this node's own id, {0}")]
     NotAPeer(NodeId),
-    /// Peers beyond this machine, and no secret.
+    /// A peer is not on loopback, and no cluster secret is set.
     #[error("several nodes beyond loopback need a cluster secret: {0} is not on this machine")]
     NoSecret(String),
-    /// The node may not be what it was started as.
+    /// The node's data or start options conflict with its cluster.
     #[error("{0}")]
     Refused(String),
     #[error("raft does not start: {0}")]
     Raft(String),
 }
 
-/// Starts a node. The acceptor must be served before a cluster of several nodes can form. [`Handle::failed`] reports later
-/// failures.
+/// Starts a Raft node. The acceptor must be served before a multi-node cluster can form.
+/// [`Handle::failed`] reports later failures.
 pub async fn start(options: StartOptions) -> Result<(Handle, Acceptor), StartError> {
     let (waiting, advertise) = read_formation(&options)?;
     let identity = own_identity(&options).await?;
@@ -194,7 +197,7 @@ fn read_formation(options: &StartOptions) -> Result<(Waiting, String), StartErro
     }
 }
 
-/// Refuses nodes beyond this machine without a secret.
+/// Rejects non-loopback peers if no cluster secret is set.
 fn need_secret<'a>(options: &StartOptions, mut nodes: impl Iterator<Item = &'a String>) -> Result<(), StartError> {
     let far = nodes.find(|address| !is_loopback(address));
     match far.filter(|_| options.secret.is_none()) {
@@ -235,7 +238,8 @@ async fn own_identity(options: &StartOptions) -> Result<Identity, StartError> {
     }
 }
 
-/// Checks with the nodes of `--peers` or `--join` whether this one may start. Nodes that do not answer do not object.
+/// Preflight check: probes the nodes in `--peers` or `--join` to see whether this node may start.
+/// Unreachable nodes do not block it.
 async fn look_around(options: &StartOptions, links: &Links, loaded: &Loaded) -> Result<(), StartError> {
     let others: Vec<(Option<NodeId>, String)> = match &options.formation {
         Formation::Alone => Vec::new(),
@@ -307,8 +311,8 @@ async fn start_raft(
     Ok(raft)
 }
 
-/// A node that was given a cluster but has no log yet may be a member elsewhere: it must not found another cluster
-/// under the same id.
+/// Rejects a changed bootstrap mode on a node that has a cluster id but no log yet. It may already
+/// be a member, so it must not bootstrap another cluster under the same id.
 async fn check_origin(core: &Core) -> Result<(), StartError> {
     let identity = core.identity.lock().await;
     let (expected, how) = match &core.waiting {
@@ -324,7 +328,7 @@ async fn check_origin(core: &Core) -> Result<(), StartError> {
     }
 }
 
-/// Lets a node without a cluster found or join one. A lone voter leads at once.
+/// Bootstraps or joins a cluster if the node has none. A sole voter elects itself immediately.
 async fn begin(core: &Arc<Core>) -> Result<(), StartError> {
     let failed = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
     if core.raft.is_initialized().await.map_err(|error| failed(&error))? {

@@ -1,10 +1,11 @@
 //! openraft's state machine on `cfgserver_state::apply` and a [`Store`].
 //!
 //! ```text
-//! committed entries -> apply -> one unsynced batch (changed records, last applied, membership) -> Feed -> answers
+//! committed entries -> apply -> one unsynced batch (changed records, last applied, membership)
+//!                   -> ApplyFeed -> replies
 //! ```
 //!
-//! What does not live here: what a command does (`cfgserver_state`), and how the result is published (`feed`).
+//! Command semantics are in `cfgserver_state`, and `feed` publishes the results.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -25,7 +26,7 @@ use super::records::{decode, decode_some, encode, put_durable};
 use super::types::{LogEntry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::storage::{Meta, Store};
 
-/// How far the state is: written together with it.
+/// The last applied log id and membership, stored atomically with the state.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct AppliedRecord {
     pub(super) last: Option<LogId>,
@@ -47,6 +48,7 @@ pub(crate) struct StateMachine {
     snapshot: Arc<Current>,
 }
 
+/// The state and its applied position, as loaded from the store.
 pub(crate) struct Loaded {
     pub(super) state: State,
     pub(super) applied: AppliedRecord,
@@ -59,6 +61,7 @@ impl Loaded {
         Ok(Self { state, applied })
     }
 
+    /// Returns the addresses of the members.
     pub(super) fn members(&self) -> Vec<String> {
         let nodes = self.applied.membership.nodes();
         nodes.map(|(_, node)| node.address.clone()).collect()
@@ -197,7 +200,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// The state that a snapshot holds, and its records.
+/// Decodes snapshot data into a state and its records.
 fn unpack(data: &[u8]) -> io::Result<(State, Vec<(Bytes, Bytes)>)> {
     let records: Vec<(Bytes, Bytes)> = decode(data)?;
     let pairs = records.iter().map(|(key, value)| (key.to_vec(), value.to_vec()));
@@ -222,7 +225,7 @@ impl Current {
 }
 
 impl SnapshotRecord {
-    /// The snapshot of a state, and of how far it is.
+    /// Builds the snapshot of a state at its applied position.
     pub(super) fn of(state: &State, applied: &AppliedRecord) -> Self {
         Self {
             meta: SnapshotMeta {
@@ -241,7 +244,7 @@ impl SnapshotRecord {
     }
 }
 
-/// Serialises the state of one moment. Applying goes on meanwhile.
+/// Serializes a point-in-time copy of the state while entries continue to be applied.
 pub(crate) struct Builder {
     store: Arc<dyn Store>,
     state: State,

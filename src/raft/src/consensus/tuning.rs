@@ -1,7 +1,8 @@
 //! Timeouts and limits of Raft.
 //!
-//! The times of elections belong together. A leader's lease outlasts two round trips and a heartbeat. A candidate waits for
-//! the end of the lease and then for a random time, so that two candidates seldom stand together.
+//! The election timings depend on each other. The leader lease outlasts two round trips plus a
+//! heartbeat. A candidate waits for the lease to expire and then for a random time, so that two
+//! candidates rarely campaign together.
 
 use std::time::Duration;
 
@@ -13,21 +14,21 @@ use crate::peers::RoundTrip;
 
 const HEARTBEAT_MS: u64 = 100;
 const ELECTION_MIN_MS: u64 = 300;
-/// The longest wait before an election, and the leader's lease.
+/// The maximum election timeout, which is also the leader lease.
 const LEASE_MS: u64 = 550;
-/// A leader without a majority is silent for so long, so that another one can be elected.
+/// How long a leader that lost its majority sends nothing, so that another can be elected.
 const SILENCE_MS: u64 = 5_000;
 
-/// What an operator may set, and what tests set so that rare things happen often.
+/// Raft settings that operators configure, or that tests lower to make rare events frequent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tuning {
-    /// The longest round trip between two nodes that costs no leader.
+    /// Maximum round-trip time between nodes at which leadership stays stable.
     pub round_trip: RoundTrip,
-    /// How long a client's write may take.
+    /// Timeout for a client's write, in milliseconds.
     pub write_ms: u64,
-    /// Entries between two snapshots.
+    /// Number of log entries between snapshots.
     pub snapshot_every: u64,
-    /// Entries that are kept although a snapshot has them.
+    /// Number of log entries retained even though a snapshot covers them.
     pub keep_entries: u64,
 }
 
@@ -65,8 +66,8 @@ impl Tuning {
     }
 }
 
-/// How long a node elects no other leader after a message of the present one. A leader that a majority has answered relies
-/// on that.
+/// Returns the leader lease: how long after a message from the current leader a node refuses to
+/// elect another. A leader acknowledged by a majority relies on this.
 pub(super) fn lease(round_trip: RoundTrip) -> Duration {
     Duration::from_millis(round_trip.stretch_ms(LEASE_MS))
 }

@@ -1,4 +1,4 @@
-//! What openraft is made of here: node ids, log entries, answers, and the names of its generic types.
+//! openraft's type configuration, and aliases for its generic types.
 
 use cfgserver_leader::messages::WriteReply;
 use cfgserver_model::{Node, NodeId, Term};

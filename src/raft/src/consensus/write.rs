@@ -1,7 +1,7 @@
-//! Writes: here when this node leads, else forwarded to the leader, one hop.
+//! The write path: executes writes locally on the leader, or forwards them to it in one hop.
 //!
-//! A write that was not sent may be tried again until the deadline. One that was sent and not answered never is: its
-//! outcome is unknown, and the error says so.
+//! A write that was never sent is retried until its deadline. One that was sent but not answered is
+//! never retried: its outcome is unknown, and the error says so.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,22 +24,22 @@ use super::types::TypeConfig;
 use crate::peers::{Call, CallError, Purpose};
 
 const TOO_OLD: &str = "not every node of the cluster understands this yet: upgrade all of them first";
-/// A report of verdicts is useless later.
+/// Timeout for a vote report, which is stale after that.
 const REPORT_LIMIT: Duration = Duration::from_millis(500);
-/// A write that takes longer is one to a slow disk.
+/// A write that takes longer than this is assumed to be waiting for a slow disk.
 const SLOW_WRITE: Duration = Duration::from_millis(200);
-/// How long a write that needs a higher level waits until every node has reported its level.
+/// How long a write that needs a higher feature level waits for all nodes to report theirs.
 const LEVELS_MS: Age = 2_000;
-/// Pause before a write that was not sent is tried again.
+/// Backoff before retrying a write that was not sent.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Whether the cluster must be raised from `level` for a command of level `wanted`.
+/// Whether a command of feature level `wanted` requires raising the cluster's `level`.
 fn must_raise(wanted: u32, level: u32) -> bool {
     wanted > level.max(1)
 }
 
-/// Refuses level `wanted` unless every node understands it. `common`: the level that every node understands, if all have
-/// reported theirs.
+/// Rejects feature level `wanted` unless every node supports it. `common` is the level that all
+/// nodes support, if all have reported theirs.
 fn check_common(wanted: u32, common: Option<u32>) -> Result<(), WriteError> {
     let reason = match common {
         Some(common) if common >= wanted => return Ok(()),
@@ -50,7 +50,8 @@ fn check_common(wanted: u32, common: Option<u32>) -> Result<(), WriteError> {
 }
 
 impl Core {
-    /// The same as [`Core::propose`], for callers that already hold the turn of the command's name.
+    /// Proposes a command like [`Core::propose`], for callers that already hold the lock on the
+    /// command's group name.
     pub(super) async fn put_into_log(&self, command: Command, by: By) -> Result<Forwarded, WriteError> {
         self.raise_level_for(&command).await?;
         let entry = Entry::proposed(command, self.clock.times(), by);
@@ -77,8 +78,9 @@ impl Core {
         }
     }
 
-    /// Raises the level of the cluster if a command needs that and every node understands the command. Not sooner: a node
-    /// stops at an entry that it does not understand, so after that no node of an earlier version can join.
+    /// Raises the cluster's feature level if the command needs it and every node supports it. This
+    /// is done as late as possible: a node stops at an entry it cannot decode, so older versions
+    /// cannot join afterwards.
     async fn raise_level_for(&self, command: &Command) -> Result<(), WriteError> {
         let wanted = command.level();
         if !must_raise(wanted, self.feed.state().header().level) {
@@ -94,9 +96,9 @@ impl Core {
         Ok(())
     }
 
-    /// Resolves when a repeated `SET`, whose entry takes long to be committed, changes nothing because the setting already
-    /// holds. Otherwise a client whose attempts all take longer than it waits would never get an `OK`. The entry stays in
-    /// the log, for its event.
+    /// Resolves if a slow `SET` turns out to be a no-op because the setting already has that value.
+    /// Otherwise a client whose retries all time out would never get `OK`. The entry stays in the
+    /// log for its event.
     async fn holds_already(&self, repeated: Option<(GroupName, Entry)>) -> Forwarded {
         let Some((name, entry)) = repeated else {
             return std::future::pending().await;
@@ -119,6 +121,7 @@ impl Core {
         }
     }
 
+    /// Checks and executes a write on this node, which must be the leader.
     pub(super) async fn write_here(
         self: &Arc<Self>,
         write: &Write,
@@ -161,8 +164,8 @@ impl Core {
         })
     }
 
-    /// Refuses a write that was permitted by a node which did not know the latest change of users: it may have been cut off
-    /// while its client lost the permission.
+    /// Rejects a write that was authorized against stale ACL users: the authorizing node may have
+    /// been partitioned while its client lost the permission.
     fn check_users(&self, known: Option<Revision>) -> Result<(), WriteError> {
         let changed = self.feed.state().header().users_changed;
         if known.is_none_or(|known| known >= changed) {
@@ -172,7 +175,7 @@ impl Core {
         Err(WriteError::Refused(reason.to_owned()))
     }
 
-    /// Carries out a write, wherever the leader is. Resolves when it is applied on this node.
+    /// Executes a write on the current leader. Resolves when it is applied on this node.
     pub(super) async fn write(self: &Arc<Self>, write: Write, requester: Requester) -> Result<WriteReply, WriteError> {
         let limit = RequestRow::of(&write).limit.or_usual(self.write_limit);
         // A node that has itself removed may never see that applied.
@@ -190,7 +193,8 @@ impl Core {
         }
     }
 
-    /// Tries until it is done, refused, unknown, or the deadline is there.
+    /// Retries a write until it succeeds, is rejected, has an unknown outcome, or the deadline
+    /// passes.
     async fn try_until(
         self: &Arc<Self>,
         write: Write,
@@ -276,7 +280,7 @@ impl Core {
     }
 }
 
-/// What openraft's refusal means for a client.
+/// Converts an openraft write error into the error for the client.
 pub(super) fn write_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> WriteError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => WriteError::NoLeader,

@@ -1,8 +1,7 @@
-//! Serves the connections of other nodes, which the server's listener hands over.
+//! Serves inbound peer connections, which the server's listener hands over.
 //!
-//! They move to the Raft thread at once, so that clients cannot delay them. Requests are started in their order and
-//! answered as they finish.
-//! What does not live here: what a call does.
+//! They move to the Raft thread immediately, so that client traffic cannot delay them. Requests
+//! start in order and are answered as they finish.
 
 use std::future::Future;
 use std::io;
@@ -27,19 +26,22 @@ use super::handshake::{self, HELLO, HandshakeError};
 use super::{Call, Local};
 
 const GREETING_LIMIT: Duration = Duration::from_secs(2);
-/// Requests of one connection that run at the same time. At the limit the connection is not read.
+/// Maximum number of concurrent requests per connection. At the limit the connection is not read.
 const WINDOW: usize = 128;
-/// Bytes of replies that wait to be written. At the limit the connection is not read.
+/// Maximum bytes of unsent replies. At the limit the connection is not read.
 const OUT_BYTES_MAX: usize = 8 << 20;
 
+/// The peer that sent a request, as identified in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// Its id. The handshake only proves that it knows the cluster secret.
+    /// The node id that the peer claims. The handshake proves only that it knows the cluster
+    /// secret.
     pub id: NodeId,
-    /// Whether it belongs to this node's cluster; otherwise it belongs to none yet.
+    /// Whether the peer belongs to this node's cluster; otherwise it belongs to none yet.
     pub in_cluster: bool,
 }
 
+/// Future for the encoded reply to a peer's request, or an error text.
 pub type Answer = Pin<Box<dyn Future<Output = Result<Vec<u8>, String>> + Send>>;
 
 /// Answers the requests of other nodes. `call` must not block. The future that it returns is polled once before the
@@ -74,8 +76,8 @@ impl Acceptor {
             .is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"RAFT."))
     }
 
-    /// Serves a connection whose `first` request is from another node. `buffered` was read behind that request.
-    /// Resolves when the connection is closed; dropping the future closes it.
+    /// Serves a connection whose `first` request is from a peer. `buffered` holds the bytes read
+    /// after that request. Resolves when the connection closes; dropping the future closes it.
     pub async fn serve(&self, stream: Stream, buffered: BytesMut, first: Request) {
         let (mut ended, end) = oneshot::channel::<()>();
         let peer = match stream.detach() {

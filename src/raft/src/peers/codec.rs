@@ -1,14 +1,14 @@
 //! Encodes and decodes the frames between nodes. A request is an array of bulk strings, a reply is `[number, body]` or
 //! `[number, error]`.
 //!
-//! What does not live here: RESP itself (`cfgserver_model::resp`), and what the frames mean.
+//! RESP itself is in `cfgserver_model::resp`.
 
 use std::io;
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Decoder, Limits, Protocol, Reply, Request, encode};
 
-/// Limits until the other side has proved that it knows the cluster secret.
+/// Request size limits that apply until the peer has authenticated.
 const GREETING: Limits = Limits {
     bulk_bytes_max: 8 << 10,
     elements_max: 4,
@@ -27,12 +27,12 @@ const GREETING_ANSWER: AnswerLimits = AnswerLimits {
 pub(super) struct Requests(Decoder);
 
 impl Requests {
-    /// For the handshake.
+    /// Creates a decoder with the tight limits of the handshake.
     pub(super) fn unproved() -> Self {
         Self(Decoder::new(GREETING))
     }
 
-    /// For a node that has proved that it knows the secret.
+    /// Creates a decoder for a peer that has proved that it knows the cluster secret.
     pub(super) fn proved() -> Self {
         Self(Decoder::new(Limits::PEER))
     }
@@ -47,12 +47,12 @@ impl Requests {
 pub(super) struct Answers(AnswerDecoder);
 
 impl Answers {
-    /// For the handshake.
+    /// Creates a decoder with the tight limits of the handshake.
     pub(super) fn unproved() -> Self {
         Self(AnswerDecoder::new(GREETING_ANSWER))
     }
 
-    /// For a node that has proved that it knows the secret.
+    /// Creates a decoder for a peer that has proved that it knows the cluster secret.
     pub(super) fn proved() -> Self {
         Self(AnswerDecoder::new(AnswerLimits::PEER))
     }

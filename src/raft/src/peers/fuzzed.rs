@@ -22,8 +22,8 @@ fn local() -> Local {
     local
 }
 
-/// Decodes `bytes` as a connection of an unknown client. The first byte selects the size of the pieces in which the
-/// rest arrives.
+/// Fuzz target: decodes `bytes` as the input of an unauthenticated connection. The first byte
+/// selects the chunk size in which the rest arrives.
 pub fn greeting(bytes: &[u8]) {
     let Some((size, stream)) = bytes.split_first() else {
         return;

@@ -7,9 +7,10 @@
 //! callee: +OK                                        or -REFUSED <reason>
 //! ```
 //!
-//! A proof is an HMAC-SHA256 with the cluster secret as key, over the role of the side and everything that both sides
-//! have sent. So a proof cannot be used again by the other side, on another connection or in another cluster.
-//! While the secret is exchanged, a node accepts two, and sends a proof with each.
+//! A proof is an HMAC-SHA256, keyed with the cluster secret, over the sender's role and both sides'
+//! identities and nonces. It therefore cannot be replayed by the other side, on another connection
+//! or in another cluster. During secret rotation, a node accepts two secrets and sends a proof for
+//! each.
 
 use std::io;
 
@@ -36,7 +37,7 @@ pub(super) const REFUSED: &str = "REFUSED ";
 /// Why a connection between nodes was refused. Its text is one line for the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeRefusal {
-    /// Another version of the requests between nodes.
+    /// The nodes speak different versions of the peer protocol.
     #[error("protocol: node {id} speaks version {ours}, not {theirs}")]
     Protocol {
         id: NodeId,
@@ -57,10 +58,10 @@ pub enum HandshakeRefusal {
     /// There is no secret, and the other node is not on this machine.
     #[error("secret: without a cluster secret only loopback peers are accepted")]
     NotLoopback,
-    /// A node of another cluster.
+    /// The node belongs to another cluster.
     #[error("cluster: node {id} belongs to another cluster, {cluster}")]
     Cluster { id: NodeId, cluster: ClusterId },
-    /// Another data directory under a known node id.
+    /// A known node id is used with a different data directory.
     #[error("incarnation: node id {id} is known with another data directory; a new node needs a new id")]
     Incarnation { id: NodeId },
     #[error("removed: node id {id} was removed from the cluster and is never used again")]
@@ -68,9 +69,10 @@ pub enum HandshakeRefusal {
     /// Another program listens at the address.
     #[error("the program at this address is not cfgserver")]
     Stranger,
-    /// [`Removed`](Self::Removed), as the other node worded it.
+    /// A [`Removed`](Self::Removed) refusal, as text received from the peer.
     #[error("{0}")]
     SaidRemoved(String),
+    /// Any other refusal, as text.
     #[error("{0}")]
     Said(String),
 }
@@ -98,6 +100,7 @@ pub(super) enum HandshakeError {
     Refused(#[from] HandshakeRefusal),
 }
 
+/// The caller's first handshake message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Hello {
     pub(super) cluster: Option<ClusterId>,
@@ -110,6 +113,7 @@ pub(super) struct Hello {
     pub(super) nonce: Bytes,
 }
 
+/// The callee's handshake reply: its identity, nonce and proofs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Welcome {
     pub(super) cluster: Option<ClusterId>,
@@ -183,8 +187,9 @@ fn check_welcome(local: &Local, hello: &Hello, welcome: &Welcome) -> Result<(), 
     check_cluster(welcome.id, welcome.cluster.as_ref(), hello.cluster.as_ref())
 }
 
-/// Performs the handshake as the callee. `first` is the HELLO, and `buffer` holds the bytes that were read behind it,
-/// and afterwards those behind the handshake. After a refusal the caller has received the reason.
+/// Performs the handshake as the callee. `first` is the HELLO request. `buffer` holds the bytes
+/// read after it and, on return, those after the handshake. On refusal, the reason has been sent to
+/// the caller.
 pub(super) async fn answer(
     stream: &mut Stream,
     buffer: &mut BytesMut,
@@ -312,7 +317,8 @@ fn refused(reply: Reply) -> HandshakeError {
     HandshakeRefusal::received(text).into()
 }
 
-/// The proof of one side. Each part is preceded by its length, so that different handshakes never have the same bytes.
+/// Computes one side's proof. Each part is length-prefixed, so that different handshakes never
+/// produce the same input.
 #[expect(clippy::expect_used, reason = "HMAC takes keys of any length")]
 pub(super) fn prove(key: &[u8], role: &str, hello: &Hello, welcome: &Welcome) -> Vec<u8> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");

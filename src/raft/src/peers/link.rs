@@ -1,8 +1,8 @@
-//! Connections to other nodes. A connection is opened at the first request, closed when it stalls, and opened again
-//! when it is needed.
+//! Outbound connections to peers. A connection is opened on the first request, closed when it
+//! stalls, and reopened on demand.
 //!
-//! Requests are numbered and sent in their order; replies arrive in any order. The error tells whether a request was
-//! sent ([`CallError::not_sent`]). What does not live here: retries.
+//! Requests are numbered and sent in order; replies arrive in any order. Errors say whether the
+//! request was sent ([`CallError::not_sent`]), and retries are left to the caller.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,23 +29,23 @@ use super::{Call, Local, RoundTrip};
 // The limits below hold for the usual round trip. [`RoundTrip`] stretches them for longer ones.
 
 const CONNECT_LIMIT: Duration = Duration::from_millis(1_000);
-/// Limit for connecting and the handshake, which take three round trips.
+/// Timeout for connecting plus the handshake, which together take three round trips.
 const GREET_LIMIT: Duration = Duration::from_millis(2_000);
-/// After a failed attempt requests fail at once for this long.
+/// After a failed connection attempt, requests fail immediately for this long.
 const PAUSE_MS: u64 = 50;
-/// Unanswered requests of one connection. Further ones wait in the queue.
+/// Maximum number of in-flight requests per connection. Further ones wait in the queue.
 const WINDOW: usize = 64;
 /// Length of the queue. When it is full, the caller waits.
 const QUEUE: usize = 64;
-/// Bytes of requests that wait to be written. Beyond that, further ones wait in the queue.
+/// Maximum bytes of unsent requests. Further ones wait in the queue.
 const OUT_BYTES_MAX: usize = 8 << 20;
 /// How often a connection is checked for overdue replies.
 const STALL_TICK: Duration = Duration::from_millis(100);
 /// When a reply takes longer, `PING` is sent: the other node may be alive, and waiting for its disk.
 const SLOW_MS: u64 = 300;
 
-/// What a connection is used for. Each purpose has its own connection, so that no request waits behind those of another
-/// purpose.
+/// The kind of traffic on a peer connection. Each kind has its own connection, to avoid
+/// head-of-line blocking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purpose {
     Append,
@@ -53,17 +53,19 @@ pub enum Purpose {
     Snapshot,
     /// Elections and pings.
     Election,
+    /// Client writes forwarded to the leader.
     Forward,
-    /// Forwarded changes of the cluster, which take longer than writes.
+    /// Forwarded administrative requests, which take longer than writes.
     Admin,
-    /// Verdicts of the probe.
+    /// The probe's vote reports.
     Votes,
-    /// Requests to a node that is not in the cluster yet.
+    /// A one-off connection, for example to a node that is not in the cluster yet.
     Contact,
 }
 
 impl Purpose {
-    /// The connection is closed when a reply is due and nothing has arrived for this long.
+    /// Returns how long the connection may receive nothing while a reply is due, before it is
+    /// closed.
     fn stall_ms(self) -> u64 {
         match self {
             Self::Append | Self::Heartbeat | Self::Election | Self::Votes => 1_000,
@@ -74,6 +76,7 @@ impl Purpose {
     }
 }
 
+/// Why an RPC to a peer failed, and whether it may have been sent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The node cannot be reached; the request was not sent.
@@ -82,9 +85,10 @@ pub enum CallError {
     /// One of the two nodes refused the connection; the request was not sent.
     #[error("refused: {0}")]
     Refused(HandshakeRefusal),
-    /// The request may have been sent, but no reply came before the limit or the end of the connection.
+    /// The request may have been sent, but no reply arrived before the timeout or a disconnect.
     #[error("no answer: {0}")]
     Lost(String),
+    /// The peer replied with an error, or its reply could not be decoded.
     #[error("{0}")]
     Failed(String),
 }
@@ -96,6 +100,7 @@ impl CallError {
     }
 }
 
+/// Receiver for the reply to a queued peer request.
 pub type Pending = oneshot::Receiver<Result<Bytes, CallError>>;
 
 struct Job {
@@ -113,7 +118,8 @@ pub struct Link {
 }
 
 impl Link {
-    /// A link to the node `to` at `address`; `None` accepts any node. It connects at the first request.
+    /// Creates a link to node `to` at `address`; `None` accepts any node. It connects on the first
+    /// request.
     pub fn open(parts: &LinkParts, to: Option<NodeId>, address: &str, purpose: Purpose) -> Self {
         let (jobs, inbox) = mpsc::channel(QUEUE);
         let address: Arc<str> = address.into();
@@ -159,14 +165,14 @@ impl Link {
         pending
     }
 
-    /// Sends a request and waits for its reply. `limit` holds for the usual round trip, and is stretched for longer
-    /// ones.
+    /// Sends a request and waits for its reply. `limit` is the timeout at the default round trip,
+    /// and is scaled for longer ones.
     pub async fn call(&self, call: Call, body: Vec<u8>, limit: Duration) -> Result<Bytes, CallError> {
         self.call_within(call, body, self.round_trip.stretch(limit)).await
     }
 
-    /// Sends a request and waits for its reply, at most `limit` whatever the round trip is: for a caller that must
-    /// itself reply within a fixed time.
+    /// Sends a request and waits at most `limit`, unscaled, for its reply. For callers that have a
+    /// fixed deadline themselves.
     pub async fn call_within(&self, call: Call, body: Vec<u8>, limit: Duration) -> Result<Bytes, CallError> {
         let answer = async { self.start(call, body).await.await };
         match tokio::time::timeout(limit, answer).await {
@@ -177,13 +183,14 @@ impl Link {
     }
 }
 
+/// Dependencies and settings shared by all peer links.
 #[derive(Clone, Debug)]
 pub struct LinkParts {
     pub local: Arc<Local>,
     pub clock: Clock,
     pub tasks: Tasks,
     pub runtime: runtime::Handle,
-    /// The longest round trip that the limits of the links have to allow for.
+    /// The configured round-trip time, by which the links' timeouts are scaled.
     pub round_trip: RoundTrip,
     /// How to connect to other nodes by TLS; `None` for plain connections.
     pub tls: Option<TlsClient>,
@@ -204,7 +211,7 @@ impl Links {
         }
     }
 
-    /// The link to a node, opened if there is none yet.
+    /// Returns the link to a peer, creating it if there is none or its address changed.
     pub fn get(&self, id: NodeId, address: &str, purpose: Purpose) -> Link {
         let mut open = lock(&self.open);
         match open.get(&(id, purpose)) {
@@ -217,7 +224,7 @@ impl Links {
         }
     }
 
-    /// A new link that is used by one caller, for example to a node that is not in the cluster yet.
+    /// Creates an unshared link, for example to a node that is not in the cluster yet.
     pub fn contact(&self, to: Option<NodeId>, address: &str) -> Link {
         Link::open(&self.parts, to, address, Purpose::Contact)
     }
@@ -226,13 +233,14 @@ impl Links {
         self.parts.local.cluster()
     }
 
-    /// Closes the links to nodes that are not in the cluster any more.
+    /// Closes the links to nodes that are no longer members.
     pub fn keep(&self, is_member: impl Fn(NodeId) -> bool) {
         let mut open = lock(&self.open);
         open.retain(|(id, _), _| is_member(*id));
     }
 }
 
+/// The task behind a link: connects, sends queued requests and dispatches replies.
 struct Wire {
     local: Arc<Local>,
     clock: Clock,
@@ -244,7 +252,7 @@ struct Wire {
     next_number: u64,
     /// The last refusal that was logged, so that it is logged only once.
     logged: Option<HandshakeRefusal>,
-    /// The same for the last fault of TLS.
+    /// The last TLS error that was logged, so that it is logged only once.
     logged_fault: Option<TlsFault>,
 }
 
@@ -392,7 +400,7 @@ struct Flight {
 }
 
 impl Flight {
-    /// For how long nothing has arrived although a reply is due.
+    /// Returns how long nothing has arrived while a reply was due.
     fn silent_ms(&self, now: Instant) -> u64 {
         let oldest = self.waiting.first_key_value().map(|(_, (sent, _))| *sent);
         oldest.map_or(0, |sent| now.since(sent.max(self.received_at)))

@@ -12,11 +12,13 @@ use cfgserver_model::{ClusterId, NodeId};
 pub struct Secret(Vec<Vec<u8>>);
 
 impl Secret {
+    /// Creates a secret with a single accepted key.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Self {
         Self(vec![bytes.into()])
     }
 
-    /// Adds the form in which earlier versions read the same secret from its file, so that they can still connect.
+    /// Also accepts the raw bytes of the secret file, as earlier versions read it, so that they can
+    /// still connect.
     #[must_use]
     pub fn or_as_saved(mut self, bytes: &[u8]) -> Self {
         if !self.0.iter().any(|known| known == bytes) {
@@ -25,7 +27,8 @@ impl Secret {
         self
     }
 
-    /// Adds the former secret, so that nodes that have only that one can still connect.
+    /// Also accepts the previous secret, so that nodes that have only that one can connect during
+    /// rotation.
     #[must_use]
     pub fn or_previous(mut self, previous: Self) -> Self {
         for key in previous.0 {
@@ -41,11 +44,11 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// This node in handshakes.
+/// This node's identity and secret for peer handshakes, and its knowledge of which peers to accept.
 #[derive(Debug)]
 pub struct Local {
     pub id: NodeId,
-    /// Random id of its data directory.
+    /// Random id of this node's data directory.
     pub incarnation: String,
     /// The cluster secret; without one the node only connects to nodes on the same machine.
     pub secret: Option<Secret>,
@@ -57,12 +60,12 @@ struct Known {
     cluster: Option<ClusterId>,
     incarnations: BTreeMap<NodeId, String>,
     removed: BTreeSet<NodeId>,
-    /// Index of the key for the next first proof.
+    /// Index of the key to use for the first proof in the next handshake.
     first_key: usize,
 }
 
 impl Local {
-    /// A node of `cluster`, or of none yet.
+    /// Creates the identity of a node that belongs to `cluster`, or to none yet.
     pub fn new(id: NodeId, incarnation: String, secret: Option<Secret>, cluster: Option<ClusterId>) -> Self {
         Self {
             id,
@@ -83,6 +86,8 @@ impl Local {
         self.known().cluster = Some(cluster);
     }
 
+    /// Sets the members' incarnations and the removed node ids, against which handshakes are
+    /// checked.
     pub fn set_nodes(&self, incarnations: BTreeMap<NodeId, String>, removed: BTreeSet<NodeId>) {
         let mut known = self.known();
         known.incarnations = incarnations;
@@ -98,7 +103,7 @@ impl Local {
         self.known().removed.contains(&id)
     }
 
-    /// The keys for proofs: each form of the secret, then of the former one.
+    /// Returns the HMAC keys: each form of the current secret, then of the previous one.
     pub(super) fn keys(&self) -> Vec<&[u8]> {
         match &self.secret {
             Some(secret) => secret.0.iter().map(Vec::as_slice).collect(),
@@ -106,15 +111,15 @@ impl Local {
         }
     }
 
-    /// The key for the first proof to a caller. The node has to send it before it knows which secret the caller has, and
-    /// callers of earlier versions read no other proof.
+    /// Returns the key for the first proof sent to a caller. It must be sent before the caller's
+    /// secret is known, and earlier versions read no other proof.
     pub(super) fn first_key(&self) -> &[u8] {
         let keys = self.keys();
         keys[self.known().first_key % keys.len()]
     }
 
-    /// Selects the next key, after a caller has closed the connection because of a proof with `key`. Callers connect
-    /// again, and the next first proof may have the key that they know.
+    /// Rotates to the next key after a caller hung up on a proof made with `key`. The caller
+    /// reconnects, and may know the next one.
     pub(super) fn change_first_key(&self, key: &[u8]) {
         let used = self.keys().iter().position(|known| *known == key);
         self.known().first_key = used.map_or(0, |used| used + 1);

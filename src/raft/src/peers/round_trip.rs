@@ -1,20 +1,20 @@
-//! The round trip between nodes, to which all times between them belong.
+//! The configured round-trip time between nodes, by which all peer timeouts are scaled.
 //!
-//! What does not live here: the times themselves, which are written for [`RoundTrip::USUAL_MS`] where they are used.
+//! The timeouts are defined where they are used, with values for [`RoundTrip::USUAL_MS`].
 
 use std::time::Duration;
 
-/// The longest round trip between two nodes that costs no leader.
+/// The maximum round-trip time between nodes at which leadership stays stable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RoundTrip {
     ms: u64,
 }
 
 impl RoundTrip {
-    /// What every node bears. Nodes that do not say another one have this.
+    /// The default and minimum round-trip time. Assumed for nodes that report none.
     pub const USUAL_MS: u64 = 200;
 
-    /// A round trip of `ms`; never less than the usual one.
+    /// Creates a round-trip time of `ms`, raised to the default if it is lower.
     pub fn from_ms(ms: u64) -> Self {
         Self {
             ms: ms.max(Self::USUAL_MS),
@@ -25,12 +25,12 @@ impl RoundTrip {
         self.ms
     }
 
-    /// What a time of `ms` milliseconds, right for the usual round trip, is with this one.
+    /// Scales a time in milliseconds from the default round trip to this one.
     pub fn stretch_ms(self, ms: u64) -> u64 {
         ms * self.ms / Self::USUAL_MS
     }
 
-    /// The same for a duration.
+    /// Scales a duration from the default round trip to this one.
     pub fn stretch(self, usual: Duration) -> Duration {
         Duration::from_millis(self.stretch_ms(usual.as_millis() as u64))
     }

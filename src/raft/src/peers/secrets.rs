@@ -1,5 +1,5 @@
-//! Tests that nodes can connect while the cluster secret is exchanged, if their secret files were saved by different
-//! editors, and if one of them is an older version.
+//! Tests that nodes can connect during secret rotation, with secret files saved by different
+//! editors, and across versions.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -39,7 +39,7 @@ async fn connects(caller: &Local, callee: &Local) -> bool {
     handshake(callee, async |mut stream| call(&mut stream, caller, None).await.is_ok()).await
 }
 
-/// Says HELLO as node 1. Returns that, and the welcome.
+/// Sends HELLO as node 1. Returns it with the callee's reply.
 async fn say_hello(stream: &mut net::Stream) -> (Hello, Welcome) {
     let hello = Hello {
         cluster: None,

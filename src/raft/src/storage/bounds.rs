@@ -1,7 +1,6 @@
-//! The first and last index of a log, and checks of its changes.
+//! The index range of a Raft log, and validation of changes to it.
 //!
-//! All stores share this arithmetic, so that they refuse the same changes.
-//! What does not live here: the entries.
+//! All stores share this arithmetic, so that they reject the same changes.
 
 use std::io;
 use std::ops::Range;
@@ -54,7 +53,7 @@ impl Bounds {
         (self.start < self.end).then(|| self.end - 1)
     }
 
-    /// The part of a range that is in the log.
+    /// Returns the part of `from..until` that is in the log.
     pub fn held(self, from: u64, until: u64) -> Range<u64> {
         let from = from.max(self.start);
         from..until.min(self.end).max(from)

@@ -1,6 +1,5 @@
-//! A store in memory, for tests and simulations. It tracks which writes are durable, so that a simulated crash loses
-//! the others as on a real disk.
-//! What does not live here: files.
+//! An in-memory store for tests and simulations. It tracks which writes are durable, so that a
+//! simulated crash loses the others, as on a real disk.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -15,7 +14,7 @@ use super::{Bounds, Meta, OnDurable, Room, Store, take_bytes};
 /// When a [`MemoryStore`] makes writes durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Syncing {
-    /// At once, for every write that has a callback.
+    /// Immediately, for every write that has a callback.
     #[default]
     AtOnce,
     /// Only when [`MemoryStore::sync`] is called.
@@ -115,7 +114,7 @@ impl Inner {
 }
 
 impl MemoryStore {
-    /// An empty disk that syncs at once.
+    /// Creates an empty store that syncs immediately.
     pub fn new() -> Self {
         Self::default()
     }
@@ -127,6 +126,7 @@ impl MemoryStore {
         }
     }
 
+    /// Sets the disk space level that the store reports.
     pub fn set_room(&self, room: Room) {
         self.lock().room = room;
     }
@@ -173,12 +173,13 @@ impl MemoryStore {
         self.with(durable)
     }
 
-    /// A copy of the disk as it is now, such as a backup of the data directory. Each goes on by itself.
+    /// Returns an independent copy of everything written so far, like a backup of the data
+    /// directory.
     pub fn copy(&self) -> Self {
         self.with(self.lock().written.clone())
     }
 
-    /// A disk of the same kind, on which this is durable.
+    /// Returns a store with the same sync mode and `content` as its durable data.
     fn with(&self, content: Content) -> Self {
         let inner = Inner {
             written: content.clone(),
@@ -191,7 +192,7 @@ impl MemoryStore {
         }
     }
 
-    /// Lets every waiting callback and every later write fail.
+    /// Simulates a disk failure: every waiting callback and every later write fails.
     pub fn break_disk(&self, reason: &str) {
         let mut inner = self.lock();
         inner.failure = Some(reason.to_owned());

@@ -1,9 +1,8 @@
-//! The store on RocksDB.
+//! The RocksDB implementation of the store.
 //!
-//! A write goes to the write-ahead log without a sync, and can be read at once. One thread syncs for all callbacks that
-//! wait. A sync makes every earlier write durable, whatever its column family, so the disk always has a prefix of the
-//! writes.
-//! What does not live here: what the bytes mean.
+//! A write goes to the write-ahead log without a sync and is readable immediately. One thread syncs
+//! on behalf of all waiting callbacks. A sync makes every earlier write durable, whatever its
+//! column family, so the disk always holds a prefix of the writes.
 
 mod ballast;
 mod error;
@@ -134,7 +133,7 @@ impl RocksStore {
         self.disk.db.cf_handle(name).ok_or_else(missing)
     }
 
-    /// An empty batch with the signature of this directory.
+    /// Returns an empty batch that carries this directory's signature.
     fn batch(&self) -> WriteBatch {
         signature::batch(&self.signature, self.disk.synced.sequence())
     }

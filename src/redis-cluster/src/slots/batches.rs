@@ -1,4 +1,5 @@
-//! The slots that are on their way: which ones go next, how an atomic migration is watched, and when keys may move.
+//! Slot migration in batches: which slots go next, how an atomic migration is monitored, and when
+//! keys may move.
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::text::data_size;
@@ -10,37 +11,39 @@ use cfgserver_model::{
 use super::primary_for;
 use crate::{ClusterOrder, ClusterScene, Next, OrderKind};
 
-/// How often a batch is tried.
+/// Maximum number of attempts per batch.
 const TRIES_MAX: u32 = 3;
-/// The pause after the first try. It doubles with each one.
+/// Backoff after the first attempt. Doubles with each one.
 const AGAIN_MS: Age = 1_000;
-/// An atomic migration that fails is repeated as a whole.
+/// Approximate maximum size of an atomic migration, since one that fails is repeated as a whole.
 const ATOMIC_BYTES_MAX: u64 = 8 << 30;
-/// A key blocks both nodes for as long as it takes, at about 75 MB/s. That stays below a quarter of `cluster-node-timeout`.
+/// Allowed key size per millisecond of `cluster-node-timeout`. A key blocks both nodes while it
+/// moves, at about 75 MB/s; this keeps that below a quarter of the timeout.
 const BIG_BYTES_PER_TIMEOUT_MS: u64 = 20 << 10;
 const BIG_BYTES_MAX: u64 = 100 << 20;
-/// A node needs so many tenths of the bytes that come as free memory.
+/// Free memory that the target needs, in tenths of the incoming bytes.
 const ROOM_TENTHS: u64 = 13;
-/// Slots that others have opened are left to them for so long.
+/// How long slots that another program opened are left to it.
 const OPEN_MS: Age = 2_000;
 
-/// A step that needs more than the picture.
+/// A step that needs further queries beyond the snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SlotJob {
     /// Measure the slots, and make a plan.
     Plan,
-    /// Look whether some of these slots can go, and put those on record.
+    /// Check which of these slots can move, and record those as the batch.
     Begin(SlotBatch),
-    /// Take the next steps of the slots on record, key by key.
+    /// Continue the key-by-key migration of the recorded slots.
     GoOn,
 }
 
-/// A slot with a larger key does not move key by key.
+/// Returns the key size above which a slot is not migrated key by key.
 pub fn big_key_bytes(picture: &ClusterPicture) -> u64 {
     BIG_BYTES_MAX.min(picture.node_timeout_ms.saturating_mul(BIG_BYTES_PER_TIMEOUT_MS))
 }
 
-/// Why a node cannot take so many bytes of another one. The text begins with its address.
+/// Returns why a target node cannot take `bytes` of data from a source. The text begins with the
+/// target's address.
 pub(super) fn fault_of_move(
     giver: &InstanceInfo,
     (address, taker): (Address, &InstanceInfo),
@@ -66,7 +69,8 @@ fn ends_of<'a>(picture: &'a ClusterPicture, route: &SlotRoute) -> [Option<&'a Pi
     [picture.primary(route.from), primary_for(picture, &route.to)].map(|found| found.map(|(_, node)| node))
 }
 
-/// The next slots of a move. Only those go that are where the plan saw them.
+/// Starts the next batch of a planned move. Only slots that are still on the planned source are
+/// moved.
 pub(super) fn begin(scene: &ClusterScene<'_>, planned: &SlotMove) -> Next {
     let picture = scene.picture;
     let [from, to] = ends_of(picture, &planned.route);
@@ -104,7 +108,7 @@ pub(super) fn begin(scene: &ClusterScene<'_>, planned: &SlotMove) -> Next {
     }))
 }
 
-/// Why slots do not leave or reach a primary now. A replica that is down is not waited for.
+/// Returns why slots cannot leave or reach a primary now. A replica that is down is not waited for.
 fn not_ready(picture: &ClusterPicture, node: &PictureNode) -> Option<Next> {
     let address = node.address;
     if !node.answers().is_some_and(|answers| answers.info.is_ok) {
@@ -119,7 +123,7 @@ fn not_ready(picture: &ClusterPicture, node: &PictureNode) -> Option<Next> {
     Some(if copies { Next::Await(why) } else { Next::Wait(why) })
 }
 
-/// The next step of the batch on record.
+/// Plans the next step of the recorded batch.
 pub(crate) fn go_on(scene: &ClusterScene<'_>, slots: &SlotWork, batch: &SlotBatch) -> Next {
     match &batch.route {
         Some(route) if batch.is_atomic => watch_migration(scene, slots, batch, route),
@@ -163,8 +167,9 @@ fn is_known_empty(picture: &ClusterPicture, batch: &SlotBatch) -> bool {
     is_down && replicas.map(|(_, its)| its.facts.keys).max() == Some(0)
 }
 
-/// The successor of a dead source does not know that keys have left, and would let clients write them anew. So it holds writes from
-/// before its election until the slots are marked again.
+/// Pauses writes on the replicas of a dead migration source, from before an election until the
+/// slots are marked again. The successor does not know that keys have left, and would let clients
+/// recreate them.
 fn hold_writes(scene: &ClusterScene<'_>, batch: &SlotBatch, from: Option<&PictureNode>) -> Option<Next> {
     let shard = from.filter(|from| !from.is_up())?.shard?;
     let (dead, _) = scene.picture.primary(shard)?;
@@ -185,7 +190,8 @@ fn hold_writes(scene: &ClusterScene<'_>, batch: &SlotBatch, from: Option<&Pictur
     is_wanted.then(|| Next::record_and_order(scene.work_with(|slots| slots.batch = Some(batch)), orders))
 }
 
-/// Keys could not move. After some tries they come back; if that fails too, the slots are left as they are.
+/// Records a failed attempt to move keys. After `TRIES_MAX` attempts the batch is rolled back; if
+/// that fails too, the slots are left as they are.
 pub fn note_fault(slots: &mut SlotWork, why: String, now: Timestamp) {
     let Some(batch) = &mut slots.batch else { return };
     (batch.tries, batch.at) = (batch.tries + 1, now);
@@ -201,7 +207,7 @@ pub fn note_fault(slots: &mut SlotWork, why: String, now: Timestamp) {
     }
 }
 
-/// The keys that have left their owner come back, and the work ends.
+/// Rolls the batch back: keys that have left their owner return, and the work ends as failed.
 pub fn turn_back(slots: &mut SlotWork, why: String) {
     if let Some(batch) = &mut slots.batch {
         (batch.turns_back, batch.tries, batch.source) = (true, 0, None);

@@ -1,16 +1,17 @@
-//! Chooses the slots that move, so that all shards have about the same.
+//! Chooses the slots to move so that all shards carry about the same weight.
 //!
-//! What is above a band around the mean goes to the shards below it. The band lies where both amounts are equal: there they are least.
-//! Slots are taken one after the other, so that ranges stay whole.
+//! Weight above a band around the mean goes to the shards below it. The band is placed where
+//! surplus and deficit are equal, which minimises the amount moved. Slots are taken consecutively,
+//! so that ranges stay whole.
 
-/// Shards are even while none has more than the emptiest one and so many percent.
+/// Shards are balanced while none exceeds this percentage of the emptiest one.
 const EVEN_PERCENT: u64 = 110;
-/// Plans aim at less: sizes are estimates, and data grows.
+/// The target of a plan, tighter than `EVEN_PERCENT` because sizes are estimates and data grows.
 pub(super) const AIM_PERCENT: u64 = 108;
-/// Single slots that are moved after the ranges, at most.
+/// Maximum number of single slots moved after the ranges.
 const SINGLE_SLOTS_MAX: usize = 256;
 
-/// The owner of each slot, as a place in `leaves`.
+/// The owner of each slot, as an index into `leaves`.
 pub(super) struct Owners {
     pub(super) of_slot: Vec<Option<usize>>,
     /// Whether each shard is to give all its slots away.
@@ -32,7 +33,7 @@ impl Owners {
         (0..self.leaves.len()).filter(|shard| !self.leaves[*shard])
     }
 
-    /// The totals of the emptiest and of the fullest shard that stay.
+    /// Returns the total weights of the emptiest and the fullest shard that stay.
     pub(super) fn extremes(&self, weights: &[u64]) -> (u64, u64) {
         let totals = self.totals(weights);
         let staying = self.staying().map(|shard| totals[shard]);
@@ -44,7 +45,8 @@ impl Owners {
         most <= percent(least, EVEN_PERCENT)
     }
 
-    /// Moves some of `movable`, the first ones first, until the fullest shard has `aim` percent of the emptiest.
+    /// Reassigns slots from `movable`, earlier ones first, until the fullest shard has `aim`
+    /// percent of the emptiest.
     pub(super) fn level(&mut self, weights: &[u64], movable: &[usize], aim: u64) {
         let mut totals = self.totals(weights);
         let low = self.floor(&totals, aim);
@@ -82,7 +84,8 @@ impl Owners {
         totals[taker] += weight;
     }
 
-    /// The highest lower edge of the band to which the surplus above it fills all shards.
+    /// Returns the highest lower edge of the band to which the surplus above the band can fill all
+    /// shards.
     fn floor(&self, totals: &[u64], aim: u64) -> u64 {
         let is_reached = |low: u64| {
             let high = |leaves: bool| if leaves { 0 } else { percent(low, aim) };

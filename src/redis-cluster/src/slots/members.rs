@@ -8,10 +8,11 @@ use super::primary_for;
 use crate::replace::retire;
 use crate::{ClusterOrder, ClusterScene, Next, OrderKind, spare_fault};
 
-/// So many nodes leave at a time: the record remembers a limited number of former ones.
+/// Maximum number of nodes that leave at once, since the record holds a limited number of retired
+/// ones.
 const LEAVE_AT_ONCE: usize = 8;
 
-/// The next orders for all nodes that join; [`Next::Rest`] when they are in their places.
+/// Plans the next orders for all joining nodes; [`Next::Rest`] once they all have their roles.
 pub(super) fn join(scene: &ClusterScene<'_>, joining: &[JoiningNode]) -> Next {
     let (mut orders, mut waits) = (Vec::new(), Next::Rest);
     for node in joining {
@@ -113,7 +114,8 @@ pub(super) fn leave(scene: &ClusterScene<'_>, slots: &SlotWork) -> Next {
     }
 }
 
-/// Takes nodes out of the plan that have arrived or are gone. If one cannot arrive, the plan is dropped, and another one made.
+/// Removes nodes that have joined or left from the plan. If one cannot join, the plan is dropped,
+/// and a new one is made.
 pub(super) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork, slots: &mut SlotWork) {
     let (picture, plan) = (scene.picture, &mut slots.plan);
     for shard in Vec::from_iter(plan.leaving.values().flatten().copied()) {
@@ -168,8 +170,9 @@ pub(super) fn note_absent(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
     });
 }
 
-/// A former primary follows its successor only if that has all its former slots. Else it comes back without a role, and keeps the keys of
-/// slots that were on their way. Redis makes only an empty primary a replica.
+/// Makes former primaries that came back without a role replicas of their successors. Redis does
+/// that itself only if the successor has all their former slots. Otherwise they keep the keys of
+/// slots that were migrating, and only an empty primary can become a replica.
 pub(super) fn take_back(scene: &ClusterScene<'_>) -> Next {
     let orders = scene.cluster.work.absent.iter().filter_map(|(id, shard)| {
         let (node, (primary, successor)) = (scene.picture.nodes.get(id)?, scene.picture.primary(*shard)?);

@@ -1,41 +1,46 @@
-//! The next step of one slot that moves key by key, whoever has opened it: from what each primary says of it right now.
+//! Plans the next step of one slot's key-by-key migration from each primary's current view of it,
+//! whichever program opened the slot.
 //!
-//! | seen | next |
+//! | observed | next |
 //! |---|---|
-//! | the taker does not import it, or names another owner | `NODE <owner>` and `IMPORTING` there |
-//! | the owner does not send clients on | `MIGRATING` there |
-//! | the owner has keys | they move |
-//! | it has none | `IMPORTING` and `NODE <taker>` at the taker: only with the mark does it raise its epoch |
-//! | the taker owns it, and others have keys | they move to it |
-//! | others have marks, or name another owner | `NODE <taker>` and `STABLE` there |
+//! | the target does not import it, or names another owner | `NODE <owner>` and `IMPORTING` there |
+//! | the owner does not redirect clients | `MIGRATING` there |
+//! | the owner has keys | migrate them |
+//! | the owner has none | `IMPORTING` and `NODE <target>` at the target, which raises its epoch only with that mark |
+//! | the target owns it, and others have keys | migrate them to the target |
+//! | others have marks, or name another owner | `NODE <target>` and `STABLE` there |
 //!
-//! A slot goes on if keys are at the taker or can arrive there. Else the owner is its own taker. Nodes are places in one list.
+//! A migration continues if keys are at the target or can arrive there. Otherwise the slot stays
+//! with its owner. Nodes are identified by their index in one list.
 
 use cfgserver_model::defects::{self, Mutation};
 
-/// One slot at one primary.
+/// One primary's view of one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlotAt {
-    /// The owner that it names, if that is in the list.
+    /// The owner that this primary names, if that node is in the list.
     pub owner: Option<usize>,
     pub imports: bool,
-    /// It sends clients on for keys that it lacks: to this node, if that is in the list.
+    /// Set if the slot is marked `MIGRATING`, so that clients are redirected for missing keys.
+    /// Holds the target, if that is in the list.
     pub migrates: Option<Option<usize>>,
     pub keys: u64,
-    /// It counts keys only in slots that it owns or imports.
+    /// Whether the node counts keys only in slots that it owns or imports.
     pub hides_keys: bool,
-    /// The primary of the shard that its mark names: the named node may have failed over.
+    /// The current primary of the shard that the mark names, since the named node may have failed
+    /// over.
     pub sends_to: Option<usize>,
     pub epoch: u64,
 }
 
+/// The planned outcome for one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlotWish {
-    /// Where the plan has the slot go.
+    /// The slot's planned target.
     pub to: Option<usize>,
-    /// A slot that is closed at this node is opened.
+    /// The planned source: a migration is started if the slot is closed at this node.
     pub opens_at: Option<usize>,
-    /// Keys that have left come back.
+    /// Whether keys that have left should return to the owner.
     pub turns_back: bool,
 }
 
@@ -48,25 +53,28 @@ pub enum SetSlot {
     Stable,
 }
 
-/// The steps in the order in which they go first among many slots: clients miss keys until the marks are set.
+/// The next step for one slot. Variants are ordered by urgency across slots: clients miss keys
+/// until the marks are set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SlotStep {
     /// Marks are set before keys move.
     Mark(Vec<(usize, SetSlot)>),
-    /// A node takes the slot. The former owner deletes the keys that it still has.
+    /// A node takes ownership of the slot. The former owner deletes the keys that it still has.
     Take(Vec<(usize, SetSlot)>),
-    /// Nodes without keys are told the owner.
+    /// Nodes without keys are notified of the owner.
     Tell(Vec<(usize, SetSlot)>),
+    /// Keys are migrated from one node to another.
     Carry {
         from: usize,
         to: usize,
     },
-    /// No node has it, or is named for it.
+    /// No node has the slot, or is named as its owner.
     Lost,
-    /// It is closed at this node.
+    /// The slot is stable, and owned by this node.
     Closed(usize),
 }
 
+/// Returns the next step for one slot, given every primary's view of it.
 pub fn next_slot_step(nodes: &[SlotAt], wish: SlotWish) -> SlotStep {
     let Some((owner, is_disputed)) = owner(nodes) else {
         return heir(nodes, wish).map_or(SlotStep::Lost, |heir| take(nodes, heir, None));
@@ -78,7 +86,7 @@ pub fn next_slot_step(nodes: &[SlotAt], wish: SlotWish) -> SlotStep {
     }
 }
 
-/// Where the steps of a slot lead that others have left open.
+/// Returns the node that will own a slot that another program left open, once it is closed.
 pub fn destination(nodes: &[SlotAt]) -> Option<usize> {
     let wish = SlotWish::default();
     match owner(nodes) {
@@ -87,14 +95,15 @@ pub fn destination(nodes: &[SlotAt]) -> Option<usize> {
     }
 }
 
-/// The node that claims a slot, and whether others do too. Gossip would make the higher epoch win, and the loser delete its keys.
+/// Returns the claimant of a slot with the highest epoch, and whether others claim it too. Gossip
+/// would make the higher epoch win, and the loser delete its keys.
 fn owner(nodes: &[SlotAt]) -> Option<(usize, bool)> {
     let claimants = (0..nodes.len()).filter(|at| nodes[*at].owner == Some(*at));
     let owner = claimants.clone().max_by_key(|at| nodes[*at].epoch)?;
     Some((owner, claimants.count() > 1))
 }
 
-/// The node that gets a slot without an owner: the one with its keys, else the one that it was going to.
+/// Picks the owner for an unowned slot: the node with its keys, else its migration target.
 fn heir(nodes: &[SlotAt], wish: SlotWish) -> Option<usize> {
     let is_named = |at: usize| nodes.iter().any(|node| node.owner == Some(at));
     let rank = |at: &usize| (nodes[*at].keys, nodes[*at].imports, wish.to == Some(*at), is_named(*at));
@@ -102,7 +111,7 @@ fn heir(nodes: &[SlotAt], wish: SlotWish) -> Option<usize> {
     best.filter(|at| rank(at) != (0, false, false, false))
 }
 
-/// The node that a slot is on its way to.
+/// Returns the slot's migration target.
 fn taker(nodes: &[SlotAt], owner: usize, wish: SlotWish) -> Option<usize> {
     let sent_to = nodes[owner].sends_to;
     let is_on_its_way =
@@ -141,7 +150,7 @@ fn take(nodes: &[SlotAt], taker: usize, from: Option<usize>) -> SlotStep {
     SlotStep::Take(words.map(|word| (taker, word)).collect())
 }
 
-/// The slot stays with its owner.
+/// Plans the steps that close a slot at its current owner.
 fn settle(nodes: &[SlotAt], owner: usize) -> SlotStep {
     if nodes[owner].imports || nodes[owner].migrates.is_some() {
         return SlotStep::Mark(vec![(owner, SetSlot::Stable)]);

@@ -1,4 +1,5 @@
-//! Chooses the spares for new shards and replicas, and the replicas that are too many.
+//! Node placement: chooses the spares for new shards and replicas, and the surplus replicas to
+//! remove.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -10,18 +11,18 @@ use cfgserver_state::Zones;
 
 use crate::{ClusterScene, spare_fault};
 
-/// The nodes that are wanted.
+/// The shards and replicas to add.
 pub(super) struct Wanted {
-    /// Shards that lack replicas, once for each.
+    /// Existing shards, listed once for each replica that they lack.
     pub(super) lacking: Vec<ShardNumber>,
     pub(super) new_shards: usize,
-    /// Of each new shard.
+    /// Number of replicas for each new shard.
     pub(super) replicas: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Care {
-    /// Primaries are spread over hosts, and copies over zones.
+    /// Spread primaries over hosts, and each shard's nodes over zones.
     Spread,
     /// Hosts with many spares go first, so that the last ones do not share a host.
     Enough,
@@ -34,7 +35,8 @@ struct Choice<'a> {
     chosen: Vec<JoiningNode>,
 }
 
-/// The spares that join, each new primary before its replicas. No host gets two copies of a shard.
+/// Chooses the spares that join, each new primary before its replicas. No host gets two nodes of
+/// one shard.
 pub(super) fn choose(scene: &ClusterScene<'_>, wanted: &Wanted) -> Result<Vec<JoiningNode>, String> {
     let (mut free, mut faults) = (Vec::new(), Vec::new());
     for address in scene.cluster.spares() {
@@ -125,7 +127,8 @@ impl<'a> Choice<'a> {
         Some(self.take(place, None))
     }
 
-    /// `hosts` have copies of the shard, besides those that were chosen.
+    /// Chooses a spare as a replica of `of`. `hosts` already run nodes of the shard, besides those
+    /// chosen so far.
     fn replica(
         &mut self,
         of: &ClusterNodeId,
@@ -151,7 +154,8 @@ impl<'a> Choice<'a> {
     }
 }
 
-/// The replicas of a shard beyond `wanted`. Those stay that are in sync, and furthest from the other copies.
+/// Returns the replicas of a shard beyond `wanted`. Replicas that are in sync, and on other hosts
+/// and zones than the rest, stay.
 pub(super) fn surplus(scene: &ClusterScene<'_>, shard: ShardNumber, wanted: usize) -> Vec<ClusterNodeId> {
     let (picture, zones) = (scene.picture, Zones::of(scene.state));
     let mut hosts = Vec::from_iter(picture.primary(shard).map(|(_, node)| node.address.ip));

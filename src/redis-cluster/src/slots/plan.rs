@@ -1,4 +1,5 @@
-//! The plan for a goal: which nodes join and leave, which slots move, what that costs, and what speaks against it.
+//! Plans a slot goal: which nodes join and leave, which slots move, the expected impact, and any
+//! blockers.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,25 +15,27 @@ use super::level::{AIM_PERCENT, Owners};
 use super::places::{self, Wanted};
 use crate::ClusterScene;
 
-/// Empty slots between two that take the same way go with them, up to so many: clients get every range in each reply about slots.
+/// Maximum gap of empty slots that moves along with its two neighbours on the same route. This
+/// keeps ranges few, since clients get all of them in every reply about slots.
 const GAP_MAX: usize = 32;
-/// For the time that a plan shows: a link of 1 Gbit/s, and what a primary does beside its clients.
+/// Assumed throughput of an atomic migration, for a plan's time estimate. These rates assume a 1
+/// Gbit/s link, and a primary that also serves clients.
 const ATOMIC_BYTES_PER_MS: u64 = 100_000;
 const KEY_BYTES_PER_MS: u64 = 40_000;
 const KEYS_PER_MS: u64 = 50;
 const SLOTS_PER_MS: u64 = 2;
 
-/// A plan with its words.
+/// A slot plan with its blockers and its description for operators.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlannedSlots {
     pub plan: SlotPlan,
     pub refused: Vec<String>,
     pub lines: Vec<String>,
-    /// The shards are even afterwards, or need not be.
+    /// Whether the shards are balanced afterwards, or need not be.
     pub is_even: bool,
 }
 
-/// A shard that is there, or will be.
+/// An existing or planned shard.
 struct Side<'a> {
     number: Option<ShardNumber>,
     id: ClusterNodeId,
@@ -42,14 +45,14 @@ struct Side<'a> {
 
 struct Planner<'a> {
     scene: &'a ClusterScene<'a>,
-    /// By slot.
+    /// Slot sizes, indexed by slot number.
     sizes: Vec<SlotSize>,
     sides: Vec<Side<'a>>,
     described: Described,
     planned: PlannedSlots,
 }
 
-/// What the lines of a plan cover.
+/// The topics that a plan's description covers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Described {
     NodesAndData,
@@ -57,7 +60,7 @@ enum Described {
     Nodes,
 }
 
-/// Whether the plan for a goal moves slots, if the shards are not even.
+/// Whether the plan for a goal may move slots, and so needs their sizes.
 pub fn needs_sizes(scene: &ClusterScene<'_>, goal: SlotGoal) -> bool {
     let wanted = scene.cluster.config.shape.shards.map(usize::from);
     match goal {
@@ -67,6 +70,7 @@ pub fn needs_sizes(scene: &ClusterScene<'_>, goal: SlotGoal) -> bool {
     }
 }
 
+/// Plans the node changes and slot moves that reach `goal`.
 pub fn plan_slots(scene: &ClusterScene<'_>, goal: SlotGoal, sizes: &SlotSizes) -> PlannedSlots {
     plan(scene, goal, sizes, Described::NodesAndData)
 }
@@ -88,7 +92,7 @@ fn plan(scene: &ClusterScene<'_>, goal: SlotGoal, sizes: &SlotSizes, described: 
     planner.planned
 }
 
-/// The plan of a Redis Cluster whose only node has no slots yet: as if it had all.
+/// Plans a new Redis Cluster as if its only node, which has no slots yet, had all of them.
 pub fn plan_founding(scene: &ClusterScene<'_>) -> PlannedSlots {
     let mut picture = ClusterPicture::clone(scene.picture);
     if let Some((id, node)) = picture.nodes.iter_mut().next() {
@@ -237,7 +241,7 @@ impl<'a> Planner<'a> {
         self.sides.iter().all(|side| with_first(side).is_some())
     }
 
-    /// Why a slot stays where it is.
+    /// Returns why a slot cannot be moved.
     fn pinned(&self, slot: usize, is_atomic: bool) -> Option<String> {
         let work = self.scene.cluster.work.slots.as_ref();
         let known = work.and_then(|work| work.pinned.as_ref());

@@ -1,4 +1,4 @@
-//! The next step of work on slots while none is on its way, and the end of that work.
+//! Drives slot work between batches, and ends it.
 
 use cfgserver_model::{
     Age, ClusterNodeId, ClusterPicture, ClusterWork, HaltedWork, Measure, PictureNode, SlotGoal, SlotWork,
@@ -7,12 +7,13 @@ use cfgserver_model::{
 use super::{PlannedSlots, SlotJob, batches, members};
 use crate::{ClusterOrder, ClusterScene, Next, OrderKind};
 
-/// How many plans are made for one goal.
+/// Maximum number of plans for one goal.
 const ROUNDS_MAX: u32 = 4;
-/// `redis-cli --cluster reshard` opens one slot after the other: it has ended when none was open for so long.
+/// An external migration counts as finished when no slot has been open for this long. `redis-cli
+/// --cluster reshard` opens one slot after another.
 const QUIET_MS: Age = 3_000;
 
-/// The primary of the shard of a node. A node of a shard without slots stands for itself.
+/// Returns the primary of a node's shard, or the node itself if it is in no shard with slots.
 pub fn primary_for<'a>(
     picture: &'a ClusterPicture,
     id: &ClusterNodeId,
@@ -80,7 +81,7 @@ fn found(scene: &ClusterScene<'_>) -> Next {
     }))
 }
 
-/// The work after a look at the sizes of the slots, and a plan.
+/// Returns the work updated with a new plan: it continues with that plan, finishes, or fails.
 pub fn adopt(scene: &ClusterScene<'_>, planned: PlannedSlots) -> ClusterWork {
     let mut work = scene.work();
     let Some(mut slots) = work.slots.take() else {
@@ -109,7 +110,7 @@ pub fn adopt(scene: &ClusterScene<'_>, planned: PlannedSlots) -> ClusterWork {
     work
 }
 
-/// Keeps the plan up with the nodes, and ends work of which nothing is left.
+/// Updates the plan to match the nodes, and ends work of which nothing is left.
 pub(crate) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
     members::note_absent(scene, work);
     let Some(mut slots) = work.slots.take_if(|slots| slots.batch.is_none()) else {
@@ -124,7 +125,7 @@ pub(crate) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
     }
 }
 
-/// The plan names each shard by its present primary: a former one may be replaced.
+/// Updates the plan to name each shard by its current primary, since a former one may be replaced.
 fn follow_primaries(picture: &ClusterPicture, slots: &mut SlotWork) {
     let takers = slots.plan.moves.iter_mut().map(|one| &mut one.route.to);
     for id in takers.chain(slots.plan.joining.iter_mut().filter_map(|node| node.copies.as_mut())) {

@@ -1,28 +1,30 @@
-//! `close` and `reshard`: what speaks against them, what they cost, and the work that they become.
+//! The `close` and `reshard` requests: preflight checks, the expected impact, and the resulting
+//! work.
 
 use cfgserver_model::{Address, Age, ClusterPicture, Measure, SlotBatch, SlotGoal, SlotSizes, SlotWork, Slots};
 
 use super::plan_slots;
 use crate::requests::Check;
 
-/// A slot that is open for so long is not on its way.
+/// A slot that has been open for this long counts as abandoned rather than migrating.
 const LEFT_OPEN_MS: Age = 5_000;
 
-/// What the nodes were asked for a request, beside the picture.
+/// The results of the queries that a request needs beyond the snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct SlotFindings {
     pub sizes: SlotSizes,
-    /// The slots that are not closed, in words.
+    /// Descriptions of the slots that are not closed.
     pub lines: Vec<String>,
-    /// Keys that two nodes have with different values, in words.
+    /// Descriptions of the keys that two nodes have with different values.
     pub doubles: Vec<String>,
-    /// The nodes that have those.
+    /// The nodes that have conflicting keys.
     pub holders: Vec<Address>,
-    /// Why something could not be asked.
+    /// Why a query failed.
     pub fault: Option<String>,
 }
 
-/// The slots that `close` deals with. One that no node has or is named for has lost its data: people decide about that.
+/// Returns the slots that `close` handles: open, disputed, or unowned but still assigned in some
+/// node's view. Other unowned slots have lost their data, and are left to an operator.
 pub fn unsettled(picture: &ClusterPicture) -> Slots {
     let lines = picture.answering().flat_map(|(_, answers)| answers.view.lines());
     let named = Slots::union(lines.map(|(_, line)| &line.slots));

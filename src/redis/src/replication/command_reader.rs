@@ -1,9 +1,10 @@
-//! The commands of a replication stream.
+//! Splits a replication stream into commands.
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_model::resp::{Decoder, Limits, ProtocolError, Request};
 
-/// Limits of one command. Redis accepts values of 512 MB; a node does not keep so much for one instance.
+/// Size limits for one command. Redis accepts 512 MB values, but a node does not buffer that much
+/// for one instance.
 const COMMAND: Limits = Limits {
     bulk_bytes_max: 64 << 20,
     elements_max: 1 << 20,
@@ -13,7 +14,7 @@ const COMMAND: Limits = Limits {
     has_inline: false,
 };
 
-/// Splits a replication stream into commands, from the beginning of one on.
+/// Splits a replication stream into commands, starting at a command boundary.
 #[derive(Debug)]
 pub struct CommandReader {
     decoder: Decoder,
@@ -26,15 +27,16 @@ pub struct CommandReader {
 /// One command of a replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamCommand {
-    /// Its name and arguments, never empty.
+    /// The command name and its arguments; never empty.
     pub words: Vec<Bytes>,
-    /// The database that it is for; `None` if the stream has not named one yet. `SELECT` has the new one.
+    /// The database that the command applies to; `None` before the stream's first `SELECT`. For a
+    /// `SELECT`, the new database.
     pub database: Option<u32>,
-    /// Offset of its last byte in the history.
+    /// Replication offset of the command's last byte.
     pub end: u64,
 }
 
-/// Why bytes are no replication stream. Nothing behind them can be read.
+/// A protocol error in a replication stream. Nothing after it can be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StreamError {
     #[error("SELECT without the number of a database")]
@@ -44,7 +46,7 @@ pub enum StreamError {
 }
 
 impl CommandReader {
-    /// A reader of a stream whose next byte has this offset, and is the first one of a command.
+    /// Creates a reader for a stream whose next byte has offset `next` and starts a command.
     pub fn new(next: u64, database: Option<u32>) -> Self {
         Self {
             decoder: Decoder::new(COMMAND),
@@ -53,7 +55,8 @@ impl CommandReader {
         }
     }
 
-    /// A reader of all that Redis accepts from clients by default. A word that is to be kept for long must be copied.
+    /// Creates a reader that accepts any command that Redis accepts from clients by default.
+    /// Arguments share buffers, so copy any that must be kept for long.
     pub fn for_any_size(next: u64) -> Self {
         let limits = Limits {
             bulk_bytes_max: 512 << 20,

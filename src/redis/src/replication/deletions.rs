@@ -1,7 +1,9 @@
-//! Asks the present primary about keys that a former one has deleted: had their time come, or was that a client?
+//! Queries the current primary about keys that a former primary deleted, to tell expiry from
+//! deletion by a client.
 //!
-//! A key that the primary has not got either is no loss. One that it has, and nobody has written since the histories parted, was
-//! deleted by a client. Its own replication stream says which keys were written since.
+//! A key that the current primary lacks as well is no loss. A key that it has, and that has not
+//! been written since the histories diverged, was deleted by a client. The primary's own
+//! replication stream shows which keys were written since.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,34 +19,36 @@ use crate::replication::own_writes::{CONNECT_LIMIT, History, HistoryPart, OwnWri
 use crate::replication::{Answers, DeletedKey, Deletion};
 use crate::{Link, LinkError, Target, request};
 
-/// Requests that are sent together: the primary serves clients meanwhile.
+/// Number of requests per pipeline. Bounded, because the primary is serving clients.
 const REQUESTS_MAX: usize = 1_000;
-/// Longest stream of the primary that is read.
+/// Maximum length of the primary's stream that is read.
 const STREAM_BYTES_MAX: u64 = 32 << 20;
-/// So many bytes it may write before it forgets what is read: it would begin a copy of all data then.
+/// Required backlog headroom. If the requested offset dropped out of the backlog, the primary would
+/// start a full resync.
 const MARGIN_BYTES: u64 = 256 << 10;
 
-/// What the primary says of a key.
+/// The state of a key on the current primary.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Seen {
     Missing,
     There,
-    /// The fields of its hashes do not expire.
+    /// The server does not support expiry of hash fields.
     NeverExpires,
-    /// The user may not ask.
+    /// The user is not permitted to query the key.
     Hidden,
 }
 
-/// What has happened to a key since the fork.
+/// The writes to a key on the current primary since the fork.
 #[derive(Clone, Copy)]
 struct Touched {
     was_deleted_first: bool,
     was_deleted_last: bool,
-    /// Not only fields of it that were named.
+    /// A write affected the whole key, not only named fields.
     is_whole: bool,
 }
 
-/// Asks `primary` about deleted keys, within `limit`. What it does not say remains unclear.
+/// Queries `primary` to classify the deletions of `keys`, with timeout `limit`. Deletions that it
+/// cannot decide remain unclear.
 pub async fn ask_about_deletions(primary: &Target, fork: &Fork, keys: &[DeletedKey], limit: Duration) -> Answers {
     let asking = tokio::time::timeout(limit, ask(primary, fork, keys));
     match asking.await {
@@ -86,7 +90,8 @@ async fn ask(primary: &Target, fork: &Fork, keys: &[DeletedKey]) -> Result<Answe
     })
 }
 
-/// Who has deleted each key, by what the primary says of it, and by what has happened there since the fork, if that is known.
+/// Classifies each deletion from the key's state on the primary and, if known, the writes to it
+/// since the fork.
 fn judge_all(seen: &[(&DeletedKey, Option<u32>, Seen)], touched: Option<&ByKey<Touched>>) -> ByKey<Deletion> {
     let mut deletions = ByKey::default();
     for (key, database, seen) in seen {
@@ -100,7 +105,7 @@ fn judge_all(seen: &[(&DeletedKey, Option<u32>, Seen)], touched: Option<&ByKey<T
     deletions
 }
 
-/// `since`: what has happened to the key since the fork, if that is known.
+/// Classifies one deletion. `since` holds the writes to the key since the fork, if known.
 fn judge(seen: Seen, since: Option<Option<Touched>>) -> Deletion {
     match (seen, since) {
         (Seen::Missing, _) => Deletion::Expiry,

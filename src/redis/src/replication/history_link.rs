@@ -1,4 +1,5 @@
-//! A partial resync: an instance sends its history from one byte on, as to a replica that was away.
+//! A partial resync: the instance sends its backlog from a given offset, as it would to a
+//! reconnecting replica.
 
 use bytes::BytesMut;
 use cfgserver_io::net::Stream;
@@ -7,7 +8,8 @@ use crate::replication::stream_link::wait;
 use crate::replication::{CommandReader, StreamCommand, StreamError};
 use crate::{Link, LinkError, request};
 
-/// A connection on which an instance sends its history. It sends no acknowledgement, so `WAIT` does not count it.
+/// A connection that reads an instance's replication backlog as commands. It sends no
+/// acknowledgements, so `WAIT` does not count it.
 #[derive(Debug)]
 pub struct HistoryLink {
     stream: Stream,
@@ -15,18 +17,18 @@ pub struct HistoryLink {
     reader: CommandReader,
 }
 
-/// Why an instance does not send its history from some byte on.
+/// Why an instance does not send its replication stream from the requested offset.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResyncError {
     #[error(transparent)]
     Link(#[from] LinkError),
-    /// It has forgotten that part.
+    /// The offset is no longer in the backlog, so the instance would do a full resync.
     #[error("it would send a copy of all data")]
     WholeCopy,
-    /// A keeper has only later parts of this history.
+    /// A keeper has only later parts of this stream.
     #[error("{}", Self::GONE)]
     Gone,
-    /// Its error text.
+    /// The instance replied with this error.
     #[error("{0}")]
     Refused(String),
     #[error("unexpected bytes in its replication stream: {0}")]
@@ -47,8 +49,9 @@ impl ResyncError {
 }
 
 impl HistoryLink {
-    /// Asks for the history with the replication id `replid` from the byte `first` on; `database` is the one that is selected
-    /// there. Ask only for what `INFO` shows in the backlog: an instance that has forgotten it begins a copy of all data.
+    /// Requests the stream `replid` from offset `first`; `database` is the one selected at that
+    /// offset. Request only offsets that `INFO` shows in the backlog, or the instance starts a full
+    /// resync.
     pub async fn begin(link: Link, replid: &str, first: u64, database: Option<u32>) -> Result<Self, ResyncError> {
         let (reply, stream, input) = link.resync(&[request(["PING"])], replid, &first.to_string()).await?;
         if reply.starts_with("+CONTINUE") {
@@ -71,7 +74,7 @@ impl HistoryLink {
         }
     }
 
-    /// Waits for all bytes up to the offset `last`, and returns them as they are.
+    /// Waits for all bytes up to offset `last`, and returns them unparsed.
     pub(super) async fn bytes(mut self, first: u64, last: u64) -> Result<BytesMut, ResyncError> {
         let length = usize::try_from(last + 1 - first).unwrap_or(usize::MAX);
         while self.input.len() < length {

@@ -1,30 +1,30 @@
-//! What a command does to the time to live of keys, and of fields of hashes.
+//! Determines how a command changes the TTL of keys and hash fields.
 
 use bytes::Bytes;
 use cfgserver_model::writes::Effect;
 
-/// How long a key lives.
+/// The lifetime of a key or hash field after a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Life {
     Forever,
     /// Until this Unix time in milliseconds.
     Until(u64),
-    /// For a time that counts from the command on, or that another key had.
+    /// Unknown: the TTL is relative to the command, or was taken from another key.
     Unclear,
-    /// A client has deleted it.
+    /// Deleted by a client.
     Deleted,
 }
 
-/// A key that a command changes, or a field of it.
+/// A key or hash field that a command modifies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KeyChange<'a> {
     pub(super) key: &'a [u8],
     pub(super) field: Option<&'a [u8]>,
-    /// `None`: it lives as long as before. A new one lives for ever.
+    /// The new lifetime. `None` leaves the TTL unchanged; a new key then has none.
     pub(super) life: Option<Life>,
 }
 
-/// What a command changes: keys, and then the fields that it names.
+/// Returns the keys that a command modifies, followed by the hash fields that it names.
 pub(super) fn key_changes(words: &[Bytes]) -> Vec<KeyChange<'_>> {
     let Effect::Write(keys) = Effect::of(words) else {
         return Vec::new();
@@ -68,7 +68,7 @@ fn life(name: &[u8], words: &[Bytes]) -> Option<Life> {
     }
 }
 
-/// The fields of a hash that a command names, and how long they live then.
+/// Returns the hash fields that a command names, and their new lifetime.
 fn fields<'a>(name: &[u8], words: &'a [Bytes]) -> (Vec<&'a [u8]>, Option<Life>) {
     let from = |first: usize, step: usize| -> Vec<&'a [u8]> {
         let words = words.iter().skip(first).step_by(step);

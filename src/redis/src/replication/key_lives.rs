@@ -1,10 +1,10 @@
-//! Who has deleted the keys in a replication stream: a client, or the instance itself, because their time was over.
+//! Tells whether the keys deleted in a replication stream were deleted by a client or expired.
 //!
-//! Both look the same: `DEL key`. So the time to live of each key is followed. The stream is read twice: what a key was before the
-//! stream begins, another instance knows, and is asked between.
+//! Both appear as `DEL key`, so each key's TTL is tracked. The stream is read twice. Between the
+//! passes, another instance is queried about keys whose state before the stream began is unknown.
 //!
 //! ```text
-//! follow, follow, ...   ->   questions   ->   answers   ->   follow, follow, ... with a result for each command
+//! first pass   ->   unresolved keys   ->   lookup   ->   second pass, with a result for each command
 //! ```
 
 use std::collections::HashMap;
@@ -16,59 +16,60 @@ use cfgserver_model::{Age, Timestamp};
 use crate::replication::StreamCommand;
 use crate::replication::key_changes::{KeyChange, Life, key_changes};
 
-/// The clocks of two hosts may differ by so much.
+/// Assumed maximum clock skew between two hosts.
 pub(super) const CLOCKS_MS: Age = 2_000;
-/// Most keys that are asked about: the instance that knows them serves clients.
+/// Maximum number of keys to look up, because the instance that is queried is serving clients.
 const QUESTIONS_MAX: usize = 100_000;
 
-/// Who has deleted a key.
+/// The cause of a key's deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deletion {
     Client,
-    /// The instance: its time was over. Or the key is gone everywhere, and nothing is lost.
+    /// The key expired, or is gone everywhere, so nothing is lost.
     Expiry,
-    /// One or the other.
+    /// Either a client or expiry.
     Unclear,
 }
 
-/// A key that was deleted, or a field of a hash.
+/// A deleted key or hash field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedKey {
-    /// `None`: the stream does not say it.
+    /// The key's database; `None` if the stream does not say.
     pub database: Option<u32>,
     pub key: Bytes,
     pub field: Option<Bytes>,
 }
 
-/// What another instance knows of deleted keys.
+/// The causes of deletions, as determined by querying another instance.
 #[derive(Clone, Debug)]
 pub struct Answers {
     pub(super) deletions: ByKey<Deletion>,
-    /// The instance that has written the stream may have deleted keys to free memory.
+    /// The instance that wrote the stream may have evicted keys.
     pub evicts: bool,
-    /// The database that has all keys.
+    /// The database that holds all keys, if only one has any.
     pub only_database: Option<u32>,
 }
 
 /// Values by the hash of a key.
 pub(super) type ByKey<V> = HashMap<u64, V, BuildHasherDefault<DefaultHasher>>;
 
-/// What has become of a key so far.
+/// The state of a key at the current point of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Known {
     Lives(Life),
-    /// It is gone, and nobody may have wanted that.
+    /// The key is gone, possibly through expiry rather than a client's request.
     Over,
-    /// It is gone, and others know why.
+    /// The key is gone, and another instance must be queried for the cause.
     Asked,
 }
 
-/// Follows the time to live of the keys in a stream.
+/// Tracks the TTLs of the keys in a replication stream, to tell expiry from deletion by a client.
 pub struct KeyLives {
     now: Timestamp,
     keys: ByKey<Known>,
     questions: Vec<DeletedKey>,
-    /// What became of the keys in the end, and the answers; `None` while the stream is read for the first time.
+    /// The final key states of the first pass, and the lookup results; `None` during the first
+    /// pass.
     known: Option<(ByKey<Known>, Answers)>,
 }
 
@@ -77,7 +78,8 @@ pub(super) fn hash_of(database: Option<u32>, key: &[u8], field: Option<&[u8]>) -
 }
 
 impl Answers {
-    /// Without anybody who knows, all that may be an expiry is one.
+    /// Returns the result for when no instance can be queried: any deletion that may be an expiry
+    /// is not attributed to a client.
     pub fn unknown() -> Self {
         Self {
             deletions: ByKey::default(),
@@ -86,7 +88,7 @@ impl Answers {
         }
     }
 
-    /// All these were deleted by clients.
+    /// Returns a result that attributes all these deletions to clients.
     pub fn all_by_clients(keys: &[DeletedKey]) -> Self {
         let by_client = |key: &DeletedKey| (key.hash(), Deletion::Client);
         Self {
@@ -113,12 +115,13 @@ impl KeyLives {
         }
     }
 
-    /// The keys that were deleted and not written before in this stream.
+    /// Returns the keys that were deleted without an earlier write in this stream, and so must be
+    /// looked up.
     pub fn questions(&self) -> &[DeletedKey] {
         &self.questions
     }
 
-    /// Begins anew, with the answers.
+    /// Starts the second pass, using the lookup results.
     #[must_use]
     pub fn again(self, answers: Answers) -> Self {
         Self {
@@ -127,7 +130,8 @@ impl KeyLives {
         }
     }
 
-    /// Takes the next command. The result is about a command that deletes; every other one is from a client.
+    /// Processes the next command. Returns the cause if it is a deletion; any other command is
+    /// attributed to a client.
     pub fn follow(&mut self, command: &StreamCommand) -> Deletion {
         let database = command.database;
         match command.words.as_slice() {
@@ -195,7 +199,8 @@ impl KeyLives {
         }
     }
 
-    /// Whether all that a command writes is over since. Written again, it would take the place of newer values, and end at once.
+    /// Whether everything that a command writes has expired since. Replaying it would overwrite
+    /// newer values and then expire immediately.
     pub(super) fn is_over(&self, command: &StreamCommand) -> bool {
         let Some((ends, answers)) = &self.known else {
             return false;

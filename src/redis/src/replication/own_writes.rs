@@ -1,4 +1,5 @@
-//! What an instance has written since its history left that of another one.
+//! Reads the writes that an instance accepted after its replication history diverged from
+//! another's.
 
 use std::time::Duration;
 
@@ -14,30 +15,30 @@ use crate::replication::{
 };
 use crate::{Link, LinkError, Target, request};
 
-/// The whole reading has a shorter limit.
+/// Timeout for each connection attempt. The caller sets a timeout for the whole read.
 pub(super) const CONNECT_LIMIT: Duration = Duration::from_secs(1);
-/// Longest time for asking the present primary about deleted keys.
+/// Timeout for querying the current primary about deleted keys.
 const ASK_LIMIT: Duration = Duration::from_millis(300);
-/// So far before the fork the selected database is searched, if it is not nearer.
+/// Increasing distances before the fork that are searched for the last `SELECT`.
 const SEARCHED_BYTES: [u64; 2] = [1 << 20, 32 << 20];
 
-/// An instance that has writes of its own.
+/// An instance that may hold writes that the current primary does not have.
 #[derive(Clone, Debug)]
 pub struct Leaver {
     pub target: Target,
-    /// Where its history leaves that of the present primary.
+    /// The point at which its history diverges from the current primary's.
     pub fork: Fork,
-    /// The present primary. It knows which keys have expired.
+    /// The current primary, which is queried to find out which keys have expired.
     pub primary: Target,
     pub now: Timestamp,
 }
 
-/// Why the writes of an instance alone are not known.
+/// Why the writes that only one instance has could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OwnWritesError {
     #[error("its replication backlog is too short: {missing} bytes are missing")]
     BacklogTooShort { missing: u64 },
-    /// It never had a replica, or none for an hour.
+    /// The instance has no backlog: it never had a replica, or has had none for an hour.
     #[error("it keeps no replication backlog")]
     NoBacklog,
     #[error("its INFO cannot be read")]
@@ -52,8 +53,9 @@ impl From<LinkError> for OwnWritesError {
     }
 }
 
-/// Reads what an instance has written from the fork on, up to what it has when this begins. The commands go to `saved` as
-/// `redis-cli --pipe` accepts them. Hold its writes back before: a reader counts as a replica for `min-replicas-to-write`.
+/// Reads and counts an instance's writes from the fork up to its offset at the start of the call.
+/// The commands are sent to `saved` in the format of `redis-cli --pipe`. Pause the instance's
+/// writes first: the reader counts as a replica for `min-replicas-to-write`.
 pub async fn read_own_writes(leaver: &Leaver, saved: Option<mpsc::Sender<Bytes>>) -> Result<LossCount, OwnWritesError> {
     let fork = &leaver.fork;
     let mut link = Link::connect(&leaver.target, CONNECT_LIMIT).await?;
@@ -104,7 +106,7 @@ pub async fn read_own_writes(leaver: &Leaver, saved: Option<mpsc::Sender<Bytes>>
     Ok(count)
 }
 
-/// A part of the history of an instance.
+/// Reads a bounded range of an instance's replication backlog.
 pub(super) struct HistoryPart {
     stream: HistoryLink,
     last: u64,
@@ -112,7 +114,7 @@ pub(super) struct HistoryPart {
 }
 
 impl HistoryPart {
-    /// The part from the fork on up to the offset `last`.
+    /// Opens the range from the fork up to offset `last`.
     pub(super) async fn begin(
         link: Link,
         fork: &Fork,
@@ -145,26 +147,26 @@ async fn hand_on(saved: &mut Option<mpsc::Sender<Bytes>>, part: Bytes) {
     }
 }
 
-/// What `INFO` shows of an instance's replication stream, and of what it does with its keys.
+/// The INFO fields that describe an instance's replication backlog, eviction policy and databases.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct History {
     pub(super) replid: String,
-    /// The id of the history that it went on from.
+    /// The previous replication id.
     replid2: String,
-    /// Offset of its last byte.
+    /// Offset of the last byte of the stream.
     pub(super) last: u64,
-    /// Offset of the first byte that it still has.
+    /// Offset of the first byte still in the backlog.
     pub(super) backlog: Option<u64>,
-    /// So many bytes it can take before it forgets the first one.
+    /// Bytes that can be written before the backlog starts to drop data.
     spare: u64,
     /// The databases that have keys.
     databases: Vec<u32>,
     pub(super) needs_replicas: bool,
-    /// It deletes keys when its memory is full.
+    /// The instance evicts keys when its memory is full.
     pub(super) may_evict: bool,
-    /// It has done so.
+    /// The instance has evicted keys.
     has_evicted: bool,
-    /// Its clock; zero before Redis 6.2.
+    /// The instance's clock; zero before Redis 6.2.
     time: Timestamp,
 }
 
@@ -197,7 +199,7 @@ impl History {
         })
     }
 
-    /// The database that has all keys.
+    /// Returns the database that holds all keys, if only one has any.
     pub(super) fn only_database(&self) -> Option<u32> {
         match self.databases.as_slice() {
             [only] => Some(*only),
@@ -205,20 +207,20 @@ impl History {
         }
     }
 
-    /// Whether it has what was written before the fork.
+    /// Whether the instance's history includes the writes before the fork.
     pub(super) fn goes_on_from(&self, fork: &Fork) -> bool {
         [&self.replid, &self.replid2].iter().any(|id| **id == *fork.replid)
     }
 
-    /// Whether the instance still has the byte `first` when it has written so many more.
+    /// Whether offset `first` will still be in the backlog after `more` further bytes are written.
     pub(super) fn keeps(&self, first: u64, more: u64) -> bool {
         let behind = self.backlog.and_then(|oldest| first.checked_sub(oldest));
         behind.is_some_and(|bytes| bytes + self.spare >= more)
     }
 }
 
-/// The database that is selected where the histories part. The stream does not say it from there on, so the last `SELECT`
-/// before is searched.
+/// Returns the database that is selected at the fork. The stream does not repeat it there, so the
+/// backlog is searched for the last `SELECT` before it.
 async fn selected_before(target: &Target, history: &History, fork: &Fork) -> Result<Option<u32>, OwnWritesError> {
     let oldest = history.backlog.unwrap_or(fork.first);
     for searched in SEARCHED_BYTES {

@@ -1,4 +1,4 @@
-//! What a replica receives, byte by byte: the stream of an instance, or a copy of all its data.
+//! Byte-level replication connections: an instance's replication stream, or a full resync.
 
 use std::io;
 use std::time::Duration;
@@ -12,24 +12,25 @@ use crate::error::connected;
 use crate::replication::ResyncError;
 use crate::{Link, LinkError, request};
 
-/// No line of the exchange is longer.
+/// Maximum length of a line in the handshake.
 const LINE_BYTES_MAX: usize = 256;
-/// The capability to receive a copy without a length.
+/// The `REPLCONF capa` for receiving an RDB that ends with a marker instead of having a length.
 const MARKED: &str = "eof";
 const MARK_BYTES: usize = 40;
 
-/// A connection on which an instance sends its history, and goes on with what it writes.
+/// A connection that receives an instance's backlog and then its live replication stream, as raw
+/// bytes.
 #[derive(Debug)]
 pub struct StreamLink {
     stream: Stream,
     input: BytesMut,
-    /// The present id of the history; `None` before Redis 4.0.
+    /// The instance's current replication id; `None` before Redis 4.0.
     pub replid: Option<String>,
 }
 
 impl StreamLink {
-    /// Asks for the history `replid` from the byte `first` on. Ask only for what `INFO` shows in the backlog: an instance that has
-    /// forgotten it begins a copy of all data.
+    /// Requests the stream `replid` from offset `first`. Request only offsets that `INFO` shows in
+    /// the backlog, or the instance starts a full resync.
     pub async fn begin(link: Link, replid: &str, first: u64) -> Result<Self, ResyncError> {
         let (reply, stream, input) = link.resync(&[request(["PING"])], replid, &first.to_string()).await?;
         if let Some(replid) = reply.strip_prefix("+CONTINUE") {
@@ -40,48 +41,50 @@ impl StreamLink {
         Err(refusal(&reply))
     }
 
-    /// Waits for the next bytes. May be dropped while it waits, and called again.
+    /// Waits for the next bytes. Cancel safe.
     pub async fn next(&mut self) -> Result<Bytes, LinkError> {
         receive(&self.stream, &mut self.input).await
     }
 
-    /// Ends the connection when the instance has not received what was sent for so long: its host is gone.
+    /// Fails the connection if sent data stays unacknowledged for `limit`, which means that the
+    /// instance's host is gone.
     pub fn limit_unreceived(&self, limit: Duration) -> Result<(), LinkError> {
         let limited = self.stream.limit_unreceived(limit);
         limited.map_err(|error| connected(&error))
     }
 
-    /// Tells the instance that everything before this offset has arrived. One that hears nothing closes the connection after
-    /// `repl-timeout`.
+    /// Acknowledges everything before offset `next` with `REPLCONF ACK`. An instance that gets no
+    /// acknowledgements closes the connection after `repl-timeout`.
     pub async fn acknowledge(&mut self, next: u64) -> Result<(), LinkError> {
         acknowledge(&mut self.stream, next.saturating_sub(1)).await
     }
 }
 
-/// A connection on which an instance sends a copy of its data.
+/// A connection that receives the RDB of a full resync.
 #[derive(Debug)]
 pub struct CopyLink {
     stream: Stream,
     input: BytesMut,
-    /// The history that the copy belongs to.
+    /// The replication id that the RDB belongs to.
     pub replid: String,
-    /// The last byte of the stream that is in the copy.
+    /// Offset of the last stream byte included in the RDB.
     pub offset: u64,
     end: Option<CopyEnd>,
 }
 
-/// How the end of a copy is found.
+/// How the end of an RDB transfer is delimited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CopyEnd {
-    /// So many bytes are left.
+    /// This many bytes remain.
     Length(u64),
-    /// It ends with these 40 bytes. The instance has written no file, and sends its stream only after the first acknowledgement.
+    /// The RDB ends with this 40-byte marker. The sync is diskless, and the instance sends its
+    /// stream only after the first acknowledgement.
     Mark(Bytes),
 }
 
 impl CopyLink {
-    /// Asks for a copy. `version` is what the receiver says of itself: newer servers choose the format by that. `capabilities` are
-    /// those that the receiver has announced.
+    /// Requests a full resync. `version` is the version that the receiver announced, by which newer
+    /// servers choose the RDB format. `capabilities` are those that the receiver announced.
     pub async fn begin(
         link: Link,
         version: Option<&str>,
@@ -109,8 +112,8 @@ impl CopyLink {
         })
     }
 
-    /// Waits until the instance has prepared the copy; returns how its end is found. `None`: it is still busy, and the receiver
-    /// should hear of that.
+    /// Waits until the instance has prepared the RDB, and returns its framing. Returns `None` on a
+    /// keepalive newline, which should be passed on to the receiver.
     pub async fn end(&mut self) -> Result<Option<CopyEnd>, ResyncError> {
         loop {
             if self.input.first() == Some(&b'\n') {
@@ -131,7 +134,8 @@ impl CopyLink {
         }
     }
 
-    /// Waits for the next bytes of the copy; none are left after the last ones. With a mark, that is the end of them.
+    /// Waits for the next chunk of the RDB. Returns `None` after the last one. If there is an end
+    /// marker, it is the last chunk.
     pub async fn next(&mut self) -> Result<Option<Bytes>, LinkError> {
         match &mut self.end {
             None | Some(CopyEnd::Length(0)) => Ok(None),
@@ -168,7 +172,7 @@ impl CopyEnd {
         }
     }
 
-    /// The line before the copy.
+    /// Returns the header line that precedes the RDB.
     pub fn line(&self) -> String {
         match self {
             Self::Length(length) => format!("${length}\r\n"),

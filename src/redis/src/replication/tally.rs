@@ -1,4 +1,4 @@
-//! Counts the writes in a replication stream, and hands them on as commands.
+//! Counts the writes in a replication stream and re-encodes them for replay.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, DefaultHasher};
@@ -12,10 +12,11 @@ use cfgserver_relay::is_own_key;
 use crate::replication::key_lives::hash_of;
 use crate::replication::{CommandReader, Deletion, KeyLives, StreamCommand};
 
-/// Commands are handed on in parts of this size.
+/// Size of the chunks in which commands are emitted.
 const PART_BYTES: usize = 256 << 10;
 
-/// Writes, counted, and as `redis-cli --pipe` accepts them. Deletions that no client may have sent are not among them.
+/// Counts writes and encodes them for `redis-cli --pipe`. Deletions that may not have come from a
+/// client are excluded.
 pub struct WriteTally {
     lives: KeyLives,
     count: LossCount,
@@ -26,18 +27,18 @@ pub struct WriteTally {
     transaction: Transaction,
 }
 
-/// A transaction without a command that is handed on is left out.
+/// The transaction state of the stream. A transaction with no emitted command is omitted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Transaction {
     None,
     Begins,
     Open,
-    /// A batch of a relay. The other region has its writes, and sends them again.
+    /// A relay batch. The other region has these writes and will resend them.
     Relayed,
 }
 
 impl WriteTally {
-    /// `lives` has read the same commands before.
+    /// Creates a tally. `lives` must already have made its first pass over the same commands.
     pub fn new(lives: KeyLives) -> Self {
         Self {
             lives,
@@ -49,7 +50,7 @@ impl WriteTally {
         }
     }
 
-    /// Adds a command. Returns the commands since the last part, when there are enough of them.
+    /// Adds a command. Returns the buffered commands once they fill a chunk.
     pub fn add(&mut self, command: &StreamCommand) -> Option<Bytes> {
         match Effect::of(&command.words) {
             Effect::Upkeep | Effect::Message => {}
@@ -104,7 +105,8 @@ impl WriteTally {
         self.transaction = Transaction::None;
     }
 
-    /// The count, and the last part. A transaction that was cut ends there: Redis would forget all of it.
+    /// Returns the count and the last chunk. A truncated transaction is closed with `EXEC`;
+    /// otherwise Redis would discard all of it.
     pub fn finish(mut self) -> (LossCount, Bytes) {
         self.end_transaction();
         self.count.keys = self.keys.len() as u64;
@@ -112,7 +114,8 @@ impl WriteTally {
     }
 }
 
-/// The database that is selected behind these bytes, which may begin within a command.
+/// Returns the database that is selected at the end of `bytes`, which may start in the middle of a
+/// command.
 pub fn last_selected(bytes: &[u8]) -> Option<u32> {
     let begins = (0..bytes.len()).filter(|at| bytes[*at] == b'*' && (*at == 0 || bytes[at - 1] == b'\n'));
     // What looks like a command within a value does not lead to the end of the bytes.

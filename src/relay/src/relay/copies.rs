@@ -1,4 +1,5 @@
-//! Settles keys: the follower gets the decider's value at the place of the stream where it was read. Filling and repair are the same.
+//! Settles keys by copying the decider's value to the follower, at the stream offset where it was
+//! read. Fills and repairs use the same mechanism.
 
 use std::collections::BTreeSet;
 
@@ -12,14 +13,15 @@ use crate::batch::{Question, Step, Value};
 use crate::mark::{Filling, is_own_key};
 use crate::signal::Signal;
 
-/// A question that is not full waits so long after the one before: a key that both sides write all the time would take all of a link.
+/// Minimum interval before a copy request that is not full. Otherwise a key that both sides write
+/// constantly would saturate the link.
 pub(super) const ASK_APART_MS: u64 = 5;
 const BIG_APART_MS: u64 = 200;
 const QUESTIONS_MAX: usize = 32;
 const RECENT_MAX: usize = 8;
 
 impl Relay {
-    /// A key may differ, and with it those that writes in flight make of it.
+    /// Marks a key as possibly diverged, along with the keys that in-flight writes derive from it.
     pub(super) fn unsettle(&mut self, key: &[u8]) {
         self.unwatch(key);
         if self.unsettled.add(key) {
@@ -52,7 +54,7 @@ impl Relay {
         }
     }
 
-    /// Concurrent writes whose order matters.
+    /// Records concurrent writes to `key` whose order matters, and unsettles the key.
     pub(super) fn conflict(&mut self, key: &Bytes, write: &Write, side: Side) {
         if self.unsettled.stage(key).is_none() {
             let command = String::from_utf8_lossy(&write.words[0]).to_uppercase();
@@ -69,7 +71,8 @@ impl Relay {
         self.unsettle(key);
     }
 
-    /// Unsettles the keys of a write that may have another result on each side, whatever is in flight.
+    /// Unsettles the keys of a write whose result may differ between the sides, regardless of
+    /// in-flight writes.
     pub(super) fn follow_links(&mut self, write: &Write) {
         // A key that is not filled yet lacks members, and may stay when the decider's is gone.
         let may_remove = || {
@@ -96,7 +99,8 @@ impl Relay {
         }
     }
 
-    /// A copy from before the follower's writes of a cut have arrived would show its clients older values.
+    /// Whether a copy request may be sent. A copy taken before the follower's backlog has reached
+    /// the decider would show the follower's clients stale values.
     fn may_ask(&self) -> bool {
         let is_caught_up = self.last_echo.is_some() && !self.has_unsent() && !self.flights.is_spilled();
         self.may_copy && is_caught_up && self.questions.len() < QUESTIONS_MAX
@@ -127,17 +131,17 @@ impl Relay {
         }));
     }
 
-    /// The keys that are unsettled now are to be copied, also if they are big.
+    /// Requests a copy of all currently unsettled keys, including big ones.
     pub fn order_big(&mut self) {
         self.unsettled.order_big();
     }
 
-    /// Whether a key of that order still waits for its copy.
+    /// Whether a key of the last request to copy big keys is still waiting for its copy.
     pub fn has_big_order(&self) -> bool {
         self.unsettled.has_order()
     }
 
-    /// One at a time, and with a pause: the clients of the decider wait for each.
+    /// Requests big keys one at a time and at intervals, because each blocks the decider's clients.
     fn ask_big(&mut self) {
         if self.may_ask()
             && !self.questions.contains_key(&self.big_question)
@@ -149,7 +153,8 @@ impl Relay {
         }
     }
 
-    /// The follower's writes in flight run again behind the copy: the decider will have them in that order.
+    /// Sends the values of copy request `number` to the follower. The follower's in-flight writes
+    /// are replayed after the copy, because the decider will apply them in that order.
     pub(super) fn copy_at_fence(&mut self, number: u64, end: u64) {
         let Some((keys, values)) = self.questions.remove(&number) else {
             return;
@@ -189,7 +194,7 @@ impl Relay {
         self.flush_to_follower();
     }
 
-    /// Whether all that the follower has written to a key since the fence is known, and can run again.
+    /// Whether all of the follower's writes to `key` since the fence are known and can be replayed.
     fn can_copy(&self, key: &[u8], value: &Value) -> bool {
         let (flying, applied) = (
             self.flights.touched.get(key, self.echoed),
@@ -207,7 +212,8 @@ impl Relay {
         (mark.filling, self.is_scanned) = (mark.filling.max(Filling::Yes), false);
     }
 
-    /// Whether a filling takes more keys now: all of the decider, and all that the follower had when the relay began.
+    /// Whether a running fill can accept more scanned keys. It needs all keys of the decider, and
+    /// all that the follower had when the relay started.
     pub fn wants_keys(&self) -> bool {
         let has_room = self.unsettled.unfilled() < QUESTIONS_MAX * self.limits.question_keys;
         // Earlier writes of the follower make keys on the decider that the follower may have lost.
@@ -215,11 +221,13 @@ impl Relay {
         self.filling() != Filling::No && !self.is_scanned && has_earlier && self.may_ask() && has_room
     }
 
+    /// Queues scanned keys for the fill, skipping the relay's own keys.
     pub fn take_keys(&mut self, keys: &[Bytes]) {
         let of_clients = keys.iter().filter(|key| !is_own_key(key));
         of_clients.for_each(|key| self.unsettled.add_unfilled(key));
     }
 
+    /// Signals that the key scan of the fill is complete.
     pub fn end_of_keys(&mut self) {
         self.is_scanned = true;
     }
@@ -231,7 +239,8 @@ impl Relay {
         }
     }
 
-    /// Begins to watch keys that were found to differ, in place of the last ones. Only those count of which no write is under way.
+    /// Replaces the set of watched keys with `keys`, which a comparison found to differ. Skips keys
+    /// that are unsettled or have a write in flight.
     pub fn watch(&mut self, keys: Vec<Bytes>) {
         let is_quiet =
             |key: &Bytes| !self.flights.has(key, self.echoed) && self.applied.get(key, self.judged).is_none();
@@ -239,7 +248,8 @@ impl Relay {
         self.watched = keys.into_iter().filter(is_settled).collect();
     }
 
-    /// Sends the follower a batch. Until its stream shows that, it may have writes that are not known, and the relay is behind.
+    /// Schedules a batch to the follower. Until it appears in the follower's stream, that side may
+    /// have unread writes and the relay counts as lagging.
     pub fn test_stream(&mut self) {
         self.stale_since_ms = Some(0);
     }
@@ -248,7 +258,8 @@ impl Relay {
         self.watched.remove(key);
     }
 
-    /// Copies those of the watched keys that have differed without a write since, and returns them. Each is a defect.
+    /// Schedules a copy of the watched keys that still differ without a write in between, and
+    /// returns them. Each one indicates a bug.
     pub fn repair(&mut self, mut differing: Vec<Bytes>) -> Vec<Bytes> {
         let watched = std::mem::take(&mut self.watched);
         let is_sure = self.is_current() && self.is_caught_up() && self.filling() == Filling::No;
@@ -257,7 +268,7 @@ impl Relay {
         differing
     }
 
-    /// Whether both streams are read up to a moment ago.
+    /// Whether both streams have been read almost up to their heads.
     pub fn is_caught_up(&self) -> bool {
         self.last_echo.is_some() && !self.flights.is_spilled() && self.behind_ms() < 2 * super::sender::HELD_MS
     }
@@ -266,7 +277,7 @@ impl Relay {
         self.unsettled.len()
     }
 
-    /// Whether the decider's stream has shown a batch of this relay.
+    /// Whether a batch of this relay has appeared in the decider's stream.
     pub fn has_echo(&self) -> bool {
         self.last_echo.is_some()
     }

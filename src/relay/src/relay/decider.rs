@@ -1,5 +1,5 @@
-//! Reads the decider's stream, which is the order of all writes: applies those of its clients to the follower, and finds those of the
-//! follower that have come back.
+//! Processes the decider's stream, which defines the order of all writes: forwards its clients'
+//! writes to the follower, and recognises the follower's writes when they reappear.
 
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
@@ -14,12 +14,12 @@ use crate::start::shared_until;
 use crate::touched::{Meeting, Name, Touched};
 use crate::units::{Item, Unit};
 
-/// Where a key has expired.
+/// Position of an expiry in the decider's stream, relative to the follower's in-flight writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Expired {
-    /// Before the follower's writes that are in flight.
+    /// Before the in-flight writes.
     Before,
-    /// In the middle of them.
+    /// Inside a batch of in-flight writes.
     Among,
 }
 
@@ -52,7 +52,8 @@ impl Relay {
         }
     }
 
-    /// A batch that a relay has sent to the decider.
+    /// Handles a batch that this or another relay sent to the decider, as it appears in the
+    /// decider's stream.
     fn take_echo(&mut self, unit: Unit, stamp: Stamp, applied: u64) {
         let is_own = stamp.relay == self.first[0].stamp.relay && stamp.batch > 0;
         if !is_own && self.last_echo.is_some() {
@@ -148,7 +149,8 @@ impl Relay {
         self.follow_links(write);
     }
 
-    /// A write that meets writes of the follower, which come behind it in the decider's order.
+    /// Handles a decider write that overlaps in-flight writes of the follower, which the decider
+    /// will apply after it.
     fn take_met_write(&mut self, write: &Write, end: u64) {
         let meeting = |touch: &Touch| self.flights.meet(touch, self.echoed);
         let conflicts = write.touches.iter().filter(|touch| meeting(touch) == Meeting::Conflict);
@@ -179,7 +181,8 @@ impl Relay {
         }
     }
 
-    /// Whether an earlier relay may have sent an older write behind a replacing one of the decider.
+    /// Whether an earlier relay may have sent an older write that lands after this overwriting
+    /// write of the decider.
     fn may_have_lost_before(&self, touch: &Touch, end: u64) -> bool {
         let sent = self.sent_before.get(&touch.key, self.echoed);
         let sent = sent.filter(|writes| writes.overwrites(touch, self.echoed));
@@ -188,8 +191,9 @@ impl Relay {
         is_younger && matches!(touch.way, Way::Replaces | Way::Edits)
     }
 
-    /// An older write of the follower was on its way already, and has overwritten this one. The follower makes it its own, and so sends it
-    /// again; unless it may have a still younger one by now.
+    /// Restores a decider write that an older, already sent follower write has overwritten. The
+    /// follower applies it as its own write, which sends it to the decider again. If the follower
+    /// may have a still newer write, it is saved instead.
     fn write_again(&mut self, write: &Write, end: u64) {
         let at_ms = self.decider_wrote_ms(end);
         let has_later = |key: &Bytes| {
@@ -244,7 +248,8 @@ impl Relay {
         }
     }
 
-    /// An expiry removes no key that lives on the follower: that one is given back.
+    /// Handles an expiry on the decider. A key that is still live on the follower is not removed
+    /// but sent back.
     fn take_expiry(&mut self, key: &Bytes, end: u64, place: Expired) {
         self.unwatch(key);
         let since = self.echoed;
@@ -289,7 +294,8 @@ impl Relay {
         }
     }
 
-    /// A client of the follower has given a key a time before the follower knew of its expiry, which was left to a copy.
+    /// Forwards an expiry that was left to a pending copy, because a client of the follower has
+    /// since set an expiry time on the key.
     pub(super) fn expire_if_held(&mut self, key: &Bytes) {
         let held = self
             .applied
@@ -303,7 +309,8 @@ impl Relay {
         }
     }
 
-    /// The follower may write a key as its own in the batch with this byte.
+    /// Records that the follower may write `key` as its own write, in the batch that covers offset
+    /// `end`.
     fn expect_return(&mut self, key: &Bytes, end: u64) {
         self.applied.add_touch(
             &Touch {

@@ -1,4 +1,4 @@
-//! The follower's writes that have not come back in the decider's stream.
+//! In-flight writes: writes of the follower that have not yet reappeared in the decider's stream.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use cfgserver_model::writes::{Part, Reach, Touch, Way, Write};
 use crate::filter::KeyFilter;
 use crate::touched::{Meeting, Touched};
 
-/// What a write costs in memory beside its words.
+/// Estimated memory overhead of a write, in addition to its args.
 const ENTRY_BYTES: usize = 600;
 
-/// Who made a write in the follower's stream.
+/// The origin of a write in the follower's stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Author {
     Client,
@@ -25,6 +25,7 @@ pub(super) enum Author {
     FormerDecider,
 }
 
+/// A write or expiry on the follower that is to be forwarded to the decider.
 #[derive(Debug)]
 pub(super) enum Outgoing {
     Write(Write, Author),
@@ -33,23 +34,24 @@ pub(super) enum Outgoing {
     Unnoted(Bytes),
 }
 
-/// What the decider is to get of one unit.
+/// The items of one follower unit that are to be forwarded to the decider.
 #[derive(Debug)]
 pub(super) struct Flight {
     pub(super) end: u64,
-    /// The follower had the decider's writes up to this byte.
+    /// Offset up to which the follower had applied the decider's stream at the time.
     pub(super) seen: u64,
-    /// When it was written, unless a note tells.
+    /// Estimated time of the write, used if no note covers it.
     pub(super) written_ms: u64,
     pub(super) items: Vec<Outgoing>,
 }
 
+/// The follower's in-flight units. Those evicted from memory are remembered by key only.
 #[derive(Debug, Default)]
 pub(super) struct Flights {
     queue: VecDeque<Arc<Flight>>,
     bytes: usize,
     pub(super) touched: Touched,
-    /// The flights up to this byte have left the memory, and only their keys are known.
+    /// Offset up to which units were evicted from memory; only their keys are known.
     spilled_to: u64,
     written: KeyFilter,
     expired: KeyFilter,
@@ -79,7 +81,7 @@ impl Flight {
 }
 
 impl Flights {
-    /// `was_sent`: an earlier relay has sent or dropped it.
+    /// Appends a unit. `was_sent` means that an earlier relay already sent or dropped it.
     pub(super) fn push(&mut self, flight: Flight, was_sent: bool) {
         let end = flight.end;
         for item in &flight.items {
@@ -112,7 +114,8 @@ impl Flights {
         self.bytes
     }
 
-    /// Keeps only the keys of all flights. Returns those of writes whose keys depend on each other.
+    /// Evicts all units from memory, keeping only their keys. Returns the keys of writes whose keys
+    /// depend on each other.
     pub(super) fn spill(&mut self) -> Vec<Bytes> {
         let mut linked = Vec::new();
         for flight in self.queue.drain(..) {
@@ -144,7 +147,7 @@ impl Flights {
         self.written.has(key)
     }
 
-    /// Whether anything is in flight on a key.
+    /// Whether a write or expiry of `key` may be in flight.
     pub(super) fn has(&self, key: &[u8], echoed: u64) -> bool {
         self.touched.get(key, echoed).is_some() || self.written.has(key) || self.expired.has(key)
     }
@@ -160,12 +163,12 @@ impl Flights {
         self.spilled_to > echoed || self.queue.back().is_some_and(|last| last.end > echoed)
     }
 
-    /// Whether there is a flight behind one byte, up to another one.
+    /// Whether an in-flight unit ends after offset `behind` and at or before `last`.
     pub(super) fn has_between(&self, behind: u64, last: u64) -> bool {
         behind < last.min(self.spilled_to) || self.behind(behind).next().is_some_and(|first| first.end <= last)
     }
 
-    /// How a write of the decider stands to the flights.
+    /// Classifies how a decider write overlaps the in-flight writes.
     pub(super) fn meet(&self, touch: &Touch, echoed: u64) -> Meeting {
         let replaces_all = touch.part == Part::Whole && touch.way == Way::Replaces;
         match self.written.has(&touch.key) || !replaces_all && self.expired.has(&touch.key) {
@@ -174,7 +177,7 @@ impl Flights {
         }
     }
 
-    /// The flights in memory behind a byte.
+    /// Returns the in-memory units that end after offset `byte`.
     pub(super) fn behind(&self, byte: u64) -> impl Iterator<Item = &Arc<Flight>> {
         self.queue
             .range(self.queue.partition_point(|flight| flight.end <= byte)..)

@@ -1,4 +1,5 @@
-//! The batches for one side: the one that is being filled, and those that its stream has not shown yet.
+//! Outgoing batches for one side: the open batch, and sent batches that have not yet appeared in
+//! that side's stream.
 
 use std::collections::VecDeque;
 
@@ -7,23 +8,23 @@ use cfgserver_model::writes::Write;
 use crate::batch::{Batch, Step};
 use crate::mark::Mark;
 
-/// A batch without steps counts as so many bytes.
+/// Size accounted for a batch without steps.
 const MARK_BYTES: usize = 128;
 
 #[derive(Debug)]
 pub(super) struct Outbox {
-    /// The next mark, with the stamp of the last one.
+    /// The next mark to write. Its stamp is still that of the last batch sent.
     pub(super) mark: Mark,
     pub(super) sent_ms: u64,
     steps: Vec<Step>,
     open_bytes: usize,
-    /// The number, the size and the time of each batch on its way.
+    /// Number, size and send time of each batch in flight.
     sent: VecDeque<(u64, usize, u64)>,
     sent_bytes: usize,
 }
 
 impl Outbox {
-    /// The first mark is on its way, since `sent_ms` at the earliest.
+    /// Creates an outbox whose first mark is in flight, sent no earlier than `sent_ms`.
     pub(super) fn new(mark: Mark, sent_ms: u64) -> Self {
         Self {
             sent: VecDeque::from([(mark.stamp.batch, 0, sent_ms)]),
@@ -40,7 +41,7 @@ impl Outbox {
         self.steps.push(step);
     }
 
-    /// Returns whether a script can run the write.
+    /// Appends a write to the open batch. Returns `false` if a script cannot run it.
     pub(super) fn push_write(&mut self, write: &Write) -> bool {
         let Some(pieces) = write.pieces() else { return false };
         let step = if write.has_time { Step::RunTimed } else { Step::Run };
@@ -60,12 +61,12 @@ impl Outbox {
         self.sent_bytes < window_bytes
     }
 
-    /// When the oldest batch on its way was sent.
+    /// Returns the send time of the oldest batch in flight.
     pub(super) fn oldest_ms(&self) -> Option<u64> {
         self.sent.front().map(|(.., at_ms)| *at_ms)
     }
 
-    /// Ends the open batch, with `first` before its steps.
+    /// Closes and returns the open batch, with `first` prepended to its steps.
     pub(super) fn close(&mut self, mut first: Vec<Step>, now_ms: u64) -> Batch {
         let behind = self.mark.stamp;
         self.mark.stamp.batch += 1;
@@ -80,7 +81,7 @@ impl Outbox {
         }
     }
 
-    /// A batch is in the stream. Returns when it was sent.
+    /// Records that a batch has appeared in the stream, and returns its send time.
     pub(super) fn confirm(&mut self, batch: u64) -> Option<u64> {
         let mut sent_ms = None;
         while let Some((_, bytes, at_ms)) = self.sent.front().copied().filter(|(number, ..)| *number <= batch) {

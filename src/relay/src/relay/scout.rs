@@ -1,4 +1,5 @@
-//! Reads the follower's stream: what the decider is to get, and which writes met those of the decider on their way.
+//! Reads the follower's stream: selects the writes to forward to the decider, and detects conflicts
+//! with the decider's in-flight writes.
 
 use std::collections::BTreeMap;
 
@@ -16,30 +17,32 @@ use crate::start::shared_until;
 use crate::touched::{Meeting, Name};
 use crate::units::{Item, Unit};
 
-/// Sorts the items of the follower's units.
+/// Classifies the items of the follower's units by origin.
 #[derive(Debug)]
 pub(super) struct Classifier {
-    /// The follower has the decider's writes up to this byte.
+    /// Offset up to which the follower has applied the decider's stream.
     pub(super) seen: u64,
 }
 
-/// A unit of the follower, sorted.
+/// A unit of the follower's stream after classification.
 pub(super) struct Classified {
     pub(super) flight: Flight,
-    /// Keys that may differ.
+    /// Keys that may have diverged.
     doubted: Vec<Bytes>,
-    /// It is a batch of the decider's writes behind this byte, and the decider may have lost them.
+    /// Set if the unit is a batch of decider writes after this offset that the decider may have
+    /// lost.
     lost_behind: Option<u64>,
 }
 
-/// The first batch with writes that the decider has lost. It may have the first ones of them.
+/// The first batch with writes that the decider has lost in a failover. The decider may still have
+/// the start of it.
 #[derive(Debug)]
 pub(super) struct Straddled {
-    /// Its place in the follower's stream.
+    /// End offset of the batch in the follower's stream.
     pub(super) end: u64,
-    /// The bytes of it that the decider has.
+    /// The range of the decider's stream that the batch covers and the decider still has.
     pub(super) kept: std::ops::Range<u64>,
-    /// How many commands for each key are among those. `None` if they cannot be read any more.
+    /// Number of commands per key in that range. `None` if the range can no longer be read.
     pub(super) commands: Option<BTreeMap<Name, usize>>,
 }
 
@@ -111,7 +114,7 @@ impl Classifier {
 }
 
 impl Relay {
-    /// Takes the next unit of the follower's stream.
+    /// Processes the next unit of the follower's stream.
     pub fn take_follower(&mut self, unit: Unit, now_ms: u64) {
         self.now_ms = now_ms;
         let mark = unit.mark().map(|mark| (mark.stamp, mark.applied, mark.filling));
@@ -205,7 +208,8 @@ impl Relay {
         }
     }
 
-    /// A write that the relay has made again is not sent where a client has made a younger one just before it. Returns whether a part is left.
+    /// Drops the parts of a write replayed by the relay for which a client has just made a newer
+    /// write. Returns whether any part remains.
     fn keep_unbeaten(&mut self, item: &mut Outgoing) -> bool {
         let Outgoing::Write(write, Author::Relay { at_ms: at_ms @ 1.., .. }) = item else {
             return true;
@@ -227,7 +231,8 @@ impl Relay {
         rest.map(|rest| *write = rest).is_some()
     }
 
-    /// Compares an item with the decider's writes that the follower had not applied yet when it was made.
+    /// Checks an item for conflicts with the decider writes that the follower had not yet applied
+    /// at the time.
     fn judge(&mut self, item: &Outgoing, was_sent: bool) {
         let deletion;
         let write = match item {

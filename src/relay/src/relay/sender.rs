@@ -1,5 +1,5 @@
-//! Sends the follower's writes to the decider. One that was held up waits until the decider's stream is read, and is dropped if the
-//! decider has a younger write to the same thing.
+//! Sends the follower's writes to the decider. A delayed write waits until the decider's stream is
+//! caught up, and is dropped if the decider has a newer write to the same data.
 
 use std::sync::Arc;
 
@@ -13,11 +13,12 @@ use crate::batch::Step;
 use crate::noter::NOTE_EVERY_MS;
 use crate::units::Unit;
 
-/// A write that is older was held up.
+/// A write older than this counts as delayed.
 pub(super) const HELD_MS: u64 = 500;
-/// The decider's stream counts as read if it has shown a batch that was sent so lately.
+/// The decider's stream counts as caught up if it contains a batch sent within this time.
 const CURRENT_MS: u64 = 1_000;
-/// While that matters, it gets a batch at least so often.
+/// Maximum interval between batches to the decider while something waits for its stream to be
+/// caught up.
 const PROBE_MS: u64 = 250;
 
 impl Relay {
@@ -30,23 +31,24 @@ impl Relay {
         self.sent < self.flights.spilled_to() || self.flights.behind(self.sent).next().is_some()
     }
 
-    /// Whether something waits for the decider's stream to be current.
+    /// Whether any work is waiting for the decider's stream to be caught up.
     pub(super) fn needs_echoes(&self) -> bool {
         self.has_unsent() || self.hands_over || !self.watched.is_empty()
     }
 
-    /// The byte behind which the follower's stream has to be read a second time, while that is so.
+    /// Returns the offset after which the follower's stream must be read again, while evicted
+    /// writes remain unsent.
     pub fn backlog_behind(&self) -> Option<u64> {
         (self.sent < self.flights.spilled_to()).then_some(self.sent)
     }
 
-    /// Whether [`Relay::take_backlog`] takes a unit now.
+    /// Whether [`Relay::take_backlog`] can accept a unit now.
     pub fn wants_backlog(&self) -> bool {
         let may_send = self.end.is_none() && self.is_current() && self.to_decider.has_room(self.limits.window_bytes);
         may_send && self.backlog_behind().is_some()
     }
 
-    /// Takes the next unit of the second reading.
+    /// Processes the next unit from the second read of the follower's stream.
     pub fn take_backlog(&mut self, unit: Unit) {
         if unit.end > self.sent {
             let flight = self.backlog.classify(unit, &self.ids[0], self.now_ms).flight;
@@ -89,7 +91,7 @@ impl Relay {
         self.orders.push(Order::Apply(Side::Decider, batch));
     }
 
-    /// The latest moment at which an item was written, if it was held up.
+    /// Returns the latest possible write time of a delayed item, or `None` if it was not delayed.
     fn held_since_ms(&self, flight: &Flight, item: &Outgoing) -> Option<u64> {
         let at_ms = match item {
             Outgoing::Write(_, Author::Relay { at_ms, .. }) => *at_ms,
@@ -126,8 +128,9 @@ impl Relay {
         }
     }
 
-    /// Whether the decider has a write of the batch that it has lost in part. The commands for a key are in the same order on both
-    /// sides, so that counting them tells. One that had no effect on the follower makes a write count as kept: none is applied twice.
+    /// Whether the decider still has this write of the partly lost batch. Commands on a key have
+    /// the same order on both sides, so counting them is enough. A command that had no effect on
+    /// the follower makes one more write count as kept, so none is applied twice.
     fn has_kept(&mut self, flight: &Flight, write: &Write) -> bool {
         let Some(straddled) = self.straddled.as_mut().filter(|straddled| straddled.end == flight.end) else {
             return false;
@@ -139,7 +142,8 @@ impl Relay {
         left.map(|left| *left -= 1).is_some()
     }
 
-    /// `seen`: the write was made before the follower had the decider's writes behind this byte.
+    /// Forwards a write, except delayed parts that lose against newer decider writes. When it was
+    /// made, the follower had the decider's stream up to offset `seen`.
     fn send_write(&mut self, write: &Write, end: u64, seen: u64, held_ms: Option<u64>) {
         let Some(at_ms) = held_ms.filter(|_| write.reach == Reach::Own && !defects::is_on(Mutation::OlderWriteWins))
         else {
@@ -169,7 +173,7 @@ impl Relay {
         }
     }
 
-    /// The decider does not get a write to this key as the follower has applied it.
+    /// Unsettles `key` because the decider will not receive a write as the follower applied it.
     fn drop_write(&mut self, key: &[u8], end: u64) {
         let writes = self.flights.touched.entry(key, end);
         writes.doubtful = writes.doubtful.max(end);
@@ -185,7 +189,7 @@ impl Relay {
         }
     }
 
-    /// The earliest moment at which the decider can have written a byte.
+    /// Returns the earliest time at which the decider can have written offset `byte`.
     pub(super) fn decider_wrote_ms(&self, byte: u64) -> u64 {
         let by_echo = match self.last_echo {
             Some((sent_ms, place)) if byte > place => sent_ms,

@@ -1,7 +1,7 @@
-//! The keys that may differ between the two sides, and how far their copies are.
+//! Unsettled keys: keys that may differ between the two sides, and the progress of their copies.
 //!
 //! ```text
-//! waiting -> asked for -> copied -> seen in the follower's stream: settled
+//! waiting -> requested -> copied -> observed in the follower's stream: settled
 //!    ^           |<-> big     |
 //!    \------------------------/ another conflict
 //! ```
@@ -15,15 +15,17 @@ use crate::batch::Step;
 use crate::mark::UNSETTLED;
 
 const NAMES_AT_ONCE: usize = 1_000;
-/// One order reads a big key so often. Writes in flight can spoil each copy, and each blocks the decider.
+/// Maximum reads of a big key per operator request. In-flight writes can invalidate each copy, and
+/// each read blocks the decider.
 const BIG_TRIES: u8 = 3;
 
+/// Progress of the copy of an unsettled key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     Waiting,
-    /// In the question with this number.
+    /// Part of the copy request with this number.
     Asked(u64),
-    /// At this byte of the decider's stream.
+    /// Copied at this offset of the decider's stream.
     Copied(u64),
     Big,
 }
@@ -32,13 +34,13 @@ pub(super) enum Stage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflict {
     pub key: Bytes,
-    /// The command that met one of the other side, and its side.
+    /// Name of the command that conflicted with a write of the other side. `side` is where it ran.
     pub command: String,
     pub side: Side,
     pub at_ms: u64,
 }
 
-/// A key that is too big to be copied by itself.
+/// A key that is too big to be copied automatically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BigKey {
     pub key: Bytes,
@@ -52,20 +54,22 @@ struct Size {
     bytes: u64,
 }
 
+/// The keys that may differ between the two sides, each with its copy stage.
 #[derive(Debug, Default)]
 pub(super) struct Unsettled {
     stages: BTreeMap<Bytes, Stage>,
     waiting: VecDeque<Bytes>,
     copied: VecDeque<(u64, Bytes)>,
-    /// Keys that were found big and have had no copy since, at any stage.
+    /// Keys found to be big and not copied since, at any stage.
     big: BTreeMap<Bytes, Size>,
-    /// The keys of the last order to copy big ones that are not settled yet, and how often each may still be read.
+    /// Remaining read attempts for each still unsettled key of the last request to copy big keys.
     tries: BTreeMap<Bytes, u8>,
-    /// Those that are at the stage `Big`, and have tries left.
+    /// Keys at stage `Big` that have attempts left.
     ordered: BTreeSet<Bytes>,
-    /// Keys of a filling that have had no copy yet.
+    /// Keys of a fill that have not been copied yet.
     unfilled: BTreeSet<Bytes>,
-    /// Whether the follower's set is to have a name, where it may be otherwise now.
+    /// Pending updates of the follower's set of unsettled keys: `true` adds the key, `false`
+    /// removes it.
     news: BTreeMap<Bytes, bool>,
 }
 
@@ -89,7 +93,7 @@ impl Unsettled {
         self.stage(key).is_some_and(|stage| !matches!(stage, Stage::Copied(_)))
     }
 
-    /// Returns whether the key was equal on both sides, or about to be.
+    /// Queues a key for copying. Returns `false` if it was already awaiting a copy.
     pub(super) fn add(&mut self, key: &[u8]) -> bool {
         let stage = self.stage(key);
         if !matches!(stage, None | Some(Stage::Copied(_))) {
@@ -111,7 +115,7 @@ impl Unsettled {
         }
     }
 
-    /// A key that is asked for, or big, waits for another question.
+    /// Moves a requested or big key back to the waiting queue.
     pub(super) fn ask_again(&mut self, key: &[u8]) {
         if let Some((key, Stage::Asked(_) | Stage::Big)) = self.stages.get_key_value(key) {
             let key = key.clone();
@@ -132,7 +136,8 @@ impl Unsettled {
         keys
     }
 
-    /// A new relay does not know yet which of its keys are big.
+    /// Allows big copies of all keys that await a copy, because a new relay does not yet know which
+    /// of them are big.
     pub(super) fn order_big(&mut self) {
         let keys = self.stages.keys().filter(|key| self.awaits_copy(key));
         self.tries = keys.map(|key| (key.clone(), BIG_TRIES)).collect();
@@ -170,7 +175,8 @@ impl Unsettled {
         }
     }
 
-    /// The follower has applied the copies up to this byte, and no write met them.
+    /// Settles the keys whose copies the follower has applied without conflict, up to decider
+    /// offset `judged`.
     pub(super) fn confirm(&mut self, judged: u64) {
         while let Some((end, key)) = self.copied.front().filter(|(end, _)| *end <= judged).cloned() {
             self.copied.pop_front();
@@ -189,7 +195,7 @@ impl Unsettled {
         !self.news.is_empty()
     }
 
-    /// The steps that bring the follower's set up to date.
+    /// Returns the `SADD` and `SREM` steps that update the follower's set of unsettled keys.
     pub(super) fn take_news(&mut self) -> Vec<Step> {
         let news = std::mem::take(&mut self.news);
         let mut steps = Vec::new();

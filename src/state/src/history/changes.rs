@@ -1,4 +1,4 @@
-//! What operators changed, from the state before and after an entry.
+//! Derives operators' changes for the audit log by comparing the state before and after an entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use cfgserver_model::{
 use super::{ChangeKind, Changed, ChangedValue, ObjectKind};
 use crate::{Announced, AppliedFile, Header, State, Touched};
 
-/// Longest value that is kept, in bytes.
+/// Maximum length of a recorded value, in bytes.
 const VALUE_BYTES_MAX: usize = 1_024;
-/// Bytes of the values of one record: a fleet file may make ten thousand groups.
+/// Maximum total size of the values in one record. A fleet file may create ten thousand groups.
 const CHANGED_BYTES_MAX: usize = 1 << 20;
 
-/// From this level on the history has roll-outs that change nothing but instances, and cancelled moves. All nodes must have the same
-/// records.
+/// Feature level from which the audit log includes rollouts that change only instances, and
+/// cancelled moves. All nodes must produce the same records.
 const ROLLOUTS_LEVEL: u32 = 4;
 
 type Change = (ObjectKind, Arc<str>, Option<Arc<str>>, Option<Arc<str>>);
 
-/// The changes of one entry, equal ones together.
+/// Collects the changes of one entry, grouping identical changes of different objects.
 #[derive(Default)]
 pub(super) struct Found {
     changes: BTreeMap<Change, BTreeSet<Arc<str>>>,
@@ -33,7 +33,7 @@ pub(super) struct Found {
     left_out: u64,
 }
 
-/// One object, whose changes are found.
+/// Records the changes of one object.
 pub(super) struct Object<'a> {
     found: &'a mut Found,
     kind: ObjectKind,
@@ -51,7 +51,8 @@ impl Found {
 }
 
 impl Object<'_> {
-    /// Notes the value of an option before and after; an empty option is the object itself.
+    /// Records an option's value before and after. An empty option name stands for the object
+    /// itself.
     pub(super) fn option(&mut self, option: &str, before: Option<String>, after: Option<String>) {
         let [before, after] = [before, after].map(|value| value.map(|value| shortened(&value, VALUE_BYTES_MAX).into()));
         let change: Change = (self.kind, option.into(), before, after);
@@ -67,7 +68,7 @@ impl Object<'_> {
         found.changes.entry(change).or_default().insert(self.name.into());
     }
 
-    /// The same if the texts differ; an empty text is no value.
+    /// Records an option's change if the texts differ. An empty text means no value.
     pub(super) fn text(&mut self, option: &str, before: String, after: String) {
         if before != after {
             let value = |text: String| (!text.is_empty()).then_some(text);
@@ -76,7 +77,7 @@ impl Object<'_> {
     }
 }
 
-/// What operators changed with an entry, if anything.
+/// Returns what operators changed with an entry, if anything.
 pub(super) fn found(before: &State, after: &State, touched: &Touched, events: &[Event]) -> Option<Changed> {
     // Taken apart: a new kind of record does not compile until its changes are found, or it is no decision of operators.
     let Touched {
@@ -219,7 +220,8 @@ impl Found {
     }
 }
 
-/// How many groups a keeper passes on. That is no decision of operators, but they look when it has changed.
+/// Records changes in the number of groups per keeper. Operators do not decide this, but want to
+/// know when it changed.
 fn keepers(found: &mut Found, before: &State, after: &State, groups: &BTreeSet<GroupId>) {
     let mut changed: BTreeSet<Address> = BTreeSet::new();
     for (old, new) in groups.iter().filter_map(|id| before.group(*id).zip(after.group(*id))) {
@@ -235,7 +237,7 @@ fn keepers(found: &mut Found, before: &State, after: &State, groups: &BTreeSet<G
     }
 }
 
-/// What instances were to do, and will not. One that has joined is a member, and one that has left is none.
+/// Describes the pending joins and leaves that were dropped without being completed.
 fn cancelled(group: &Group, [before, after]: [Option<&Membership>; 2]) -> String {
     let is_member = |address: &Address| group.members.contains_key(address);
     let joins = |address: &&Address| after.is_some_and(|after| after.joining.contains_key(*address));
@@ -257,7 +259,7 @@ pub(super) fn texts<T: ToString>(values: impl Iterator<Item = T>) -> String {
     texts.join(", ")
 }
 
-/// Primaries that are to be somewhere else from now on, and those that stay after all.
+/// Records how many primaries were scheduled to move, or had their move cancelled.
 fn wishes(found: &mut Found, before: &State, after: &State, groups: &BTreeSet<GroupId>) {
     let both = groups
         .iter()
@@ -307,7 +309,7 @@ fn group(object: &mut Object<'_>, old: &Group, new: &Group, now: Timestamp) {
     }
 }
 
-/// What the whole fleet or a pool passes on to groups.
+/// Records changes in the settings that groups inherit from the fleet or a pool.
 pub(super) fn inherited(object: &mut Object<'_>, old: &OwnSettings, new: &OwnSettings, now: Timestamp) {
     if old == new {
         return;
@@ -333,7 +335,7 @@ pub(super) fn inherited(object: &mut Object<'_>, old: &OwnSettings, new: &OwnSet
     redis(object, &old.redis, &new.redis);
 }
 
-/// What is wanted of Redis instances. No secret is among these settings.
+/// Records changes in the desired Redis settings, none of which is a secret.
 fn redis(object: &mut Object<'_>, old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) {
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     for name in names {
@@ -344,13 +346,13 @@ fn redis(object: &mut Object<'_>, old: &BTreeMap<String, String>, new: &BTreeMap
     }
 }
 
-/// The instances that a group has no more.
+/// Lists the instances that are no longer members of the group.
 fn gone(old: &Group, new: &Group) -> String {
     let members = old.members.keys();
     texts(members.filter(|address| !new.members.contains_key(address)))
 }
 
-/// The instances, the primary first, and the own settings that are not the defaults.
+/// Describes a group: its instances, primary first, and its own non-default settings.
 fn group_text(group: &Group, now: Timestamp) -> String {
     let replicas = group.replicas().map(|(address, _)| address);
     let instances: Vec<&Address> = std::iter::once(&group.primary).chain(replicas).collect();
@@ -382,7 +384,7 @@ fn pool_text(pool: &Pool) -> String {
     format!("{servers} servers, {} {}", rules.hash.name(), rules.distribution.name())
 }
 
-/// Passwords and their hashes are never shown.
+/// Records changes of a user. Passwords and their hashes are never included.
 fn user(object: &mut Object<'_>, old: Option<&User>, new: Option<&User>) {
     let rules = |user: &User| {
         let passwords = Vec::new();
@@ -406,7 +408,7 @@ fn user(object: &mut Object<'_>, old: Option<&User>, new: Option<&User>) {
     }
 }
 
-/// What is not of one group, pool or user.
+/// Records cluster-wide changes, which belong to no single group, pool or user.
 fn header(found: &mut Found, old: &Header, new: &Header, now: Timestamp) {
     // Taken apart: a new field does not compile until its changes are found, or it is no decision of operators.
     let Header {

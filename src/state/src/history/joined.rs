@@ -1,4 +1,5 @@
-//! What has changed about joined pools. The keepers that run their relays are no decision of operators.
+//! Derives audit log entries for joined pools. The keepers that run their relays are not an
+//! operator's decision, and are left out.
 
 use std::collections::BTreeSet;
 

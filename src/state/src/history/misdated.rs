@@ -1,4 +1,4 @@
-//! Records that were dated by a wrong clock.
+//! Detects audit log records that were dated by a wrong clock.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,9 @@ use super::History;
 use crate::CLOCKS_DIFFER_MS;
 
 impl History {
-    /// The records whose dates cannot be right: they lie after `wall`, or do not fit between those before and after them. Most clocks
-    /// are right most of the time, so as few records as possible are taken for wrong.
+    /// Returns the records whose dates must be wrong: they are after `wall`, or out of order with
+    /// their neighbours. Most clocks are right most of the time, so as few records as possible are
+    /// flagged.
     pub fn misdated(&self, wall: Timestamp) -> BTreeSet<Revision> {
         let mut records: Vec<(Revision, Timestamp)> = self
             .before(Revision::MAX)
@@ -26,7 +27,8 @@ impl History {
     }
 }
 
-/// What is left without the longest series of dates that never go back.
+/// Returns the records outside the longest non-decreasing subsequence of dates, allowing for normal
+/// clock skew.
 fn misfits(records: &[(Revision, Timestamp)]) -> Vec<Revision> {
     // The places of the records with which series end, the shortest series first; and for each record the one before it.
     let (mut ends, mut before) = (Vec::<usize>::new(), vec![None; records.len()]);

@@ -1,4 +1,4 @@
-//! What the history keeps of one entry of the log.
+//! The record types of the audit log.
 
 use std::sync::Arc;
 
@@ -6,60 +6,61 @@ use cfgserver_model::macros::named_enum;
 use cfgserver_model::{Address, Age, By, FailoverKind, GroupName, LostWrites, Timestamp, is_default};
 use serde::{Deserialize, Serialize};
 
-/// One entry of the history. It stands under the revision that the change made.
+/// One record of the audit log, stored under the revision that the change created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct HistoryRecord {
-    /// The cluster's time.
+    /// Cluster time of the change.
     pub at: Timestamp,
-    /// The date, where the cluster's time is ahead of it.
+    /// Wall-clock time of the change, if cluster time is ahead of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub date: Option<Timestamp>,
-    /// By whom; `None`: by the nodes themselves.
+    /// Who requested the change; `None` if it was automatic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: By,
     pub what: Happened,
 }
 
+/// The content of an audit log record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Happened {
     /// An operator changed something.
     Changed(Changed),
-    /// A primary was replaced, or could not be.
+    /// A primary was replaced, or an attempt to replace it failed.
     Switched(Switched),
 }
 
-/// What an operator changed at once.
+/// Everything that an operator changed with one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Changed {
-    /// The values, those of equal changes together.
+    /// The changed values. Identical changes of several objects are grouped.
     pub values: Vec<ChangedValue>,
-    /// How many more values changed: there were too many to keep.
+    /// Number of further changes that were omitted to limit the record's size.
     #[serde(default, skip_serializing_if = "is_default")]
     pub left_out: u64,
 }
 
-/// The same change of one or more objects.
+/// One change of a value, applied to one or more objects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ChangedValue {
     pub kind: ObjectKind,
-    /// Which option; empty if the objects themselves were added or removed.
+    /// Name of the option; empty if the objects themselves were added or removed.
     #[serde(default, skip_serializing_if = "str::is_empty")]
     pub option: Arc<str>,
-    /// The value before; `None` if there was none. A secret is masked.
+    /// The previous value, if any. Secrets are masked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Arc<str>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<Arc<str>>,
-    /// The names of the objects, in their order.
+    /// Names of the objects, sorted.
     pub names: Vec<Arc<str>>,
 }
 
 named_enum! {
-    /// What operators change.
+    /// The kind of object that an audit log record refers to.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case")]
     pub enum ObjectKind {
@@ -68,11 +69,11 @@ named_enum! {
         User = "user",
         /// A node of the cluster; its name is `node-` and its id.
         Node = "node",
-        /// What pools and groups inherit: `defaults`.
+        /// The settings that pools and groups inherit. The only object is named `defaults`.
         Defaults = Self::DEFAULTS,
-        /// The zones, and what all nodes share: `cluster`.
+        /// Zones and other cluster-wide settings. The only object is named `cluster`.
         Cluster = Self::CLUSTER,
-        /// A keeper; its name is its address. The nodes decide which groups it passes on.
+        /// A keeper, named by its address. Its groups are assigned automatically.
         Keeper = "keeper",
         RedisCluster = "redis cluster",
         Joined = "joined pool",
@@ -88,34 +89,35 @@ impl ObjectKind {
     pub const CLUSTER: &'static str = "cluster";
 }
 
-/// A change of a primary, or an attempt. The times come from entries of the log, so that they lack what happened before the
-/// first and after the last one.
+/// Audit record of a switch, or of a failed attempt. Durations come from log entries, so they
+/// exclude time before the first entry and after the last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Switched {
     pub group: GroupName,
     pub kind: SwitchKind,
-    /// The primary before.
+    /// The old primary.
     pub from: Address,
-    /// The primary after, or the candidate of a failover that was given up; `None` if no replica could be promoted.
+    /// The new primary, or the candidate of an aborted failover. `None` if no replica was eligible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<Address>,
-    /// From the last sign of life of the primary until the new address.
+    /// Time from the old primary's last reply to the switch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage_ms: Option<Age>,
-    /// From the agreement that the primary is down until a failover was opened.
+    /// Time from agreeing that the primary is down to opening the failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub opened_ms: Option<Age>,
-    /// From then until the candidate was seen as the primary, or was given up.
+    /// Time from opening the failover until the candidate was observed as primary, or the failover
+    /// was aborted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promoted_ms: Option<Age>,
-    /// From then until the other replicas followed it, or were given up.
+    /// Time from the promotion until the other replicas were reconfigured, or timed out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub followed_ms: Option<Age>,
-    /// Replicas that did not follow in time.
+    /// Number of replicas that were not reconfigured in time.
     #[serde(default, skip_serializing_if = "is_default")]
     pub left_behind: u64,
-    /// What the switch has lost, once the former primary was met again.
+    /// The writes lost in the switch, known once the old primary is reachable again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<Arc<LostWrites>>,
     /// Why the primary was not replaced.
@@ -124,7 +126,7 @@ pub struct Switched {
 }
 
 named_enum! {
-    /// What started a change of a primary.
+    /// The cause of a switch.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case")]
     pub enum SwitchKind {
@@ -132,15 +134,15 @@ named_enum! {
         Automatic = "automatic",
         /// The primary came back without its data.
         Emptied = "emptied",
-        /// An operator asked for it.
+        /// An operator requested the switch.
         Planned = "planned",
-        /// An operator asked for it, without the loss of a write.
+        /// An operator requested a switchover that loses no writes.
         Coordinated = "coordinated",
-        /// Others did it, and the nodes took it over.
+        /// The switch was made outside this cluster, and adopted.
         Adopted = "adopted",
         /// The host name of the primary resolves to another address.
         Readdressed = "readdressed",
-        /// The primary stays, and a further one was made a replica.
+        /// The primary is unchanged, and a second master was made its replica.
         Stray = "stray",
     }
 
@@ -159,12 +161,12 @@ impl From<FailoverKind> for SwitchKind {
 }
 
 impl HistoryRecord {
-    /// When it happened, by the clock of the node that led.
+    /// Returns when the event happened, by the clock of the leader at the time.
     pub fn dated(&self) -> Timestamp {
         self.date.unwrap_or(self.at)
     }
 
-    /// The record with something else in its switch; `None` for a record of something else.
+    /// Returns a copy of a switch record with `change` applied. `None` for other records.
     pub(super) fn with_switch(&self, change: impl FnOnce(&mut Switched)) -> Option<Self> {
         let mut record = self.clone();
         let Happened::Switched(switched) = &mut record.what else {
@@ -174,7 +176,7 @@ impl HistoryRecord {
         Some(record)
     }
 
-    /// The instance whose lost writes stand with a switch.
+    /// Returns the instance whose lost writes are recorded with this switch.
     pub(super) fn lost_by(&self) -> Option<Address> {
         match &self.what {
             Happened::Switched(switched) => switched.lost.as_ref().map(|lost| lost.instance),
@@ -182,9 +184,9 @@ impl HistoryRecord {
         }
     }
 
-    /// Bytes that it takes, about: the same on every node, whatever version it runs.
+    /// Returns the record's approximate size in bytes, which is the same on every node and version.
     pub(super) fn size(&self) -> u64 {
-        /// What a record takes besides texts that operators choose.
+        /// Size of a record without its operator-supplied texts.
         const RECORD_BYTES: usize = 300;
         let texts = match &self.what {
             Happened::Changed(changed) => changed.values.iter().map(ChangedValue::size).sum(),
@@ -201,7 +203,7 @@ impl ChangedValue {
         values.chain(&self.names).map(|text| text.len() + 2).sum()
     }
 
-    /// Whether it gave an option of an object its value: the change of the option, or the addition of the object.
+    /// Whether this change set an object's option, either directly or by creating the object.
     pub(super) fn sets(&self, kind: ObjectKind, name: &str, option: &str) -> bool {
         let is_it = *self.option == *option || (self.option.is_empty() && self.after.is_some());
         is_it && self.is_about(kind, name)

@@ -1,4 +1,5 @@
-//! What has changed in a Redis Cluster: its section of the fleet file, its nodes and primaries, and what operators asked for.
+//! Derives audit log entries for a Redis Cluster: its fleet file section, its nodes and primaries,
+//! and operators' requests.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +57,7 @@ fn nodes(object: &mut Object<'_>, old: &KnownNodes, new: &KnownNodes, moving: Op
     }
 }
 
-/// What is wanted is news, and that a move was given up; not each step between.
+/// Records new goals and aborted moves, but not intermediate steps.
 fn work(object: &mut Object<'_>, old: &RedisCluster, new: &RedisCluster) {
     let address = |id| new.nodes.get(id).map(|node| node.address);
     let wishes = new.work.wishes.iter();
@@ -89,7 +90,7 @@ fn work(object: &mut Object<'_>, old: &RedisCluster, new: &RedisCluster) {
     }
 }
 
-/// Each plan and the end are news; not each batch.
+/// Records each slot migration plan and the end of the work, but not individual batches.
 fn slots(object: &mut Object<'_>, old: &RedisCluster, new: &RedisCluster) {
     let (before, after) = (old.work.slots.as_ref(), new.work.slots.as_ref());
     if let Some(after) = after.filter(|after| before.is_none_or(|before| before.rounds != after.rounds)) {

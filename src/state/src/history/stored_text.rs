@@ -1,4 +1,4 @@
-//! The parts of a [`ChangedValue`] that are stored as text and have a meaning: the only place that parses them.
+//! Parses the parts of a [`ChangedValue`] that encode meaning in text. No other module parses them.
 
 use cfgserver_model::{ShardNumber, Timestamp};
 
@@ -8,17 +8,18 @@ const RESET: &str = "reset";
 const PRIMARY_OF_SHARD: &str = "primary of shard ";
 const FAILOVER: &str = " (failover)";
 const UNTIL: &str = "until ";
-/// In 2001. Smaller numbers are the year of a date, or part of an operator's reason.
+/// Smallest number taken for a Unix time (in 2001). Smaller ones are a year, or part of an
+/// operator's reason.
 const UNIX_SECONDS_MIN: u64 = 1_000_000_000;
 
-/// What a [`ChangedValue`] records.
+/// The kind of change that a [`ChangedValue`] records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
     /// The objects were added or removed.
     Object,
     /// `SENTINEL RESET`.
     Reset,
-    /// The nodes moved the primary of a shard by plan.
+    /// The cluster moved a shard's primary as planned work.
     ShardMove(ShardNumber),
     /// A shard got another primary in any other way.
     ShardFailover(ShardNumber),
@@ -35,7 +36,8 @@ pub struct TimedValue<'a> {
 }
 
 impl ChangeKind {
-    /// The stored [`option`](ChangedValue::option); empty for a kind that has none of its own.
+    /// Returns the stored [`option`](ChangedValue::option) for this kind; empty if it has no fixed
+    /// one.
     pub(super) fn option(self) -> String {
         match self {
             Self::Object | Self::Value => String::new(),

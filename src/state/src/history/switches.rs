@@ -1,4 +1,4 @@
-//! Changes of primaries, from the state before and after an entry.
+//! Derives switch records for the audit log by comparing the state before and after an entry.
 
 use std::sync::Arc;
 
@@ -7,12 +7,13 @@ use cfgserver_model::{Abort, Address, By, Event, EventKind, Fault, Group, Reconf
 use super::{Happened, HistoryRecord, SwitchKind, Switched};
 use crate::{State, Touched};
 
-/// From this level on, a second instance that lost writes with one switch has a record of its own.
+/// Feature level from which a second instance that lost writes in the same switch gets its own
+/// record.
 const SECOND_LOSS_LEVEL: u32 = 5;
-/// Replicas whose faults are named.
+/// Maximum number of ineligible replicas listed in a record.
 const FAULTS_NAMED: usize = 3;
 
-/// The change of a primary that an entry made or gave up, and the operator who had asked for it.
+/// Returns the switch that an entry completed or aborted, and the operator who requested it.
 pub(super) fn happened(before: &State, after: &State, touched: &Touched) -> Option<(Switched, By)> {
     let mut changed = touched
         .groups
@@ -25,7 +26,7 @@ pub(super) fn happened(before: &State, after: &State, touched: &Touched) -> Opti
     })
 }
 
-/// A group that got another primary, or the same one again, with this entry.
+/// Returns the record for a group whose primary this entry replaced or reinstated.
 fn switch(old: &Group, new: &Group, after: &State) -> Option<Switched> {
     let last = new
         .switches
@@ -44,7 +45,7 @@ fn switch(old: &Group, new: &Group, after: &State) -> Option<Switched> {
     Some(with_phases(old, kind, Some(last.to), last.at))
 }
 
-/// A failover that was given up with this entry, or could not be opened.
+/// Returns the record for a failover that this entry aborted, or that could not be opened.
 fn attempt(old: &Group, new: &Group) -> Option<Switched> {
     let last = old.abort.as_ref();
     let abort = new.abort.as_ref()?;
@@ -101,7 +102,8 @@ fn reason(abort: &Abort) -> Arc<str> {
     }
 }
 
-/// The record of the switch that has lost what this entry says; a record of its own if the instance was no primary of the group.
+/// Returns the switch record updated with the lost writes that this entry reports, or a new record
+/// if the instance was not the group's primary.
 pub(super) fn lost(
     before: &State,
     after: &State,
@@ -148,10 +150,12 @@ pub(super) fn lost(
     })
 }
 
-/// Nodes of an earlier level count the former primary among the replicas that should follow, and all nodes must agree.
+/// Feature level from which the old primary no longer counts among the replicas to reconfigure. All
+/// nodes must count alike.
 const FORMER_PRIMARY_LEVEL: u32 = 4;
 
-/// The record of a switch whose failover has ended with this entry, with the time until the replicas followed.
+/// Returns the record of a switch whose failover this entry ended, updated with the time taken to
+/// reconfigure the replicas.
 pub(super) fn completed(before: &State, after: &State, events: &[Event]) -> Option<(Revision, HistoryRecord)> {
     let ended = events
         .iter()

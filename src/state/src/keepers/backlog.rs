@@ -1,46 +1,50 @@
-//! What an instance still has of its replication history, and where a keeper goes on in it.
+//! An instance's replication backlog, and the offset in it at which a keeper resumes.
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{InstanceInfo, Role};
 
 use super::extent::Extent;
 
-/// How much of a backlog a history begins with at most.
+/// Maximum bytes of backlog that a keeper requests when it starts a new history.
 const BEGIN_BYTES_MAX: u64 = 64 << 20;
-/// So much may be written while a request is on its way.
+/// Allowance for writes that arrive while a `PSYNC` request is in transit.
 const ROOM_BYTES: u64 = 64 << 10;
-/// Redis 6.0.0 to 6.0.3 remove PINGs from a history that replicas have already.
+/// Redis versions that remove `PING`s from a history which replicas have already received.
 const FAULTY: [&str; 4] = ["6.0.0", "6.0.1", "6.0.2", "6.0.3"];
 
-/// What `INFO` shows of the history of an instance.
+/// The replication ids and backlog range of an instance, from `INFO`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backlog {
     pub id: String,
-    /// Its former id, and the first offset that this one does not name.
+    /// The previous replication id, and the first offset that does not belong to it.
     former: Option<(String, u64)>,
-    /// The first byte that it still has.
+    /// Offset of the oldest byte in the backlog.
     first: u64,
-    /// The byte that comes next.
+    /// Offset of the next byte to be written.
     next: u64,
     role: Role,
-    /// It has room for more before it forgets the first byte.
+    /// Whether the backlog can grow further before it discards its oldest byte.
     has_room: bool,
 }
 
-/// `PSYNC by from`.
+/// The arguments of a keeper's `PSYNC`, and their effect on its stored stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamRequest {
     pub by: String,
-    /// What the keeper has behind it is not in the history of the instance.
+    /// The first offset to request. Bytes that the keeper has from there on are not in the
+    /// instance's history.
     pub from: u64,
-    /// Nothing that the keeper has is in the history of the instance, or a part between them is missing.
+    /// Whether the keeper must start over, because its data is not in the instance's history or a
+    /// gap separates them.
     pub begins_anew: bool,
 }
 
 impl Backlog {
+    /// Error text for an instance without a replication backlog.
     pub const MISSING: &str = "it keeps no replication backlog yet: it never had a replica";
 
-    /// `first` is the first byte of the backlog, if there is one.
+    /// Builds a backlog from an instance's `INFO`, or explains why a keeper cannot replicate from
+    /// it. `first` is the offset of the backlog's first byte, if it has one.
     pub fn read(facts: &InstanceInfo, first: Option<u64>) -> Result<Self, &'static str> {
         if facts.loading || (facts.role == Role::Replica && !facts.primary_link_up) {
             return Err("it has no link to its primary");
@@ -61,7 +65,7 @@ impl Backlog {
         })
     }
 
-    /// Takes its size: until it is full, it forgets nothing.
+    /// Takes the backlog's configured size into account: it discards nothing until it is full.
     #[must_use]
     pub fn with_size(mut self, bytes: u64) -> Self {
         let held = self.next - self.first.min(self.next);
@@ -69,18 +73,19 @@ impl Backlog {
         self
     }
 
-    /// Whether it still has the bytes from this offset on.
+    /// Whether the backlog still has all bytes from `offset` on.
     pub fn reaches(&self, offset: u64) -> bool {
         (self.first..=self.next).contains(&offset)
     }
 
-    /// Whether it is that of a primary, which takes a keeper for a replica.
+    /// Whether the instance is a primary, which counts a keeper as a replica.
     pub fn is_of_primary(&self) -> bool {
         self.role == Role::Primary
     }
 
-    /// What a keeper with this part of the history asks for. `may_begin`: it has tried all instances for a while. Before that, one
-    /// of them may not have followed the new primary yet.
+    /// Returns the `PSYNC` request for a keeper that holds `has`, or why this instance cannot serve
+    /// it. `may_begin` allows starting over, after all instances were tried for a while; before
+    /// that, one may simply not have switched to the new primary yet.
     pub fn request(&self, has: &Extent, may_begin: bool) -> Result<StreamRequest, &'static str> {
         let begin = || {
             // A full one goes on while the request is on its way.

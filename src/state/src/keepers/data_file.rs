@@ -1,6 +1,6 @@
-//! The first bytes of a data file, and of a copy that an instance sends to a replica: `REDIS0012`, or `VALKEY080`.
+//! Parses the header of an RDB file or full resync payload, such as `REDIS0012` or `VALKEY080`.
 
-/// The version of the file (`RDB_VERSION`); `None` if this is another kind of data.
+/// Returns the `RDB_VERSION` in these first bytes, or `None` if they are not an RDB header.
 pub fn data_file_version(first: &[u8]) -> Option<u32> {
     let text = std::str::from_utf8(first.get(..9)?).ok()?;
     let number = text.strip_prefix("REDIS").or_else(|| text.strip_prefix("VALKEY"))?;

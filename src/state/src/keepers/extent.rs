@@ -1,37 +1,39 @@
-//! Which part of a replication history a keeper has, and what it may pass on of that.
+//! The range of a replication history that a keeper holds, and which `PSYNC` requests it can serve.
 //!
-//! An offset is the number of a byte, as Redis counts them from 1 on: `PSYNC id offset` asks for the byte with that number.
+//! Offsets number bytes from 1, as in Redis: `PSYNC id offset` requests the stream starting at that
+//! byte.
 
 use serde::{Deserialize, Serialize};
 
-/// The names of a history. Every instance that has the same byte at the same offset knows it under one of them.
+/// The current and previous replication ids of a history. Every instance with the same bytes at the
+/// same offsets knows it under one of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ids {
     /// `master_replid`.
     pub id: String,
-    /// The id before the last promotion, and the last offset that may be asked for by it.
+    /// The id before the last promotion, and the highest offset that may be requested with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<(String, u64)>,
 }
 
-/// The part of a history that a keeper has.
+/// The range of a replication history that a keeper holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extent {
     pub ids: Ids,
-    /// The first byte that is there.
+    /// Offset of the oldest byte held.
     pub first: u64,
-    /// The next byte that will arrive.
+    /// Offset of the next byte to arrive.
     pub next: u64,
 }
 
-/// What is done about a replica that asks for a byte.
+/// Whether a keeper can serve a replica's `PSYNC` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offer {
-    /// The stream goes on from there.
+    /// The stream can continue from the requested offset.
     Stream,
-    /// The replica is ahead. A keeper that has just begun may catch up.
+    /// The replica is ahead of the keeper. A keeper that has just started may catch up.
     Ahead,
-    /// That byte is gone, or belongs to another history.
+    /// The offset is no longer held, or belongs to another history.
     Nothing,
 }
 
@@ -43,7 +45,7 @@ impl Ids {
         }
     }
 
-    /// Whether it is one of them.
+    /// Whether `id` is the current or the previous replication id.
     pub fn has(&self, id: &str) -> bool {
         self.name(id, 0)
     }
@@ -55,7 +57,7 @@ impl Ids {
 }
 
 impl Extent {
-    /// Nothing yet of a history from this offset on.
+    /// Creates an empty extent of history `id` that starts at offset `next`.
     pub fn begin(id: &str, next: u64) -> Self {
         Self {
             ids: Ids::new(id),
@@ -68,7 +70,8 @@ impl Extent {
         self.ids.id.is_empty()
     }
 
-    /// The history goes on under another id: a replica was promoted. Returns whether that is news.
+    /// Continues the history under a new id, after a replica was promoted. Returns whether the id
+    /// changed.
     pub fn rename(&mut self, id: &str) -> bool {
         let is_other = self.ids.id != id;
         if is_other {
@@ -78,17 +81,19 @@ impl Extent {
         is_other
     }
 
-    /// Removes the bytes from this offset on: the next primary does not have them.
+    /// Discards the bytes from offset `next` on, which the new primary does not have.
     pub fn cut(&mut self, next: u64) {
         self.next = self.next.min(next);
         self.first = self.first.min(next);
     }
 
-    /// Whether a byte belongs to this history, but to a part before the first one that is there. An instance may still have it.
+    /// Whether `offset` belongs to this history but precedes the oldest byte held. An instance may
+    /// still have it.
     pub fn began_behind(&self, id: &str, offset: u64) -> bool {
         offset < self.first && self.ids.name(id, offset)
     }
 
+    /// Decides whether `PSYNC id offset` can be served from this extent.
     pub fn offer(&self, id: &str, offset: u64) -> Offer {
         if self.ids.id == id && offset > self.next {
             return Offer::Ahead;

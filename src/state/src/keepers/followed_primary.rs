@@ -1,21 +1,24 @@
-//! A primary that a keeper follows takes the keeper for a replica. This says when that does harm.
+//! Detects when it is harmful that a primary counts a keeper as one of its replicas.
 
 use cfgserver_model::resp::info_fields;
 use cfgserver_model::{InstanceInfo, Role};
 
-/// What the INFO of a primary shows while a keeper follows it.
+/// The parts of a primary's `INFO` that matter while a keeper replicates from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FollowedPrimary {
-    /// `min-replicas-to-write` is set, and counts the keeper like a copy that can take over.
+    /// Whether `min-replicas-to-write` is set, which counts the keeper like a replica that could
+    /// take over.
     pub counts_keeper: bool,
-    /// Its own `FAILOVER` holds writes back until a replica has them all, and none but keepers follow it.
+    /// Whether the primary's own `FAILOVER` command pauses writes while waiting for a keeper, which
+    /// can never take over.
     pub awaits_keeper: bool,
-    /// It ends as soon as all replicas have acknowledged everything (Redis 7.0 and later).
+    /// Whether the primary is shutting down, and exits once all replicas have acknowledged
+    /// everything (Redis 7.0 and later).
     pub is_stopping: bool,
 }
 
 impl FollowedPrimary {
-    /// Reads the sections `replication` and `server` of INFO, or one of them.
+    /// Parses the `replication` and `server` sections of `INFO`, or either one.
     pub fn read(info: &[u8]) -> Self {
         let mut found = Self::default();
         let (mut has_replica, mut state, mut followed_port) = (false, "", "");
@@ -41,8 +44,8 @@ impl FollowedPrimary {
     }
 }
 
-/// Whether a keeper that follows an instance with these facts would count for `min-replicas-to-write`. Writes would go on that no
-/// other instance has.
+/// Whether this instance would count a keeper for `min-replicas-to-write`, and so accept writes
+/// that no other instance has.
 pub fn counts_keepers(facts: &InstanceInfo) -> bool {
     facts.role == Role::Primary && facts.needs_replicas
 }

@@ -1,4 +1,4 @@
-//! What keepers have found and the state does not know: members of groups, and lost writes.
+//! Turns keepers' discoveries into state changes: unknown group members, and lost writes.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,15 @@ use cfgserver_model::{Address, Age, GroupId, Instant, KeptWrites, Loss, LostWrit
 use super::{Keepers, uncounted};
 use crate::{Command, State};
 
-/// A stray becomes a member when it has been one for so long. Keepers name one that is gone for five seconds, and one that has left by
-/// plan and was forgotten may have to be detached yet.
+/// How long a replica must be reported as a stray before it becomes a member. Keepers report a
+/// vanished one for five more seconds, and one that was removed and forgotten may still have to be
+/// detached.
 const STRAY_FOR_MS: Age = 10_000;
 
 impl Keepers {
-    /// Members of groups that only keepers know: a primary does not list who follows a keeper, and a group that is removed and
-    /// monitored again begins with those that it lists.
+    /// Returns `Learn` commands for replicas that only keepers know. A primary does not list the
+    /// replicas behind a keeper, so a group that is removed and monitored again starts without
+    /// them.
     pub fn found(&mut self, state: &State, now: Instant) -> Vec<Command> {
         let mut found: BTreeMap<GroupId, BTreeMap<Address, Member>> = BTreeMap::new();
         let mut strays = BTreeMap::new();
@@ -40,7 +42,7 @@ impl Keepers {
         found.into_iter().filter_map(learn).collect()
     }
 
-    /// What keepers have found of lost writes, and the state does not know.
+    /// Returns the lost writes that keepers have found and the state does not record yet.
     pub fn losses(&self, state: &State, now: Instant) -> BTreeMap<GroupId, LostWrites> {
         let found = self.present(now).flat_map(|keeper| {
             let lost = keeper.lost.iter();

@@ -1,4 +1,4 @@
-//! The relays of joined pools: which keeper runs which, and what keepers report of them.
+//! Assigns the relays of joined pools to keepers, and defines the keepers' reports about them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,23 +8,24 @@ use serde::{Deserialize, Serialize};
 use super::{Keepers, KeptGroups, login};
 use crate::{JoinedChange, Regions, State};
 
-/// So many examples of each kind are reported.
+/// Maximum number of examples of each kind in a report.
 pub const EXAMPLES_MAX: usize = 20;
-/// The result of a check is kept for so long behind its end.
+/// How long the result of a compatibility check is kept after it ends.
 const CHECK_KEPT_MS: Age = 10_000;
-/// Keepers have heard of an order by then.
+/// Time within which all keepers have received an operator's request.
 const HEARD_MS: Age = 5_000;
-/// A keeper that gets a pair later than this does not copy its big keys: that would block primaries when nobody expects it.
+/// Lifetime of a request to copy big keys. A keeper that gets the pair later skips it, because the
+/// copy would block primaries unexpectedly.
 const BIG_ORDER_MS: Age = 20_000;
 
-/// Two groups with the same keys, as the keeper that runs their relay needs them.
+/// A keeper's configuration for the relay between two groups that hold the same keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pair {
-    /// The name of the joined pools, and the first server that the groups have.
+    /// Name of the joined pools. `server` is the first pool server that uses these groups.
     pub joined: String,
     pub server: String,
     pub sides: [PairSide; 2],
-    /// As in [`Joined`](cfgserver_model::pools::Joined).
+    /// This and the following fields are copied from [`Joined`](cfgserver_model::pools::Joined).
     pub decider: usize,
     pub epoch: u64,
     pub fill: Option<(usize, u64)>,
@@ -32,19 +33,22 @@ pub struct Pair {
     pub big: u64,
 }
 
+/// One group of a relay's pair, and how to reach its primary and its stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairSide {
     pub group: GroupName,
     pub region: String,
     pub primary: Address,
-    /// The process on record. Another one may be about to be replaced, because it has lost its data.
+    /// The primary's recorded run id. A different process may have lost its data and be about to be
+    /// replaced.
     pub process: Option<RunId>,
     pub login: GroupConfig,
-    /// The keepers that have its stream, the best one first.
+    /// The keepers that hold this group's stream, in order of preference.
     pub keepers: Vec<Address>,
 }
 
-/// The pairs whose relays a keeper runs, by their first group. They are spread over the keepers of the region that does not decide.
+/// Returns the pairs whose relays this keeper runs, keyed by the lesser group name. Pairs are
+/// spread over the keepers of the follower region.
 pub(super) fn pairs_of(state: &State, regions: Regions<'_>, keeper: Address) -> BTreeMap<GroupName, Pair> {
     let mut pairs = BTreeMap::new();
     for (name, joined) in &state.joins().pools {
@@ -90,93 +94,102 @@ pub(super) fn pairs_of(state: &State, regions: Regions<'_>, keeper: Address) -> 
     pairs
 }
 
-/// Clocks of keepers and of joined primaries may differ by so much, as far as reports and replies can tell.
+/// Maximum tolerated clock skew among keepers and joined primaries, as measured through reports and
+/// replies.
 pub const CLOCK_MS_MAX: Age = 5_000;
 
-/// The relays of joined pools: one, those of a keeper, or all. Counts begin when a keeper starts.
+/// Statistics of one relay, or summed over a keeper's relays or all of them. Counters start when
+/// the keeper starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct JoinedReport {
-    /// Pairs whose relay runs, has ended a moment ago, or fails for longer.
+    /// Number of pairs whose relay is running. `starting` counts those that stopped a moment ago,
+    /// `failing` those that have been down for longer.
     pub running: u64,
     pub starting: u64,
     pub failing: u64,
-    /// Running ones whose follower is being filled, and those in which the other region still decides.
+    /// Number of running relays whose follower is being filled. `turned` counts those in which the
+    /// other region still decides.
     pub filling: u64,
     pub turned: u64,
-    /// Why relays fail, or pass on in one direction only, by server.
+    /// By server, why its relay fails or forwards in only one direction.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub faults: BTreeMap<String, String>,
-    /// Servers in which no side is known to have all data.
+    /// Servers for which neither side is known to have all data.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub undecided: BTreeSet<String>,
-    /// The primary whose clock differs most from that of its relay, and by how much, if that is more than [`CLOCK_MS_MAX`].
+    /// The largest clock skew between a primary and its relay, and that primary, if it exceeds
+    /// [`CLOCK_MS_MAX`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wrong_clock: Option<(Age, Address)>,
     pub behind_ms: Age,
     pub behind_bytes: u64,
-    /// Writes that were passed on, and keys that were copied.
+    /// Number of writes forwarded. `copies` is the number of keys copied.
     pub writes: u64,
     pub copies: u64,
-    /// Since midnight UTC.
+    /// Number of conflicts since midnight UTC.
     pub conflicts_today: u64,
-    /// By the command that met another one.
+    /// Number of conflicts by command name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub conflicts: BTreeMap<String, u64>,
     /// The last conflicts, the newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recent: Vec<KeyExample>,
-    /// Keys that wait for a copy, and those of them that get none by themselves: they are big, or the releases differ.
+    /// Number of keys awaiting a copy. `held` counts those not copied automatically, because they
+    /// are big or the Redis versions differ.
     pub unsettled: u64,
     pub held: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub held_keys: Vec<KeyExample>,
-    /// The first server whose releases differ so, and what to do.
+    /// The first server whose Redis versions prevent copies, with advice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_copies: Option<String>,
-    /// When the oldest of the last comparisons of all keys ended; `None` if a pair has had none.
+    /// The earliest end time among the pairs' latest full comparisons. `None` if some pair has had
+    /// none.
     pub compared_at: Option<Timestamp>,
-    /// The last order to compare that all have carried out.
+    /// The latest compare request that all relays have completed.
     #[serde(skip_serializing_if = "is_default")]
     pub compared_order: u64,
-    /// Keys that differed without a reason, and were copied.
+    /// Number of keys that differed for no known reason and were repaired.
     pub defects: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub differing: Vec<KeyExample>,
-    /// Writes that are not passed on, by what they are.
+    /// Number of writes that were not forwarded, by command name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unfit: BTreeMap<String, u64>,
-    /// Writes that have lost against younger ones, by the group that took them.
+    /// Writes that lost against newer ones, by the group that accepted them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<OutdatedWrites>,
 }
 
-/// A key of a server, and what has happened to it.
+/// A sample key in a report, with a description of what happened to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct KeyExample {
     pub at: Timestamp,
     pub server: String,
-    /// Shortened, and with escapes for other bytes than printable ASCII.
+    /// The key, truncated, with bytes outside printable ASCII escaped.
     pub key: String,
     pub text: String,
 }
 
+/// A group's writes that a relay dropped in favour of newer ones, and where they are saved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct OutdatedWrites {
     pub group: String,
     pub writes: u64,
-    /// When the last one was found.
+    /// When the latest such write was found.
     pub at: Timestamp,
-    /// The keeper that has the commands, and its newest file of them; or why it could not save some.
+    /// The keeper that saved the commands. `file` is its newest file, and `fault` says why some
+    /// could not be saved.
     pub keeper: String,
     pub file: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub fault: String,
 }
 
-/// What keepers have read of the streams of groups.
+/// The result of checking groups' streams for commands that are unsafe in joined pools.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct CheckReport {
@@ -184,25 +197,26 @@ pub struct CheckReport {
     pub groups: BTreeMap<GroupName, CheckedGroup>,
 }
 
+/// The result of a stream check for one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct CheckedGroup {
-    /// A keeper reads its stream.
+    /// Whether a keeper is reading the group's stream.
     pub is_read: bool,
     pub writes: u64,
-    /// Those that do not fit, by name and reason.
+    /// Number of writes that are unsafe in joined pools, by command name and reason.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unfit: BTreeMap<String, u64>,
 }
 
-/// Adds counts by name.
+/// Adds the counters in `more` to those with the same names in `all`.
 pub fn add_counts(all: &mut BTreeMap<String, u64>, more: &BTreeMap<String, u64>) {
     for (name, count) in more {
         *all.entry(name.clone()).or_default() += count;
     }
 }
 
-/// Keeps the newest examples.
+/// Merges `more` into `all`, keeping only the newest examples.
 pub fn add_examples(all: &mut Vec<KeyExample>, more: impl IntoIterator<Item = KeyExample>) {
     all.extend(more);
     all.sort_by_key(|example| std::cmp::Reverse(example.at));
@@ -210,11 +224,12 @@ pub fn add_examples(all: &mut Vec<KeyExample>, more: impl IntoIterator<Item = Ke
 }
 
 impl JoinedReport {
-    /// How many pairs it is about.
+    /// Returns the number of pairs that the report covers.
     pub fn assigned(&self) -> u64 {
         self.running + self.starting + self.failing
     }
 
+    /// Merges another report into this one.
     pub fn add(&mut self, other: &Self) {
         (self.compared_at, self.compared_order) = match (self.assigned(), other.assigned()) {
             (_, 0) => (self.compared_at, self.compared_order),
@@ -256,7 +271,8 @@ impl JoinedReport {
 }
 
 impl Keepers {
-    /// What is to be committed about joined pools: the keepers that there are, and orders that have served.
+    /// Returns the changes to commit for joined pools: the set of live keepers, and the removal of
+    /// completed requests.
     pub fn joined_changes(&self, state: &State, now: Instant, log_time: Timestamp) -> Vec<JoinedChange> {
         let (joins, mut changes) = (state.joins(), Vec::new());
         let present = BTreeSet::from_iter(self.present(now).map(|keeper| keeper.address));

@@ -1,5 +1,5 @@
-//! `min-replicas-to-write` counts only the replicas that follow the primary itself, not those behind a keeper. So a group has a keeper
-//! only while enough others are left.
+//! `min-replicas-to-write` counts only direct replicas of the primary, not those behind a keeper.
+//! So a group gets a keeper only while enough direct replicas remain.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +8,21 @@ use cfgserver_model::{Address, Age, Group, GroupId, Instant, Role, Sighting, Ver
 use super::may_have_keeper;
 use crate::Regions;
 
-/// A replica that has been silent for so long may soon not count any more.
+/// A replica that has not replied for this long may soon stop counting.
 const SILENT_MS: Age = 3_000;
 
-/// What the primary of a group with a keeper, or one that could have one, says of its replicas.
+/// How a primary whose group can have a keeper stands with respect to `min-replicas-to-write`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counting {
-    /// Replicas beside it that follow it, and are in sync.
+    /// Number of direct, in-sync replicas in the primary's region.
     pub at_home: u64,
-    /// It refuses writes, because too few are.
+    /// Whether the primary refuses writes because it has too few replicas.
     pub refuses_writes: bool,
 }
 
 impl Counting {
-    /// `None` for a group that cannot have a keeper, or whose primary has no `min-replicas-to-write`.
+    /// Computes the status from sightings. `None` if the group cannot have a keeper, or its primary
+    /// has no `min-replicas-to-write`.
     pub fn of(
         group: &Group,
         regions: Regions<'_>,
@@ -49,7 +50,8 @@ impl Counting {
         })
     }
 
-    /// Whether the replicas elsewhere have to follow the primary itself. `wanted` is its `min-replicas-to-write`, if that can be read.
+    /// Whether remote replicas must replicate directly from the primary. `wanted` is its
+    /// `min-replicas-to-write`, if readable.
     pub fn needs_others(self, wanted: Option<u64>) -> bool {
         self.refuses_writes || wanted.is_none_or(|wanted| self.at_home < wanted)
     }

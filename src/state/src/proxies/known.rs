@@ -6,27 +6,30 @@ use cfgserver_model::{Age, Instant};
 
 use crate::proxies::{FORGOTTEN_MS, ProxyNews, ProxyReport, REST_MS_MAX, SILENT_MS, SeenProxy};
 
-/// Proxies that one node remembers, of either kind. Full: further ones are not listed, and work as before.
+/// Maximum proxies of each kind that a node tracks. Further ones work normally, but are not listed.
 const PROXIES_MAX: usize = 10_000;
-/// What is known is sent again so often although nothing has changed: the leader may have missed it.
+/// Interval for resending an unchanged list, in case the leader missed it.
 const SEND_EVERY_MS: Age = 5_000;
-/// While nothing else changes, the moments of the last reports are saved so often.
+/// Interval for saving the times of the last reports while nothing else changes.
 const SAVE_EVERY_MS: Age = 60_000;
 
+/// One node's view of proxies: those whose agents report to it, and Sentinel-aware ones connected
+/// to it.
 #[derive(Debug, Default)]
 pub struct KnownProxies {
-    /// By address, with the moment of the last report.
+    /// Each agent's last report and its time, by proxy address.
     reported: BTreeMap<String, (ProxyReport, Instant)>,
-    /// Reports that count from a later moment.
+    /// Reports that take effect when the proxy's restart cooldown ends.
     resting: Vec<(ProxyReport, Instant)>,
-    /// By the number of the connection.
+    /// Sentinel-aware proxies, by connection id.
     connected: BTreeMap<u64, ProxyReport>,
-    /// Those of all nodes whose agents are silent, as the leader sent them, and when. The next leader gets them from here.
+    /// The cluster-wide list of proxies with unreachable agents, as received from the leader, and
+    /// when. The next leader gets it from here.
     silent: (Vec<SeenProxy>, Instant),
-    /// There is something that the leader has not been sent.
+    /// Whether there are changes that the leader has not been sent.
     has_news: bool,
     sent_at: Option<Instant>,
-    /// There is something new to remember.
+    /// Whether there are changes that have not been saved to disk.
     is_unsaved: bool,
     saved_at: Instant,
 }
@@ -44,8 +47,9 @@ impl KnownProxies {
         self.reported.insert(report.address.clone(), (report, now));
     }
 
-    /// A report of a proxy that may not restart again for so long. Until then only its state is new: with the new versions, the cluster
-    /// would take the next step of planned work, and clients would wait for the end of the rest.
+    /// Records the report of a proxy that may not restart again for `rest_ms`. Until then only its
+    /// state is updated: with the new versions, planned work would take its next step, and clients
+    /// would have to wait out the cooldown.
     pub fn report_resting(&mut self, report: ProxyReport, rest_ms: Age, now: Instant) {
         let Some((before, _)) = self.reported.get(&report.address).filter(|_| rest_ms > 0) else {
             return self.report(report, now);
@@ -58,7 +62,7 @@ impl KnownProxies {
         self.resting.push((report, now.plus(rest_ms.min(REST_MS_MAX))));
     }
 
-    /// An old proxy is connected.
+    /// Registers the connection of a Sentinel-aware proxy.
     pub fn connect(&mut self, connection: u64, report: ProxyReport) {
         if self.connected.len() < PROXIES_MAX || self.connected.contains_key(&connection) {
             self.connected.insert(connection, report);
@@ -70,6 +74,7 @@ impl KnownProxies {
         self.has_news |= self.connected.remove(&connection).is_some();
     }
 
+    /// Returns the proxies that report to this node or are connected to it.
     pub fn seen(&self, now: Instant) -> Vec<SeenProxy> {
         let connected = self.connected.values().map(|report| SeenProxy {
             report: report.clone(),
@@ -88,7 +93,7 @@ impl KnownProxies {
         })
     }
 
-    /// The proxies of all nodes whose agents have lately been silent.
+    /// Returns the cluster-wide proxies that the leader handed to this node, with updated ages.
     fn handed_over(&self, now: Instant) -> impl Iterator<Item = SeenProxy> {
         let (proxies, at) = &self.silent;
         let age_ms = now.since(*at);
@@ -98,12 +103,12 @@ impl KnownProxies {
         })
     }
 
-    /// How many proxies the whole cluster has whose agents are silent.
+    /// Returns the number of proxies in the whole cluster whose agents are unreachable.
     pub fn silent(&self, now: Instant) -> usize {
         self.handed_over(now).filter(|proxy| proxy.age_ms >= SILENT_MS).count()
     }
 
-    /// Takes over what the leader knows. Reports that it has not been sent yet stay.
+    /// Applies an update from the leader. Keeps reports that the leader has not been sent yet.
     pub fn learn(&mut self, news: ProxyNews, now: Instant) {
         let ProxyNews { silent, superseded } = news;
         let (sent_at, before) = (self.sent_at.unwrap_or_default(), self.reported.len());
@@ -115,7 +120,8 @@ impl KnownProxies {
         self.silent = (silent, now);
     }
 
-    /// What this node is to know again when it has restarted, if that has changed. Connected proxies connect again.
+    /// Returns the proxies to persist across a restart, if a save is due. Sentinel-aware proxies
+    /// are omitted, because they reconnect.
     pub fn take_unsaved(&mut self, now: Instant) -> Option<Vec<SeenProxy>> {
         let is_due = self.has_agents() && now.since(self.saved_at) >= SAVE_EVERY_MS;
         (self.is_unsaved || is_due).then(|| {
@@ -124,12 +130,13 @@ impl KnownProxies {
         })
     }
 
-    /// What was taken could not be saved.
+    /// Schedules another save after a failed one.
     pub fn save_again(&mut self) {
         self.is_unsaved = true;
     }
 
-    /// What this node knew before it was restarted, that long ago. What it has been told since is newer.
+    /// Restores the proxies that were saved `age_ms` ago, before a restart. Reports received since
+    /// take precedence.
     pub fn remember(&mut self, proxies: Vec<SeenProxy>, age_ms: Age, now: Instant) {
         for mut proxy in proxies {
             proxy.age_ms = proxy.age_ms.saturating_add(age_ms);
@@ -147,12 +154,13 @@ impl KnownProxies {
         (self.silent.1, self.has_news) = (now, true);
     }
 
-    /// Whether agents report to this node. They may change to another one, which only the leader sees.
+    /// Whether any agents report to this node. They may move to another node, which only the leader
+    /// notices.
     pub fn has_agents(&self) -> bool {
         !self.reported.is_empty()
     }
 
-    /// What the leader is to be sent now, if anything.
+    /// Returns the list to send to the leader now, if it has changed or a resend is due.
     pub fn take_news(&mut self, now: Instant) -> Option<Vec<SeenProxy>> {
         let before = self.reported.len();
         self.reported.retain(|_, (_, at)| now.since(*at) < FORGOTTEN_MS);
@@ -176,7 +184,7 @@ impl KnownProxies {
         Some(own.into_iter().chain(others).collect())
     }
 
-    /// What was taken did not get to the leader, or another node leads now.
+    /// Schedules a resend, after a failed send or a leader change.
     pub fn send_again(&mut self) {
         self.has_news |= self.sent_at.is_some();
     }

@@ -1,7 +1,8 @@
-//! The proxies of all nodes, as the leader knows them, and which of them may restart now.
+//! The leader's view of all proxies, which also limits how many restart at once.
 //!
-//! A proxy with an agent stays known when its node has lost it, and the nodes keep those whose agents are silent: such a proxy
-//! runs on with the addresses that it has, and a restarted node must not make the cluster forget it.
+//! A proxy with an agent stays registered when its node loses it, and all nodes keep those whose
+//! agents are unreachable. Such a proxy keeps running with its current addresses, so a node restart
+//! must not make the cluster forget it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,42 +16,48 @@ use crate::State;
 use crate::proxies::report::state_word;
 use crate::proxies::{FORGOTTEN_MS, ProxyNews, ProxyReport, ProxyState, SILENT_MS, SeenProxy};
 
-/// How long a proxy may take to restart. A new leader lets none begin before the permissions of the former one have ended.
+/// How long a permission to restart lasts. A new leader grants none until those of its predecessor
+/// have expired.
 pub(super) const RESTART_MS: Age = 30_000;
-/// A node sends its proxies again every few seconds. When it has been silent for so long, its connections have ended.
+/// A node's proxy connections count as closed after this long without an update. Nodes resend their
+/// lists every few seconds.
 pub(super) const GONE_MS: Age = 15_000;
-/// One of so many proxies may restart at the same time; at least one may.
+/// One in this many proxies may restart at the same time, and always at least one.
 const PROXIES_PER_RESTART: usize = 10;
-/// Agents report every minute. A proxy whose agent has been silent for longer is handed to all nodes. While a pool is split, so is
-/// every proxy that uses it: its node may be cut off together with the leader, and the next one must not forget it.
+/// A proxy whose agent has not reported for this long is distributed to all nodes (agents report
+/// every minute). So is every proxy of a pool that is being split: its node may be partitioned away
+/// with the leader, and the next leader must not forget it.
 const HANDED_OVER_MS: Age = 75_000;
-/// So many of them are handed over at most.
+/// Maximum number of proxies distributed to all nodes.
 const HANDED_OVER_MAX: usize = 1_000;
-/// What its agent calls the only proxy that can refuse clients.
+/// The `kind` that agents report for BDRP, the only proxy with a client allowlist.
 const BDRP: &str = "bdrp";
-/// A report that another node has handed over is as old as the known one if they differ by less: messages take time.
+/// Allowance for message delay: a report relayed by another node must be newer by this much to
+/// replace the known one.
 const DELAY_MS: Age = 1_000;
 
-/// The proxies of all nodes, as the leader of one term knows them.
+/// The proxies of all nodes, as known to the leader of one term.
 #[derive(Debug, Default)]
 pub struct Registry {
     term: Term,
     since: Instant,
     proxies: BTreeMap<String, Known>,
-    /// The proxies that may restart, with the versions that they ran then, and until when that holds.
+    /// Proxies that have permission to restart, with the versions they ran then and the
+    /// permission's expiry.
     restarts: BTreeMap<String, (BTreeMap<PoolName, Revision>, Instant)>,
-    /// When an operator had a proxy forgotten. Older reports of it are ignored.
+    /// When an operator removed each proxy. Older reports of it are ignored.
     forgotten: BTreeMap<String, Instant>,
-    /// Node -> proxies in its reports that it must no longer count.
+    /// Per node, the proxies that it must drop from its reports.
     superseded: BTreeMap<NodeId, BTreeSet<String>>,
 }
 
-/// What the proxies of a pool can do with its list of clients.
+/// How well the proxies of a pool can enforce its client allowlist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientLists {
-    /// The proxies that serve everybody.
+    /// The proxies that have no allowlist and serve every client.
     pub open: BTreeSet<String>,
-    /// The other pools of BDRP's processes, each with a proxy that has both: a process has one list.
+    /// Other pools served by the same BDRP processes, each with one such proxy. A process has only
+    /// one allowlist.
     pub shared: BTreeMap<PoolName, String>,
 }
 
@@ -59,36 +66,39 @@ struct Known {
     node: NodeId,
     report: ProxyReport,
     heard_at: Instant,
-    /// Since when it runs an old version of a pool.
+    /// Per pool, since when the proxy has run an outdated version.
     behind_since: BTreeMap<PoolName, Instant>,
 }
 
 /// A proxy in the reply to `CFG PROXIES`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyRow {
-    /// As in its report.
+    /// The address from the proxy's report.
     pub address: String,
-    /// As in its report.
+    /// The proxy program, such as `nutcracker`.
     pub kind: String,
-    /// As in its report.
+    /// The state from the proxy's report.
     pub state: ProxyState,
-    /// As in its report.
+    /// Whether the proxy is running but does not reply to its clients.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hangs: bool,
     pub node: NodeId,
-    /// How long ago its agent reported.
+    /// Time since the proxy's agent last reported.
     pub silent_ms: Age,
     pub pools: Vec<RunningPool>,
 }
 
+/// The version of one pool that a proxy runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningPool {
     pub name: PoolName,
-    /// The version that the proxy runs; 0: it follows its groups by itself.
+    /// The version that the proxy runs; 0 for a Sentinel-aware proxy, which tracks its groups
+    /// itself.
     pub version: Revision,
-    /// For how long there has been a newer one; `None`: there is none.
+    /// How long a newer version has existed; `None` if the proxy is up to date.
     pub behind_ms: Option<Age>,
-    /// The proxy keeps its ring, which is later than that of the cluster's backup ([`ProxyReport::outruns`]).
+    /// Whether the proxy runs a newer ring than the backup that the cluster was restored from
+    /// ([`ProxyReport::outruns`]).
     #[serde(default)]
     pub outruns: bool,
     /// The requests per second that the proxy sends to the servers of the pool, as its agent reported lately.
@@ -97,26 +107,26 @@ pub struct RunningPool {
 }
 
 impl ProxyRow {
-    /// The word for its state in lists.
+    /// Returns the label for the proxy's state in listings.
     pub fn state_word(&self) -> &'static str {
         state_word(self.state, self.hangs)
     }
 }
 
 impl RunningPool {
-    /// The same as a number for replies: more than 0 while there is a newer version.
+    /// Returns `behind_ms` as a number for replies: 0 if up to date, otherwise at least 1.
     pub fn reported_behind_ms(&self) -> Age {
         self.behind_ms.map_or(0, |ms| ms.max(1))
     }
 }
 
-/// The pool, if the proxy runs an old version of it.
+/// Returns the pool if `version` is an outdated version of it.
 fn newer<'a>(state: &'a State, name: &PoolName, version: Revision) -> Option<&'a Pool> {
     let pool = state.pool(name.as_str())?;
     (version > 0 && version < pool.version).then_some(pool)
 }
 
-/// The host of an old proxy: its port changes with each connection.
+/// Returns the host of a Sentinel-aware proxy, whose port changes with each connection.
 fn host_of(address: &str) -> String {
     match address.parse::<SocketAddr>() {
         Ok(place) => place.ip().to_canonical().to_string(),
@@ -124,13 +134,14 @@ fn host_of(address: &str) -> String {
     }
 }
 
-/// Whether a proxy may send requests to one of these pools. One without pools follows groups by name: it may use any.
+/// Whether a proxy may send requests to one of these pools. A proxy without pools tracks groups by
+/// name, so it may use any.
 fn may_use(report: &ProxyReport, pools: &BTreeSet<&PoolName>) -> bool {
     report.pools.is_empty() || report.pools.keys().any(|pool| pools.contains(pool))
 }
 
 impl Registry {
-    /// The registry of the leader of this term. A new term begins with an empty one.
+    /// Returns the registry for this term, clearing it first if the term has changed.
     pub fn of(&mut self, term: Term, now: Instant) -> &mut Self {
         if self.term != term {
             *self = Self {
@@ -142,8 +153,8 @@ impl Registry {
         self
     }
 
-    /// Takes over what a node knows. Of a proxy that several nodes know, the latest report counts. Old proxies that the node does
-    /// not list any more have disconnected.
+    /// Merges a node's list of proxies. If several nodes know a proxy, the latest report wins.
+    /// Sentinel-aware proxies that the node no longer lists have disconnected.
     pub fn take(&mut self, node: NodeId, seen: Vec<SeenProxy>, state: &State, now: Instant) {
         self.proxies
             .retain(|_, known| !(known.is_old() && known.node == node) && now.since(known.heard_at) < FORGOTTEN_MS);
@@ -206,7 +217,8 @@ impl Registry {
         self.proxies.insert(address, known);
     }
 
-    /// What a node does not know yet.
+    /// Returns the update for `node`: the proxies that all nodes must remember, and those that it
+    /// must drop.
     pub fn news(&mut self, node: NodeId, state: &State, now: Instant) -> ProxyNews {
         // Every node has to know that a proxy runs a later ring than a backup has.
         let restored = state.pools().filter(|pool| state.is_from_backup(pool));
@@ -233,7 +245,8 @@ impl Registry {
         }
     }
 
-    /// An operator knows that a proxy is gone for good. Returns whether it was known; its next report makes it known again.
+    /// Removes a proxy that an operator declares gone for good. Returns whether it was known. Its
+    /// next report registers it again.
     pub fn forget(&mut self, address: &str, now: Instant) -> bool {
         let is_known = self
             .proxies
@@ -250,16 +263,16 @@ impl Registry {
         is_known
     }
 
-    /// The proxies that use one of these pools and whose agents are silent, and for how long. They would not follow a primary
-    /// that moves.
+    /// Returns the proxies of these pools whose agents are unreachable, and for how long. They
+    /// would miss a switch.
     pub fn silent(&self, pools: &BTreeSet<&PoolName>, now: Instant) -> BTreeMap<String, Age> {
         let proxies = self.proxies.iter().filter(|(_, known)| may_use(&known.report, pools));
         let silent = proxies.filter_map(|(address, known)| Some((address.clone(), known.silent_ms(now)?)));
         silent.filter(|(_, ms)| *ms >= SILENT_MS).collect()
     }
 
-    /// Whether an agent may restart its proxy now. One that sends requests to an address that is no longer the primary's
-    /// never waits.
+    /// Whether an agent may restart its proxy now; if so, a restart slot is reserved. A proxy that
+    /// still routes to a former primary never waits and needs no slot.
     pub fn may_restart(&mut self, report: &ProxyReport, state: &State, now: Instant) -> bool {
         let mut pools = report.pools.iter();
         if pools.any(|(name, version)| newer(state, name, *version).is_some_and(|pool| *version < pool.moved)) {
@@ -279,8 +292,8 @@ impl Registry {
         true
     }
 
-    /// The proxies that use one of these pools, and whether each has followed the last moves of primaries there. Of an old
-    /// proxy only its connections tell: `None`.
+    /// Returns the proxies of these pools, and whether each has picked up the latest switches.
+    /// `None` for a Sentinel-aware proxy, for which only its connections can show that.
     pub fn followers(&self, pools: &BTreeSet<&PoolName>, state: &State, now: Instant) -> Vec<(String, Option<bool>)> {
         let follower = |(address, known): (&String, &Known)| {
             let (report, mut uses) = (&known.report, false);
@@ -300,7 +313,8 @@ impl Registry {
         self.proxies.iter().filter_map(follower).collect()
     }
 
-    /// How many proxies of these pools restart when a primary moves. `other_ports`: where it may get another port.
+    /// Counts the proxies of these pools that restart when a primary moves. `other_ports` are the
+    /// pools in which the primary's port may change.
     pub fn restarting(&self, pools: &BTreeSet<&PoolName>, other_ports: &BTreeSet<&PoolName>) -> u64 {
         let uses = |known: &Known| {
             let restarts = known.report.restarts() && may_use(&known.report, pools);
@@ -310,15 +324,16 @@ impl Registry {
         self.addresses(uses).count() as u64
     }
 
-    /// The proxies that run an earlier version of a pool. An old proxy may use any pool, with a ring that nobody knows.
+    /// Returns the proxies that run a pool version before `version`, and the Sentinel-aware proxies
+    /// that may use the pool, whose rings are unknown.
     pub fn behind(&self, pool: &PoolName, version: Revision) -> Vec<String> {
         let is_behind = |known: &Known| known.report.pools.get(pool).is_some_and(|runs| *runs < version);
         let behind = self.addresses(|known| !known.is_old() && is_behind(known));
         behind.chain(self.without_agent(pool)).collect()
     }
 
-    /// The hosts of old proxies that use a pool, or may: one that names no pool follows groups by name. Their ports change with
-    /// each connection.
+    /// Returns the hosts of Sentinel-aware proxies that use a pool, or may: one that names no pool
+    /// tracks groups by name. Ports are omitted because they change with each connection.
     pub fn without_agent(&self, pool: &PoolName) -> Vec<String> {
         let pool = BTreeSet::from([pool]);
         let old = self.addresses(|known| known.is_old() && may_use(&known.report, &pool));
@@ -326,7 +341,8 @@ impl Registry {
         hosts.into_iter().collect()
     }
 
-    /// The proxies that [outrun](ProxyReport::outruns) a pool, and do not run the ring of the file either.
+    /// Returns the proxies that are [ahead of the restored pool](ProxyReport::outruns) and do not
+    /// run the fleet file's ring either.
     pub fn outrunning(&self, state: &State, pool: &Pool, file: &PoolConfig) -> Vec<String> {
         let outruns = |known: &Known| known.report.outruns(state, pool) && !known.report.has_ring(&pool.name, file);
         self.addresses(outruns).collect()
@@ -337,8 +353,9 @@ impl Registry {
         wanted.map(|(address, _)| address.clone())
     }
 
-    /// How the processors of all proxies of a pool take a `char`; `None` if they differ, or if that of one is not known. An operator
-    /// vouches for those that are ignored: by their addresses, or the hosts of old ones.
+    /// Returns the signedness of `char` on all proxies of a pool; `None` if they differ or one is
+    /// unknown. `ignored` lists proxies that an operator vouches for, by address, or by host if
+    /// Sentinel-aware.
     pub fn chars(&self, pool: &PoolName, ignored: &BTreeSet<String>) -> Option<CharSign> {
         let pool = BTreeSet::from([pool]);
         let is_ignored = |known: &Known| {
@@ -352,13 +369,14 @@ impl Registry {
         all.all(|chars| chars == Some(first)).then_some(first)
     }
 
-    /// The proxies of a pool that move keys by themselves.
+    /// Returns the proxies of a pool that remap keys on their own (`auto_eject_hosts`).
     pub fn ejecting(&self, pool: &PoolName) -> Vec<String> {
         self.addresses(|known| known.report.ejects && known.report.pools.contains_key(pool))
             .collect()
     }
 
-    /// What the proxies of a pool can do with its list of clients. Old proxies get none.
+    /// Returns how well a pool's proxies can enforce its client allowlist. Sentinel-aware proxies
+    /// get no list and are skipped.
     pub fn client_lists(&self, pool: &PoolName) -> ClientLists {
         let mut lists = ClientLists::default();
         let with_agents = self.proxies.iter().filter(|(_, known)| !known.is_old());
@@ -378,12 +396,12 @@ impl Registry {
         self.proxies.values().any(Known::is_old)
     }
 
-    /// All proxies; `None` if this is not the registry of this term.
+    /// Lists all proxies. `None` if the registry belongs to another term.
     pub fn list_in(&self, term: Term, state: &State, now: Instant) -> Option<Vec<ProxyRow>> {
         (self.term == term).then(|| self.list(None, state, now))
     }
 
-    /// The proxies, or those of one pool.
+    /// Lists all proxies, or those of one pool.
     pub fn list(&self, pool: Option<&PoolName>, state: &State, now: Instant) -> Vec<ProxyRow> {
         let wanted = |known: &&Known| pool.is_none_or(|pool| known.report.pools.contains_key(pool));
         self.proxies
@@ -396,17 +414,19 @@ impl Registry {
 }
 
 impl Known {
-    /// Whether it has no agent, and follows its groups by itself.
+    /// Whether the proxy has no agent and tracks its groups itself.
     fn is_old(&self) -> bool {
         self.report.state == ProxyState::Connected
     }
 
-    /// How long its agent has not reported; `None` for an old proxy, which has none.
+    /// Returns the time since the agent's last report; `None` for a Sentinel-aware proxy, which has
+    /// no agent.
     fn silent_ms(&self, now: Instant) -> Option<Age> {
         (!self.is_old()).then(|| now.since(self.heard_at))
     }
 
-    /// An old proxy whose node is silent is connected to another node by now, from another port.
+    /// Whether this is a Sentinel-aware proxy whose node stopped reporting. By now it is connected
+    /// to another node, from another port.
     fn is_gone(&self, now: Instant) -> bool {
         self.is_old() && now.since(self.heard_at) >= GONE_MS
     }

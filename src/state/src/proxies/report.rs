@@ -1,4 +1,4 @@
-//! What is said of one proxy, by its agent or by its connection.
+//! Reports about proxies, sent by their agents or derived from their connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -12,54 +12,60 @@ use serde::{Deserialize, Serialize};
 use crate::State;
 use crate::proxies::ring_id;
 
+/// The status of one proxy, as reported by its agent or derived from its connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyReport {
-    /// Where the proxy listens, as its agent says; of an old proxy, where its connection comes from.
+    /// The proxy's listening address, or the source address of a Sentinel-aware proxy's connection.
     pub address: String,
-    /// Which program it is, such as `nutcracker`.
+    /// The proxy program, such as `nutcracker`.
     pub kind: String,
     pub state: ProxyState,
-    /// The version of each pool that it runs; 0 for a proxy that follows its groups by itself.
+    /// The version of each pool that the proxy runs; 0 for a Sentinel-aware proxy.
     pub pools: BTreeMap<PoolName, Revision>,
-    /// When a server fails, the proxy sends its keys to others (`auto_eject_hosts`): they may be anywhere.
+    /// Whether the proxy remaps a failed server's keys (`auto_eject_hosts`), so that keys may be on
+    /// any server.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ejects: bool,
-    /// It runs, and its clients get no replies: so it has not stopped sending requests for good.
+    /// Whether the proxy is running but does not reply to its clients. It may still send requests
+    /// later.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hangs: bool,
-    /// The ring of each pool that it runs ([`ring_id()`]), if its agent reports that.
+    /// The ring id ([`ring_id()`]) of each pool that the proxy runs, if its agent reports it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rings: BTreeMap<PoolName, String>,
-    /// Its servers have host names: it follows a new primary without a restart.
+    /// Whether the proxy addresses servers by host name, and so picks up a new primary without a
+    /// restart.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub named: bool,
-    /// How its processor takes the bytes of a key beyond ASCII, if its agent reports that.
+    /// Signedness of `char` on the proxy's CPU, which affects the hash of non-ASCII keys, if its
+    /// agent reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chars: Option<CharSign>,
-    /// The requests per second that it sends to the servers of each pool, if its agent knows that.
+    /// Requests per second that the proxy sends to each pool's servers, if its agent knows.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub requests: BTreeMap<PoolName, u64>,
 }
 
-/// The word for a proxy that runs, and does not reply to its clients: an option of its report, and its state in lists.
+/// Marks a proxy that is running but does not reply to clients, both in its report and in listings.
 pub const HANGS: &str = "hangs";
 
-/// The word for a proxy whose servers have host names, in its report.
+/// Report flag for a proxy that addresses its servers by host name.
 pub const NAMED: &str = "named";
 
-/// In a report, before the milliseconds for which the proxy may not restart again.
+/// Report option prefix, followed by the milliseconds for which the proxy may not restart again.
 pub const RESTS: &str = "rests=";
-/// Soon after so long a rest, the cluster would count the proxy as one that does not follow.
+/// Maximum restart cooldown. With a longer one, the cluster would soon count the proxy as not
+/// picking up switches.
 pub const REST_MS_MAX: Age = 8_000;
 
-/// Whether this is the loopback address that every host has. An agent that follows the node on its own host reports it for that host.
-/// Others tell proxies of one host apart.
+/// Whether `ip` is `127.0.0.1` or `::1`. An agent that connects to a node on its own host reports
+/// this address to mean that host. Other loopback addresses distinguish proxies on one host.
 pub fn is_localhost(ip: IpAddr) -> bool {
     let ip = ip.to_canonical();
     ip == Ipv4Addr::LOCALHOST || ip == Ipv6Addr::LOCALHOST
 }
 
-/// The word for the `char` of a proxy's processor in its reports.
+/// Returns the report flag for the signedness of `char` on a proxy's CPU.
 pub fn char_word(chars: CharSign) -> &'static str {
     match chars {
         CharSign::Signed => "SIGNED-CHARS",
@@ -68,22 +74,23 @@ pub fn char_word(chars: CharSign) -> &'static str {
 }
 
 impl ProxyReport {
-    /// Longest address and longest kind, in bytes.
+    /// Maximum length of `address` and of `kind`, in bytes.
     pub const TEXT_BYTES_MAX: usize = 128;
-    /// Most pools of one proxy.
+    /// Maximum number of pools per proxy.
     pub const POOLS_MAX: usize = 256;
 
-    /// The word for its state in lists.
+    /// Returns the label for the proxy's state in listings.
     pub fn state_word(&self) -> &'static str {
         state_word(self.state, self.hangs)
     }
 
-    /// Whether its agent restarts the proxy for a new primary, which closes all connections of clients.
+    /// Whether the agent must restart the proxy for a new primary, which closes all client
+    /// connections.
     pub fn restarts(&self) -> bool {
         self.state != ProxyState::Connected && !self.named
     }
 
-    /// Whether another report says the same, apart from the numbers of requests: these change all the time.
+    /// Whether two reports are equal apart from request rates, which change constantly.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         let other = Self {
             requests: self.requests.clone(),
@@ -92,33 +99,35 @@ impl ProxyReport {
         *self == other
     }
 
-    /// Whether the proxy runs a version of the pool that a restored cluster has forgotten, with another ring than the cluster's. Nobody
-    /// knows that of an agent that does not report the ring.
+    /// Whether the proxy runs a pool version that the cluster lost in a restore, with a different
+    /// ring than the cluster's. A ring that the agent does not report counts as different.
     pub fn outruns(&self, state: &State, pool: &Pool) -> bool {
         let runs = self.pools.get(&pool.name);
         runs.is_some_and(|version| state.has_forgotten(pool, *version)) && !self.has_ring(&pool.name, &pool.wanted())
     }
 
-    /// Whether the proxy reports this ring of a pool.
+    /// Whether the proxy reports the ring of `config` for this pool.
     pub(super) fn has_ring(&self, pool: &PoolName, config: &PoolConfig) -> bool {
         self.rings.get(pool).is_some_and(|ring| *ring == ring_id(config))
     }
 }
 
 named_enum! {
+    /// The run state of a proxy.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "snake_case")]
     pub enum ProxyState {
-        /// It is an old proxy, which is connected to a node and follows its groups by itself.
+        /// A Sentinel-aware proxy without an agent: it is connected to a node and tracks its groups
+        /// itself.
         Connected = "connected",
-        /// It runs with the versions that its agent reports.
+        /// The proxy is running with the versions that its agent reports.
         Runs = "runs",
-        /// The same, and its agent wants to restart it for newer ones.
+        /// The proxy is running, and its agent is waiting to restart it for newer versions.
         Waits = "waits",
         Fails = "fails",
     }
 
-    /// The word for it in requests and replies.
+    /// Returns the state's name in requests and replies.
     pub fn word;
 }
 
@@ -132,7 +141,7 @@ pub(super) fn state_word(state: ProxyState, hangs: bool) -> &'static str {
 }
 
 impl ProxyState {
-    /// The state that an agent reports with this word.
+    /// Parses a state name from an agent's report, ignoring case. Agents cannot report `connected`.
     pub fn reported(word: &[u8]) -> Option<Self> {
         let all = [Self::Runs, Self::Waits, Self::Fails];
         all.into_iter()
@@ -140,53 +149,53 @@ impl ProxyState {
     }
 }
 
-/// A proxy as a node knows it.
+/// A proxy's last report and its age, as known to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeenProxy {
-    /// What is known of it.
+    /// The proxy's last report.
     pub report: ProxyReport,
-    /// How long ago that was said; 0 for a connected proxy.
+    /// Age of the report; 0 for a connected Sentinel-aware proxy.
     pub age_ms: Age,
-    /// The node to which its agent reported; `None`: the one that sends this.
+    /// The node that the agent reported to; `None` means the sender of this message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<NodeId>,
 }
 
-/// What the leader knows of proxies and a node does not.
+/// The leader's update to a node about proxies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProxyNews {
-    /// The proxies whose agents are silent. They replace those that the leader sent before.
+    /// The proxies whose agents are unreachable. Replaces the list that the leader sent before.
     pub silent: Vec<SeenProxy>,
-    /// Proxies that report to another node by now, or that an operator had forgotten.
+    /// Proxies that now report to another node, or that an operator has removed.
     pub superseded: BTreeSet<String>,
 }
 
-/// What nodes ask of the leader about proxies.
+/// A node's request to the leader about proxies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProxyRequest {
-    /// All proxies that a node knows.
+    /// Reports all proxies that a node knows.
     Seen {
         node: NodeId,
-        /// All that it knows.
+        /// The node's complete list.
         proxies: Vec<SeenProxy>,
     },
-    /// What the leader knows and this node does not.
+    /// Requests the leader's update for this node.
     News { node: NodeId },
     /// `CFG PROXY FORGET`
     Forget { address: String },
-    /// Whether an agent may restart its proxy now.
+    /// Requests permission for an agent to restart its proxy now.
     Restart(ProxyReport),
     /// `CFG PROXIES`
     List {
-        /// Only those of this pool.
+        /// Restricts the list to the proxies of this pool.
         pool: Option<PoolName>,
     },
 }
 
 impl ProxyRequest {
-    /// The level that the leader must have: an older one does not know the request.
+    /// Returns the feature level that the leader needs to understand this request.
     pub fn level(&self) -> u32 {
         match self {
             Self::Seen { .. } | Self::Restart(_) | Self::List { .. } => 3,

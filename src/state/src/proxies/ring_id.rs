@@ -1,14 +1,16 @@
-//! Recognises the ring that a proxy runs: two proxies with the same id send each key to the same group.
+//! Fingerprints a pool's hash ring: two proxies with the same ring id route every key to the same
+//! group.
 
 use cfgserver_model::GroupName;
 use cfgserver_model::pools::{PoolConfig, ServerName, TopologyServer};
 use cfgserver_model::ring::Rules;
 use md5::{Digest, Md5};
 
-/// A server in a ring: its name, its weight (0 for a part of another one), the server whose keys it shares, and its group.
+/// A server in a ring: its name, its weight (0 if split off another server), the server whose keys
+/// it shares, and its group.
 type RingServer<'a> = (&'a ServerName, u32, Option<&'a ServerName>, &'a GroupName);
 
-/// The id of the ring of a pool.
+/// Returns the fingerprint of a pool's hash ring.
 pub fn ring_id(config: &PoolConfig) -> String {
     let servers = config.servers.iter().map(|server| {
         let part_of = config.parts.get(&server.name);
@@ -18,7 +20,7 @@ pub fn ring_id(config: &PoolConfig) -> String {
     id(&config.rules, servers)
 }
 
-/// The id of the ring in a document for proxies.
+/// Returns the fingerprint of the hash ring in a topology document for proxies.
 pub fn ring_id_of_document(rules: &Rules, servers: &[TopologyServer]) -> String {
     let servers = servers
         .iter()

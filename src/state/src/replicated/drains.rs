@@ -1,4 +1,4 @@
-//! The drained hosts of the state, and what runs on a host.
+//! Queries about drains, planned work, and what runs on a host.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,17 +13,17 @@ impl State {
         self.drains.iter()
     }
 
-    /// The drain of a host, also while that gets its primaries back.
+    /// Returns a host's drain, including one that has ended and is moving primaries back.
     pub fn drain(&self, host: IpAddr) -> Option<&Arc<Drain>> {
         self.drains.get(&host)
     }
 
-    /// Whether a host is to have no primary now.
+    /// Whether a drain is in force on a host, so that it should run no primary.
     pub fn is_drained(&self, host: IpAddr) -> bool {
         self.drains.get(&host).is_some_and(|drain| drain.is_in_force())
     }
 
-    /// Whether a member of a group stands on a host that is to have no primary now.
+    /// Whether a group's member runs on a drained host.
     pub fn has_drained(&self, group: &Group, member: Address) -> bool {
         group.is_on(member, |host| self.is_drained(host))
     }
@@ -43,21 +43,21 @@ impl State {
         self.primaries_on(host).next().is_some() || self.shard_primaries_on(host) > 0
     }
 
-    /// The groups whose primary is to be somewhere else, with their wishes.
+    /// Returns the groups whose primary should move, each with its placement goal.
     pub fn wishes(&self) -> impl Iterator<Item = (&Arc<Group>, &Arc<PrimaryWish>)> {
         let groups = self.wishes.iter().filter_map(|id| self.group(*id));
         groups.filter_map(|group| Some((group, group.wish.as_ref()?)))
     }
 
-    /// Whether there is anything to look at: also instances that have left.
+    /// Whether there is any planned work to check, including records of instances that have left.
     pub fn has_planned_work(&self) -> bool {
         let is_idle = self.drains.is_empty() && self.memberships.is_empty() && self.wishes.is_empty();
         let spreads = self.redis_clusters().any(|cluster| !cluster.work.wishes.is_empty());
         !is_idle || spreads || self.splits().next().is_some()
     }
 
-    /// The groups that planned work is about: those with an instance on a drained host, those whose primary it took, those whose
-    /// primary is to be somewhere else, and those whose instances change.
+    /// Returns the groups affected by planned work: a drain, a placement goal, a membership change
+    /// or a split.
     pub fn groups_with_planned_work(&self) -> BTreeSet<GroupId> {
         let drained = self
             .drains
@@ -71,15 +71,16 @@ impl State {
         drained.chain(changing).chain(wishes).chain(splits).collect()
     }
 
-    /// The groups that a drain is about: those with an instance on the host, and those whose primary it took.
+    /// Returns the groups affected by a drain: those with an instance on the host, and those whose
+    /// primary it moved away.
     pub fn groups_of_drain(&self, host: IpAddr, drain: &Drain) -> BTreeSet<GroupId> {
         let mut groups = self.groups_on(host);
         groups.extend(drain.primaries.keys());
         groups
     }
 
-    /// Whether the cluster keeps its majority without the nodes on some hosts. A node that is known by a host name counts as
-    /// being elsewhere.
+    /// Whether the cluster keeps its Raft majority without the nodes on the hosts that match
+    /// `is_away`. A node addressed by host name never matches.
     pub fn keeps_majority(&self, is_away: impl Fn(IpAddr) -> bool) -> bool {
         self.keeps_majority_without(|node| {
             let ip = node.host().parse::<IpAddr>();
@@ -87,7 +88,7 @@ impl State {
         })
     }
 
-    /// Whether the cluster keeps its majority without some nodes.
+    /// Whether the cluster keeps its Raft majority without the nodes that match `is_away`.
     pub fn keeps_majority_without(&self, is_away: impl Fn(&Node) -> bool) -> bool {
         let voters = self.header.nodes.values().filter(|node| node.role == NodeRole::Voter);
         let (mut all, mut there) = (0_usize, 0);

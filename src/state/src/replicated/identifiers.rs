@@ -1,4 +1,4 @@
-//! The groups in which a process or its data was seen.
+//! Index from run ids and replication ids to the groups in which they were observed.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use smallvec::SmallVec;
 /// Ids with the same hash, and their groups.
 type Owners = SmallVec<[(Arc<str>, GroupId); 1]>;
 
-/// Run ids or replication ids with their groups. Every plan and every survey looks ids up, so the tree has their hashes, which
-/// are compared much faster.
+/// Maps run ids or replication ids to groups. Every plan and survey looks ids up, so the tree is
+/// keyed by their hashes, which compare much faster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Identifiers(OrdMap<u64, Owners>);
 
@@ -32,7 +32,7 @@ impl Identifiers {
         }
     }
 
-    /// The groups of an id, in their order.
+    /// Returns the groups that have this id, ordered by group id.
     pub(super) fn groups<'a>(&'a self, id: &'a str) -> impl Iterator<Item = GroupId> + 'a {
         let owners = self.0.get(&hash(id)).into_iter().flatten();
         owners.filter(move |(other, _)| **other == *id).map(|(_, group)| *group)

@@ -1,4 +1,4 @@
-//! The instances of the state that join or have left groups by plan.
+//! Queries about instances that are joining groups, leaving them, or have left.
 
 use std::sync::Arc;
 
@@ -8,24 +8,25 @@ use imbl::ordmap::DiffItem;
 use super::State;
 
 impl State {
-    /// What planned work changes about the instances of groups, and which instances have left them.
+    /// Returns each group's record of joining, leaving and former instances.
     pub fn memberships(&self) -> impl Iterator<Item = (&GroupId, &Arc<Membership>)> {
         self.memberships.iter()
     }
 
-    /// The same of one group; `None` if there is nothing on record.
+    /// Returns a group's record of joining, leaving and former instances, if it has one.
     pub fn membership(&self, group: GroupId) -> Option<&Arc<Membership>> {
         self.memberships.get(&group)
     }
 
-    /// The groups that have other instances which join or have left by plan than in an earlier state.
+    /// Returns the groups whose membership record differs from an earlier state.
     pub fn memberships_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = GroupId> {
         before.memberships.diff(&self.memberships).map(|change| match change {
             DiffItem::Add(id, _) | DiffItem::Update { new: (id, _), .. } | DiffItem::Remove(id, _) => *id,
         })
     }
 
-    /// The group that an instance at this address joins or has left by plan. It is no member then, whatever a primary lists.
+    /// Returns the group that the instance at this address is joining or has left. Such an instance
+    /// is not a member, even if a primary lists it.
     pub fn outsider(&self, address: Address) -> Option<GroupId> {
         self.outsiders.get(&address).copied()
     }

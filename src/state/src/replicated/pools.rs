@@ -1,4 +1,4 @@
-//! The pools of the state, what the last `apply` set of groups, and which pools use a group.
+//! Queries about pools, their splits, and the groups' definitions in the last applied fleet file.
 
 use std::sync::Arc;
 
@@ -23,7 +23,8 @@ impl State {
         self.pools.get(name)
     }
 
-    /// The pools of each group that has any. The map is another one whenever a pool got other servers.
+    /// Returns the pools that use each group, omitting groups without any. The map's identity
+    /// changes whenever a pool's servers change.
     pub fn pools_by_group(&self) -> &OrdMap<GroupName, Vec<PoolName>> {
         &self.pools_of
     }
@@ -32,12 +33,12 @@ impl State {
         self.pools_of.get(group).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// What the last `apply` set of a group, if one did.
+    /// Returns a group's definition in the last applied fleet file, if it has one.
     pub fn applied(&self, group: GroupId) -> Option<&Arc<AppliedGroup>> {
         self.applied.get(&group)
     }
 
-    /// The servers that get groups of their own: their pool, the name of the new group, and what is known of it.
+    /// Returns all splits in progress, each with its pool and the name of the new group.
     pub fn splits(&self) -> impl Iterator<Item = (&Arc<Pool>, &GroupName, &Split)> {
         let pools = self.splitting.iter().filter_map(|name| self.pool(name.as_str()));
         pools.flat_map(|pool| pool.splits.iter().map(move |(name, split)| (pool, name, split)))
@@ -72,7 +73,8 @@ impl State {
         Some(pool)
     }
 
-    /// Puts a pool back that has the servers that it had.
+    /// Stores a pool whose server list is unchanged, so that the index of pools by group stays
+    /// valid.
     pub(crate) fn replace_pool(&mut self, pool: Pool) {
         if pool.splits.is_empty() {
             self.splitting.remove(&pool.name);

@@ -1,4 +1,4 @@
-//! The Redis Clusters of the state, and which of them run on a host.
+//! Queries about Redis Clusters and the hosts that they run on.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -29,7 +29,7 @@ impl State {
             .filter(move |cluster| cluster.nodes_on(host).next().is_some())
     }
 
-    /// The same for several hosts.
+    /// Returns the Redis Clusters with a node on any of these hosts.
     pub fn redis_clusters_on_any<'a>(
         &'a self,
         hosts: &'a BTreeSet<IpAddr>,
@@ -38,20 +38,21 @@ impl State {
             .filter(|cluster| cluster.nodes.values().any(|node| hosts.contains(&node.address.ip)))
     }
 
-    /// How many primaries of shards the leader has last seen on a host.
+    /// Returns the number of shard primaries on a host, as last observed by the leader.
     pub fn shard_primaries_on(&self, host: IpAddr) -> usize {
         let nodes = self.redis_clusters().flat_map(|cluster| cluster.nodes_on(host));
         nodes.filter(|(_, node)| node.is_primary).count()
     }
 
-    /// How many primaries of shards a drain has taken from a host.
+    /// Returns the number of shard primaries that a drain has moved off a host.
     pub fn shards_taken_from(&self, host: IpAddr) -> usize {
         self.redis_clusters()
             .flat_map(|cluster| cluster.taken_from(host))
             .count()
     }
 
-    /// Login, TLS and mode of a Redis Cluster: its own settings over the defaults of the fleet.
+    /// Returns the effective credentials, TLS settings and mode of a Redis Cluster: its own
+    /// settings over the fleet defaults.
     pub fn config_of(&self, config: &RedisClusterConfig) -> GroupConfig {
         let defaults = self.defaults().map(|defaults| defaults.settings.as_slice());
         let levels = defaults.into_iter().chain([config.settings.as_slice()]);

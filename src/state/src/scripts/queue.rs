@@ -1,4 +1,4 @@
-//! The queue of scripts: which run, wait or are retried, by the rules of Redis Sentinel 7.0.
+//! Schedules scripts: which run, wait or are retried, following the rules of Redis Sentinel 7.0.
 
 use std::collections::VecDeque;
 
@@ -9,9 +9,10 @@ use crate::scripts::CommandLine;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct JobId(u64);
 
-/// The scripts of a node, in the order of their events.
+/// A node's running and waiting scripts, in event order.
 ///
-/// When the queue is full, the oldest script that is not running is dropped: newer events matter more.
+/// When the queue is full, the oldest script that is not running is dropped, because newer events
+/// matter more.
 #[derive(Debug, Default)]
 pub struct Queue {
     jobs: VecDeque<Job>,
@@ -28,6 +29,7 @@ struct Job {
     overdue: bool,
 }
 
+/// Whether a queued script is waiting or running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobState {
     /// Waits until this time.
@@ -36,20 +38,20 @@ pub enum JobState {
     Running(Instant, Option<u32>),
 }
 
-/// How the process of a script ended.
+/// How a script's process exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     Code(i32),
     Signal(i32),
 }
 
-/// What happens to a script whose process ended.
+/// The queue's decision about a script whose process has exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobResult {
     Done,
     /// The script is started again after this many milliseconds.
     Retry(Age),
-    /// The script failed for good.
+    /// The script failed, and is not retried.
     GivenUp(CommandLine),
     /// The script is not in the queue any more.
     Unknown,
@@ -64,13 +66,13 @@ pub struct Pending {
 }
 
 impl Queue {
-    /// Most scripts in the queue.
+    /// Maximum number of scripts in the queue.
     pub const JOBS_MAX: usize = 256;
-    /// Most scripts that run at the same time.
+    /// Maximum number of scripts that run at the same time.
     pub const RUNNING_MAX: usize = 16;
-    /// Most starts of one script.
+    /// Maximum number of attempts per script.
     pub const TRIES_MAX: u32 = 10;
-    /// The exit code that asks for a retry. Greater ones mean that a retry would fail as well.
+    /// The exit code that requests a retry. Higher codes mean that a retry would fail too.
     const TRY_AGAIN: i32 = 1;
 
     /// Appends a script. Returns the one that was dropped to make room.
@@ -90,7 +92,7 @@ impl Queue {
         self.jobs.remove(oldest).map(|job| job.command_line)
     }
 
-    /// The next script to start now. It counts as running from here on.
+    /// Returns the next script that is due, and marks it as running.
     pub fn start(&mut self, now: Instant) -> Option<(JobId, CommandLine)> {
         if self.running() >= Self::RUNNING_MAX {
             return None;
@@ -112,7 +114,8 @@ impl Queue {
         }
     }
 
-    /// Records the end of a process. After exit code 1 or a signal the script is retried, with a pause that doubles.
+    /// Records that a script's process has exited. After exit code 1 or a signal, the script is
+    /// retried with exponential backoff.
     pub fn ended(&mut self, id: JobId, end: End, now: Instant, retry_ms: Age) -> JobResult {
         let Some(at) = self.jobs.iter().position(|job| job.id == id) else {
             return JobResult::Unknown;
@@ -132,8 +135,8 @@ impl Queue {
         }
     }
 
-    /// Program and process id of the scripts that have run for longer than `runtime_ms`. Each is returned once per
-    /// start.
+    /// Returns the path and process id of each script that has run for longer than `runtime_ms`,
+    /// once per attempt.
     pub fn overdue(&mut self, now: Instant, runtime_ms: Age) -> Vec<(String, u32)> {
         let mut found = Vec::new();
         for job in &mut self.jobs {
@@ -148,7 +151,7 @@ impl Queue {
         found
     }
 
-    /// When the next script must be started or killed.
+    /// Returns when the next script must be started or killed.
     pub fn wake_at(&self, runtime_ms: Age) -> Option<Instant> {
         let has_room = self.running() < Self::RUNNING_MAX;
         let due = |job: &Job| match job.state {

@@ -1,4 +1,4 @@
-//! Events as subscribers see them: the only place with channel names and payload bytes.
+//! Renders events for Pub/Sub subscribers. All channel names and payload formats are defined here.
 
 use std::fmt;
 
@@ -8,16 +8,17 @@ use cfgserver_model::{Address, Endpoint, Event, EventKind, GroupId, GroupName, I
 
 use crate::State;
 
-/// The channel of a changed address.
+/// The channel that announces a group's new primary address.
 pub const SWITCH_CHANNEL: &str = "+switch-master";
 
-/// The channel of a pool's new version.
+/// The channel that announces a pool's new version.
 pub const TOPOLOGY_CHANNEL: &str = "+topology";
 
-/// The channel of a change of the replicas that may serve reads of a pool.
+/// The channel that announces a change of a pool's read replicas.
 pub const READS_CHANNEL: &str = "+reads";
 
-/// Whether no Sentinel has this channel. Clients that subscribe to all channels expect those of a Sentinel.
+/// Whether the channel exists only in cfgserver. Clients that subscribe to all channels expect only
+/// Sentinel's.
 pub fn is_own_channel(channel: &str) -> bool {
     channel == TOPOLOGY_CHANNEL || channel == READS_CHANNEL
 }
@@ -38,20 +39,20 @@ pub enum Level {
 pub struct Published {
     /// Revision of the replicated state that caused it; `None` for this node's own sightings.
     pub revision: Option<Revision>,
-    /// The group that it is about.
+    /// The group that the event concerns.
     pub group: Option<GroupId>,
-    /// Of `+switch-master`: where the primary was, and where it is.
+    /// For `+switch-master`: the old and the new primary.
     pub switch: Option<(Endpoint, Endpoint)>,
-    /// Of `+monitor`: the group's name and where its primary is.
+    /// For `+monitor`: the group's name and its primary.
     pub monitored: Option<(GroupName, Endpoint)>,
-    /// How loud it is.
+    /// The event's log level.
     pub level: Level,
     pub channel: &'static str,
     pub payload: Bytes,
 }
 
 impl Published {
-    /// A `+switch-master` with `from` as the old address.
+    /// Creates a `+switch-master` event from the old address `from` to `to`.
     pub fn switch(group: GroupId, name: &GroupName, revision: Option<Revision>, from: Endpoint, to: Endpoint) -> Self {
         Self {
             revision,
@@ -64,7 +65,8 @@ impl Published {
         }
     }
 
-    /// The same `+switch-master` for group `name`. Other events stay as they are.
+    /// Returns a copy of a `+switch-master` event with this name and these addresses. Other events
+    /// are copied unchanged.
     pub fn switched(&self, name: &GroupName, from: Endpoint, to: Endpoint) -> Self {
         let mut event = self.clone();
         if event.switch.is_some() {
@@ -74,12 +76,12 @@ impl Published {
         event
     }
 
-    /// Whether a client may learn from it that a name has another address.
+    /// Whether the event gives clients a group's primary address (`+switch-master` or `+monitor`).
     pub fn says_where(&self) -> bool {
         self.switch.is_some() || self.monitored.is_some()
     }
 
-    /// The name of the group in a `+switch-master`; empty for other events.
+    /// Returns the group name of a `+switch-master` event; empty for other events.
     pub fn switched_name(&self) -> &str {
         if self.switch.is_none() {
             return "";
@@ -89,15 +91,15 @@ impl Published {
     }
 }
 
-/// The states before and after the events. They have the host names of instances. An instance that was removed, or
-/// moved, is known by one of them.
+/// The states before and after some events, for looking up host names. An instance that was removed
+/// or moved is in one of them.
 #[derive(Clone, Copy, Debug)]
 pub struct Around<'a> {
     pub before: &'a State,
     pub after: &'a State,
 }
 
-/// The addresses or host names of instances, as they are published.
+/// Looks up the address or host name under which an instance is published.
 struct Places<'a> {
     around: Option<Around<'a>>,
     group: Option<GroupId>,
@@ -108,12 +110,13 @@ impl Places<'_> {
         self.by(address, |around| [around.after, around.before])
     }
 
-    /// The place that a primary has left. Another member may have got its address in the same entry.
+    /// Returns the endpoint of a former primary. Another member may have taken its address in the
+    /// same entry.
     fn former(&self, address: Address) -> Endpoint {
         self.by(address, |around| [around.before, around.after])
     }
 
-    /// The place by the first of `states` that has a host name for it.
+    /// Returns the endpoint with the host name from the first of `states` that has one.
     fn by(&self, address: Address, states: fn(Around<'_>) -> [&State; 2]) -> Endpoint {
         let naming = |around: &Around<'_>| around.after.header().shared.naming();
         let around = self.around.filter(|around| naming(around) == Naming::Names);
@@ -127,12 +130,12 @@ impl Places<'_> {
     }
 }
 
-/// Renders an event with addresses of instances.
+/// Renders an event, identifying instances by IP address.
 pub fn publish(event: &Event) -> Published {
     published(event, None)
 }
 
-/// Renders an event, with host names of instances if those are to be announced.
+/// Renders an event, identifying instances by host name if `announce-hostnames` is on.
 pub fn publish_around(event: &Event, around: Around<'_>) -> Published {
     published(event, Some(around))
 }
@@ -261,12 +264,12 @@ fn render(kind: &EventKind, places: &Places<'_>) -> (&'static str, String) {
     }
 }
 
-/// The five words that proxies parse; nothing may follow them.
+/// Formats the five fields of `+switch-master`. Proxies parse them, so nothing may be appended.
 fn switch_payload(name: &GroupName, from: &Endpoint, to: &Endpoint) -> String {
     format!("{name} {} {}", Words(from), Words(to))
 }
 
-/// Host and port.
+/// Displays an endpoint as `host port`.
 struct Words<'a>(&'a Endpoint);
 
 impl fmt::Display for Words<'_> {
@@ -275,7 +278,7 @@ impl fmt::Display for Words<'_> {
     }
 }
 
-/// Sentinel's `%@`.
+/// Displays an instance in the format of Sentinel's `%@` specifier.
 struct At<'a>(&'a InstanceRef, &'a Places<'a>);
 
 impl fmt::Display for At<'_> {

@@ -1,5 +1,5 @@
-//! The flags of an instance, in Sentinel's order. A healthy instance has exactly one: `master`, `slave` or
-//! `sentinel`; clients compare for equality.
+//! The `flags` field of an instance, in Sentinel's order. A healthy instance has exactly one flag
+//! (`master`, `slave` or `sentinel`), because clients compare the field for equality.
 
 use cfgserver_model::{Address, FailoverKind, Group, LinkState, ReconfStep, Sighting, Stage};
 

@@ -1,17 +1,19 @@
-//! The text of INFO, and its Sentinel section.
+//! Builds the `INFO` reply and its Sentinel section.
 //!
-//! Modern clients read by key, and proxies of 2014 by position. Those want exactly three lines between the count and
-//! the first master line, so every line that Sentinel got later stands after the last master line. They also give up at
-//! the first group that they do not understand. So a client that is known to be such a proxy gets a list without these,
-//! and in the list for everyone they come last: a proxy that was not recognised has followed all others by then.
-//! With `--strict-sentinel yes` the order is Sentinel's own. Lines of cfgserver are the last in any layout.
+//! Modern clients parse it by key, but Sentinel-aware proxies from 2014 parse it by position. They
+//! expect exactly three lines between the count and the first master line, so all lines that
+//! Sentinel added later come after the last master line. They also stop at the first group that
+//! they cannot parse. A client recognised as such a proxy gets a list without those groups; for
+//! everyone else they come last, so that an unrecognised proxy still picks up all others. With
+//! `--strict-sentinel yes` the order is Sentinel's own. Lines specific to cfgserver come last in
+//! every layout.
 
 use std::fmt::{Display, Write};
 use std::net::IpAddr;
 
 use cfgserver_model::{Age, Endpoint, Group, Naming, Sighting};
 
-/// An INFO reply in the making: sections of `key:value` lines, an empty line between sections.
+/// Builder for an `INFO` reply: sections of `key:value` lines, separated by empty lines.
 #[derive(Debug, Default)]
 pub struct InfoText(String);
 
@@ -38,17 +40,18 @@ impl InfoText {
     }
 }
 
-/// The order of the lines of the Sentinel section, and what it lists.
+/// Selects the line order of the Sentinel section, and which groups it lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
-    /// For everyone: every group, and first what old proxies understand.
+    /// The default: all groups, starting with those that Sentinel-aware proxies can parse.
     ByPosition,
-    /// The same without the groups that old proxies do not understand.
+    /// Like `ByPosition`, but omits the groups that Sentinel-aware proxies cannot parse.
     OldProxies,
     /// As in Sentinel 7.0.
     Sentinel,
 }
 
+/// The rendered `masterN` lines of the Sentinel section.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct GroupLines {
     text: String,
@@ -57,7 +60,8 @@ pub struct GroupLines {
 }
 
 impl GroupLines {
-    /// The lines of `groups`, each with what this node sees of its primary; `nodes` counts this one too.
+    /// Renders the lines for `groups`, each given with this node's sighting of its primary. `nodes`
+    /// includes this node.
     pub fn new<'a>(
         groups: impl IntoIterator<Item = (&'a Group, Option<Sighting>)>,
         nodes: usize,
@@ -89,15 +93,17 @@ impl GroupLines {
     }
 }
 
+/// The contents of the Sentinel section of `INFO`.
 #[derive(Debug)]
 pub struct SentinelSection<'a> {
     pub groups: &'a GroupLines,
     pub layout: Layout,
-    /// Which failures are simulated, as Sentinel's bits.
+    /// The active `SIMULATE-FAILURE` flags, as Sentinel's bit mask.
     pub simulated: u8,
-    /// Scripts that run, and scripts that run or wait.
+    /// Number of running scripts, and number of running or waiting ones.
     pub scripts: (usize, usize),
-    /// How long this node has not judged, in milliseconds; `None` when it does.
+    /// How long this node has withheld verdicts after a stall (Sentinel's TILT mode); `None` in
+    /// normal operation.
     pub stalled_ms: Option<Age>,
 }
 
@@ -140,9 +146,10 @@ fn group_line(group: &Group, sighting: Option<&Sighting>, nodes: usize, naming: 
     )
 }
 
-/// Whether the proxies that read INFO by position understand such a group: a name of two parts around its first
-/// dash, without the characters that they cut at, and an IPv4 address. A host name they would resolve in their event
-/// loop, and write into their own file cut off.
+/// Whether proxies that parse `INFO` by position can handle this group. They need a name with two
+/// parts around its first dash and without their separator characters, and an IPv4 address. They
+/// would resolve a host name in their event loop, and write it truncated into their configuration
+/// file.
 pub fn is_safe_for_old_proxies(name: &str, primary: &Endpoint) -> bool {
     let (IpAddr::V4(_), None) = (primary.address.ip, &primary.host) else {
         return false;

@@ -1,5 +1,6 @@
-//! The maps of MASTER(S), REPLICAS and SENTINELS: one field per line, in Sentinel's order, every value a bulk
-//! string. Some consumers read them by position: own fields come after the last of Sentinel's, never between.
+//! Renders the maps of `SENTINEL MASTER(S)`, `REPLICAS` and `SENTINELS`: one field per source line,
+//! in Sentinel's order, every value a bulk string. Some consumers read them by position, so
+//! cfgserver's own fields come only after the last of Sentinel's.
 
 use cfgserver_model::resp::{Record, Reply, Value};
 use cfgserver_model::settings::{self, InMaster, Row, Shown};
@@ -11,45 +12,46 @@ use cfgserver_model::{
 
 use crate::sentinel::{node_flags, primary_flags, replica_flags};
 
-/// The moment at which ages are measured.
+/// The current time, against which a reply's ages are measured.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
-    /// Monotonic.
+    /// Monotonic time.
     pub now: Instant,
-    /// The date; the log's time is not behind the state.
+    /// Wall-clock and log time. The log time is not behind the state's clock.
     pub times: Times,
 }
 
-/// What holds an automatic failover back.
+/// The reason why an automatic failover is blocked.
 #[derive(Debug)]
 pub struct Held {
     pub why: String,
-    /// For how much longer, where that is known.
+    /// How much longer the failover stays blocked, if known.
     pub left_ms: Option<Age>,
 }
 
-/// Which of our own fields an entry has.
+/// Selects which of cfgserver's own fields an entry includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
     Whole,
-    /// Only fields with information: some clients read the list of all groups for every lookup, and this halves it.
+    /// Only fields that are not empty or default. Some clients read the list of all groups for
+    /// every lookup, and this halves its size.
     Telling,
 }
 
-/// A group as MASTER shows it.
+/// The data for a group's entry in `SENTINEL MASTER` and `MASTERS`.
 #[derive(Debug)]
 pub struct PrimaryEntry<'a> {
     pub group: &'a Group,
     pub naming: Naming,
     pub sighting: Option<&'a Sighting>,
     pub other_nodes: usize,
-    /// What an operator should change about it.
+    /// Configuration problems that an operator should fix.
     pub warnings: Vec<String>,
-    /// Revision of the state that this is read from.
+    /// Revision of the state that the entry is read from.
     pub revision: Revision,
-    /// Where Sentinels listen that are not ours and watch the group.
+    /// Addresses of foreign Sentinels that monitor the group.
     pub foreign: Vec<Address>,
-    /// What would hold an automatic failover back.
+    /// The reason why an automatic failover would be blocked, if any.
     pub held: Option<Held>,
     pub moment: Moment,
     pub extent: Extent,
@@ -139,12 +141,13 @@ impl PrimaryEntry<'_> {
         (row.value)(&self.group.config, self.moment.times.wall)
     }
 
-    /// Whether a setting has another value than in a group that was never given one.
+    /// Whether a setting differs from its built-in default.
     fn was_changed(&self, row: &Row) -> bool {
         self.value(row) != row.default_value()
     }
 
-    /// 0 if nothing holds it back, -1 if it is unknown for how long.
+    /// Returns how much longer a failover is blocked: 0 if it is not, -1 if the duration is
+    /// unknown.
     fn held_ms(&self) -> i64 {
         let Some(held) = &self.held else { return 0 };
         held.left_ms
@@ -168,7 +171,8 @@ impl PrimaryEntry<'_> {
         }
     }
 
-    /// `ip:port`, joined by commas; of a Sentinel that was only seen to connect, `ip`.
+    /// Formats the foreign Sentinels as comma-separated `ip:port`, or only `ip` if the port is
+    /// unknown.
     fn foreign_sentinels(&self) -> String {
         let place = |address: &Address| match address.port {
             0 => address.ip.to_string(),
@@ -179,20 +183,21 @@ impl PrimaryEntry<'_> {
     }
 }
 
-/// A replica as REPLICAS shows it.
+/// The data for a replica's entry in `SENTINEL REPLICAS`.
 #[derive(Debug)]
 pub struct ReplicaEntry<'a> {
     pub group: &'a Group,
     pub address: Address,
     pub naming: Naming,
-    /// What is recorded about it.
+    /// The replica's record in the replicated state.
     pub member: &'a Member,
     pub sighting: Option<&'a Sighting>,
     pub moment: Moment,
 }
 
 impl ReplicaEntry<'_> {
-    /// Whether REPLICAS shows it: a replica can ask not to be announced.
+    /// Whether `SENTINEL REPLICAS` lists the replica, which can opt out with `replica-announced
+    /// no`.
     pub fn announced(&self) -> bool {
         let facts = self.sighting.and_then(|sighting| sighting.facts.as_ref());
         facts.is_none_or(|facts| facts.announced)
@@ -232,7 +237,8 @@ impl ReplicaEntry<'_> {
         fields.put("replica-announced", u8::from(self.announced()));
     }
 
-    /// Some clients ignore a replica of another replica. Behind a bridge or a keeper it is as good as one of the primary.
+    /// Writes `master-host` and `master-port`. Some clients ignore chained replicas, so one behind
+    /// a bridge or a keeper is shown as replicating from the primary.
     fn primary_fields(&self, fields: &mut Fields, facts: Option<&InstanceInfo>) {
         let group = self.group;
         if facts.is_some_and(|facts| group.followed_bridge(facts).is_some() || group.follows_keeper(facts)) {
@@ -258,16 +264,16 @@ impl ReplicaEntry<'_> {
     }
 }
 
-/// Another node as SENTINELS shows it.
+/// The data for another node's entry in `SENTINEL SENTINELS`.
 #[derive(Debug)]
 pub struct NodeEntry<'a> {
     pub id: NodeId,
     pub node: &'a Node,
-    /// Its announced host and port.
+    /// The node's announced host and port.
     pub told: (String, String),
-    /// This node takes it for down.
+    /// Whether this node considers the other node down.
     pub down: bool,
-    /// Milliseconds since its last message, if this node knows.
+    /// Milliseconds since the other node's last message, if known.
     pub contact_ms: Option<Age>,
     pub leads: bool,
     pub down_after_ms: u64,
@@ -309,7 +315,7 @@ pub fn node_role_name(role: NodeRole) -> &'static str {
     }
 }
 
-/// The run id of INFO, else the recorded one, else nothing.
+/// Returns the run id from `INFO`, else the recorded one, else an empty string.
 fn run_id<'a>(sighting: Option<&'a Sighting>, member: Option<&'a Member>) -> &'a str {
     let seen = sighting
         .and_then(|sighting| sighting.facts.as_ref())
@@ -318,12 +324,12 @@ fn run_id<'a>(sighting: Option<&'a Sighting>, member: Option<&'a Member>) -> &'a
     seen.or(recorded).map_or("", RunId::as_str)
 }
 
-/// About what an entry takes.
+/// Approximate size of a rendered entry, for preallocation.
 pub const ENTRY_BYTES: usize = 1_536;
 
-/// Our own fields of an entry.
+/// Writes the fields of an entry that are specific to cfgserver.
 struct Own<'a> {
-    /// Also fields without information.
+    /// Whether to include empty and default fields too.
     whole: bool,
     fields: &'a mut Fields,
 }
@@ -340,7 +346,7 @@ impl Own<'_> {
     }
 }
 
-/// Fields in the order in which they are put.
+/// Builder for an entry's fields, in insertion order.
 #[derive(Debug)]
 struct Fields(Record);
 
@@ -361,7 +367,7 @@ impl Fields {
         self.put("port", place.address.port);
     }
 
-    /// Host name and address: an instance with a host name has both.
+    /// Writes the `host-name` and `address` fields, if the instance has a host name.
     fn host_name(&mut self, group: &Group, address: Address) {
         if let Some(host) = group.hosts.get(&address) {
             self.put("host-name", host.as_str());

@@ -1,13 +1,14 @@
-//! What an operator should change about a group: `warning` of MASTER, and the leader's log.
+//! Configuration warnings about a group, shown in the `warning` field of `SENTINEL MASTER` and in
+//! the leader's log.
 
 use std::collections::BTreeMap;
 
 use cfgserver_model::{Address, Group, Permission, Sightings};
 
-/// How many instances or users a warning names.
+/// Maximum number of instances or users listed in a warning.
 const NAMED_MAX: usize = 3;
 
-/// The warnings about a group, while `electorate` nodes judge.
+/// Returns the configuration warnings for a group. `electorate` is the number of voting nodes.
 pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<String> {
     let mut warnings = Vec::new();
     let quorum = group.config.quorum;
@@ -44,7 +45,7 @@ pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<S
     warnings
 }
 
-/// A command that is refused, and what that costs.
+/// Describes a denied command, and the consequence of lacking it.
 fn lost(permission: &Permission) -> String {
     let command = permission.command;
     permission

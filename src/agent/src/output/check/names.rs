@@ -1,4 +1,4 @@
-//! Which servers follow by their names, for `agent check`, and what the others lack.
+//! Explains for `agent check` which servers can switch by host name, and what prevents the others.
 
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
@@ -15,15 +15,15 @@ use crate::state::read_status;
 use crate::status::Status;
 use crate::{Config, Proxy, ProxyKind, Table};
 
-/// How servers follow a new primary.
+/// How the proxy's servers are pointed at a new primary.
 pub(super) enum Way {
-    /// By names, as `agent.toml` wants it.
+    /// By updating host names, as configured in `agent.toml`.
     Names,
-    /// By restarts. Names would do.
+    /// By restarting the proxy, although host names would work.
     Restarts,
-    /// By restarts, and this is why.
+    /// By restarting the proxy, because host names cannot work for the given reason.
     OnlyRestarts(String),
-    /// The proxy is another one than twemproxy, and follows in its own way.
+    /// The proxy is not stock twemproxy and tracks primaries on its own.
     Itself,
 }
 
@@ -49,7 +49,7 @@ impl Way {
         }
     }
 
-    /// What holds for the whole file.
+    /// Returns the remarks that apply to the whole config file.
     pub(super) fn lines(&self, template: &Template) -> Vec<String> {
         const COSTS: &str = "each new primary restarts the proxy, which closes all connections of clients";
         let all = match self {
@@ -69,7 +69,8 @@ impl Way {
         all.into_iter().chain(without_limit).collect()
     }
 
-    /// What a server adds to the line with its group.
+    /// Returns the suffix for a server's report line, saying how the server switches to a new
+    /// primary.
     pub(super) fn of_server(&self, template: &Template, server: &Server, group: &str, table: &Table) -> String {
         if !matches!(self, Self::Names) {
             return String::new();

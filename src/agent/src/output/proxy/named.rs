@@ -1,11 +1,12 @@
-//! Servers that follow by their names: a new primary changes the hosts file, and the proxy needs no restart.
+//! Host-name mode: a new primary only changes the hosts file, so the proxy needs no restart.
 //!
 //! ```text
-//! plan --> what the names mean --> hosts file --> connections to former primaries are closed --> the comments in the proxy's file
+//! plan --> host entries --> hosts file --> close connections to former primaries --> update comments in the proxy's config
 //! ```
 //!
-//! If the names cannot be given, the file has addresses, and the proxy follows by restarts. It does so until the agent is restarted: each
-//! change between the two ways costs a restart of the proxy.
+//! If host names cannot be used, the config falls back to IP addresses and every switch restarts
+//! the proxy. The fallback lasts until the agent is restarted, because each change of mode costs a
+//! proxy restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -30,13 +31,14 @@ use crate::{ProxyKind, Table};
 
 const LOOKUP_ORDER: &str = "/etc/nsswitch.conf";
 const VERSION_LIMIT: Duration = Duration::from_secs(2);
-/// The first release of twemproxy that looks a name up for each connection.
+/// The first twemproxy release that resolves a server's name for every connection.
 const SINCE: [u64; 3] = [0, 4, 1];
-/// How long a cache of host names may need to notice a change of the hosts file.
+/// How long a name service cache may take to notice a change of the hosts file.
 const CACHED_MS: Age = 300;
 
+/// The instance address that each host name stands for.
 type Places = BTreeMap<String, Address>;
-/// Instances that servers do not lead to, each with the pool of its server.
+/// Instances that a server no longer or never pointed to, each with the server's pool.
 type Others = BTreeSet<(String, Address)>;
 
 const UNSEEN: &str =
@@ -45,25 +47,26 @@ const UNSEEN: &str =
 const REOPENED: &str =
     "the proxy goes on connecting to a former primary: it has another hosts file, or a cache keeps the address";
 
-/// The names of the proxy's servers.
+/// The state of host-name mode: the servers' names and the addresses that they resolve to.
 pub(super) struct NamedServers {
     hosts: HostsBlock,
     former: FormerConnections,
     clock: Clock,
-    /// Name -> where it leads.
+    /// The address that each name stands for.
     places: Places,
-    /// Names that the file has no longer. The proxy has them until it is restarted.
+    /// Names that were removed from the config. The proxy keeps using them until it is restarted.
     former_places: Places,
-    /// The names that stand in the proxy's file.
+    /// The names written in the proxy's config.
     servers: ServerNames,
-    /// Names with a new address that were not looked up yet, and when they got it.
+    /// Names whose new address has not been verified by a lookup yet, with the time of the change.
     unverified: BTreeMap<String, Instant>,
-    /// The proxy may be connected to any instance of its groups: an earlier agent was killed before it had closed the connections, or
-    /// another program has put former addresses into the hosts file.
+    /// Whether the proxy may be connected to any instance of its groups: a previous agent was
+    /// killed before it closed the connections, or another program put old addresses into the hosts
+    /// file.
     may_have_strays: bool,
-    /// Servers with a name whose groups have several ports.
+    /// Named servers whose group has members on different ports.
     other_ports: Vec<String>,
-    /// Why servers have addresses.
+    /// Why the agent fell back to IP addresses.
     fault: Option<String>,
 }
 
@@ -83,7 +86,8 @@ impl NamedServers {
         }
     }
 
-    /// Gives each server that follows a group a name with its address.
+    /// Assigns a host name to each tracked server, points it at the planned address, and closes
+    /// connections to the previous one.
     fn give(&mut self, groups: &ServerGroups, planned: &Template, table: &Table) {
         let (mut places, mut servers, mut others) = (Places::new(), ServerNames::new(), Others::new());
         self.other_ports.clear();
@@ -139,7 +143,8 @@ impl NamedServers {
         (self.places, self.servers) = (places, servers);
     }
 
-    /// The other instances that the proxy is connected to, if that is in doubt.
+    /// Returns the instances in `others` that the proxy is connected to, if stray connections are
+    /// possible.
     fn strays(&mut self, mut others: Others, planned: &Template) -> Others {
         self.may_have_strays |= std::mem::take(&mut self.hosts.was_edited);
         // Without a node, no instances are known yet.
@@ -151,7 +156,8 @@ impl NamedServers {
         others
     }
 
-    /// Looks up the names that got a new address a moment ago. Returns why the proxy does not find that address.
+    /// Resolves the names that recently got a new address. Returns why the proxy would not see that
+    /// address.
     async fn verify(&mut self) -> Option<String> {
         if !self.hosts.is_of_this_host() || self.fault.is_some() {
             self.unverified.clear();
@@ -169,14 +175,14 @@ impl NamedServers {
         fault
     }
 
-    /// The name of a server, and where it is.
+    /// Returns a server's host name and address.
     fn name_of(&self, server: &Server) -> Option<(String, Address)> {
         let address = server.primary()?;
         let name = host_name(&server.pool, &server.ring_name(), address.port, &self.hosts.id)?;
         Some((name, address))
     }
 
-    /// The proxy runs with the present file.
+    /// Records that the proxy now runs with the current config.
     fn restarted(&mut self) {
         self.former.forget();
         if !std::mem::take(&mut self.former_places).is_empty() && self.fault.is_none() {
@@ -186,8 +192,9 @@ impl NamedServers {
     }
 }
 
-/// The instances that names have left. Where another server is at one of them, only the connections that there are by now are closed: a pool
-/// for reads must not stay connected to a replica that was promoted.
+/// Builds the former primaries from the instances that names no longer point to. If another server
+/// still points to one, only the connections open now are closed: a read pool must not stay
+/// connected to a promoted replica.
 fn formers(left: Others, present: &BTreeSet<Address>, planned: &Template) -> Vec<Former> {
     let shared = left.iter().map(|(_, address)| *address);
     let shared: BTreeSet<Address> = shared.filter(|address| present.contains(address)).collect();
@@ -213,8 +220,8 @@ fn meanings<'a>(places: impl Iterator<Item = (&'a String, &'a Address)>) -> BTre
     places.map(|(name, address)| (name.clone(), address.ip)).collect()
 }
 
-/// Why the proxy's file cannot have names, by what the proxy says of its release. Nothing is known of one that does not say it: its open
-/// connections show whether it follows.
+/// Returns an error message if the proxy's `--version` output shows a release too old for host
+/// names. An unknown release is accepted; its open connections will show whether it switches.
 fn release_fault(shown: &str) -> Option<String> {
     let release = shown.split("nutcracker-").nth(1)?.split_whitespace().next()?;
     let mut numbers = release.split(['.', '-']).map(|number| number.parse().unwrap_or(0));
@@ -222,7 +229,7 @@ fn release_fault(shown: &str) -> Option<String> {
     (numbers < SINCE).then(|| format!("the proxy has release {release}, and follows names from 0.4.1 on"))
 }
 
-/// What the proxy says of its release.
+/// Returns the proxy's `--version` output.
 async fn shown_release(proxy: &Proxy, commands: &Commands) -> Option<String> {
     let (Process::Restart(words) | Process::Run(words)) = &proxy.process;
     let programs = [proxy.check.first(), words.first()];
@@ -238,15 +245,16 @@ async fn shown_release(proxy: &Proxy, commands: &Commands) -> Option<String> {
     commands.run(job).await.ok()
 }
 
-/// Why no server of this host can follow by its name.
+/// Returns why host-name mode cannot work on this host, if it cannot.
 pub(crate) async fn names_fault(proxy: &Proxy, commands: &Commands) -> Option<String> {
     let shown = shown_release(proxy, commands).await.unwrap_or_default();
     lookup_fault(Path::new(LOOKUP_ORDER)).or_else(|| release_fault(&shown))
 }
 
 impl ProxyFile {
-    /// Asks the proxy for its release, before the first file. The present one says where the names led until now: a former agent may have
-    /// ended before the connections to former primaries were closed.
+    /// Checks that the proxy supports host names, before the first config is written. Also recovers
+    /// the names' previous addresses from the current config, since an earlier agent may have
+    /// exited before closing connections to former primaries.
     pub(super) async fn check_names(&mut self) {
         let present = self.present().ok().flatten();
         let Some(named) = &mut self.named else { return };
@@ -260,7 +268,7 @@ impl ProxyFile {
         }
     }
 
-    /// Takes the names out of the hosts file if the proxy has none any more.
+    /// Removes the agent's block from the hosts file once the proxy no longer uses host names.
     pub(super) fn forget_names(&self) {
         let may_have_names = self.running.as_ref().is_none_or(|running| running.restart_pending);
         if self.named.is_some() || may_have_names {
@@ -271,14 +279,15 @@ impl ProxyFile {
         }
     }
 
-    /// The proxy was restarted with its present file.
+    /// Records that the proxy was restarted with its current config.
     pub(super) fn names_are_read(&mut self) {
         if let Some(named) = &mut self.named {
             named.restarted();
         }
     }
 
-    /// An edit of the file cannot be used. The proxy follows by the names of the last one all the same.
+    /// Updates the host names from the last valid template, so that the proxy keeps switching while
+    /// an edit is unusable.
     pub(super) fn give_last_names(&mut self, table: &Table) {
         if let Ok(plan) = self.plan(None, table) {
             self.give_names(&plan, table);
@@ -292,7 +301,8 @@ impl ProxyFile {
         }
     }
 
-    /// Leads the names of servers to new primaries, at once. Returns whether the proxy needs no restart for anything else.
+    /// Immediately points the servers' host names at their new primaries. Returns whether nothing
+    /// else requires a proxy restart.
     pub(crate) fn follow_names(&mut self, table: &Table) -> bool {
         if self.named.as_ref().is_none_or(|named| named.fault.is_some()) {
             return false;
@@ -303,7 +313,8 @@ impl ProxyFile {
         self.changes_no_more_than_comments(&self.digest(&plan.text))
     }
 
-    /// Whether the proxy reads the same in a new file as in the one that it was started with, because its servers have names.
+    /// Whether a new config with this digest differs from the running one only in the address
+    /// comments of host-name mode.
     pub(super) fn changes_no_more_than_comments(&self, digest: &str) -> bool {
         let running = self.running.as_ref().filter(|running| !running.restart_pending);
         self.named.is_some() && running.is_some_and(|running| running.digest.as_deref() == Some(digest))
@@ -316,7 +327,8 @@ impl ProxyFile {
             .unwrap_or_default()
     }
 
-    /// Digest of what the proxy reads of a text.
+    /// Returns the digest of `text` as the proxy would read it: with host names and without address
+    /// comments.
     pub(super) fn digest_of_names(&self, text: &str) -> String {
         match self.template.with_names(text, &self.server_names()) {
             Ok(named) if *named != *text => digest(&seen_by_proxy(&named)),
@@ -324,7 +336,7 @@ impl ProxyFile {
         }
     }
 
-    /// Whether the present file has other names than it should.
+    /// Whether the host names in the current config differ from the desired ones.
     pub(super) fn has_other_names(&self, present: &Template, text: &str) -> bool {
         let names = self.server_names();
         if names.is_empty() {
@@ -335,7 +347,8 @@ impl ProxyFile {
         wanted.is_ok_and(|wanted| wanted.names() != present.names())
     }
 
-    /// Whether others have changed the hosts file, or only a restart helps: names or connections stay at a former primary.
+    /// Returns whether the table must be applied again: another program changed the hosts file, or
+    /// names or connections are stuck on a former primary so that only a restart helps.
     pub(super) async fn look_at_names(&mut self) -> bool {
         let Some(named) = &mut self.named else { return false };
         if let Some(fault) = named.verify().await {
@@ -360,13 +373,14 @@ impl ProxyFile {
         why.is_some() || has_changed
     }
 
-    /// Whether the proxy needs no restart for any new primary.
+    /// Whether every tracked server has a host name, so that the proxy can switch without a
+    /// restart.
     pub(super) fn are_all_named(&self) -> bool {
         let named = self.named.as_ref().map_or(0, |named| named.servers.len());
         named > 0 && named == self.groups.groups.len()
     }
 
-    /// Adds how many servers follow by their names, and why the others do not.
+    /// Adds to `status` how many servers switch by host name, and why the others do not.
     pub(super) fn add_names_status(&self, status: &mut OutputStatus) {
         let Some(named) = &self.named else { return };
         status.named = named.servers.len();

@@ -1,4 +1,4 @@
-//! Restarts the proxy with a new file.
+//! Restarts the proxy to load a new config file.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use super::ProxyFile;
 use crate::config::Process;
 use crate::output::command::Job;
 
-/// Time limit of the restart command. A service manager may wait for the old process to end.
+/// Timeout for the restart command. A service manager may wait for the old process to exit.
 const RESTART_LIMIT: Duration = Duration::from_secs(60);
 
 impl ProxyFile {
-    /// Restarts the proxy with its present file; returns the downtime in milliseconds.
+    /// Restarts the proxy with its current config, and returns the downtime in milliseconds.
     pub(super) async fn restart(&mut self) -> Result<u64, String> {
         let digest = self.present().ok().flatten().map(|present| self.digest(present.text()));
         let down_ms = match (&self.supervisor, &self.proxy.process) {
@@ -42,7 +42,8 @@ impl ProxyFile {
         down_ms.map_err(|reason| format!("the new file is installed, but the restart failed: {reason}"))
     }
 
-    /// Looks whether a proxy that a service manager runs serves clients. Returns whether it must be restarted.
+    /// Checks that a proxy run by a service manager is listening. Returns whether it must be
+    /// restarted.
     pub(super) async fn look_at_service(&mut self) -> bool {
         let listen = self.template.listen().filter(|_| self.supervisor.is_none());
         let Some(listen) = listen else { return false };
@@ -53,7 +54,8 @@ impl ProxyFile {
         must_restart
     }
 
-    /// Runs the restart command in a task of its own, so that an agent that stops does not abort it half-way.
+    /// Runs the restart command in its own task, so that an agent shutdown does not abort it
+    /// halfway.
     async fn run_restart(&self, words: Vec<String>) -> Result<(), String> {
         let (file, commands) = (self.proxy.output.clone(), self.commands.clone());
         let (reply, done) = oneshot::channel();

@@ -1,4 +1,5 @@
-//! The operator's template, and what is made from it: pools with the cluster's servers, and the group of each server.
+//! Loads the operator's template, and derives from it the pools with the cluster's servers and the
+//! group of each server.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +16,8 @@ use crate::output::{Unfollowed, read_template, reshaped};
 use crate::proxy_file::Template;
 use crate::{PoolDocument, Proxy, Table};
 
-/// Reads a file: as it is, and with the cluster's servers in the pools that follow.
+/// Reads a template. Returns it both unchanged and with the cluster's servers substituted into the
+/// tracked pools.
 pub(super) fn read(proxy: &Proxy, path: &Path, pools: &FollowedPools) -> anyhow::Result<(Template, Template)> {
     let source = read_template(proxy, path)?;
     let shaped = reshaped(&source, pools, path)?;
@@ -23,7 +25,7 @@ pub(super) fn read(proxy: &Proxy, path: &Path, pools: &FollowedPools) -> anyhow:
 }
 
 impl ProxyFile {
-    /// Resolves the host names of servers, by which they are recognised as members of groups.
+    /// Resolves the servers' host names, so that they can be matched to group members.
     pub(crate) async fn resolve_hosts(&mut self) {
         let names = host_names([&self.source].into_iter().chain(self.present().ok().flatten().as_ref()));
         let resolved = self.hosts.want(names).await;
@@ -31,7 +33,8 @@ impl ProxyFile {
         self.pools.hosts = resolved;
     }
 
-    /// Takes over newer topologies as far as that is possible now, and decides which group each server follows.
+    /// Adopts newer topologies where currently possible, and decides which group each server
+    /// tracks.
     pub(crate) fn follow_pools(&mut self, table: &Table) {
         // An unreadable file is reported when the new one is written.
         let present = match table.pools.is_empty() {
@@ -56,7 +59,7 @@ impl ProxyFile {
         self.resolve_shared_names(table);
     }
 
-    /// The topology of every pool that the proxy serves.
+    /// Returns the topology of every pool that the proxy serves.
     pub(crate) fn pools_of_process<'a>(&'a self, table: &'a Table) -> Result<Vec<&'a PoolDocument>, String> {
         self.pools.all(&self.source, table)
     }
@@ -68,12 +71,13 @@ impl ProxyFile {
         self.read_edit().await || found_before || must_apply || self.hosts.have_changed()
     }
 
-    /// Whether the template is the proxy's own file.
+    /// Whether the template and the proxy's config are the same file.
     pub(super) fn is_in_place(&self) -> bool {
         self.proxy.output == self.proxy.template
     }
 
-    /// Reads the template again if its file has changed; returns whether that made a difference.
+    /// Reloads the template if its file has changed. Returns whether its content or its error state
+    /// changed.
     pub(super) async fn read_edit(&mut self) -> bool {
         let mut now = pending_file::signature(&self.proxy.template);
         if now == self.template_signature {
@@ -115,12 +119,13 @@ impl ProxyFile {
         }
     }
 
-    /// The groups that the operator, pools of the cluster and names lead to.
+    /// Returns the server-to-group mapping from `[groups]`, cluster pools and server names, without
+    /// groups discovered by address.
     pub(super) fn without_found(&self) -> ServerGroups {
         self.groups_by(&self.given_names())
     }
 
-    /// What the operator and pools of the cluster say of servers.
+    /// Returns the explicit server-to-group mappings, from the operator and from cluster pools.
     fn given_names(&self) -> BTreeMap<String, String> {
         let mut names = self.names.clone();
         names.extend(self.pools.groups());
@@ -134,7 +139,8 @@ impl ProxyFile {
             .with_reads(&self.pools.names, &self.template)
     }
 
-    /// Finds the groups of the template's servers. Servers with a shared name stay undecided until the next table.
+    /// Maps the template's servers to groups. Servers with a shared name stay undecided until the
+    /// next routing table.
     pub(super) fn find_groups(&mut self) {
         self.by_name = self.groups_by(&self.found.with(&self.given_names()));
         for (index, server) in self.template.servers().iter().enumerate() {
@@ -149,7 +155,8 @@ impl ProxyFile {
         self.update_unfollowed();
     }
 
-    /// Logs pools that have other instances than the rest of the file, before they get the same.
+    /// Warns about replica-only pools that use other instances than the rest of the config, before
+    /// they are pointed at the primaries.
     pub(super) fn name_pools_of_replicas(&mut self, table: &Table) {
         let found = pools_of_replicas(&self.template, &self.groups, table, &self.members.hosts);
         for (pool, _) in found.into_iter().filter(|(_, is_beside_others)| *is_beside_others) {

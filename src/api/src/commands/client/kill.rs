@@ -9,7 +9,7 @@ use crate::commands::client::parse_unsigned;
 use crate::commands::{Effect, Local, Session};
 use crate::view::View;
 
-/// Which connections are closed; `None` matches all.
+/// Selects the connections to close. A `None` field matches all.
 #[derive(Debug, Default)]
 struct Filter {
     id: Option<u64>,
@@ -66,7 +66,7 @@ pub(crate) fn kill(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
     Ok(Effect::then(Local::Disconnect(ids), then))
 }
 
-/// Pairs of an option and its value; of one that comes twice the last counts.
+/// Parses option-value pairs. If an option is repeated, the last value wins.
 fn parse(view: &View<'_>, mut options: &[Bytes]) -> Result<Filter, Reply> {
     let mut filter = Filter {
         spares_me: true,

@@ -1,9 +1,9 @@
-//! Reads the rows of CLIENT LIST, to find the connections that a filter matches.
+//! Parses CLIENT LIST rows so that filters can match connections.
 
 use cfgserver_model::resp::{ClientLine, Reply};
 use cfgserver_state::sentinel::errors;
 
-/// The fields that filters compare.
+/// The fields of a CLIENT LIST row that filters compare.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Row<'a> {
     pub(super) id: u64,
@@ -11,15 +11,16 @@ pub(super) struct Row<'a> {
     pub(super) address: &'a str,
     /// Address of the listener: `ip:port`.
     pub(super) local: &'a str,
-    /// As which user it acts.
+    /// The connection's ACL user.
     pub(super) user: &'a str,
     flags: &'a str,
 }
 
+/// The connection type in the TYPE filter of CLIENT LIST and CLIENT KILL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Normal,
-    /// It subscribes.
+    /// A Pub/Sub subscriber.
     Subscriber,
     /// Another node, shown as Redis shows a replica.
     Peer,

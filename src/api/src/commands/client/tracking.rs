@@ -12,18 +12,19 @@ use crate::commands::client::parse_integer;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
-/// Prefixes of one connection, and the bytes of all of them. Each is compared with each.
+/// Maximum number of prefixes per connection. Their count and total size are bounded because the
+/// overlap check is quadratic.
 const PREFIXES_MAX: usize = 256;
 const PREFIX_BYTES_MAX: usize = 1 << 18;
 
-/// How a connection wants keys tracked.
+/// A connection's CLIENT TRACKING settings.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tracking {
-    /// The connection that invalidations go to; 0 is itself.
+    /// Id of the connection that receives invalidations; 0 means this one.
     redirect: u64,
     modes: Modes,
     prefixes: BTreeSet<Bytes>,
-    /// CACHING was asked for the next request.
+    /// CLIENT CACHING was sent and applies to the next request.
     caches_next: bool,
 }
 
@@ -36,12 +37,12 @@ struct Modes {
 }
 
 impl Tracking {
-    /// As CLIENT LIST shows it.
+    /// Returns the redirect target as CLIENT LIST shows it.
     pub(crate) fn redirection(&self) -> i64 {
         i64::try_from(self.redirect).unwrap_or(i64::MAX)
     }
 
-    /// CACHING holds for one request.
+    /// Clears the CLIENT CACHING flag, which applies to one request only.
     pub(crate) fn next_request_passed(&mut self) {
         self.caches_next = false;
     }
@@ -189,7 +190,7 @@ fn turned_on(before: Option<&Tracking>, options: Options) -> Result<Tracking, Re
     })
 }
 
-/// No prefix may begin with another one.
+/// Checks that no prefix is a prefix of another.
 fn no_overlap(known: &BTreeSet<Bytes>, new: &[Bytes]) -> Result<(), Reply> {
     let overlap = |a: &Bytes, b: &Bytes| a.starts_with(b) || b.starts_with(a);
     for (index, prefix) in new.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! The history as people read it: one line for equal changes.
+//! Human-readable history output. Identical changes share one line.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use cfgserver_state::{
     ChangeKind, Changed, ChangedValue, Happened, HistoryRecord, ObjectKind, SwitchKind, Switched, TimedValue,
 };
 
-/// Objects that are named where there are more.
+/// Number of object names shown before the rest is summarized as a count.
 const NAMES_SHOWN: usize = 2;
 
-/// The lines of one record. `full`: with every name.
+/// Formats one record as lines. `full` lists every object name.
 pub(super) fn of(revision: Revision, record: &HistoryRecord, is_misdated: bool, full: bool) -> Vec<String> {
     let (date, time) = record.dated().date_and_time();
     let mark = if is_misdated { "  (the clock was wrong)" } else { "" };
@@ -103,7 +103,7 @@ fn what(value: &ChangedValue) -> String {
     }
 }
 
-/// The value with a date in place of a Unix time: `until 2026-03-14 06:00:00 UTC`.
+/// Replaces a Unix time in the value with a date: `until 2026-03-14 06:00:00 UTC`.
 fn readable(value: &str) -> String {
     let Some(TimedValue { head, until, tail }) = TimedValue::parse(value) else {
         return value.to_owned();

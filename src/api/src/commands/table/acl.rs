@@ -1,4 +1,4 @@
-//! The rows of ACL.
+//! Command table entries for ACL.
 
 use super::{ADMIN, EARLY_ROW, cluster, counted};
 use crate::commands::acl;

@@ -1,4 +1,4 @@
-//! The rows of CFG.
+//! Command table entries for CFG.
 
 use super::{ROW, cluster, counted};
 use crate::commands::sent_addresses::ListKind;
@@ -9,7 +9,7 @@ use crate::commands::{
     pools, proxies, reads, redis_cluster, redis_settings, region, replica, sentinel_write, status, topology,
 };
 
-/// The row of CFG itself, but for its subcommands.
+/// The entry for CFG itself, without its subcommands.
 pub(super) const CONTAINER: Spec = Spec {
     name: "cfg",
     flags: &["admin", "loading", "stale"],
@@ -26,7 +26,8 @@ const EARLY_ROW: Spec = Spec {
     ..CFG_ROW
 };
 
-/// Its reply comes from the replicated state, and could be old before the node has caught up.
+/// Template for commands that read the replicated state, which may be stale until the node has
+/// caught up.
 const STATE_ROW: Spec = Spec {
     flags: &["admin"],
     ..CFG_ROW

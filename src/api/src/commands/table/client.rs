@@ -1,4 +1,4 @@
-//! The rows of CLIENT.
+//! Command table entries for CLIENT.
 
 use super::{ADMIN, CONNECTION, EARLY_ROW, counted, node};
 use crate::commands::client;

@@ -1,4 +1,4 @@
-//! The rows of COMMAND.
+//! Command table entries for COMMAND.
 
 use super::{CONNECTION, EARLY_ROW, counted};
 use crate::commands::command;
@@ -7,7 +7,7 @@ use crate::commands::spec::{Spec, help};
 
 const NO_ORDER: &[&str] = &["nondeterministic_output_order"];
 
-/// The row of COMMAND itself, but for its subcommands.
+/// The entry for COMMAND itself, without its subcommands.
 pub(super) const CONTAINER: Spec = Spec {
     name: "command",
     flags: &["loading", "stale"],

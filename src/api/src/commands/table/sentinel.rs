@@ -1,4 +1,4 @@
-//! The rows of SENTINEL.
+//! Command table entries for SENTINEL.
 
 use super::{ROW, cluster, counted, node};
 use crate::commands::sent_addresses::ListKind;
@@ -6,7 +6,7 @@ use crate::commands::spec::Run::{List, Lookup, Plain};
 use crate::commands::spec::{Spec, help};
 use crate::commands::{config, debug, sentinel_read, sentinel_write};
 
-/// The row of SENTINEL itself, but for its subcommands.
+/// The entry for SENTINEL itself, without its subcommands.
 pub(super) const CONTAINER: Spec = Spec {
     name: "sentinel",
     flags: &["admin"],
@@ -21,7 +21,7 @@ const SENTINEL_ROW: Spec = Spec {
     ..CONTAINER
 };
 
-/// Its reply is right whatever the node has applied.
+/// Template for commands whose reply is correct even before the node has caught up.
 const EARLY_ROW: Spec = Spec {
     may_run_early: true,
     ..SENTINEL_ROW

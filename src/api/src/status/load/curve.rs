@@ -1,4 +1,4 @@
-//! The load of one thing, minute by minute.
+//! Per-minute load time series of one group, Redis Cluster or host.
 
 use cfgserver_model::Instant;
 use serde::Serialize;
@@ -6,20 +6,22 @@ use serde::Serialize;
 use super::Load;
 
 pub(super) const MINUTES: u64 = 60;
-/// The bits of a packed number that hold its digits: it is exact up to 1,023, and within 0.1 % above.
+/// Mantissa bits of a packed number: exact up to 1,023, and within 0.1 % above.
 const DIGITS: u32 = 10;
 
-/// Requests, clients and memory in each minute, at the place of the minute in the hour. Packed: a node keeps thousands.
+/// Ring buffer of requests, clients and memory, indexed by minute of the hour. Packed because a
+/// node keeps thousands.
 type Minutes = [[u16; 3]; MINUTES as usize];
 
+/// The current load of one object and, optionally, its per-minute means for the last hour.
 #[derive(Debug, Default)]
 pub(super) struct Curve {
     pub(super) now: Load,
-    /// `None` if only the present load is kept.
+    /// Per-minute means; `None` if only the current load is kept.
     minutes: Option<Box<Minutes>>,
 }
 
-/// The means of the last minutes, the present one last.
+/// Per-minute means for up to an hour, ending with the current minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Hour {
@@ -41,7 +43,8 @@ fn pack(number: u64) -> u16 {
     u16::try_from(u64::from(shift) << DIGITS | number >> shift).unwrap_or(u16::MAX)
 }
 
-/// The middle of the numbers that are packed like this: means would sink otherwise.
+/// Returns the midpoint of the range that packs to this value; otherwise running means would drift
+/// downward.
 fn unpack(packed: u16) -> u64 {
     let (shift, digits) = (packed >> DIGITS, u64::from(packed) & ((1 << DIGITS) - 1));
     digits << shift | (1 << shift) >> 1
@@ -55,7 +58,8 @@ impl Curve {
         }
     }
 
-    /// Adds a sample to the last of these minutes, which has so many `earlier` ones. The others had none, because the node stood still.
+    /// Averages a sample into the last of `minutes`, which already has `earlier` samples. The
+    /// minutes before it were missed because the node stalled, and get the same sample.
     pub(super) fn add(&mut self, load: Load, minutes: std::ops::RangeInclusive<u64>, earlier: u64) {
         self.now = load;
         let Some(kept) = &mut self.minutes else { return };
@@ -70,7 +74,7 @@ impl Curve {
 }
 
 impl Hour {
-    /// The sum of some curves in these minutes; empty if one of them has no hour.
+    /// Sums the series over `minutes`; empty if any of them keeps no history.
     pub(super) fn of<'a>(curves: impl Iterator<Item = &'a Curve>, minutes: std::ops::Range<u64>) -> Self {
         let places = Vec::from_iter(minutes.map(place));
         let mut sums = [(); 3].map(|()| vec![0_u64; places.len()]);

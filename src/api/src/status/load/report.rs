@@ -1,4 +1,4 @@
-//! What `CFG STATUS LOAD` replies, as JSON. Programs read the fields: they keep their names and meanings.
+//! The JSON reply of `CFG STATUS LOAD`. Field names and meanings are a stable interface.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,13 +13,13 @@ use super::curve::{Curve, Hour, MINUTES, minute};
 use super::{Load, Loads};
 use crate::status::{Source, Sources};
 
-/// The lists of the busiest and the fullest have so many rows.
+/// Number of rows in the list of busiest pools.
 const POOLS_LISTED: usize = 8;
 const OTHERS_LISTED: usize = 5;
-/// A pool lists so many servers.
+/// Maximum number of servers listed for a pool.
 const SERVERS_MAX: usize = 2_000;
 
-/// Whose load is asked for.
+/// The part of the fleet that a load report covers.
 #[derive(Clone, Debug)]
 pub enum LoadOf {
     Fleet,
@@ -39,13 +39,13 @@ pub struct LoadReport {
     #[serde(flatten)]
     pub load: Load,
     pub hour: Hour,
-    /// Of the fleet: the busiest pools.
+    /// The busiest pools; only for the fleet.
     pub pools: Vec<PoolLoad>,
-    /// Of the fleet: the busiest groups and Redis Clusters. Of a pool: its groups, the fullest first.
+    /// For the fleet, the busiest groups and Redis Clusters. For a pool, its groups, fullest first.
     pub groups: Vec<NamedLoad>,
     /// The fullest hosts.
     pub hosts: Vec<NamedLoad>,
-    /// Of a pool: the server that is much fuller than the others, in words.
+    /// For a pool, describes the server that uses much more memory than the others, if any.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub uneven: String,
 }
@@ -54,7 +54,7 @@ pub struct LoadReport {
 #[serde(rename_all = "kebab-case")]
 pub struct NamedLoad {
     pub name: String,
-    /// Its name in the pool.
+    /// The group's server name in the pool.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub server: String,
     #[serde(flatten)]
@@ -80,7 +80,7 @@ fn named(name: &impl ToString, load: Load) -> NamedLoad {
     }
 }
 
-/// The first few things by a measure.
+/// Returns the top `few` items, ranked by `by`.
 fn most<T, K: Ord>(things: impl Iterator<Item = (T, Load)>, few: usize, by: fn(&Load) -> K) -> Vec<(T, Load)> {
     let mut things = Vec::from_iter(things);
     things.sort_by_key(|(_, load)| Reverse(by(load)));

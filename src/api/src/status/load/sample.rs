@@ -1,4 +1,4 @@
-//! Takes the load of all instances from their last INFO.
+//! Samples the load of all instances from their latest INFO.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,12 +11,12 @@ use super::{Load, Loads};
 use crate::status::hosts::Host;
 use crate::status::{MemoryUse, Sources, fleet_size};
 
-/// Further hosts have no curve, only their present load.
+/// Maximum number of hosts with a time series. Further hosts keep only their current load.
 const HOSTS_WITH_HOUR: usize = 2_000;
-/// A rate over less time says little.
+/// Minimum interval for computing a meaningful rate.
 const RATE_MS_MIN: Age = 1_000;
 
-/// The count of requests in the last INFO of an instance that gave a rate.
+/// An instance's request counter and rate, as of the last INFO that produced a rate.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Counter {
     total: u64,
@@ -39,7 +39,7 @@ impl Counter {
     }
 }
 
-/// One look at all instances.
+/// Accumulator for one sampling pass over all instances.
 struct Sample {
     last: BTreeMap<Address, Counter>,
     counters: BTreeMap<Address, Counter>,
@@ -47,7 +47,8 @@ struct Sample {
 }
 
 impl Sample {
-    /// An instance that does not answer keeps its memory: its data is not gone for that.
+    /// Samples one instance. An unreachable one still reports its last memory usage, because its
+    /// data is not necessarily gone.
     fn take(&mut self, address: Address, info: Option<(&InstanceInfo, Instant)>, is_down: bool) -> Load {
         let (of_host, host) = self.hosts.entry(address.ip).or_default();
         let Some((facts, at)) = info else {
@@ -72,7 +73,8 @@ impl Sample {
 }
 
 impl Loads {
-    /// The pause between two samples. INFO is read every 10 s; a small fleet can afford to show it sooner.
+    /// Returns the sampling interval. INFO is polled every 10 s, but a small fleet can afford to
+    /// show it sooner.
     pub fn pause_ms(state: &State) -> Age {
         (fleet_size(state) * 2).clamp(2_000, 10_000)
     }
@@ -120,14 +122,15 @@ impl Loads {
     }
 }
 
-/// Where a sample goes: the minutes since the last one, and how many the present minute has had.
+/// The minutes that a sample covers since the previous one, and the number of earlier samples in
+/// the current minute.
 struct Round {
     minutes: std::ops::RangeInclusive<u64>,
     earlier: u64,
 }
 
 impl Round {
-    /// Things without a load are gone.
+    /// Adds each load to its series, and drops the series that have no load in this sample.
     fn add<K: Ord>(&self, curves: &mut BTreeMap<K, Curve>, loads: BTreeMap<K, Load>, with_hour: usize) {
         curves.retain(|key, _| loads.contains_key(key));
         for (key, load) in loads {

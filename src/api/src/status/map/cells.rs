@@ -1,4 +1,4 @@
-//! The hosts of the map, with a cell for each instance; and the zones and keepers around them.
+//! The map's hosts, with one cell per instance, and its zones and keepers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,14 +18,15 @@ pub(super) struct MapHost<'a> {
     zone: &'a str,
     #[serde(skip_serializing_if = "is_default")]
     drained: bool,
-    /// By their ports, so that they keep their places.
+    /// Sorted by port, so that positions are stable.
     cells: Vec<Cell<'a>>,
 }
 
-/// Written as `[port, name, state]`, with the links as a fourth item if there are any: a fleet has thousands.
+/// One instance on the map. Serialized compactly as `[port, name, state]`, plus the links if any,
+/// because a fleet has thousands.
 struct Cell<'a> {
     address: Address,
-    /// Of its group or Redis Cluster.
+    /// Name of the instance's group or Redis Cluster.
     name: &'a str,
     state: CellState,
     links: Links,
@@ -37,11 +38,11 @@ enum CellState {
     Primary,
     /// A primary that is up, and refuses writes.
     Refusing,
-    /// A primary that is down, or that lookups do not name.
+    /// A primary that is down, or that lookups do not return.
     Lost,
     Replica,
     Bridge,
-    /// A replica that is cut off, or copies all data.
+    /// A replica that is disconnected or in a full resync.
     Behind,
     Down,
     /// A spare of a Redis Cluster, or a node without a shard.
@@ -51,10 +52,10 @@ enum CellState {
 
 #[derive(Default, PartialEq, Serialize)]
 struct Links {
-    /// What a replica copies, unless that is the primary.
+    /// The replica's replication source, unless that is the primary.
     #[serde(skip_serializing_if = "Option::is_none")]
     copies: Option<Address>,
-    /// The keeper that copies this instance.
+    /// The keeper that replicates from this instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     feeds: Option<Address>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -173,11 +174,12 @@ fn nodes<'a>(cluster: &'a RedisCluster, picture: &ClusterPicture) -> Vec<Cell<'a
         .collect()
 }
 
+/// The zones and keepers shown on the map.
 #[derive(Serialize)]
 pub(super) struct Places<'a> {
     /// Each zone with its region, which is empty in a fleet without regions.
     zones: Vec<(&'a str, &'a str)>,
-    /// Each keeper that a group has, with its zone.
+    /// Each keeper assigned to a group, with its zone.
     keepers: Vec<(Address, &'a str)>,
 }
 

@@ -1,4 +1,5 @@
-//! Primaries and keys that move now, or have moved in the last minute. A failover is over sooner than the page asks again.
+//! Primary switches and key migrations that are running or ended in the last minute. Ended ones are
+//! included because a failover can finish between two polls of the web UI.
 
 use cfgserver_model::pools::Split;
 use cfgserver_model::{Address, Age, ClusterPicture, Group, PromotionKind, RedisCluster, Revision, is_default};
@@ -8,12 +9,12 @@ use serde::Serialize;
 
 use crate::status::Sources;
 
-/// For so long a move is shown after its end.
+/// How long a move stays on the map after it ends.
 const SHOWN_MS: Age = 60_000;
 
 #[derive(Serialize)]
 pub(super) struct Move<'a> {
-    /// The group or Redis Cluster; of a split, the group that parts.
+    /// The group or Redis Cluster; for a split, the source group.
     name: &'a str,
     kind: MoveKind,
     from: Address,
@@ -110,7 +111,7 @@ fn parting<'a>(state: &'a State, half: &str, split: &'a Split) -> Option<Move<'a
     Some(Move::running(split.from.as_str(), MoveKind::Split, from, to))
 }
 
-/// The promotion and the slots that are under way.
+/// Returns a Redis Cluster's running promotion and slot migration, if any.
 fn in_redis_cluster<'a>(cluster: &'a RedisCluster, picture: &ClusterPicture) -> [Option<Move<'a>>; 2] {
     let (name, work) = (cluster.name.as_str(), &cluster.work);
     let primary = |shard| Some(picture.primary(shard)?.1.address);
@@ -139,7 +140,7 @@ fn in_redis_cluster<'a>(cluster: &'a RedisCluster, picture: &ClusterPicture) -> 
     [promotion(), slots()]
 }
 
-/// A shard has another primary.
+/// Returns the move for a history entry that records a shard's new primary.
 fn elected(value: &ChangedValue) -> Option<Move<'_>> {
     let kind = match value.change_kind() {
         ChangeKind::ShardMove(_) => MoveKind::Planned,

@@ -1,4 +1,4 @@
-//! What needs attention in a Redis Cluster, and what should be known.
+//! Problems and notes for one Redis Cluster.
 
 use cfgserver_leader::planned_work::HELD_MS;
 use cfgserver_model::macros::named_enum;
@@ -10,7 +10,8 @@ use super::places;
 use crate::status::drains::is_announced;
 use crate::status::{Finding, Sources};
 
-/// Without any node that answers, none can confirm that the others are down.
+/// How long all nodes must be unresponsive before that is reported. No reachable node is left to
+/// confirm that the others are down.
 const ALL_SILENT_MS: Age = 1_000;
 
 named_enum! {
@@ -47,7 +48,7 @@ pub(super) struct Findings<'a> {
     notes: Vec<Finding>,
 }
 
-/// The problems, the worst first, and the notes.
+/// Returns a Redis Cluster's problems, worst first, and its notes.
 pub(super) fn of(sources: &Sources<'_>, scene: &ClusterScene<'_>) -> (Vec<Finding>, Vec<Finding>) {
     let mut found = Findings {
         sources,
@@ -88,7 +89,7 @@ impl Findings<'_> {
         self.notes.push(line(kind, what, text, ""));
     }
 
-    /// Whether a node is missing by plan.
+    /// Whether a node's downtime is expected because its host is drained.
     fn is_announced(&self, node: &PictureNode) -> bool {
         is_announced(self.sources, node.address.ip)
     }
@@ -204,7 +205,7 @@ impl Findings<'_> {
         }
     }
 
-    /// What becomes of a replica that is down, as the end of a sentence.
+    /// Describes whether and when a down replica will be replaced, as a suffix for its finding.
     fn fate(&self, id: &ClusterNodeId, node: &PictureNode) -> String {
         let scene = self.scene;
         if let Some(replacing) = scene
@@ -272,7 +273,7 @@ impl Findings<'_> {
         }
     }
 
-    /// Spares, former nodes, and work that does not go on.
+    /// Reports ineligible spares, retired nodes that still run, and blocked planned work.
     fn outsiders(&mut self) {
         let (scene, cluster) = (self.scene, self.scene.cluster);
         let is_joining = |address| {
@@ -317,7 +318,7 @@ impl Findings<'_> {
         }
     }
 
-    /// Settings that work against failovers or spares.
+    /// Reports Redis settings that interfere with failovers or spares.
     fn settings(&mut self) {
         let (scene, picture) = (self.scene, self.scene.picture);
         let has_spares = scene.cluster.spares().next().is_some();

@@ -1,4 +1,5 @@
-//! Nodes of a Redis Cluster that are lost together: those of one shard, and a majority of the primaries.
+//! Finds shared failure domains in a Redis Cluster: a shard's nodes, or a majority of the
+//! primaries, on one host or in one zone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -63,7 +64,8 @@ pub(super) fn add(found: &mut Findings<'_>) {
     }
 }
 
-/// The places without which the other primaries are no majority, with the number of primaries there.
+/// Returns the hosts or zones whose loss would leave no majority of primaries, with the number of
+/// primaries in each.
 fn decisive(primaries: &[IpAddr], place_of: &dyn Fn(IpAddr) -> Option<String>) -> BTreeMap<String, usize> {
     let mut places: BTreeMap<String, usize> = BTreeMap::new();
     for place in primaries.iter().filter_map(|host| place_of(*host)) {

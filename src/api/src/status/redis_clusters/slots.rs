@@ -1,4 +1,5 @@
-//! The slots of a Redis Cluster in its status: those that are amiss, those that move, and the largest and hottest.
+//! Slot status of a Redis Cluster: uncovered, disputed, open and migrating slots, and the largest
+//! and hottest.
 
 use cfgserver_model::text::{count, part_of, span};
 use cfgserver_model::{Age, ClusterPicture, EarlyEnd, NotableSlots, PictureNode, SlotGoal, Slots};
@@ -7,22 +8,23 @@ use serde::{Deserialize, Serialize};
 
 use super::findings::{Findings, Problem};
 
-/// Gossip takes a moment, and `redis-cli --cluster reshard` opens one slot after the other.
+/// Grace period for open slots and disagreements. Gossip takes a moment, and `redis-cli --cluster
+/// reshard` opens one slot after another.
 const PASSING_MS: Age = 5_000;
 
-/// Work on slots.
+/// Progress of a slot migration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct SlotChange {
-    /// What it is for, in words.
+    /// Human-readable purpose of the migration.
     pub goal: String,
-    /// For how long it has been under way.
+    /// How long the migration has been running, in milliseconds.
     pub since_ms: Age,
     pub slots_moved: u64,
     pub slots_left: u64,
     pub bytes_moved: u64,
     pub bytes_left: u64,
-    /// The first and the last slot of each range that is on its way now, and between which primaries.
+    /// First and last slot of each range in flight between the primaries `from` and `to`.
     pub moving: Vec<(u16, u16)>,
     pub from: String,
     pub to: String,
@@ -51,7 +53,8 @@ impl SlotChange {
     }
 }
 
-/// The slots that cfgserver moves without trouble. Nodes are asked one after the other, so such a slot may seem to have no owner, or two.
+/// Returns the slots of a cfgserver migration that is proceeding normally. Nodes are polled one
+/// after another, so such a slot may appear to have no owner, or two.
 pub(super) fn in_passing(scene: &ClusterScene<'_>) -> Slots {
     let picture = scene.picture;
     let is_well = picture.open_ms < PASSING_MS && picture.primaries().all(|(.., node)| node.is_up());

@@ -1,4 +1,5 @@
-//! Keeps the owner of a data directory: `recover` and `restore` are often typed as root, and the node runs as its own user.
+//! Preserves the ownership of a data directory: `recover` and `restore` are often run as root,
+//! while the node runs as its own user.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,8 +11,8 @@ use rustix::fs::{Mode, OFlags, open};
 
 const ROOT: u32 = 0;
 
-/// Gives what root has made in a data directory to the owner of that directory when it is dropped. Declare it before the store
-/// is opened, so that the store is closed by then.
+/// Guard that, on drop, chowns root-owned files in a data directory to the directory's owner.
+/// Declare it before opening the store, so that the store is closed first.
 pub(super) struct KeepOwner<'a>(pub(super) &'a Path);
 
 impl Drop for KeepOwner<'_> {
@@ -25,7 +26,8 @@ impl Drop for KeepOwner<'_> {
     }
 }
 
-/// Whether root made the directory: which user the node runs as is not known.
+/// Whether this process runs as root and root owns the directory. The user that the node runs as is
+/// then unknown.
 pub(super) fn is_of_root(dir: &Path) -> bool {
     rustix::process::geteuid().is_root() && fs::metadata(dir).is_ok_and(|dir| dir.uid() == ROOT)
 }
@@ -41,7 +43,8 @@ fn hand_over(dir: &Path) -> io::Result<()> {
     give(dir, (owner.uid(), owner.gid()))
 }
 
-/// The owner of the directory can put links there. These are not followed, and files with a second name stay as they are.
+/// Recursively chowns the root-owned entries of `dir` to `owner`. The directory's owner could plant
+/// links there, so symlinks are not followed and hard-linked files are skipped.
 fn give(dir: &Path, owner: (u32, u32)) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;

@@ -1,10 +1,11 @@
-//! An encrypted backup.
+//! The format of an encrypted backup.
 //!
 //! ```text
 //! "cfgserver backup, encrypted 1\n", 32 random bytes, the file by ChaCha20-Poly1305
 //! ```
 //!
-//! The key is made from the key file and the random bytes, so that no two backups have the same one.
+//! The encryption key is derived from the key file and the random bytes (the salt), so no two
+//! backups share a key.
 
 use std::io;
 
@@ -18,10 +19,12 @@ const MAGIC: &[u8] = b"cfgserver backup, encrypted 1\n";
 const ANY_MAGIC: &[u8] = b"cfgserver backup, encrypted ";
 const SALT_BYTES: usize = 32;
 
+/// Whether the file is an encrypted backup, of any format version.
 pub(super) fn is_sealed(file: &[u8]) -> bool {
     file.starts_with(ANY_MAGIC)
 }
 
+/// Encrypts a backup with a key derived from `secret` and a fresh salt.
 pub(super) fn seal(mut file: Vec<u8>, secret: &Secret) -> io::Result<Vec<u8>> {
     let salt: [u8; SALT_BYTES] = random::bytes()?;
     let sealed = key(secret, &salt).and_then(|key| {
@@ -32,7 +35,7 @@ pub(super) fn seal(mut file: Vec<u8>, secret: &Secret) -> io::Result<Vec<u8>> {
     Ok([MAGIC, &salt, &file].concat())
 }
 
-/// Decrypts a file; `None` if the key is another one, or the file has changed.
+/// Decrypts a backup. Returns `None` if the key is wrong or the file was modified.
 pub(super) fn open(file: &[u8], secret: &Secret) -> Option<Vec<u8>> {
     let (salt, sealed) = file.strip_prefix(MAGIC)?.split_at_checked(SALT_BYTES)?;
     let mut sealed = sealed.to_vec();
@@ -44,7 +47,7 @@ pub(super) fn open(file: &[u8], secret: &Secret) -> Option<Vec<u8>> {
     Some(sealed)
 }
 
-/// Each key is used once.
+/// Returns the all-zero nonce. A fixed nonce is safe because each key is used only once.
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }

@@ -1,5 +1,5 @@
-//! `cfgserver drain` and `cfgserver undrain`: shows what a drain costs, begins it, and waits until hosts may be rebooted or are
-//! back.
+//! `cfgserver drain` and `cfgserver undrain`: shows the impact of a drain, starts it, and waits
+//! until the hosts can be rebooted or are back in service.
 
 use std::net::IpAddr;
 
@@ -16,11 +16,13 @@ use cfgserver_model::{Age, Timestamp};
 use super::run::{ASK_EVERY, carry_out, change, is_confirmed, left_by_now, order, refused};
 use super::{DrainOptions, DrainedHosts, UndrainOptions};
 
-/// With `--partly`, what has not moved after this time stays.
+/// With `--partly`, how long the command waits for a blocked drain before it exits.
 const PARTLY_MS: Age = 5_000;
-/// How long an undrain waits for an instance that makes no progress: one may load a large snapshot.
+/// How long `undrain --wait` waits for an instance that makes no progress. Long, because it may be
+/// loading a large snapshot.
 const BACK_MS: Age = 15 * 60_000;
-/// With `--check` alone: says nothing about whether the hosts may be rebooted.
+/// Placeholder drain duration for `--check` without `--for`. It has no bearing on whether the hosts
+/// can be rebooted.
 const CHECKED_MS: Age = 3_600_000;
 
 /// Runs `cfgserver drain`; returns the exit code.
@@ -58,7 +60,7 @@ pub fn drain(of: &DrainedHosts, options: &DrainOptions, operator: &Operator, nod
     })
 }
 
-/// The drains of these hosts.
+/// Returns the status of the active drains of these hosts.
 async fn rows(nodes: &Nodes, hosts: &[String]) -> anyhow::Result<Vec<DrainRow>> {
     let rows = left_by_now(nodes).await?.drains.into_iter();
     Ok(rows.filter(|row| hosts.contains(&row.host)).collect())
@@ -129,12 +131,12 @@ async fn wait_until_ready(
     }
 }
 
-/// `02:14:07`
+/// Formats the time of day, such as `02:14:07`.
 fn time(wall: Timestamp) -> String {
     wall.date_and_time().1
 }
 
-/// The IP addresses of a host, as the nodes know it.
+/// Resolves a host to its IP addresses as known to the nodes.
 async fn addresses(nodes: &Nodes, host: &str) -> anyhow::Result<Vec<String>> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![ip.to_canonical().to_string()]);

@@ -1,4 +1,4 @@
-//! `cfgserver failover`: gives one group another primary, without losing a write where that is possible.
+//! `cfgserver failover`: switches the primary of one group, without losing writes where possible.
 
 use anyhow::bail;
 use cfgserver_api::status::{GroupHealth, GroupStatus, InstanceRow, InstanceState};
@@ -16,11 +16,12 @@ use clap::Args;
 use super::run::{ASK_EVERY, Refused, carry_out, is_confirmed, order};
 use crate::tools::status::is_at;
 
-/// Longest wait for the new primary. A coordinated failover gives up before that, and takes back what it did.
+/// How long to wait for the new primary. A coordinated failover aborts and rolls back before this
+/// expires.
 const WAIT_MS: Age = 60_000;
-/// How long a replica may take to connect.
+/// How long to retry while no replica is eligible, since one may be reconnecting.
 const CONNECTS_MS: Age = 2_000;
-/// A node that is behind shows the failover later.
+/// How long to wait for the failover to become visible. A lagging node reports it late.
 const BEGINS_MS: Age = 2_000;
 
 pub const FAILOVER_HELP: &str = "\
@@ -100,7 +101,7 @@ pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &Nodes) -
 }
 
 impl FailoverOptions {
-    /// The replica that is named.
+    /// Returns the instance named by `--to`, if any.
     fn target<'a>(&self, group: &'a GroupStatus) -> Result<Option<&'a InstanceRow>, Refused> {
         let Some(to) = &self.to else { return Ok(None) };
         match group.instances.iter().find(|row| is_at(row, to)) {
@@ -124,7 +125,7 @@ impl FailoverOptions {
         }
     }
 
-    /// Why writes may be lost; `None` while the primary can hand over.
+    /// Returns why a lossless switchover is impossible, or `None` if the primary can hand over.
     fn against_coordination(&self, group: &GroupStatus) -> Option<String> {
         if self.allow_old_data {
             return Some("a replica that was away lacks what was written since".to_owned());
@@ -140,7 +141,8 @@ impl FailoverOptions {
     }
 }
 
-/// Asks for a failover that loses no write. Returns why the primary cannot take part in one.
+/// Requests a coordinated (lossless) failover. Returns `None` if it was accepted, or the reason why
+/// the primary cannot take part.
 async fn coordinate(operator: &Operator, nodes: &Nodes, words: &[&str]) -> anyhow::Result<Option<String>> {
     let clock = Clock::start();
     let since = clock.now();
@@ -158,7 +160,7 @@ async fn coordinate(operator: &Operator, nodes: &Nodes, words: &[&str]) -> anyho
     }
 }
 
-/// Checks that a replica can take over.
+/// Checks that `target`, or any replica if there is no target, is up and eligible for promotion.
 fn check_candidates(group: &GroupStatus, target: Option<&InstanceRow>) -> Result<(), Refused> {
     let is_meant = |row: &&InstanceRow| !row.is_primary && target.is_none_or(|target| target.address == row.address);
     let rows: Vec<&InstanceRow> = group.instances.iter().filter(is_meant).collect();
@@ -184,13 +186,13 @@ fn check_candidates(group: &GroupStatus, target: Option<&InstanceRow>) -> Result
     )))
 }
 
-/// The old and the new primary, for messages.
+/// Describes the move from the old to the new primary, for messages.
 fn change(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
     let to = target.map_or("the best replica", |row| row.address.as_str());
     format!("{} moves from {} to {to}", group.name, group.condition.primary)
 }
 
-/// The writes that may be lost, by the last INFO of the node.
+/// Describes the writes that may be lost, based on the last `INFO` replies that the node saw.
 fn loss(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
     let replicas = group.instances.iter().filter(|row| !row.is_primary);
     let behind = match target {
@@ -208,7 +210,8 @@ fn loss(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
     }
 }
 
-/// The objection that an operator overrides, and the keys that are overwritten then.
+/// If the target is ineligible, describes the reason being overridden and the data that will be
+/// overwritten. Otherwise returns an empty string.
 fn overwritten(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
     let Some(target) = target.filter(|row| !row.unfit.is_empty()) else {
         return String::new();
@@ -225,7 +228,8 @@ fn overwritten(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
     )
 }
 
-/// Waits until the group has another primary; returns the exit code.
+/// Waits until the group has a new primary, or the failover is aborted or times out. Returns the
+/// exit code.
 async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Nodes) -> anyhow::Result<u8> {
     let clock = Clock::start();
     let since = clock.now();

@@ -1,4 +1,5 @@
-//! `cfgserver joined`: how far joined pools are, and orders about them.
+//! `cfgserver joined`: shows the replication status of joined (active-active) pools, and runs
+//! operations on them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -21,9 +22,9 @@ use super::time;
 use crate::tools::fleet_file::Detail;
 use crate::tools::status::{Column, Side, table};
 
-/// A command waits no longer while relays do not run, or make no progress.
+/// How long a command waits while the relays are stopped or make no progress.
 const STOPPED_MS: Age = 20_000;
-/// Keepers report once a second.
+/// Time to allow for a fresh report from the keepers, which report once a second.
 const REPORTED: Duration = Duration::from_millis(2_500);
 
 pub const JOINED_HELP: &str = "\
@@ -136,12 +137,14 @@ fn is_filled(row: &JoinedRow) -> bool {
     row.report.running >= row.pairs && row.report.filling == 0
 }
 
-/// The lowest number of pending keys so far, and when it was first reported.
+/// Detects that a count of pending keys has stopped falling. Holds the lowest count so far and when
+/// it was first reported.
 #[derive(Default)]
 struct Backlog(Option<(u64, Instant)>);
 
 impl Backlog {
-    /// Records the current number of keys; returns whether it has stopped falling.
+    /// Records the current key count. Returns whether it has not fallen for longer than the stall
+    /// timeout.
     fn has_stalled(&mut self, keys: u64, now: Instant) -> bool {
         let lowest = self.0.filter(|(lowest, _)| *lowest <= keys);
         let (_, since) = *self.0.insert(lowest.unwrap_or((keys, now)));
@@ -156,7 +159,8 @@ fn is_fill_over(row: &JoinedRow, unsettled: &mut Backlog, now: Instant) -> bool 
     is_filled(row) && (pending == 0 || unsettled.has_stalled(pending, now))
 }
 
-/// Waits while big keys become fewer; returns whether all are copied. Other keys may never be settled while clients write.
+/// Waits as long as the number of held big keys keeps falling. Returns the status and whether all
+/// were copied. Other keys are ignored, because they may never settle while clients write.
 async fn wait_for_big_keys(nodes: &Nodes, name: &str) -> anyhow::Result<(JoinedStatus, bool)> {
     let clock = Clock::start();
     let (mut held, mut held_at, mut is_copied) = (Backlog::default(), clock.now(), false);
@@ -173,7 +177,8 @@ async fn wait_for_big_keys(nodes: &Nodes, name: &str) -> anyhow::Result<(JoinedS
     Ok((status, is_copied))
 }
 
-/// Waits until a condition holds, or relays have not run for a while.
+/// Polls the status until `is_over` holds, or the relays have been stopped for longer than the
+/// stall timeout.
 async fn wait(nodes: &Nodes, name: &str, mut is_over: impl FnMut(&JoinedRow) -> bool) -> anyhow::Result<JoinedStatus> {
     let clock = Clock::start();
     let mut ran_at = clock.now();
@@ -190,7 +195,7 @@ async fn wait(nodes: &Nodes, name: &str, mut is_over: impl FnMut(&JoinedRow) -> 
     }
 }
 
-/// Waits for pools that `apply` has joined; returns the exit code.
+/// Waits for the initial sync of pools that `apply` has joined. Returns the exit code.
 pub(crate) async fn wait_until_joined(nodes: &Nodes, name: &str, json: bool) -> anyhow::Result<u8> {
     let status = wait(nodes, name, is_filled).await?;
     if !json {
@@ -203,7 +208,7 @@ pub(crate) async fn wait_until_joined(nodes: &Nodes, name: &str, json: bool) -> 
     })
 }
 
-/// The table of joined pools; empty without any.
+/// Renders the status table of joined pools. Empty if there are none.
 pub(crate) fn joined_table(rows: &[JoinedRow], now: Timestamp) -> String {
     let behind = |row: &JoinedRow| match &row.report {
         _ if row.stopped() > 0 => format!("{} of {} stopped", row.stopped(), row.pairs),

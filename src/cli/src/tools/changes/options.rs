@@ -1,34 +1,38 @@
-//! What is asked of planned work.
+//! Options and help texts of the planned-work subcommands.
 
 use cfgserver_model::{Age, parse_time};
 use clap::Args;
 
+/// The action requested with `cfgserver changes`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChangesWanted {
+    /// Show the remaining planned work.
     Shown {
-        /// Only this group.
+        /// Show only this group.
         group: Option<String>,
         printing: Printing,
     },
-    /// No further step, for this long or until somebody resumes it.
+    /// Pause planned work, for the given time or until it is resumed.
     Paused(Option<Age>),
+    /// Resume all planned work.
     Resumed,
-    /// A held group is tried again.
+    /// Retry the blocked work of this group.
     GroupResumed(String),
-    /// The present instances of this group are the wanted ones.
+    /// Cancel this group's planned work: its current instances become the desired ones.
     Cancelled(String),
 }
 
+/// The output mode of `cfgserver changes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Printing {
-    /// Once, for people.
+    /// Print once, as human-readable text.
     Once,
-    /// Again and again until nothing is left.
+    /// Keep printing updates until no work remains.
     Watch,
     Json,
 }
 
-/// A time on the command line.
+/// Parses a duration argument such as `30m` into milliseconds.
 pub fn time(text: &str) -> Result<Age, String> {
     parse_time(text).ok_or_else(|| "a number and s, m, h or d is needed, such as 30m".to_owned())
 }

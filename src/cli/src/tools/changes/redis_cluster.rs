@@ -1,4 +1,5 @@
-//! `cfgserver redis-cluster promote`, `replace`, `takeover`, `close` and `reshard`: shows what happens, asks, and waits until it has.
+//! `cfgserver redis-cluster promote`, `replace`, `takeover`, `close` and `reshard`: each shows its
+//! plan, asks for confirmation where needed, and waits for the result.
 
 use std::io::{IsTerminal, stdin};
 use std::time::Duration;
@@ -18,7 +19,8 @@ use clap::{Args, ValueEnum};
 use super::run::{NeedsOption, Progress, carry_out, change, is_confirmed, left_by_now, refused};
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
-/// Each node of cfgserver asks a Redis Cluster once a second, so one may show the result later than the leader.
+/// How long to wait for the result to become visible after the work has ended. Each cfgserver node
+/// polls a Redis Cluster once a second, so it may see the result later than the leader.
 const SHOWN_MS: Age = 3_000;
 
 pub const REDIS_CLUSTER_HELP: &str = "\
@@ -114,7 +116,8 @@ pub struct ReshardOptions {
     asking: Asking,
 }
 
-/// Returns the exit code, as the other commands here do.
+/// Runs `cfgserver redis-cluster promote`, which makes a replica the primary of its shard. Returns
+/// the exit code.
 pub fn promote(options: &PromoteOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
     let replica = options.replica.to_string();
     let is_it = |row: &ClusterNodeRow| row.address == replica && row.is_primary;
@@ -129,6 +132,8 @@ pub fn promote(options: &PromoteOptions, operator: &Operator, nodes: &Nodes) -> 
     carry_out(nodes, work.run(operator, nodes))
 }
 
+/// Runs `cfgserver redis-cluster replace`, which replaces a Redis Cluster node with a spare.
+/// Returns the exit code.
 pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
     let (old, by) = (options.old.to_string(), options.by.map(|by| by.to_string()));
     let by = by.iter().flat_map(|by| ["BY", by]);
@@ -142,6 +147,8 @@ pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &Nodes) -> 
     carry_out(nodes, work.run(operator, nodes))
 }
 
+/// Runs `cfgserver redis-cluster takeover`, which recovers a Redis Cluster that lost most of its
+/// primaries or whose addresses changed. Returns the exit code.
 pub fn recover(options: &RecoverOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
     let (name, at) = (
         &options.name,
@@ -166,6 +173,8 @@ pub fn recover(options: &RecoverOptions, operator: &Operator, nodes: &Nodes) -> 
     carry_out(nodes, work.run(operator, nodes))
 }
 
+/// Runs `cfgserver redis-cluster close`, which closes slots left open by a migration or claimed by
+/// two nodes. Returns the exit code.
 pub fn close(options: &CloseOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
     let keep = options.keep.map(|keep| keep.to_string());
     let keep = keep.iter().flat_map(|keep| ["KEEP", keep]);
@@ -179,6 +188,8 @@ pub fn close(options: &CloseOptions, operator: &Operator, nodes: &Nodes) -> anyh
     carry_out(nodes, work.run(operator, nodes))
 }
 
+/// Runs `cfgserver redis-cluster reshard`, which moves slots to balance memory or load across
+/// shards. Returns the exit code.
 pub fn reshard(options: &ReshardOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
     let by = match options.by {
         By::Memory => "MEMORY",
@@ -198,7 +209,8 @@ fn has_moved_slots(status: &RedisClusterStatus) -> bool {
     status.redis_cluster.slot_change.is_none() && status.halted.is_empty()
 }
 
-/// Waits until a Redis Cluster has the shards and replicas of the fleet file.
+/// Waits until a Redis Cluster has the number of shards and replicas given in the fleet file.
+/// Returns the exit code.
 pub(crate) async fn wait_for_shape(nodes: &Nodes, name: &str, json: bool) -> anyhow::Result<u8> {
     let work = Work {
         words: Vec::new(),
@@ -213,13 +225,17 @@ pub(crate) async fn wait_for_shape(nodes: &Nodes, name: &str, json: bool) -> any
     work.wait(nodes, name).await
 }
 
-/// One request, from its plan to its result.
+/// One operation on a Redis Cluster, from plan and confirmation to result.
 struct Work<'a> {
+    /// Arguments that follow `CFG REDIS-CLUSTER`.
     words: Vec<&'a str>,
     asking: &'a Asking,
+    /// Asks the operator whether to proceed.
     is_wanted: &'a dyn Fn() -> anyhow::Result<bool>,
-    /// Whether the result shows: work also ends when it is cancelled, or has become impossible.
+    /// Whether the status shows the intended result. Needed because work also ends when it is
+    /// cancelled or becomes impossible.
     is_done: &'a dyn Fn(&RedisClusterStatus) -> bool,
+    /// Message printed on success.
     done: String,
 }
 

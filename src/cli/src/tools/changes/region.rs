@@ -1,4 +1,5 @@
-//! `cfgserver balance`, `region switch`, `home` and `takeover`: shows which primaries move, asks, and waits until they have.
+//! `cfgserver balance`, `region switch`, `region home` and `region takeover`: each shows which
+//! primaries will move, asks for confirmation, and waits until they have moved.
 
 use std::io::{IsTerminal, stdin};
 
@@ -17,7 +18,7 @@ use cfgserver_state::sentinel::errors::ReplyKind;
 use super::run::{ASK_EVERY, NeedsOption, Refused, carry_out, change, is_confirmed, left_by_now, order, refused};
 use super::{BalanceOptions, MoveOptions, SwitchOptions, TakeoverOptions};
 
-/// A takeover that has not moved on for so long leaves the rest.
+/// How long to wait for a takeover that makes no progress, or for a cancelled balance to end.
 const STANDS_MS: Age = 10_000;
 
 /// Moves primaries to another region; returns the exit code.
@@ -31,7 +32,7 @@ pub fn switch(options: &SwitchOptions, operator: &Operator, nodes: &Nodes) -> an
     )
 }
 
-/// Moves primaries to the homes of their pools; returns the exit code.
+/// Moves primaries to the home regions of their pools. Returns the exit code.
 pub fn go_home(options: &MoveOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
     move_primaries("region home", &["HOME"], options, operator, nodes)
 }
@@ -81,7 +82,7 @@ fn move_primaries(
     })
 }
 
-/// Has a region replace a lost one; returns the exit code.
+/// Promotes a region's replicas in place of the primaries of a lost region. Returns the exit code.
 pub fn take_over(options: &TakeoverOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
     carry_out(nodes, async {
         let lost = match &options.lost {
@@ -138,7 +139,7 @@ async fn status(nodes: &Nodes) -> anyhow::Result<FleetStatus> {
     status.map_err(|refusal| anyhow::anyhow!(refusal))
 }
 
-/// The only other region, if there are two.
+/// Returns the region other than `region`, if there is exactly one.
 async fn other_region(nodes: &Nodes, region: &str) -> anyhow::Result<Option<String>> {
     let regions = status(nodes).await?.regions;
     let mut others = regions.into_iter().map(|row| row.name);
@@ -215,7 +216,8 @@ pub fn balance(options: &BalanceOptions, operator: &Operator, nodes: &Nodes) -> 
     })
 }
 
-/// Leaves the primaries where they are. One that is moving arrives first; returns the exit code.
+/// Cancels the pending primary moves, and waits for any move in progress to finish. Returns the
+/// exit code.
 async fn cancel(operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
     let clock = Clock::start();
     let since = clock.now();
@@ -230,7 +232,8 @@ async fn cancel(operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
     }
 }
 
-/// Waits until all primaries with a wish have moved; returns the exit code.
+/// Waits until all `all` planned primary moves are done, or the rest is blocked. Returns the exit
+/// code.
 pub(super) async fn wait_until_moved(nodes: &Nodes, json: bool, all: u64) -> anyhow::Result<u8> {
     let clock = Clock::start();
     let mut shown = all;

@@ -1,4 +1,5 @@
-//! Asks the nodes, and prints what they reply: once, or again and again while planned work goes on.
+//! Runs `cfgserver changes` and `forget-proxy`, and provides the request, confirmation and progress
+//! helpers that the planned-work subcommands share.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -16,25 +17,26 @@ use serde::de::DeserializeOwned;
 
 use super::{ChangesWanted, ForgetProxyOptions, Printing};
 
-/// How often what is left to do is printed again.
+/// Polling interval of `changes --watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
-/// How often is asked how far it is, while a command waits for that.
+/// Polling interval while a command waits for its work to finish.
 pub(super) const ASK_EVERY: Duration = Duration::from_millis(200);
-/// Without an answer for so long, nothing can be said.
+/// How long to keep polling while no node answers.
 const SILENT_MS: Age = 30_000;
 
-/// Why a command does nothing.
+/// Error: the command was refused, for the given reason.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Refused(pub(super) String);
 
-/// An option that a command needs where nobody can be asked.
+/// Error: an option such as `--yes` is required because there is no terminal to prompt on.
 #[derive(Debug, thiserror::Error)]
 #[error("without a terminal, {0}")]
 pub(super) struct NeedsOption(pub(super) String);
 
-/// Runs a command to its end; returns the exit code.
+/// Runs an async command to completion and returns its exit code. Prints refusals and missing
+/// options, and maps them to exit codes.
 pub(super) fn carry_out(nodes: &Nodes, command: impl Future<Output = anyhow::Result<u8>>) -> anyhow::Result<u8> {
     block_on(command).or_else(|error| match error.downcast() {
         Ok(Refused(why)) => Ok(refused(nodes, &why)),
@@ -46,7 +48,7 @@ pub(super) fn carry_out(nodes: &Nodes, command: impl Future<Output = anyhow::Res
     })
 }
 
-/// Shows or switches planned work; returns the exit code.
+/// Runs `cfgserver changes`: shows, pauses, resumes or cancels planned work. Returns the exit code.
 pub fn run(wanted: &ChangesWanted, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
     carry_out(nodes, async {
         if *wanted == ChangesWanted::Resumed && !may_act(nodes).await? {
@@ -64,7 +66,7 @@ pub fn run(wanted: &ChangesWanted, operator: &Operator, nodes: &Nodes) -> anyhow
     })
 }
 
-/// Takes a proxy out of the list of proxies; returns the exit code.
+/// Removes a proxy from the list of proxies. Returns the exit code.
 pub fn forget_proxy(options: &ForgetProxyOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
     carry_out(
         nodes,
@@ -72,8 +74,9 @@ pub fn forget_proxy(options: &ForgetProxyOptions, operator: &Operator, nodes: &N
     )
 }
 
-/// A cluster that only watches gives orders from now on. That stops the nodes that act now, so that it is said first, and a person
-/// is asked.
+/// Whether resuming may proceed. A cluster that only observes starts to reconfigure instances on
+/// resume, which stops any other cluster that manages them now. In that case, this prints a warning
+/// and, on a terminal, asks for confirmation.
 async fn may_act(nodes: &Nodes) -> anyhow::Result<bool> {
     // A node that refuses this refuses the switch as well, and says why.
     let others = left(nodes, None).await?.ok().and_then(|status| status.others);
@@ -87,13 +90,13 @@ async fn may_act(nodes: &Nodes) -> anyhow::Result<bool> {
     Ok(!io::stdin().is_terminal() || is_agreed("Let this cluster act instead?")?)
 }
 
-/// Sends an order that has no document as its reply; returns the exit code.
+/// Sends a mutating command whose reply carries no JSON document. Returns the exit code.
 pub(super) async fn order(operator: &Operator, nodes: &Nodes, words: &[&str]) -> anyhow::Result<u8> {
     nodes.change(operator, words).await?.map_err(Refused)?;
     Ok(DONE)
 }
 
-/// Sends a change, or asks for its plan.
+/// Sends a mutating command, or its dry run, and parses the JSON reply.
 pub(super) async fn change<T: DeserializeOwned>(
     operator: &Operator,
     nodes: &Nodes,
@@ -103,7 +106,8 @@ pub(super) async fn change<T: DeserializeOwned>(
     Ok(plan.map_err(Refused)?)
 }
 
-/// Asks the operator, unless `--yes` is the answer.
+/// Whether the operator confirms, by `--yes` or at a prompt. Fails if there is neither `--yes` nor
+/// a terminal.
 pub(super) fn is_confirmed(yes: bool, command: &str, question: &str) -> anyhow::Result<bool> {
     if !yes && !io::stdin().is_terminal() {
         bail!(NeedsOption(format!("{command} needs --yes")));
@@ -111,7 +115,7 @@ pub(super) fn is_confirmed(yes: bool, command: &str, question: &str) -> anyhow::
     Ok(yes || is_agreed(question)?)
 }
 
-/// Prints why a request was refused; returns the exit code.
+/// Prints why a request was refused, and returns the exit code.
 pub(super) fn refused(nodes: &Nodes, why: &str) -> u8 {
     if ReplyKind::of(why).states_outcome() {
         nodes.complain(&format!("cfgserver: {why}."));
@@ -121,13 +125,14 @@ pub(super) fn refused(nodes: &Nodes, why: &str) -> u8 {
     FAILED
 }
 
-/// What is left to do, of the first node that answers; the refusal if there is one.
+/// Fetches the remaining planned work from the first node that answers, or that node's refusal.
 pub(crate) async fn left(nodes: &Nodes, group: Option<&str>) -> anyhow::Result<Answer<PlannedStatus>> {
     let words: Vec<&str> = ["CFG", "CHANGES", "JSON"].into_iter().chain(group).collect();
     nodes.document(&words).await
 }
 
-/// The same for a command that waits: asked again while no node can say, because a leader may change meanwhile.
+/// Fetches the remaining planned work for a waiting command. Retries while no node can answer,
+/// because the leader may be changing.
 pub(super) async fn left_by_now(nodes: &Nodes) -> anyhow::Result<PlannedStatus> {
     let clock = Clock::start();
     let since = clock.now();
@@ -177,9 +182,11 @@ async fn show(nodes: &Nodes, group: Option<&str>, printing: Printing) -> anyhow:
     }
 }
 
-/// How often figures are printed again that only grow. Logs do not get them.
+/// Interval for reprinting the status when only its counters have changed. Applies to terminals
+/// only, not to logs.
 const FIGURES_EVERY_MS: Age = 10_000;
 
+/// Prints the progress of planned work, suppressing output while nothing changes.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     steps: Option<PlannedStatus>,
@@ -187,7 +194,8 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// What is left to do, for people: if a step was taken, or the figures are old.
+    /// Formats the remaining work if a step has been taken since the last output or, on a terminal,
+    /// if the counters are due for a refresh.
     pub(crate) fn lines(&mut self, status: &PlannedStatus, wall: Timestamp, now: Instant) -> Option<String> {
         let is_old = std::io::stdout().is_terminal() && now.since(self.printed_at) >= FIGURES_EVERY_MS;
         let steps = status.steps();
@@ -200,7 +208,8 @@ impl Progress {
         Some(format!("{time}  {}\n", lines.join("\n          ")))
     }
 
-    /// Prints it, for people; for logs only the groups that need them.
+    /// Prints the progress on a terminal. Otherwise logs only newly blocked groups, which need an
+    /// operator.
     pub(crate) fn show(&mut self, status: &PlannedStatus, clock: &Clock, nodes: &Nodes) {
         let wall = clock.wall();
         if std::io::stdout().is_terminal() {
@@ -213,7 +222,7 @@ impl Progress {
         }
     }
 
-    /// The groups that are held since the last time, each with its reasons.
+    /// Returns the groups that have become blocked since the last call, with their reasons.
     fn held(&mut self, status: &PlannedStatus) -> Vec<(String, String)> {
         let steps = status.steps();
         let known = self.steps.take().unwrap_or_default();

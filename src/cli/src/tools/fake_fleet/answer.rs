@@ -1,4 +1,5 @@
-//! Handles the requests to a simulated instance, and changes it: SLAVEOF, CLIENT, CONFIG.
+//! Command handlers of a simulated instance, including those that change its state: `SLAVEOF`,
+//! `CLIENT`, `CONFIG`.
 
 use std::net::Ipv4Addr;
 
@@ -9,22 +10,22 @@ use cfgserver_model::{Address, InstanceInfo, Instant};
 use crate::tools::fake_fleet::listener::{Client, FleetServer};
 use crate::tools::fake_fleet::{cluster, info, stream};
 
-/// One connection to an instance.
+/// State of one client connection to a simulated instance.
 pub(super) struct Session {
     pub(super) index: usize,
     pub(super) id: u64,
     queued: Option<Queue>,
 }
 
-/// The requests since MULTI.
+/// The commands queued since `MULTI`.
 #[derive(Default)]
 struct Queue {
     requests: Vec<(Handler, Request)>,
-    /// A request was refused, so that EXEC must fail.
+    /// Whether a command was rejected while queueing, so that `EXEC` must fail.
     has_errors: bool,
 }
 
-/// Answers a command of a connection with these arguments.
+/// A function that executes one command, given the session and the arguments.
 type Handler = fn(&mut FleetServer, &Session, &[Bytes], Instant) -> Reply;
 
 impl Session {
@@ -37,6 +38,7 @@ impl Session {
     }
 }
 
+/// Executes a command, or queues it inside `MULTI`, and returns the reply.
 pub(super) fn answer(server: &mut FleetServer, session: &mut Session, request: Request, now: Instant) -> Reply {
     let name = word(request.name());
     let Some(handler) = handler(&name) else {
@@ -75,7 +77,7 @@ pub(super) fn answer(server: &mut FleetServer, session: &mut Session, request: R
     }
 }
 
-/// What answers a command with this name in capital letters; `None`: there is no such command.
+/// Returns the handler for an upper-case command name, or `None` for an unknown command.
 fn handler(name: &str) -> Option<Handler> {
     let handler: Handler = match name {
         "PING" => |_, _, arguments, _| {
@@ -191,12 +193,12 @@ fn publish(server: &mut FleetServer, index: usize, arguments: &[Bytes]) -> Reply
 
 const SYNTAX: &str = "ERR syntax error";
 
-/// A word of a request in capital letters, for comparisons.
+/// Converts a command argument to upper case, for comparisons.
 pub(super) fn word(argument: impl AsRef<[u8]>) -> String {
     String::from_utf8_lossy(argument.as_ref()).to_ascii_uppercase()
 }
 
-/// A number in a reply.
+/// Builds an integer reply, saturating at `i64::MAX`.
 pub(super) fn number(number: impl TryInto<i64>) -> Reply {
     Reply::Integer(number.try_into().unwrap_or(i64::MAX))
 }
@@ -221,7 +223,7 @@ pub(super) fn follow(server: &mut FleetServer, index: usize, arguments: &[Bytes]
     Reply::OK
 }
 
-/// The settings of a new instance.
+/// The supported `CONFIG` settings, with their default values.
 const SETTINGS: &[(&str, &str)] = &[
     ("appendfsync", "everysec"),
     ("hz", "10"),

@@ -1,5 +1,6 @@
-//! CLUSTER at a simulated instance. With `--shards`, groups that follow each other are the shards of one Redis Cluster. Its nodes know at
-//! once who is down, and elect nobody by themselves.
+//! The `CLUSTER` command of a simulated instance. With `--shards`, consecutive groups form the
+//! shards of one Redis Cluster. Its nodes detect failures instantly, and never fail over on their
+//! own.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;

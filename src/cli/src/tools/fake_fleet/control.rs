@@ -1,4 +1,5 @@
-//! The control port: kills, hangs and revives ranges of instances, lets them refuse settings, and reports counters.
+//! The control port of a simulated fleet: kills, hangs and revives ranges of instances, makes them
+//! reject `CONFIG SET`, and reports counters.
 
 use std::ops::RangeInclusive;
 
@@ -84,6 +85,7 @@ fn answer(server: &mut FleetServer, request: &Request, now: Instant) -> Reply {
     }
 }
 
+/// A parsed `FLEET` command: the action, the instances to select, and the range of group numbers.
 type Order = (Action, Selection, RangeInclusive<u32>);
 
 fn action(verb: &str, selection: &str, rest: &[&str]) -> Result<Order, String> {

@@ -10,7 +10,8 @@ use crate::tools::fake_fleet::state::{FleetState, Instance};
 const VERSION: &str = "7.0.15";
 const NO_REPLID: &str = "0000000000000000000000000000000000000000";
 
-/// The text of INFO. Has only the lines that monitors read, so that thousands of instances cost little.
+/// Renders the `INFO` reply. Includes only the lines that monitors read, so that thousands of
+/// instances stay cheap.
 pub(super) fn info(fleet: &mut FleetState, index: usize, clients: usize, now: Instant) -> String {
     fleet.refreshed(index, now);
     let instance = &fleet.instances[index];

@@ -41,7 +41,7 @@ impl Layout {
     const SHARDS_MAX: u32 = 500;
     const PREFIX_BYTES_MAX: usize = 64;
 
-    /// An error says what is wrong with the options.
+    /// Validates the options. The error describes what is wrong.
     pub fn check(&self) -> Result<(), String> {
         let last = u64::from(self.first_group) + u64::from(self.groups);
         let most = u32::from(u8::MAX - self.network);
@@ -87,10 +87,12 @@ impl Layout {
         self.groups as usize * self.members()
     }
 
+    /// Returns the range of group numbers in this fleet.
     pub fn numbers(&self) -> std::ops::Range<u32> {
         self.first_group..self.first_group + self.groups
     }
 
+    /// Returns the name of group `number`.
     pub fn name(&self, number: u32) -> String {
         format!("{}-{number:05}", self.prefix)
     }
@@ -106,7 +108,8 @@ impl Layout {
         }
     }
 
-    /// A `SENTINEL MONITOR` command for each group, one a line; for Redis Clusters, their sections of a fleet file.
+    /// Returns one `SENTINEL MONITOR` line per group or, with `--shards`, the fleet-file section of
+    /// each Redis Cluster.
     pub fn monitor_lines(&self, quorum: u32) -> String {
         if let Some(shards) = self.shards {
             let section = |first| {

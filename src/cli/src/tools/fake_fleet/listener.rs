@@ -27,6 +27,7 @@ use crate::tools::fake_fleet::{control, stream};
 /// Initial size of an input buffer. Small, because there can be tens of thousands of connections.
 const READ_BYTES: usize = 512;
 
+/// State shared by all tasks of a simulated fleet.
 #[derive(Clone)]
 pub(super) struct ListenerState {
     server: Arc<Mutex<FleetServer>>,
@@ -36,7 +37,7 @@ pub(super) struct ListenerState {
 }
 
 impl ListenerState {
-    /// Locks the fleet. The lock must not be held while waiting.
+    /// Locks the fleet. The lock must not be held across an await.
     pub(super) fn lock(&self) -> MutexGuard<'_, FleetServer> {
         lock(&self.server)
     }
@@ -133,7 +134,8 @@ async fn serve(
     }
 }
 
-/// Replies to all complete requests, up to one that breaks the protocol.
+/// Decodes all complete requests in `input` and appends their replies to `output`. Stops at the
+/// first protocol error.
 pub(super) fn answer_all(
     decoder: &mut Decoder,
     input: &mut BytesMut,
@@ -149,13 +151,13 @@ pub(super) fn answer_all(
 /// Published messages that may be queued for one connection. A slower connection is closed, as Redis does.
 pub(super) const OUTBOX_MESSAGES: usize = 64;
 
-/// A connection to an instance. Dropping it closes the connection.
+/// A client connection to a simulated instance. Dropping it closes the connection.
 pub(super) struct Client {
     pub(super) name: String,
     pub(super) peer: String,
     pub(super) since: Instant,
     pub(super) channels: BTreeSet<Bytes>,
-    /// It gets the replication stream.
+    /// Whether this client receives the replication stream.
     pub(super) is_replica: bool,
     pub(super) outbox: mpsc::Sender<Bytes>,
 }
@@ -163,11 +165,12 @@ pub(super) struct Client {
 /// The state of the fleet, and its connections.
 pub(super) struct FleetServer {
     pub(super) fleet: FleetState,
-    /// For each instance: its connections by their ids.
+    /// The connections of each instance, by client id.
     pub(super) clients: Vec<BTreeMap<u64, Client>>,
     /// For each instance: publishes the state of its process to its listener and connections.
     pub(super) processes: Vec<watch::Sender<ProcessState>>,
-    /// Instances that are connected to one outside the fleet, or try to.
+    /// Instances that replicate, or try to replicate, from an address outside the fleet, each with
+    /// that address.
     pub(super) followers: BTreeSet<(usize, Address)>,
     pub(super) counters: Counters,
     last_client_id: u64,
@@ -238,12 +241,13 @@ impl FleetServer {
     }
 }
 
+/// Configuration of a simulated fleet.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub layout: Layout,
-    /// Address of the control port; `None`: there is none.
+    /// Address of the control port, if any.
     pub control: Option<SocketAddr>,
-    /// With a certificate, the instances speak nothing but TLS.
+    /// TLS settings. With a certificate, the instances accept only TLS.
     pub tls: Tls,
 }
 
@@ -282,7 +286,7 @@ pub fn start(config: &Config, clock: Clock) -> anyhow::Result<Tasks> {
     Ok(tasks)
 }
 
-/// Fails if the address is in use, or the process has too few file descriptors.
+/// Binds a listener. Fails if the address is in use or the process is out of file descriptors.
 fn listen(address: SocketAddr) -> anyhow::Result<Listener> {
     net::listen(address).with_context(|| format!("cannot listen on {address}"))
 }

@@ -20,7 +20,7 @@ pub(super) struct FleetState {
     new_id: Box<IdGenerator>,
 }
 
-/// A change of instances that the experimenter requests.
+/// A fault to inject into simulated instances, or to clear, requested on the control port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Kill,
@@ -30,17 +30,18 @@ pub(super) enum Action {
     Revive,
     /// Continue hung processes, and start killed ones without data.
     ReviveEmpty,
-    /// Refuse CONFIG SET.
+    /// Reject `CONFIG SET`.
     Refuse,
-    /// Take CONFIG SET again.
+    /// Accept `CONFIG SET` again.
     Accept,
 }
 
+/// Selects by role the instances that a fault applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Selection {
-    /// Instances that report to be primaries.
+    /// Instances that report the primary role.
     Primaries,
-    /// Instances that report to be replicas.
+    /// Instances that report the replica role.
     Replicas,
     All,
 }
@@ -51,7 +52,7 @@ pub(super) struct Count {
     pub(super) up: usize,
     pub(super) hung: usize,
     pub(super) killed: usize,
-    /// Groups in which exactly one running instance reports to be a primary.
+    /// Number of groups in which exactly one running instance reports the primary role.
     pub(super) one_primary: usize,
     /// Groups with one primary whose other running instances are all in sync with it.
     pub(super) healthy: usize,
@@ -96,14 +97,14 @@ impl FleetState {
         self.instances[self.group_of(index)].iter().filter(in_sync)
     }
 
-    /// The indices of all members of its group.
+    /// Returns the indices of all instances in the same group as instance `index`.
     pub(super) fn group_of(&self, index: usize) -> Range<usize> {
         let members = self.layout.members();
         let first = index / members * members;
         first..first + members
     }
 
-    /// Handles SLAVEOF; `None` is NO ONE.
+    /// Applies `SLAVEOF` to an instance. `None` means `NO ONE`.
     pub(super) fn follow(&mut self, index: usize, primary: Option<Address>, now: Instant) {
         let instance = &mut self.instances[index];
         if instance.primary == primary {
@@ -207,7 +208,8 @@ impl FleetState {
         }
     }
 
-    /// The instance outside the fleet that a running one follows, by a real connection.
+    /// Returns the address outside the fleet that a running instance replicates from over a real
+    /// connection, if any. Only loopback addresses count.
     pub(super) fn outside(&self, index: usize) -> Option<Address> {
         let instance = &self.instances[index];
         let is_outside = |primary: &Address| {
@@ -252,10 +254,11 @@ pub(super) enum ProcessState {
     Running,
     /// Keeps its connections open, but does not reply.
     Hung,
-    /// Has ended: connections are refused.
+    /// Terminated: connections are refused.
     Killed,
 }
 
+/// One simulated Redis instance.
 #[derive(Clone, Debug)]
 pub(super) struct Instance {
     pub(super) address: Address,
@@ -264,9 +267,10 @@ pub(super) struct Instance {
     pub(super) since: Instant,
     pub(super) run_id: Arc<str>,
     pub(super) data: Data,
-    /// Address of the instance that it replicates; `None` for a primary.
+    /// Address of the instance it replicates from; `None` for a primary.
     pub(super) primary: Option<Address>,
-    /// Since when it has no connection to `primary`; `None`: it is in sync, or a primary.
+    /// When the replication link to `primary` went down; `None` if the instance is in sync or a
+    /// primary.
     pub(super) unlinked_since: Option<Instant>,
     pub(super) settings: BTreeMap<String, String>,
     pub(super) refuses_settings: bool,
@@ -274,13 +278,13 @@ pub(super) struct Instance {
     pub(super) epoch: u64,
 }
 
-/// The parts of a data set that INFO shows.
+/// The properties of a simulated dataset that `INFO` reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Data {
     pub(super) replid: Arc<str>,
     pub(super) replid2: Option<Arc<str>>,
     pub(super) offset: u64,
-    /// The first offset that `replid2` does not name; -1 without one.
+    /// Redis's `second_repl_offset`: the first offset not covered by `replid2`, or -1 without one.
     pub(super) second_offset: i64,
     pub(super) keys: u64,
 }
@@ -316,13 +320,15 @@ impl Data {
 }
 
 impl Instance {
-    /// Time after which replicas disconnect from a silent primary (`repl-timeout`).
+    /// Time after which replicas disconnect from an unresponsive primary (`repl-timeout`).
     const REPL_TIMEOUT_MS: Age = 60_000;
 
     pub(super) fn is_primary(&self) -> bool {
         self.primary.is_none()
     }
 
+    /// Whether replicas stay connected to this instance: it is running, or has been hung for less
+    /// than `repl-timeout`.
     pub(super) fn keeps_replicas(&self, now: Instant) -> bool {
         match self.process {
             ProcessState::Running => true,

@@ -1,7 +1,8 @@
-//! The replication stream of a simulated instance: nothing but a PING now and then, as in a group to which nobody writes.
+//! The replication stream of a simulated instance: only periodic `PING`s, as in a group without
+//! writes.
 //!
-//! Replicas within the fleet are in sync without a connection. One that is to follow an instance outside, such as a keeper,
-//! connects to it as a real one does.
+//! Replicas inside the fleet stay in sync without a connection. A replica of an instance outside
+//! the fleet, such as a keeper, connects to it like a real replica.
 
 use std::time::Duration;
 
@@ -14,20 +15,21 @@ use crate::tools::fake_fleet::listener::{FleetServer, ListenerState};
 use crate::tools::fake_fleet::state::ProcessState;
 
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
-/// An instance sends PING every ten seconds (`repl-ping-replica-period`): each time a part of them does.
+/// Tick of the ping loop. Each tick serves one of `PARTS` slices of the groups, so every primary
+/// sends `PING` every ten seconds (`repl-ping-replica-period`).
 const PINGS_EVERY: Duration = Duration::from_millis(100);
 const PARTS: usize = 100;
 const REPLY_LIMIT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_secs(1);
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
 
-/// The bytes from one offset to before another. Offsets count from 1 on.
+/// Returns the stream bytes in the offset range `from..to`. Offsets start at 1.
 fn bytes(from: u64, to: u64) -> Bytes {
     let at = |offset: u64| PING[((offset - 1) % PING.len() as u64) as usize];
     (from..to).map(at).collect::<Vec<u8>>().into()
 }
 
-/// Handles `PSYNC id offset`. A copy of all data is refused: there is none.
+/// Handles `PSYNC id offset`. A full resync is refused, because there is no data.
 pub(super) fn synchronise(server: &mut FleetServer, index: usize, client: u64, arguments: &[Bytes]) -> Reply {
     let data = &server.fleet.instances[index].data;
     let next = data.offset + 1;
@@ -49,7 +51,8 @@ pub(super) fn synchronise(server: &mut FleetServer, index: usize, client: u64, a
     Reply::Many(vec![Reply::Simple(reply.into()), Reply::Raw(bytes(from, next))])
 }
 
-/// Sends PINGs to those who follow an instance, and has instances follow those outside the fleet, until this is dropped.
+/// Sends `PING`s to connected replicas, and starts replication from primaries outside the fleet.
+/// Runs until the future is dropped.
 pub(super) async fn run(shared: ListenerState) {
     for round in 0_usize.. {
         tokio::time::sleep(PINGS_EVERY).await;
@@ -73,7 +76,8 @@ pub(super) async fn run(shared: ListenerState) {
 }
 
 impl FleetServer {
-    /// The primary of a group writes a PING to its stream, if anybody outside the fleet receives that.
+    /// Appends a `PING` to the stream of the group's primary, if any replica outside the fleet is
+    /// connected to the group.
     fn ping_group(&mut self, group: usize, now: Instant) {
         let members = self.fleet.layout.members();
         let own = group * members..(group + 1) * members;
@@ -102,7 +106,8 @@ impl FleetServer {
     }
 }
 
-/// Has an instance follow one outside the fleet for as long as it is told to.
+/// Replicates from a primary outside the fleet, reconnecting as needed, for as long as the instance
+/// is configured to.
 async fn follow(shared: ListenerState, index: usize, primary: Address) {
     while follows(&shared, index, primary) {
         // Whatever ends the link, a replica tries again.

@@ -1,4 +1,5 @@
-//! What an `apply` has begun and waits for: moves of groups, and the roll-out of Redis settings, whose progress it shows.
+//! Tracks the work that `apply` has started: moves of groups to other instances, and the rollout of
+//! Redis settings, whose progress it prints.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -17,7 +18,8 @@ use cfgserver_state::RolloutStage;
 use super::run::{AGAIN_MS, PATIENCE_MS, utc};
 use crate::tools::fleet_file::FleetRequests;
 
-/// Waits until the roll-out is over; returns the exit code. A leader or a node that goes away meanwhile does not end the wait.
+/// Waits until the rollout ends, and returns the exit code. Keeps waiting if the leader or the
+/// connected node goes away.
 pub(super) async fn follow(node: &mut Node, nodes: &Nodes, json: bool) -> anyhow::Result<u8> {
     let clock = Clock::start();
     let (mut last, mut answered) = (String::new(), clock.now());
@@ -64,7 +66,7 @@ async fn ask(node: &mut Node) -> anyhow::Result<SettingsReport> {
     report.map_err(|refusal| anyhow::anyhow!(refusal))
 }
 
-/// A line for logs; `None` for a step that takes no time.
+/// Formats the rollout stage as a log line. Returns `None` for a stage that takes no time.
 fn event(report: &SettingsReport) -> Option<String> {
     let rollout = report.rollout.as_ref()?;
     match &rollout.stage {
@@ -138,7 +140,7 @@ fn ended(report: &SettingsReport, json: bool) -> u8 {
     }
 }
 
-/// The groups that get other instances.
+/// Returns the groups whose instances the plan changes, including the new groups of splits.
 pub(super) fn moved(plan: &FleetPlan) -> BTreeSet<String> {
     let moved = plan.changes.iter().filter_map(|change| match change {
         FleetPlanLine::ChangeInstances { group, .. } | FleetPlanLine::SplitGroup { group, .. } => {
@@ -149,7 +151,8 @@ pub(super) fn moved(plan: &FleetPlan) -> BTreeSet<String> {
     moved.collect()
 }
 
-/// Whether the same moves are planned anew, or cannot be planned any more.
+/// Whether the moves in `begun` were aborted: the new plan contains one of them again, or can no
+/// longer plan them.
 pub(super) fn is_given_up(plan: &FleetPlan, begun: &BTreeSet<String>) -> bool {
     let codes = [
         RefusalCode::CannotSplit,

@@ -1,7 +1,7 @@
-//! Carries out `import --format toml`: reads the files of proxies and a sentinel.conf, and asks the cluster and the servers in the
-//! files what they are.
+//! Runs `import --format toml`: reads proxy files and a sentinel.conf, and queries the cluster and
+//! the Redis servers that the files list.
 //!
-//! What does not live here: what becomes of the pools (`proxies`).
+//! The conversion to pools is in `proxies`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -28,14 +28,17 @@ use crate::tools::fleet_file::FleetRequests;
 use crate::tools::import::{DirectivePlace, Value, WantedGroups, read_sentinel_conf};
 
 const RESOLVE_LIMIT: Duration = Duration::from_secs(5);
-/// How long a server may take to accept a connection, and then to reply.
+/// Timeout for connecting to a server, and again for its reply.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// Servers that are asked at the same time.
+/// Maximum number of servers queried concurrently.
 const AT_ONCE: usize = 200;
 
-/// Prints a fleet file with the pools of the proxies; returns the exit code. One of the files may be a sentinel.conf. The nodes
-/// have the groups that the servers are matched with: if they were named, it is a fault if none answers. The servers are asked
-/// with `login` whether they are replicas, and of whom.
+/// Prints a fleet file with the pools of the proxies, and returns the exit code. One of the files
+/// may be a sentinel.conf.
+///
+/// Servers are matched against the cluster's groups. If the nodes were given explicitly
+/// (`are_named`), it is an error when none answers. Each server is queried with `login` for its
+/// role and its primary.
 pub fn import_files(files: &[PathBuf], nodes: &Nodes, are_named: bool, login: &Login) -> anyhow::Result<u8> {
     block_on(async {
         let (mut proxies, mut known, mut notes) = (Vec::new(), Known::default(), Vec::new());
@@ -74,7 +77,8 @@ pub fn import_files(files: &[PathBuf], nodes: &Nodes, are_named: bool, login: &L
     })
 }
 
-/// The primaries of all groups; `None` if the user may not read them.
+/// Returns the primary addresses of all groups, or `None` if they cannot be read, for example for
+/// lack of permission.
 async fn primaries(node: &mut Node) -> Option<BTreeSet<Address>> {
     let groups = node.answer(&["CFG", "GROUPS"], FLEET_LIMIT).await.ok()?.ok()?;
     let groups = list(&groups, "CFG GROUPS is no list").ok()?;
@@ -105,7 +109,8 @@ async fn resolve(proxies: &[ProxyFile]) -> BTreeMap<String, IpAddr> {
     found
 }
 
-/// What the servers in the files reply. Those that accept no connection are missing.
+/// Sends `INFO` to every server in the files. Servers that accept no connection are omitted from
+/// the result.
 async fn ask_servers(proxies: &[ProxyFile], known: &Known, login: &Login) -> BTreeMap<Address, Asked> {
     let all = servers(proxies).flat_map(|server| known.addresses(server).unwrap_or_default());
     let all: Vec<Address> = all.collect::<BTreeSet<_>>().into_iter().collect();
@@ -142,7 +147,7 @@ async fn ask(address: Address, login: &Login) -> Option<Asked> {
     })
 }
 
-/// Whether this is a sentinel.conf, and not the file of a proxy.
+/// Whether the content is a sentinel.conf rather than a proxy file.
 fn is_conf(content: &[u8]) -> bool {
     let decoded = text::decode(content);
     let mut lines = decoded.split(|byte| *byte == b'\n');
@@ -152,7 +157,7 @@ fn is_conf(content: &[u8]) -> bool {
     })
 }
 
-/// The groups, and what is not taken over.
+/// Returns the groups of a sentinel.conf, and notes on anything that is not imported.
 fn sentinel_groups(path: &Path) -> anyhow::Result<(Fleet, Vec<String>)> {
     let source = read_sentinel_conf(path)?.skip_refused();
     let name = path.display();

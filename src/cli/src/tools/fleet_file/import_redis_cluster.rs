@@ -1,4 +1,5 @@
-//! Carries out `import --redis-cluster`: asks one node of a Redis Cluster for the others, and prints its section of the fleet file.
+//! Runs `import --redis-cluster`: queries one Redis Cluster node for the topology, and prints the
+//! matching fleet-file section.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,10 +16,11 @@ use cfgserver_redis::Link;
 use super::write::redis_cluster_section;
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// Enough seeds that one of them is up.
+/// Maximum number of seed addresses to list: enough that one of them should be up.
 const SEEDS: usize = 3;
 
-/// Prints the section; returns the exit code.
+/// Prints the fleet-file section for the Redis Cluster that `node` belongs to. Returns the exit
+/// code.
 pub fn import_redis_cluster(node: &HostPort, name: &RedisClusterName, login: &Login) -> anyhow::Result<u8> {
     block_on(async {
         let view = ask(node, login).await.with_context(|| node.to_string())?;

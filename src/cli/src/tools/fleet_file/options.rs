@@ -1,4 +1,4 @@
-//! What is asked about the file of a fleet.
+//! Options and help of `cfgserver plan` and `cfgserver apply`.
 
 use std::path::PathBuf;
 
@@ -84,7 +84,7 @@ pub struct ApplyOptions {
     pub(super) soak: Age,
 }
 
-/// Files as they were given.
+/// Joins the file paths with spaces, as on the command line.
 pub(super) fn names(files: &[PathBuf]) -> String {
     let names: Vec<String> = files.iter().map(|path| path.display().to_string()).collect();
     names.join(" ")
@@ -98,17 +98,17 @@ fn time(text: &str) -> Result<Age, String> {
 }
 
 impl PlanOptions {
-    /// The files as they were given.
+    /// Returns the file paths as given on the command line.
     pub(super) fn names(&self) -> String {
         names(&self.files)
     }
 
-    /// `--only` as it was given.
+    /// Returns the `--only` options as given on the command line.
     pub(super) fn part(&self) -> String {
         self.only.iter().map(|part| format!(" --only {part}")).collect()
     }
 
-    /// All options that decide what `apply` does.
+    /// Returns all given options that affect what `apply` does, as command-line text.
     pub(super) fn given(&self) -> String {
         let pools = self.allow_key_moves.iter();
         let pools = pools.map(|pool| format!(" --allow-key-moves {pool}"));
@@ -130,7 +130,8 @@ impl PlanOptions {
         self.part() + &rest
     }
 
-    /// Adds options to the commands in a text: without them, what is typed would do something else than what is shown.
+    /// Adds `options` and the connection options to the commands suggested in `text`. Without them,
+    /// a suggested command would not do what the plan shows.
     pub(super) fn typed(&self, nodes: &Nodes, text: &str, options: &str) -> String {
         let command = format!("cfgserver apply {}", self.names());
         let text = text.replace(&command, &format!("{command}{options}"));

@@ -1,7 +1,8 @@
-//! `import --format toml`: makes pools from the files of proxies.
+//! `import --format toml`: converts proxy configuration files into pools.
 //!
-//! The ring stays as the proxies have it: a server without a name keeps the text by which they place its keys, and no key
-//! moves. Servers are matched with groups by the address of any member, since a primary may have moved.
+//! The proxies' hash ring is preserved, so no key moves: an unnamed server is named after the
+//! string that the proxies hash for it. Servers are matched to groups by the address of any member,
+//! since the primary may have moved.
 
 mod same_name;
 mod servers;
@@ -17,21 +18,24 @@ use same_name::sort;
 use servers::Servers;
 pub use servers::{Asked, Known};
 
+/// A parsed proxy configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProxyFile {
-    /// Its path.
+    /// The file's path.
     pub name: String,
     pub pools: Vec<FilePool>,
 }
 
-/// The fleet that the files describe, and what people should know about it.
+/// The result of importing proxy files: the fleet they describe, and notes for the operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Imported {
     pub fleet: Fleet,
-    /// What differs, is left out, or moves keys by itself.
+    /// Notes on differences between proxies, on anything left out, and on proxy settings that move
+    /// keys automatically.
     pub notes: Vec<String>,
 }
 
+/// Converts the pools in the proxy files into a fleet, matching their servers to known groups.
 pub fn import(files: &[ProxyFile], known: &Known) -> Imported {
     let mut sorted = sort(files, &Servers::new(known));
     let mut importer = Importer::new(known, std::mem::take(&mut sorted.old));
@@ -65,7 +69,7 @@ pub fn import(files: &[ProxyFile], known: &Known) -> Imported {
     importer.finish()
 }
 
-/// The first values in which two proxies differ: those of the first one, and of the second.
+/// Formats the first few values in which two proxies differ, as `name: first and second`.
 fn named(differing: &[ValueChange]) -> String {
     const NAMED_MAX: usize = 2;
     let value = |text: &str| {
@@ -88,7 +92,7 @@ fn named(differing: &[ValueChange]) -> String {
 struct Importer<'a> {
     known: &'a Known,
     groups: BTreeMap<Address, GroupName>,
-    /// The groups of servers that have one by an address in any of the files.
+    /// The existing group of each pool server, matched by its address in any of the files.
     of_servers: BTreeMap<(PoolName, ServerName), GroupName>,
     /// Former addresses of servers.
     old: BTreeSet<(PoolName, ServerName, Address)>,
@@ -108,7 +112,8 @@ impl<'a> Importer<'a> {
         }
     }
 
-    /// Finds the groups that exist by the addresses of all files: one of them may have an old address.
+    /// Matches servers to existing groups using the addresses in all files, since any one file may
+    /// have a stale address.
     fn match_servers(&mut self, files: &[ProxyFile], names: &BTreeMap<same_name::PoolPosition, PoolName>) {
         for ((file, pool), name) in names {
             for server in &files[*file].pools[*pool].servers {
@@ -167,7 +172,7 @@ impl<'a> Importer<'a> {
         Ok(config)
     }
 
-    /// The proxy of NetEase places keys by the names of groups.
+    /// Builds the pool server for a group of a NetEase proxy, which hashes keys by group name.
     fn netease(&mut self, group: &str) -> Result<PoolServer, String> {
         let name = GroupName::new(group).map_err(|error| error.to_string())?;
         let is_known = self.known.cluster.groups.contains_key(&name) || self.known.sentinel.groups.contains_key(&name);
@@ -220,7 +225,8 @@ impl<'a> Importer<'a> {
         })
     }
 
-    /// A group of the sentinel.conf that the cluster does not have is new.
+    /// Adds a group from the sentinel.conf to the imported fleet, unless the cluster already has
+    /// it.
     fn take_over(&mut self, name: &GroupName) {
         let (known, fleet) = (self.known, &mut self.imported.fleet);
         if let Some(group) = known
@@ -233,7 +239,8 @@ impl<'a> Importer<'a> {
         }
     }
 
-    /// The ring that most proxies have. Where others differ, keys are lost from view already.
+    /// Returns the pool configuration whose hash ring most proxies share, and adds a note for each
+    /// proxy that differs. Such proxies already miss each other's keys.
     fn agreed(&mut self, name: &PoolName, versions: &[(&str, PoolConfig)]) -> PoolConfig {
         let share = |one: &PoolConfig, other: &PoolConfig| {
             let same = |first: usize, second: usize| one.servers[first].group == other.servers[second].group;
@@ -264,7 +271,8 @@ impl<'a> Importer<'a> {
         config.clone()
     }
 
-    /// Names the password that new groups need. The file that is printed has none.
+    /// Adds a note if new groups of the pool need a password, because the printed file never
+    /// contains one.
     fn note_password(&mut self, name: &PoolName, pool: &FilePool, servers: &[PoolServer]) {
         let is_new = |server: &PoolServer| self.imported.fleet.groups.contains_key(&server.group);
         let has_password = pool

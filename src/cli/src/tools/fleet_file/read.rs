@@ -1,4 +1,4 @@
-//! Reads the files of a fleet, with the line of every fault.
+//! Parses fleet files, and reports every error with its file and line.
 
 mod clients;
 mod joined;
@@ -18,24 +18,26 @@ use toml::de::{DeTable, DeValue};
 
 use super::table::{self, Entry, entries, text, texts};
 
+/// The path and raw content of a fleet file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceFile {
-    /// Its path, as it was given.
+    /// The path as given on the command line.
     pub path: PathBuf,
     pub content: Vec<u8>,
 }
 
+/// An error at a specific line of a fleet file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{file}:{line}: {fault}")]
 pub struct FileFault {
     pub file: String,
-    /// Its line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong, and what to write instead.
+    /// The error message: the problem, and what to write instead.
     pub fault: String,
 }
 
-/// A fleet, and where its parts stand.
+/// A parsed fleet, with the source location of each of its elements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parsed {
     pub fleet: Fleet,
@@ -43,7 +45,8 @@ pub struct Parsed {
 }
 
 impl Parsed {
-    /// The file and the line of a part, or of the smallest part around it.
+    /// Returns the file and line of the element at key path `part`, or of its closest enclosing
+    /// element.
     pub fn place(&self, part: &[String]) -> Option<&(String, usize)> {
         (1..=part.len())
             .rev()
@@ -63,7 +66,8 @@ const TOP: [&str; 8] = [
 ];
 const GROUP: [&str; 2] = ["instances", "redis"];
 
-/// What the parts of a file may have, as the manual calls them. Settings of groups may stand in most of them.
+/// Returns the keys allowed in each kind of section, labelled as in the manual. Most sections also
+/// accept group settings.
 pub fn options() -> [(&'static str, Vec<&'static str>); 7] {
     [
         ("top", TOP.to_vec()),
@@ -76,7 +80,7 @@ pub fn options() -> [(&'static str, Vec<&'static str>); 7] {
     ]
 }
 
-/// Reads all files of a fleet together; gives every fault that is found.
+/// Parses all files of a fleet together. On failure, returns every error found.
 pub fn parse(files: &[SourceFile]) -> Result<Parsed, Vec<FileFault>> {
     let mut reader = Reader::default();
     let mut texts = Vec::new();
@@ -128,9 +132,11 @@ pub fn parse(files: &[SourceFile]) -> Result<Parsed, Vec<FileFault>> {
     reader.finish()
 }
 
+/// The name, line index and directory of the fleet file being parsed.
 struct Source<'a> {
     name: &'a str,
-    /// Positions of the line ends: every part of a large file needs its line.
+    /// Byte offsets of the newlines, precomputed because every element of a large file needs its
+    /// line number.
     line_ends: Vec<usize>,
     folder: &'a std::path::Path,
 }
@@ -140,12 +146,13 @@ impl Source<'_> {
         1 + self.line_ends.partition_point(|end| *end < at)
     }
 
-    /// The file and the line.
+    /// Returns the file name and line number of byte offset `at`.
     fn place(&self, at: usize) -> (String, usize) {
         (self.name.to_owned(), self.line(at))
     }
 }
 
+/// Accumulates the fleet and the errors while fleet files are parsed.
 #[derive(Default)]
 struct Reader {
     parsed: Parsed,
@@ -162,7 +169,8 @@ impl Reader {
         });
     }
 
-    /// Notes where a part stands. It is a fault if it stands somewhere else as well.
+    /// Records the location of an element. Reports an error and returns `false` if it is already
+    /// defined elsewhere.
     fn note(&mut self, source: &Source<'_>, at: usize, part: &[&str]) -> bool {
         let part: Vec<String> = part.iter().map(|word| (*word).to_owned()).collect();
         if let Some((file, line)) = self.parsed.places.get(&part).cloned() {
@@ -173,7 +181,8 @@ impl Reader {
         true
     }
 
-    /// An option has several spellings: it is a fault if it stands there in two of them.
+    /// Reports an error if an option appears twice in a section, which is possible under different
+    /// spellings.
     fn once(&mut self, source: &Source<'_>, entry: &Entry<'_>, given: &mut Vec<String>) {
         if given.contains(&entry.option) {
             self.fault(source, entry.at, format!("{} is there twice", entry.option));
@@ -208,7 +217,7 @@ impl Reader {
         }
     }
 
-    /// Settings of Redis instances: a section of names and values.
+    /// Parses a section of Redis configuration parameters.
     fn redis(&mut self, source: &Source<'_>, part: &[&str], entry: &Entry<'_>) -> BTreeMap<String, String> {
         let DeValue::Table(redis) = entry.value else {
             let fault = format!("expected [{}], with settings of Redis below", part.join("."));
@@ -249,7 +258,8 @@ impl Reader {
         settings
     }
 
-    /// A setting of groups; `others` are the options that may stand beside it.
+    /// Parses a group setting. `others` are the other keys allowed in the section, for the
+    /// unknown-key message.
     fn setting(&mut self, source: &Source<'_>, of: &str, entry: &Entry<'_>, others: &[&'static str]) -> Vec<Setting> {
         let Some(row) = table::row(&entry.option) else {
             let known: Vec<&str> = others.iter().copied().chain(table::names()).collect();
@@ -376,7 +386,7 @@ impl Reader {
         self.put_group(source, at, group);
     }
 
-    /// Notes the first place of a group.
+    /// Records the location where a group first appears.
     fn put_group(&mut self, source: &Source<'_>, at: usize, group: &GroupName) {
         let part = vec!["groups".to_owned(), group.to_string()];
         let places = &mut self.parsed.places;

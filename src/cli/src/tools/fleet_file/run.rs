@@ -1,7 +1,7 @@
-//! Carries out `plan`, `apply` and `export --format toml`. `update/` has `export --update`, and `import_files` has
-//! `import --format toml`.
+//! Runs `plan`, `apply` and `export --format toml`. `export --update` is in `update`, and `import
+//! --format toml` in `import_files`.
 //!
-//! What does not live here: what a file means, what there is to do, and how it is shown.
+//! Parsing is in `read` and plan formatting in `show`. The node computes the plan.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -34,15 +34,15 @@ use super::{
 };
 use crate::tools::changes::{Progress, wait_for_shape, wait_until_joined};
 
-/// How often is asked how far an `apply` is.
+/// Interval at which `apply` polls its progress.
 pub(super) const AGAIN_MS: Age = 500;
-/// How long an `apply` waits without any progress.
+/// How long `apply` waits without any progress.
 pub(super) const PATIENCE_MS: Age = 60_000;
-/// A node takes a limited number of bytes in one argument.
+/// Chunk size for the request document, because a node limits the size of a single argument.
 const PART_BYTES: usize = 512 << 10;
 const FAULTS_SHOWN: usize = 20;
 
-/// Nobody knows what came of these files.
+/// Returns the error message for an `apply` whose outcome is unknown.
 fn unknown(files: &str) -> String {
     format!("it may or may not have been applied: cfgserver plan {files} shows it")
 }
@@ -69,7 +69,7 @@ pub(super) fn read_sources(files: &[PathBuf]) -> anyhow::Result<Vec<SourceFile>>
     files.iter().map(read).collect()
 }
 
-/// The fleet of all files; `None` after every fault was printed.
+/// Parses the fleet files. On failure, prints the errors and returns `None`.
 pub(super) fn read_fleet(files: &[SourceFile]) -> Option<Parsed> {
     match parse(files) {
         Ok(parsed) => Some(parsed),
@@ -80,7 +80,7 @@ pub(super) fn read_fleet(files: &[SourceFile]) -> Option<Parsed> {
     }
 }
 
-/// Prints the first of several faults, with which nothing is done.
+/// Prints up to `FAULTS_SHOWN` errors, followed by the note that nothing was done.
 fn print_first<Fault>(faults: &[Fault], print: impl Fn(&Fault)) {
     faults.iter().take(FAULTS_SHOWN).for_each(print);
     if faults.len() > FAULTS_SHOWN {
@@ -128,17 +128,18 @@ fn print_refusals(plan: &FleetPlan, parsed: &Parsed, options: &PlanOptions, node
     });
 }
 
-/// Whether a refusal only says that a later `apply` has replaced the file.
+/// Whether a refusal is only because a later `apply` has superseded this file.
 fn is_reverting(refusal: &FleetRefusal) -> bool {
     refusal.option == ALLOW_REVERT
 }
 
-/// Whether the plan is complete although it is refused: then it is shown.
+/// Whether every refusal can be overridden by an option. The plan is then complete, and is shown
+/// despite the refusals.
 fn is_complete(plan: &FleetPlan) -> bool {
     plan.refused.iter().all(|refusal| !refusal.option.is_empty())
 }
 
-/// The plan of a request. An earlier file is not refused if the operator accepts that.
+/// Fetches the plan for a request. With `--allow-revert`, drops the refusal of a superseded file.
 async fn plan_for(node: &mut Node, request: &FleetRequest, options: &PlanOptions) -> anyhow::Result<FleetPlan> {
     let mut plan = node.plan(request).await?;
     plan.refused
@@ -146,7 +147,8 @@ async fn plan_for(node: &mut Node, request: &FleetRequest, options: &PlanOptions
     Ok(plan)
 }
 
-/// The exit code of a plan that can be applied.
+/// Returns the exit code for a plan that is not refused: `DONE` if nothing remains to do, otherwise
+/// `LEFT`.
 fn left(plan: &FleetPlan) -> u8 {
     if !has_rest(plan) && (plan.applied || plan.changes.is_empty()) {
         DONE
@@ -179,7 +181,8 @@ pub fn plan(options: &PlanOptions, nodes: &Nodes) -> anyhow::Result<u8> {
     })
 }
 
-/// Has the nodes do what the files say; returns the exit code.
+/// Runs `cfgserver apply`: shows the plan, asks for confirmation, submits it and waits for the
+/// resulting work. Returns the exit code.
 pub fn apply(options: &PlanOptions, own: &ApplyOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
     block_on(async {
         let Some(parsed) = read_fleet(&read_sources(&options.files)?) else {
@@ -272,33 +275,37 @@ fn accepted(plan: &FleetPlan) -> String {
     )
 }
 
-/// `2026-03-14T02:14:07Z`
+/// Formats a timestamp such as `2026-03-14T02:14:07Z`.
 pub(super) fn utc(time: Timestamp) -> String {
     let (date, time) = time.date_and_time();
     format!("{date}T{time}Z")
 }
 
-/// The requests to a node about the fleet.
+/// Fleet-related requests on a connection to a node.
 pub(crate) trait FleetRequests {
-    /// The plan of a request, or what came of it.
+    /// Sends `CFG PLAN` or `CFG APPLY`, as given by `command`. Returns the resulting plan or the
+    /// node's refusal.
     async fn send(&mut self, command: &'static str, request: &FleetRequest) -> anyhow::Result<ask::Answer<FleetPlan>>;
 
     async fn plan(&mut self, request: &FleetRequest) -> anyhow::Result<FleetPlan>;
 
-    /// The fleet, or another document about it.
+    /// Fetches the fleet, or a related JSON document, with the given `CFG FLEET` command.
     async fn fleet<T: DeserializeOwned>(&mut self, words: &[&str]) -> anyhow::Result<T>;
 
-    /// Planned work that is left to do, if the node knows of any.
+    /// Returns the remaining planned work, or `None` if there is none or the request fails.
     async fn planned(&mut self) -> Option<PlannedStatus>;
 
-    /// Takes another node after an error, if one answers. It is too late for that when nothing was known for long.
+    /// Reconnects to any node that answers after `error`. Returns the error instead if `is_late`,
+    /// that is, the wait has timed out.
     async fn replace(&mut self, nodes: &Nodes, error: anyhow::Error, is_late: bool) -> anyhow::Result<()>;
 
-    /// The groups that still have an instance which is not on its way out any more. No plan shows that: members may be attached by hand.
+    /// Returns the groups in which an instance is no longer leaving but is still a member. No plan
+    /// shows this, because members may be attached manually.
     async fn not_left(&mut self, before: &[Unfinished], plan: &FleetPlan) -> Vec<GroupName>;
 
-    /// Waits until every instance has a copy of the data. Returns what is left when nothing moves any more, and whether groups are
-    /// still to part. A leader or a node that goes away meanwhile does not end the wait.
+    /// Waits until all joining instances are in sync and all leaving ones have left, or progress
+    /// stalls. Returns the unfinished instances, and whether splits are still pending. Keeps
+    /// waiting if the leader or the connected node goes away.
     async fn wait(
         &mut self,
         request: &FleetRequest,
@@ -465,7 +472,7 @@ impl FleetRequests for Node {
     }
 }
 
-/// A line per event for logs, and a number for people.
+/// Reports instances that have joined or left: one line each for logs, or a count on a terminal.
 fn show_joined(joined: &[&Unfinished], left: usize, json: bool) {
     if json {
         return;

@@ -1,4 +1,5 @@
-//! A plan as people read it: worst first, equal changes in one line with a count, and two examples of each.
+//! Formats a fleet plan for humans: most severe first, with similar changes collapsed into one line
+//! with a count and two examples.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -12,15 +13,17 @@ use cfgserver_model::{Address, GroupName, Mode, ValueChange};
 
 use super::table::row;
 
+/// How many entries of each list a printed plan shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
-    /// Two examples.
+    /// Show two examples per list.
     Short,
+    /// Show every entry.
     Full,
 }
 
 impl Detail {
-    /// What `--full` asks for.
+    /// Returns the detail level for the value of `--full`.
     pub fn of(full: bool) -> Self {
         if full { Self::Full } else { Self::Short }
     }
@@ -28,11 +31,12 @@ impl Detail {
 
 const EXAMPLES: usize = 2;
 
-/// The beginning of a cluster's id.
+/// Returns the first eight characters of a cluster id.
 pub(super) fn short(cluster: &str) -> &str {
     cluster.get(..8).unwrap_or(cluster)
 }
 
+/// Formats the output of `cfgserver plan`: the changes, and the command that applies exactly them.
 pub fn show_plan(plan: &FleetPlan, files: &str, detail: Detail) -> String {
     let Some(mut text) = changes(plan, files, detail) else {
         return as_it_should_be(plan, files);
@@ -50,6 +54,7 @@ pub fn show_plan(plan: &FleetPlan, files: &str, detail: Detail) -> String {
     text
 }
 
+/// Formats the changes that `cfgserver apply` prints before it asks for confirmation.
 pub fn show_changes(plan: &FleetPlan, files: &str, detail: Detail) -> String {
     let text = changes(plan, files, detail);
     text.map_or_else(|| as_it_should_be(plan, files), |text| text + "\n")
@@ -63,13 +68,15 @@ fn as_it_should_be(plan: &FleetPlan, files: &str) -> String {
     text
 }
 
-/// Whether something is left besides the changes.
+/// Whether the plan reports anything besides changes: drift, unfinished work, entries no longer in
+/// the file, or groups in observe mode.
 pub(super) fn has_rest(plan: &FleetPlan) -> bool {
     let is_done = plan.kept.is_empty() && plan.unfinished.is_empty() && plan.unlisted.is_empty();
     !(is_done && plan.observed.is_empty())
 }
 
-/// Everything that is to be done or to be known, up to the numbers; `None` if there is nothing.
+/// Formats the changes, costs and notes of a plan, ending with the summary counts. Returns `None`
+/// if there is nothing to report.
 fn changes(plan: &FleetPlan, files: &str, detail: Detail) -> Option<String> {
     let cluster = short(&plan.cluster);
     let revision = plan.revision;
@@ -247,7 +254,7 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: Detail) {
     }
 }
 
-/// `server041   10.1.0.3:6401 -> 10.1.0.21:6401`
+/// Formats a group's instance changes, such as `server041   10.1.0.3:6401 -> 10.1.0.21:6401`.
 fn moves(group: &GroupName, leaving: &[Address], joining: &[Address]) -> String {
     let mut text = group.to_string();
     if leaving.is_empty() && joining.is_empty() {
@@ -264,7 +271,7 @@ fn moves(group: &GroupName, leaving: &[Address], joining: &[Address]) -> String 
     text
 }
 
-/// What the moves of groups cost: nothing that clients notice, but memory and network.
+/// Appends the cost of moving and splitting groups: full resyncs, switchovers and proxy restarts.
 fn put_moves(text: &mut String, plan: &FleetPlan) {
     let (mut copies, mut data, mut switches) = (0_u64, 0_u64, 0_u64);
     let mut parted = BTreeSet::new();
@@ -413,7 +420,8 @@ fn put_observed(text: &mut String, plan: &FleetPlan, detail: Detail) {
     text.push_str("  When every Sentinel is stopped: cfgserver import --mode manage --apply\n");
 }
 
-/// The new groups whose mode is not as it was shown, because Sentinels were stopped or started since.
+/// Describes new groups whose applied mode differs from the plan that was shown, because Sentinels
+/// were stopped or started in between.
 pub fn show_other_modes(shown: &FleetPlan, applied: &FleetPlan) -> String {
     let mut text = String::new();
     let only_in = |one: &FleetPlan, other: &FleetPlan| {
@@ -480,7 +488,7 @@ fn put_rest(text: &mut String, plan: &FleetPlan, files: &str, detail: Detail) {
     }
 }
 
-/// A refusal with its place in the file.
+/// Formats a refusal, prefixed with its file and line.
 pub fn show_refusal(refusal: &FleetRefusal, place: Option<&(String, usize)>, files: &str) -> String {
     let place = place.map(|(file, line)| format!("{file}:{line}: ")).unwrap_or_default();
     // What to type is a whole command here.

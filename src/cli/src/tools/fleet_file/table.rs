@@ -1,5 +1,5 @@
-//! Values of a TOML file as people write them: numbers in quotes, words in any letter case, spaces around an address.
-//! Settings of groups are read by the table of group settings.
+//! Lenient parsing of TOML values: quoted numbers, keywords in any letter case, and spaces around
+//! addresses. Group settings are parsed according to the settings table.
 
 use std::path::Path;
 
@@ -9,17 +9,18 @@ use cfgserver_model::settings::{self, Kind, Row, TABLE};
 use cfgserver_model::{Address, Endpoint, Setting};
 use toml::de::{DeTable, DeValue};
 
-/// A key of a table, with the place of both.
+/// A key-value pair of a TOML table, with the key's position in the file.
 pub(super) struct Entry<'a> {
-    /// As it is known: lower case, with dashes.
+    /// The normalised key: lower case, with dashes.
     pub(super) option: String,
-    /// As it is written.
+    /// The key as written in the file.
     pub(super) name: &'a str,
+    /// Byte offset of the key.
     pub(super) at: usize,
     pub(super) value: &'a DeValue<'a>,
 }
 
-/// An option as it is known: lower case, with dashes.
+/// Normalises a key: trimmed, lower case, with dashes for underscores.
 pub(super) fn option(key: &str) -> String {
     key.trim().to_ascii_lowercase().replace('_', "-")
 }
@@ -40,7 +41,7 @@ pub(super) fn entries<'a>(table: &'a DeTable<'a>) -> Vec<Entry<'a>> {
     entries
 }
 
-/// A text or a number as text; `None` for everything else.
+/// Returns a string, integer or boolean value as text, and `None` for other types.
 pub(super) fn text(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.trim().to_owned()),
@@ -53,14 +54,14 @@ pub(super) fn text(value: &DeValue<'_>) -> Option<String> {
     }
 }
 
-/// A whole number, with or without quotes.
+/// Parses a non-negative integer, quoted or not.
 pub(super) fn number<T: TryFrom<u64>>(value: &DeValue<'_>) -> Result<T, String> {
     let number = text(value).and_then(|text| text.parse::<u64>().ok());
     let number = number.and_then(|number| T::try_from(number).ok());
     number.ok_or_else(|| "expected a whole number".to_owned())
 }
 
-/// `true` or `false`, `yes` or `no`.
+/// Parses a boolean: `true`/`false`, `yes`/`no` or `on`/`off`.
 pub(super) fn yes_or_no(value: &DeValue<'_>) -> Result<bool, String> {
     match text(value).unwrap_or_default().to_ascii_lowercase().as_str() {
         "yes" | "true" | "on" => Ok(true),
@@ -69,7 +70,7 @@ pub(super) fn yes_or_no(value: &DeValue<'_>) -> Result<bool, String> {
     }
 }
 
-/// A list of texts. One text with commas will do as well.
+/// Parses a list of strings. Also accepts a single comma- or space-separated string.
 pub(super) fn texts(value: &DeValue<'_>) -> Result<Vec<String>, String> {
     let wrong = || "expected a list of texts".to_owned();
     match value {
@@ -87,7 +88,7 @@ pub(super) fn texts(value: &DeValue<'_>) -> Result<Vec<String>, String> {
     }
 }
 
-/// Instances of a group: `IP:PORT` or `NAME:PORT`.
+/// Parses a group's non-empty list of instances, each `IP:PORT` or `NAME:PORT`.
 pub(super) fn places(value: &DeValue<'_>) -> Result<Vec<Endpoint>, String> {
     let place = |text: String| {
         text.parse()
@@ -100,7 +101,7 @@ pub(super) fn places(value: &DeValue<'_>) -> Result<Vec<Endpoint>, String> {
     }
 }
 
-/// Nodes of a Redis Cluster: `IP:PORT`.
+/// Parses a list of Redis Cluster nodes, each `IP:PORT`. Host names are rejected.
 pub(super) fn addresses(value: &DeValue<'_>) -> Result<Vec<Address>, String> {
     let address = |place: Endpoint| match place.host {
         Some(_) => Err(format!("'{place}' has a host name: write the IP address")),
@@ -109,17 +110,17 @@ pub(super) fn addresses(value: &DeValue<'_>) -> Result<Vec<Address>, String> {
     places(value)?.into_iter().map(address).collect()
 }
 
-/// The settings that the file may have, for "did you mean".
+/// Returns the names of the group settings allowed in a fleet file, for "did you mean" suggestions.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     TABLE.iter().filter(|row| may_be_in_file(row)).map(|row| row.name)
 }
 
-/// The row of an option; `None` if it is no setting of groups.
+/// Looks up an option in the settings table. Returns `None` if it is not a group setting.
 pub(super) fn row(option: &str) -> Option<&'static Row> {
     settings::find(option.as_bytes())
 }
 
-/// Reads the value of a setting. Files with passwords are relative to `folder`.
+/// Parses the value of a group setting. Paths of password files are relative to `folder`.
 pub(super) fn read(row: &Row, value: &DeValue<'_>, folder: &Path) -> Result<Vec<Setting>, String> {
     if row.is_secret {
         return secret(row, value, folder).map(|setting| vec![setting]);
@@ -141,7 +142,7 @@ pub(super) fn read(row: &Row, value: &DeValue<'_>, folder: &Path) -> Result<Vec<
     from_text(row, &value).map(|setting| vec![setting])
 }
 
-/// A setting with a single value, which is no secret.
+/// Parses a single-valued, non-secret setting from text.
 pub(super) fn from_text(row: &Row, value: &str) -> Result<Setting, String> {
     let number = || value.parse::<u64>().map_err(|_| "expected a whole number".to_owned());
     Ok(match &row.kind {
@@ -169,7 +170,8 @@ pub(super) fn from_text(row: &Row, value: &str) -> Result<Setting, String> {
     })
 }
 
-/// A password stands in a file of its own.
+/// Reads a password setting from the file named by `{ file = "PATH" }`. Inline passwords are
+/// rejected.
 fn secret(row: &Row, value: &DeValue<'_>, folder: &Path) -> Result<Setting, String> {
     let wrong = || "a password does not belong in this file: write { file = \"PATH\" }".to_owned();
     let DeValue::Table(table) = value else {

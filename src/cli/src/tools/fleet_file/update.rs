@@ -1,7 +1,7 @@
-//! `export --update`: changes values in the files of a fleet, so that they say what is there now. Comments, order and spelling
-//! stay.
+//! `export --update`: edits fleet files in place so that they match the live fleet. Comments, order
+//! and spelling are preserved.
 //!
-//! What does not live here: what the files have to say (`cfgserver_leader::fleet::known`).
+//! The desired content is computed in `cfgserver_leader::fleet::known`.
 
 mod document;
 mod edit;
@@ -26,7 +26,8 @@ use super::write::{
 };
 use crate::to_toml::number;
 
-/// The files that have to change, with their new content. `parsed` is what they say, `wanted` what they have to say.
+/// Returns the files that must change, with their new content. `parsed` is their current content,
+/// `wanted` the desired one.
 pub fn update(files: &[SourceFile], parsed: &Parsed, wanted: &Fleet) -> Result<Vec<SourceFile>, String> {
     let mut documents = files.iter().map(Document::read).collect::<Result<Vec<_>, _>>()?;
     let mut editor = Editor::new(&parsed.fleet, wanted);
@@ -41,7 +42,8 @@ pub fn update(files: &[SourceFile], parsed: &Parsed, wanted: &Fleet) -> Result<V
     }
 }
 
-/// Reads the new files as `apply` will; returns what they would say else than wanted.
+/// Re-parses the edited files as `apply` would, and describes the first difference from `wanted`,
+/// if any.
 fn difference(files: &[SourceFile], changed: &[SourceFile], wanted: &Fleet) -> Option<String> {
     let new = |file: &SourceFile| changed.iter().find(|new| new.path == file.path).unwrap_or(file).clone();
     let all: Vec<SourceFile> = files.iter().map(new).collect();
@@ -60,12 +62,14 @@ fn difference(files: &[SourceFile], changed: &[SourceFile], wanted: &Fleet) -> O
 /// Zones with their networks, or regions with their zones.
 type Lists = BTreeMap<String, Vec<String>>;
 
+/// Edits TOML documents so that they describe the desired fleet instead of the parsed one.
 struct Editor<'a> {
     file: &'a Fleet,
     wanted: &'a Fleet,
-    /// New groups that stand with their server.
+    /// New groups that are written inline in their server entry.
     inline: Inline<'a>,
-    /// Sections of the whole fleet that a file has: what is new there is added to the first one.
+    /// Fleet-wide sections encountered so far. New entries are added to the first file that has the
+    /// section.
     seen: BTreeSet<&'static str>,
     /// Groups with a section of their own.
     sections: BTreeSet<GroupName>,
@@ -109,7 +113,7 @@ impl<'a> Editor<'a> {
         }
     }
 
-    /// Adds what no file has: new pools and groups, and first settings.
+    /// Appends everything that no file has yet, such as new pools, groups and settings sections.
     fn add(&self, documents: &mut [Document]) {
         let place = |section: &str| documents.iter().rposition(|document| document.has(section));
         let (pools, groups) = (place("pools"), place("groups"));
@@ -153,7 +157,7 @@ impl<'a> Editor<'a> {
         }
     }
 
-    /// Zones and regions.
+    /// Updates the `zones` or `regions` section.
     fn lists(&mut self, name: &'static str, section: &mut Item, file: &Lists, wanted: &Lists) {
         let is_first = self.seen.insert(name);
         let [file, wanted] =
@@ -161,7 +165,7 @@ impl<'a> Editor<'a> {
         change(section, &file, &wanted, is_first);
     }
 
-    /// Answers which pools are gone.
+    /// Updates the pool sections. Returns the keys of pools that no longer exist.
     fn pools(&self, section: &mut Item) -> Vec<String> {
         self.parts(section, |editor, key, pool| {
             let name = PoolName::new(key.trim()).ok()?;
@@ -181,7 +185,7 @@ impl<'a> Editor<'a> {
         })
     }
 
-    /// Answers which groups are gone.
+    /// Updates the group sections. Returns the keys of groups that no longer exist.
     fn groups(&mut self, section: &mut Item) -> Vec<String> {
         let names = section.as_table_like().map(keys).unwrap_or_default();
         self.sections
@@ -195,7 +199,7 @@ impl<'a> Editor<'a> {
         })
     }
 
-    /// Answers which Redis Clusters are gone.
+    /// Updates the Redis Cluster sections. Returns the keys of those that no longer exist.
     fn redis_clusters(&self, section: &mut Item) -> Vec<String> {
         self.parts(section, |editor, key, cluster| {
             let [file, wanted] = [editor.file, editor.wanted].map(|fleet| fleet.redis_clusters.get(key.trim()));
@@ -216,7 +220,7 @@ impl<'a> Editor<'a> {
         })
     }
 
-    /// Answers which pools are joined no longer.
+    /// Updates the `joined` sections. Returns the keys of those whose pools are no longer joined.
     fn joined(&self, section: &mut Item) -> Vec<String> {
         self.parts(section, |editor, key, joined| {
             let values = |fleet: &Fleet| Some([("pools", list(fleet.joined.get(key.trim())?))].into());
@@ -225,7 +229,8 @@ impl<'a> Editor<'a> {
         })
     }
 
-    /// Changes the parts of a section; answers the keys of those for which `change` finds nothing wanted.
+    /// Calls `change` on each subsection. Returns the keys for which it returned `None`, meaning
+    /// that they are no longer desired.
     fn parts(&self, section: &mut Item, change: impl Fn(&Self, &str, &mut Item) -> Option<()>) -> Vec<String> {
         let Some(section) = section.as_table_like_mut() else {
             return Vec::new();
@@ -308,7 +313,7 @@ impl<'a> Editor<'a> {
     }
 }
 
-/// Changes the instances where they stand: in the section of a group, or with a server.
+/// Updates an `instances` list in place, in a group section or a server entry.
 fn instances(item: &mut Item, file: &FleetGroup, wanted: &FleetGroup) {
     if file.places() == wanted.places() {
         return;
@@ -318,7 +323,7 @@ fn instances(item: &mut Item, file: &FleetGroup, wanted: &FleetGroup) {
     }
 }
 
-/// Changes the settings of groups and of Redis in a section. New ones are only added if `may_add`.
+/// Updates the group settings and Redis settings in a section. Adds new ones only if `may_add`.
 fn own(section: &mut Item, file: &OwnSettings, wanted: &OwnSettings, may_add: bool) {
     change(section, &values(file), &values(wanted), may_add);
     // A setting may stand there under its old name.
@@ -345,7 +350,8 @@ fn clients(pool: &mut Item, file: &PoolConfig, wanted: &PoolConfig) {
     part(pool, "clients", client_values(file), client_values(wanted), true, is_it);
 }
 
-/// Changes a section below another one, or `{ ... }`. `is_it`: whether a key of the file means this entry.
+/// Updates the subsection or inline table `name`. `is_it` decides whether a key in the file refers
+/// to a given entry.
 fn part(
     section: &mut Item,
     name: &str,
@@ -382,7 +388,7 @@ fn part(
     }
 }
 
-/// Gives options of a section new values, where they differ.
+/// Updates the options of a section whose values differ between `file` and `wanted`.
 fn change<K: Ord + AsRef<str>>(
     section: &mut Item,
     file: &BTreeMap<K, Value>,

@@ -12,7 +12,7 @@ use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value};
 
 use crate::to_toml::number;
 
-/// Enough of a cluster's id to tell it from others.
+/// Length of the cluster id prefix written to the file: enough to tell clusters apart.
 const ID_CHARS: usize = 8;
 
 /// Settings as TOML values, by name.
@@ -45,7 +45,7 @@ fn optional_section<K: AsRef<str>>(path: &[&str], options: Vec<(K, Value)>) -> S
     }
 }
 
-/// The file of a fleet.
+/// Renders a fleet as a fleet file.
 pub fn to_toml(fleet: &Fleet) -> String {
     let mut text = String::new();
     if let Some(cluster) = &fleet.cluster {
@@ -81,10 +81,12 @@ pub(super) fn joined_section(name: &PoolName, pools: &[PoolName; 2]) -> String {
     section(&["joined", name.as_str()], [("pools", list(pools))])
 }
 
-/// The groups that stand with their server, with their instances.
+/// Groups whose instances are written inline in their server entry rather than in a section of
+/// their own.
 pub(super) type Inline<'a> = BTreeMap<&'a GroupName, &'a FleetGroup>;
 
-/// The new groups that stand with a new server. `known` is what the files have.
+/// Returns the new groups to write inline in a new server entry. `known` is the fleet that the
+/// files already describe.
 pub(super) fn new_inline_groups<'a>(fleet: &'a Fleet, known: &Fleet) -> Inline<'a> {
     let groups = fleet.groups.iter();
     let own = groups.map(|(name, group)| (name, values(&group.own))).collect();
@@ -100,7 +102,7 @@ pub(super) fn new_inline_groups<'a>(fleet: &'a Fleet, known: &Fleet) -> Inline<'
     inline
 }
 
-/// The sections of pools and those of groups that `known` does not have.
+/// Renders the pool sections and the group sections that `known` lacks.
 pub(super) fn additions(fleet: &Fleet, known: &Fleet, inline: &Inline<'_>) -> (String, String) {
     let (mut pools, mut groups) = (String::new(), String::new());
     for name in fleet.pools.keys().filter(|name| !known.pools.contains_key(*name)) {
@@ -190,8 +192,8 @@ pub(super) fn client_values(pool: &PoolConfig) -> Vec<(String, Value)> {
         .collect()
 }
 
-/// The groups that stand with their server: they are named after it, no other server has them, and they have no settings
-/// of their own.
+/// Returns the groups to write inline in their server entry: those that are named after the server,
+/// used by no other server, and have no settings of their own.
 fn inline_groups<'a>(fleet: &'a Fleet, own: &BTreeMap<&GroupName, Values>, common: &Values) -> Inline<'a> {
     let mut users: BTreeMap<&GroupName, usize> = BTreeMap::new();
     for server in fleet.pools.values().flat_map(|pool| &pool.servers) {
@@ -275,6 +277,7 @@ fn in_order(values: &Values, inherited: &Values) -> Vec<(&'static str, Value)> {
         .collect()
 }
 
+/// Returns the non-secret group settings in `own` as TOML text.
 pub(super) fn values(own: &OwnSettings) -> Values {
     let mut config = GroupConfig::default();
     let mut names = Vec::new();
@@ -293,7 +296,8 @@ pub(super) fn values(own: &OwnSettings) -> Values {
         .collect()
 }
 
-/// What all groups have, which stands in the file once: nothing if the fleet has defaults already, or a pool has others.
+/// Returns the settings that all groups share, to be written once as defaults. Empty if the fleet
+/// already has defaults. Omits settings that a pool sets or that Redis Clusters would inherit.
 fn common(fleet: &Fleet, groups: &BTreeMap<&GroupName, Values>) -> Values {
     if !fleet.defaults.settings.is_empty() {
         return Values::new();

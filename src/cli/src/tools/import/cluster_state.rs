@@ -1,4 +1,4 @@
-//! What the cluster has, by the replies of one of its nodes, and the way back: its groups as a sentinel.conf.
+//! The cluster's current groups, parsed from a node's replies, and their export as a sentinel.conf.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -11,18 +11,19 @@ use cfgserver_model::{Address, GroupName};
 
 use super::source::DirectivePlace;
 
+/// The current state of the cluster, as far as import and export need it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterState {
-    /// Its id.
+    /// The cluster id.
     pub cluster: String,
-    /// How many nodes judge.
+    /// Number of nodes whose verdicts count towards a quorum.
     pub electorate: u32,
-    /// The node that was asked lets scripts be set, and runs them.
+    /// Whether the queried node allows scripts to be configured, and runs them.
     pub runs_scripts: bool,
     pub groups: BTreeMap<GroupName, Standing>,
 }
 
-/// A group of the cluster.
+/// A group that already exists in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
     pub primary: Address,
@@ -34,7 +35,7 @@ pub struct Standing {
 }
 
 impl ClusterState {
-    /// Reads the answers to `INFO raft` and `CFG GROUPS`.
+    /// Parses the replies to `INFO raft` and `CFG GROUPS`.
     pub fn read(info: &Reply, groups: &Reply) -> Result<Self, ReplyError> {
         let info = Info::of(info)?;
         let cluster = info.cluster_id()?;
@@ -55,6 +56,7 @@ impl ClusterState {
         Ok(present)
     }
 
+    /// Returns the group whose primary or replica is at `place`.
     pub(super) fn group_at(&self, place: &DirectivePlace) -> Option<&GroupName> {
         let replica =
             |group: &Standing| matches!(place, DirectivePlace::At(address) if group.replicas.contains(address));
@@ -81,7 +83,7 @@ impl Standing {
         })
     }
 
-    /// Its primary, by the name under which it is monitored.
+    /// Returns the primary as it is monitored: by host name if it has one, otherwise by address.
     pub(super) fn place(&self) -> DirectivePlace {
         match self.host.as_str() {
             "" => DirectivePlace::At(self.primary),
@@ -89,7 +91,8 @@ impl Standing {
         }
     }
 
-    /// Whether its primary is there: a Sentinel that was told a name tells its address.
+    /// Whether the primary is at `place`, by name or by address. Both count because a Sentinel that
+    /// was configured with a host name reports the address.
     pub(super) fn is_at(&self, place: &DirectivePlace) -> bool {
         *place == DirectivePlace::At(self.primary) || *place == self.place()
     }
@@ -99,7 +102,8 @@ impl Standing {
     }
 }
 
-/// The value as an import accepts it. Earlier versions took fewer milliseconds, which count as much as the least today.
+/// Raises a millisecond value to the minimum that an import accepts. Earlier versions allowed
+/// smaller values, which now act as the minimum.
 fn accepted(row: &Row, value: &str) -> String {
     match (&row.kind, value.parse::<u64>()) {
         (Kind::Ms { least, .. }, Ok(ms)) if ms < *least => least.to_string(),
@@ -107,7 +111,8 @@ fn accepted(row: &Row, value: &str) -> String {
     }
 }
 
-/// What each Sentinel needs to take the groups over. Passwords are left open: the cluster does not tell them.
+/// Renders the groups as the sentinel.conf lines that a Sentinel needs to take them over. Passwords
+/// become commented placeholders, because the cluster never reveals them.
 pub fn export(present: &ClusterState) -> String {
     let mut text = String::from(
         "# Groups of a cfgserver cluster, for redis-sentinel. Add port, dir and whatever else the Sentinel needs.\n",
@@ -135,7 +140,7 @@ pub fn export_users(users: &Users) -> String {
     text
 }
 
-/// Whether a rule is about a command that only cfgserver has.
+/// Whether an ACL rule refers to `CFG`, which only cfgserver has.
 fn is_own_command(rule: &str) -> bool {
     let command = rule.strip_prefix(['+', '-']).unwrap_or_default();
     command.split('|').next() == Some("cfg")
@@ -185,7 +190,7 @@ fn put_group(text: &mut String, name: &GroupName, standing: &Standing) {
     }
 }
 
-/// A word as Redis reads it back.
+/// Quotes an argument, if necessary, so that Redis parses it back unchanged.
 fn quoted(word: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\'' | b'\\');
     if !word.is_empty() && word.bytes().all(plain) {

@@ -1,8 +1,9 @@
-//! A sentinel.conf with the files that it includes: read as Redis reads it, and refused where it is not understood.
+//! Parses a sentinel.conf and its included files as Redis does, and rejects lines that it does not
+//! understand.
 //!
-//! Redis takes a line apart by the rules of inline commands, knows comments on lines of their own only, and carries
-//! out `monitor` before all that is about a group, wherever it stands.
-//! Values never appear in a fault or a note: a line that is not understood could be the rest of a password.
+//! Redis splits a line by the rules of inline commands, allows comments only on their own lines,
+//! and processes `monitor` before all other directives of a group, wherever it appears. Errors and
+//! notes never contain values, because an unrecognised line could be the rest of a password.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,27 +20,30 @@ use super::group::Group;
 use super::source::{ConfError, Note, RefusedGroup, Source, Spot};
 use super::users::UserLines;
 
+/// A file loaded for an `include` or `aclfile` directive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Included {
-    /// Its path, for messages.
+    /// The file's path, for messages.
     pub name: String,
     pub content: Vec<u8>,
 }
 
-/// Opens the files that an `include` line means, which may be a pattern; the error says why it cannot.
+/// Callback that loads the files matching an `include` path, which may be a glob pattern. The error
+/// says why they cannot be read.
 pub type Open<'a> = dyn FnMut(&Path) -> Result<Vec<Included>, String> + 'a;
 
-/// What was understood, and what was not.
+/// A parsed sentinel.conf, with the lines that were rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conf {
-    /// The groups, those that are refused included.
+    /// The parsed content, including the refused groups.
     pub source: Source,
-    /// Lines that are refused and that belong to no group.
+    /// Errors in lines that belong to no group.
     pub faults: Vec<ConfError>,
 }
 
 impl Conf {
-    /// The source, when no line outside of the groups is refused; else every line that is.
+    /// Returns the source if no line outside a group was rejected. Otherwise returns all errors,
+    /// including those of groups.
     pub fn checked(self) -> Result<Source, Vec<ConfError>> {
         match self.faults.is_empty() {
             true => Ok(self.source),
@@ -47,7 +51,7 @@ impl Conf {
         }
     }
 
-    /// The source without the lines that are refused, which become notes.
+    /// Returns the source, turning the errors of rejected lines into notes.
     pub fn skip_refused(mut self) -> Source {
         let notes = self.faults.into_iter().map(|ConfError { at, fault }| Note {
             at,
@@ -64,7 +68,7 @@ impl Conf {
     }
 }
 
-/// Reads a file that includes no other, or tells every line that is wrong.
+/// Parses a sentinel.conf without following includes. On failure, returns the errors of all lines.
 pub fn parse_conf(content: &[u8]) -> Result<Source, Vec<ConfError>> {
     let conf = read_conf(content, &mut |_| Err("other files are not read here".to_owned()));
     match conf.source.refused.is_empty() {
@@ -73,7 +77,7 @@ pub fn parse_conf(content: &[u8]) -> Result<Source, Vec<ConfError>> {
     }
 }
 
-/// Reads a file and those that it includes.
+/// Parses a sentinel.conf, loading included files and the ACL file through `open`.
 pub fn read_conf(content: &[u8], open: &mut Open<'_>) -> Conf {
     let mut reader = Reader::default();
     reader.read_file(content, None, open);
@@ -81,34 +85,37 @@ pub fn read_conf(content: &[u8], open: &mut Open<'_>) -> Conf {
     reader.finish()
 }
 
-/// A file that includes itself has no end.
+/// Maximum include depth, which stops a file that includes itself.
 const DEPTH_MAX: usize = 16;
 const FILES_MAX: usize = 1_000;
 
-/// A line, with its text for the likely reason of a fault.
+/// A line of a sentinel.conf. Its text is kept to hint at the likely cause of an error.
 #[derive(Clone)]
 struct Line {
     at: Spot,
-    /// How many files include the one in which it stands.
+    /// Include depth of the file that contains the line.
     depth: usize,
     text: Vec<u8>,
 }
 
+/// The parser state for a sentinel.conf and its included files.
 #[derive(Default)]
 struct Reader {
     groups: BTreeMap<GroupName, Group>,
-    /// Lines about groups wait until all groups are known.
+    /// Group directives, deferred until all `monitor` lines have been read.
     later: Vec<(Line, GroupDirective, Vec<Bytes>)>,
     refused: BTreeMap<String, Vec<ConfError>>,
     notes: Vec<Note>,
     faults: Vec<ConfError>,
-    /// Words of refused lines that may introduce groups: lines about these groups are no faults of their own.
+    /// Tokens of rejected `monitor` lines, any of which may be a group name. Further directives for
+    /// these groups are not reported as separate errors.
     lost: BTreeSet<String>,
-    /// A file is missing, which may introduce any group.
+    /// Whether a file could not be read, so that any group might be defined there.
     incomplete: bool,
-    /// `myid` and the epochs were noted.
+    /// Whether the note about ignoring `myid` and the epochs has been added.
     state_noted: bool,
-    /// The last `dir`, to which Redis changes as soon as it reads it.
+    /// The working directory set by `dir`, which Redis changes to as soon as it reads the
+    /// directive.
     folder: PathBuf,
     depth: usize,
     files: usize,
@@ -174,7 +181,8 @@ impl Reader {
         self.lose(line);
     }
 
-    /// A `monitor` line that is refused explains why its group is not known.
+    /// Remembers the tokens of a rejected `monitor` line, to suppress follow-up errors about its
+    /// unknown group.
     fn lose(&mut self, line: &Line) {
         let text = String::from_utf8_lossy(&line.text);
         if text.to_ascii_lowercase().contains("monitor") {
@@ -195,7 +203,7 @@ impl Reader {
         self.notes.push(Note { at, text });
     }
 
-    /// What is no setting of a group is done here.
+    /// Handles a line in the first pass. Group directives other than `monitor` are deferred.
     fn first_pass(&mut self, line: Line, words: &[Bytes]) {
         let name = words[0].to_ascii_lowercase();
         if name != b"sentinel" {
@@ -244,7 +252,8 @@ impl Reader {
         }
     }
 
-    /// Redis opens the ACL file last, in the folder to which it has changed by then, and ignores `requirepass`.
+    /// Reads the `aclfile`, if any. Like Redis, opens it last, relative to the final `dir`, and
+    /// ignores `requirepass`.
     fn read_acl_file(&mut self, open: &mut Open<'_>) {
         let Some((line, path)) = self.acl_file.take() else {
             return;
@@ -395,7 +404,7 @@ impl Line {
     }
 }
 
-/// The words of a line; none for a blank line and for a comment.
+/// Splits a line into arguments. Returns none for a blank line or a comment.
 fn split(line: &[u8]) -> Result<Vec<Bytes>, String> {
     let line = line.trim_ascii();
     if line.is_empty() || line[0] == b'#' {

@@ -1,6 +1,7 @@
-//! The directives of Sentinel, and the values that stand behind them.
+//! Sentinel directives, and parsers for their arguments.
 //!
-//! The directives of redis.conf that stand in a sentinel.conf: which of them mean something here, and which nothing.
+//! Also classifies the redis.conf directives that may appear in a sentinel.conf: imported, replaced
+//! by a cfgserver option, or ignored.
 
 use std::ops::RangeInclusive;
 
@@ -8,23 +9,29 @@ use cfgserver_model::settings::{self, InSentinel, Kind, Row};
 use cfgserver_model::text::has_placeholder;
 use cfgserver_model::{GroupName, redis_settings};
 
+/// The kind of a `sentinel ...` directive.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Directive {
     Monitor,
-    /// About a group that a `monitor` line introduces.
+    /// A directive about a group that a `monitor` line defines.
     OfGroup(GroupDirective),
     MyId,
     CurrentEpoch,
+    /// A Sentinel-wide directive that is not imported: its name, and the note to show.
     Global(&'static str, &'static str),
+    /// A Sentinel-wide yes/no directive that is not imported: its name, and the note to show for a
+    /// non-default value.
     YesNo(&'static str, &'static str),
+    /// `state-config-file`: the groups are stored in another file.
     Elsewhere,
 }
 
+/// A Sentinel directive that applies to one group.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum GroupDirective {
-    /// A setting that the cluster has, too.
+    /// A group setting that cfgserver also has.
     Setting(&'static Row),
-    /// Sentinel's own book-keeping.
+    /// One of Sentinel's epoch counters, which is validated but not imported.
     Epoch(&'static str),
     KnownReplica,
     KnownSentinel,
@@ -36,7 +43,8 @@ const OWN_PLACE: &str = "tell each node its own with SENTINEL CONFIG SET";
 const OWN_SECRET: &str = "the nodes have --cluster-secret-file for this";
 const SCRIPTS: &str = "cfgserver serve has --deny-scripts-reconfig for this";
 
-/// What a directive is, by its name in lower case, and how many words it takes.
+/// Looks up a Sentinel directive by its lower-case name. Returns its kind and the allowed number of
+/// arguments.
 pub(super) fn directive(name: &[u8]) -> Option<(Directive, RangeInclusive<usize>)> {
     use Directive::{CurrentEpoch, Elsewhere, Global, Monitor, MyId, OfGroup, YesNo};
     use GroupDirective::{Epoch, KnownReplica, KnownSentinel, Setting};
@@ -68,7 +76,7 @@ pub(super) fn directive(name: &[u8]) -> Option<(Directive, RangeInclusive<usize>
     })
 }
 
-/// The settings that every Sentinel has as numbers, by their names.
+/// Returns the numeric settings that every Sentinel has, sorted by name.
 pub(super) fn numbers() -> Vec<&'static Row> {
     let rows = settings::TABLE.iter().copied();
     let mut numbers: Vec<_> = rows.filter(|row| row.in_sentinel == InSentinel::Number).collect();
@@ -76,7 +84,7 @@ pub(super) fn numbers() -> Vec<&'static Row> {
     numbers
 }
 
-/// The least that a Sentinel takes.
+/// Returns the minimum value that Sentinel accepts for a setting.
 pub(super) fn least(row: &Row) -> i64 {
     match row.kind {
         Kind::Ms { least: 1.., .. } => 1,
@@ -84,6 +92,7 @@ pub(super) fn least(row: &Row) -> i64 {
     }
 }
 
+/// Parses a group name. Rejects unexpanded template placeholders.
 pub(super) fn group_name(word: &[u8]) -> Result<GroupName, String> {
     let name = GroupName::new(word).map_err(|error| error.to_string())?;
     match has_placeholder(name.as_str()) {
@@ -92,7 +101,8 @@ pub(super) fn group_name(word: &[u8]) -> Result<GroupName, String> {
     }
 }
 
-/// A value as text. One that nothing has filled in is refused: as a password it would be a wrong one.
+/// Parses a text argument. Rejects an unexpanded template placeholder, which would otherwise be
+/// imported as, say, a wrong password.
 pub(super) fn word<'a>(word: &'a [u8], directive: &str) -> Result<&'a str, String> {
     let text = std::str::from_utf8(word).map_err(|_| format!("{directive}: this is no UTF-8"))?;
     if text.bytes().any(|byte| byte.is_ascii_control()) {
@@ -105,6 +115,7 @@ pub(super) fn word<'a>(word: &'a [u8], directive: &str) -> Result<&'a str, Strin
     }
 }
 
+/// Parses an integer argument that must be at least `least`.
 pub(super) fn number(word: &[u8], directive: &str, least: i64) -> Result<i64, String> {
     let text = std::str::from_utf8(word).ok().filter(|text| !text.starts_with('+'));
     match text.and_then(|text| text.parse::<i64>().ok()) {
@@ -121,6 +132,7 @@ const TLS: &str = "cfgserver serve has options of its own for TLS (--tls-cert-fi
 const SLOW: &str = "cfgserver serve has --subscriber-queue-bytes for slow subscribers";
 const IGNORED: &str = "ignored, it means nothing to a node";
 
+/// redis.conf directives that are not imported, each with a note on what to use instead.
 const MEANS: &[(&str, &str)] = &[
     ("bind", LISTEN),
     ("client-output-buffer-limit", SLOW),
@@ -138,7 +150,7 @@ const MEANS: &[(&str, &str)] = &[
     ("syslog-ident", LOG),
 ];
 
-/// Users and their passwords.
+/// The redis.conf directives that are imported: users and their passwords.
 const TAKEN: &[&str] = &["aclfile", "requirepass", "user"];
 
 const OF_TLS: &[&str] = &[
@@ -166,7 +178,8 @@ const OF_TLS: &[&str] = &[
     "tls-session-caching",
 ];
 
-/// The rest of what Redis from 2.6 to 8 and Valkey up to 9 know, besides the tables of `cfgserver_model::redis_settings`.
+/// Directives of Redis 2.6 to 8 and Valkey up to 9 that are ignored, besides those in the tables of
+/// `cfgserver_model::redis_settings`.
 const NOTHING: &[&str] = &[
     "acl-pubsub-default",
     "always-show-logo",
@@ -281,7 +294,8 @@ const NOTHING: &[&str] = &[
     "watchdog-period",
 ];
 
-/// How many words may stand behind a directive. Redis knows no comment behind a value: it would be one word too many.
+/// Directives that take any number of arguments. Redis has no trailing comments, so for other
+/// directives a comment counts as surplus arguments.
 const ANY_NUMBER: &[&str] = &[
     "bind",
     "client-output-buffer-limit",
@@ -296,7 +310,8 @@ const ANY_NUMBER: &[&str] = &[
 ];
 const TWO: &[&str] = &["rename-command", "replicaof", "slaveof"];
 
-/// What to note about a directive in lower case, nothing if it is taken over; `None` when Redis does not know it.
+/// Returns the note for a lower-case redis.conf directive: empty if it is imported, `None` if Redis
+/// does not know it.
 pub(super) fn ordinary(name: &str) -> Option<&'static str> {
     let is_known = redis_settings::find(name).is_some() || redis_settings::is_of_one_instance(name);
     match MEANS.iter().find(|(known, _)| *known == name) {
@@ -307,7 +322,7 @@ pub(super) fn ordinary(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether so many words may stand behind it.
+/// Whether the redis.conf directive `name` accepts this number of arguments.
 pub(super) fn takes(name: &str, words: usize) -> bool {
     match words {
         0 => false,

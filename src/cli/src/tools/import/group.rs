@@ -1,4 +1,4 @@
-//! A group of a sentinel.conf while its lines come in.
+//! Builds a group from the directives of a sentinel.conf, line by line.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +9,11 @@ use cfgserver_model::{GroupConfig, GroupName};
 use super::directive::{GroupDirective, least, number, numbers, word};
 use super::source::{DirectivePlace, Value, WantedGroups};
 
-/// What its lines have said so far.
+/// The directives read so far for one group of a sentinel.conf.
 pub(super) struct Group {
     primary: DirectivePlace,
     quorum: u32,
-    /// How many files include the one that has its `monitor` line.
+    /// Include depth of the file that contains the group's `monitor` line.
     depth: usize,
     settings: BTreeMap<&'static str, Value>,
     replicas: BTreeSet<DirectivePlace>,
@@ -24,7 +24,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Reads the host, the port and the quorum of a `monitor` line.
+    /// Creates a group from the host, port and quorum of a `monitor` line.
     pub(super) fn monitored(values: &[Bytes], depth: usize) -> Result<Self, String> {
         let primary = place(values, "monitor")?;
         let quorum = number(&values[2], "monitor", 1).map_err(|_| "monitor: the quorum must be 1 or greater")?;
@@ -43,10 +43,11 @@ impl Group {
         })
     }
 
-    /// Takes another `monitor` line for the same group.
+    /// Handles another `monitor` line for the same group. If they differ, it wins only when it is
+    /// in a less deeply included file.
     ///
-    /// A running Sentinel repeats the groups of included files in its own file, and keeps their addresses current only
-    /// there.
+    /// A running Sentinel repeats the groups of included files in its own file, and keeps their
+    /// addresses current only there.
     pub(super) fn repeated(&mut self, later: Self) -> Result<(), &'static str> {
         if (&self.primary, self.quorum) == (&later.primary, later.quorum) {
             return Ok(());
@@ -63,7 +64,7 @@ impl Group {
         Ok(())
     }
 
-    /// Takes a line about this group; `values` begin with its name.
+    /// Applies a directive to this group. `values` starts with the group name.
     pub(super) fn set(&mut self, directive: GroupDirective, values: &[Bytes]) -> Result<(), String> {
         match directive {
             GroupDirective::Setting(row) => self.put(row, values)?,
@@ -110,7 +111,7 @@ impl Group {
         Ok(())
     }
 
-    /// The group, once all lines were read.
+    /// Returns the finished group, once all lines have been read.
     pub(super) fn wanted(mut self, name: GroupName) -> WantedGroups {
         // While a promotion is not finished, the promoted instance stands among the replicas, too.
         self.replicas.remove(&self.primary);
@@ -131,13 +132,14 @@ impl Group {
     }
 }
 
-/// The host and the port with which these values begin.
+/// Parses the host and port at the start of `values`.
 fn place(values: &[Bytes], directive: &str) -> Result<DirectivePlace, String> {
     let (host, port) = (word(&values[0], directive)?, word(&values[1], directive)?);
     DirectivePlace::parse(host, port).ok_or_else(|| format!("{directive}: this is no host and port"))
 }
 
-/// A number of a Sentinel as a node takes it, with a note where it means something else there.
+/// Converts a numeric Sentinel setting to the value that a node accepts, and adds a note where its
+/// meaning differs. Fails if a node would reject it.
 pub(super) fn as_taken(row: &Row, number: u64, notes: &mut Vec<String>) -> Result<u64, String> {
     let name = row.name;
     match row.kind {

@@ -1,4 +1,4 @@
-//! A live Sentinel, by its replies.
+//! Parses the replies of a running Sentinel into groups to import.
 
 use cfgserver_client::replies::{Fields, ReplyError, list};
 use cfgserver_model::resp::Reply;
@@ -8,7 +8,8 @@ use super::directive::numbers;
 use super::group::as_taken;
 use super::source::{DirectivePlace, Value, WantedGroups};
 
-/// Reads the answer to `SENTINEL MASTERS`: the groups in the order of their names, without replicas and Sentinels.
+/// Parses the reply to `SENTINEL MASTERS` into groups sorted by name. Their replicas and Sentinels
+/// are not filled in yet.
 pub fn read_masters(masters: &Reply) -> Result<Vec<WantedGroups>, ReplyError> {
     let entries = list(masters, "SENTINEL MASTERS is no list")?;
     let groups: Result<Vec<_>, _> = entries.iter().map(WantedGroups::read).collect();
@@ -74,7 +75,8 @@ impl WantedGroups {
         })
     }
 
-    /// Takes the answers to `SENTINEL REPLICAS` (or `SLAVES`) and `SENTINEL SENTINELS`.
+    /// Fills in the replicas and the Sentinel count from the replies to `SENTINEL REPLICAS` (or
+    /// `SLAVES`) and `SENTINEL SENTINELS`.
     pub fn complete(&mut self, replicas: &Reply, sentinels: &Reply) -> Result<(), ReplyError> {
         for entry in list(replicas, "SENTINEL REPLICAS is no list")? {
             let place = place(&Fields::of(entry)?);
@@ -87,7 +89,7 @@ impl WantedGroups {
     }
 }
 
-/// `a, b and c`
+/// Joins names as `a, b and c`.
 fn listed(names: &[&str]) -> String {
     match names {
         [others @ .., last] if !others.is_empty() => format!("{} and {last}", others.join(", ")),

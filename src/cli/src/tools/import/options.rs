@@ -1,4 +1,4 @@
-//! What is asked of an import: where the groups come from, where they go, and how.
+//! The parameters of an import: its source, its target cluster and its options.
 
 use std::path::PathBuf;
 
@@ -9,38 +9,42 @@ use cfgserver_model::{HostPort, Mode};
 
 use super::source::Value;
 
-/// What is asked for, besides what the source says.
+/// Options that filter or override what is imported from the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImportOptions {
-    /// Mode of the groups; `None`: observe for new ones, and the others keep theirs.
+    /// Mode for the imported groups. With `None`, new groups get observe mode and existing ones
+    /// keep theirs.
     pub mode: Option<Mode>,
-    /// Only groups whose names match one of these; all when empty.
+    /// Import only groups whose name matches one of these glob patterns; all groups if empty.
     pub only: Vec<String>,
-    /// Not the groups whose names match one of these.
+    /// Skip groups whose name matches one of these glob patterns.
     pub without: Vec<String>,
-    /// Leave out notification-script and client-reconfig-script, which are taken over where the nodes run scripts.
+    /// Skip `notification-script` and `client-reconfig-script`, which are otherwise imported if the
+    /// nodes run scripts.
     pub without_scripts: bool,
     pub users: FoundUsers,
-    /// Remove a group that the cluster has at another address, and monitor it anew.
+    /// Remove and re-add a group that the cluster has at another address.
     pub replace: bool,
-    /// What about a password that the cluster has.
+    /// Whether to overwrite passwords that the cluster already has.
     pub secrets: Secrets,
-    /// User and password towards the instances, for groups of which the source tells none.
+    /// Redis credentials for groups that have none in the source.
     pub auth: Vec<(&'static str, Value)>,
 }
 
-/// What to do about the users of the source.
+/// Whether to import the source's ACL users.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FoundUsers {
-    /// Take them over, unless that would refuse clients which a cluster with groups serves without a login.
+    /// Import them, unless that would lock out unauthenticated clients of a cluster that already
+    /// has groups.
     #[default]
     TakeUnlessOpen,
-    /// Take them over in any case.
+    /// Always import them.
     Take,
+    /// Never import them.
     Leave,
 }
 
-/// What to do about a password where there is one already: the two cannot be compared.
+/// Whether to overwrite a password that the cluster already has, since the two cannot be compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Secrets {
     #[default]
@@ -49,43 +53,49 @@ pub enum Secrets {
 }
 
 impl ImportOptions {
+    /// Whether the group name passes the `only` and `without` filters.
     pub(super) fn asks_for(&self, name: &str) -> bool {
         let matches = |pattern: &String| glob_matches(pattern.as_bytes(), name.as_bytes());
         (self.only.is_empty() || self.only.iter().any(matches)) && !self.without.iter().any(matches)
     }
 }
 
+/// Where an import reads its groups from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
+    /// A sentinel.conf.
     File(PathBuf),
+    /// A running Sentinel.
     Live(Remote),
-    /// The cluster itself: only the mode is changed.
+    /// The cluster's own groups: only their mode is changed.
     Cluster(Mode),
 }
 
+/// The address of a Sentinel or node, with the credentials for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remote {
     pub place: HostPort,
     pub login: Login,
 }
 
+/// All parameters of one run of `cfgserver import`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Import {
     pub origin: Origin,
-    /// Nodes of the cluster that gets the groups.
+    /// Nodes of the target cluster.
     pub to: Nodes,
     pub options: ImportOptions,
-    /// Leave out refused groups and lines, instead of doing nothing at all.
+    /// Skip refused groups and lines instead of aborting the whole import.
     pub skip_refused: bool,
-    /// Do it, instead of showing it.
+    /// Apply the plan instead of only printing it.
     pub apply: bool,
-    /// The nodes may manage groups that Sentinels watch.
+    /// Allow the nodes to manage groups that Sentinels still monitor.
     pub beside_sentinels: bool,
     pub operator: Operator,
 }
 
 impl Import {
-    /// Where the groups come from, in words.
+    /// Describes the source of the import, for messages.
     pub fn origin_text(&self) -> String {
         match &self.origin {
             Origin::File(path) => path.display().to_string(),

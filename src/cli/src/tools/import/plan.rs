@@ -1,4 +1,4 @@
-//! What there is to do, so that the cluster has what the Sentinel has.
+//! Plans an import: the changes that make the cluster match the Sentinel's configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,59 +11,69 @@ use super::options::{ImportOptions, Secrets};
 use super::source::{DirectivePlace, Note, RefusedGroup, Source, Value, WantedGroups};
 use super::users::{UserChange, UserPlan};
 
+/// The changes to groups and users that an import would make.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportPlan {
-    /// Per group, in the order of the names.
+    /// The plan for each group, sorted by name.
     pub groups: Vec<GroupPlan>,
     pub users: Vec<UserPlan>,
-    /// What is not taken over.
+    /// Notes on anything that is not imported.
     pub notes: Vec<Note>,
-    /// Groups of the source that were not asked for.
+    /// Number of source groups excluded by the name filters.
     pub left_out: usize,
 }
 
+/// The import plan for one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupPlan {
-    /// Its name; that of a refused group may be one that no group can have here.
+    /// The group name. For a refused group, it may be invalid in cfgserver.
     pub name: String,
     pub change: ImportChange,
-    /// Its primary, as the source has it; `None` where the source is not understood.
+    /// The primary according to the source; `None` if the group could not be parsed.
     pub primary: Option<DirectivePlace>,
-    /// Replicas that the source knows: the cluster finds them by itself.
+    /// Replicas known to the source, for display only: the cluster discovers them itself.
     pub replicas: Vec<DirectivePlace>,
-    /// How many other Sentinels have this group.
+    /// Number of other Sentinels that monitor this group.
     pub sentinels: usize,
     pub notes: Vec<String>,
 }
 
+/// The action that an import takes for one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ImportChange {
+    /// The group already matches the source.
     #[default]
     Nothing,
+    /// Start monitoring the group.
     Monitor(NewGroup),
+    /// Change settings of the existing group.
     Set(Vec<SettingChange>),
+    /// The group cannot be imported, for this reason.
     Refused(String),
 }
 
+/// A change to one setting of an existing group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingChange {
     pub option: &'static str,
-    /// What the cluster has; may be shown.
+    /// The cluster's current value. Safe to print.
     pub from: String,
     pub to: Value,
 }
 
-/// A group that is monitored from now on.
+/// A group that the import starts monitoring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewGroup {
     pub primary: DirectivePlace,
     pub quorum: u32,
     pub settings: Vec<(&'static str, Value)>,
-    /// Where the cluster has it now: it is removed there, and is new here.
+    /// The group's current primary, if the cluster has it at another address. The group is then
+    /// removed and re-added.
     pub instead_of: Option<DirectivePlace>,
 }
 
 impl ImportChange {
+    /// Returns the group to add, if this change adds one.
     pub(super) fn monitored(&self) -> Option<&NewGroup> {
         match self {
             Self::Monitor(new) => Some(new),
@@ -73,7 +83,7 @@ impl ImportChange {
 }
 
 impl ImportPlan {
-    /// Compares what a Sentinel has with what the cluster has.
+    /// Plans the import by comparing the Sentinel's groups with the cluster's.
     pub fn new(source: &Source, present: &ClusterState, options: &ImportOptions) -> Self {
         let asked_for = |group: &&WantedGroups| options.asks_for(group.name.as_str());
         let wanted: Vec<&WantedGroups> = source.groups.iter().filter(asked_for).collect();
@@ -106,7 +116,7 @@ impl ImportPlan {
         }
     }
 
-    /// Changes the mode of groups that the cluster has, and nothing else.
+    /// Plans a change of only the mode of the cluster's existing groups.
     pub fn of_modes(present: &ClusterState, mode: Mode, options: &ImportOptions) -> Self {
         let all = present.groups.len();
         let groups = present
@@ -137,11 +147,12 @@ impl ImportPlan {
         }
     }
 
+    /// Whether any group or user is refused.
     pub fn is_refused(&self) -> bool {
         self.refusals().next().is_some()
     }
 
-    /// The primaries that are new to the cluster and expected to have a plain port.
+    /// Returns the primaries of new groups that are expected to accept connections without TLS.
     pub fn new_primaries(&self) -> Vec<DirectivePlace> {
         let new = |group: &GroupPlan| {
             let new = group.change.monitored()?;
@@ -151,7 +162,7 @@ impl ImportPlan {
         self.groups.iter().filter_map(new).collect()
     }
 
-    /// Refuses the groups that would be new with one of these primaries.
+    /// Marks the new groups with one of these primaries as refused.
     pub fn refuse(&mut self, primaries: &BTreeSet<DirectivePlace>, why: &str) {
         for group in &mut self.groups {
             let new = group.change.monitored();
@@ -174,7 +185,7 @@ impl ImportPlan {
         groups.chain(users)
     }
 
-    /// Takes the refused groups and users out, and answers their names.
+    /// Removes the refused groups and users from the plan, and returns their names.
     pub fn skip_refused(&mut self) -> Vec<String> {
         let groups = self
             .groups
@@ -186,7 +197,8 @@ impl ImportPlan {
         names.chain(users.map(|user| user.name.to_string())).collect()
     }
 
-    /// Whether nothing is left but passwords that are set again each time they are asked for.
+    /// Whether the only remaining group changes are passwords, which cannot be compared and are
+    /// therefore planned again whenever requested.
     pub fn is_done_but_for_secrets(&self) -> bool {
         let secret = |change: &SettingChange| matches!(change.to, Value::Secret(_));
         self.groups.iter().all(|group| match &group.change {
@@ -196,6 +208,7 @@ impl ImportPlan {
         })
     }
 
+    /// Whether the plan has nothing to do.
     pub fn is_done(&self) -> bool {
         let done = |group: &GroupPlan| group.change == ImportChange::Nothing;
         self.groups.iter().all(done) && self.users.iter().all(UserPlan::is_done)
@@ -212,7 +225,8 @@ impl GroupPlan {
         }
     }
 
-    /// What to do about an error with which a node refuses one of the requests, in words.
+    /// Turns a node's error reply to one of this group's requests into advice, if it is about a
+    /// missing script. Returns other errors unchanged.
     pub fn explain(&self, error: &str) -> String {
         let text = error.trim_start_matches('-');
         let mut rows = settings::TABLE.iter();
@@ -235,7 +249,7 @@ impl GroupPlan {
         })
     }
 
-    /// The requests that do it, in order. Each may be repeated.
+    /// Returns the commands that apply this group's change, in order. Each is safe to repeat.
     pub fn requests(&self) -> Vec<Vec<String>> {
         let name = &self.name;
         let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
@@ -267,7 +281,8 @@ impl GroupPlan {
     }
 }
 
-/// The group that an address belongs to, where several have it: the one that the cluster has, else the first.
+/// Maps each primary address to its group. If several groups share an address, the one that the
+/// cluster has there wins, otherwise the first.
 fn owners<'a>(wanted: &[&'a WantedGroups], present: &ClusterState) -> BTreeMap<&'a DirectivePlace, &'a GroupName> {
     let mut owners = BTreeMap::new();
     for group in wanted {
@@ -342,7 +357,8 @@ fn change(standing: &Standing, option: &'static str, to: &Value) -> Option<Setti
     })
 }
 
-/// These names, and the usual ones of commands that only the cluster has under another.
+/// Returns the command renames `to`, plus entries that undo the renames found only in the cluster's
+/// value `from`.
 fn renamed(from: &str, to: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let known = from.split(',').filter_map(|pair| pair.split_once('='));
     let mut names: BTreeMap<_, _> = known.map(|(usual, _)| (usual.to_owned(), usual.to_owned())).collect();
@@ -350,7 +366,8 @@ fn renamed(from: &str, to: &BTreeMap<String, String>) -> BTreeMap<String, String
     names
 }
 
-/// Nodes that let nobody set scripts would refuse the whole group.
+/// Drops script settings with `--without-scripts`, or if the nodes deny scripts, since they would
+/// then refuse the whole group.
 fn leave_out_scripts(
     settings: &mut Vec<(&'static str, Value)>,
     present: &ClusterState,
@@ -372,7 +389,8 @@ fn leave_out_scripts(
     });
 }
 
-/// Why a group that the cluster has at another address is not new at this one.
+/// Returns why a group that the cluster has at another address must not be re-added at the new one,
+/// if there is a reason.
 fn stays_elsewhere(standing: &Standing, new: &NewGroup, options: &ImportOptions) -> Option<String> {
     let (from, primary) = (standing.place(), &new.primary);
     let password = |(option, _): &(&str, Value)| *option == AUTH_PASS.name;
@@ -392,7 +410,8 @@ fn stays_elsewhere(standing: &Standing, new: &NewGroup, options: &ImportOptions)
     ))
 }
 
-/// A quorum of which the cluster has not enough nodes would mean that nothing is ever replaced.
+/// Lowers a quorum that exceeds the number of nodes to their majority, since no failover could ever
+/// happen otherwise.
 fn reachable_quorum(quorum: u32, electorate: u32, notes: &mut Vec<String>) -> u32 {
     let majority = electorate / 2 + 1;
     if quorum > electorate {
@@ -409,7 +428,7 @@ fn reachable_quorum(quorum: u32, electorate: u32, notes: &mut Vec<String>) -> u3
     quorum
 }
 
-/// The settings that the group shall have, without the quorum.
+/// Returns the desired settings of a group, except the quorum.
 fn settings(wanted: &WantedGroups, options: &ImportOptions, standing: Option<&Standing>) -> Vec<(&'static str, Value)> {
     let mut settings: Vec<(&'static str, Value)> = Vec::new();
     let mode = match (options.mode, standing) {

@@ -1,6 +1,7 @@
-//! `import` and `export`: asks, shows the plan, carries it out, and looks again.
+//! Runs `import` and `export`: reads the source and the cluster, prints the plan, applies it, and
+//! verifies the result.
 //!
-//! What does not live here: what a file or a reply means, and what there is to do (`import`).
+//! Parsing and planning are in the sibling modules.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,15 +27,15 @@ use crate::tools::import::{
 };
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// Longer than a node waits for its leader.
+/// Request timeout. Longer than a node waits for its leader.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
-/// How long a node may take to know its cluster, and how often it is asked.
+/// How long to wait for a starting node to know its cluster.
 const READY_MS: Age = 10_000;
 const READY_AGAIN_MS: Age = 100;
 const BEHIND_TLS: &str = "its primary speaks TLS only, and the source has no tls-replication yes: monitor it by hand (CFG MONITOR ... tls yes)";
-/// All of them stand in the plan.
+/// Maximum number of refusals repeated on stderr. The printed plan lists all of them.
 const REFUSALS_SHOWN: usize = 20;
-/// Groups of a Sentinel that are asked about in one write.
+/// Number of groups per pipelined batch of queries to a Sentinel.
 const GROUPS_AT_ONCE: usize = 64;
 
 /// Prints the groups of a cluster as lines of a sentinel.conf, and its users if `with_users`; returns the exit code.
@@ -50,7 +51,7 @@ pub fn print_groups(from: &Remote, with_users: bool) -> anyhow::Result<u8> {
     })
 }
 
-/// Prints the plan of an import, and carries it out if that is asked for; returns the exit code.
+/// Prints the import plan and, with `--apply`, applies it. Returns the exit code.
 pub fn run(import: &Import) -> anyhow::Result<u8> {
     block_on(move_over(import))
 }
@@ -141,7 +142,7 @@ async fn move_over(import: &Import) -> anyhow::Result<u8> {
     finish(failed, &again)
 }
 
-/// Why a plan has no groups.
+/// Explains why a plan has no groups.
 fn nothing(import: &Import, plan: &ImportPlan) -> String {
     let from = import.origin_text();
     match (&import.origin, plan.left_out) {
@@ -152,7 +153,8 @@ fn nothing(import: &Import, plan: &ImportPlan) -> String {
     }
 }
 
-/// What is left to do, by a second look.
+/// Reports whether the import is complete, given the number of failures and a fresh plan. Returns
+/// the exit code.
 fn finish(failed: usize, again: &ImportPlan) -> anyhow::Result<u8> {
     if failed == 0 && again.is_done_but_for_secrets() {
         say("Done.\n");
@@ -193,7 +195,8 @@ async fn read_source(import: &Import) -> anyhow::Result<Source> {
     }
 }
 
-/// Has the nodes speak TLS with groups whose primary speaks nothing else: a Sentinel does not return that.
+/// Enables TLS for groups whose primary accepts only TLS. A Sentinel does not report this, so the
+/// primaries are probed.
 async fn find_tls(mut source: Source) -> Source {
     let primaries: Vec<_> = source.groups.iter().map(|group| group.primary.clone()).collect();
     let behind_tls = tls_only::among(&primaries).await;
@@ -241,21 +244,22 @@ async fn call(link: &mut Link, requests: &[Vec<Bytes>]) -> anyhow::Result<Vec<An
     Ok(link.call(requests, CALL_LIMIT).await?)
 }
 
-/// The requests of an import to a node.
+/// Import-related requests on a connection to a node.
 trait ImportRequests {
-    /// What the cluster has. A node that has just been started is waited for.
+    /// Fetches the cluster's current state. Waits for a node that has only just started.
     async fn look(&mut self) -> anyhow::Result<ClusterState>;
 
-    /// Group by group, so that what is done is known when the connection ends. Answers how many could not be done. `insists`: the nodes
-    /// may manage groups that Sentinels watch.
+    /// Applies the plan one group at a time, so that the progress is known if the connection drops.
+    /// Returns the number of groups that failed. With `insists`, the nodes may manage groups that
+    /// Sentinels still monitor.
     async fn carry_out(&mut self, plan: &ImportPlan, insists: bool) -> anyhow::Result<usize>;
 
     async fn users(&mut self) -> anyhow::Result<Users>;
 
-    /// Answers how many users could not be set.
+    /// Applies the user changes. Returns the number of users that could not be set.
     async fn set_users(&mut self, users: &[UserPlan]) -> anyhow::Result<usize>;
 
-    /// What the node refuses it with, if so.
+    /// Applies the change of one group. Returns the node's error reply, if any.
     async fn do_one(&mut self, group: &GroupPlan, insists: bool) -> anyhow::Result<Option<String>>;
 }
 

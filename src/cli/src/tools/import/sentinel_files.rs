@@ -1,6 +1,6 @@
-//! The files of a Sentinel: its sentinel.conf and what that includes.
+//! Loads a sentinel.conf and its included files from disk.
 //!
-//! What does not live here: what their lines mean (`import`).
+//! Parsing is in `conf`.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -11,7 +11,7 @@ use cfgserver_model::resp::glob_matches;
 
 use crate::tools::import::{Conf, Included, Source, read_conf};
 
-/// A file of another kind has a fault on each line.
+/// Maximum number of errors printed: a file of the wrong kind has one on every line.
 const FAULTS_SHOWN: usize = 20;
 
 /// Reads a sentinel.conf with the files that it includes.
@@ -19,7 +19,7 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<Conf> {
     Ok(read_conf(&content(path)?, &mut included))
 }
 
-/// The content of the file `path`, when no line of it is refused.
+/// Returns the parsed source, or an error that lists the rejected lines of the file `path`.
 pub(super) fn checked(conf: Conf, path: &Path) -> anyhow::Result<Source> {
     conf.checked().map_err(|faults| {
         let shown = path.display().to_string();
@@ -36,7 +36,8 @@ fn content(path: &Path) -> anyhow::Result<Vec<u8>> {
     read_file(path, "any sentinel.conf")
 }
 
-/// The files that an `include` line means. As in Redis, a pattern may match none, but a file must be there.
+/// Loads the files for an `include` path. As in Redis, a glob pattern may match nothing, but a
+/// plain path must exist.
 fn included(path: &Path) -> Result<Vec<Included>, String> {
     let files = match is_pattern(path.as_os_str().as_bytes()) {
         true => matching(path),

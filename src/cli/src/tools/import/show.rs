@@ -1,4 +1,4 @@
-//! A plan as people read it. Never a secret: those are values that show themselves as stars.
+//! Formats an import plan for humans. Secrets are never printed: their values display as asterisks.
 
 use std::fmt::Write;
 
@@ -8,11 +8,11 @@ use super::plan::{GroupPlan, ImportChange, ImportPlan, SettingChange};
 use super::source::Value;
 use super::users::{UserChange, UserPlan};
 
-/// Replicas that are named; the rest is counted.
+/// Maximum number of replicas listed per group; the rest are only counted.
 const REPLICAS_SHOWN: usize = 8;
 
 impl ImportPlan {
-    /// The whole plan, a block per group, ended by what it comes to.
+    /// Formats the whole plan: one block per group, followed by the summary.
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         for group in &self.groups {
@@ -31,7 +31,7 @@ impl ImportPlan {
         text
     }
 
-    /// One line.
+    /// Returns a one-line count of the planned changes.
     pub fn summary(&self) -> String {
         let count = |is: fn(&ImportChange) -> bool| self.groups.iter().filter(|group| is(&group.change)).count();
         let replaces = |change: &ImportChange| change.monitored().is_some_and(|new| new.instead_of.is_some());

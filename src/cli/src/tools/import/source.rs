@@ -1,4 +1,4 @@
-//! What a Sentinel says, from wherever it was read.
+//! A Sentinel's configuration, whether read from a sentinel.conf or from a running Sentinel.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,32 +10,34 @@ use cfgserver_model::{Address, GroupName};
 
 use super::users::WantedUsers;
 
+/// The groups and users read from a sentinel.conf or a running Sentinel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Source {
-    /// The groups, in the order of their names.
+    /// The groups, sorted by name.
     pub groups: Vec<WantedGroups>,
-    /// Groups that cannot be taken over as the source has them, in the order of their names.
+    /// Groups that cannot be imported as the source defines them, sorted by name.
     pub refused: Vec<RefusedGroup>,
     pub users: WantedUsers,
-    /// `requirepass`, for nodes that have it from an earlier import.
+    /// The `requirepass` value, used to authenticate to nodes that got it from an earlier import.
     pub required_password: Option<Secret>,
-    /// What is not taken over.
+    /// Notes on anything that is not imported.
     pub notes: Vec<Note>,
 }
 
+/// A group of the source that cannot be imported, with its errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedGroup {
-    /// Its name, which may be one that no group can have here.
+    /// The group name, which may be invalid in cfgserver.
     pub name: String,
     pub faults: Vec<ConfError>,
 }
 
-/// A line of the file, or of one that it includes.
+/// A line in a sentinel.conf or in one of its included files.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Spot {
-    /// The included file; `None` for the file itself.
+    /// The included file; `None` for the main file.
     pub file: Option<Arc<str>>,
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
 }
 
@@ -48,51 +50,52 @@ impl fmt::Display for Spot {
     }
 }
 
-/// A line that is refused.
+/// A rejected line of a sentinel.conf.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[error("{at}: {fault}")]
 pub struct ConfError {
     pub at: Spot,
-    /// What is wrong; never a value.
+    /// The error message. Never contains a value, which could be a secret.
     pub fault: String,
 }
 
 impl ConfError {
-    /// As compilers write it; `file` is the name of the file itself.
+    /// Formats the error as `file:line: message`. `file` is the name of the main file.
     pub fn in_file(&self, file: &str) -> String {
         let file = self.at.file.as_deref().unwrap_or(file);
         format!("{file}:{}: {}", self.at.line, self.fault)
     }
 }
 
-/// Something that is not taken over, and what to do about it.
+/// A note about a directive that is not imported, with advice on what to do instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
     pub at: Spot,
-    /// Names a directive, never a value: it could be a secret.
+    /// The note's text. Names the directive but never its value, which could be a secret.
     pub text: String,
 }
 
-/// A group as the Sentinel has it.
+/// One group as the Sentinel defines it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WantedGroups {
     pub name: GroupName,
     pub primary: DirectivePlace,
     pub quorum: u32,
-    /// Its other settings, as SENTINEL SET takes them. What is not here is left as it is.
+    /// The settings other than the quorum, in `SENTINEL SET` form. Settings not listed are left
+    /// unchanged.
     pub settings: Vec<(&'static str, Value)>,
     /// The replicas that the Sentinel knows.
     pub replicas: Vec<DirectivePlace>,
-    /// How many other Sentinels it knows.
+    /// Number of other Sentinels known for this group.
     pub sentinels: usize,
-    /// What people should know about this group.
+    /// Notes for the operator about this group.
     pub notes: Vec<String>,
-    /// Why the cluster cannot have it so.
+    /// Why the cluster cannot accept the group as defined, if so.
     pub fault: Option<String>,
 }
 
 impl WantedGroups {
-    /// Has the nodes speak TLS with its instances, because of this reason.
+    /// Enables TLS for the group's instances, and adds a note with the reason.
     pub(super) fn use_tls(&mut self, reason: &str) {
         self.settings.push((TLS.name, Value::Open("yes".to_owned())));
         self.notes.push(format!(
@@ -101,15 +104,16 @@ impl WantedGroups {
     }
 }
 
+/// An instance's address as Sentinel has it: an IP address or a host name, with a port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DirectivePlace {
     At(Address),
-    /// At a host name, which the cluster resolves.
+    /// A host name and port. The cluster resolves the name.
     Named(String, u16),
 }
 
 impl DirectivePlace {
-    /// From the two texts; `None` when they mean no place.
+    /// Parses a host and a port. Returns `None` if either is invalid.
     pub(super) fn parse(host: &str, port: &str) -> Option<Self> {
         const HOST_BYTES_MAX: usize = 253;
         if let Ok(address) = Address::parse(host, port) {
@@ -121,7 +125,7 @@ impl DirectivePlace {
         named.then(|| Self::Named(host.to_ascii_lowercase(), port))
     }
 
-    /// Host and port, as requests have them.
+    /// Returns the host and port as command arguments.
     pub(super) fn words(&self) -> (String, String) {
         match self {
             Self::At(address) => (address.ip.to_string(), address.port.to_string()),
@@ -139,18 +143,20 @@ impl fmt::Display for DirectivePlace {
     }
 }
 
+/// The value of an imported group setting.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Value {
-    /// May be shown.
+    /// A value that is safe to print.
     Open(String),
-    /// Is never shown, and cannot be compared with what the cluster has.
+    /// A password: never printed, and not comparable with the cluster's value.
     Secret(String),
-    /// What commands are called, by their usual names in lower case; the usual name itself takes another one back.
+    /// Command renames, keyed by the original name in lower case. Mapping a command to its original
+    /// name undoes a rename.
     Names(BTreeMap<String, String>),
 }
 
 impl Value {
-    /// As SENTINEL SET takes it, the name of the option included.
+    /// Returns the arguments for `SENTINEL SET`, including the option name.
     pub fn on_the_wire(&self, option: &str) -> Vec<String> {
         match self {
             Self::Open(text) | Self::Secret(text) => vec![option.to_owned(), text.clone()],
@@ -162,7 +168,7 @@ impl Value {
     }
 }
 
-/// What people may see.
+/// Formats the value for display, with secrets masked.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

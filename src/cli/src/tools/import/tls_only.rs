@@ -1,4 +1,4 @@
-//! Finds Redis servers and Sentinels that speak TLS only, although the source does not say so.
+//! Detects Redis servers and Sentinels that accept only TLS, although the source does not say so.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,18 +10,20 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::tools::import::DirectivePlace;
 
-/// A server that is far away or down is left to the nodes.
+/// Timeout for connecting, and again for the reply. A server that is distant or down is left for
+/// the nodes to handle.
 const ANSWER_LIMIT: Duration = Duration::from_millis(500);
 const WHOLE_LIMIT: Duration = Duration::from_secs(5);
 const AT_ONCE: usize = 200;
 
-/// Begins a handshake of TLS 1.2: record, message, version, 32 random bytes, no session, two ciphers, no compression.
+/// A minimal TLS 1.2 ClientHello: record header, handshake header, version, 32 "random" bytes, no
+/// session, two ciphers, no compression.
 const CLIENT_HELLO: &[u8] =
     b"\x16\x03\x01\x00\x2f\x01\x00\x00\x2b\x03\x03cfgserver asks whether it is TLS\x00\x00\x04\xc0\x2f\x00\x2f\x01\x00";
 const ALERT: u8 = 0x15;
 const HANDSHAKE: u8 = 0x16;
 
-/// Which of these places speak TLS only, as far as this machine can reach them.
+/// Returns the endpoints that accept only TLS, out of those that this machine can reach in time.
 pub(super) async fn among(places: &[DirectivePlace]) -> BTreeSet<DirectivePlace> {
     let mut found = BTreeSet::new();
     let all = async {
@@ -36,13 +38,14 @@ pub(super) async fn among(places: &[DirectivePlace]) -> BTreeSet<DirectivePlace>
     found
 }
 
-/// Whether a server closes plain connections, and answers a handshake of TLS.
+/// Whether the server closes plaintext connections but responds to a TLS handshake.
 pub(super) async fn speaks(place: String) -> bool {
     let closes = matches!(first_byte(&place, b"PING\r\n").await, Ok(None));
     closes && matches!(first_byte(&place, CLIENT_HELLO).await, Ok(Some(ALERT | HANDSHAKE)))
 }
 
-/// The first byte of the answer; `None` when the server closes the connection instead.
+/// Sends `request` and returns the first byte of the reply, or `None` if the server closes the
+/// connection instead.
 async fn first_byte(place: &str, request: &[u8]) -> io::Result<Option<u8>> {
     let mut stream = net::connect(place, ANSWER_LIMIT).await?;
     let answer = async {

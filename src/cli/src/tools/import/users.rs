@@ -1,6 +1,6 @@
-//! Users: those of a Sentinel, those of the cluster, and what there is to do about them.
+//! Imports ACL users: parses those of a Sentinel and of the cluster, and plans the changes.
 //!
-//! Passwords are hashed as soon as they are read, and not even hashes are shown.
+//! Passwords are hashed as soon as they are read, and not even the hashes are printed.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use cfgserver_model::resp::Reply;
 
 use super::options::Secrets;
 
-/// The users of a source, each with the rules that make it out of what the cluster has.
+/// The ACL users of an import source, each with the `ACL SETUSER` rules that produce it in the
+/// cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WantedUsers(BTreeMap<UserName, WantedUser>);
 
@@ -21,37 +22,40 @@ struct WantedUser {
     rules: Vec<Rule>,
 }
 
+/// The import plan for one ACL user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserPlan {
     pub name: UserName,
     /// The directive of the source that defines the user.
     pub directive: &'static str,
     pub change: UserChange,
-    /// For ACL SETUSER.
+    /// The rules to send with `ACL SETUSER`.
     pub rules: Vec<Rule>,
-    /// The user as it will be, without passwords.
+    /// The user's resulting rules for display, with passwords masked.
     pub shown: String,
 }
 
+/// The action that an import takes for one ACL user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UserChange {
+    /// The cluster already has an identical user.
     Nothing,
-    /// It is new, or nobody has changed it in the cluster.
+    /// The user is new, or has never been modified in the cluster.
     Add,
-    /// The cluster has another one of this name, which is replaced.
+    /// The cluster has a different user of this name, which is replaced.
     Replace,
-    /// The cluster has another one of this name, which stays.
+    /// The cluster has a different user of this name, which is kept.
     Keep,
-    /// The user is left out: clients that have no login would be refused.
+    /// The user is skipped, because importing it would lock out unauthenticated clients.
     LeaveOpen,
-    /// The cluster cannot have it; why.
+    /// The cluster cannot accept the user, for this reason.
     Refused(String),
 }
 
-/// What the lines of a sentinel.conf have said so far.
+/// The user directives read so far from a sentinel.conf or ACL file.
 #[derive(Debug, Default)]
 pub(super) struct UserLines {
-    /// `requirepass`
+    /// The password rule from `requirepass`.
     password: Option<Rule>,
     defined: BTreeMap<UserName, Vec<Rule>>,
     in_acl_file: bool,
@@ -62,7 +66,8 @@ impl WantedUsers {
         self.0.is_empty()
     }
 
-    /// Compares with the users of the cluster. The default user comes last: it may be the one that the tool is.
+    /// Plans the changes against the cluster's users. The default user comes last, because this
+    /// tool may be authenticated as that user.
     pub fn plan(&self, present: &Users, secrets: Secrets) -> Vec<UserPlan> {
         let (default, others): (Vec<_>, Vec<_>) = self.0.iter().partition(|(name, _)| **name == UserName::default());
         let all = others.into_iter().chain(default);
@@ -96,6 +101,7 @@ impl UserPlan {
         }
     }
 
+    /// Whether nothing needs to be sent for this user.
     pub fn is_done(&self) -> bool {
         matches!(
             self.change,
@@ -103,6 +109,7 @@ impl UserPlan {
         )
     }
 
+    /// Returns the `ACL SETUSER` command for this user.
     pub fn request(&self) -> Vec<String> {
         let words = ["ACL", "SETUSER", self.name.as_str()].into_iter();
         words
@@ -111,14 +118,14 @@ impl UserPlan {
             .collect()
     }
 
-    /// Whether clients without a login lose permissions by this.
+    /// Whether this changes the default user, so that unauthenticated clients lose permissions.
     pub fn closes_the_door(&self) -> bool {
         !self.is_done() && self.name == UserName::default()
     }
 }
 
-/// Leaves out the users with which a cluster would refuse clients that it serves without a login: the default user, and
-/// in a cluster without any user all of them.
+/// Skips the users whose import would lock out clients that the cluster serves without
+/// authentication: the default user or, if the cluster has no users yet, all of them.
 pub fn leave_open(plans: &mut [UserPlan], present: &Users) {
     let default = UserName::default();
     if present.record(&default).is_some() {
@@ -131,7 +138,7 @@ pub fn leave_open(plans: &mut [UserPlan], present: &Users) {
     }
 }
 
-/// `sanitize-payload` means nothing to a node.
+/// Returns the user without its `sanitize-payload` flag, which nodes ignore.
 fn without_payload(user: &User) -> User {
     User {
         payload: Payload::Unset,
@@ -139,7 +146,7 @@ fn without_payload(user: &User) -> User {
     }
 }
 
-/// The rules of a user, without hashes.
+/// Formats a user's rules with the password hashes masked.
 fn masked(user: &User) -> String {
     let rules = user.to_string();
     let shown = rules.split(' ').map(|rule| match rule.starts_with('#') {
@@ -149,7 +156,7 @@ fn masked(user: &User) -> String {
     shown.collect::<Vec<_>>().join(" ")
 }
 
-/// A refusal without the rule, which may be a password whose `>` is missing.
+/// Formats an ACL error without the offending rule, which may be a password that lacks its `>`.
 fn explain(refusal: AclRefusal) -> String {
     match refusal {
         AclRefusal::Rule { fault, .. } => fault.to_string(),
@@ -158,13 +165,13 @@ fn explain(refusal: AclRefusal) -> String {
 }
 
 impl UserLines {
-    /// `requirepass`, which is none when it is empty.
+    /// Records `requirepass`. An empty password means none.
     pub(super) fn require(&mut self, password: &[u8]) {
         let rule = Rule::new(&[b">", password].concat()).ok();
         self.password = rule.filter(|_| !password.is_empty());
     }
 
-    /// The lines of an ACL file, which replace all others.
+    /// Returns an empty set for the users of an ACL file, which replace all other user directives.
     pub(super) fn of_acl_file() -> Self {
         Self {
             in_acl_file: true,
@@ -172,7 +179,7 @@ impl UserLines {
         }
     }
 
-    /// What stands behind `user`.
+    /// Defines a user from the arguments of a `user` directive. Fails on a duplicate.
     pub(super) fn define(&mut self, words: &[impl AsRef<[u8]>]) -> Result<(), String> {
         let (name, rules) = definition(words)?;
         match self.defined.insert(name, rules) {
@@ -181,7 +188,8 @@ impl UserLines {
         }
     }
 
-    /// Redis reads `requirepass` first, and a definition of the default user replaces all of it.
+    /// Returns the users. As in Redis, an explicit definition of the default user completely
+    /// overrides `requirepass`.
     pub(super) fn into_users(self) -> WantedUsers {
         let directive = if self.in_acl_file { "aclfile" } else { "user" };
         let defined = self.defined.into_iter();
@@ -198,7 +206,7 @@ impl UserLines {
     }
 }
 
-/// The name of a user, and the rules that make it from nothing.
+/// Parses a user definition into its name and the rules that create it from scratch.
 fn definition(words: &[impl AsRef<[u8]>]) -> Result<(UserName, Vec<Rule>), String> {
     let (name, rules) = words.split_first().ok_or("its name is missing")?;
     let name = UserName::new(name).map_err(|fault| fault.to_string())?;

@@ -1,7 +1,8 @@
-//! Names the Sentinels that still watch groups which the nodes are to manage.
+//! Detects Sentinels that still monitor groups which the nodes are about to manage.
 //!
-//! What nodes remember of Sentinels is up to a minute old, and these may just have been stopped. So the leader looks at the
-//! instances again, for a plan of a fleet file that changes the modes and is never applied.
+//! The nodes' knowledge of Sentinels is up to a minute old, and those may just have been stopped.
+//! So this requests a fleet plan that changes the modes and is never applied, which makes the
+//! leader inspect the instances again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,16 +19,16 @@ use crate::tools::fleet_file::FleetRequests;
 
 const RESOLVE_LIMIT: Duration = Duration::from_secs(2);
 
-/// What is known of Sentinels that would manage groups together with the nodes.
+/// The result of checking for Sentinels that would manage groups alongside the nodes.
 #[derive(Debug, Default)]
 pub(super) struct Watching {
-    /// Lines for people; empty if there is nothing to say.
+    /// Warning lines for the operator; empty if there are none.
     pub(super) text: String,
-    /// At least one Sentinel is there.
+    /// Whether at least one such Sentinel was found.
     pub(super) are_seen: bool,
 }
 
-/// Finds the Sentinels that would manage groups together with the nodes, by a plan.
+/// Finds the Sentinels that would manage groups alongside the nodes once `plan` is applied.
 pub(super) async fn named(nodes: &Nodes, plan: &ImportPlan) -> Watching {
     let (mut wanted, mut asked_as) = (Fleet::default(), BTreeMap::new());
     for group in &plan.groups {
@@ -84,7 +85,8 @@ async fn ask(nodes: &Nodes, request: &FleetRequest) -> anyhow::Result<fleet::Fle
     Node::meet(nodes).await?.plan(request).await
 }
 
-/// Where a group will be that the nodes are to manage from now on, unless it is there already, and how to reach it.
+/// If the plan puts this group in manage mode, returns its primary (`None` for an existing group)
+/// and the settings needed to reach it.
 fn managed(group: &GroupPlan) -> Option<(Option<&DirectivePlace>, Vec<Setting>)> {
     let manage = Value::Open(mode_name(Mode::Manage).to_owned());
     if let ImportChange::Set(changes) = &group.change {
@@ -101,7 +103,8 @@ fn managed(group: &GroupPlan) -> Option<(Option<&DirectivePlace>, Vec<Setting>)>
     is_managed.then(|| (Some(&new.primary), settings.collect()))
 }
 
-/// A setting as the fleet file has it. Numbers do not matter here.
+/// Converts an imported setting to its fleet-file form. Numeric settings are dropped, because they
+/// do not affect the check.
 fn settings_of(option: &str, value: &Value) -> Vec<Setting> {
     let row = settings::find(option.as_bytes());
     match (row.map(|row| &row.kind), value) {

@@ -1,4 +1,4 @@
-//! Saved commands: by key, and as they can be written again now.
+//! Processes saved lost writes: groups them by key, and filters them for replay.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,15 @@ use cfgserver_model::writes::Effect;
 use cfgserver_redis::{Answers, CommandReader, KeyLives, StreamCommand, StreamError, WriteTally};
 use serde::Serialize;
 
-/// Letters of a key or a command that are shown.
+/// Maximum number of characters shown of a key or command.
 const LETTERS_MAX: usize = 60;
-/// Keys that are shown unless all are wanted.
+/// Maximum number of keys shown without `--full`.
 const KEYS_SHOWN: usize = 20;
 
 /// The lost writes of a key.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct LostKey {
-    /// `None`: the replication stream did not say it.
+    /// The database number; `None` if the replication stream did not specify it.
     database: Option<u32>,
     /// Empty for commands that change a whole database.
     key: String,
@@ -25,7 +25,7 @@ pub(super) struct LostKey {
     last: String,
 }
 
-/// The keys that saved commands change, in order.
+/// Returns the keys that the saved commands modify, sorted by database and key.
 pub(super) fn keys(commands: &[u8]) -> Result<Vec<LostKey>, StreamError> {
     let mut found: BTreeMap<(Option<u32>, Bytes), (u64, Vec<Bytes>)> = BTreeMap::new();
     each(commands, |command| {
@@ -49,7 +49,7 @@ pub(super) fn keys(commands: &[u8]) -> Result<Vec<LostKey>, StreamError> {
     Ok(found.into_iter().map(key).collect())
 }
 
-/// A line for each key.
+/// Formats one line per key, up to `KEYS_SHOWN` unless `all`.
 pub(super) fn lines(keys: &[LostKey], all: bool) -> String {
     let shown = if all { keys.len() } else { KEYS_SHOWN };
     let mut text = String::new();
@@ -77,7 +77,7 @@ pub(super) fn lines(keys: &[LostKey], all: bool) -> String {
     text
 }
 
-/// Bytes as text; those that are none as `\xff`.
+/// Returns the bytes as text, escaped like `\xff` if they are not printable UTF-8.
 fn readable(word: &[u8]) -> String {
     match std::str::from_utf8(word) {
         Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
@@ -92,7 +92,8 @@ fn shortened(text: &str) -> String {
     }
 }
 
-/// The commands without those to keys whose time is over by now: each would take the place of a newer value, and delete it.
+/// Returns the commands, minus those for keys that have expired by `now`. Replaying one of them
+/// would overwrite a newer value and then delete it.
 pub(super) fn living(commands: &[u8], now: Timestamp) -> Result<Vec<u8>, StreamError> {
     let mut lives = KeyLives::new(now);
     each(commands, |command| _ = lives.follow(command))?;
@@ -106,7 +107,7 @@ pub(super) fn living(commands: &[u8], now: Timestamp) -> Result<Vec<u8>, StreamE
     Ok(living)
 }
 
-/// Calls a function with each of the commands.
+/// Calls `take` on each command in the RESP stream `commands`.
 pub(super) fn each(commands: &[u8], mut take: impl FnMut(&StreamCommand)) -> Result<(), StreamError> {
     let (mut input, mut reader) = (BytesMut::from(commands), CommandReader::new(0, None));
     while let Some(command) = reader.read(&mut input)? {

@@ -1,27 +1,30 @@
-//! The servers that give a pool more groups, so that each key stays or goes along with the data of its server.
+//! Computes the server entries that split a pool into more groups, so that each key either stays or
+//! moves to a group split off from its current one.
 
 use std::collections::BTreeMap;
 
 use cfgserver_model::pools::{Topology, TopologyServer};
 use cfgserver_model::ring::Distribution;
 
-/// Longest name that a server may have.
+/// Maximum length of a server name.
 const NAME_BYTES_MAX: usize = 200;
 
-/// A server as the fleet file is to have it.
+/// A server entry to add to, or change in, the fleet file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FileServer {
     pub(super) name: String,
     pub(super) weight: u32,
-    /// The server whose keys it shares.
+    /// The server whose keys this one shares.
     pub(super) part_of: Option<String>,
-    /// A group that there is, or that another server of the file makes; `None`: one of its own, with new instances.
+    /// An existing group, or one that another entry creates; `None` for a new group with new
+    /// instances.
     pub(super) group: Option<String>,
-    /// It is in the pool already.
+    /// Whether the server is already in the pool.
     pub(super) is_known: bool,
 }
 
-/// The servers to add, or to change, so that there are `times` as many groups; or only `server` gets more.
+/// Returns the servers to add or change so that the pool has `times` as many groups. If `server` is
+/// given, only that server is split.
 pub(super) fn more_servers(pool: &Topology, times: usize, server: Option<&str>) -> Result<Vec<FileServer>, String> {
     if let Some(name) = server
         && !pool.servers.iter().any(|server| server.name.as_str() == name)
@@ -41,8 +44,9 @@ pub(super) fn more_servers(pool: &Topology, times: usize, server: Option<&str>) 
     }
 }
 
-/// Servers among which `modula` or `slot` spreads keys: the same ones once more, or several times more. Their names sort behind all
-/// others and in the same order, so that server i + n gets nothing but keys of server i.
+/// Splits servers under `modula` or `slot` distribution by repeating the list `times - 1` more
+/// times. The new names sort after all others and in the same order, so that server i + n only gets
+/// keys of server i.
 fn repeated(
     pool: &Topology,
     known: &[&TopologyServer],
@@ -81,8 +85,9 @@ fn repeated(
     Ok(servers)
 }
 
-/// `ketama`: no new name takes keys of one server only. So names that share a group get groups of their own, and a server that is alone
-/// with its group gets parts.
+/// Splits a `ketama` pool, where a new name would take keys from many servers. Instead, names that
+/// share a group get groups of their own, and a server that is alone in its group gets `part-of`
+/// servers.
 fn of_ketama(pool: &Topology, times: usize, only: Option<&str>) -> Result<Vec<FileServer>, String> {
     let whole = |server: &TopologyServer| server.part_of.as_ref().unwrap_or(&server.name).to_string();
     let mut groups: BTreeMap<&str, Vec<&TopologyServer>> = BTreeMap::new();
@@ -124,7 +129,7 @@ fn of_ketama(pool: &Topology, times: usize, only: Option<&str>) -> Result<Vec<Fi
     Ok(changed)
 }
 
-/// Names that share a group, in so many groups.
+/// Spreads servers that share one group over `times` groups, and returns those that move.
 fn regrouped(pool: &Topology, servers: &[&TopologyServer], times: usize) -> Vec<FileServer> {
     let first = |part: usize| (part * servers.len()).div_ceil(times);
     let moved = servers.iter().enumerate().filter_map(|(place, server)| {

@@ -1,4 +1,4 @@
-//! Tables in columns, and the head that all pictures have.
+//! Text tables, and the header line shared by all status views.
 
 use cfgserver_api::status::{MemoryUse, Source};
 use cfgserver_model::Timestamp;
@@ -6,21 +6,22 @@ use cfgserver_model::text::{data_size, part_of, span};
 
 use crate::tools::fleet_file::Detail;
 
-/// Where the time stands in the first line.
+/// The column at which the timestamp starts in the header line.
 const TIME_COLUMN: usize = 75;
 
-/// On which side of its column a text stands.
+/// The alignment of text within a table column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     Left,
     Right,
 }
 
-/// A column: its heading, its side, and what it shows of a row.
+/// A table column: its heading, its alignment, and a function that formats a row's cell.
 pub(crate) type Column<'a, Row> = (&'static str, Side, &'a dyn Fn(&Row) -> String);
 
-/// The lines of a table, none without rows: all rows, or the first `rows_max`. Columns without any content are left out. `more`
-/// says where the other rows are; `left_out` rows are not in the table at all.
+/// Renders a table with all rows or, at short detail, the first `rows_max`. Empty if there are no
+/// rows; empty columns are omitted. `more` tells the user how to see the hidden rows, and
+/// `left_out` counts rows that the node did not send.
 pub(crate) fn table<Row>(
     columns: &[Column<'_, Row>],
     rows: &[Row],
@@ -64,14 +65,14 @@ pub(crate) fn table<Row>(
     text
 }
 
-/// The first line: what it is about, and when it was made.
+/// Formats the header line: the title, and the time of the status snapshot.
 pub(super) fn head(left: &str, time: Timestamp) -> String {
     let (date, time) = time.date_and_time();
     let width = TIME_COLUMN - 2;
     format!("{left:<width$}  {date} {time} UTC\n")
 }
 
-/// Since when there is no leader, and how old the picture is.
+/// Describes how long there has been no leader, and how old the node's data is.
 pub(super) fn without_leader(source: &Source) -> String {
     let node = source.node;
     let Some(ms) = source.contact_ms else {
@@ -82,7 +83,7 @@ pub(super) fn without_leader(source: &Source) -> String {
     format!("no leader for {since}; node {node} shows what it knew at {time}")
 }
 
-/// `1.2 of 2.5 TiB`; empty if nothing is known.
+/// Formats memory use, such as `1.2 of 2.5 TiB`. Empty if unknown.
 pub(super) fn memory(memory: &MemoryUse) -> String {
     match (memory.memory_used, memory.memory_limit) {
         (0, 0) => String::new(),

@@ -1,4 +1,4 @@
-//! All about one group, as people read it.
+//! Formats the detailed status of one group.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use super::columns::{Column, Side, head, memory, table, without_leader};
 use super::show::in_words;
 use crate::tools::fleet_file::Detail;
 
-/// The group, and the reply to `CFG EXPLAIN`.
+/// Formats a group's status, including the `explained` lines from `CFG EXPLAIN`.
 pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
     let mut text = head(&headline(status), status.source.time_ms);
     if !status.source.is_current() {

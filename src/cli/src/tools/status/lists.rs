@@ -1,4 +1,4 @@
-//! Lists of groups: those of a pool with their load, those on a host, or all.
+//! Formats lists of groups: those of a pool with their load, those on a host, or all.
 
 use cfgserver_api::status::{GroupList, GroupRow, InstanceRow, Load, MemoryUse};
 use cfgserver_model::text::count;
@@ -8,7 +8,7 @@ use super::group::{role, state};
 use super::show::{ROWS_ALONE, in_words};
 use crate::tools::fleet_file::Detail;
 
-/// A group, and its names and load as a server of a pool.
+/// A row of the group table: the group, its server names in the pool, and its load.
 pub(super) type GroupLine<'a> = (&'a GroupRow, &'a [String], Option<Load>);
 
 pub(super) fn group_table(rows: &[GroupLine<'_>], detail: Detail, left_out: u64) -> String {
@@ -42,7 +42,7 @@ fn fullness(used: MemoryUse) -> String {
     }
 }
 
-/// The lines below the servers of a pool.
+/// Formats the load summary printed below a pool's servers.
 fn pool_load(list: &GroupList) -> String {
     let Some(load) = list.load else { return String::new() };
     let (requests, clients) = (load.requests_per_second, count(load.clients, "client"));
@@ -56,7 +56,7 @@ fn pool_load(list: &GroupList) -> String {
     }
 }
 
-/// The groups of a pool or of all, or the instances of a host.
+/// Formats the groups of a pool or of the whole fleet, or the instances on a host.
 pub(super) fn show_list(list: &GroupList, detail: Detail) -> String {
     let instances = list.groups.iter();
     let instances = instances.flat_map(|group| group.instances.iter().map(|row| (group.row.name.as_str(), row)));

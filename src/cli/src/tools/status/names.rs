@@ -1,4 +1,4 @@
-//! What a word names if no group is called so: a further view, or one thing of the fleet.
+//! Resolves a `status` argument that is not a group name to a view or another object of the fleet.
 
 use std::net::IpAddr;
 
@@ -21,7 +21,7 @@ const VIEWS: [&str; 10] = [
     "zones",
 ];
 
-/// The thing of the fleet that is called so.
+/// Resolves `word` to a view, or to a pool, region, zone, host, proxy or node.
 pub(super) fn named(status: &FleetStatus, word: &str) -> Option<About> {
     let view = match word {
         "groups" => About::Groups,
@@ -57,7 +57,8 @@ fn thing(status: &FleetStatus, word: &str) -> Option<About> {
     }
 }
 
-/// The group of the instance at this address, or the address of the host that has this name. The list has the groups of the host.
+/// Resolves `HOST:PORT` to the instance's group, or a host name to the host's address. `list` holds
+/// the groups on that host.
 pub(super) fn on_host(list: &GroupList, word: &str) -> Option<About> {
     let rows = list.groups.iter();
     let mut rows = rows.flat_map(|group| group.instances.iter().map(move |row| (&group.row.name, row)));
@@ -70,14 +71,14 @@ pub(super) fn on_host(list: &GroupList, word: &str) -> Option<About> {
     Some(About::Group(group.clone()))
 }
 
-/// Whether people may call an instance so: by its address, or by its host name and port.
+/// Whether `place` identifies this instance, by address or by host name and port.
 pub(crate) fn is_at(row: &InstanceRow, place: &str) -> bool {
     let port = row.address.rsplit_once(':').map_or("", |(_, port)| port);
     let has_name = !row.host_name.is_empty();
     row.address == place || has_name && place.eq_ignore_ascii_case(&format!("{}:{port}", row.host_name))
 }
 
-/// Why a word is not understood, and what was probably meant.
+/// Returns the error message for an unknown name, with a suggestion.
 pub(super) fn unknown(status: &FleetStatus, groups: &[&str], word: &str) -> String {
     let names = groups.iter().copied().chain(VIEWS);
     let names = names.chain(status.pools.iter().map(|row| row.name.as_str()));
@@ -95,7 +96,7 @@ pub(super) fn unknown(status: &FleetStatus, groups: &[&str], word: &str) -> Stri
     format!("there is no such group, pool, host, zone or region as '{word}': {hint}")
 }
 
-/// The picture with the rows of one thing alone.
+/// Narrows a fleet status to the rows about one object.
 pub(super) fn only(mut status: FleetStatus, about: &About) -> FleetStatus {
     match about {
         About::Pool(name) => {

@@ -1,4 +1,4 @@
-//! One Redis Cluster, and the table of all of them, for people.
+//! Formats the status of one Redis Cluster, and the table of all Redis Clusters.
 
 use cfgserver_api::status::{ClusterNodeRow, Health, InstanceState, RedisClusterRow, RedisClusterStatus};
 use cfgserver_model::Slots;
@@ -8,9 +8,9 @@ use super::columns::{Column, Side, head, memory, table, without_leader};
 use super::show::put;
 use crate::tools::fleet_file::Detail;
 
-/// Rows of a table without `--full`.
+/// Maximum number of table rows without `--full`.
 const ROWS_MAX: usize = 40;
-/// Problems that the first line names.
+/// Maximum number of problems named in the header line.
 const BRIEFS: usize = 2;
 
 pub(super) fn show_redis_cluster(status: &RedisClusterStatus, detail: Detail) -> String {
@@ -101,7 +101,7 @@ fn nodes(rows: &[ClusterNodeRow], detail: Detail) -> String {
     table(&columns, rows, detail, ROWS_MAX, "--full", 0)
 }
 
-/// All Redis Clusters of a fleet, or the first `rows_max`.
+/// Renders the table of Redis Clusters; at short detail, only the first `rows_max`.
 pub(super) fn redis_clusters(rows: &[RedisClusterRow], detail: Detail, rows_max: usize) -> String {
     let health = |row: &RedisClusterRow| match row.health {
         Health::Ok => "ok",

@@ -1,4 +1,4 @@
-//! Asks the nodes, and prints what they reply.
+//! Runs `cfgserver status`: queries the nodes and prints the most current reply.
 
 use std::time::Duration;
 
@@ -26,17 +26,18 @@ use crate::tools::changes::left;
 use crate::tools::fleet_file::Detail;
 
 const CALL_LIMIT: Duration = Duration::from_secs(8);
-/// How long other nodes may take once one has replied, and the leader to add what only it knows: it may just have died.
+/// Timeout for the other nodes once one has replied, and for leader-only data. Short, because the
+/// leader may just have died.
 const MORE_LIMIT: Duration = Duration::from_millis(800);
 
-/// The node knows no group of this name.
+/// Error: the node has no group of the requested name.
 #[derive(Debug, thiserror::Error)]
 #[error("there is no such group")]
 struct NoSuchGroup;
 
 const NOTHING_UNUSED: &str = "No instance is unused.\n";
 
-/// Prints what is asked; returns the exit code.
+/// Runs `cfgserver status`. Returns the exit code.
 pub fn run(options: &StatusOptions, nodes: &Nodes) -> anyhow::Result<u8> {
     block_on(async {
         match options.about.as_ref().unwrap_or(&About::Everything) {
@@ -50,7 +51,7 @@ pub fn run(options: &StatusOptions, nodes: &Nodes) -> anyhow::Result<u8> {
     })
 }
 
-/// Instances that have left their groups: only their owners stop them.
+/// Lists the instances that have left their groups. Stopping them is up to their owners.
 async fn unused(options: &StatusOptions, nodes: &Nodes) -> anyhow::Result<u8> {
     let rows = left(nodes, None).await?.map_err(anyhow::Error::msg)?.unused;
     say_document(options.json, &rows, || {
@@ -67,7 +68,7 @@ async fn unused(options: &StatusOptions, nodes: &Nodes) -> anyhow::Result<u8> {
     Ok(DONE)
 }
 
-/// What is called so, if no group is.
+/// Shows the view or object named `word`, when no group has that name.
 async fn another_thing(options: &StatusOptions, nodes: &Nodes, word: &str) -> anyhow::Result<u8> {
     let (status, is_whole) = ask(nodes, &["CFG", "STATUS"], |status: &FleetStatus| &status.source).await?;
     let about = match named(&status, word) {
@@ -141,11 +142,11 @@ async fn one_group(options: &StatusOptions, nodes: &Nodes, name: &str) -> anyhow
     Ok(if is_well { DONE } else { LEFT })
 }
 
-/// A document, and whether the leader has added what only it knows.
+/// A status document, and whether it includes the data that only the leader has.
 type Shown<T> = (T, bool);
 
-/// The whole document of the first node that has the present state of the cluster, or else the newest. All nodes are asked at the
-/// same time: a dead one must not hold up the others.
+/// Returns the document of the first node whose state is current, or else the one with the highest
+/// revision. Queries all nodes concurrently, so that a dead node does not delay the others.
 async fn ask<T: Document + DeserializeOwned>(
     nodes: &Nodes,
     words: &[&str],

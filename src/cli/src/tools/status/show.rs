@@ -1,6 +1,7 @@
-//! The picture of a fleet as people read it.
+//! Formats the fleet status for humans.
 //!
-//! `cfgserver region` shows how far behind each region is, and what it could take over.
+//! Includes the view for `cfgserver region`: each region's replication lag, and which groups it
+//! could take over.
 
 use std::fmt::Write;
 
@@ -20,16 +21,18 @@ use super::redis_cluster::redis_clusters;
 use crate::tools::changes::joined_table;
 use crate::tools::fleet_file::Detail;
 
-/// How many names a line has without `--full`.
+/// Maximum number of names listed per finding without `--full`.
 const NAMES_SHOWN: usize = 2;
-/// Width of what a finding is about.
+/// Width of the column with a finding's subject.
 const WHAT_WIDTH: usize = 21;
-/// How many problems the first line names.
+/// Maximum number of problems named in the header line.
 const BRIEFS: usize = 2;
-/// Rows of a table that is one of several, and of one that was asked for.
+/// Maximum rows, without `--full`, of a table that is shown among others.
 const ROWS_AMONG_OTHERS: usize = 20;
+/// Maximum rows, without `--full`, of a table that is a view of its own.
 pub(super) const ROWS_ALONE: usize = 40;
 
+/// Formats the selected view of a fleet status, preceded by the header lines.
 pub fn show(status: &FleetStatus, about: &About, detail: Detail) -> String {
     let time = status.source.time_ms;
     let paused = paused(status.planned_work, time).map(|line| line + "\n");
@@ -129,7 +132,7 @@ fn everything(status: &FleetStatus, detail: Detail) -> String {
     sections.map(|section| format!("\n{section}")).collect()
 }
 
-/// One line, and below it the names of what it is about.
+/// Appends a finding as one line, followed by the names of the affected objects.
 pub(super) fn put(text: &mut String, mark: char, finding: &Finding, detail: Detail) {
     _ = writeln!(text, "{mark}  {:<WHAT_WIDTH$}  {}", finding.what, finding.text);
     if finding.count < 2 || finding.names.is_empty() {
@@ -360,7 +363,8 @@ fn last_line(status: &FleetStatus) -> String {
     parts.join("    ") + "\n"
 }
 
-/// `fleet.toml: applied yesterday 14:02 UTC by admin1, nothing changed since`
+/// Describes the last apply, such as `fleet.toml: applied yesterday 14:02 UTC by admin1, nothing
+/// changed since`.
 fn applied(since: &SinceApply, now: Timestamp) -> String {
     let mut text = match since.files.as_slice() {
         [] => "fleet file: applied".to_owned(),

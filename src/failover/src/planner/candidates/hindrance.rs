@@ -1,5 +1,5 @@
-//! Why a replica would refuse writes, or drop keys, as the primary. Replicas mind neither their `maxmemory` nor a failed save nor
-//! a minimum of replicas.
+//! Detects replicas that would reject writes or evict keys once promoted. These problems stay
+//! hidden on a replica, which ignores `maxmemory`, failed saves and `min-replicas-to-write`.
 
 use std::fmt;
 
@@ -8,27 +8,28 @@ use cfgserver_model::{InstanceInfo, MemorySizes};
 
 use crate::planner::data::estimate::ORDINARY_PART;
 
-/// Less than this part of `maxmemory` is soon written.
+/// Free memory below 1/N of `maxmemory` counts as full, because writes soon use it up.
 const HEADROOM_PART: u64 = 16;
 
 /// Why a replica would refuse writes, or drop keys, as the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hindrance {
-    /// The data does not fit into its `maxmemory`.
+    /// The data nearly fills or exceeds the replica's `maxmemory`.
     Memory {
-        /// What it uses, in bytes.
+        /// Used memory in bytes.
         used: u64,
-        /// Its `maxmemory`.
+        /// `maxmemory` in bytes.
         limit: u64,
     },
-    /// Its append-only file cannot be written.
+    /// The replica cannot write its append-only file.
     Log,
-    /// Its last snapshot failed. That matters only if it saves by itself (`save`, `stop-writes-on-bgsave-error`).
+    /// The replica's last RDB save failed. This matters only if it saves automatically (`save`,
+    /// `stop-writes-on-bgsave-error`).
     Snapshot,
 }
 
 impl Hindrance {
-    /// Whether INFO alone shows it.
+    /// Whether INFO alone proves the risk, without checking the configuration.
     pub fn is_certain(self) -> bool {
         self != Self::Snapshot
     }
@@ -51,17 +52,17 @@ impl fmt::Display for Hindrance {
     }
 }
 
-/// A replica whose keys do not fit into its `maxmemory`: as the primary it would evict some at once.
+/// A replica whose keys exceed its `maxmemory`: once promoted, it would evict some immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooLittleMemory {
-    /// Its `maxmemory`, in bytes.
+    /// The replica's `maxmemory` in bytes.
     pub limit: u64,
-    /// How many keys it has.
+    /// The replica's key count.
     pub keys: u64,
 }
 
 impl fmt::Display for TooLittleMemory {
-    /// The memory that it uses is left out: a text must not change from look to look.
+    /// Omits the used memory, so that the text stays the same between polls.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -76,7 +77,7 @@ fn is_full(memory: MemorySizes) -> bool {
     memory.limit > 0 && memory.used > memory.limit - memory.limit / HEADROOM_PART
 }
 
-/// Whether a replica would drop keys as the primary that the present one keeps.
+/// Checks whether a promoted replica would evict keys that the current primary keeps.
 pub(super) fn too_little_memory(replica: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<TooLittleMemory> {
     let memory = replica.memory;
     let evicts = memory.evicts && memory.limit > 0 && replica.keys > 0;
@@ -98,7 +99,7 @@ pub(super) fn too_little_memory(replica: &InstanceInfo, primary: Option<&Instanc
     })
 }
 
-/// What hinders a replica more than the present primary, if that is known.
+/// Returns a risk that the replica has and the current primary, if known, does not.
 pub fn hindrance(replica: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<Hindrance> {
     let (used, limit) = (replica.memory.used, replica.memory.limit);
     // A cache is always full. Where the primary is as small, a switch changes nothing.

@@ -1,5 +1,5 @@
-//! Automatic failovers stay in the region of the primary: a replica elsewhere lacks more, and its clients are far away. The
-//! exception is the way back to the home of a pool.
+//! Keeps automatic failovers in the primary's region: a remote replica lags more and is far from
+//! the clients. The exception is a failover back to the pool's home region.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use crate::planner::candidates::unfit::Unfit;
 use crate::planner::data::missing_keys::missing;
 use crate::planner::plan_builder::PlanBuilder;
 
-/// Why an automatic failover does not leave for this replica, if it stands in another region.
+/// Rejects a replica in another region, unless `failover-region` or a region takeover allows an
+/// automatic failover to it.
 pub(super) fn check(builder: &PlanBuilder<'_>, address: Address) -> Result<(), Unfit> {
     let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
     let (home, its) = (elsewhere.region(group.primary), elsewhere.region(address));
@@ -31,14 +32,15 @@ pub(super) fn check(builder: &PlanBuilder<'_>, address: Address) -> Result<(), U
     })
 }
 
-/// Whether a replica stands in another region than the primary is to be in.
+/// Whether a replica is outside the region where the primary should be.
 pub(super) fn is_abroad(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let elsewhere = builder.scene.elsewhere;
     let wanted = taken_over_by(builder).unwrap_or_else(|| elsewhere.region(builder.group.primary));
     elsewhere.region(address) != wanted && !leads_back(builder, address)
 }
 
-/// Whether a replica stands in the home of its pool while the primary does not, and a failover may lead there.
+/// Whether a replica is in its pool's home region while the primary is not, and a failover may move
+/// the primary there.
 pub(super) fn leads_back(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let (group, scene) = (builder.group, builder.scene);
     let is_given_up = |address| scene.elsewhere.taken_over_by(address, scene.times.log).is_some();
@@ -49,13 +51,14 @@ pub(super) fn leads_back(builder: &PlanBuilder<'_>, address: Address) -> bool {
         && !is_given_up(group.primary)
 }
 
+/// Returns the region that takes over from the primary's region, if that was declared lost.
 pub(super) fn taken_over_by<'a>(builder: &PlanBuilder<'a>) -> Option<&'a str> {
     let scene = builder.scene;
     scene.elsewhere.taken_over_by(scene.group.primary, scene.times.log)
 }
 
-/// Whether a group has another instance in its region that may be promoted, however that is now. One that has dropped keys will not
-/// be, however long the others wait.
+/// Whether the group has a promotable replica in the primary's region, regardless of its current
+/// health. A replica that has dropped keys does not count: no wait makes it eligible.
 fn has_another_at_home(builder: &PlanBuilder<'_>, home: &str) -> bool {
     let may_lead = |address: Address, member: &Member| {
         let has_priority = member.priority.unwrap_or(PRIORITY_DEFAULT) > 0;

@@ -1,11 +1,12 @@
-//! May a replica lead its group? What speaks against that apart from the age of its data, and which failovers mind it:
+//! Checks whether a replica is suitable as primary, apart from the age of its data.
 //!
-//! | | the primary is lost | by plan |
+//! | blocker | blocks a failover | blocks a switchover |
 //! |---|---|---|
-//! | it would evict keys, or refuse writes, as the primary | no: such replicas come last | yes |
-//! | copies in other regions could not follow its release | no | yes |
+//! | it would evict keys or reject writes as primary | no, but it ranks last | yes |
+//! | replicas in other regions could not replicate from its release | no | yes |
 //!
-//! A primary that is back with a little less than a replica has goes before one that would keep fewer keys.
+//! A primary that restarted with slightly less data is preferred to a replica that would keep fewer
+//! keys.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use crate::planner::candidates::unfit::Unfit;
 use crate::planner::data::missing_keys::{MissingKeys, missing};
 use crate::planner::plan_builder::PlanBuilder;
 
-/// Everything that speaks against this replica as the primary.
+/// Returns all blockers to promoting this replica, other than the age of its data.
 pub(super) fn check(
     builder: &PlanBuilder<'_>,
     purpose: Purpose,
@@ -51,7 +52,8 @@ pub(super) fn check(
     }
 }
 
-/// What a replica has dropped, or would drop as the primary, if that leaves fewer keys than the present primary has.
+/// Returns a blocker if the keys that a replica has dropped, or would evict as primary, leave it
+/// with fewer than the current primary has.
 fn keeps_fewer_keys(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Option<Unfit> {
     let (primary, _) = builder.facts(builder.group.primary)?;
     let would_keep = || {
@@ -65,7 +67,8 @@ fn keeps_fewer_keys(builder: &PlanBuilder<'_>, address: Address, facts: &Instanc
     (kept < u128::from(primary.keys)).then_some(fault)
 }
 
-/// What speaks against a replica that has everything which its primary has written. Both have just been asked.
+/// Returns a blocker to promoting a replica that has caught up with its primary, given fresh INFO
+/// of both.
 pub fn fault_beside(replica: &InstanceInfo, primary: &InstanceInfo) -> Option<Unfit> {
     let counts = KeyCount::of(replica).zip(KeyCount::of(primary));
     let counts = counts.filter(|(has, wanted)| has.offset >= wanted.offset);
@@ -76,8 +79,9 @@ pub fn fault_beside(replica: &InstanceInfo, primary: &InstanceInfo) -> Option<Un
         .or_else(|| hindered().map(Unfit::Hindered))
 }
 
-/// A copy in another region that follows the present primary, and could not follow this replica. The present primary may be about to
-/// be upgraded, as may be what stands on a drained host.
+/// Finds a replica in another region that can replicate from the current primary but not from this
+/// candidate. The current primary and instances on drained hosts are ignored, because they may be
+/// about to be upgraded.
 fn copies_left_behind(
     builder: &PlanBuilder<'_>,
     purpose: Purpose,

@@ -9,13 +9,15 @@ use crate::planner::candidates::selection::{Purpose, select};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::{PlannerInput, PlannerState, record_members};
 
-/// Whether the group needs a candidate: then every node reports the replicas that it would promote.
+/// Whether the group has an outage but no failover yet. Every node then reports the replicas that
+/// it would promote.
 pub fn lacks_candidate(group: &Group) -> bool {
     group.outage.is_some() && group.failover.is_none()
 }
 
-/// The replicas that this node would promote. Changes of members that it would record first are counted: a replica that
-/// the leader does not reach may have been restarted since it was recorded.
+/// Returns the replicas that this node would promote if it led. Member updates that it would record
+/// first are taken into account: a replica that the leader cannot reach may have restarted since it
+/// was recorded.
 pub fn fit_replicas(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
     let memory = PlannerState::new(Instant::default());
     let mut group = scene.group.clone();

@@ -1,11 +1,11 @@
-//! Replicas whose release is too old for the data of the primary.
+//! Version compatibility: finds replicas whose release is too old for a primary's data.
 
 use std::collections::BTreeMap;
 
 use cfgserver_model::{Address, Group, Member, Role, ServerRelease, Sighting};
 
-/// A copy that follows the present primary, and could not follow this replica as the next one: its release is older. `stays` says
-/// which instances are to follow it.
+/// Returns a replica that can replicate from the current primary but whose release is too old for
+/// `candidate`. `stays` selects the instances that would have to replicate from the candidate.
 pub fn left_behind(
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
@@ -29,7 +29,8 @@ pub fn left_behind(
     })
 }
 
-/// Why a replica that has lost its link cannot copy the primary again: its release is too old for the data.
+/// Returns an explanation if a disconnected replica cannot resync because its release is too old
+/// for the primary's data.
 pub fn needs_upgrade(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) -> Option<String> {
     let facts = |address: &Address| seen.get(address)?.facts.as_ref();
     let (replica, primary) = (facts(&address)?, facts(&group.primary)?);
@@ -37,7 +38,7 @@ pub fn needs_upgrade(group: &Group, seen: &BTreeMap<Address, Sighting>, address:
     cannot_load(&replica.release, &primary.release).filter(|_| is_cut_off)
 }
 
-/// Why an instance with this release cannot copy one with another release.
+/// Returns an explanation if release `its` cannot load the RDB of release `source`.
 pub fn cannot_load(its: &ServerRelease, source: &ServerRelease) -> Option<String> {
     (!its.can_load_data_of(source)).then(|| {
         let newer = source.beside(its);

@@ -1,4 +1,4 @@
-//! Selection of the replica to promote, with a reason against each replica that cannot be.
+//! Selects the replica to promote, and gives a reason for each ineligible one.
 //!
 //! The filters and their order are Redis Sentinel's (7.0), with those of *known identity* and *proven data* added. Each
 //! filter gives its reason as a value, so that "no good replica" can be explained per replica in the log, the event and
@@ -22,44 +22,47 @@ use crate::planner::{PlannerInput, PlannerState, same_process};
 
 /// A replica without an acceptable reply for this long is no candidate: five of Sentinel's ping periods.
 const SILENCE_MS_MAX: Age = 5_000;
-/// Age limit of INFO while the primary is down: five of Sentinel's ping periods.
+/// Maximum age of INFO while the primary is down: five of Sentinel's ping periods.
 const INFO_AGE_MS_OUTAGE: Age = 5_000;
-/// Age limit of INFO in a healthy group: three of Sentinel's INFO periods.
+/// Maximum age of INFO in a healthy group: three of Sentinel's INFO periods.
 const INFO_AGE_MS_PEACE: Age = 30_000;
-/// What a replica catches up with in a moment.
+/// Replication lag that a replica makes up almost immediately.
 const SMALL_LAG_BYTES: u64 = 16 << 20;
 
 /// Priority of an instance that never reported one (the default of Redis).
 pub(crate) const PRIORITY_DEFAULT: u32 = 100;
 
-/// What a candidate is wanted for.
+/// The situation for which a candidate is selected. Determines which checks apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// The primary is down.
+    /// An automatic failover: the primary is down.
     Outage,
-    /// The same, and an operator wants a failover now: it may leave the region.
+    /// The primary is down, and an operator requests a failover now. The candidate may be in
+    /// another region.
     Forced,
-    /// The primary is up: could the replica take over if it were lost?
+    /// A readiness check while the primary is up: could the replica take over?
     Standby,
-    /// An operator's failover; the primary is up.
+    /// A switchover requested by an operator; the primary is up.
     Planned,
-    /// An operator's coordinated failover: no write of the primary may be lost.
+    /// A coordinated switchover: no write of the primary may be lost.
     Coordinated,
-    /// The same for the primary of the half that a split parts: only the instances of that half follow it.
+    /// Like `Coordinated`, for the primary of the new group in a split. Only that group's instances
+    /// will replicate from it.
     Twin,
-    /// An operator's failover that accepts old data.
+    /// An operator's failover that accepts stale data (`ALLOW-OLD-DATA`).
     OldData,
-    /// The same, to a member that the operator names: any reachable one is accepted.
+    /// `ALLOW-OLD-DATA` with an explicit target: any reachable member is accepted.
     Override,
-    /// The primary is back with less than a replica has. INFO from before that does not count.
+    /// The primary restarted with less data than a replica has. INFO from before `since` is
+    /// ignored.
     Returned {
-        /// When that was noticed.
+        /// When the data loss was detected.
         since: Instant,
     },
 }
 
 impl Purpose {
-    /// Whether the replica with most of the history is wanted, whatever speaks for another one.
+    /// Whether the replica with the most data wins, regardless of other preferences.
     pub(super) fn wants_most(self) -> bool {
         matches!(self, Self::Returned { .. }) || self.accepts_old_data()
     }
@@ -68,12 +71,13 @@ impl Purpose {
         matches!(self, Self::OldData | Self::Override)
     }
 
-    /// Whether the primary stays in its region. Elsewhere may be the only copy of lost data.
+    /// Whether the primary must stay in its region. Other purposes may leave it, because a remote
+    /// replica may hold the only copy of lost data.
     fn stays_home(self) -> bool {
         matches!(self, Self::Outage | Self::Standby) || self.moves_by_plan()
     }
 
-    /// Whether the primary is well, and is to move.
+    /// Whether this is a planned switchover from a healthy primary.
     pub(super) fn moves_by_plan(self) -> bool {
         self == Self::Planned || self.is_coordinated()
     }
@@ -83,27 +87,28 @@ impl Purpose {
         matches!(self, Self::Coordinated | Self::Twin)
     }
 
-    /// Whether the primary is well.
+    /// Whether the current primary is healthy.
     pub(crate) fn has_primary(self) -> bool {
         self == Self::Standby || self.moves_by_plan()
     }
 }
 
-/// The best replica, and the reasons against others.
+/// The result of candidate selection: the best replica, and why others are ineligible.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// The candidate and its process.
+    /// The candidate's address and run id.
     pub chosen: Option<(Address, RunId)>,
-    /// The replicas that can be promoted, the best first.
+    /// The replicas that can be promoted, best first.
     pub fit: Vec<Address>,
-    /// The reason against each replica that cannot be promoted.
+    /// The reason for each replica that cannot be promoted.
     pub unfit: BTreeMap<Address, Unfit>,
-    /// How many replicas have the data of the group, whatever else speaks against them.
+    /// Number of replicas that have the group's data, even if they are otherwise ineligible.
     pub copies: u64,
 }
 
 impl Selection {
-    /// The instance that a failover waits for, and until when; no end if it waits for an operator.
+    /// Returns the instance that a failover is waiting for, and the deadline (`None` if only an
+    /// operator can end the wait).
     pub fn wait(&self) -> Option<(Address, Option<Timestamp>)> {
         let mut unfit = self.unfit.values().filter(|_| self.chosen.is_none());
         unfit.find_map(|why| match why {
@@ -112,7 +117,7 @@ impl Selection {
         })
     }
 
-    /// When the wait ends, for operators.
+    /// Describes for operators when the wait ends.
     pub fn countdown(&self, now: Timestamp) -> Option<String> {
         let (on, until) = self.wait()?;
         Some(match until {
@@ -124,7 +129,8 @@ impl Selection {
         })
     }
 
-    /// The reasons as texts. They contain no ages, so that a text changes only with its reason.
+    /// Returns the reasons for ineligibility as text. They contain no ages, so that a text changes
+    /// only with its reason.
     pub fn reasons(&self) -> BTreeMap<Address, Arc<str>> {
         self.unfit
             .iter()
@@ -133,41 +139,44 @@ impl Selection {
     }
 }
 
-/// Order of the fit replicas: the smallest rank is the best.
+/// Sort key of eligible replicas, compared field by field. The smallest is the best.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     /// Worse data is promoted only if there is no other candidate.
     grade: Grade,
-    /// A stray master may have other data: the same.
+    /// A stray master may have different data, so it is a last resort.
     stray: bool,
-    /// As the primary it would evict keys that the present one keeps: the same.
+    /// The replica would evict keys that the current primary keeps, so it is a last resort.
     evicts: bool,
-    /// Offset and keys, if the most data is wanted.
+    /// Offset and key count, if the replica with the most data is preferred.
     most: std::cmp::Reverse<(u64, u64)>,
     /// An instance on a drained host is promoted only if there is no other candidate.
     drained: bool,
-    /// It stands in another region than the primary is to be in.
+    /// The replica is outside the region where the primary should be.
     abroad: bool,
-    /// As a primary it would refuse writes or drop keys. In a planned failover that decides...
+    /// While the primary is healthy: the replica would reject writes or evict keys once promoted.
     hindered_by_plan: bool,
-    /// How many instances could not follow it, because they run an older release. The same holds for that.
+    /// While the primary is healthy: the number of instances too old to replicate from this one.
     left_behind_by_plan: usize,
     priority: u32,
-    /// It does not bring the primary back to the home of its pool. A planned failover waits for the data; others mind it first.
+    /// In a switchover: the replica would not bring the primary back to the pool's home region.
+    /// This outranks the offset because a switchover waits for the data.
     stays_away_by_plan: bool,
     /// Offsets compare within one lineage only.
     other_lineage: bool,
-    /// The offset, without the differences that do not matter.
+    /// The offset; for a coordinated switchover in units of `SMALL_LAG_BYTES`.
     data: std::cmp::Reverse<u64>,
-    /// ...and otherwise only between replicas with the same data.
+    /// The replica would reject writes or evict keys once promoted. In a failover this only breaks
+    /// ties between equal data.
     hindered: bool,
-    /// It refuses writes while too few replicas are in sync. How many it asks for is not known.
+    /// The replica has `min-replicas-to-write` set, to an unknown value.
     needs_replicas: bool,
     left_behind: usize,
     stays_away: bool,
-    /// It copies the bridge of its region, which the others there follow already.
+    /// The replica replicates from its region's bridge. The bridge is preferred, since the others
+    /// there already replicate from it.
     behind_bridge: bool,
-    /// Clients are near the former primary.
+    /// The replica is outside the old primary's zone, where the clients are.
     other_zone: bool,
     offset: std::cmp::Reverse<u64>,
     run_id: String,
@@ -201,7 +210,7 @@ pub fn has_candidate(scene: &PlannerInput<'_>, memory: &PlannerState, purpose: P
     replicas.any(|(address, member)| fitness_by_place(&builder, purpose, *address, member).is_ok())
 }
 
-/// Checks a replica that nobody has named.
+/// Checks a replica that was not named explicitly, including the region rules.
 fn fitness_by_place(
     builder: &PlanBuilder<'_>,
     purpose: Purpose,
@@ -216,8 +225,9 @@ fn fitness_by_place(
     fit
 }
 
-/// Whether a failover may lead back to a replica in the home of its pool. A primary that is silent together with its whole region may
-/// only be cut off, and go on taking writes: so a replica beside it has to be a candidate, too.
+/// Whether a failover may return to a replica in the pool's home region. A primary that is
+/// unreachable along with its whole region may only be partitioned and still accept writes, so a
+/// replica in that region must be eligible too.
 fn may_return(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address) -> bool {
     let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
     let is_candidate_beside = |(other, member): (&Address, &Member)| {
@@ -226,7 +236,7 @@ fn may_return(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address) -> 
     home::leads_back(builder, address) && (purpose.moves_by_plan() || group.replicas().any(is_candidate_beside))
 }
 
-/// What speaks against a replica that is named, in whatever region it stands.
+/// Returns why a given replica cannot be promoted, ignoring the region rules.
 pub fn replica_fault(
     scene: &PlannerInput<'_>,
     memory: &PlannerState,
@@ -238,7 +248,8 @@ pub fn replica_fault(
     Some(explained(scene, address, fault))
 }
 
-/// A replica without a copy may need its upgrade for one.
+/// Replaces a missing-data reason with `TooOld` if the replica needs an upgrade before it can
+/// resync.
 fn explained(scene: &PlannerInput<'_>, address: Address, unfit: Unfit) -> Unfit {
     // One that cannot load a copy loses its data, and asks for the next copy at once.
     let is_without_copy = matches!(
@@ -255,7 +266,7 @@ fn explained(scene: &PlannerInput<'_>, address: Address, unfit: Unfit) -> Unfit 
     too_old.map_or(unfit, |why| Unfit::TooOld(why.into()))
 }
 
-/// Checks one replica: its run id, or why it cannot be promoted.
+/// Returns a replica's run id if it can be promoted, or the reason why not.
 pub(crate) fn judge(
     scene: &PlannerInput<'_>,
     memory: &PlannerState,
@@ -268,7 +279,7 @@ pub(crate) fn judge(
     Ok(facts.run_id.clone())
 }
 
-/// The priority of a replica. A master does not report one: then the last reported one holds.
+/// Returns the replica priority. A master reports none, so the last reported one applies.
 fn priority(member: &Member, facts: &InstanceInfo) -> u32 {
     facts.priority.or(member.priority).unwrap_or(PRIORITY_DEFAULT)
 }
@@ -332,8 +343,9 @@ fn rank(
     }
 }
 
-/// How many instances of the group cannot follow one with this release. During a rolling upgrade the newest release gets
-/// the primary last: older ones that have to copy its data lose their own.
+/// Counts the group's instances that cannot replicate from the candidate's release. During a
+/// rolling upgrade the newest release is promoted last: older ones would lose their data in a full
+/// resync from it.
 fn left_behind(builder: &PlanBuilder<'_>, candidate: &InstanceInfo) -> usize {
     let facts = builder
         .group
@@ -397,7 +409,8 @@ fn fitness(
     Ok((facts.clone(), grade?))
 }
 
-/// Checks only that a member can be ordered, and is this group's to order.
+/// Checks only that a member is reachable, is not loading, and is neither another group's instance
+/// nor the primary at another address.
 fn reachable_member(builder: &PlanBuilder<'_>, address: Address) -> Result<Arc<InstanceInfo>, Unfit> {
     let (facts, facts_at) = check_replies(builder, address)?;
     check_age(builder, Purpose::Override, facts_at)?;
@@ -410,7 +423,7 @@ fn reachable_member(builder: &PlanBuilder<'_>, address: Address) -> Result<Arc<I
     if facts.loading { Err(Unfit::Loading) } else { Ok(facts) }
 }
 
-/// Whether a replica has a copy of the group's data that is as good as that of a candidate.
+/// Whether a replica's data is as good as a candidate's has to be.
 fn has_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
     let Ok((facts, _)) = check_replies(builder, address) else {
         return false;

@@ -1,4 +1,4 @@
-//! The reasons against a replica, and their words.
+//! The reasons why a replica cannot be promoted, and their messages.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,76 +11,77 @@ use crate::planner::data::missing_keys::MissingKeys;
 /// Why a replica cannot be promoted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unfit {
-    /// It belongs to another group, or its identity is unknown.
+    /// The replica belongs to another group, or its identity is unknown.
     Quarantined(Quarantine),
-    /// It was a candidate and failed.
+    /// An earlier attempt to promote the replica failed.
     Failed(Arc<str>),
-    /// Not probed yet.
+    /// The replica has no verdict yet.
     Unseen,
-    /// Seen Down.
+    /// This node sees the replica Down.
     Down,
-    /// It refuses the login of the nodes, or has too many clients.
+    /// The replica rejects the nodes' credentials, or has reached `maxclients`.
     Locked,
-    /// No connection to it.
+    /// This node has no connection to the replica.
     Disconnected,
-    /// No acceptable reply lately.
+    /// The replica has given no acceptable reply for 5 s.
     Silent,
-    /// Its `replica-priority` is 0.
+    /// The replica's `replica-priority` is 0.
     PriorityZero,
-    /// No INFO from it.
+    /// No INFO has been read from the replica.
     NoInfo,
     InfoTooOld,
-    /// It was restarted, and the new process is not recorded yet.
+    /// The replica restarted, and the new process is not recorded yet.
     Restarted,
-    /// It was taken out of the group by plan.
+    /// Planned work removed the replica from the group.
     Detached,
     Loading,
-    /// It is the primary, at another of its addresses.
+    /// The address leads to the primary itself.
     IsPrimary,
-    /// It is a master, so its data may differ.
+    /// The instance is already a master, so its data may have diverged.
     Master,
-    /// A full copy of the primary's data is in progress.
+    /// A full resync is in progress.
     Resyncing,
-    /// It was never in sync with this group.
+    /// The replica was never in sync with this group.
     NeverInSync,
-    /// It cannot load the primary's data before its upgrade.
+    /// The replica's release cannot load the primary's data.
     TooOld(Arc<str>),
-    /// It never received data.
+    /// The replica never received data.
     NothingReceived,
-    /// It has no keys, and the group has.
+    /// The replica has no keys, but the group does.
     Empty,
-    /// Its link to the primary was down long before the primary was.
+    /// The replica stopped receiving writes long before the primary went down.
     CutOffTooLong,
-    /// Its process was restarted, and has not been in sync since.
+    /// The replica restarted, and has not been in sync since.
     OldCopy,
-    /// It persists nothing, and has loaded the outdated file of its last full sync.
+    /// The replica has no persistence, and loaded the outdated RDB file of its last full resync.
     Leftover,
-    /// It is promoted at `until`, unless `on` returns with more data. `None`: only by an operator.
+    /// The replica is promoted at `until`, unless `on` returns with more data. Without `until`,
+    /// only an operator can promote it.
     Waiting {
         on: Address,
         until: Option<Timestamp>,
         why: Arc<Unfit>,
     },
-    /// It is a replica, and not connected to the primary, which lives.
+    /// The replica's link to the live primary is down.
     NotConnected,
-    /// It is a master beside the primary.
+    /// The instance is a second master alongside the primary.
     Astray,
-    /// It has no more than the primary, which is back with old data.
+    /// The replica has no more data than the primary, which restarted with stale data.
     NothingMore,
-    /// It has dropped keys.
+    /// The replica has dropped keys.
     MissingKeys(MissingKeys),
-    /// It would drop keys as the primary.
+    /// The replica would evict keys once promoted.
     TooLittleMemory(TooLittleMemory),
-    /// It would refuse writes as the primary, or drop keys.
+    /// The replica would reject writes or evict keys once promoted.
     Hindered(Hindrance),
-    /// A copy in another region could not follow it.
+    /// A replica in another region is too old to replicate from this one.
     LeavesBehind {
         other: Address,
         why: Arc<str>,
     },
-    /// More than one of these.
+    /// Multiple reasons apply.
     Several(Arc<[Unfit]>),
-    /// It stands in another region than the primary.
+    /// The replica is in a different region than the primary.
     Abroad {
         home: Arc<str>,
         its: Arc<str>,
@@ -88,7 +89,7 @@ pub enum Unfit {
 }
 
 impl Unfit {
-    /// Whether the replica has the data all the same.
+    /// Whether the replica's data is fine, although it cannot be promoted.
     pub fn is_good_copy(&self) -> bool {
         match self {
             Self::TooLittleMemory(_) | Self::Hindered(_) | Self::LeavesBehind { .. } => true,

@@ -1,56 +1,60 @@
-//! The thresholds by which data is judged, and every guess from key counts and uptimes.
+//! Thresholds for grading data, and all heuristics based on key counts and uptimes.
 //!
-//! Guesses are for when Redis shows no ancestry: after loading an append-only file, and before Redis 7. They rank candidates, warn,
-//! and protect data from being overwritten.
+//! The heuristics apply when Redis reports no ancestry: after loading an append-only file, and
+//! before Redis 7. They rank candidates, raise warnings, and protect data from being overwritten.
 
 use cfgserver_model::{Age, GroupConfig, InstanceInfo, KeyCount, Loaded};
 
 use crate::planner::data::missing_keys::KEY_BYTES;
 
-/// Data is stale if it lacks the writes of this many times down-after (Sentinel's rule)...
+/// Data is stale if it lacks the writes of this many down-after periods (Sentinel's rule).
 const STALE_DOWN_AFTERS: u64 = 10;
-/// ...but a busy replica may lag by this much, whatever down-after is.
+/// Replication lag that is tolerated on a busy replica, however short down-after is.
 const LAG_MS: Age = 20_000;
-/// A shorter gap is no absence: a broken link is back within a second or two.
+/// Replication gaps shorter than this are ignored: a broken link is back within a second or two.
 pub(crate) const MOMENT_MS: Age = 5_000;
-/// An older snapshot is not promoted automatically. Clients of a replaced primary have found the new one by then, and an order
-/// that was delayed has taken effect.
+/// Age beyond which a snapshot is not promoted automatically. By then the clients of a replaced
+/// primary have found the new one, and any delayed order has taken effect.
 pub(crate) const LONG_AGO_MS: Age = 600_000;
-/// Instances that lose power together are judged down, or start, within this time.
+/// Window within which instances that lose power together are judged down, or start again.
 pub(crate) const TOGETHER_MS: Age = 30_000;
-/// Until this uptime, more changes than keys mean that a process may have started without any.
+/// Up to this uptime, having more changes than keys means that a process may have started empty.
 const JUST_STARTED_S: u64 = 10;
-/// Fewer than one in this many keys are far fewer.
+/// A key count below 1/N of another counts as far fewer.
 const FAR_FEWER: u64 = 2;
-/// One in this many keys may differ for ordinary reasons, such as expired keys that a primary has not removed yet
-/// (`active-expire-effort`).
+/// Up to 1/N of the keys may differ for ordinary reasons, such as expired keys that a primary has
+/// not removed yet (`active-expire-effort`).
 pub(crate) const ORDINARY_PART: u64 = 4;
-/// One in this many keys is not worth a warning.
+/// A difference of 1/N of the keys is not worth a warning.
 const NEGLIGIBLE_PART: u64 = 100;
-/// Smaller key counts cannot be compared by their ratio: a queue that was seen empty may have a few jobs a moment later.
+/// Key counts below this are not compared by ratio: a queue that was empty may have a few jobs a
+/// moment later.
 pub(crate) const FEW_KEYS: u64 = 10;
 
-/// For how long the link of a replica may have been down before its primary was.
+/// Returns how long a replica's link may have been down before its primary went down.
 pub(super) fn cut_off_limit_ms(config: &GroupConfig) -> Age {
     config.silence_ms().saturating_mul(STALE_DOWN_AFTERS)
 }
 
-/// The replication lag beyond which data is stale.
+/// Returns the replication lag beyond which data is stale.
 pub(crate) fn lag_limit_ms(config: &GroupConfig) -> Age {
     cut_off_limit_ms(config).max(LAG_MS)
 }
 
-/// Whether a process may have started without keys, by a version that does not show what it loaded.
+/// Whether a process may have started without keys. For versions that do not report what they
+/// loaded.
 pub(crate) fn may_have_started_empty(facts: &InstanceInfo) -> bool {
     facts.loaded == Loaded::AtLeast(0) && facts.uptime_s <= JUST_STARTED_S
 }
 
-/// Whether a process has just started empty, and has no more keys than a health check or a load balancer brings.
+/// Whether a process has just started empty, and has no more keys than a health check or load
+/// balancer would write.
 pub(crate) fn has_first_keys(facts: &InstanceInfo) -> bool {
     loaded_keys(facts) == 0 && facts.uptime_s <= JUST_STARTED_S && facts.keys < FEW_KEYS
 }
 
-/// How many keys a process has loaded, as far as its version shows that. Clients have written the others.
+/// Returns how many keys a process loaded at startup, as far as its version reports it. Clients
+/// wrote the rest.
 pub(crate) fn loaded_keys(facts: &InstanceInfo) -> u64 {
     match facts.loaded {
         _ if facts.loaded_nothing() => 0,
@@ -68,13 +72,14 @@ pub(crate) fn is_near(offset: u64, to: u64) -> bool {
     offset.abs_diff(to) <= to / NEGLIGIBLE_PART + FEW_KEYS * KEY_BYTES
 }
 
-/// How many keys a replica may lack at the offset of its primary.
+/// Returns how many keys a replica may lack at its primary's offset.
 pub(super) fn tolerated_gap(primary: KeyCount) -> u64 {
     primary.volatile_keys / ORDINARY_PART + primary.keys / NEGLIGIBLE_PART
 }
 
-/// Whether a restarted instance has lost keys that another one still has, by more than the group's key count has swung `lately`. Keys that
-/// expire count only if the instance may have started empty: a replica keeps them until its primary deletes them.
+/// Whether a restarted instance has lost keys that another one still has, beyond the fluctuation of
+/// the recent counts in `lately`. Volatile keys count only if the instance may have started empty:
+/// a replica keeps them until its primary deletes them.
 pub(crate) fn has_lost_keys(
     restarted: &InstanceInfo,
     other: &InstanceInfo,
@@ -86,14 +91,15 @@ pub(crate) fn has_lost_keys(
     lacks_lasting || may_be_new && is_far_fewer(restarted.keys, other.keys)
 }
 
-/// Whether a file without a history may hold the data of a group that had these key counts lately.
+/// Whether data loaded without a replication history could be the group's, judging by its recent
+/// key counts.
 pub(crate) fn resembles(facts: &InstanceInfo, lately: &[KeyCount]) -> bool {
     let is_too_small = fewest_lasting(lately).is_some_and(|fewest| is_far_fewer(facts.keys, fewest));
     !is_too_small && !is_far_more(facts.keys, lately)
 }
 
-/// Whether these are far more keys than a group can have had lately. A count that swings may have peaked between two samples, by
-/// as many keys as the replication stream had room for.
+/// Whether `keys` is far more than the group can recently have had. A fluctuating count may have
+/// peaked between two samples, by as many keys as fit into the replication stream.
 pub(crate) fn is_far_more(keys: u64, lately: &[KeyCount]) -> bool {
     let Some(((_, most), (first, last))) = range(lately, |count| count.keys).zip(range(lately, |count| count.offset))
     else {
@@ -115,7 +121,7 @@ pub(crate) fn is_too_large_for_former_primary(facts: &InstanceInfo, lately: &[Ke
     is_far_more(if may_be_filled { keys / NEGLIGIBLE_PART } else { keys }, lately)
 }
 
-/// Whether these may be the key counts of a queue.
+/// Whether these key counts may fluctuate like those of a queue.
 fn may_swing(lately: &[KeyCount]) -> bool {
     range(lately, |count| count.keys).is_none_or(|(fewest, most)| most <= FEW_KEYS || is_far_fewer(fewest, most))
 }
@@ -131,7 +137,7 @@ fn fewest_lasting(counts: &[KeyCount]) -> Option<u64> {
         .min()
 }
 
-/// Keys that do not expire.
+/// Returns the number of keys without an expiry.
 pub(crate) fn lasting(facts: &InstanceInfo) -> u64 {
     facts.keys.saturating_sub(facts.volatile_keys)
 }

@@ -1,5 +1,5 @@
-//! How old the data of a member is. An instance that was stopped, detached or cut off is as old as its absence, and one that
-//! loaded a snapshot is as old as that.
+//! Determines how stale a member's data is: for a stopped, detached or partitioned instance by the
+//! length of its absence, and for one that loaded a snapshot by the snapshot's age.
 
 use cfgserver_model::{Age, Aof, Group, InstanceInfo, Instant, OldCopy, Position, Role, Verdict};
 use cfgserver_state::OLD_COPIES_LEVEL;
@@ -11,10 +11,10 @@ use crate::planner::data::{Grade, Replica, recent_key_counts, waiting};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::{Purpose, Unfit};
 
-/// Redis reports in whole seconds since when a link is down.
+/// Allowance for Redis reporting link downtime in whole seconds.
 const LINK_ROUNDING_MS: Age = 2_000;
 
-/// The objection to the age of a member's data.
+/// Returns the grade and the reason if a member's data is not current.
 pub(super) fn objection(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Option<(Grade, Unfit)> {
     let Replica { address, member, facts } = replica;
     let stale = Some((Grade::Stale, Unfit::CutOffTooLong));
@@ -98,7 +98,8 @@ fn grade_of_restarted(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> Grade 
     }
 }
 
-/// The ends of the data in the streams that a primary may have had: its own, and the one that it branched off.
+/// Returns where the data ends in each stream that a primary may have had: its own, and the one it
+/// forked from.
 fn positions(facts: &InstanceInfo) -> impl Iterator<Item = Position> {
     let fork = facts.fork_position().map(|fork| Position {
         offset: fork.offset.min(facts.data_offset()),
@@ -107,7 +108,7 @@ fn positions(facts: &InstanceInfo) -> impl Iterator<Item = Position> {
     facts.position().into_iter().chain(fork)
 }
 
-/// Whether the data has what the primary had written a moment before its last reply.
+/// Whether the data includes what the primary had written shortly before its last reply.
 fn has_recent_offset(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     let Some(primary) = builder.sighting(builder.group.primary) else {
         return false;
@@ -123,8 +124,8 @@ fn has_recent_offset(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     })
 }
 
-/// For at least how long the primary wrote without this member getting it. That also shows a replica that stood still, or whose
-/// packets were dropped, though its link is up.
+/// Returns a lower bound for the member's replication lag. Also detects a replica that stalled, or
+/// whose packets were dropped, while its link is up.
 fn lag_ms(builder: &PlanBuilder<'_>, Replica { address, facts, .. }: Replica<'_>) -> Age {
     let group = builder.group;
     let Some(primary) = builder.sighting(group.primary) else {
@@ -153,7 +154,8 @@ pub(crate) fn lags_too_far(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> b
     lag_ms(builder, replica) > estimate::lag_limit_ms(&builder.group.config)
 }
 
-/// Whether a member that persists nothing has loaded the file of its last full sync, which the group has left behind.
+/// Whether a member without persistence has loaded the now outdated RDB file of its last full
+/// resync.
 pub(crate) fn is_leftover(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bool {
     is_restarted(builder, replica)
         && waiting::is_ephemeral(builder, replica.address)
@@ -161,14 +163,15 @@ pub(crate) fn is_leftover(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bo
         && !has_recent_offset(builder, replica.facts)
 }
 
-/// Whether this process has had a complete copy of the present timeline of the group, and still knows its place in it.
-/// Then its data is what the primary had at that offset, also if that was nothing.
+/// Whether this process has fully synced with the group's current history and still knows its
+/// offset. Its data is then what the primary had at that offset, even if that was nothing.
 pub(crate) fn is_complete(group: &Group, facts: &InstanceInfo) -> bool {
     let ours = group.primary_lineage().filter(|_| !facts.sync_in_progress);
     ours.is_some_and(|ours| is_complete_copy(&ours.replid, facts))
 }
 
-/// The same for any timeline, also while the next copy is on its way.
+/// Whether this replica has fully synced with the history `replid` and still knows its offset, even
+/// while another full resync is under way.
 pub(crate) fn is_complete_copy(replid: &str, facts: &InstanceInfo) -> bool {
     let was_connected = facts.primary_link_up || facts.primary_link_down_ms.is_some();
     let has_place = facts.replica_offset != InstanceInfo::NO_OFFSET && !facts.loading;
@@ -176,9 +179,10 @@ pub(crate) fn is_complete_copy(replid: &str, facts: &InstanceInfo) -> bool {
     facts.role == Role::Replica && was_connected && has_place && is_its
 }
 
-/// Whether the replica has a complete copy of the group's history, and was connected until the primary was lost. If it
-/// has received nothing, or has no keys yet, it lacks the last writes, like any other replica: Redis sends the first ones up
-/// to a second after it reports a new replica as online.
+/// Whether the replica had fully synced with the group's history and stayed connected until the
+/// primary was lost. If it has received nothing, or has no keys yet, it merely lacks the last
+/// writes like any other replica: Redis sends the first ones up to a second after it reports a new
+/// replica as online.
 pub(super) fn followed_to_the_end(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     // A primary that is back as a replica may have everything itself.
     let primary = builder.facts(builder.group.primary);
@@ -190,8 +194,9 @@ pub(super) fn followed_to_the_end(builder: &PlanBuilder<'_>, facts: &InstanceInf
     until_the_end && is_complete(builder.group, facts)
 }
 
-/// For how long the primary has been down. A node that never got a reply does not know when it died (all nodes may have
-/// been away): the primary was alive when the last replica lost its link.
+/// Returns how long the primary has been down. A node that never got a reply does not know when it
+/// died (all nodes may have been offline), and assumes that it was alive until the last replica
+/// lost its link.
 pub(super) fn primary_down_ms(builder: &PlanBuilder<'_>) -> Age {
     let Some(sighting) = builder.sighting(builder.group.primary) else {
         return 0;

@@ -1,4 +1,5 @@
-//! The record of members that are not in sync ([`OldCopy`]). It outlasts restarts of the member and changes of the leader.
+//! Staleness marks ([`OldCopy`]) for members that are out of sync. The marks are replicated, so
+//! they survive member restarts and leader changes.
 
 use cfgserver_model::{Address, InstanceInfo, Instant, Member, OldCopy, Role, Timestamp};
 use cfgserver_state::OLD_COPIES_LEVEL;
@@ -9,9 +10,10 @@ use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::in_sync;
 use crate::planner::safety::returned_primary::is_copied_by;
 
-/// What to record about the age of a replica's data.
+/// Returns the staleness mark to record for a replica, if any.
 ///
-/// A replica that loses its link together with its primary is not marked: an outage must not wait for one more log entry.
+/// A replica that loses its link together with its primary is not marked: an outage must not wait
+/// for one more log entry.
 pub(crate) fn mark(
     builder: &PlanBuilder<'_>,
     address: Address,
@@ -43,15 +45,17 @@ pub(crate) fn mark(
     })
 }
 
-/// What to keep about a master that is not in sync: since when a former primary has not followed, because its clients may still write
-/// to it, or that it has forgotten its role in a restart, because nobody has promoted it then.
+/// Returns the staleness mark for an out-of-sync master. A former primary keeps the time since it
+/// left the group's history, because clients may still write to it. A restarted member is marked as
+/// such, because it lost its role and was not promoted.
 pub(crate) fn mark_of_master(member: &Member, facts: &InstanceInfo) -> Option<OldCopy> {
     let restarted = member.was_restarted(facts);
     let mark = member.old.or(restarted.then_some(OldCopy::Restarted));
     mark.filter(|_| facts.role == Role::Primary)
 }
 
-/// Since when a replica is not in sync, if the primary lived on for a while after that.
+/// Returns since when a replica has been out of sync, if the primary stayed alive for a while after
+/// that.
 pub(super) fn absent_since(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Option<Instant> {
     let primary = builder.group.primary;
     let serves = builder
@@ -62,7 +66,7 @@ pub(super) fn absent_since(builder: &PlanBuilder<'_>, address: Address, facts: &
     (alive_at >= since.plus(MOMENT_MS)).then_some(since)
 }
 
-/// Since when a replica that is not in sync has not been, as far as this node knows.
+/// Returns when an out-of-sync replica lost sync, as far as this node knows.
 fn not_in_sync_since(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Instant {
     let read_at = builder.facts(address).map_or(builder.now, |(_, at)| at);
     match facts.primary_link_down_ms.filter(|_| facts.role == Role::Replica) {

@@ -1,9 +1,10 @@
-//! *Proven data*: a replica that has dropped keys by itself is no copy of the group. It evicts them for a `maxmemory` of its own
-//! (`replica-ignore-maxmemory no`), or somebody deleted them there. Its link is up, and its offset is that of the primary.
+//! *Proven data*: detects replicas that have dropped keys, by eviction (`replica-ignore-maxmemory
+//! no`) or local deletion, although their link is up and their offset matches the primary's.
 //!
-//! INFO of two instances is never from the same moment. So their keys are compared at the same place of the stream, and what may
-//! have been written or deleted between two places counts in favour of the replica. Where too much is written for that, only a
-//! rising `evicted_keys` shows it: the number of keys of a queue swings at any rate.
+//! INFO of two instances is never from the same moment. Key counts are therefore compared at the
+//! same replication offset, and whatever may have been written or deleted between two offsets
+//! counts in the replica's favour. Under heavy writes only a rising `evicted_keys` reveals the
+//! loss, since a queue's key count fluctuates anyway.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,13 +15,15 @@ use cfgserver_model::{Address, Age, Group, InstanceInfo, KeyCount, Sighting};
 use crate::planner::data::estimate::{self, TOGETHER_MS};
 use crate::planner::plan_builder::PlanBuilder;
 
-/// The shortest part of a command in the stream that writes one key: `$1 k $0` of an MSET.
+/// Minimum number of replication stream bytes that write one key: `$1 k $0` in an MSET.
 pub(super) const KEY_BYTES: u64 = 12;
-/// A PING, and how often a primary sends one by default. No command that deletes all keys is a multiple of it.
+/// Size of a PING in the replication stream. No command that deletes all keys has a multiple of
+/// this size.
 const PING_BYTES: u64 = 14;
+/// Default interval at which a primary sends PING to its replicas.
 const PING_EVERY_MS: Age = 10_000;
 
-/// A replica has fewer keys than its primary had at the same place of the stream.
+/// The key counts of a replica that has fewer keys than its primary had at the same offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MissingKeys {
     pub has: u64,
@@ -39,7 +42,8 @@ impl fmt::Display for MissingKeys {
 }
 
 impl MissingKeys {
-    /// Compares a replica with what its primary had at the same place or later.
+    /// Compares a replica's key count with its primary's at the same or a later offset. Returns
+    /// `None` if the difference is tolerable.
     pub(crate) fn between(has: KeyCount, wanted: KeyCount) -> Option<Self> {
         let written_later = wanted.offset.saturating_sub(has.offset) / KEY_BYTES;
         let may_differ = estimate::tolerated_gap(wanted) + written_later;
@@ -50,13 +54,14 @@ impl MissingKeys {
     }
 }
 
-/// Whether a replica has dropped keys, by INFO of both from the same moment.
+/// Whether a replica has dropped keys, given INFO of it and its primary from the same moment.
 pub fn has_dropped_keys(replica: &InstanceInfo, primary: &InstanceInfo) -> bool {
     let counts = KeyCount::of(replica).zip(KeyCount::of(primary));
     counts.is_some_and(|(has, wanted)| MissingKeys::between(has, wanted).is_some())
 }
 
-/// What a replica lacks by what was seen of it and its primary; of the other replicas, if nothing was seen of that.
+/// Checks a replica for dropped keys against the primary's observed key counts or, if there are
+/// none, against the other replicas'.
 pub fn missing_keys(
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
@@ -79,7 +84,7 @@ pub fn missing_keys(
     }
 }
 
-/// [`missing_keys`] by what the planner sees.
+/// Calls [`missing_keys`] with the planner's input.
 pub(crate) fn missing(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Option<MissingKeys> {
     missing_keys(builder.group, builder.scene.sightings, address, facts)
 }

@@ -1,5 +1,5 @@
-//! The wait for an instance that may have more data than any candidate. It starts with the outage, and ends after
-//! `accept-loss-after-milliseconds`.
+//! Delays a failover while an instance that may have more data than any candidate could still
+//! return. The wait starts with the outage and ends after `accept-loss-after-milliseconds`.
 
 use cfgserver_model::{Address, InstanceInfo, Member, Role, Sighting, Timestamp};
 
@@ -7,7 +7,8 @@ use crate::planner::Unfit;
 use crate::planner::data::{Grade, Replica, freshness};
 use crate::planner::plan_builder::PlanBuilder;
 
-/// Checks that a replica with doubtful data may replace the primary now. `why` is the objection to its data.
+/// Checks that a replica with doubtful data may replace the primary now. `why` is the problem with
+/// its data.
 pub(super) fn check(builder: &PlanBuilder<'_>, replica: Replica<'_>, grade: Grade, why: Unfit) -> Result<(), Unfit> {
     let group = builder.group;
     let others = || {
@@ -79,7 +80,7 @@ pub(crate) fn is_gone_with_its_data(builder: &PlanBuilder<'_>, address: Address)
     builder.sighting(address).is_some_and(|seen| seen.refused) && is_ephemeral(builder, address)
 }
 
-/// Whether a member persists nothing. If that is not known, it counts as persistent.
+/// Whether a member has no persistence. If that is unknown, it counts as persistent.
 pub(crate) fn is_ephemeral(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let recorded = || Some(builder.group.members.get(&address)?.ephemeral);
     let seen = builder.sighting(address).and_then(Sighting::is_ephemeral);

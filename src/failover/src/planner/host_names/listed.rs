@@ -1,7 +1,9 @@
-//! Frees the address of a replica that the primary lists, when the record of another instance still has it.
+//! Frees the address of a replica that the primary lists, when another instance's record still
+//! holds it.
 //!
-//! The list alone proves nothing: behind a gateway, another server may listen at the address from which a replica connects. So the process
-//! at the address is asked, with the login of this group, whom it replicates from.
+//! The list alone proves nothing: behind a gateway, another server may listen at the address that a
+//! replica connects from. So the process at that address is queried for its replication source,
+//! with this group's credentials.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +15,8 @@ use super::{CALM_MS, Pace, UNSETTLED_MS, fresh_lookup, request_lookup};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::same_replid;
 
-/// Proposes that a record yields its address. The replica there is then discovered like any other.
+/// Proposes to release a listed replica's address from an obsolete record. The replica is then
+/// discovered like any other.
 pub(crate) fn claim_listed(builder: &mut PlanBuilder<'_>) {
     let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
     let Some((facts, _)) = builder

@@ -19,11 +19,11 @@ use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::of_group_lineage;
 use crate::planner::safety::stranger::{self, Occupant};
 
-/// The record that has an address.
+/// The record that holds an address.
 pub enum Holder<'a> {
     /// A member of this group.
     Group(&'a Group),
-    /// An instance that joins or has left a group by plan.
+    /// An instance that is joining a group, or has left it through planned work.
     Outsider(&'a Membership),
 }
 
@@ -36,7 +36,7 @@ impl<'a> Holder<'a> {
     }
 }
 
-/// Whether a member can have the address that its name resolves to.
+/// The outcome of a member's claim to the address that its name resolves to.
 enum Claim<'a> {
     Free,
     /// A member of this group yields the address; with the lookup of its name, if it has one.
@@ -46,6 +46,7 @@ enum Claim<'a> {
     Refused,
 }
 
+/// New addresses by old address; `None` if the member loses its address.
 type Moves = BTreeMap<Address, Option<Address>>;
 
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
@@ -162,7 +163,8 @@ fn is_displaced(builder: &PlanBuilder<'_>, address: Address, member: &Member, lo
     }
 }
 
-/// Decides whether the member at `from` can move to `to`, where the process with these facts answers.
+/// Decides whether the member at `from` can move to `to`, where a process answered with the given
+/// INFO.
 fn claim<'a>(builder: &mut PlanBuilder<'a>, from: Address, to: Address, facts: &InstanceInfo) -> Claim<'a> {
     let holder = match builder.scene.elsewhere.holder(to) {
         None => return Claim::Free,

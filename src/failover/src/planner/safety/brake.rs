@@ -1,13 +1,14 @@
 //! *Brake on flapping*: automatic switches of a group wait after repeated false alarms.
 //!
-//! A false alarm is a switch whose former primary came back as the same process. After two within an hour each further switch waits,
-//! longer every time. A process that is known to be gone is replaced at once; so is an emptied primary, and by SENTINEL FAILOVER any.
+//! A false alarm is a switch whose former primary came back as the same process. After two within
+//! an hour, further switches back off exponentially. The brake does not apply to a process that is
+//! known to be gone, to a primary that restarted empty, or to SENTINEL FAILOVER.
 
 use cfgserver_model::{Age, Group, Switch, Timestamp};
 
 /// Switches older than this do not count.
 const WINDOW_MS: Age = 3_600_000;
-/// False alarms within the window from which on switches wait.
+/// Number of false alarms within the window that engages the brake.
 const FALSE_ALARMS: u32 = 2;
 /// First wait after the last switch; doubles with each further switch.
 const FIRST_WAIT_MS: Age = 30_000;
@@ -16,7 +17,8 @@ const WAIT_MS_MAX: Age = 1_800_000;
 /// Most doublings; keeps the shift in range.
 const DOUBLINGS_MAX: u32 = 10;
 
-/// Until when the next automatic failover of the group is held back; `None` when it is not.
+/// Returns until when the *brake on flapping* blocks the group's next automatic failover, if it
+/// does.
 pub fn held_until(group: &Group, wall: Timestamp) -> Option<Timestamp> {
     let (last, wait_ms) = wait(group, wall)?;
     // A wall clock that went back must not hold the group for longer than the wait itself.
@@ -25,8 +27,9 @@ pub fn held_until(group: &Group, wall: Timestamp) -> Option<Timestamp> {
     (until > wall).then_some(until)
 }
 
-/// How much longer the next automatic failover is held back. `known_ms` is how long this leader has known the last
-/// switch, by a monotonic clock: it ends the wait if the wall clock was set back before that switch.
+/// Returns how much longer the next automatic failover is blocked. `known_ms` is how long this
+/// leader has known the last switch, by a monotonic clock; it ends the wait if the wall clock was
+/// set back to before that switch.
 pub(crate) fn held_ms(group: &Group, wall: Timestamp, known_ms: Age) -> Option<Age> {
     let left_ms = held_until(group, wall)?.0.saturating_sub(wall.0);
     let (_, wait_ms) = wait(group, wall)?;
@@ -34,7 +37,7 @@ pub(crate) fn held_ms(group: &Group, wall: Timestamp, known_ms: Age) -> Option<A
     (held_ms > 0).then_some(held_ms)
 }
 
-/// The last recent false alarm, and how long the next one waits after it.
+/// Returns the last recent false alarm, and how long the next switch must wait after it.
 fn wait(group: &Group, wall: Timestamp) -> Option<(&Switch, Age)> {
     let recent = |switch: &&Switch| wall.0.saturating_sub(switch.at.0) < WINDOW_MS && is_false_alarm(group, switch);
     let count = group.switches.iter().filter(recent).count();

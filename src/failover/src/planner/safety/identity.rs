@@ -9,7 +9,8 @@ use cfgserver_model::{
 
 use crate::planner::FleetLookup;
 
-/// Why the instance at `address` does not belong to `group`; `None` without evidence.
+/// Returns why the instance at `address` does not belong to `group`, or `None` if there is no
+/// evidence of that.
 pub(crate) fn evidence(
     group: &Group,
     elsewhere: &dyn FleetLookup,
@@ -35,7 +36,8 @@ pub(crate) fn evidence(
     Some(with_advice(group, address, &why))
 }
 
-/// Why an instance belongs to another group or to a Redis Cluster. Not even an operator's failover takes it from there.
+/// Returns the reason if an instance belongs to another group or to a Redis Cluster. Not even an
+/// operator's failover overrides this.
 pub(crate) fn claimed_elsewhere(
     group: &Group,
     elsewhere: &dyn FleetLookup,
@@ -52,7 +54,8 @@ pub(crate) fn claimed_elsewhere(
     Some(format!("its run id belongs to group '{other}'").into())
 }
 
-/// A reason against an instance, and what makes it one of the group all the same: it is one as soon as it follows the primary.
+/// Builds a quarantine reason that ends with the `REPLICAOF` command with which an operator can add
+/// the instance to the group.
 pub(crate) fn with_advice(group: &Group, address: Address, why: &str) -> Quarantine {
     let (to, port) = (group.primary.ip, group.primary.port);
     let command = format!("redis-cli -h {} -p {} REPLICAOF {to} {port}", address.ip, address.port);
@@ -77,7 +80,7 @@ pub(crate) fn of_group_lineage(group: &Group, member: &Member, facts: &InstanceI
     related(its, group.primary_lineage()) || related(its, own) || member.synced && has_id_of_its_own(member, facts)
 }
 
-/// The other group whose data the instance has, if a group has recorded that data.
+/// Returns the other group whose data the instance has, if a group has recorded that data.
 pub(crate) fn data_owner(
     group: &Group,
     elsewhere: &dyn FleetLookup,
@@ -115,7 +118,8 @@ fn foreign_replication(group: &Group, elsewhere: &dyn FleetLookup, facts: &Insta
     }
 }
 
-/// Whether who follows an address gets the data of this group there: from a member, a former primary, or a keeper.
+/// Whether an address is a replication source of this group: a member, a former primary, or a
+/// keeper.
 pub(crate) fn is_source_of(group: &Group, elsewhere: &dyn FleetLookup, address: Address) -> bool {
     group.has_address(address) || was_primary(group, address) || elsewhere.is_keeper(address)
 }
@@ -126,13 +130,14 @@ pub(crate) fn was_primary(group: &Group, address: Address) -> bool {
     address == group.primary || is_being_replaced || group.switches_from(address).next().is_some()
 }
 
-/// Whether both are known and have the same first replication id now.
+/// Whether both lineages are known and have the same current replication id.
 pub(crate) fn same_replid(one: Option<&Lineage>, other: Option<&Lineage>) -> bool {
     one.zip(other).is_some_and(|(one, other)| one.replid == other.replid)
 }
 
-/// Whether the recorded process is a master whose replication id says nothing about the origin of its data. A restarted Redis draws a new
-/// one for its first replica, and Dragonfly and KeyDB at a promotion too, without a second one that shows the origin.
+/// Whether the recorded process is a master whose replication id does not reveal where its data
+/// came from. A restarted Redis generates a new id for its first replica, as do Dragonfly and KeyDB
+/// on promotion, without a second id that shows the origin.
 pub(crate) fn has_id_of_its_own(member: &Member, facts: &InstanceInfo) -> bool {
     let same_process = member.run_id.as_ref() == Some(&facts.run_id);
     let has_no_origin = member.old.is_some() && facts.lineage.as_ref().is_none_or(|its| its.replid2.is_none());
@@ -141,8 +146,9 @@ pub(crate) fn has_id_of_its_own(member: &Member, facts: &InstanceInfo) -> bool {
         && (has_no_origin || !facts.run_id.is_drawn() || member.lineage.is_none())
 }
 
-/// Whether the instance copied data that is neither the group's nor its own recorded data. A restarted master has a new
-/// id and its own data; a master that is still the recorded process was promoted after such a copy.
+/// Whether the instance has resynced data that is neither the group's nor its own recorded data. A
+/// restarted master has a new id but its own data; a master that is still the recorded process was
+/// promoted after such a resync.
 pub(crate) fn copied_other_data(group: &Group, member: Option<&Member>, facts: &InstanceInfo) -> bool {
     if member.is_some_and(|member| has_id_of_its_own(member, facts)) {
         return false;
@@ -171,12 +177,13 @@ fn is_copy_of_replica(group: &Group, facts: &InstanceInfo) -> bool {
     sources.any(|(_, replica)| related(facts.lineage.as_ref(), replica.lineage.as_ref()))
 }
 
-/// Whether the instance is loading a copy. Its own data is deleted then, though its lineage is still the old one.
+/// Whether a replica is loading, as in a full resync. Its own data is already deleted then, though
+/// it still reports the old lineage.
 pub(crate) fn is_loading_copy(facts: &InstanceInfo) -> bool {
     facts.role == Role::Replica && facts.loading
 }
 
-/// Whether both are known and share a replication id.
+/// Whether both lineages are known and share a replication id.
 pub(crate) fn related(one: Option<&Lineage>, other: Option<&Lineage>) -> bool {
     one.zip(other).is_some_and(|(one, other)| one.related(other))
 }

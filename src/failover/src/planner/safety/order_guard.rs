@@ -23,7 +23,8 @@ pub struct Read<'a> {
     pub wall: Timestamp,
 }
 
-/// Whether a planned order may still be written, by the committed state, the sightings of this node, and `read`.
+/// Whether a planned order may still be sent, given the committed state, this node's sightings and
+/// the latest INFO.
 pub fn still_stands(
     group: &Group,
     sightings: &BTreeMap<Address, Sighting>,
@@ -94,7 +95,7 @@ fn is_stranger(group: &Group, sightings: &BTreeMap<Address, Sighting>, address: 
     occupant.and_then(Occupant::why_strange).is_some()
 }
 
-/// The rule that an order would break, as text; `None` if the order is allowed.
+/// Returns the rule that an order would break, as text; `None` if the order is allowed.
 pub(crate) fn broken_rule(
     group: &Group,
     (address, run_id): (Address, &RunId),

@@ -1,13 +1,15 @@
-//! An instance in another region that was promoted while it copied the primary: by people, or by the nodes of a cluster that has
-//! taken that region over and is out of sight now. What it has accepted since is nowhere else, so no node takes it back by itself.
+//! Detects replicas that were promoted externally in a remote region, by an operator or by an
+//! unreachable cluster that took that region over. The writes they have accepted since exist
+//! nowhere else, so they are never demoted automatically.
 
 use cfgserver_model::{Address, Group, InstanceInfo, Lineage, Member, OldCopy, Role, Timestamp};
 
 use crate::planner::FleetLookup;
 use crate::planner::data::estimate::LONG_AGO_MS;
 
-/// Whether this master was promoted in another region than that of the primary, and not as the candidate of a failover of this
-/// cluster. That is on record, because the primary and the instance itself may be restarted since, and have other replication ids.
+/// Whether this master was promoted outside the primary's region, other than by a failover of this
+/// cluster. The result is recorded, because a restart of the primary or of the instance changes the
+/// replication ids.
 pub fn is_promoted_abroad(
     group: &Group,
     elsewhere: &dyn FleetLookup,
@@ -23,8 +25,8 @@ pub fn is_promoted_abroad(
         && member.is_some_and(|member| stays_promoted(member, facts) || !is_own && has_left(group, member, facts))
 }
 
-/// Whether the primary has gone on with the history of this master: it is a former primary, also if the record is from a backup in which it
-/// was a replica.
+/// Whether the primary continues this master's history. The master is then a former primary, even
+/// if a restored record has it as a replica.
 fn was_replaced(group: &Group, facts: &InstanceInfo) -> bool {
     let left = group.primary_lineage().and_then(|lineage| lineage.replid2.as_ref());
     left.is_some() && left == facts.lineage.as_ref().map(|lineage| &lineage.replid)
@@ -36,8 +38,8 @@ fn stays_promoted(member: &Member, facts: &InstanceInfo) -> bool {
     member.promoted && has_its_data
 }
 
-/// Whether a master has left the history of the group, as the process on record. A former primary has not, and neither has an
-/// instance that was restarted without its configuration.
+/// Whether the recorded process has forked from the group's history as a master. False for a former
+/// primary, and for an instance that restarted without its configuration.
 fn has_left(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
     // A former primary that has not been in sync since the last switch.
     let switched_at = group.switches.last().map_or(Timestamp(0), |switch| switch.at);

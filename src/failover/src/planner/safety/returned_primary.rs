@@ -1,5 +1,6 @@
-//! Failover from a primary that restarted empty or with an old snapshot, while a replica has more. The replicas would copy it within
-//! seconds, so neither down-after nor the brake on flapping delays this.
+//! Fails over from a primary that restarted empty or with an old snapshot while a replica has more
+//! data. The replicas would resync from it within seconds, so neither down-after nor the *brake on
+//! flapping* delays this.
 //!
 //! | the primary | a replica has more if |
 //! |---|---|
@@ -24,26 +25,29 @@ use crate::planner::{PlannerInput, PlannerState, Unfit, host_names, maintenance}
 /// How long to wait for fresh INFO of the replicas.
 const FRESH_WITHIN_MS: Age = 500;
 
-/// A primary that may have less than its replicas: it is another process than on record, or was promoted with an old copy.
+/// A primary that may have less data than its replicas, because it restarted or was promoted with
+/// stale data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Returned {
-    /// When this leader noticed.
+    /// When this leader first noticed it.
     pub(crate) at: Instant,
     is_restarted: bool,
-    /// It has neither keys nor the history of the group, which had keys.
+    /// The primary has neither keys nor the group's history, although the group had keys.
     pub(crate) is_emptied: bool,
     run_id: RunId,
     began_empty: bool,
-    /// All its keys may be from clients: its version does not show more.
+    /// Clients may have written all its keys; its version does not report what it loaded.
     may_be_new: bool,
-    /// Its replication ids at that moment, and the last byte of the history that it had when it was started or promoted. Redis
-    /// forgets both when the first replica comes to a process that has never been connected.
+    /// The primary's replication ids when first noticed. Redis forgets them, and the offset in
+    /// `end`, when the first replica attaches to a process that has never replicated.
     lineage: Option<Lineage>,
+    /// The last offset of the history that the primary had when it was started or promoted.
     end: Option<u64>,
 }
 
 impl Returned {
-    /// The state of this at `now`, given what it was before.
+    /// Updates the suspicion from the primary's latest INFO. Returns `None` if the primary need not
+    /// be compared with its replicas.
     pub(crate) fn observe(
         known: Option<Self>,
         scene: &PlannerInput<'_>,
@@ -98,8 +102,8 @@ impl Returned {
     }
 }
 
-/// Opens a failover to the replica with most of the history, if the primary is back with less. Returns whether anything else
-/// has to wait for that decision.
+/// Opens a failover to the replica with the most data, if the primary came back with less. Returns
+/// whether other planning has to wait for that decision.
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
     let Some(since) = builder.memory.returned.as_ref().map(|returned| returned.at) else {
         return false;
@@ -124,14 +128,15 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
     true
 }
 
-/// Whether the primary has less than a replica that is there.
+/// Whether a connected replica has more data than the suspect primary.
 pub(crate) fn is_suspected(builder: &PlanBuilder<'_>) -> bool {
     let has_more =
         |(address, member): (&Address, &Member)| builder.is_connected(*address) && had_more(builder, *address, member);
     builder.memory.returned.is_some() && builder.group.replicas().any(has_more)
 }
 
-/// Whether the new process of the primary stays off the record, because a replica may yet replace it. No replica is sent to it meanwhile.
+/// Whether the primary's new process must stay unrecorded because a replica may yet replace it. No
+/// replica is pointed at it meanwhile.
 pub(crate) fn is_undecided(builder: &mut PlanBuilder<'_>) -> bool {
     let (group, returned) = (builder.group, builder.memory.returned.as_ref());
     let Some(returned) = returned.filter(|returned| returned.is_restarted || group.failover.is_none()) else {
@@ -154,7 +159,8 @@ pub(crate) fn is_undecided(builder: &mut PlanBuilder<'_>) -> bool {
     waits
 }
 
-/// Whether a replica is awaited without a limit: it is loading, or has more and goes on record first or waits for the end of maintenance.
+/// Whether to wait for a connected replica without a timeout: it is loading, or it has more data
+/// and must first be recorded or wait for maintenance to end.
 fn is_back(builder: &PlanBuilder<'_>, address: Address, member: &Member, returned: &Returned) -> bool {
     let Some((facts, _)) = builder.facts(address).filter(|_| builder.is_connected(address)) else {
         return false;
@@ -165,7 +171,8 @@ fn is_back(builder: &PlanBuilder<'_>, address: Address, member: &Member, returne
     (member.was_restarted(&facts) || maintenance::is_on(builder.scene)) && had_more(builder, address, member)
 }
 
-/// Whether a replica has a complete copy of the primary that is not on record yet, or of its process before the restart.
+/// Whether a replica has fully synced with the suspect primary: with its unrecorded process, or
+/// with the one before the restart.
 pub(crate) fn is_copied_by(builder: &PlanBuilder<'_>, replica: &InstanceInfo) -> bool {
     let primary = builder
         .facts(builder.group.primary)
@@ -193,7 +200,7 @@ fn may_return(builder: &PlanBuilder<'_>, address: Address, member: &Member, sinc
     })
 }
 
-/// Whether a replica had more by its last INFO.
+/// Whether a replica had more data than the primary, by its last INFO.
 fn had_more(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
     let has_more = |facts: &InstanceInfo| check(builder, Replica { address, member, facts }).is_ok();
     builder.facts(address).is_some_and(|(facts, _)| has_more(&facts))

@@ -1,15 +1,17 @@
-//! A link that returns shows its instances one after the other, and to each node at another moment. If a replica is seen first, its
-//! primary is still voted Down, although it has served clients all the time: a failover would lose their last writes.
+//! Delays a failover while a network partition heals. Instances become reachable one by one, and at
+//! a different moment for each node. If a replica appears first, its primary is still voted Down
+//! although it served clients throughout, and a failover would lose their last writes.
 
 use cfgserver_model::{Address, Age, Instant};
 
 use crate::planner::{PlannerInput, PlannerState};
 
-/// Every node has seen an instance so long after its return: an attempt to connect that still fails, the pause, and the report of a vote.
-/// These are shorter with a shorter down-after.
+/// Time within which every node has observed an instance that became reachable: one failing
+/// connection attempt, the backoff, and a vote report. A shorter down-after shortens these.
 const SEEN_MS_MAX: Age = 3_500;
 
-/// Until when a failover to this candidate waits for the primary: the candidate came into sight during the outage, and is connected to it.
+/// Returns until when a failover to this candidate waits for the primary, if the candidate became
+/// reachable during the outage and is still connected to it.
 pub(crate) fn awaits_primary_until(
     scene: &PlannerInput<'_>,
     memory: &PlannerState,

@@ -1,20 +1,23 @@
-//! *Known identity*: an instance at the address of a member that has never been one, or has data that the group never had.
+//! *Known identity*: detects an unrelated instance at a member's address, meaning one that was
+//! never a member or has data that the group never had.
 //!
-//! A primary lists its replicas at the addresses from which they connect. Behind a gateway, another server may listen there; and
-//! the address of a dead member may get a new owner. As a replica, that server would lose its data.
+//! A primary lists its replicas at the addresses they connect from. Behind a gateway another server
+//! may listen there, and a dead member's address may be reused. Making that server a replica would
+//! destroy its data.
 //!
 //! ```text
-//! a master without keys, once a replica      one of ours: a container that has lost its data
-//! it has a replication id of the group       one of ours, unless that comes from an empty file and clients wrote all its keys
-//! the group is from a backup                 not judged until its primary has been seen: the record is old
-//! a master, never seen as a replica here     a stranger, also without keys
-//! keys from another history                  a stranger
-//! the former primary, back soon              one of ours, unless it loaded far more keys than it had
-//! keys that were written to it alone         a stranger, unless it is a recent primary that has just started and has very few
-//! keys from a file without a history         one of ours if a member had about as many lately
+//! a master without keys, once a replica      a member: a container that has lost its data
+//! has a replication id of the group          a member, unless the id is from an empty file and clients wrote all its keys
+//! the group was restored from a backup       undecided until its primary is confirmed: the record is stale
+//! a master, never observed as a replica      unrelated, even without keys
+//! keys from another history                  unrelated
+//! the former primary, back soon              a member, unless it loaded far more keys than it had
+//! keys that were written only to it          unrelated, unless it is a recent primary that just started and has very few
+//! keys from a file without a history         a member if some member recently had about as many
 //! ```
 //!
-//! Data of a primary is judged only when its name moves. At its own address, its replicas copy it whatever the nodes do.
+//! A primary's data is checked only when its host name moves. At its own address, its replicas
+//! resync from it whatever the nodes do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -31,8 +34,8 @@ use crate::planner::{PlannerInput, PlannerState};
 
 const NEVER_FOLLOWED: &str = "is a master, and was never seen as a replica of this group";
 
-/// Why the instance at the address of a member gets no orders of this group; `None` if it may. The text ends with what to type if it
-/// belongs to the group.
+/// Returns why the instance at a member's address must not be reconfigured, or `None` if it may be.
+/// Where applicable, the text ends with the command that adds it to the group.
 pub(crate) fn why_no_orders(
     scene: &PlannerInput<'_>,
     address: Address,
@@ -71,18 +74,19 @@ impl<'a> Occupant<'a> {
         }
     }
 
-    /// Why this master is not the member.
+    /// Returns why this master is not the member. Always `None` while a restored group is unproven.
     pub(super) fn why_strange(self) -> Option<&'static str> {
         self.looks_strange().filter(|_| !self.group.unproven)
     }
 
-    /// Whether it will be judged as strange, unless the record of its group turns out to be old. If it went on record meanwhile, it would
-    /// count as one of the group.
+    /// Whether the instance looks unrelated, but the group's restored record may be stale. It must
+    /// not be recorded meanwhile, or it would count as a member.
     pub(crate) fn is_undecided(self) -> bool {
         self.group.unproven && self.looks_strange().is_some()
     }
 
-    /// Whether the new process behind the name of the primary is an unrelated server: the answer of the resolver may be outdated.
+    /// Whether the new process behind the primary's host name is an unrelated server. The DNS
+    /// answer may be stale.
     pub(crate) fn is_unrelated_primary(self) -> bool {
         // A name that keeps leading there is the member: the group does not stay without a primary.
         let is_overdue = self.now.0.saturating_sub(self.lost_at().0) >= PlannerState::back_within_ms(self.group);
@@ -114,8 +118,9 @@ impl<'a> Occupant<'a> {
         self.has_other_keys().then_some(Quarantine::FOREIGN_KEYS)
     }
 
-    /// Whether a new process has the history of the group from a snapshot without keys, which a dead replica left in its directory, and
-    /// all its keys from clients. Clients of the group write to instances that others follow.
+    /// Whether a new process got the group's history from an empty snapshot that a dead replica
+    /// left in its directory, and all its keys from clients. The group's own clients write only to
+    /// instances that have replicas.
     fn has_only_written_keys(self) -> bool {
         let Self { member, facts, .. } = self;
         let is_new = member.was_restarted(facts) || member.old == Some(OldCopy::Restarted);
@@ -192,12 +197,14 @@ impl<'a> Occupant<'a> {
         is_comparable && estimate::is_too_large_for_former_primary(self.facts, &self.key_counts(stream), unseen)
     }
 
-    /// The stream that the member had last. It may have ended with a switch, and its keys may have been deleted since.
+    /// Returns the member's last replication stream. It may have ended with a switch, and its keys
+    /// may have been deleted since.
     fn own_stream(self) -> Option<&'a Lineage> {
         self.member.lineage.as_ref().filter(|_| self.member.synced)
     }
 
-    /// How many keys any member had lately in `stream`, and the other members in whatever stream.
+    /// Returns the recent key counts of all members in `stream`, plus those of the other members in
+    /// any stream.
     fn key_counts(self, stream: Option<&Lineage>) -> Vec<KeyCount> {
         let mut counts = key_counts(self.sightings, stream);
         // Another restarted instance may be an unrelated server itself.
@@ -216,7 +223,7 @@ impl<'a> Occupant<'a> {
         self.member.quarantine.as_ref().map(|why| why.kind) == Some(QuarantineKind::ForeignKeys)
     }
 
-    /// Whether its stream has grown in the last moments.
+    /// Whether the instance's replication offset has grown in the last few seconds.
     fn is_written_to(self) -> bool {
         let earlier = |(seen, end): (&Sighting, Position)| {
             Some(seen.written.until(&end.replid, seen.facts_at?.minus(MOMENT_MS))? < end.offset)
@@ -228,7 +235,7 @@ impl<'a> Occupant<'a> {
             == Some(true)
     }
 
-    /// The other members that have the data of the group, with their last INFO.
+    /// Returns the other members that have the group's data, with their last INFO.
     fn other_copies(self) -> impl Iterator<Item = (Address, &'a Sighting, &'a InstanceInfo)> {
         self.group.members.iter().filter_map(move |(other, member)| {
             let is_copy = (member.synced || *other == self.group.primary) && member.quarantine.is_none();
@@ -240,7 +247,8 @@ impl<'a> Occupant<'a> {
         })
     }
 
-    /// Whether this may be the primary that `switch` replaced, restarted soon after, which has not followed since.
+    /// Whether this may be the primary that `switch` replaced, restarted soon after, and not a
+    /// replica since.
     fn was_just_replaced(self, switch: &Switch) -> bool {
         // That mark goes once it has followed the new primary: its clients know that one by then.
         let Some(OldCopy::Since(since)) = self.member.old else {
@@ -251,7 +259,7 @@ impl<'a> Occupant<'a> {
         since <= switch.at && is_member && self.started_at() <= switch.at.0 + LONG_AGO_MS
     }
 
-    /// When the primary was judged down; now, if it is up.
+    /// Returns when the primary was judged down, or the current time if it is up.
     fn lost_at(self) -> Timestamp {
         self.group.outage.as_ref().map_or(self.now, |outage| outage.since)
     }
@@ -265,8 +273,9 @@ impl<'a> Occupant<'a> {
         self.now.0.saturating_sub(self.facts.uptime_s * 1_000)
     }
 
-    /// Whether it has a replication id that the group has, or had. The group may have moved on while no node was there to record it: what
-    /// its other members report now counts as well.
+    /// Whether the instance has a current or former replication id of the group. The ids that other
+    /// members report now count too, since the group may have moved on while no node was there to
+    /// record it.
     fn has_our_history(self) -> bool {
         let Self { group, facts, .. } = self;
         let copies = group.members.values().filter(|other| other.quarantine.is_none());
@@ -278,7 +287,8 @@ impl<'a> Occupant<'a> {
         group.has_history_of(facts) || known.any(|known| related(facts.lineage.as_ref(), known.as_ref()))
     }
 
-    /// What a replica follows by a host name that no member has, if it gets other data from there.
+    /// Returns a reason if the instance replicates unrelated data from a host name that no member
+    /// has.
     fn follows_by_name(self) -> Option<String> {
         let Self { group, facts, .. } = self;
         let is_named = facts.primary.is_none() && facts.primary_host.parse::<IpAddr>().is_err();

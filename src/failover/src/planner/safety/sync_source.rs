@@ -1,11 +1,12 @@
-//! *Careful repair*: no replica is sent to copy an instance that may have lost its data.
+//! *Careful repair*: no replica is pointed at an instance that may have lost its data.
 
 use std::collections::BTreeMap;
 
 use cfgserver_model::{Address, Fork, Group, InstanceInfo, Relation, Role, Sighting, Timelines, Verdict};
 
-/// Whether another instance may be sent to copy the primary: it is the recorded process, a master, not loading, and has
-/// not lost data that the other instance has. The caller checks that `primary` is fresh.
+/// Whether another instance may be pointed at the primary: it is the recorded process, a master,
+/// not loading, and has not lost data that the other instance has. The caller checks that `primary`
+/// is fresh.
 pub(crate) fn is_worth_copying(group: &Group, primary: &InstanceInfo, copier: Option<&InstanceInfo>) -> bool {
     let Some(member) = group.primary_member() else {
         return false;
@@ -24,7 +25,8 @@ pub(crate) fn has_lost_data(group: &Group, primary: &InstanceInfo, copier: Optio
     primary.keys == 0 && others_have && !was_promoted(group, primary) && !were_deleted()
 }
 
-/// Whether this is the process that the last switch promoted. It has lost nothing since, so it is the truth even if it is empty.
+/// Whether this is the process that the last switch promoted. It has lost nothing since, so it is
+/// authoritative even if it is empty.
 fn was_promoted(group: &Group, primary: &InstanceInfo) -> bool {
     group.switches.last().is_some_and(|last| match &last.to_run_id {
         Some(promoted) => *promoted == primary.run_id && promoted.is_drawn(),
@@ -38,7 +40,8 @@ pub(crate) fn has_keys_alone(group: &Group, primary: &InstanceInfo, instance: &I
     instance.keys > 0 && has_lost_data(group, primary, Some(instance))
 }
 
-/// Whether an instance gets no order to follow because it has keys and the primary has none. An operator has to decide.
+/// Whether an instance is not repaired because it has keys and the primary has none. An operator
+/// has to decide.
 pub fn has_the_only_keys(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) -> bool {
     let Some(facts) = seen.get(&address).and_then(|sighting| sighting.facts.as_deref()) else {
         return false;
@@ -57,7 +60,8 @@ pub fn has_the_only_keys(group: &Group, seen: &BTreeMap<Address, Sighting>, addr
     is_trusted && is_at_rest && is_alone
 }
 
-/// Whether the instance was to join the group empty, and has got data since. That was never the group's.
+/// Whether an instance that was to join the group empty has since received data of its own, which
+/// replicating would destroy.
 pub(crate) fn would_lose_foreign_data(group: &Group, address: Address, facts: &InstanceInfo) -> bool {
     let joins = group.members.get(&address).is_some_and(|member| member.joining);
     joins && (facts.keys > 0 || facts.loading) && facts.role == Role::Primary

@@ -29,19 +29,20 @@ use crate::planner::stages::promote::fence::{
 use crate::planner::state::{Attempt, LinkMemory, OrderMemory};
 use crate::planner::{Action, Order, OrderFault};
 
-/// Time limit for the old primary to step down, and so for its paused writes. Longer than FAILOVER waits for the next
-/// report of the replica, and shorter than the pause.
+/// Timeout for the old primary to step down, which also bounds the write pause. Longer than
+/// FAILOVER waits for the replica's next report, and shorter than the pause.
 pub(crate) const STEP_DOWN_MS: Age = 2_500;
-/// How far the candidate may be behind when writes are paused. It catches up while clients wait.
+/// Maximum replication lag of the candidate when writes are paused. It catches up while clients
+/// wait.
 const BEHIND_BYTES_MAX: u64 = 1 << 20;
-/// How long to wait for a candidate that is further behind while writes go on. After that they are paused all the same:
-/// the candidate may be unable to keep up with them.
+/// How long to wait for a lagging candidate while writes continue. After that they are paused
+/// anyway, since the candidate may be unable to keep up.
 const CATCH_UP_MS: Age = 10_000;
-/// Age limit of INFO of the old primary when the order to promote is sent.
+/// Maximum age of the old primary's INFO when the order to promote is sent.
 const FRESH_MS: Age = 500;
-/// Period of INFO while offsets are compared or Redis's own FAILOVER runs.
+/// INFO polling interval while offsets are compared or Redis's own FAILOVER runs.
 const POLL_MS: Age = 20;
-/// How long to wait for an old primary that is out of reach when its candidate is a master already.
+/// How long to wait for an unreachable old primary when the candidate is already a master.
 const GONE_MS: Age = 1_000;
 
 /// Whether the candidate may be promoted. Orders the old primary to step down first.
@@ -110,8 +111,9 @@ pub(super) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
     }
 }
 
-/// Whether the candidate can never get the missing data: it lost its link after the old primary had stepped down. Then
-/// the pause had run out, and the old primary has acknowledged writes that a full copy from the candidate would delete.
+/// Whether the candidate can never get the missing data: it lost its link after the old primary had
+/// stepped down. The pause had then expired, and the old primary has acknowledged writes that a
+/// full resync from the candidate would delete.
 fn cannot_catch_up(builder: &mut PlanBuilder<'_>, failover: &Failover, stepped_down_at: Instant) -> bool {
     failover.candidates().any(|(candidate, run_id)| {
         let link = builder.link(candidate, run_id);
@@ -119,7 +121,7 @@ fn cannot_catch_up(builder: &mut PlanBuilder<'_>, failover: &Failover, stepped_d
     })
 }
 
-/// Gives the failover up if the old primary has not stepped down in time.
+/// Aborts the failover if the old primary has not stepped down in time.
 pub(super) fn expire(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) {
     let deadline = deadline(builder, failover, attempt);
     if builder.now >= deadline {
@@ -129,8 +131,8 @@ pub(super) fn expire(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt
     }
 }
 
-/// When the old primary must have stepped down, counted from the start of the pause, or from when this leader saw the
-/// stage.
+/// Returns when the old primary must have stepped down, counted from the start of the pause, or
+/// from when this leader first saw the stage.
 fn deadline(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> Instant {
     let paused = builder.memory.paused.as_ref();
     let since = paused
@@ -247,7 +249,8 @@ fn wait_for_catch_up(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &A
     waits && is_far
 }
 
-/// How many bytes the last candidate is behind; `None` until all offsets were read in this stage.
+/// Returns the largest replication lag of the candidates in bytes; `None` until all offsets were
+/// read in this stage.
 fn behind(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> Option<u64> {
     let primary = read_in_stage(builder, failover.old_primary, attempt)?;
     let mut most = 0;
@@ -261,7 +264,8 @@ fn behind(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> 
     Some(most)
 }
 
-/// Whether a candidate is not connected to its primary any more. It may have to copy everything: writes must not wait for that.
+/// Whether a candidate has lost the link to its primary. It may need a full resync, which writes
+/// must not wait for.
 fn has_lost_its_link(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> bool {
     let mut candidates = failover.candidates();
     candidates.any(|(candidate, _)| {
@@ -314,8 +318,8 @@ fn pause_and_step_down(
     }
 }
 
-/// What speaks against a candidate now that both are at the same place of the stream. What the leader knew before may be half a minute
-/// old.
+/// Rechecks the candidates for blockers once they have the primary's offset. The leader's earlier
+/// INFO may be half a minute old.
 fn unfit_at_end(builder: &mut PlanBuilder<'_>, failover: &Failover, run_id: &RunId) -> Option<Arc<str>> {
     let mut read = |address: Address, run_id: &RunId| match builder.link(address, run_id) {
         LinkView::Ready { facts, .. } => Some(facts),

@@ -1,4 +1,5 @@
-//! No failover is open: opens one if needed, otherwise records changes of members and repairs.
+//! Planning while no failover is open: opens one if needed, otherwise records member changes and
+//! repairs replication.
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{Address, Age, FailoverKind, Fault, Instant, LeftAlone, Role, RunId};
@@ -17,7 +18,8 @@ use crate::planner::{
 const FRESH_INFO_MS: Age = 200;
 /// INFO from this long before the outage still counts as fresh.
 const FRESH_ENOUGH_MS: Age = 100;
-/// Age limit of the report of a primary that it is a replica; after a stall of the leader INFO is read again.
+/// Maximum age of the INFO in which a primary reports `role:slave`; after a stall of the leader it
+/// is read again.
 const DEMOTED_FRESH_MS: Age = 2_000;
 /// How long a primary must report `role:slave` before that counts as an outage.
 pub(crate) const DEMOTED_MS: Age = 1_000;
@@ -74,7 +76,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     repair::plan(builder);
 }
 
-/// Mode `observe`: sends no orders, publishes outages, and adopts switches that others made.
+/// Mode `observe`: sends no orders, publishes outages, and adopts external switches.
 fn observe(builder: &mut PlanBuilder<'_>) {
     if let Some(command) = adopt::made_by_others(builder) {
         builder.propose(command);
@@ -100,9 +102,9 @@ fn prepare(builder: &mut PlanBuilder<'_>) {
     }
 }
 
-/// Until when to wait for a majority that may see the primary Up, if the Down votes are a minority. That is needed when
-/// votes about this primary are collected only since recently (a new leader, a new process), or when the reports of a
-/// majority that saw it Up have just expired.
+/// Returns until when a minority of Down votes must wait for a majority that may see the primary
+/// Up. This applies when vote collection for this primary began recently (a new leader or process),
+/// or when the votes of an Up majority have just expired.
 pub(crate) fn others_may_disagree(builder: &PlanBuilder<'_>) -> Option<Instant> {
     let tally = builder.scene.tally;
     if tally.down.saturating_mul(2) > tally.electorate || tally.down + tally.up >= tally.electorate {
@@ -117,7 +119,8 @@ pub(crate) fn others_may_disagree(builder: &PlanBuilder<'_>) -> Option<Instant> 
     (builder.now < settled).then_some(settled)
 }
 
-/// The primary is down: opens a failover, or commits the outage with the reasons against each replica.
+/// Handles a primary that is down: opens a failover, or commits the outage with the reason why each
+/// replica is ineligible.
 fn outage(builder: &mut PlanBuilder<'_>) {
     // The address stays: the brake does not count this as a switch, and no replica is selected.
     if let Some((candidate, run_id)) = reinstate::primary_stuck_in_failover(builder) {
@@ -183,8 +186,9 @@ fn outage(builder: &mut PlanBuilder<'_>) {
     }
 }
 
-/// The brake holds back promotions. A recorded primary that is a replica may follow a master that clients should have now, and that may
-/// have to go on record as another process first.
+/// Looks for the current primary while the brake blocks promotions. The recorded primary may be a
+/// replica of a master that clients should get now, and whose new run id may have to be recorded
+/// first.
 fn find_present_primary(builder: &mut PlanBuilder<'_>) {
     let primary = builder.group.primary;
     let facts = builder.facts(primary).filter(|_| builder.is_connected(primary));
@@ -211,7 +215,7 @@ pub(crate) fn open(builder: &mut PlanBuilder<'_>, kind: FailoverKind, candidate:
     });
 }
 
-/// How much longer the brake on flapping holds an automatic failover back.
+/// Returns how much longer the *brake on flapping* blocks an automatic failover.
 fn held_ms(builder: &PlanBuilder<'_>) -> Option<Age> {
     if builder.scene.primary_is_gone() {
         return None;
@@ -224,12 +228,13 @@ fn held_ms(builder: &PlanBuilder<'_>) -> Option<Age> {
     brake::held_ms(builder.group, builder.scene.times.log, builder.now.since(known_at))
 }
 
-/// From when on INFO counts as fresh in an outage that was agreed at `agreed_at`.
+/// Returns the earliest time of INFO that counts as fresh for an outage agreed at `agreed_at`.
 fn fresh_since(agreed_at: Instant) -> Instant {
     agreed_at.minus(FRESH_ENOUGH_MS)
 }
 
-/// Whether to wait, until `deadline` at most, for INFO from `since` on of every replica that is Up.
+/// Whether to keep waiting, until `deadline` at most, for every replica that is Up to report INFO
+/// from `since` or later.
 pub(crate) fn waits_for_info(builder: &mut PlanBuilder<'_>, since: Instant, deadline: Instant) -> bool {
     if builder.now >= deadline {
         return false;
@@ -245,7 +250,8 @@ pub(crate) fn waits_for_info(builder: &mut PlanBuilder<'_>, since: Instant, dead
     stale
 }
 
-/// Commits the outage with the reasons against each replica, unless the same is recorded already.
+/// Commits the outage with the reason why each replica is ineligible, unless that is already
+/// recorded.
 pub(crate) fn announce_outage(builder: &mut PlanBuilder<'_>, selection: &Selection) {
     let replicas = selection.reasons();
     let known = builder
@@ -276,6 +282,8 @@ pub(crate) fn wake_for_failed_candidates(builder: &mut PlanBuilder<'_>) {
     }
 }
 
+/// Whether the committed primary is confirmed to be a replica; `Wait` while confirmation is
+/// pending.
 pub(crate) enum Demoted {
     No,
     Wait,

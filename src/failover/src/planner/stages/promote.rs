@@ -1,5 +1,6 @@
-//! Stage Promote: the candidate is committed. Fences the old primary, waits for equal offsets, sends the order, checks
-//! the proof, and proposes commit 2; or gives the candidate up.
+//! Stage Promote: the candidate is committed. Fences the old primary, waits for equal offsets,
+//! sends the order, verifies the new role, and proposes the entry that completes the promotion; or
+//! aborts.
 //!
 //! A former leader may have sent the order. So this stage only goes forward, with one exception: the leader that opened
 //! the failover and has not sent the order may cancel it when the primary is back (*no way back*).
@@ -21,11 +22,12 @@ use crate::planner::safety::identity::related;
 use crate::planner::state::{Attempt, OrderMemory};
 use crate::planner::{Action, Order, OrderFault, leader_handover};
 
-/// Age limit of INFO of the candidate when the order is sent.
+/// Maximum age of the candidate's INFO when the order is sent.
 const FRESH_MS: Age = 2_000;
-/// Pause before an order of unknown effect is repeated.
+/// Backoff before an order with an unknown outcome is repeated.
 pub(super) const RETRY_MS: Age = 100;
-/// How long a candidate must be out of reach before the report of another node that reaches it counts.
+/// How long a candidate must be unreachable before another node's report that it reaches the
+/// candidate counts.
 const REACH_SETTLE_MS: Age = 1_000;
 
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover) {
@@ -67,7 +69,7 @@ enum Candidate {
     Promoted(Arc<InstanceInfo>),
     /// The order can be sent as soon as the old primary is fenced.
     Ready,
-    /// A connection or a reply is missing.
+    /// A connection or a reply is pending.
     Wait,
     /// Down, but maybe only for this node.
     OutOfReach { why: Arc<str>, since: Instant },
@@ -139,7 +141,8 @@ fn candidate_state(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
     }
 }
 
-/// Since when the candidate is Down. A primary that is reinstated is Down for its role alone, and reachable.
+/// Returns since when the candidate is Down. A primary that is being reinstated does not count: it
+/// is reachable, and Down only for its role.
 fn down_since(builder: &PlanBuilder<'_>, failover: &Failover) -> Option<Instant> {
     let reinstated = failover.candidate == failover.old_primary && builder.is_connected(failover.candidate);
     match builder.sighting(failover.candidate)?.verdict {
@@ -154,7 +157,8 @@ fn info_is_too_old(builder: &PlanBuilder<'_>, candidate: Address) -> bool {
     newest.is_none_or(|(_, at)| builder.now.since(at) > FRESH_MS)
 }
 
-/// Whether the order was held back by INFO on its own connection, and no newer INFO was read there.
+/// Whether the order was blocked because of INFO on its own connection, and no newer INFO was read
+/// there.
 fn order_was_held_back(last: &OrderView<'_>, read_at: Instant) -> bool {
     matches!(last, OrderView::Ended(memory) if matches!(memory.answer, Some(Err(OrderFault::LeaseLost))) && read_at <= memory.at)
 }
@@ -167,8 +171,8 @@ fn connection_info_is_outdated(builder: &PlanBuilder<'_>, failover: &Failover, r
     identity::copied_other_data(builder.group, member, read) || identity::is_loading_copy(read)
 }
 
-/// Whether the candidate has copied other data since it was selected: a primary that came back empty, while the order
-/// was delayed or lost.
+/// Whether the candidate has resynced other data since it was selected, such as from a primary that
+/// came back empty while the order was delayed or lost.
 fn copied_other_data(builder: &PlanBuilder<'_>, failover: &Failover) -> bool {
     let newest = builder.facts(failover.candidate);
     let Some((facts, _)) = newest.filter(|(facts, _)| facts.run_id == failover.candidate_run_id) else {
@@ -178,7 +182,7 @@ fn copied_other_data(builder: &PlanBuilder<'_>, failover: &Failover) -> bool {
     identity::copied_other_data(builder.group, member, &facts)
 }
 
-/// Whether the candidate had completed the copy of an empty primary just before its promotion.
+/// Whether the candidate completed a full resync from an empty primary just before its promotion.
 fn lost_its_data(builder: &PlanBuilder<'_>, failover: &Failover, facts: &InstanceInfo) -> bool {
     let Some(member) = builder.group.members.get(&failover.candidate) else {
         return false;
@@ -189,14 +193,14 @@ fn lost_its_data(builder: &PlanBuilder<'_>, failover: &Failover, facts: &Instanc
     member.non_empty && facts.keys == 0 && !kept
 }
 
-/// Whether the candidate had completed a copy of another group's data just before its promotion.
+/// Whether the candidate completed a full resync of another group's data just before its promotion.
 fn has_data_of_another_group(builder: &PlanBuilder<'_>, failover: &Failover, facts: &InstanceInfo) -> bool {
     let (group, address) = (builder.group, failover.candidate);
     let member = group.members.get(&address);
     member.is_some_and(|member| identity::data_owner(group, builder.scene.elsewhere, address, member, facts).is_some())
 }
 
-/// The state of the candidate by the reply to Promote; `None` if the order must be repeated.
+/// Derives the candidate's state from the reply to Promote; `None` if the order must be repeated.
 fn state_by_reply(builder: &mut PlanBuilder<'_>, failover: &Failover, memory: &OrderMemory) -> Option<Candidate> {
     match memory.answer.as_ref()? {
         Ok(Some(facts)) if is_other_process(failover, facts) => Some(Candidate::Lost("restarted".into())),
@@ -251,6 +255,7 @@ fn is_coordinated(failover: &Failover) -> bool {
     failover.kind == FailoverKind::Coordinated
 }
 
+/// Proposes to abort the failover. A coordinated one goes through stage Undo first.
 pub(super) fn abort(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: Fault) {
     let (group, on) = builder.target();
     let epoch = failover.epoch;
@@ -271,7 +276,7 @@ pub(super) fn abort(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: F
     });
 }
 
-/// Gives the failover up after failover-timeout, counted from when this leader first saw the stage.
+/// Aborts the failover after failover-timeout, counted from when this leader first saw the stage.
 fn expire(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) {
     if is_coordinated(failover) && !attempt.promote_sent {
         return super::coordinated::expire(builder, failover, attempt);

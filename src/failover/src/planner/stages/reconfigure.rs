@@ -1,5 +1,6 @@
-//! Stage Reconfigure: the switch is committed. The old primary follows the new one first, if it can be reached; then
-//! the other replicas do, at most parallel-syncs at a time; then the failover ends.
+//! Stage Reconfigure: the switch is committed. Points the old primary at the new one first, if it
+//! is reachable; then the other replicas, at most `parallel-syncs` at a time; then ends the
+//! failover.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +15,15 @@ use crate::planner::safety::sync_source::has_keys_alone;
 use crate::planner::sources::{Source, may_copy_new_primary, order_to_copy, recorded_process};
 use crate::planner::{Order, OrderFault, record_members, same_process};
 
-/// A replica that got the order and does not follow within this time is given up (Sentinel's 10 s).
+/// Timeout for a replica to start replicating from the new primary after it got the order
+/// (Sentinel's 10 s).
 const SENT_MS_MAX: Age = 10_000;
-/// An older replica that does not follow within this time needs a full copy, and cannot load it before its upgrade.
+/// Timeout for a replica with an older release. If it is not in sync by then, it needs a full
+/// resync that it cannot load before its upgrade.
 const TOO_OLD_MS: Age = 3_000;
-/// Pause before a failed order is repeated.
+/// Backoff before a failed order is repeated.
 const RETRY_MS: Age = 1_000;
-/// Period of INFO while replicas are reconfigured.
+/// INFO polling interval while replicas are reconfigured.
 const REFRESH_MS: Age = 200;
 
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Address, ReconfStep>) {
@@ -54,7 +57,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &B
     watch_progress(builder, &steps);
 }
 
-/// The steps that replicas have reached since the last commit.
+/// Returns the reconfiguration steps that replicas have reached since the last commit.
 fn reached(builder: &PlanBuilder<'_>, steps: &BTreeMap<Address, ReconfStep>) -> BTreeMap<Address, ReconfStep> {
     let mut reached = BTreeMap::new();
     for (address, step) in steps {
@@ -149,12 +152,13 @@ fn follows(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     }
 }
 
-/// How a replica gets the writes of the new primary through the bridge of its region, which gets the order for both.
+/// Whether a replica receives the new primary's writes through its region's bridge. If so, only the
+/// bridge needs the order.
 #[derive(PartialEq, Eq)]
 enum Behind {
-    /// It does not follow a bridge, or one that gets no writes itself.
+    /// The replica does not replicate from a bridge, or its bridge receives no writes.
     Nothing,
-    /// The bridge is on its way.
+    /// The bridge is still being reconfigured.
     CutOff,
     InSync,
 }
@@ -181,7 +185,7 @@ fn behind_bridge(builder: &PlanBuilder<'_>, address: Address) -> Behind {
     }
 }
 
-/// State of this leader's order to follow the new primary.
+/// Status of this leader's order to replicate from the new primary.
 enum FollowOrder {
     None,
     UnderWay,
@@ -213,8 +217,8 @@ fn follow_order(builder: &PlanBuilder<'_>, address: Address) -> FollowOrder {
     }
 }
 
-/// Whether the failover does not wait for a member: it is out of reach of orders, removed, quarantined, promoted by others in another
-/// region, or the primary at another address.
+/// Whether the failover skips a member: it is unreachable, removed, quarantined, externally
+/// promoted in another region, or the primary at another address.
 fn unreachable(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let Some(member) = builder.group.members.get(&address) else {
         return true;
@@ -288,7 +292,8 @@ fn reconfigure_replicas(builder: &mut PlanBuilder<'_>, failover: &Failover, step
     }
 }
 
-/// Orders an instance to follow the new primary, if that is due. Returns whether the order is sent.
+/// Orders an instance to replicate from the new primary, if that is due. Returns whether the order
+/// was planned.
 fn reconfigure(builder: &mut PlanBuilder<'_>, failover: &Failover, address: Address, step: ReconfStep) -> bool {
     if step != ReconfStep::Waiting || !builder.takes_orders(address) || unreachable(builder, address) {
         return false;

@@ -1,7 +1,8 @@
-//! The second candidate of a coordinated failover that makes two groups out of one.
+//! Promotes the second candidate of a coordinated failover that splits a group in two.
 //!
-//! It is promoted after the first one, which shows where the history of both ends. One log entry then gives each its group. Before
-//! that nobody writes to either, and the old primary can still take its role back.
+//! It is promoted after the first one, whose fork point shows where their shared history ends. One
+//! log entry then assigns each its group. Until then no client writes to either, and the old
+//! primary can still take its role back.
 
 use std::sync::Arc;
 
@@ -13,13 +14,13 @@ use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
 use crate::planner::state::Attempt;
 use crate::planner::{Action, Order, OrderFault};
 
-/// Time limit for the second promotion: the clients of both halves wait.
+/// Timeout for the second promotion, during which the clients of both halves wait.
 const LIMIT_MS: Age = 2_000;
 
 enum Second {
     Promoted(Arc<InstanceInfo>),
     Wait,
-    /// It cannot be promoted, for this reason.
+    /// The second candidate cannot be promoted, for this reason.
     Lost(Arc<str>),
 }
 

@@ -1,5 +1,6 @@
-//! Stage Undo: a coordinated failover was given up. The old primary gets its role and its writes back, and only then
-//! the failover ends, so that a new leader continues this if the present one dies.
+//! Stage Undo: rolls back an aborted coordinated failover. The failover ends only after the old
+//! primary is a master and accepts writes again, so that a new leader continues the rollback if the
+//! current one dies.
 
 use cfgserver_model::{Age, Failover, Fault, InstanceInfo, Role};
 use cfgserver_state::Command;
@@ -8,10 +9,10 @@ use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
 use crate::planner::stages::promote::PAUSE_MS;
 use crate::planner::{Order, OrderFault};
 
-/// Time limit of this stage. A pause has run out by then, and an old primary that does not reply is left to a repair or
-/// to the next failover.
+/// Timeout of this stage. Any write pause has expired by then, and an old primary that does not
+/// reply is left to a repair or to the next failover.
 const UNDO_MS: Age = PAUSE_MS + 1_000;
-/// Pause before the order is repeated.
+/// Backoff before the order is repeated.
 const RETRY_MS: Age = 100;
 
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: &Fault) {

@@ -1,4 +1,4 @@
-//! What the answers of an instance mean.
+//! Interprets an instance's replies to the probe.
 
 use std::sync::Arc;
 
@@ -49,8 +49,8 @@ impl InstanceProbe {
         }
     }
 
-    /// As Sentinel does, once while the instance is down. Only the leader gives orders, and none where it only observes. A
-    /// script that has written goes on: Redis sees to that.
+    /// Sends SCRIPT KILL once while the instance is down, as Sentinel does. Only the leader does
+    /// so, and not in mode `observe`. Redis refuses to kill a script that has written.
     fn kill_script(&mut self, slot: Slot, turn: &mut Turn<'_>) {
         let may = turn.leads && self.context.group.config.mode == Mode::Manage;
         if may && self.detector.verdict().is_down() && !self.sighting.has_script_killed() {
@@ -86,8 +86,9 @@ impl InstanceProbe {
         turn.actions.extend(events.map(Action::Announce));
     }
 
-    /// Requests the save points once per connection. An instance without any is asked again: a failover does not wait for it, which
-    /// would lose data if an operator has turned snapshots on since.
+    /// Requests the save points once per connection, and periodically from an instance without any.
+    /// A failover does not wait for such an instance, which would lose data if an operator has
+    /// enabled snapshots since.
     fn ask_save_points(&mut self, slot: Slot, turn: &mut Turn<'_>) {
         let has_aof = self.sighting.facts().is_none_or(|facts| facts.aof != Aof::Off);
         let (is_ephemeral, now) = (self.sighting.is_ephemeral(), turn.now);
@@ -100,16 +101,17 @@ impl InstanceProbe {
         }
     }
 
-    /// Logs that INFO cannot be used. Of such a primary no replica is ever known that could replace it: the operator
-    /// must see that before it dies.
+    /// Logs that INFO is unusable. The replicas of such a primary are never discovered, so it
+    /// cannot be failed over, and the operator must learn that before it dies.
     fn miss_info(&mut self, error: &str, turn: &mut Turn<'_>) {
         if self.sighting.info_error(error) {
             turn.log(Finding::UnusableInfo(error.to_owned()));
         }
     }
 
-    /// Sentinels of other clusters listen on an instance for each other. To listen as well would cost a connection for each
-    /// instance. So their number is requested with each INFO, and the list only if there are some.
+    /// Handles the replies that detect Sentinels of other clusters on the instance. Subscribing to
+    /// their hello channel would cost a connection per instance, so the subscriber count is
+    /// requested with each INFO, and the client list only if it is not zero.
     fn take_sentinels(&mut self, slot: Slot, answer: &Reply, turn: &mut Turn<'_>) {
         match answer {
             Reply::Array(items) if matches!(items.get(1), Some(Reply::Integer(count)) if *count > 0) => {
@@ -136,7 +138,8 @@ impl InstanceProbe {
     }
 }
 
-/// The reply to `CONFIG GET save`; `None` if the command is refused, or the server has no such setting.
+/// Parses the reply to `CONFIG GET save`; `None` if the command is refused, or the server has no
+/// such setting.
 fn has_save_points(answer: &Reply) -> Option<bool> {
     match answer {
         Reply::Array(items) => match items.as_slice() {
@@ -147,7 +150,7 @@ fn has_save_points(answer: &Reply) -> Option<bool> {
     }
 }
 
-/// What an answer to PING means, and what to show of it.
+/// Classifies a reply to PING, and returns the error text to show.
 fn ping_answer(answer: &Reply) -> (PingAnswer, &str) {
     match answer {
         Reply::Simple(text) if text == "PONG" => (PingAnswer::Pong, ""),

@@ -1,5 +1,5 @@
-//! What the probe of an instance goes by: settings and role, how closely this node watches, and what is going on in the
-//! group.
+//! Keeps a probe in line with its inputs: settings, the recorded role, the probe level and the
+//! group's alert state.
 
 use std::sync::Arc;
 
@@ -10,15 +10,18 @@ use super::{Action, Connection, InstanceProbe, Request, Slot, Turn};
 use crate::detection::{DetectorRules, ProbeLevel, REMOTE_MS};
 use crate::probing::{GroupContext, ProbeSettings};
 
-/// Period of INFO while something is going on.
+/// INFO interval while the group is on alert or the instance is unsettled.
 const INFO_FAST_MS: Age = 1_000;
-/// The same for a primary without replicas: one that joins can replace it only when it is known.
+/// INFO interval for a primary without replicas: a new replica can replace it only once it is
+/// discovered.
 const INFO_ALONE_MS: Age = 2_000;
-/// A member without an address is down after this time: another process has its former one, so there is no silence to wait out.
+/// The down-after for a member without an address. Another process has its former one, so there is
+/// no point in waiting longer.
 const NO_ADDRESS_MS: Age = 1_000;
 
 impl InstanceProbe {
-    /// `old`: the former context, when there is a new one.
+    /// Applies changes of the context, the settings or the probe level. `old` is the previous
+    /// context, if it has just changed.
     pub(super) fn follow(&mut self, old: Option<&GroupContext>, turn: &mut Turn<'_>) {
         let now = turn.now;
         let same_settings = Arc::ptr_eq(turn.runtime_settings, &self.runtime_settings);
@@ -54,7 +57,7 @@ impl InstanceProbe {
         }
     }
 
-    /// How closely to watch.
+    /// Returns the current probe level.
     fn pace(&self, now: Instant) -> ProbeLevel {
         if self.context.is_alert(now) {
             return ProbeLevel::Alert;
@@ -63,7 +66,7 @@ impl InstanceProbe {
         self.context.levels.pace(recorded, &self.detector, self.is_connected())
     }
 
-    /// How long after one INFO the next one is due.
+    /// Returns the current INFO interval.
     pub(super) fn info_period_ms(&self, settings: &ProbeSettings) -> Age {
         let rules = self.detector.rules();
         // What comes after loading, which instance is a master without being the primary, and that writes are accepted again,
@@ -100,7 +103,7 @@ impl InstanceProbe {
         self.context.levels.replicas == ProbeLevel::Calm && group.primary == self.address && group.members.len() == 1
     }
 
-    /// The cluster has changed what the name shows of it.
+    /// Sends `CLIENT SETNAME` again if the client name has changed.
     pub(super) fn rename(&mut self, turn: &mut Turn<'_>) {
         if std::mem::replace(&mut self.named, turn.name) != turn.name {
             for slot in [Slot::A, Slot::B] {
@@ -113,7 +116,8 @@ impl InstanceProbe {
         matches!(self.connections[self.main as usize], Connection::Open(_))
     }
 
-    /// The instance wants another user or password now, speaks TLS or no more, or calls commands something else.
+    /// Reconnects if the group's credentials or TLS setting changed, and applies changed command
+    /// renames.
     fn follow_config(&mut self, old: &GroupConfig, turn: &mut Turn<'_>) {
         let new = &self.context.group.config;
         let same_login = old.access() == new.access();

@@ -1,5 +1,5 @@
-//! One side of a connection. Its process and the machine's kernel share it: the kernel sends the bytes that a cut held
-//! back.
+//! One endpoint of a simulated connection, shared by its process and the machine's kernel. The
+//! kernel sends the bytes that a partition delayed.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::testing::network_faults;
 use crate::{lock, tasks};
 
-/// Bytes that are held back for one connection. Then its writer waits.
+/// Maximum bytes buffered per connection during a partition. Beyond that, the writer blocks.
 const HELD_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
@@ -30,15 +30,15 @@ pub(super) struct Socket {
 #[derive(Debug)]
 struct Inner {
     stream: Option<turmoil::net::TcpStream>,
-    /// Bytes that were written during a cut.
+    /// Bytes written during a partition and not yet sent.
     held: BytesMut,
     /// The sending side is closed.
     finished: bool,
     /// A kernel task waits to send the held bytes.
     sending: bool,
-    /// The other side is gone, and reading finds that.
+    /// The peer is gone; reads fail with a connection reset.
     dead: bool,
-    /// The process on the other side ended during a cut: this side finds that when the cut ends.
+    /// The peer process exited during a partition; this side notices when the partition heals.
     orphaned: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -143,7 +143,7 @@ impl Socket {
         }
     }
 
-    /// Closes the sending side, after the bytes that are held back.
+    /// Shuts down the write half after any buffered bytes.
     pub(super) fn finish(self: &Arc<Self>) {
         let mut inner = self.inner();
         if std::mem::replace(&mut inner.finished, true) {
@@ -155,7 +155,7 @@ impl Socket {
         inner.end();
     }
 
-    /// Lets the kernel send the held bytes when the cut ends.
+    /// Spawns a kernel task that sends the buffered bytes when the partition heals.
     fn send_later(self: &Arc<Self>, inner: &mut Inner) {
         if inner.sending {
             return;
@@ -179,7 +179,8 @@ impl Socket {
     }
 }
 
-/// Keeps a connection open for the kernel. When the machine is ended, its connections are closed in their order.
+/// Keeps a connection open for a kernel task. If dropped while the machine is being killed, closes
+/// the machine's connections in the order in which they were opened.
 struct Kept(Arc<Socket>);
 
 impl Drop for Kept {
@@ -191,12 +192,12 @@ impl Drop for Kept {
 }
 
 impl Inner {
-    /// Whether new bytes are held back: during a cut, or behind other held bytes.
+    /// Whether new bytes must be buffered: during a partition, or behind other buffered bytes.
     fn holds(&self, way: network_faults::Way) -> bool {
         self.sending || !network_faults::is_open(way)
     }
 
-    /// Whether the other side is gone and this side can find that out.
+    /// Whether the peer is gone and this side is able to notice.
     fn found_dead(&mut self, way_back: network_faults::Way, context: &mut Context<'_>) -> bool {
         self.dead |= self.orphaned && network_faults::poll_open(way_back, context).is_ready();
         self.dead
@@ -244,13 +245,15 @@ thread_local! {
     static OPEN: RefCell<Open> = RefCell::default();
 }
 
-/// Breaks the connections to a machine that has lost power and is back: the others find them dead, as with keepalive.
+/// Breaks the connections to a machine that lost power and has rebooted. Its peers find them dead,
+/// as they would through TCP keepalive.
 pub fn forget(machine: IpAddr) {
     change_those_to(machine, |_, inner| inner.dead = true);
 }
 
-/// Breaks the connections to a machine whose process has ended, for the `deaf` machines that a cut separates from it.
-/// They find that when the cut ends, because a kernel sends a reset again and again.
+/// Breaks the connections to a machine whose process has exited, for the `deaf` machines that are
+/// partitioned from it. They notice when the partition heals, because a kernel sends resets
+/// repeatedly.
 pub fn orphan(machine: IpAddr, deaf: &[IpAddr]) {
     change_those_to(machine, |local, inner| inner.orphaned |= deaf.contains(&local));
 }

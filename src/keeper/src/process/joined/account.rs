@@ -1,4 +1,4 @@
-//! What a keeper reports of one pair, through all the relays that it has run for it.
+//! The statistics and status that a keeper reports for one pair, accumulated across relay restarts.
 
 use bytes::Bytes;
 use cfgserver_model::text::{count, data_size};
@@ -11,30 +11,34 @@ use tracing::warn;
 
 use super::Halt;
 
-/// A relay that does not run for so long has failed: a failover takes some seconds.
+/// A relay that has been down for this long is reported as failing. Longer than a failover takes.
 const FAULT_MS: Age = 8_000;
-/// So many relays get one order to copy big keys: it may be the copy that ends each of them.
+/// Number of successive relays that attempt one request to copy big keys. Limited, because the copy
+/// itself may be what stops them.
 const BIG_RELAYS: u8 = 3;
 const KEY_BYTES_MAX: usize = 100;
 
+/// The statistics and status of one pair, accumulated across relay restarts.
 #[derive(Debug, Default)]
 pub(super) struct Account {
-    /// Only what is counted.
+    /// The cumulative counters; the report's other fields are unused.
     counted: JoinedReport,
     /// The day of `conflicts_today`.
     day: u64,
-    /// How the relay is that runs, and the place of its decider.
+    /// The status of the running relay, and the index of its decider in the pair.
     running: Option<(JoinedReport, usize)>,
-    /// Since when none runs, and why.
+    /// When the last relay stopped.
     stopped_at: Instant,
     why: String,
     is_undecided: bool,
-    /// A side refuses writes: why, and when it did so last.
+    /// Why a side rejects writes, and when it last did.
     refusal: Option<(String, Instant)>,
-    /// When all keys were compared last, and for which order.
+    /// When all keys were last compared, and the number of the operator request that this
+    /// satisfied.
     compared: (Option<Timestamp>, u64),
-    /// The last order to copy big keys, and how many more relays may get it.
+    /// Number of the last operator request to copy big keys.
     big_order: u64,
+    /// How many more relays may attempt that request.
     big_relays: u8,
 }
 
@@ -58,7 +62,8 @@ impl Account {
         }
     }
 
-    /// The relay has ended, or has not begun. Returns whether the reason is news.
+    /// Records that the relay stopped or failed to start. Returns whether this is worth logging: it
+    /// was running, or the reason has changed.
     pub(super) fn halt(&mut self, halt: &Halt, now: Instant) -> bool {
         let has_run = self.running.take().is_some();
         if has_run {
@@ -69,7 +74,7 @@ impl Account {
         has_run || before != self.why
     }
 
-    /// `regions` are those of the decider and of the follower.
+    /// Adds a relay's counters. `regions` holds the decider's region, then the follower's.
     pub(super) fn count(&mut self, counts: &Counts, server: &str, regions: [&str; 2], now: Timestamp) {
         self.begin_day(now);
         let counted = &mut self.counted;
@@ -102,6 +107,7 @@ impl Account {
         }
     }
 
+    /// Records the current status of the running relay.
     pub(super) fn runs(&mut self, relay: &Relay, decider: usize, server: &str, no_copies: Option<&str>) {
         let unsettled = relay.unsettled_keys() as u64;
         let big = relay.big_keys().take(EXAMPLES_MAX).map(|big| {
@@ -135,14 +141,15 @@ impl Account {
         }
     }
 
-    /// Takes how far the clock of each primary is from that of the keeper.
+    /// Records the skew between each primary's clock and the keeper's.
     pub(super) fn clocks(&mut self, differences: [(Age, Address); 2]) {
         if let Some((report, _)) = &mut self.running {
             report.wrong_clock = differences.into_iter().filter(|(ms, _)| *ms > CLOCK_MS_MAX).max();
         }
     }
 
-    /// The next relay finds a refusal again only with its next write.
+    /// Records that a side rejects writes. `None` keeps the last refusal, because a new relay
+    /// rediscovers it only with its next write.
     pub(super) fn refused(&mut self, why: Option<String>, now: Instant) {
         self.refusal = why.map(|why| (why, now)).or(self.refusal.take());
     }
@@ -173,8 +180,8 @@ impl Account {
         self.compared.1
     }
 
-    /// Passes an order to copy big keys to the relay: a new one, or one that the last relay has left undone. `taken` is the last order that
-    /// this relay has looked at.
+    /// Passes a request to copy big keys to the relay: a new one, or one that the previous relay
+    /// left unfinished. `taken` is the last request that this relay has seen.
     pub(super) fn order_big(&mut self, order: u64, taken: &mut Option<u64>, relay: &mut Relay) {
         if order > self.big_order {
             (self.big_order, self.big_relays) = (order, BIG_RELAYS);
@@ -188,7 +195,7 @@ impl Account {
         }
     }
 
-    /// Adds what was counted for a pair that another keeper has now.
+    /// Adds the counters of a pair that has moved to another keeper.
     pub(super) fn inherit(&mut self, other: &Self, now: Timestamp) {
         self.begin_day(now);
         let mut counts = other.counts(now);

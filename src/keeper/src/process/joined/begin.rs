@@ -1,4 +1,5 @@
-//! The start of a relay: it claims both sides, finds where to go on, opens both streams, and writes its first marks.
+//! Relay startup: claims both sides, determines where to resume, opens both streams, and writes the
+//! first marks.
 
 use bytes::Bytes;
 use cfgserver_failover::detection::{databases, parse_info};
@@ -14,27 +15,29 @@ use super::Halt;
 use super::primary::{FIRST_CURSOR, Primary, REPLY_LIMIT, word};
 use super::streams::{Feed, NoFeed};
 
-/// A history counts as gone when no keeper has had it for so long: the one that has it may be restarting.
+/// History counts as lost only after no keeper has had it for this long, since the one that has it
+/// may be restarting.
 const GONE_MS: Age = 15_000;
 const NAMES_AT_ONCE: usize = 10_000;
 
-/// Since when each side's history, by its id, cannot be read from where it is needed.
+/// For each side, the replication ID that cannot be read from the required offset, and since when.
 #[derive(Default)]
 pub(super) struct Gaps([Option<(String, Instant)>; 2]);
 
-/// One side of a relay that has begun.
+/// One side of a started relay: the connection to its primary and its replication stream.
 pub(super) struct Claimed {
     pub(super) primary: Primary,
     pub(super) feed: Feed,
     pub(super) id: String,
-    /// The digests by which it knows the scripts that apply and copy.
+    /// SHA1 digests of the apply and copy scripts loaded on the primary.
     pub(super) scripts: [Bytes; 2],
-    /// What its clock showed at a moment.
+    /// The primary's clock in Unix milliseconds, and the local instant of that reading.
     pub(super) time: (u64, Instant),
     pub(super) was_empty: bool,
     pub(super) release: ServerRelease,
 }
 
+/// The result of relay startup: the start plan and both claimed sides.
 pub(super) struct Begun {
     pub(super) start: Start,
     pub(super) sides: [Claimed; 2],
@@ -42,13 +45,15 @@ pub(super) struct Begun {
     pub(super) names: Vec<Bytes>,
 }
 
-/// What a claim has found.
+/// The state of a side as observed when claiming it.
 struct Seen {
     found: Found,
     facts: InstanceInfo,
     has_mark: bool,
 }
 
+/// Claims both sides of the pair, plans where to resume, opens both streams and writes the first
+/// marks.
 pub(super) async fn begin(keeper: &Keeper, pair: &Pair, gaps: &mut Gaps) -> Result<Begun, Halt> {
     // A claim stops the last relay, and is a write: none is made while this one cannot run.
     if let Some(side) = pair.sides.iter().find(|side| side.keepers.is_empty()) {
@@ -118,7 +123,8 @@ pub(super) async fn begin(keeper: &Keeper, pair: &Pair, gaps: &mut Gaps) -> Resu
     Ok(Begun { start, sides, names })
 }
 
-/// Connects to a side, and loads the scripts there. Nothing is written to another process than the one on record.
+/// Connects to a side's primary and loads the scripts. Fails unless it is the recorded process, so
+/// that no other process is written to.
 async fn prepare(keeper: &Keeper, pair: &Pair, side: usize) -> Result<(Primary, [Bytes; 2]), Halt> {
     let mut primary = Primary::connect(pair, side, &keeper.config.tls).await?;
     let requests = [
@@ -156,7 +162,7 @@ fn claim_request<const N: usize>(primary: &Primary, arguments: [Bytes; N]) -> Ve
         .collect()
 }
 
-/// Claims a side, and reads what it has.
+/// Claims a side, and reads its mark and replication state.
 async fn look(primary: &mut Primary, side: &PairSide, claim: Stamp) -> Result<Seen, Halt> {
     let requests = [
         claim_request(primary, [word(claim)]),
@@ -192,7 +198,8 @@ async fn look(primary: &mut Primary, side: &PairSide, claim: Stamp) -> Result<Se
     Ok(Seen { found, facts, has_mark })
 }
 
-/// Plans the start until both streams can be read from where it says.
+/// Plans the start and opens both streams, replanning when a required offset is no longer
+/// available.
 async fn open_streams(
     keeper: &Keeper,
     pair: &Pair,
@@ -253,7 +260,7 @@ async fn names(primary: &mut Primary) -> Result<Vec<Bytes>, Halt> {
     Ok(names)
 }
 
-/// Reads the reply to `TIME`.
+/// Parses a `TIME` reply into Unix milliseconds.
 fn milliseconds(reply: &Reply) -> Option<u64> {
     let Reply::Array(parts) = reply else { return None };
     let number = |place: usize| parts.get(place)?.as_text()?.parse::<u64>().ok();

@@ -1,4 +1,4 @@
-//! Counts the writes of a group that would not fit joined pools, while an operator checks its pool.
+//! Counts a group's writes that joined pools would not support, while an operator checks its pool.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,13 +19,14 @@ use super::primary::REPLY_LIMIT;
 use super::streams::OwnFeed;
 
 const RETRY: Duration = Duration::from_millis(200);
-/// The primary is asked so often for the size of so many written keys.
+/// Interval at which the primary is queried for the sizes of written keys.
 const SAMPLE_MS: Age = 200;
+/// Maximum number of keys per size query.
 const SAMPLE_KEYS: usize = 200;
-/// The most keys of a group that one check asks for.
+/// Maximum number of keys sampled per group in one check.
 const SAMPLED_MAX: usize = 10_000;
 
-/// The written keys whose size is asked for.
+/// The written keys sampled for size queries.
 #[derive(Default)]
 struct Sample {
     all: BTreeSet<Bytes>,
@@ -41,7 +42,8 @@ impl Sample {
         }
     }
 
-    /// How many of the next keys are big. A user who may not run scripts gets 0: the plan names that.
+    /// Queries how many of the pending keys are big. Returns 0 if the user may not run scripts,
+    /// which the plan reports separately.
     async fn count_big(&mut self, link: &mut Link) -> anyhow::Result<u64> {
         let mut words = script_with_limits(BIG_SCRIPT);
         words.append(&mut self.next);
@@ -52,7 +54,7 @@ impl Sample {
     }
 }
 
-/// Counts for each check, until the task is dropped.
+/// Counts the group's writes during each check, until the task is dropped.
 pub(super) async fn check(keeper: &Keeper, kept: &Kept) {
     let mut wanted = kept.wanted.subscribe();
     while let Ok(Some(until)) = wanted

@@ -1,4 +1,5 @@
-//! Lists all keys of a pair: to fill the follower, and to compare both sides again and again.
+//! Scans all keys of a pair, for the follower's initial sync and for the periodic comparison of
+//! both sides.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -15,32 +16,36 @@ use super::outdated::save;
 use super::primary::{FIRST_CURSOR, LONG_LIMIT, Primary, bulks, word};
 use super::relay::{RelayState, Session};
 
-/// A page takes a round trip, and blocks the instance for about a microsecond a key.
+/// SCAN page size for the initial sync. A page costs a round trip, and blocks the instance for
+/// about a microsecond per key.
 const FILL_KEYS: usize = 4_000;
+/// SCAN page size for the background comparison.
 const COMPARED_KEYS: usize = 100;
-/// The same when an operator waits.
+/// SCAN page size for a comparison that an operator is waiting for.
 const HURRIED_KEYS: usize = 1_000;
-/// All relays of a keeper together compare a thousand keys a second.
+/// Time budget per compared key: all relays of a keeper together compare a thousand keys per
+/// second.
 const KEY_MS: Age = 1;
-/// Each page costs at least so much of that time: a thousand empty groups are not compared all the time.
+/// Minimum time budget per page, so that a thousand empty groups are not compared continuously.
 const PAGE_MS: Age = 50;
-/// Between two comparisons of a pair, and before the first one.
+/// Interval between two comparisons of a pair.
 const REST_MS: Age = 60_000;
 const FIRST_REST_MS: Age = 10_000;
-/// So many keys that differ are looked at again together.
+/// Number of differing keys that are rechecked together.
 const SUSPECTS_MAX: usize = 1_000;
-/// Longer than any write takes while the relay keeps up.
+/// Wait before rechecking differing keys. Longer than any write takes while the relay keeps up.
 const SETTLE: Duration = Duration::from_millis(1_200);
-/// How a digest begins that says nothing of the value.
+/// Prefix of a digest that says nothing about the value.
 const OPAQUE: &[u8] = b"?";
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
+/// Scans a pair's keys alongside a running relay, for the initial sync and for comparisons.
 pub(super) struct Keys<'a> {
     pub(super) session: &'a Session<'a>,
     pub(super) shared: &'a RelayState,
-    /// The place of the decider in the pair.
+    /// Index of the decider in the pair.
     pub(super) place: usize,
-    /// The follower had keys when the relay began.
+    /// Whether the follower had keys when the relay started.
     pub(super) has_own_keys: bool,
 }
 
@@ -120,7 +125,7 @@ impl Keys<'_> {
         Ok(())
     }
 
-    /// Saves the follower's values that copies will replace.
+    /// Saves the follower's values that the initial sync is about to overwrite.
     async fn save_differing(&self, both: &mut Both, keys: &[Bytes], is_for_absent: bool) -> Result<(), Halt> {
         for keys in keys.chunks(HURRIED_KEYS) {
             let is_replaced = |[own, others]: [&Bytes; 2]| {
@@ -185,7 +190,8 @@ impl Keys<'_> {
         keeper.clock.sleep_until(turn).await;
     }
 
-    /// Most keys differ because a write is on its way. Those that still do without any write are copied.
+    /// Rechecks differing keys, most of which differ only because a write is in flight. Keys that
+    /// still differ without any write are copied.
     async fn look_again(&self, both: &mut Both, mut suspects: Vec<Bytes>) -> Result<(), Halt> {
         if suspects.is_empty() {
             return Ok(());
@@ -216,7 +222,8 @@ async fn differing(both: &mut Both, keys: &[Bytes]) -> Result<Vec<Bytes>, Halt> 
     by_digests(both, keys, |[own, other]| own != other).await
 }
 
-/// The keys that count, by their digests on the decider and on the follower. That of an absent key is empty.
+/// Returns the keys for which `counts` accepts the digests from the decider and the follower. An
+/// absent key has an empty digest.
 async fn by_digests(both: &mut Both, keys: &[Bytes], counts: impl Fn([&Bytes; 2]) -> bool) -> Result<Vec<Bytes>, Halt> {
     let keys = Vec::from_iter(keys.iter().filter(|key| !is_own_key(key)).cloned());
     let [decider, follower] = both;

@@ -1,5 +1,7 @@
-//! Publishes the notes of a joined group on its primary, where they become part of the stream. Every keeper of the region does so:
-//! then none are missing while one restarts.
+//! Publishes a joined group's notes (write arrival times, and which deletions were expiries) on its
+//! primary, where they enter the replication stream.
+//!
+//! Every keeper in the region does so, so that no notes are missed while one restarts.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -23,12 +25,12 @@ use super::streams::OwnFeed;
 const EVENTS: &str = "__keyevent@0__:expired";
 const SETTING: &str = "notify-keyspace-events";
 const RETRY: Duration = Duration::from_millis(200);
-/// Notes that fail for so long are reported: a failover takes some seconds.
+/// Publishing failures are reported once they last this long. Longer than a failover takes.
 const FAULT_MS: Age = 15_000;
-/// A primary holds notes back while it holds writes.
+/// Timeout for publishing a note. A primary that has paused writes also blocks notes.
 const PUBLISH_LIMIT: Duration = Duration::from_secs(10);
 
-/// Takes notes whenever the group is joined, until the task is dropped.
+/// Publishes notes whenever the group is joined, until the task is dropped.
 pub(super) async fn take_notes(keeper: &Keeper, kept: &Kept) {
     let (mut wanted, mut failed_at) = (kept.wanted.subscribe(), None);
     while let Ok(group) = wanted
@@ -64,7 +66,8 @@ async fn ask(link: &mut Link, words: Vec<Bytes>, limit: Duration) -> anyhow::Res
     }
 }
 
-/// The id and the last byte of a primary's stream. No command or transaction is open there.
+/// Returns the primary's replication ID and offset. The offset is never inside a command or a
+/// transaction.
 pub(super) async fn head(link: &mut Link) -> anyhow::Result<(String, u64)> {
     let info = ask(link, request(["INFO"]), REPLY_LIMIT).await?;
     let InstanceInfo {
@@ -80,14 +83,15 @@ pub(super) async fn head(link: &mut Link) -> anyhow::Result<(String, u64)> {
     ))
 }
 
-/// The setting of the primary, unless it has the event `expired`.
+/// Returns the primary's `notify-keyspace-events` value if it lacks `expired` events; otherwise
+/// `None`.
 async fn without_events(link: &mut Link) -> anyhow::Result<Option<String>> {
     let reply = ask(link, request(["CONFIG", "GET", SETTING]), REPLY_LIMIT).await?;
     let events = setting_value(&reply).context("it does not show its settings")?;
     Ok((!has_expired_events(events)).then(|| events.to_string()))
 }
 
-/// Waits for a message or a reply, and hands the events before it to the noter.
+/// Reads the subscription until `is_last` matches, passing earlier events to `noter`.
 async fn events_until(
     events: &mut Subscription,
     mut noter: Option<&mut Noter>,

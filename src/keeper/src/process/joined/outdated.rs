@@ -1,4 +1,5 @@
-//! Saves writes that have lost against younger ones, as commands for `redis-cli --pipe`: one file for each group and day.
+//! Saves writes that lost a conflict against newer ones, as commands for `redis-cli --pipe`, in one
+//! file per group and day.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -19,7 +20,8 @@ const ENDING: &str = "outdated";
 const FILE_BYTES_MAX: u64 = 1 << 30;
 const KEPT_DAYS: u64 = 30;
 
-/// A full disk holds no relay up: what cannot be saved is counted, with the reason.
+/// Appends the commands to the group's file for today. A failure is recorded with its reason
+/// instead of returned, so that a full disk does not stall the relay.
 pub(super) async fn save(keeper: &Keeper, group: &GroupName, commands: Vec<Vec<Bytes>>, account: &Mutex<Account>) {
     if commands.is_empty() {
         return;

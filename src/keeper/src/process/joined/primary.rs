@@ -1,4 +1,4 @@
-//! Requests to the primary of one side.
+//! A relay's connection to the primary of one side.
 
 use std::time::Duration;
 
@@ -12,18 +12,20 @@ use cfgserver_state::keepers::Pair;
 
 use super::Halt;
 
-/// Time limit for connecting and for each reply.
+/// Timeout for connecting and for each reply.
 pub(super) const REPLY_LIMIT: Duration = Duration::from_secs(3);
-/// The same for replies with many keys.
+/// Timeout for replies with many keys.
 pub(super) const LONG_LIMIT: Duration = Duration::from_secs(30);
 
+/// A relay's connection to the primary of one side.
 pub(super) struct Primary {
     pub(super) address: Address,
     pub(super) link: Link,
-    /// The name of its mark.
+    /// The key under which this primary stores the relay's mark.
     pub(super) mark: Bytes,
 }
 
+/// Converts a value into a command argument.
 pub(super) fn word(text: impl ToString) -> Bytes {
     text.to_string().into()
 }
@@ -39,7 +41,7 @@ impl Primary {
         Ok(Self { address, link, mark })
     }
 
-    /// The replies to requests, none of which may be refused.
+    /// Pipelines the requests and returns their replies. Any error reply fails the call.
     pub(super) async fn call(&mut self, requests: &[Vec<Bytes>], limit: Duration) -> Result<Vec<Reply>, Halt> {
         let replies = self.link.call(requests, limit).await.map_err(Halt::of(self.address))?;
         replies.into_iter().map(|reply| self.accepted(reply)).collect()
@@ -52,6 +54,7 @@ impl Primary {
             .ok_or_else(|| self.senseless())
     }
 
+    /// Converts an error reply into a reason to stop the relay.
     pub(super) fn accepted(&self, reply: Reply) -> Result<Reply, Halt> {
         match reply {
             Reply::Error(why) if why.starts_with("GAP") => {
@@ -70,7 +73,7 @@ impl Primary {
         Halt::Fault(format!("{}: its reply makes no sense", self.address))
     }
 
-    /// One page of `SCAN` or `SSCAN`, and the next cursor unless it is the last one.
+    /// Returns one page of `SCAN` or `SSCAN`, and the next cursor unless it was the last page.
     pub(super) async fn scan(
         &mut self,
         command: &[&str],

@@ -1,4 +1,5 @@
-//! A relay that runs: carries the bytes of both streams to the pure [`Relay`], and its orders to both primaries.
+//! Drives a running relay: feeds both replication streams to the pure [`Relay`], and sends its
+//! commands to both primaries.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -24,55 +25,60 @@ use super::outdated::save;
 use super::primary::word;
 use super::streams::{Feed, NoFeed};
 
-/// A primary that replies to nothing for so long is connected anew: TCP would wait up to minutes after a cut.
+/// The relay reconnects to a primary that has not replied for this long. After a partition, TCP
+/// alone would wait for minutes.
 const REPLY_MS: Age = 3_000;
 const BIG_REPLY_MS: Age = 120_000;
-/// A batch that may be on its way for longer has more than a megabyte.
+/// A batch whose time limit exceeds this is larger than a megabyte.
 const BIG_BATCH_MS: Age = 2_000;
-/// A stream shows a batch at least every five seconds.
+/// Maximum time without stream data. A healthy stream carries a batch at least every five seconds.
 const SILENT_MS: Age = 15_000;
-/// While one side refuses writes, the other direction goes on for so long. Then the next relay tries both.
+/// How long the other direction keeps running while one side rejects writes. A new relay then
+/// retries both.
 const REFUSED_MS: Age = 5_000;
-/// The most bytes of keys in one reply: the decider serves nobody while it dumps them.
+/// Maximum size of the key dumps in one reply, since the decider serves no clients while it dumps
+/// them.
 const COPY_BYTES: u64 = 2 << 20;
-/// How often the account is brought up to date.
+/// Interval at which the pair's statistics are updated.
 const ACCOUNT_MS: Age = 200;
-/// While a deletion waits for its note, the relay looks again so often.
+/// Poll interval while a deletion is waiting for its note.
 const NOTE_MS: u64 = 20;
 
-/// One run of a relay.
+/// The context of one run of a relay.
 pub(super) struct Session<'a> {
     pub(super) keeper: &'a Keeper,
-    /// As it was at the beginning, and as it is now.
+    /// The pair's assignment when this run started.
     pub(super) pair: &'a Pair,
+    /// The pair's current assignment.
     pub(super) wanted: watch::Receiver<Pair>,
     pub(super) account: &'a Mutex<Account>,
 }
 
-/// The relay, for the loop that feeds it and for those that list keys.
+/// The relay state machine, shared between its I/O loop and the key scanner.
 pub(super) struct RelayState {
     pub(super) relay: Mutex<Relay>,
     pub(super) has_news: Notify,
 }
 
-/// A request without its reply yet.
+/// A request that is awaiting its reply.
 struct Sent {
     at: Instant,
     limit_ms: Age,
-    /// It may block the instance for so long: it has a big key.
+    /// How long the request may block the instance because of a big key.
     blocks_ms: Age,
     question: Option<u64>,
 }
 
-/// The connections of one side.
+/// One side's connections and in-flight requests.
 struct Connected {
     claimed: Claimed,
     sent: VecDeque<Sent>,
-    /// How long these may block the instance. A batch behind them is not late for that.
+    /// How long the in-flight requests may block the instance. Extends the deadline of batches
+    /// queued after them.
     blocked_ms: Age,
     replied_at: Instant,
     received_at: Instant,
-    /// It has refused a batch: why, and when. It gets no further ones.
+    /// Why and when this side rejected a batch. No further batches are sent to it.
     refusal: Option<(String, Instant)>,
 }
 
@@ -149,7 +155,8 @@ impl Connected {
         );
     }
 
-    /// Returns the values of a question.
+    /// Handles the reply to the oldest in-flight request. For a request for key copies, returns its
+    /// number and the values.
     fn take_reply(&mut self, reply: Reply, now: Instant) -> Result<Option<(u64, Vec<Value>)>, Halt> {
         let primary = &self.claimed.primary;
         let sent = self.sent.pop_front().ok_or_else(|| primary.senseless())?;
@@ -207,18 +214,18 @@ fn value(reply: &Reply) -> Option<Value> {
     })
 }
 
-/// The loop that feeds the relay.
+/// The I/O loop that feeds the relay and executes its commands.
 struct Pump<'a> {
     session: &'a Session<'a>,
     shared: &'a RelayState,
-    /// The place of the decider in the pair.
+    /// Index of the decider in the pair.
     place: usize,
     decider: Connected,
     follower: Connected,
     backlog: Option<Feed>,
-    /// The last order to copy big keys.
+    /// The last request to copy big keys that this relay has seen.
     big: Option<u64>,
-    /// Why no key is copied.
+    /// Why keys cannot be copied to the follower, if they cannot.
     no_copies: Option<String>,
 }
 
@@ -304,7 +311,8 @@ impl Pump<'_> {
         }
     }
 
-    /// Hands the relay what has arrived. The follower's stream goes first: a conflict that is known early needs no copy.
+    /// Feeds the received units to the relay. The follower's stream goes first, because a conflict
+    /// detected early needs no key copy.
     fn advance(&mut self) -> Vec<Order> {
         let (mut relay, now_ms) = (lock(&self.shared.relay), self.session.keeper.clock.wall().0);
         while let Some(unit) = self.follower.claimed.feed.next(now_ms) {
@@ -343,7 +351,7 @@ impl Pump<'_> {
         }
     }
 
-    /// Sends what is queued, waits for anything, and takes all that is there by then.
+    /// Flushes queued requests, waits for any event, then consumes everything that is ready.
     async fn wait(&mut self, timer: std::pin::Pin<&mut tokio::time::Sleep>) -> Result<(), Halt> {
         let (wants_decider, wants_backlog) = {
             let relay = lock(&self.shared.relay);
@@ -414,7 +422,7 @@ impl Pump<'_> {
         Ok(())
     }
 
-    /// Checks the connections, takes the orders of operators, and brings the account up to date.
+    /// Checks the connections, applies operator requests, and updates the statistics.
     fn look_around(&mut self, now: Instant) -> Result<(), Halt> {
         let Session {
             keeper,

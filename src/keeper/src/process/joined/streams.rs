@@ -1,4 +1,5 @@
-//! The streams of joined groups: from any keeper for a relay, and from this keeper's own history for notes and checks.
+//! Reads the replication streams of joined groups: from any keeper for a relay, and from the local
+//! history for notes and checks.
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_io::tls::Tls;
@@ -13,13 +14,14 @@ use super::super::server::RELAY_OPTION;
 use super::Halt;
 use super::primary::REPLY_LIMIT;
 
-/// Splits bytes into commands.
+/// Splits a replication stream into commands.
 pub(super) struct Commands {
     reader: CommandReader,
     input: BytesMut,
 }
 
 impl Commands {
+    /// Creates a splitter for the stream that starts after offset `byte`.
     pub(super) fn behind(byte: u64) -> Self {
         Self {
             reader: CommandReader::for_any_size(byte + 1),
@@ -27,6 +29,7 @@ impl Commands {
         }
     }
 
+    /// Appends stream bytes, and calls `each` for every complete command.
     pub(super) fn take(&mut self, bytes: &[u8], mut each: impl FnMut(StreamCommand)) -> Result<(), StreamError> {
         self.input.extend_from_slice(bytes);
         while let Some(command) = self.reader.read(&mut self.input)? {
@@ -40,7 +43,7 @@ impl Commands {
     }
 }
 
-/// The stream of one side, from a keeper.
+/// One side's replication stream, read from a keeper.
 pub(super) struct Feed {
     pub(super) keeper: Address,
     link: StreamLink,
@@ -48,14 +51,17 @@ pub(super) struct Feed {
     units: Units,
 }
 
+/// Why a side's replication stream cannot be opened.
 pub(super) enum NoFeed {
-    /// All keepers of the region have this history, but only later parts of it.
+    /// No keeper in the region retains the requested offset; all have only later parts of this
+    /// history.
     Gone,
     Fault(String),
 }
 
 impl Feed {
-    /// Asks one keeper after the other for the history `id` behind a byte.
+    /// Tries each of the side's keepers for the stream with replication ID `id`, starting after
+    /// offset `behind`.
     pub(super) async fn open(side: &PairSide, id: &str, behind: u64, tls: &Tls) -> Result<Self, NoFeed> {
         let mut fault = side
             .keepers
@@ -107,13 +113,13 @@ impl Feed {
         self.units.next(now_ms)
     }
 
-    /// Whether it has units that were not taken.
+    /// Whether received units are still waiting to be consumed.
     pub(super) fn is_waiting(&self) -> bool {
         self.units.is_waiting()
     }
 }
 
-/// Reads the history that this keeper has of a group.
+/// A group's replication stream, read from this keeper's own history.
 pub(super) struct OwnFeed<'a> {
     kept: &'a Kept,
     generation: u64,
@@ -122,7 +128,8 @@ pub(super) struct OwnFeed<'a> {
 }
 
 impl<'a> OwnFeed<'a> {
-    /// `None` unless the keeper has the history `id`.
+    /// Starts reading after offset `byte`; `None` unless the keeper's history has replication ID
+    /// `id`.
     pub(super) fn behind(kept: &'a Kept, id: &str, byte: u64) -> Option<Self> {
         let history = kept.history();
         (history.extent().ids.id == id).then(|| Self {
@@ -138,6 +145,7 @@ impl<'a> OwnFeed<'a> {
         self.kept.read(self.generation, self.next).await
     }
 
+    /// Advances past `parts`, and calls `each` for every complete command.
     pub(super) fn take(&mut self, parts: &[Bytes], mut each: impl FnMut(StreamCommand)) -> Result<(), StreamError> {
         for part in parts {
             self.next += part.len() as u64;

@@ -1,4 +1,4 @@
-//! Questions and orders about slots. There are thousands of them, so their connections are kept.
+//! Slot queries and orders. A migration needs thousands of them, so connections are cached.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,29 +14,32 @@ use crate::conversations::{
     ASK_LIMIT, Fence, InstanceConnection, LeaderContext, OrderError, QuestionConnection, Request,
 };
 
-/// So many questions go in one write: a node answers them all before it serves a client again.
+/// Maximum number of queries per pipeline. A node answers all of them before it serves another
+/// client.
 const QUESTIONS_AT_ONCE: usize = 1_000;
 
-/// Why work on slots does not go on.
+/// Why a slot job cannot continue.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Stop {
-    /// The next picture shows what to do.
+    /// A transient failure. The next snapshot determines what to do.
     #[error("{0}")]
     Later(String),
-    /// A node has refused, and will again.
+    /// A permanent failure: a node returned an error that a retry would not fix.
     #[error("{0}")]
     Fault(String),
-    /// A node has no memory left.
+    /// A node is out of memory.
     #[error("{0}")]
     Full(String),
 }
 
+/// Open query and order connections, reused between calls.
 #[derive(Default)]
 pub(super) struct KeptLinks {
     questions: Mutex<BTreeMap<Address, Box<dyn QuestionConnection>>>,
     orders: Mutex<BTreeMap<(Address, Term), Box<dyn InstanceConnection>>>,
 }
 
+/// Sends slot queries and orders to the nodes of one Redis Cluster over cached connections.
 #[derive(Clone, Copy)]
 pub(super) struct Calls<'a> {
     pub(super) context: &'a dyn LeaderContext,
@@ -48,12 +51,13 @@ fn locked<T>(links: &Mutex<T>) -> MutexGuard<'_, T> {
     links.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A request of some words, and of keys or other bytes.
+/// Builds a request from space-separated `text`, followed by binary args such as keys.
 pub(super) fn words<'a>(text: &str, rest: impl IntoIterator<Item = &'a Bytes>) -> Request {
     let words = text.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
     words.chain(rest.into_iter().cloned()).collect()
 }
 
+/// Returns the text of an error reply.
 pub(super) fn refusal(reply: &Reply) -> Option<&str> {
     match reply {
         Reply::Error(why) => Some(why),
@@ -61,7 +65,7 @@ pub(super) fn refusal(reply: &Reply) -> Option<&str> {
     }
 }
 
-/// What a refusal means.
+/// Classifies an error reply as transient, permanent or out of memory.
 pub(super) fn refused(address: Address, command: &str, why: &str) -> Stop {
     const PASSING: [&str; 7] = [
         "CLUSTERDOWN",
@@ -88,7 +92,8 @@ impl Calls<'_> {
         InstanceLogin::new(address, self.config)
     }
 
-    /// The replies, which may be refusals. After an error the next call has a new connection, which may lead to another process.
+    /// Sends read-only requests; the replies may include error replies. After a failure the next
+    /// call reconnects, possibly to another process.
     pub(super) async fn ask(&self, address: Address, requests: &[Request]) -> Result<Vec<Reply>, Stop> {
         let kept = locked(&self.kept.questions).remove(&address);
         let asked = async {
@@ -113,7 +118,7 @@ impl Calls<'_> {
             .map_err(|error| Stop::Later(format!("{address} does not answer: {error}")))
     }
 
-    /// Sends requests that change a node. The replies may be refusals.
+    /// Sends requests that change a node, through `fence`. The replies may include error replies.
     pub(super) async fn order(
         &self,
         (address, term): (Address, Term),

@@ -1,4 +1,4 @@
-//! Gives the orders of a step to nodes of a Redis Cluster.
+//! Sends the orders of one step to the nodes of a Redis Cluster.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,10 +16,12 @@ use crate::conversations::standing::{may_act_on, open_beside};
 use crate::conversations::{ASK_LIMIT, Fence, LeaderContext, OrderError, Request, access, all};
 use crate::planned_work::{Admission, Joined};
 
-/// An order that is later goes by a picture that may be wrong by now, and a promotion could outlast its place on record.
+/// Maximum time between planning a step and sending its orders. After that the snapshot may be
+/// stale, and a promotion could outlive its entry in the replicated record.
 const PICTURE_MS_MAX: Age = 4_000;
 
-/// The orders of one step. They are written only while the record is the one that the step was planned on, or has made.
+/// Sender of one step's orders. Writes only while the cluster record is the one that the step was
+/// planned on, or produced.
 pub(super) struct Orders<'a> {
     pub(super) context: &'a dyn LeaderContext,
     pub(super) term: Term,
@@ -40,8 +42,8 @@ impl Orders<'_> {
         InstanceLogin::new(address, self.config)
     }
 
-    /// What speaks against orders that the picture does not show: another cluster of cfgserver acts, or clients could not log in at
-    /// the next primary.
+    /// Returns a blocker that the snapshot does not show: another cfgserver cluster manages the
+    /// nodes, or clients could not authenticate at the next primary.
     pub(super) async fn against(&self, orders: &[ClusterOrder]) -> Option<String> {
         let logins = orders.iter().map(|order| self.login(order.address)).collect();
         if !orders.is_empty() && !may_act_on(self.context, || logins).await {
@@ -59,7 +61,7 @@ impl Orders<'_> {
         Some(format!("{} {why}", order.address))
     }
 
-    /// Gives all orders at the same time. The error is the first failure, for people.
+    /// Sends all orders concurrently. Returns the first failure as a human-readable message.
     pub(super) async fn give(&self, orders: &[ClusterOrder]) -> Result<(), String> {
         let given = orders.iter().map(|order| async move {
             let (name, address, what) = (&self.cluster.name, order.address, &order.kind);
@@ -117,8 +119,9 @@ impl Orders<'_> {
         }
     }
 
-    /// `CLUSTER RESET` deletes the keys of a replica only in memory, whoever has ordered it. The next start would bring them back, in
-    /// slots of other nodes. A node that refuses this is used all the same: `close` lists such keys.
+    /// Rewrites an empty node's RDB and AOF files. `CLUSTER RESET` deletes a replica's keys only in
+    /// memory, whoever sent it, so a restart would bring them back in slots that other nodes own. A
+    /// node that refuses is used anyway: `close` lists such keys.
     async fn empty_files(&self, order: &ClusterOrder) {
         for kind in [OrderKind::SaveEmpty, OrderKind::RewriteEmpty] {
             let words = of_words(kind.words());

@@ -1,4 +1,4 @@
-//! Asks all nodes of a Redis Cluster, and draws the picture.
+//! Queries all nodes of a Redis Cluster and builds a snapshot of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,25 +18,28 @@ use crate::conversations::visits::read_info;
 use crate::conversations::{LeaderContext, LinkError, OrderError, QuestionConnection, Request, access, all};
 use crate::planned_work::Joined;
 
-/// Longest wait for a node: a silent one holds up the picture of all others.
+/// Timeout for one node's replies. An unreachable node delays the whole snapshot.
 const LIMIT: Duration = Duration::from_millis(800);
 const RESOLVE_LIMIT: Duration = Duration::from_millis(500);
-/// How often addresses that the answers name are asked in one round.
+/// Maximum number of discovery rounds per poll. Each round queries the addresses that the previous
+/// one revealed.
 const ROUNDS_MAX: usize = 3;
-/// For so long the logins of an idle spare that fitted are not read again: that takes four connections.
+/// How long an idle spare's successful credential check is cached. The check takes four
+/// connections.
 const ADMITTED_MS: Age = 60_000;
 
-/// The connections to the nodes of one Redis Cluster, and what they have answered.
+/// Connections to the nodes of one Redis Cluster, and their latest replies.
 pub(super) struct Questions {
     pub(super) config: GroupConfig,
     pub(super) sightings: ClusterSightings,
     connections: BTreeMap<Address, Box<dyn QuestionConnection>>,
-    /// Where the seeds are, while nodes are missing.
+    /// Resolved seed addresses, kept only while nodes are missing.
     seeds: BTreeSet<Address>,
-    /// When the logins of each spare were last found to fit.
+    /// When each spare last passed the credential check.
     admitted: BTreeMap<Address, Instant>,
 }
 
+/// A node's address, its connection if still usable, and the result of a query.
 type Asked<T> = (Address, Option<Box<dyn QuestionConnection>>, T);
 
 impl Questions {
@@ -50,7 +53,8 @@ impl Questions {
         }
     }
 
-    /// Whether a node has stopped answering, or replies otherwise to `CLUSTER INFO` than it did. That costs a node next to nothing.
+    /// Cheap change check: whether a node has stopped answering, or its `CLUSTER INFO` differs from
+    /// the last one.
     pub(super) async fn has_news(&mut self) -> bool {
         let sightings = &self.sightings;
         let asked = std::mem::take(&mut self.connections).into_iter();
@@ -75,7 +79,7 @@ impl Questions {
         has_news
     }
 
-    /// Asks every node everything.
+    /// Queries all nodes in full and returns a new snapshot.
     pub(super) async fn look(&mut self, context: &dyn LeaderContext, cluster: &RedisCluster) -> ClusterPicture {
         let mut asked = BTreeSet::new();
         for _ in 0..ROUNDS_MAX {
@@ -103,7 +107,7 @@ impl Questions {
         picture
     }
 
-    /// The spares that could not get the logins of the primaries, each with the reason.
+    /// Returns the spares that cannot be given the primaries' credentials, each with the reason.
     async fn unadmitted(
         &mut self,
         context: &dyn LeaderContext,
@@ -139,7 +143,8 @@ impl Questions {
         unadmitted
     }
 
-    /// Where nodes are on record, where they have answered, and where the known ones look for the others.
+    /// Returns the addresses to query: those on record, those that answered, and those that known
+    /// nodes list for their peers.
     fn addresses(&self, cluster: &RedisCluster) -> BTreeSet<Address> {
         let known = self.sightings.answering();
         let known = known.filter(|(_, answers)| cluster.nodes.contains_key(&answers.view.id));
@@ -157,7 +162,7 @@ impl Questions {
         addresses
     }
 
-    /// Asks these addresses everything.
+    /// Queries these addresses in full and stores the results.
     pub(super) async fn ask(&mut self, context: &dyn LeaderContext, addresses: &BTreeSet<Address>) {
         let asked = addresses.iter().map(|address| {
             let (login, connection) = (
@@ -244,7 +249,7 @@ fn no_answer(error: &OrderError) -> NoAnswer {
     }
 }
 
-/// The answers in the replies to the questions of [`ask_node`].
+/// Parses the replies to the queries of [`ask_node`].
 fn read(replies: &[Reply], at: Instant) -> Result<NodeAnswers, NoAnswer> {
     let unreadable = |why: String| NoAnswer::Unreadable(why.into());
     let text = |place: usize, command: &str, right: &str| match replies.get(place) {
@@ -282,7 +287,7 @@ fn read(replies: &[Reply], at: Instant) -> Result<NodeAnswers, NoAnswer> {
     })
 }
 
-/// The addresses of each seed, or why it has none.
+/// Resolves each seed to its addresses, or to an error message.
 pub(super) async fn resolve_seeds(
     context: &dyn LeaderContext,
     seeds: &[String],

@@ -1,4 +1,5 @@
-//! What operators ask of the leader about Redis Clusters. Each request asks the nodes anew: the last picture may be seconds old.
+//! Handles operator requests about Redis Clusters. Each request queries the nodes again, since the
+//! last snapshot may be seconds old.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,10 +19,10 @@ use crate::conversations::checked_change::{Applied, CheckedChange};
 use crate::conversations::{LeaderContext, all, visits, within};
 use crate::messages::{WriteError, WriteReply};
 
-/// Longest time for which `SENTINEL MONITOR` asks the instance.
+/// Timeout for querying the instance named in `SENTINEL MONITOR`.
 const MONITOR_LIMIT: Duration = Duration::from_millis(500);
 
-/// Carries out `CFG REDIS-CLUSTER`.
+/// Handles `CFG REDIS-CLUSTER`.
 pub(crate) async fn request(
     context: &dyn LeaderContext,
     request: &ClusterRequest,
@@ -95,7 +96,7 @@ async fn fresh_picture(context: &dyn LeaderContext, state: &State, cluster: &Red
     questions.look(context, cluster).await
 }
 
-/// The pictures of these Redis Clusters as they are now.
+/// Queries these Redis Clusters and returns a fresh snapshot of each.
 pub(crate) async fn fresh_pictures<'a>(
     context: &dyn LeaderContext,
     state: &'a State,
@@ -108,7 +109,8 @@ pub(crate) async fn fresh_pictures<'a>(
     all(asked).await
 }
 
-/// Refuses to make a group of a node of a Redis Cluster. An instance that does not answer in time is accepted.
+/// Rejects a command that would monitor a Redis Cluster node as a group. An instance that does not
+/// answer in time is accepted.
 pub async fn check_monitor(context: &dyn LeaderContext, command: &Command) -> Result<(), WriteError> {
     let (Command::Monitor {
         name,

@@ -1,4 +1,5 @@
-//! Finds the Redis Clusters that the seeds of a fleet file lead to, and what it takes to give them the shape of the file.
+//! Discovers Redis Clusters from the seeds of a fleet file, and plans the slot moves that give them
+//! the file's shape.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use super::watch::scene;
 use crate::conversations::{LeaderContext, all};
 use crate::fleet::{FleetRequest, SeenSeeds, seeds_to_ask};
 
-/// What the seeds of a fleet file answer, and the Redis Clusters that they lead to.
+/// Queries the seeds of a fleet file. Returns their replies and the Redis Clusters that they belong
+/// to.
 pub(crate) async fn ask_seeds(
     context: &dyn LeaderContext,
     state: &State,
@@ -135,7 +137,8 @@ async fn ask_seeds_of(
     }
 }
 
-/// The first node of a new Redis Cluster, if all seeds are empty: on the host with the most instances, which are hardest to place.
+/// Selects the bootstrap node of a new Redis Cluster, if all seeds are empty. Prefers the host with
+/// the most instances, which are hardest to place.
 fn founder(
     seeds: &BTreeMap<String, Result<(Address, Arc<NodeAnswers>), String>>,
     wanted: &RedisClusterConfig,

@@ -9,20 +9,23 @@ use cfgserver_model::{Address, Age, ClusterPicture, Measure, NotableSlots, SlotS
 use super::calls::{Calls, Stop, refusal, refused, words};
 use crate::conversations::{Request, all};
 
-/// A plan looks at so many keys of a shard, of a Redis Cluster, and of a slot. Others count as the mean of their slot.
+/// Maximum number of keys that a plan samples per shard; the next two constants are the limits per
+/// Redis Cluster and per slot. Unsampled keys count as the mean of their slot.
 const KEYS_OF_SHARD: u64 = 200_000;
 const KEYS_OF_ALL: u64 = 1_000_000;
 pub(super) const KEYS_OF_SLOT: u64 = 10_000;
-/// So many slots are in one reply to `CLUSTER SLOT-STATS`.
+/// Maximum number of slots per `CLUSTER SLOT-STATS` reply.
 const STATS_AT_ONCE: usize = 1_024;
-/// For so long the load is watched. With less time of commands than this, all time since the last reset of the statistics counts.
+/// Length of the load sampling window.
 const LOAD_MS: Age = 2_000;
+/// Minimum CPU time within the sampling window. Below it, the totals since the last statistics
+/// reset are used.
 const LOAD_US_MIN: u64 = 20_000;
 
-/// The keys of each slot, with their bytes.
+/// The keys of each slot, with their sizes in bytes.
 pub(super) type SizedKeys = BTreeMap<u16, Vec<(Bytes, u64)>>;
 
-/// The sizes of all slots.
+/// Measures the size of every slot, and its CPU load if `by` asks for that.
 pub(super) async fn measure(calls: Calls<'_>, picture: &ClusterPicture, by: Measure) -> Result<SlotSizes, Stop> {
     let budget = KEYS_OF_SHARD.min(KEYS_OF_ALL / picture.shards.len().max(1) as u64);
     let asked = picture.primaries().map(|(.., node)| async move {
@@ -76,7 +79,7 @@ pub(super) fn count_requests(slots: &Slots) -> Vec<Request> {
     slots.iter().map(request).collect()
 }
 
-/// The number of keys that a node has of each of these slots, its own or not.
+/// Returns how many keys a node holds in each of these slots, whether or not it owns them.
 pub(super) async fn count_keys(calls: Calls<'_>, address: Address, slots: &Slots) -> Result<Vec<(u16, u64)>, Stop> {
     let replies = calls.ask(address, &count_requests(slots)).await?;
     let read = |(slot, reply)| match whole_number(reply) {
@@ -122,7 +125,8 @@ async fn add_samples(
     Ok(())
 }
 
-/// So many keys of each slot, with their sizes. A key that the node does not serve has none.
+/// Lists up to the given number of keys per slot, with their sizes. A key that the node does not
+/// serve has size 0.
 pub(super) async fn sized_keys(calls: Calls<'_>, address: Address, wanted: &[(u16, u64)]) -> Result<SizedKeys, Stop> {
     let names = key_names(calls, address, wanted).await?;
     let requests = Vec::from_iter(names.values().flatten().map(|key| words("MEMORY USAGE", [key])));
@@ -153,7 +157,7 @@ pub(super) async fn key_names(
     }
 }
 
-/// The largest and the hottest slot of a primary; `None` if it does not say.
+/// Returns a primary's largest and hottest slot, or `None` if the query fails.
 pub(super) async fn notable(
     calls: Calls<'_>,
     address: Address,

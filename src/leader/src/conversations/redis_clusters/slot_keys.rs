@@ -1,4 +1,4 @@
-//! Moves keys with `MIGRATE`, and looks before a batch whether that will work.
+//! Moves keys with `MIGRATE`, and runs the preflight checks before each batch of slots.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,17 +16,20 @@ use super::slot_run::{JOB_MS, SlotRun};
 use super::slot_views::{KeyCopy, SLOTS_AT_ONCE, SlotViews, shown};
 use crate::conversations::{Fence, Request};
 
-/// One `MIGRATE` has so many keys and bytes: both nodes serve no client meanwhile.
+/// Maximum number of keys per `MIGRATE`; the next constant limits its bytes. Both nodes block their
+/// clients while it runs.
 const KEYS_AT_ONCE: usize = 100;
 const BYTES_AT_ONCE: u64 = 1 << 20;
-/// A slot with more keys on both sides is left to people without a look at the rest.
+/// Once this many keys of a slot conflict on both nodes, the slot is left to an operator without
+/// checking the rest.
 const DOUBLES_MAX: usize = 100;
 
-/// The slots of a batch that cannot go, and why.
+/// The slots of a batch that cannot move, and the reason.
 type Pinned = Option<(Slots, String)>;
 
 impl SlotRun<'_> {
-    /// Puts those slots of a batch on record that can go. Nothing is opened that could not be closed again.
+    /// Runs the preflight checks, and commits either the batch or the slots that cannot move. No
+    /// slot is opened that could not be closed again.
     pub(super) async fn begin(&mut self, mut batch: SlotBatch) -> Result<(), Stop> {
         let (Some(from), Some(to)) = self.ends_of(&batch) else {
             return Err(Stop::Later("a shard has no primary".to_owned()));
@@ -48,7 +51,8 @@ impl SlotRun<'_> {
         self.go_on().await
     }
 
-    /// Gives a node the libraries of functions that it lacks.
+    /// Loads the source's function libraries that the target lacks. Fails if a library differs
+    /// between them.
     async fn copy_functions(&mut self, from: usize, to: usize) -> Result<(), Stop> {
         let mut libraries = Vec::new();
         for (address, answers) in [from, to].map(|place| self.primaries.nodes[place]) {
@@ -86,7 +90,7 @@ impl SlotRun<'_> {
         Ok(())
     }
 
-    /// Measures the keys of the first slots. Returns these slots.
+    /// Lists and measures the keys of the first slots, and returns those slots.
     async fn list(&mut self, from: usize, slots: &Slots) -> Result<Slots, Stop> {
         let address = self.primaries.nodes[from].0;
         let counts = count_keys(self.calls, address, &slots.first_ones(SLOTS_AT_ONCE)).await;
@@ -109,7 +113,8 @@ impl SlotRun<'_> {
         listed.find_map(|(slot, keys)| Some((Slots::of([*slot]), self.big_key(*slot, keys)?)))
     }
 
-    /// Keys that are hidden on another node would be served again, or deleted.
+    /// Finds slots with stray keys on a node other than the owner. A move would expose or delete
+    /// those keys.
     async fn with_strays(&self, owner: usize, slots: &Slots) -> Result<Pinned, Stop> {
         for (_, (address, _)) in self.primaries.nodes.iter().enumerate().filter(|(at, _)| *at != owner) {
             let mut counts = count_keys(self.calls, *address, slots).await?;
@@ -125,8 +130,8 @@ impl SlotRun<'_> {
         Ok(None)
     }
 
-    /// Sends the taker a copy of one key before it imports the slot. Only if the way, the login and all permissions are right is the
-    /// reply a redirection.
+    /// Dry run: migrates a copy of one key before the target imports the slot. The reply is a
+    /// redirection only if connectivity, credentials and all permissions are correct.
     async fn try_out(&mut self, from: usize, to: usize) -> Result<(), Stop> {
         let smallest = self.listed.values().flatten().min_by_key(|(_, bytes)| *bytes);
         let key = smallest.map_or(Bytes::from_static(b"cfgserver:no-such-key"), |(key, _)| key.clone());
@@ -138,7 +143,8 @@ impl SlotRun<'_> {
             .map_or(Ok(()), |why| Err(self.fault(from, to, &why)))
     }
 
-    /// Returns the refusal, if there is one. One command in a write: each waits for a silent taker, and the giver must not count as dead.
+    /// Sends one `MIGRATE` and returns its error reply, if any. Never pipelined: each one blocks on
+    /// an unreachable target, and the source must not be marked as failed.
     async fn migrate(&self, from: usize, to: usize, option: &str, keys: &[Bytes]) -> Result<Option<String>, Stop> {
         let timeout_ms = (self.picture.node_timeout_ms / 2).clamp(500, 10_000);
         let login = self.calls.login(self.primaries.nodes[to].0);
@@ -173,7 +179,8 @@ impl SlotRun<'_> {
         }
     }
 
-    /// Moves keys of these slots, each from one node to another, until the time of the job is over.
+    /// Migrates the keys of these slots, each given as `(slot, from, to)`, until the job's time
+    /// budget is used up.
     pub(super) async fn carry(&mut self, carries: &[(u16, usize, usize)], views: &SlotViews) -> Result<(), Stop> {
         let Some(&(_, from, _)) = carries.first() else {
             return Ok(());
@@ -210,7 +217,7 @@ impl SlotRun<'_> {
         Ok(())
     }
 
-    /// A slot is left open when all its other keys have moved.
+    /// Marks a slot as stuck open once only conflicting keys remain in it, or too many conflict.
     fn note_doubles(&mut self, slot: u16, listed: usize) {
         let doubles = std::mem::take(&mut self.doubles);
         if doubles.len() >= listed.clamp(1, DOUBLES_MAX) {
@@ -222,7 +229,8 @@ impl SlotRun<'_> {
         }
     }
 
-    /// Some of these keys are on both nodes; the others have moved. A copy is overwritten only if it is known to be the wrong one.
+    /// Handles a `BUSYKEY` reply: some of these keys exist on both nodes, and the others have
+    /// moved. A copy is overwritten only if it is identical or known to be the wrong one.
     async fn settle_doubles(&mut self, from: usize, to: usize, keys: &[Bytes]) -> Result<(), Stop> {
         let (batch, [(giver, of_giver), (taker, _)]) =
             (self.batch(), [from, to].map(|place| self.primaries.nodes[place]));
@@ -251,7 +259,7 @@ impl SlotRun<'_> {
     }
 }
 
-/// The first slots, with as many keys as are listed at a time.
+/// Keeps the leading slots whose keys fit into one listing, and always at least one.
 fn first_keys(mut counts: Vec<(u16, u64)>) -> Vec<(u16, u64)> {
     let mut sum = 0;
     counts.retain_mut(|(_, keys)| {
@@ -263,7 +271,7 @@ fn first_keys(mut counts: Vec<(u16, u64)>) -> Vec<(u16, u64)> {
     counts
 }
 
-/// The keys of each `MIGRATE`.
+/// Splits keys into `MIGRATE` batches, bounded by count and bytes.
 fn portions(keys: &[(Bytes, u64)]) -> Vec<Vec<Bytes>> {
     let (mut portions, mut sum) = (Vec::<Vec<Bytes>>::new(), 0);
     for (key, bytes) in keys {

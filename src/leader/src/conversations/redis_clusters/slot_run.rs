@@ -1,6 +1,8 @@
-//! Carries out one job on slots: a plan, the checks before a batch, or the steps of slots that move key by key.
+//! Runs one slot job: planning, the preflight checks of a batch, or the steps of a key-by-key
+//! migration.
 //!
-//! Each step asks all primaries again, so that a new leader, a failover and `close` are no special cases.
+//! Each step queries all primaries again, so a new leader, a failover and `close` need no special
+//! handling.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,30 +26,32 @@ use super::watch::{commit_work, scene};
 use crate::conversations::standing::may_act_on;
 use crate::conversations::{Fence, Request, all};
 
-/// After so long a job ends, and the next turn goes on with a new picture.
+/// Time budget of one job. The next turn continues with a new snapshot.
 pub(super) const JOB_MS: Age = 700;
-/// A later order goes by answers that may be wrong by now.
+/// Maximum age of the replies that an order is based on.
 const ANSWERS_MS_MAX: Age = 2_000;
-/// Valkey waits for its replicas after each `CLUSTER SETSLOT`.
+/// Timeout for `CLUSTER SETSLOT`. Valkey waits for its replicas after each one.
 const SET_LIMIT: Duration = Duration::from_secs(5);
-/// So many `CLUSTER SETSLOT` go in one write: each new owner of a slot is told to all nodes, and clients wait meanwhile.
+/// Maximum number of `CLUSTER SETSLOT` commands per pipeline. Each ownership change is broadcast to
+/// all nodes while clients wait.
 const SETS_AT_ONCE: usize = 64;
 
+/// State of one running slot job.
 pub(super) struct SlotRun<'a> {
     pub(super) calls: Calls<'a>,
     term: Term,
     pub(super) picture: &'a ClusterPicture,
     pub(super) primaries: Primaries<'a>,
-    /// The record as this job has committed it last.
+    /// The cluster record as this job last committed it.
     pub(super) cluster: RedisCluster,
     began: Instant,
-    /// For how long no step of the work was taken.
+    /// Time since the work last made a step.
     pub(super) waited_ms: Age,
-    /// When the answers that the next orders go by were asked for.
+    /// When the replies that the next orders are based on were requested.
     pub(super) asked_at: Instant,
     /// Keys that were measured, and have not moved yet.
     pub(super) listed: SizedKeys,
-    /// Keys of the slot that moves right now, which two nodes have.
+    /// Keys of the slot being migrated that exist on both nodes with different values.
     pub(super) doubles: Vec<Bytes>,
     /// The slots that stay open, and why.
     pub(super) stuck: BTreeMap<u16, String>,
@@ -77,7 +81,7 @@ impl<'a> SlotRun<'a> {
         }
     }
 
-    /// The error says what the work waits for.
+    /// Runs the job. The error describes what the work is waiting for.
     pub(super) async fn run(mut self, job: SlotJob) -> Result<(), String> {
         let (context, calls) = (self.calls.context, self.calls);
         let logins = Vec::from_iter(self.primaries.nodes.iter().map(|(address, _)| calls.login(*address)));
@@ -126,7 +130,8 @@ impl<'a> SlotRun<'a> {
         slots.and_then(|slots| slots.batch.clone()).unwrap_or_default()
     }
 
-    /// Sends requests to a primary, while the record is this job's.
+    /// Sends requests to a primary, provided that the cluster record is still this job's and the
+    /// last replies are fresh.
     pub(super) async fn order(&self, place: usize, requests: &[Request], limit: Duration) -> Result<Vec<Reply>, Stop> {
         let (context, (address, answers)) = (self.calls.context, self.primaries.nodes[place]);
         let is_wanted = |state: &State, _: &InstanceInfo| {
@@ -168,7 +173,7 @@ impl<'a> SlotRun<'a> {
             .map_err(Stop::Later)
     }
 
-    /// The places of the primaries from which and to which the slots of a batch go.
+    /// Returns the indexes of a batch's source and target primaries.
     pub(super) fn ends_of(&self, batch: &SlotBatch) -> (Option<usize>, Option<usize>) {
         let route = batch.route.as_ref();
         let from = route.and_then(|route| self.primaries.place(self.picture.primary(route.from)?.0));
@@ -190,6 +195,8 @@ impl<'a> SlotRun<'a> {
         }
     }
 
+    /// Advances the current batch step by step, until its first slots are closed or the job's time
+    /// budget is used up.
     pub(super) async fn go_on(&mut self) -> Result<(), Stop> {
         let slots = self.batch().slots.first_ones(SLOTS_AT_ONCE);
         loop {
@@ -212,7 +219,8 @@ impl<'a> SlotRun<'a> {
         }
     }
 
-    /// Whether keys are at the taker while their owner is another process, or does not send clients on.
+    /// Whether the target holds keys while the slot's owner is another process than recorded, or
+    /// does not redirect clients.
     fn has_doubts(&self, batch: &SlotBatch, views: &SlotViews, wish: SlotWish) -> bool {
         let is_source = |at: usize| Some(&self.primaries.nodes[at].1.facts.run_id) == batch.source.as_ref();
         let is_in_doubt = |nodes: &[SlotAt]| {

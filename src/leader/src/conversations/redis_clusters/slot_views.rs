@@ -1,4 +1,5 @@
-//! Asks all primaries about some slots, and compares keys that two of them have.
+//! Queries all primaries for their view of a set of slots, and compares keys that exist on two
+//! nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,26 +16,30 @@ use super::calls::{Calls, Stop, refusal, refused, words};
 use super::sizes::{KEYS_OF_SLOT, count_requests, key_names};
 use crate::conversations::{Request, all};
 
-/// So many slots are open at a time.
+/// Maximum number of slots that are open (migrating) at a time.
 pub(super) const SLOTS_AT_ONCE: u64 = 256;
-/// Larger copies are not read, and count as different.
+/// Size limit for comparing two copies of a key. Larger copies are not read, and count as
+/// different.
 const COMPARED_BYTES_MAX: u64 = 4 << 20;
-/// How many slots and keys `close` lists, and how many bytes of a name or a value.
+/// Maximum number of slots that `close` lists. The next two constants limit the keys listed and the
+/// bytes shown of a key or value.
 const SLOTS_LISTED: usize = 20;
 const KEYS_LISTED: usize = 50;
 const BYTES_SHOWN: usize = 60;
 
-/// The nodes that are primaries by their own word, also those without slots. [`SlotAt`] names them by their places here.
+/// The nodes that report themselves as primaries, including those without slots. [`SlotAt`] refers
+/// to them by their index here.
 pub(super) struct Primaries<'a> {
     picture: &'a ClusterPicture,
     pub(super) nodes: Vec<(Address, &'a NodeAnswers)>,
 }
 
-/// What all primaries have said of some slots at one moment.
+/// Every primary's view of a set of slots at one point in time.
 pub(super) struct SlotViews {
     pub(super) at: Instant,
     pub(super) slots: Vec<(u16, Vec<SlotAt>)>,
-    /// All have the same `cluster_current_epoch`: an epoch that one of them raises is the highest.
+    /// Whether all primaries have the same `cluster_current_epoch`, so that an epoch bumped by one
+    /// of them is the highest.
     pub(super) share_epoch: bool,
 }
 
@@ -49,7 +54,7 @@ impl<'a> Primaries<'a> {
         self.nodes.iter().position(|(_, answers)| answers.view.id == *id)
     }
 
-    /// The place of the primary of a node's shard.
+    /// Returns the index of the primary of a node's shard.
     pub(super) fn place_for(&self, id: &ClusterNodeId) -> Option<usize> {
         self.place(primary_for(self.picture, id)?.0)
     }
@@ -127,13 +132,13 @@ impl<'a> Primaries<'a> {
 
 /// The copy of a key on one node.
 pub(super) struct KeyCopy {
-    /// `None` if it is too large, or the node does not serve it.
+    /// The `DUMP` payload; `None` if the key is too large, or the node does not serve it.
     dump: Option<Bytes>,
     text: String,
 }
 
 impl KeyCopy {
-    /// `None` if the node does not have the key.
+    /// Reads a key from a node. Returns `None` if the node does not have it.
     pub(super) async fn read(calls: Calls<'_>, address: Address, key: &Bytes) -> Result<Option<Self>, Stop> {
         let asking = |command: &str| [words("ASKING", []), words(command, [key])];
         let mut requests = ["TYPE", "MEMORY USAGE", "PTTL", "GETRANGE"].map(asking).concat();
@@ -171,13 +176,14 @@ impl KeyCopy {
     }
 }
 
-/// The beginning of a key or a value, between quotes.
+/// Formats the first bytes of a key or value as a quoted, escaped string.
 pub(super) fn shown(bytes: &[u8]) -> String {
     let more = if bytes.len() > BYTES_SHOWN { "..." } else { "" };
     format!("\"{}{more}\"", bytes[..bytes.len().min(BYTES_SHOWN)].escape_ascii())
 }
 
-/// What `close` shows: where the keys of each slot are, and which of them are on two nodes.
+/// Builds the report of `close`: which nodes hold the keys of each open slot, and which keys
+/// conflict between two nodes.
 pub(super) async fn describe_open(calls: Calls<'_>, picture: &ClusterPicture) -> Result<SlotFindings, Stop> {
     let (primaries, slots) = (Primaries::of(picture), unsettled(picture));
     let mut found = SlotFindings::default();

@@ -1,4 +1,4 @@
-//! Keeps the largest and the hottest slot of each primary, for the status.
+//! Tracks the largest and the hottest slot of each primary, for the status.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,12 @@ use super::calls::{Calls, KeptLinks};
 use super::sizes::notable;
 use crate::conversations::{LeaderContext, all};
 
-/// How often a primary is asked: one with `CLUSTER SLOT-STATS`; one whose slots are counted one by one; that after a large change.
+/// Polling interval for a primary that supports `CLUSTER SLOT-STATS`.
 const STATS_EVERY_MS: Age = 30_000;
+/// Polling interval for a primary whose slots must be counted one by one.
 const COUNT_EVERY_MS: Age = 600_000;
+/// Polling interval for a primary whose slot count changed, or whose key count changed by more than
+/// a quarter.
 const CHANGED_EVERY_MS: Age = 5_000;
 
 struct Surveyed {
@@ -20,10 +23,11 @@ struct Surveyed {
     found: Option<NotableSlots>,
 }
 
+/// The last known largest and hottest slot of each primary of one Redis Cluster.
 #[derive(Default)]
 pub(super) struct Survey {
     primaries: BTreeMap<ClusterNodeId, Surveyed>,
-    /// When it is the turn of this Redis Cluster to count slot by slot.
+    /// The time reserved for this Redis Cluster to count keys slot by slot.
     turn: Option<Instant>,
 }
 
@@ -48,7 +52,7 @@ impl Survey {
         now.since(last.at) >= every_ms
     }
 
-    /// Asks the primaries that are due.
+    /// Queries the primaries that are due.
     pub(super) async fn renew(&mut self, context: &dyn LeaderContext, config: &GroupConfig, picture: &ClusterPicture) {
         let kept = &KeptLinks::default();
         let calls = Calls { context, config, kept };

@@ -1,4 +1,5 @@
-//! Watches one Redis Cluster, turn by turn. On the leader each turn also takes the next step.
+//! The polling loop of one Redis Cluster. On the leader, each turn also takes the next step of any
+//! work.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -20,29 +21,34 @@ use super::slot_run::SlotRun;
 use super::survey::Survey;
 use crate::conversations::LeaderContext;
 
-/// The pause between two turns: while nothing goes on, while something waits, and while clients do.
+/// Interval between turns while idle.
 const CALM_MS: Age = 1_000;
+/// Interval between turns while work is waiting.
 const WAITING_MS: Age = 250;
+/// Interval between turns while clients are waiting. Also the minimum interval.
 const MOVING_MS: Age = 20;
-/// For so long after the last news every turn asks everything: the other nodes suspect a silent one only after a timeout.
+/// How long after a change every turn polls an unhealthy cluster in full. Its nodes suspect an
+/// unreachable peer only after a timeout.
 const ALERT_MS: Age = 20_000;
-/// How often everything is asked otherwise: while something is amiss, and while all is well.
+/// Interval between full polls of an unhealthy cluster that has not changed recently.
 const AMISS_EVERY_MS: Age = 2_000;
+/// Interval between full polls of a healthy cluster.
 const CALM_EVERY_MS: Age = 10_000;
-/// The same orders are not given again sooner: nodes need a moment to show what they have done.
+/// Minimum delay before the same orders are repeated. Nodes need a moment to reflect them.
 const AGAIN_MS: Age = 1_000;
-/// The same after an order that failed.
+/// Backoff before repeating orders that failed.
 const FAILED_MS: Age = 5_000;
 
+/// State of the polling loop of one Redis Cluster.
 pub struct ClusterWatch {
     name: RedisClusterName,
     questions: Questions,
-    /// The connections for work on slots, while there is some.
+    /// Cached connections, kept only while slot work is in progress.
     kept: KeptLinks,
     survey: Survey,
     picture: Option<Arc<ClusterPicture>>,
     news_at: Option<Instant>,
-    /// What the last turn knew of the state.
+    /// The relevant parts of the replicated state, as of the last turn.
     known: Concerns,
     /// The promotion that this node has ordered.
     ordered: Option<ShardMove>,
@@ -57,7 +63,7 @@ struct LastOrders {
     fault: Option<String>,
 }
 
-/// The part of the state that the next step depends on.
+/// The parts of the replicated state that the next step depends on.
 type Concerns = (Option<Revision>, Vec<Revision>, PlannedWork);
 
 impl ClusterWatch {
@@ -76,7 +82,7 @@ impl ClusterWatch {
         }
     }
 
-    /// Whether a state has news for which the next turn should not wait.
+    /// Whether `state` has changed in a way that should start the next turn immediately.
     pub fn is_concerned(&self, state: &State) -> bool {
         self.known != self.concerns(state)
     }
@@ -92,8 +98,9 @@ impl ClusterWatch {
         )
     }
 
-    /// Asks the nodes, and takes the next step if this node leads. Returns the pause until the next turn; `None` when the Redis Cluster
-    /// is gone from the state.
+    /// Runs one turn: polls the nodes if due, and takes the next step if this node is the leader.
+    /// Returns the interval until the next turn, or `None` once the Redis Cluster is removed from
+    /// the state.
     pub async fn turn(&mut self, context: &dyn LeaderContext) -> Option<Duration> {
         let (state, began) = (context.state(), context.now());
         let Some(cluster) = state.redis_cluster(self.name.as_str()) else {
@@ -139,7 +146,8 @@ impl ClusterWatch {
         Some(Duration::from_millis(pause_ms.saturating_sub(took_ms).max(MOVING_MS)))
     }
 
-    /// Whether there is something to do, or to wait for, by the last picture as it would be by now.
+    /// Whether there is anything to do or wait for, judging by the last snapshot at the current
+    /// time.
     fn has_step(&self, context: &dyn LeaderContext, state: &State, cluster: &RedisCluster) -> bool {
         let Some(picture) = &self.picture else { return true };
         let scene = scene(context, state, cluster, picture);
@@ -183,7 +191,7 @@ impl ClusterWatch {
         picture
     }
 
-    /// Takes the next step. Returns the pause after it.
+    /// Takes the next step as the leader. Returns the interval until the next turn.
     async fn lead(
         &mut self,
         context: &dyn LeaderContext,
@@ -237,7 +245,7 @@ impl ClusterWatch {
         }
     }
 
-    /// Commits a step, and gives its orders. The error says what the step waits for.
+    /// Commits a step and sends its orders. The error describes what the step is waiting for.
     async fn take(
         &mut self,
         context: &dyn LeaderContext,
@@ -301,7 +309,7 @@ impl ClusterWatch {
     }
 }
 
-/// Returns the record with this work, as it was committed.
+/// Commits `work` to the cluster record, and returns the updated record.
 pub(super) async fn commit_work(
     context: &dyn LeaderContext,
     cluster: &RedisCluster,
@@ -319,13 +327,15 @@ pub(super) async fn commit_work(
     })
 }
 
-/// Returns the new version of the record. What was refused is planned again by the next turn.
+/// Commits a change and returns the record's new version. A rejected change is replanned in the
+/// next turn.
 async fn commit(context: &dyn LeaderContext, name: &RedisClusterName, change: RedisClusterChange) -> Option<Revision> {
     let name = name.clone();
     let reply = context.propose(Command::RedisCluster { name, change }, None).await;
     reply.ok()?.done_at()
 }
 
+/// Bundles the input for planning the next step in a Redis Cluster.
 pub(super) fn scene<'a>(
     context: &dyn LeaderContext,
     state: &'a State,

@@ -1,4 +1,5 @@
-//! Planned work: asks for moves of primaries as an operator would, and commits what is reached.
+//! The engine's side of planned work: requests switchovers as an operator would, and commits
+//! progress.
 
 use std::sync::Arc;
 
@@ -15,8 +16,9 @@ use crate::messages::WriteReply;
 use crate::planned_work::{CleanOrder, Cleaned, Observed, PlannedStatus, PlannedStep};
 
 impl<R> LeaderEngine<R> {
-    /// Takes the next steps of planned work, if it is time to look. Call this before the groups that are due are planned: so
-    /// what it asks for is planned with the same state, or not at all.
+    /// Takes the next steps of planned work if a poll is due, and returns whether it was. Call this
+    /// before planning the due groups, so that its requests are planned against the same state or
+    /// not at all.
     pub fn plan_work(&mut self, state: &Arc<State>, seen: &dyn Observed, times: Times, now: Instant) -> bool {
         self.requests.retain(|_, requests| {
             requests.retain(|request| request.reply.is_some());
@@ -57,27 +59,27 @@ impl<R> LeaderEngine<R> {
         self.dirty.insert(group);
     }
 
-    /// A part of the keys of a group was looked through, or not.
+    /// Handles the result of one key cleanup batch after a split.
     pub fn cleaned(&mut self, order: &CleanOrder, result: Result<Cleaned, String>, now: Instant) {
         self.work.cleaned(order, result, now);
     }
 
-    /// A visit to an instance that is no member is over: its INFO, or why there is none.
+    /// Handles the result of a visit to a non-member instance: its INFO, or the error.
     pub fn visited(&mut self, address: Address, result: Result<InstanceInfo, AskError>, now: Instant) {
         self.work.visited(address, result, now);
     }
 
-    /// An operator has resumed the planned work of a group.
+    /// Notifies the engine that an operator has resumed a group's planned work.
     pub fn resumed(&mut self, state: &State, group: GroupId) {
         self.work.resumed(state, group);
     }
 
-    /// Planned work that is left to do.
+    /// Returns the status of the remaining planned work.
     pub fn planned_status(&self, state: &State) -> PlannedStatus {
         self.work.status(state)
     }
 
-    /// A primary has moved: notes for how long its writes were held back.
+    /// Records how long writes were paused, if `command` completed a switchover or split.
     pub(super) fn note_pause(&mut self, id: GroupId, command: &Command, reply: &WriteReply, now: Instant) {
         let moves = matches!(
             command,

@@ -1,4 +1,5 @@
-//! Where the primaries of a Redis Cluster are spread to. Its own majority goes before the numbers of the whole fleet.
+//! Spreads the primaries of a Redis Cluster. Protecting its own majority takes precedence over
+//! fleet-wide balance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,7 +11,7 @@ use cfgserver_state::Zones;
 
 use super::spread::{Movable, spread};
 
-/// Each shard with the replicas that could lead it instead.
+/// Returns each shard with the replicas that are eligible to become its primary.
 fn movable(scene: &ClusterScene<'_>) -> Vec<Movable<ShardNumber>> {
     let shards = scene.picture.primaries().map(|(shard, _, primary)| {
         let home = scene.state.region(primary.address);
@@ -25,7 +26,7 @@ fn movable(scene: &ClusterScene<'_>) -> Vec<Movable<ShardNumber>> {
     shards.collect()
 }
 
-/// The place of each primary when those of this Redis Cluster alone are spread evenly.
+/// Returns the address of each shard's primary if this Redis Cluster alone were spread evenly.
 pub fn spread_shards(scene: &ClusterScene<'_>) -> BTreeMap<ShardNumber, Address> {
     let (movable, zones) = (movable(scene), Zones::of(scene.state));
     let mut counts: BTreeMap<IpAddr, u64> = BTreeMap::new();
@@ -37,8 +38,8 @@ pub fn spread_shards(scene: &ClusterScene<'_>) -> BTreeMap<ShardNumber, Address>
     movable.iter().map(|shard| (shard.group, place(shard))).collect()
 }
 
-/// The shards at those places, each with the other places that leave its Redis Cluster as even. No two may go to one host, or to one
-/// other zone.
+/// Returns the shards at their evenly spread addresses, each with the alternatives that keep its
+/// Redis Cluster just as even. No two shards are offered the same host, or the same other zone.
 pub(super) fn evened_out(scene: &ClusterScene<'_>) -> Vec<Movable<ShardNumber>> {
     let (places, zones) = (spread_shards(scene), Zones::of(scene.state));
     let on_host = |host: IpAddr| places.values().filter(|place| place.ip == host).count();

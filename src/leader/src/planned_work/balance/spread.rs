@@ -1,7 +1,8 @@
-//! Which primaries move, so that hosts and zones have equal numbers of them.
+//! Chooses which primaries to move so that hosts and zones have equal numbers of them.
 //!
-//! Each group can have its primary on some hosts: a path from host to host leads from one that has too many to one that has too few,
-//! and each group on it moves one host further. Without such a path no other distribution is more even.
+//! Each group can have its primary on several hosts. The search looks for an augmenting path from a
+//! host with too many primaries to one with too few, and moves each group on the path one host
+//! further. If no such path exists, no other distribution is more even.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -14,29 +15,30 @@ use cfgserver_model::Address;
 pub(super) struct Movable<K> {
     pub(super) group: K,
     pub(super) primary: Address,
-    /// The replicas that could take over, the best first.
+    /// The replicas that could take over, best first.
     pub(super) others: Vec<Address>,
 }
 
-/// Where primaries move from, and to.
+/// The old and new address of each primary that moves.
 pub(super) type Moved<K> = BTreeMap<K, (Address, Address)>;
-/// How many primaries each host has.
+/// Number of primaries on each host.
 type Counts = BTreeMap<IpAddr, u64>;
 
-/// The hosts while groups change places.
+/// The distribution of primaries over hosts during the search.
 struct Hosts<'a, K> {
     movable: &'a [Movable<K>],
-    /// Where the primary of each movable group is now.
+    /// Current address of each movable group's primary.
     places: Vec<Address>,
     /// The movable groups of each host.
     on: BTreeMap<IpAddr, Vec<usize>>,
-    /// All primaries.
+    /// Primaries per host, including those that cannot move.
     counts: Counts,
     zones: BTreeMap<IpAddr, &'a str>,
     in_zones: BTreeMap<&'a str, u64>,
 }
 
-/// The groups that move, and the primaries of each host afterwards. `counts` has all that there are, also those that cannot move.
+/// Returns the moves, and the resulting number of primaries per host. `counts` must include the
+/// primaries that cannot move.
 pub(super) fn spread<'a, K: Ord + Clone>(
     movable: &'a [Movable<K>],
     mut counts: Counts,
@@ -84,14 +86,16 @@ impl<K> Hosts<'_, K> {
         path.is_some()
     }
 
-    /// Whether one primary less on one host and one more on the other is more even: first the hosts, then the zones.
+    /// Whether moving one primary from `from` to `to` improves the balance. Hosts count first, then
+    /// zones.
     fn is_better(&self, from: IpAddr, to: IpAddr) -> bool {
         let [(one, in_one), (other, in_other)] =
             [from, to].map(|host| (self.counts[&host], self.in_zones[self.zones[&host]]));
         one > other + 1 || one == other + 1 && in_one >= in_other + 2
     }
 
-    /// The shortest path from a host to one that should have a primary more: the groups that move, and where to.
+    /// Finds the shortest chain of moves from `start` to a host that should gain a primary. Returns
+    /// each moving group with its destination.
     fn path_from(&self, start: IpAddr) -> Option<Vec<(usize, Address)>> {
         let mut paths = BTreeMap::from([(start, Vec::new())]);
         let mut next = VecDeque::from([start]);

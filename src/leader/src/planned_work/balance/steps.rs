@@ -1,4 +1,4 @@
-//! The next steps of primaries that have a wish.
+//! Computes the next steps for primaries with a placement goal from a rebalance or region switch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,29 +13,30 @@ use crate::planned_work::placement::Wish;
 use crate::planned_work::watch::fleet::{Fleet, begin_move};
 use crate::planned_work::watch::{PlannedStep, PlannedWatch, moves_by_plan};
 
-/// Groups that leave their region at the same time.
+/// Maximum number of groups that leave their region concurrently.
 const BATCH_MAX: usize = 50;
-/// For so long at most, a step waits for the proxies of the step before. An agent reports when its proxy may restart again: clients of
-/// another pool behind that proxy would wait until then.
+/// Maximum time that a step waits for the proxies of the previous step. An agent reports only once
+/// its proxy may restart again; moving earlier would stall the clients of another pool behind that
+/// proxy until then.
 const LAST_STEP_MS: Age = 10_000;
 
-/// Primaries that move to even out the hosts, or to another region.
+/// Status of a rebalance or region switch in `CFG CHANGES`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct BalanceRow {
-    /// The region that they move to, or several with commas; empty if they stay in theirs.
+    /// The target regions, comma-separated; empty if the primaries stay in their regions.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub region: String,
-    /// The primaries that are left to move.
+    /// Number of primaries left to move.
     pub left: u64,
-    /// When the rest stays where it is: milliseconds since 1970.
+    /// Deadline after which the remaining primaries stay, in milliseconds since the Unix epoch.
     pub until_ms: Timestamp,
-    /// Why they move.
+    /// The operator's reason.
     pub reason: String,
-    /// What the next step waits for.
+    /// Reasons why the next step is waiting.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
-    /// For how long nothing has moved on.
+    /// Time since the last progress.
     pub waits_ms: Age,
 }
 
@@ -63,7 +64,7 @@ impl PlannedRow for BalanceRow {
     }
 }
 
-/// What is on record; `None` if no primary is left to move.
+/// Builds the status row from the replicated state; `None` if no primary is left to move.
 pub(crate) fn balance_row(state: &State) -> Option<BalanceRow> {
     let shards = || {
         let wishes = state.redis_clusters().flat_map(|cluster| cluster.work.wishes.values());
@@ -88,7 +89,7 @@ pub(crate) fn balance_row(state: &State) -> Option<BalanceRow> {
 }
 
 impl PlannedWatch {
-    /// Adds the next steps; returns the row for people.
+    /// Adds the next steps of a rebalance or region switch, and returns its status row.
     pub(crate) fn look_at_wishes(&mut self, fleet: &mut Fleet<'_>) -> Option<BalanceRow> {
         let mut row = balance_row(fleet.state)?;
         let now = fleet.now;
@@ -145,7 +146,8 @@ impl PlannedWatch {
     }
 }
 
-/// Begins the next moves. The groups of one pool leave their region at the same time, so that each proxy restarts once.
+/// Starts the next moves. The groups of one pool leave their region together, so that each proxy
+/// restarts only once.
 fn begin_moves(fleet: &mut Fleet<'_>, ready: &[(&Arc<Group>, Address)]) {
     let state = fleet.state;
     let leaves = |group: &Group, to: Address| region_left(state, group, to).is_some();
@@ -166,14 +168,14 @@ fn begin_moves(fleet: &mut Fleet<'_>, ready: &[(&Arc<Group>, Address)]) {
         .for_each(|(group, to)| begin_move(fleet, group.id, *to, false));
 }
 
-/// The other region that a primary would move to; `None` if it stays in its own.
+/// Returns the target's region if it differs from that of the current primary.
 fn region_left<'a>(state: &'a State, group: &Group, to: Address) -> Option<&'a str> {
     let regions = Regions::of(state)?;
     let region = regions.of_ip(to.ip);
     (region != regions.of_ip(group.primary.ip)).then_some(region)
 }
 
-/// Whether a wish cannot be fulfilled any more.
+/// Whether a placement goal has expired, or its target is gone or quarantined.
 fn is_over(group: &Group, wish: &PrimaryWish, times: Times) -> bool {
     let member = group.members.get(&wish.to);
     let is_here = member.is_some_and(|member| member.quarantine.is_none());

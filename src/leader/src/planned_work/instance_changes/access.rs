@@ -1,7 +1,7 @@
-//! Who may log in at an instance. One that joins a group gets the password and the users of the primary: otherwise its clients
-//! could not log in after the next switch, or everybody could.
+//! Access configuration of instances. A joining instance gets the primary's password and ACL users;
+//! otherwise the next switch would lock clients out, or let anyone in.
 //!
-//! What does not live here: how instances are asked, and how they get what they lack.
+//! Querying and reconfiguring instances is done by the conversations.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,16 +11,18 @@ use cfgserver_model::{Address, Group, GroupConfig, Password};
 
 use crate::planned_work::setting_value;
 
-/// The default user, which clients are that name no other.
+/// The ACL user of clients that name no other.
 const DEFAULT_USER: &str = "default";
 const CONFIG_RIGHTS: &str = "+config|get +config|set";
 const USER_RIGHTS: &str = "+acl|list +acl|setuser +acl|save";
-/// Restricts payloads that no rule of a group is about. Some versions list it, and others do not.
+/// An ACL rule that comparisons ignore. It only concerns payload validation, and only some Redis
+/// versions list it.
 const UNCOMPARED_RULE: &str = "sanitize-payload";
-/// Redis before 6.2 has no rules for channels: all users may use all of them.
+/// The rule implied before Redis 6.2, which has no channel rules and lets every user use all
+/// channels.
 const ALL_CHANNELS: &str = "&*";
 
-/// The group, or the shard of a Redis Cluster, that an instance joins.
+/// The group or Redis Cluster shard that an instance joins.
 #[derive(Clone, Copy)]
 pub struct Joined<'a> {
     pub config: &'a GroupConfig,
@@ -38,10 +40,11 @@ impl<'a> From<&'a Group> for Joined<'a> {
     }
 }
 
-/// Who may log in at an instance and as whom it replicates, as far as the nodes may read that.
+/// An instance's authentication, ACL, replication credentials and TLS settings, as far as the nodes
+/// may read them.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Access {
-    /// Clients that have not logged in are refused.
+    /// Whether unauthenticated clients are refused.
     pub asks_login: bool,
     /// `requirepass`
     pub password: Option<Password>,
@@ -49,23 +52,23 @@ pub struct Access {
     pub replica_user: Option<String>,
     /// `masterauth`
     pub replica_password: Option<Password>,
-    /// The rules of each user, as `ACL LIST` has them.
+    /// The rules of each user, as listed by `ACL LIST`.
     pub users: Option<BTreeMap<String, String>>,
-    /// Users are kept in a file of their own (`aclfile`).
+    /// Whether users are stored in a separate file (`aclfile`).
     pub has_user_file: bool,
     /// `tls-port`; 0 for none.
     pub tls_port: Option<u16>,
     /// `tls-replication`
     pub replicates_by_tls: Option<bool>,
-    /// Why the nodes may not change its settings.
+    /// The error with which the instance denies the nodes `CONFIG SET`.
     pub refuses_settings: Option<String>,
-    /// Why the nodes may not change its users.
+    /// The error with which the instance denies the nodes `ACL SETUSER`.
     pub refuses_users: Option<String>,
-    /// Why a replica of the group could not log in there.
+    /// The error with which the instance rejects the credentials of the group's replicas.
     pub refuses_replicas: Option<String>,
 }
 
-/// No password, and no hash of one, gets into a log.
+/// Keeps passwords and their hashes out of logs.
 impl fmt::Debug for Access {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Access")
@@ -74,13 +77,13 @@ impl fmt::Debug for Access {
     }
 }
 
-/// What an instance lacks to let in the clients and the replicas of its group: settings and users, in the order in which it
-/// gets them.
+/// The settings and users that a joining instance needs in order to accept its group's clients and
+/// replicas, in the order in which they are applied.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Admission {
-    /// The requests, each with its words.
+    /// The commands to send, each as a list of args.
     pub requests: Vec<Vec<String>>,
-    /// Users are saved by a request of their own.
+    /// Whether the users must be saved with a separate `ACL SAVE`.
     pub saves_users: bool,
 }
 
@@ -91,7 +94,7 @@ impl fmt::Debug for Admission {
 }
 
 impl Access {
-    /// Requests whose replies [`Access::read`] takes. They change nothing.
+    /// Read-only requests whose replies [`Access::read`] parses.
     pub const QUESTIONS: [&'static [&'static str]; 7] = [
         &["CONFIG", "GET", "requirepass"],
         &["CONFIG", "GET", "masteruser"],
@@ -101,14 +104,15 @@ impl Access {
         &["CONFIG", "GET", "tls-replication"],
         &["ACL", "LIST"],
     ];
-    /// Requests that fail for their arguments where the nodes may send them, and for a missing permission elsewhere.
+    /// Requests that test permissions without changing anything. They fail on their arguments if
+    /// the nodes are permitted, and with a permission error otherwise.
     pub const TRIALS: [&'static [&'static str]; 2] = [
         &["CONFIG", "SET", "cfgserver-trial", "yes"],
         &["ACL", "SETUSER", DEFAULT_USER, "cfgserver-trial"],
     ];
 
-    /// What the replies to [`Access::QUESTIONS`] say, and those to [`Access::TRIALS`] if these were sent too. `as_stranger` is
-    /// the reply to PING without a login.
+    /// Parses the replies to [`Access::QUESTIONS`], and to [`Access::TRIALS`] if those were sent
+    /// too. `as_stranger` is the reply to an unauthenticated PING.
     pub fn read(replies: &[Reply], as_stranger: Option<&Reply>) -> Self {
         let text = |place: usize| replies.get(place).and_then(setting_value).map(str::to_owned);
         // A setting that a version does not have is not set.
@@ -135,8 +139,8 @@ impl Access {
         }
     }
 
-    /// The login by which replicas copy this instance, which follows as they do: its own; none where it asks for none.
-    /// `None` if that is not known.
+    /// Returns the credentials with which to replicate from this instance: those that it uses
+    /// itself, or else the clients' password. Empty if it requires none; `None` if unknown.
     fn replica_login(&self, group: Joined<'_>) -> Option<(String, Password)> {
         let user = self.replica_user.clone().unwrap_or_default();
         match &self.replica_password {
@@ -148,7 +152,8 @@ impl Access {
         }
     }
 
-    /// The password of the default user, as far as it is known. The nodes know their own.
+    /// Returns the default user's password, if known. Falls back to the nodes' own password if they
+    /// use that user.
     fn clients_password(&self, group: Joined<'_>) -> Option<Password> {
         let config = group.config;
         let is_default = config.auth_user.is_empty() || config.auth_user == DEFAULT_USER;
@@ -157,8 +162,8 @@ impl Access {
         known.cloned()
     }
 
-    /// Why an instance cannot be one of a group: clients must log in at the one, and cannot at the other. One that lets everybody in
-    /// does so again after its next start, whatever it is given now.
+    /// Returns a blocker if only one of the instance and the primary requires authentication. An
+    /// open instance is open again after its next restart, whatever password it is given now.
     pub fn differs_from(&self, primary: &Self, address: Address) -> Option<String> {
         match (self.asks_login, primary.asks_login) {
             (false, true) => Some(format!(
@@ -172,14 +177,14 @@ impl Access {
         }
     }
 
-    /// Whether both have the same password, as far as that is known.
+    /// Whether both instances have the same password. Also true if either is unknown.
     pub fn has_password_of(&self, other: &Self) -> bool {
         let passwords = self.password.as_ref().zip(other.password.as_ref());
         passwords.is_none_or(|(one, other)| one == other)
     }
 
-    /// The login of replicas that must exist on each instance of the group, if it is that of a user whose rules the nodes may
-    /// not read.
+    /// Returns the replication credentials, which every instance of the group must accept, if the
+    /// nodes may not read that user's ACL rules.
     pub fn unread_replica_login(&self) -> Option<(&str, &Password)> {
         let user = self.replica_user.as_deref().filter(|user| !user.is_empty())?;
         let password = self.replica_password.as_ref()?;
@@ -193,7 +198,7 @@ fn is_denied(text: &str) -> bool {
         .any(|code| text.starts_with(code))
 }
 
-/// `user NAME RULES` for each user.
+/// Parses an `ACL LIST` reply, which has one `user NAME RULES` line per user.
 fn users(reply: &Reply) -> Option<BTreeMap<String, String>> {
     let Reply::Array(lines) = reply else { return None };
     let user = |line: &Reply| {
@@ -203,7 +208,7 @@ fn users(reply: &Reply) -> Option<BTreeMap<String, String>> {
     lines.iter().map(user).collect()
 }
 
-/// The rules of a user, for comparison and for `ACL SETUSER`.
+/// Normalizes a user's rules, for comparison and for `ACL SETUSER`.
 fn rules(text: &str) -> Vec<&str> {
     let mut rules: Vec<&str> = text.split(' ').filter(|rule| *rule != UNCOMPARED_RULE).collect();
     let names_channels = |rule: &&str| rule.starts_with('&') || *rule == "resetchannels";
@@ -213,7 +218,8 @@ fn rules(text: &str) -> Vec<&str> {
     rules
 }
 
-/// What speaks against an instance that is to join the group of `primary`, or else what it lacks.
+/// Returns the settings and users that a joining instance lacks compared to `primary`, or the
+/// blockers.
 pub(super) fn admission<'a>(
     group: impl Into<Joined<'a>>,
     primary: &Access,
@@ -287,7 +293,8 @@ pub(super) fn admission<'a>(
     })
 }
 
-/// An instance is published by one port. Its clients and its replicas connect there by TLS, or all without.
+/// Returns the blockers for TLS mismatches. An instance is published with one port, so its clients
+/// and replicas must all use TLS or none may.
 fn tls_faults(group: Joined<'_>, primary: &Access, newcomer: &Access) -> Vec<String> {
     let mut faults = Vec::new();
     let uses_tls = group.config.tls;
@@ -308,7 +315,8 @@ fn tls_faults(group: Joined<'_>, primary: &Access, newcomer: &Access) -> Vec<Str
 }
 
 impl Admission {
-    /// What an instance lacks to copy `source`, one of the group. The error says why the nodes cannot give it that.
+    /// Determines the changes that an instance needs in order to replicate from `source`, a member
+    /// of the group. The error says why the nodes cannot make them.
     pub fn new<'a>(
         group: impl Into<Joined<'a>>,
         primary: &Access,

@@ -1,4 +1,4 @@
-//! What speaks against new instances of a group, all of it at once.
+//! Preflight checks for a group's membership changes. Reports all blockers at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,23 +13,22 @@ use cfgserver_state::{NewMembers, State};
 use super::access::{Access, admission};
 use super::follows;
 
-/// An instance that is to join.
+/// INFO, settings and access configuration of an instance that is to join a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewcomerInfo {
     pub facts: InstanceInfo,
-    /// Its `maxmemory`; 0 for no limit, or if that cannot be read.
+    /// The instance's `maxmemory`; 0 if unlimited or unreadable.
     pub max_memory: u64,
-    /// Its `min-replicas-to-write`; 0 for none, or if that cannot be read.
+    /// The instance's `min-replicas-to-write`; 0 if unset or unreadable.
     pub min_replicas: u64,
-    /// Its `replica-priority`, which INFO shows of replicas only.
+    /// The instance's `replica-priority`, which INFO shows only for replicas.
     pub priority: Option<u64>,
-    /// How many databases it has, if that can be read.
+    /// The instance's number of databases, if readable.
     pub databases: Option<u32>,
-    /// Who may log in there.
     pub access: Access,
 }
 
-/// An instance without a password, and without settings that matter.
+/// Assumes an instance without a password and with default settings.
 impl From<InstanceInfo> for NewcomerInfo {
     fn from(facts: InstanceInfo) -> Self {
         Self {
@@ -43,23 +42,24 @@ impl From<InstanceInfo> for NewcomerInfo {
     }
 }
 
-/// The instances that are to join, or why one cannot be asked.
+/// The query result of each instance that is to join a group.
 pub type Newcomers = BTreeMap<Address, Result<NewcomerInfo, AskError>>;
 
-/// What new instances must take over.
+/// Properties of a group's primary that joining instances must be compatible with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupData {
     pub release: ServerRelease,
-    /// The memory that the primary uses; 0 while that is not known.
+    /// Memory used by the primary; 0 while unknown.
     pub bytes: u64,
-    /// The highest number of a database that has keys.
+    /// The highest database index that has keys.
     pub database: Option<u32>,
-    /// Who may log in at the primary. `None` while it does not answer: that is looked at again before a copy begins.
+    /// The primary's access configuration. `None` while it is unreachable; the check is then
+    /// repeated before replication starts.
     pub access: Option<Access>,
 }
 
 impl GroupData {
-    /// The data of a group, as its primary reports it.
+    /// Derives the requirements from the sighting of a group's primary.
     pub fn of(primary: Option<&Sighting>) -> Self {
         let facts = primary.and_then(|sighting| sighting.facts.as_ref());
         let info = primary
@@ -74,12 +74,12 @@ impl GroupData {
     }
 }
 
-/// What speaks against the instances that a group is to have.
+/// The blockers for a group's membership change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Objections {
-    /// A reason a line.
+    /// One reason per line.
     pub lines: Vec<String>,
-    /// Instances with keys that may be discarded, if an operator says so.
+    /// Non-empty instances that could join if an operator allowed discarding their data.
     pub with_keys: Vec<Address>,
 }
 
@@ -92,8 +92,8 @@ impl From<String> for Objections {
     }
 }
 
-/// Checks which instances a group is to have: those that join (and, of them, those whose data may be discarded), and those that
-/// leave.
+/// Runs the preflight checks for a membership change. `joining` and `leaving` are the instances to
+/// add and remove; `discard` holds the joining instances whose data may be discarded.
 pub fn check_members(
     state: &State,
     group: &Group,
@@ -159,7 +159,7 @@ fn hosts<'a>(instances: impl Iterator<Item = &'a Address>) -> usize {
     instances.map(|address| address.ip).collect::<BTreeSet<IpAddr>>().len()
 }
 
-/// What speaks against one instance; the process that may join if there is nothing.
+/// Checks one joining instance. Returns the record of the process that may join, or the blockers.
 fn faults(
     state: &State,
     group: &Group,
@@ -263,7 +263,8 @@ fn faults(
     })
 }
 
-/// Why an instance could not be asked, and what to do where its login or TLS is likely to be the cause.
+/// Formats why an instance could not be queried, with advice if credentials or TLS are the likely
+/// cause.
 fn unasked(group: &Group, error: &AskError) -> String {
     let why = error.predicate();
     let by = match (error.kind, group.config.tls) {

@@ -1,4 +1,5 @@
-//! What a visit does at an instance that is no member: its settings, and then its orders, on one connection.
+//! The settings and orders that a visit sends to a non-member instance, in that sequence and on one
+//! connection.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -10,9 +11,9 @@ use super::VisitOrder;
 /// Whether a replica serves reads while it has no link to its primary (`replica-serve-stale-data`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StaleReads {
-    /// It does. That is the default of Redis.
+    /// Stale reads are served. This is the Redis default.
     Served,
-    /// It does not.
+    /// Stale reads are refused.
     Refused,
 }
 
@@ -20,7 +21,7 @@ impl StaleReads {
     /// The name of the setting.
     pub const SETTING: &'static str = InstanceInfo::STALE_READS;
 
-    /// The value of the setting; the default if it cannot be read.
+    /// Parses the setting's value. Assumes the default if it could not be read.
     pub fn of(value: Option<&str>) -> Self {
         if value == Some("no") {
             Self::Refused
@@ -30,7 +31,8 @@ impl StaleReads {
     }
 }
 
-/// Nothing listens there: an instance that follows it stays a replica without a link, also after a restart.
+/// Returns an address at which nothing listens. Its replicas stay disconnected, even after a
+/// restart. The IP address encodes the previous stale-reads setting.
 fn nowhere(before: StaleReads) -> Address {
     let host = match before {
         StaleReads::Served => InstanceInfo::DETACHED_SERVED,
@@ -43,7 +45,7 @@ fn nowhere(before: StaleReads) -> Address {
 }
 
 impl VisitOrder {
-    /// The process that is turned; `None` if it is only looked at.
+    /// Returns the run id of the process to reconfigure; `None` if the visit only reads INFO.
     pub fn turns(&self) -> Option<&RunId> {
         match self {
             Self::Look => None,
@@ -51,8 +53,9 @@ impl VisitOrder {
         }
     }
 
-    /// The value that [`StaleReads::SETTING`] gets before the orders; `None` if it stays as it is. One that joins again gets back
-    /// what it had; others keep what their operators have set. The order that detaches an instance changes the setting itself.
+    /// Returns the value to give [`StaleReads::SETTING`] before the orders; `None` to leave it
+    /// unchanged. A rejoining instance gets its previous value back, and others keep what their
+    /// operators set. The detach order changes the setting itself.
     pub fn stale_reads(&self, facts: &InstanceInfo) -> Option<&'static str> {
         let served_before = || facts.primary_host.parse() == Ok::<Ipv4Addr, _>(InstanceInfo::DETACHED_SERVED);
         let joins_again = matches!(self, Self::Copy { .. }) && facts.is_detached();

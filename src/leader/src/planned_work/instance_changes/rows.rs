@@ -1,73 +1,72 @@
-//! Groups whose instances change, as `CFG CHANGES` shows them.
+//! Status of membership changes, as shown by `CFG CHANGES`.
 
 use cfgserver_model::text::{are, data_size, part_of, span};
 use cfgserver_model::{Address, Age, Group, InstanceInfo, Membership, Revision, Role, Timestamp, is_default};
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
 
-/// A group whose instances are not yet as wanted.
+/// Status of a group that has not reached its desired membership yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct MembersRow {
-    /// Its name.
+    /// The group's name.
     pub group: String,
     /// The revision of the last step.
     pub revision: Revision,
-    /// How far it is.
     pub phase: MembersPhase,
-    /// Its primary now.
+    /// The current primary.
     pub primary: String,
-    /// The instances that it is to have.
+    /// The desired instances.
     pub wanted: Vec<String>,
-    /// Those that have yet to join.
+    /// Instances that have yet to join.
     pub joining: Vec<String>,
-    /// Those that have yet to leave.
+    /// Instances that have yet to leave.
     pub leaving: Vec<String>,
-    /// The members from which copies are on their way.
+    /// The members that are currently serving full resyncs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<String>,
-    /// How much of the data the instances that join have.
+    /// Bytes that the joining instances have received.
     #[serde(skip_serializing_if = "is_default")]
     pub copied_bytes: u64,
-    /// How much they are to have; 0 while that is not known.
+    /// Total bytes that the joining instances have to receive; 0 while unknown.
     #[serde(skip_serializing_if = "is_default")]
     pub total_bytes: u64,
-    /// The part of its copy that the slowest of those has loaded that are loading it.
+    /// Loading progress of the slowest joining instance that is loading its data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loaded_percent: Option<u8>,
-    /// What the next step waits for.
+    /// Reasons why the next step is waiting.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
-    /// For how long nothing has moved on.
+    /// Time since the last progress.
     pub waits_ms: Age,
 }
 
-/// How far a group is.
+/// Phase of a group's membership change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MembersPhase {
-    /// Instances have yet to copy the data.
+    /// The joining instances have yet to start their full resync.
     #[default]
     Waiting,
-    /// Copies are on their way.
+    /// Full resyncs are in progress.
     Copying,
-    /// All copies are there: the primary moves next.
+    /// All joining instances are in sync. The switchover is next.
     Copied,
-    /// The primary is where it is to be: other instances leave.
+    /// The primary is in place, and the old instances are being removed.
     Leaving,
-    /// No further step until an operator resumes the group.
+    /// Paused until an operator resumes the group.
     Held,
 }
 
-/// An instance that belongs to no group any more, and keeps its memory until its owner stops it.
+/// An instance that has left its group, and still uses memory until its owner stops it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct UnusedRow {
-    /// Its address.
+    /// The instance's address.
     pub instance: String,
-    /// The group that it has left.
+    /// The group that the instance left.
     pub group: String,
-    /// When that was: milliseconds since 1970.
+    /// When the instance left, in milliseconds since the Unix epoch.
     pub since_ms: Timestamp,
 }
 
@@ -100,12 +99,13 @@ impl MembersRow {
         }
     }
 
-    /// How much of the data is yet to copy.
+    /// Returns the number of bytes left to transfer.
     pub fn lacked_bytes(&self) -> u64 {
         self.total_bytes.saturating_sub(self.copied_bytes)
     }
 
-    /// Adds an instance that joins. `facts` is its INFO, and `data` the size of what it copies.
+    /// Adds the progress of one joining instance. `facts` is its INFO, and `data` the size of the
+    /// dataset.
     pub(crate) fn add_copy(&mut self, facts: Option<&InstanceInfo>, data: u64) {
         self.total_bytes += data;
         let Some(facts) = facts.filter(|facts| facts.role == Role::Replica) else {
@@ -117,7 +117,7 @@ impl MembersRow {
         self.loaded_percent = loaded.into_iter().flatten().min();
     }
 
-    /// `: 10.6 of 12.1 GiB, 40 % loaded, 106 s`
+    /// Formats the progress, such as `: 10.6 of 12.1 GiB, 40 % loaded, 106 s`.
     fn progress(&self) -> String {
         let copied = match self.total_bytes {
             0 => String::new(),
@@ -127,7 +127,7 @@ impl MembersRow {
         format!("{copied}{}, {}", loaded.unwrap_or_default(), span(self.waits_ms))
     }
 
-    /// Everything about this group, for people.
+    /// Formats the group's desired membership, current state and next steps.
     pub fn details(&self) -> Vec<String> {
         let mut now = vec![format!("{} primary", self.primary)];
         if !self.joining.is_empty() {
@@ -173,7 +173,7 @@ impl MembersRow {
     }
 }
 
-/// The groups whose instances change, as that is committed.
+/// Builds the rows of groups with membership changes from the replicated state.
 pub(crate) fn members_rows(state: &State) -> Vec<MembersRow> {
     let active = state.memberships().filter(|(_, membership)| membership.is_active());
     let rows = active.filter_map(|(id, membership)| Some(MembersRow::new(state.group(*id)?, membership)));
@@ -193,13 +193,13 @@ pub(crate) fn unused_rows(state: &State) -> Vec<UnusedRow> {
     rows.collect()
 }
 
-/// A length of time that is an estimate: in whole minutes, if it has any.
+/// Formats an estimated duration, rounded up to whole minutes, or to seconds below one minute.
 fn about(ms: Age) -> String {
     let unit = if ms < 60_000 { 1_000 } else { 60_000 };
     span(ms.div_ceil(unit) * unit)
 }
 
-/// The groups whose instances change, for people: the worst first, equal things in one line.
+/// Formats the membership changes as text: worst first, with identical items merged into one line.
 pub(crate) fn group_lines(rows: &[MembersRow], left_ms: Option<Age>) -> Vec<String> {
     if rows.is_empty() {
         return Vec::new();

@@ -1,4 +1,5 @@
-//! `CFG REGION SWITCH` and `HOME`: what moves to another region, and all that speaks against it.
+//! Preflight checks and plan of `CFG REGION SWITCH` and `HOME`: which primaries move to another
+//! region, and all blockers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,50 +17,53 @@ use crate::planned_work::watch::fleet::Reasons;
 use crate::planned_work::wishes::{check_group, refusals, wishes_end};
 use crate::planned_work::{InstanceSettings, Observed};
 
+/// Arguments of `CFG REGION SWITCH` and `CFG REGION HOME`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct SwitchRequest {
     /// The region that gets the primaries.
     pub to: String,
-    /// Instead, each primary moves to the home of its pool.
+    /// Whether each primary moves to its pool's home region instead of `to`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub home: bool,
-    /// Only those of these pools and groups; all if neither is named.
+    /// Restricts the switch to these pools and to `groups`. If both are empty, all groups are
+    /// selected.
     pub pools: BTreeSet<PoolName>,
     pub groups: BTreeSet<GroupName>,
-    /// Only look.
+    /// Dry run: only return the plan.
     pub check: bool,
-    /// Move what can move, and leave the rest.
+    /// Whether to move the primaries that can move, even if others cannot.
     pub partly: bool,
     pub reason: String,
 }
 
-/// What a switch does, or why it cannot be: the reply to `CFG REGION SWITCH`.
+/// The reply to `CFG REGION SWITCH`: the planned moves and their impact, or the blockers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct SwitchPlan {
-    /// Empty for `HOME`.
+    /// The target region; empty for `HOME`.
     pub to: String,
-    /// Why nothing may move now.
+    /// Blockers that currently prevent all moves.
     pub refused: Vec<String>,
-    /// Groups whose primary moves.
+    /// Number of groups whose primary moves.
     pub moves: u64,
-    /// Groups that stay where they are, by reason. Without `PARTLY` nothing moves then.
+    /// Groups that cannot move, keyed by reason. If there are any, nothing moves without `PARTLY`.
     pub stays: Staying,
-    /// Groups whose earlier switch to another region ends.
+    /// Number of groups whose pending switch to another region is cancelled.
     pub taken_back: u64,
-    /// Joined pools whose side in the region decides from now on.
+    /// Joined pools whose side in the target region becomes the decider.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub joined: BTreeSet<PoolName>,
-    /// Proxies that use the groups.
+    /// Number of proxies that use the moving groups.
     pub proxies: u64,
-    /// How many of them restart for a new primary.
+    /// How many of these proxies restart for a new primary.
     pub restarts: u64,
-    /// The nodes in the region, and all.
+    /// Number of cfgserver nodes in the target region, and in total.
     pub nodes: (u64, u64),
 }
 
-/// Looks for everything that speaks against a switch. The second value begins it.
+/// Runs the preflight checks of a region switch. Returns the plan, and the placement goals that
+/// start it; `None` cancels a group's goal.
 pub fn check_switch(
     state: &State,
     request: &SwitchRequest,
@@ -146,7 +150,8 @@ pub fn check_switch(
 }
 
 impl SwitchRequest {
-    /// The region in which the primary of a group is to be; `None` if the request is not about this group.
+    /// Returns the target region of a group's primary; `None` if the request does not select this
+    /// group.
     pub fn region_for<'a>(&'a self, state: &'a State, group: &Group) -> Option<&'a str> {
         let is_all = self.pools.is_empty() && self.groups.is_empty();
         let in_pool = || state.pools_of(&group.name).iter().any(|pool| self.pools.contains(pool));
@@ -162,7 +167,8 @@ impl SwitchRequest {
     }
 }
 
-/// The groups that a request is about, each with its next region; or the names in it that lead to none.
+/// Returns the selected groups, each with its target region. Fails for names that are unknown or
+/// have no home region.
 fn groups_of<'a>(state: &'a State, request: &'a SwitchRequest) -> Result<Vec<(&'a Group, &'a str)>, Vec<String>> {
     let (pools, groups) = (&request.pools, &request.groups);
     let unknown_pools = pools
@@ -191,7 +197,7 @@ fn groups_of<'a>(state: &'a State, request: &'a SwitchRequest) -> Result<Vec<(&'
     Ok(all.filter_map(with_region).collect())
 }
 
-/// The next primary of a group in a region, or why there is none.
+/// Selects a group's next primary in a region, or explains why no replica qualifies.
 fn successor(
     look: GroupView<'_>,
     regions: &Regions<'_>,
@@ -224,7 +230,8 @@ fn successor(
     })
 }
 
-/// Whether a next primary would take the writes of its clients, and the others could follow it.
+/// Checks that the next primary would accept its clients' writes, and that the other members could
+/// replicate from it.
 fn check_settings(
     look: GroupView<'_>,
     to: Address,
@@ -254,17 +261,17 @@ fn check_settings(
 }
 
 impl SwitchPlan {
-    /// Whether something is left to do.
+    /// Whether the switch changes nothing.
     pub fn does_nothing(&self) -> bool {
         self.moves == 0 && self.taken_back == 0 && self.joined.is_empty()
     }
 
-    /// The groups that stay, with the reasons.
+    /// Formats the groups that cannot move, with the reasons.
     pub fn staying(&self) -> Vec<String> {
         Reasons(self.stays.clone()).lines()
     }
 
-    /// What happens, and what it costs.
+    /// Formats the planned moves and their impact.
     pub fn summary(&self) -> Vec<String> {
         let mut lines = Vec::new();
         let (to, there) = match self.to.as_str() {

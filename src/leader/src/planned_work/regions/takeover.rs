@@ -1,4 +1,5 @@
-//! `CFG REGION TAKEOVER`: what is lost when another region takes over, as far as the node has seen it.
+//! Preflight checks of `CFG REGION TAKEOVER`, with an estimate of the data lost, based on this
+//! node's last observations.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +16,10 @@ use crate::planned_work::placement::Seen;
 use crate::planned_work::watch::fleet::Reasons;
 use crate::planned_work::{Observed, Waits};
 
-/// For so long groups leave the lost region when their primaries are down.
+/// How long a takeover lets groups whose primaries are down fail over out of the lost region.
 const TAKEOVER_MS: Age = 60 * 60_000;
 
+/// Arguments of `CFG REGION TAKEOVER`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct TakeoverRequest {
@@ -25,46 +27,48 @@ pub struct TakeoverRequest {
     pub to: String,
     /// The region that is lost.
     pub lost: String,
-    /// Only look.
+    /// Dry run: only return the plan.
     pub check: bool,
     pub reason: String,
 }
 
-/// What a takeover does and costs, or why it cannot be: the reply to `CFG REGION TAKEOVER`.
+/// The reply to `CFG REGION TAKEOVER`: the expected failovers and data loss, or the blockers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct TakeoverPlan {
     pub to: String,
     pub lost: String,
-    /// Why it cannot be.
+    /// Blockers that prevent the takeover.
     pub refused: Vec<String>,
-    /// Groups that get a primary in the other region.
+    /// Number of groups that get a primary in the target region.
     pub groups: u64,
-    /// Joined pools whose side in the other region decides from now on.
+    /// Joined pools whose side in the target region becomes the decider.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub joined: BTreeSet<PoolName>,
-    /// Groups of joined pools in the lost region. They stay there: the other region has its own.
+    /// Number of joined pools' groups in the lost region. They stay there, since the target region
+    /// has its own.
     #[serde(skip_serializing_if = "is_default")]
     pub joined_groups: u64,
-    /// Groups without a good replica there, by reason.
+    /// Groups that cannot fail over to the target region, keyed by reason.
     pub stays: Staying,
-    /// Groups whose next primary would refuse writes, by reason.
+    /// Groups whose next primary would refuse writes, keyed by reason.
     #[serde(skip_serializing_if = "Staying::is_empty")]
     pub hindered: Staying,
-    /// Groups of whose primaries the node has never seen how much they had written.
+    /// Number of groups whose primary's replication offset this node has never observed.
     pub unknown: u64,
-    /// What the other replicas lacked when both sides were last seen, in all.
+    /// Total replication lag of the next primaries, as last observed.
     pub behind_bytes: u64,
-    /// The group that lacked most.
+    /// The group with the highest replication lag.
     pub furthest: String,
     pub furthest_bytes: u64,
-    /// When the first of the primaries was last seen: for so long the loss is unknown.
+    /// The longest time since one of the primaries last replied. Writes lost during this time are
+    /// unknown.
     pub unseen_ms: Age,
-    /// How old what is known of the replicas is, at most.
+    /// Maximum age of the lag measurements.
     pub behind_since_ms: Age,
 }
 
-/// Looks for everything that speaks against a takeover. The second value begins it.
+/// Runs the preflight checks of a takeover. Returns the plan, and the record that starts it.
 pub fn check_takeover(
     state: &State,
     request: &TakeoverRequest,
@@ -156,7 +160,8 @@ pub fn check_takeover(
     (plan, takeover)
 }
 
-/// Why a next primary would refuse all writes: it wants replicas, and has none in its region. How many it wants is not known.
+/// Returns why the next primary would refuse all writes: it has `min-replicas-to-write`, but no
+/// replica in its region. The setting's value is unknown.
 fn lacks_replicas(
     group: &Group,
     sightings: &Seen,
@@ -174,7 +179,7 @@ fn lacks_replicas(
     })
 }
 
-/// The best replica, and how many bytes it lacked when the primary was last seen; or why none can take over.
+/// Returns the best replica with its last observed lag in bytes, or why none can take over.
 fn best(look: GroupView<'_>, is_there: impl Fn(&Address) -> bool) -> Result<(Address, u64), String> {
     let group: &Group = look.group;
     let facts = |address: &Address| look.seen.get(address)?.facts.as_ref();
@@ -200,7 +205,7 @@ fn best(look: GroupView<'_>, is_there: impl Fn(&Address) -> bool) -> Result<(Add
 }
 
 impl TakeoverPlan {
-    /// What happens, and what is lost.
+    /// Formats the expected failovers and data loss.
     pub fn summary(&self) -> Vec<String> {
         let (to, lost) = (&self.to, &self.lost);
         let deciding = super::deciding_line(&self.joined, to);

@@ -1,4 +1,4 @@
-//! Which keys a group deletes after a split, a part of its keys at a time.
+//! Cleanup after a split: decides which keys a group deletes, one batch at a time.
 
 use std::collections::BTreeMap;
 
@@ -10,60 +10,62 @@ use cfgserver_state::{HalfData, State};
 
 use crate::planned_work::instances::out_of_sync;
 
-/// So many keys are looked at in a second, in each group: clients notice no more than that.
+/// Scan rate limit per group, which bounds the impact on clients.
 pub(super) const KEYS_PER_SECOND: u64 = 20_000;
 
-/// Where a scan of all keys goes on.
+/// Position of a scan over all databases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScanPlace {
     pub database: u32,
     pub cursor: Bytes,
 }
 
-/// A part of the keys that a group is to look through.
+/// A request to scan one batch of a group's keys, and delete those of the other half.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CleanOrder {
-    /// The group, and the split that it takes part in.
+    /// The group to scan. `pool` and `split` identify the split.
     pub group: GroupId,
     pub pool: PoolName,
     pub split: GroupName,
-    /// Its primary: the place means nothing in another process.
+    /// Run id of the group's primary. A scan position is meaningless in another process.
     pub process: Option<RunId>,
-    /// `None` for the first keys of all.
+    /// Where to resume; `None` to start from the beginning.
     pub from: Option<ScanPlace>,
-    /// How many keys at least.
+    /// Number of keys to scan, passed to `SCAN` as `COUNT`.
     pub keys: u64,
-    /// The processors of the proxies; `None` if they differ, or one does not say.
+    /// Signedness of `char` on the proxies' CPUs, which affects hashing; `None` if they differ or
+    /// one does not report it.
     pub chars: Option<CharSign>,
 }
 
-/// What came of it.
+/// Result of one cleanup batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cleaned {
-    /// Where to go on; `None`: all keys have been looked at.
+    /// Where to resume; `None` if all keys have been scanned.
     pub next: Option<ScanPlace>,
     pub seen: u64,
     pub deleted: u64,
-    /// Keys that stay, because proxies may send them to either half.
+    /// Number of keys kept because proxies may route them to either half.
     pub unsure: u64,
 }
 
-/// For how long no more is looked at after so many keys.
+/// Returns the delay after scanning `seen` keys that keeps the scan within its rate limit.
 pub(super) fn rest_ms(seen: u64) -> Age {
     seen * 1_000 / KEYS_PER_SECOND
 }
 
-/// What a group does with a key after a split.
+/// Whether a group keeps or deletes a key after a split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyFate {
     Stays,
-    /// The pool has it in the other half of the split, or in another part of the same group.
+    /// The pool maps the key to the other half, or to another part of the same source group.
     Deleted,
-    /// It stays: proxies may send it to either half.
+    /// The key is kept, because proxies may route it to either half.
     Unsure,
 }
 
-/// What a group does with a key. What belongs to groups outside the split was there before, and stays.
+/// Decides whether a group keeps a key. Keys that map to groups outside the split were there
+/// before, and are kept.
 pub fn key_fate(pool: &Pool, split: &Split, group: &GroupName, key: &[u8], chars: Option<CharSign>) -> KeyFate {
     match pool.config.owner_of(key, chars) {
         KeyOwner::Group(owner) if owner != group && split.kin.contains(owner) => KeyFate::Deleted,
@@ -72,7 +74,7 @@ pub fn key_fate(pool: &Pool, split: &Split, group: &GroupName, key: &[u8], chars
     }
 }
 
-/// Why the other half may not delete the keys of a group: it may have their last copy.
+/// Returns why the other half must not delete this group's keys: it may hold their last copy.
 pub(super) fn lacks_data(state: &State, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<String> {
     let primary = group.primary;
     if let Some(fault) = out_of_sync(group, seen, primary) {
@@ -91,8 +93,8 @@ pub(super) fn lacks_data(state: &State, group: &Group, seen: &BTreeMap<Address, 
     })
 }
 
-/// Whether a group may delete keys of the other half: call this right before the request is written, with the state and the
-/// sightings of that moment. `process` is the one on the connection.
+/// Whether a group may delete the other half's keys. Call this right before the write, with the
+/// current state and sightings. `process` is the run id on the connection.
 pub fn may_delete(
     state: &State,
     seen: impl Fn(GroupId) -> BTreeMap<Address, Sighting>,

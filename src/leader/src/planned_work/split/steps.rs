@@ -1,4 +1,4 @@
-//! The next steps of splits.
+//! Computes the next steps of splits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,44 +14,44 @@ use crate::planned_work::placement::may_lead;
 use crate::planned_work::watch::fleet::{Fleet, Reasons, begin_move};
 use crate::planned_work::watch::{Last, PlannedWatch, moves_by_plan};
 
-/// Most groups that part at the same time. Proxies restart once for all of them.
+/// Maximum number of groups that cut over together. Proxies restart once for all of them.
 const SPLITS_AT_ONCE: usize = 64;
-/// Each part of the keys is looked through in a moment.
+/// Share of the scan rate, in milliseconds, that one cleanup batch uses.
 const PART_MS: Age = 50;
-/// How long a group rests after a part that failed.
+/// Backoff after a failed cleanup batch.
 const FAILED_MS: Age = 1_000;
-/// A part that takes longer has been lost.
+/// Time after which a cleanup batch without a result counts as lost.
 const PART_MS_MAX: Age = 30_000;
 const UNKNOWN_NAMES: &str = "does not know the new servers yet";
 
-/// What one leadership remembers of splits.
+/// Progress of splits, kept for the duration of one leadership.
 #[derive(Debug, Default)]
 pub(crate) struct Splitting {
     pub(crate) rows: Vec<SplitRow>,
     cleaning: BTreeMap<(GroupName, GroupId), Progress>,
     reached: Last<GroupName, (Revision, u64)>,
     committed: Last<GroupName, Revision>,
-    /// The former primaries of groups that had parted at the last look.
+    /// Former primaries of the groups that had cut over as of the last poll.
     formers: BTreeSet<Address>,
 }
 
-/// How far a group has looked through its keys.
+/// Progress of one group's cleanup scan.
 #[derive(Debug, Default)]
 struct Progress {
     next: Option<ScanPlace>,
-    /// Whose keys: a place in one process means nothing in another.
+    /// Run id of the scanned process. A scan position is meaningless in another one.
     of: Option<RunId>,
     is_done: bool,
     seen: u64,
     deleted: u64,
     unsure: u64,
-    /// Since when a part is under way.
+    /// Start time of the batch in flight.
     began: Option<Instant>,
     rests_until: Instant,
     fault: Option<String>,
 }
 
-/// One split, and what its next step waits for.
+/// One split during a poll, and the reasons why its next step is waiting.
 struct Looked<'a> {
     pool: &'a Pool,
     name: &'a GroupName,
@@ -59,7 +59,7 @@ struct Looked<'a> {
     reasons: Reasons,
 }
 
-/// Two instances that become primaries at one moment.
+/// The two instances that a split promotes at the same time.
 struct Parting {
     group: GroupId,
     to: Address,
@@ -67,19 +67,21 @@ struct Parting {
 }
 
 impl PlannedWatch {
-    /// Whether a group has parted since the last look. Its clients wait until its former primary closes their connections.
+    /// Whether a group has cut over since the last poll. Its clients wait until the former primary
+    /// closes their connections.
     pub(crate) fn has_parted(&self, state: &State) -> bool {
         formers(state).any(|former| !self.splitting.formers.contains(&former))
     }
 
-    /// Looks again at once after a visit to a former primary, for the same reason.
+    /// Schedules an immediate poll after a visit to a split's former primary, whose clients are
+    /// waiting.
     pub(crate) fn hurry_after_parting(&mut self, visited: Address, now: Instant) {
         if self.splitting.formers.contains(&visited) {
             self.look_at = now;
         }
     }
 
-    /// A part of the keys of a group was looked through, or not.
+    /// Handles the result of one cleanup batch.
     pub fn cleaned(&mut self, order: &CleanOrder, result: Result<Cleaned, String>, now: Instant) {
         let key = (order.split.clone(), order.group);
         let progress = self.splitting.cleaning.get_mut(&key);
@@ -103,7 +105,7 @@ impl PlannedWatch {
         }
     }
 
-    /// Adds the next steps of all splits; returns whether there is none.
+    /// Adds the next steps of all splits. Returns `true` if there are no splits.
     pub(crate) fn look_at_splits(&mut self, fleet: &mut Fleet<'_>) -> bool {
         let state = fleet.state;
         let mut rows = split_rows(state);
@@ -157,7 +159,8 @@ impl PlannedWatch {
         false
     }
 
-    /// The copies: the two that become primaries, once every copy is in sync and every proxy knows the names.
+    /// Handles the sync phase. Returns the two instances to promote, once all new replicas are in
+    /// sync and all proxies know the new server names.
     fn look_at_copies(&mut self, fleet: &mut Fleet<'_>, looked: &mut Looked<'_>) -> Option<Parting> {
         let (state, split) = (fleet.state, looked.split);
         let group = state.group_named(split.from.as_str())?.clone();
@@ -241,7 +244,8 @@ impl PlannedWatch {
         twin.map(|twin| Parting { group, to, twin })
     }
 
-    /// Both halves have a primary: proxies learn where.
+    /// Handles the phase after the cutover: commits once all proxies have switched to the two
+    /// primaries.
     fn look_at_followers(&mut self, fleet: &mut Fleet<'_>, looked: &mut Looked<'_>, known: &mut Splitting) {
         let groups = groups_of(fleet, looked);
         let ignored = &looked.split.ignored_proxies;
@@ -259,7 +263,7 @@ impl PlannedWatch {
         }
     }
 
-    /// Both halves delete the keys of each other.
+    /// Handles the cleanup phase, in which each half deletes the other's keys.
     fn look_at_cleaning(
         &mut self,
         fleet: &mut Fleet<'_>,
@@ -353,7 +357,7 @@ impl PlannedWatch {
     }
 }
 
-/// The former primaries that wait outside until the proxies follow.
+/// Returns the former primaries that stay out of their groups until the proxies have switched.
 fn formers(state: &State) -> impl Iterator<Item = Address> {
     state.splits().filter_map(|(_, _, split)| match split.stage {
         SplitStage::Following { former } => Some(former),
@@ -361,7 +365,7 @@ fn formers(state: &State) -> impl Iterator<Item = Address> {
     })
 }
 
-/// Whether the former primary of an earlier part of the group still waits outside.
+/// Whether the former primary from an earlier split of the same group is still waiting to rejoin.
 fn has_former(state: &State, split: &Split) -> bool {
     let mut splits = state.splits();
     splits.any(|(_, _, other)| other.from == split.from && matches!(other.stage, SplitStage::Following { .. }))
@@ -375,7 +379,7 @@ fn groups_of(fleet: &Fleet<'_>, looked: &Looked<'_>) -> Vec<std::sync::Arc<Group
     groups.cloned().collect()
 }
 
-/// Commits a step once, and again if nothing came of it.
+/// Commits a step once, and retries later if it had no effect.
 fn commit(fleet: &mut Fleet<'_>, looked: &Looked<'_>, known: &mut Splitting, change: SplitChange) {
     if known
         .committed

@@ -1,4 +1,4 @@
-//! One look at the fleet: what is there, how many primaries may begin to move, and the steps that come of it.
+//! Context of one planned-work poll: its inputs, its budget of moves, and the resulting steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,17 +13,18 @@ use crate::planned_work::DrainRow;
 use crate::planned_work::instances::{GroupView, is_dead};
 use crate::planned_work::placement::Seen;
 
+/// Inputs and accumulated steps of one planned-work poll.
 pub(crate) struct Fleet<'a> {
     pub(crate) state: &'a State,
     pub(crate) seen: &'a dyn Observed,
     pub(crate) times: Times,
     pub(crate) now: Instant,
-    /// How many more primaries may begin to move.
+    /// How many more moves may start in this poll.
     pub(crate) room: usize,
     pub(crate) steps: Vec<PlannedStep>,
 }
 
-/// What a host waits for: each reason with its groups.
+/// Reasons for waiting, each with the groups, instances or proxies that it applies to.
 #[derive(Default)]
 pub(crate) struct Reasons(pub(crate) BTreeMap<String, Vec<String>>);
 
@@ -46,11 +47,12 @@ impl Reasons {
 }
 
 impl<'a> Fleet<'a> {
+    /// Returns the view of one group.
     pub(crate) fn look<'b>(&'b self, group: &'b Group, seen: &'b Seen) -> GroupView<'b> {
         GroupView::new(self.state, group, seen, self.times, self.now)
     }
 
-    /// Whether no instance of a host answers.
+    /// Whether all instances on a host are down.
     pub(crate) fn is_down(&self, host: IpAddr, shards: &HostShards) -> bool {
         let groups = self
             .state
@@ -68,7 +70,7 @@ impl<'a> Fleet<'a> {
             .is_some_and(|first| first && verdicts.all(|is_dead| is_dead))
     }
 
-    /// The proxies that still use former primaries of these groups.
+    /// Returns the proxies that still use former primaries of these groups.
     pub(crate) fn lagging_proxies(&self, groups: &BTreeSet<GroupId>, ignored: &BTreeSet<String>) -> Reasons {
         let mut reasons = Reasons::default();
         for (proxy, follows) in self.seen.proxies(groups) {
@@ -79,7 +81,7 @@ impl<'a> Fleet<'a> {
         reasons
     }
 
-    /// Adds the proxies that would not follow a move of these groups; returns whether there are any.
+    /// Adds the proxies that would miss a move of these groups. Returns whether there are any.
     pub(crate) fn add_silent_proxies(
         &self,
         moving: &BTreeSet<GroupId>,
@@ -94,7 +96,7 @@ impl<'a> Fleet<'a> {
         !silent.is_empty()
     }
 
-    /// What proxies speak against the next move of one of these groups.
+    /// Returns the lagging and unreachable proxies that block the next move of these groups.
     pub(crate) fn proxies_against(&self, groups: &BTreeSet<GroupId>) -> Reasons {
         let ignored = BTreeSet::new();
         let mut reasons = self.lagging_proxies(groups, &ignored);
@@ -103,7 +105,7 @@ impl<'a> Fleet<'a> {
     }
 }
 
-/// Begins to move a primary, unless enough others move, or this one does already.
+/// Starts moving a primary, unless the poll's budget is used up or it already moves this group.
 pub(crate) fn begin_move(fleet: &mut Fleet<'_>, group: GroupId, to: Address, write_loss: bool) {
     let moves = |step: &PlannedStep| matches!(step, PlannedStep::Move { group: known, .. } if *known == group);
     if fleet.room > 0 && !fleet.steps.iter().any(moves) {

@@ -16,7 +16,7 @@ use crate::planned_work::instances::holds_host;
 use crate::planned_work::placement::Wish;
 
 impl PlannedWatch {
-    /// The drain is over: its primaries move back.
+    /// Adds the steps that move primaries back to a host whose drain has ended.
     pub(super) fn give_back(
         &mut self,
         fleet: &mut Fleet<'_>,
@@ -84,7 +84,7 @@ impl PlannedWatch {
     }
 }
 
-/// Why a primary is not given back.
+/// Returns why a primary is not moved back.
 fn stays(fleet: &Fleet<'_>, group: &Group, taken: &TakenPrimary) -> Option<&'static str> {
     if group.primary == taken.address {
         return Some("it is there");

@@ -1,4 +1,5 @@
-//! Planned moves that were given up. Each attempt holds writes back, so the next one waits longer than the last.
+//! Exponential backoff for aborted switchovers. Each attempt pauses writes, so retries must become
+//! rarer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,34 +9,36 @@ use cfgserver_model::text::until;
 use cfgserver_model::{Age, Fault, Group, GroupId, GroupName, Times, Timestamp};
 use cfgserver_state::State;
 
-/// How long a group rests after the first attempt, and at most. The time doubles from attempt to attempt.
+/// Backoff after the first aborted attempt. It doubles with each further attempt.
 const FIRST_REST_MS: Age = 30_000;
 const LONGEST_REST_MS: Age = 30 * 60_000;
-/// After so many attempts somebody has to look.
+/// Number of aborted attempts after which the group needs an operator's attention.
 const HELD_AFTER: u32 = 3;
 
-/// The attempts of each group. They are counted from the history, so that a new leader does not begin anew.
+/// Aborted attempts per group. They are counted from the history, so that a new leader does not
+/// reset the backoff.
 #[derive(Debug, Default)]
 pub(super) struct GivenUpMoves {
-    /// When the last one was given up, and how many there were.
+    /// Time of the last abort, and the number of attempts.
     counted: BTreeMap<GroupId, (Timestamp, u32)>,
-    /// Earlier attempts do not count: an operator has removed their cause.
+    /// When an operator resumed each group. Earlier attempts do not count, since their cause was
+    /// fixed.
     resumed: BTreeMap<GroupId, Timestamp>,
 }
 
-/// The last move of a group was given up, and the next one has to wait.
+/// A group's current backoff after an aborted move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct GivenUp {
     group: GroupName,
     why: Arc<str>,
     attempts: u32,
-    /// When it is tried again, by the wall clock.
+    /// Wall-clock time of the next attempt.
     next: Timestamp,
     wall: Timestamp,
 }
 
 impl GivenUpMoves {
-    /// Counts the attempts of these groups.
+    /// Updates the number of aborted attempts of these groups from the history.
     pub(super) fn count(&mut self, state: &State, groups: &BTreeSet<GroupId>) {
         self.counted.retain(|id, _| groups.contains(id));
         self.resumed.retain(|id, _| groups.contains(id));
@@ -50,13 +53,13 @@ impl GivenUpMoves {
         }
     }
 
-    /// An operator wants the next attempt now.
+    /// Clears a group's backoff at an operator's request.
     pub(super) fn resume(&mut self, group: GroupId, now: Timestamp) {
         self.counted.remove(&group);
         self.resumed.insert(group, now);
     }
 
-    /// The last move of a group, if that was given up and the next one has to wait.
+    /// Returns a group's backoff, if its last move was aborted and the next one must still wait.
     pub(super) fn last(&self, group: &Group, times: Times) -> Option<GivenUp> {
         let abort = group.abort.as_ref()?;
         let why = match &abort.fault {
@@ -84,7 +87,7 @@ impl GivenUpMoves {
 }
 
 impl GivenUp {
-    /// Whether somebody has to look.
+    /// Whether so many attempts were aborted that the group needs an operator's attention.
     pub(super) fn is_held(&self) -> bool {
         self.attempts >= HELD_AFTER
     }

@@ -1,8 +1,10 @@
-//! The next steps of groups whose instances change.
+//! Computes the next steps of membership changes.
 //!
 //! ```text
-//! instance that joins -> copies a replica in sync -> follows the primary -> in sync: a member
-//! all members in sync -> the primary moves to one that stays -> the proxies follow -> the others leave, and are detached
+//! joining instance -> full resync from an in-sync replica -> replicates from the primary
+//!     -> in sync: becomes a member
+//! all members in sync -> switchover to an instance that stays -> the proxies switch
+//!     -> the others leave, and are detached
 //! ```
 
 use std::borrow::Cow;
@@ -18,58 +20,59 @@ use super::*;
 use crate::planned_work::instance_changes::{Newcomer, judge, members_rows, must_detach};
 use crate::planned_work::{GroupData, MembersPhase, MembersRow, Visit, VisitOrder};
 
-/// How often an instance that joins is looked at.
+/// Polling interval for a joining instance.
 const JOINING_LOOK_MS: Age = 300;
-/// What was seen longer ago decides nothing.
+/// Maximum age of an observation that a decision may be based on.
 const SEEN_MS_MAX: Age = 2_000;
-/// A visit that takes longer has been lost: its requests and orders may take 24 s together.
+/// Time after which a visit counts as lost. Its requests and orders can take 24 s in total.
 const VISIT_MS_MAX: Age = 30_000;
-/// Visits under way at the same time.
+/// Maximum number of concurrent visits.
 const VISITS_MAX: usize = 64;
-/// While so many are under way, no instance that has left is looked at: hosts that are switched off take long to fail, and the
-/// instances that join must not wait for them.
+/// Former members are polled only while fewer visits than this are in flight. Powered-off hosts are
+/// slow to fail, and must not delay joining instances.
 const FORMER_VISITS_MAX: usize = 32;
-/// A group is held after so many copies that broke off: each costs its source a fork and all its data on the network.
+/// Number of failed full resyncs after which a group is paused. Each costs its source a fork and a
+/// transfer of all its data.
 const BROKEN_COPIES_MAX: u32 = 2;
-/// A copy that has not begun for so long keeps nobody else waiting. Its source may be saving its data before that, and delay
-/// the copy to serve others with it.
+/// Time after which a full resync that has not started stops blocking others. Until then its source
+/// may be saving a snapshot, or delaying the transfer to serve more replicas with it.
 const BEGIN_MS_MAX: Age = 60_000;
-/// The priority of a replica that has no other one.
+/// Redis's default `replica-priority`.
 const PRIORITY_DEFAULT: u32 = 100;
-/// Why a copy has not begun.
+/// Wait reason for a full resync that is queued behind another on the same host.
 const HOST_IS_BUSY: &str = "another copy of these hosts comes first (one per host)";
 
-/// What one leadership knows of instances that are no members.
+/// Observations of joining and former instances, kept for the duration of one leadership.
 #[derive(Debug, Default)]
 pub(super) struct Outsiders {
     seen: BTreeMap<Address, (Result<InstanceInfo, AskError>, Instant)>,
     visiting: BTreeMap<Address, Instant>,
-    /// Instances that are being ordered to copy a member.
+    /// Instances with an order in flight to replicate from a member.
     ordered: BTreeSet<Address>,
-    /// Why the last such order failed, and when.
+    /// Why each instance's last order to replicate failed, and when.
     refused: BTreeMap<Address, (AskError, Instant)>,
     copies: BTreeMap<Address, CopyProgress>,
-    /// Copies of the group under examination that wait for a busy host.
+    /// Number of the currently polled group's full resyncs that are waiting for a busy host.
     queued_copies: usize,
     committed: Last<GroupId, Revision>,
-    /// What each group had reached, and since when.
+    /// Each group's last progress, and since when.
     reached: Last<GroupId, (Revision, MembersPhase)>,
     pub(super) rows: Vec<MembersRow>,
     pace: Pace,
-    /// How long the copies that are left will take.
+    /// Estimated time for the remaining full resyncs.
     pub(super) copies_left_ms: Option<Age>,
 }
 
-/// How the copies of an instance go.
+/// State of one instance's full resync attempts.
 #[derive(Clone, Copy, Debug, Default)]
 struct CopyProgress {
     is_running: bool,
     broken: u32,
-    /// Since when the instance has tried to begin.
+    /// Since when the instance has been trying to start a full resync.
     begins: Option<Instant>,
 }
 
-/// A group whose instances change, as the leader sees it.
+/// A group with a membership change, and the leader's sightings of it.
 #[derive(Clone, Copy)]
 struct Changing<'a> {
     group: &'a Arc<Group>,
@@ -77,11 +80,12 @@ struct Changing<'a> {
     seen: &'a BTreeMap<Address, Sighting>,
 }
 
-/// Hosts that send or receive a copy, each with its group: one copy per host, so that none runs out of memory or network.
+/// Hosts that are sending or receiving a full resync, each with its group. One per host is allowed,
+/// so that none runs out of memory or bandwidth.
 type BusyHosts = BTreeMap<IpAddr, GroupId>;
 
 impl PlannedWatch {
-    /// A visit is over: INFO of the instance, or why there is none.
+    /// Handles the result of a visit: the instance's INFO, or the error.
     pub fn visited(&mut self, address: Address, result: Result<InstanceInfo, AskError>, now: Instant) {
         self.hurry_after_parting(address, now);
         let known = &mut self.outsiders;
@@ -109,7 +113,7 @@ impl PlannedWatch {
         known.seen.insert(address, (result, now));
     }
 
-    /// Adds the next steps; returns whether there is nothing to do but to look now and then.
+    /// Adds the next steps of all membership changes. Returns `true` if none is active.
     pub(super) fn look_at_members(&mut self, fleet: &mut Fleet<'_>) -> bool {
         let (state, now) = (fleet.state, fleet.now);
         self.outsiders
@@ -349,7 +353,8 @@ impl PlannedWatch {
         }
     }
 
-    /// Has an instance copy a replica in sync, so that the primary need not fork; the primary if there is none.
+    /// Starts a full resync from an in-sync replica, so that the primary need not fork. Falls back
+    /// to the primary if there is none.
     fn begin_copy(
         &mut self,
         fleet: &mut Fleet<'_>,
@@ -392,7 +397,8 @@ impl PlannedWatch {
         }
     }
 
-    /// All instances have joined: the primary moves if it is to leave, and then the others leave.
+    /// Handles a group whose new instances have all joined: moves the primary if it is leaving,
+    /// then removes the other leaving instances.
     fn look_at_leaving(
         &mut self,
         fleet: &mut Fleet<'_>,
@@ -447,7 +453,7 @@ impl PlannedWatch {
         }
     }
 
-    /// Looks at an instance if that was last done so long ago.
+    /// Polls an instance if its last poll is at least `every_ms` old.
     fn visit_again(&mut self, fleet: &mut Fleet<'_>, group: GroupId, address: Address, every_ms: Age) {
         let at = self.outsiders.seen.get(&address).map(|(_, at)| *at);
         if at.is_none_or(|at| fleet.now.since(at) >= every_ms) {
@@ -470,7 +476,7 @@ impl PlannedWatch {
         fleet.steps.push(PlannedStep::Visit(Visit { group, address, order }));
     }
 
-    /// Commits a change once, and again if nothing came of it.
+    /// Commits a change once, and retries later if it had no effect.
     fn commit_members(&mut self, fleet: &mut Fleet<'_>, group: GroupId, on: Revision, change: MembersChange) {
         if self.outsiders.committed.is_due(group, on, fleet.now) {
             let change = PlannedWorkChange::Members { group, change };

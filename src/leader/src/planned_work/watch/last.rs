@@ -1,4 +1,4 @@
-//! What was last so of each thing, and since when.
+//! A map that tracks each key's last value, and since when it has had that value.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use cfgserver_model::Instant;
 
 use super::COMMIT_AGAIN_MS;
 
-/// The last value of each key, with its time.
+/// The last value of each key, with a timestamp.
 #[derive(Debug)]
 pub(crate) struct Last<K, V>(BTreeMap<K, (V, Instant)>);
 
@@ -17,12 +17,12 @@ impl<K, V> Default for Last<K, V> {
 }
 
 impl<K: Ord, V: PartialEq> Last<K, V> {
-    /// Forgets what is not wanted any more.
+    /// Keeps only the keys that match the predicate.
     pub(crate) fn retain(&mut self, is_wanted: impl Fn(&K) -> bool) {
         self.0.retain(|key, _| is_wanted(key));
     }
 
-    /// Since when the value has been this one.
+    /// Records `value` for `key`, and returns since when the key has had this value.
     pub(crate) fn since(&mut self, key: K, value: V, now: Instant) -> Instant {
         let known = self.0.get(&key).filter(|(known, _)| *known == value);
         let since = known.map_or(now, |(_, since)| *since);
@@ -30,7 +30,8 @@ impl<K: Ord, V: PartialEq> Last<K, V> {
         since
     }
 
-    /// Whether to commit a step now that was planned on this value: once, and again if nothing came of it.
+    /// Whether a step planned on the value `on` should be committed now: the first time, and again
+    /// after a delay if the value has not changed.
     pub(crate) fn is_due(&mut self, key: K, on: V, now: Instant) -> bool {
         let known = self.0.get(&key);
         let is_due = known.is_none_or(|(known, at)| *known != on || now.since(*at) >= COMMIT_AGAIN_MS);

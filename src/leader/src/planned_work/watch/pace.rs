@@ -1,4 +1,4 @@
-//! How fast copies go, and so for how long the others will take.
+//! Measures the throughput of full resyncs, to estimate the remaining time.
 
 use std::collections::BTreeMap;
 
@@ -6,27 +6,30 @@ use cfgserver_model::{Age, Instant};
 
 use crate::planned_work::{MembersPhase, MembersRow};
 
-/// Less than this says nothing about the rest.
+/// Minimum number of transferred bytes for an estimate. The next constant is the minimum measuring
+/// time.
 const COPIED_BYTES_MIN: u64 = 16 << 20;
 const COPYING_MS_MIN: Age = 3_000;
-/// After a longer time without a look other copies have begun.
+/// Longest gap between polls that counts as transfer time. After a longer one, other resyncs have
+/// started.
 const LOOK_MS_MAX: Age = 60_000;
-/// What was measured longer ago counts half.
+/// Measuring time after which the totals are halved, so that older samples count less.
 const COPYING_MS_MAX: Age = 10 * 60_000;
 
-/// What was copied while this node led.
+/// Throughput of full resyncs, as measured during this leadership.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// What each group lacked at the last look.
+    /// Remaining bytes of each group at the last poll.
     lacked: BTreeMap<String, u64>,
     looked_at: Instant,
     copied_bytes: u64,
-    /// For how long copies were on their way.
+    /// Time during which full resyncs were running.
     copying_ms: Age,
 }
 
 impl Pace {
-    /// Notes how far all groups are, and returns how long the rest will take; `None` while that is not known.
+    /// Records the progress of all groups. Returns the estimated remaining time, or `None` while it
+    /// is unknown.
     pub(super) fn note(&mut self, rows: &[MembersRow], now: Instant) -> Option<Age> {
         let passed_ms = Some(now.since(self.looked_at)).filter(|ms| *ms <= LOOK_MS_MAX);
         let mut lacked = BTreeMap::new();

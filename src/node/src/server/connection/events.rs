@@ -1,4 +1,5 @@
-//! Sends the events of the hub to one connection, in order with the reply to its write.
+//! Delivers the hub's events to one connection, correctly ordered with the reply to its pending
+//! write.
 
 use std::sync::Arc;
 
@@ -73,7 +74,8 @@ impl Connection {
         }
     }
 
-    /// Lists an old proxy when it subscribes, and warns if it cannot tell two of its groups apart.
+    /// Registers a Sentinel-aware proxy when it subscribes, and warns if it would confuse two of
+    /// its group names.
     pub(super) fn recognise_proxy(&mut self, state: &State) {
         if let Some((short, long)) = self.session.take_prefix() {
             self.shared.prefix_warnings.warn(self.session.peer(), &short, &long);
@@ -85,7 +87,8 @@ impl Connection {
         }
     }
 
-    /// The revision up to which events are sent before the reply to a completed write; `None` while no reply is due.
+    /// Returns the revision up to which events must precede the reply to a completed write, or
+    /// `None` if no reply is due.
     pub(super) fn revision_before_reply(&self) -> Option<Revision> {
         match self.write.as_ref()?.stage {
             WriteStage::Running(_) => None,

@@ -1,4 +1,5 @@
-//! Reasons to hold the next request back: CLIENT PAUSE, or a better reply that is possible soon.
+//! Delays a connection's next request: for `CLIENT PAUSE`, or because a better reply will soon be
+//! possible.
 
 use cfgserver_api::commands::{Awaited, awaited};
 use cfgserver_api::view::View;
@@ -18,8 +19,8 @@ pub(super) enum Hold {
     Deferral(Deferral),
 }
 
-/// A request that waits for a better reply: the deadline, and the status and revision that it would be answered from
-/// now.
+/// A request deferred for a better reply: its deadline, and the startup progress and revision whose
+/// change triggers a retry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deferral {
     until: Instant,
@@ -28,15 +29,16 @@ pub(super) struct Deferral {
 }
 
 impl Connection {
-    /// Why the request has to wait. While the server stops no request waits.
+    /// Returns why the request must wait, if it must. No request waits while the server is
+    /// stopping.
     pub(super) fn hold_for(&mut self, request: &Request, view: &View<'_>) -> Option<Hold> {
         let pause = self.shared.pauses.of(request, view.now).map(Hold::Pause);
         let hold = pause.or_else(|| self.deferral_of(request, view).map(Hold::Deferral))?;
         (!self.shared.tasks.stopping().is_cancelled()).then_some(hold)
     }
 
-    /// Requests that arrived together share one deadline: otherwise the last of a hundred lookups would wait a hundred
-    /// times as long.
+    /// Returns the deferral of a request, if any. Pipelined requests share one deadline; otherwise
+    /// the last of a hundred lookups would wait a hundred times as long.
     fn deferral_of(&mut self, request: &Request, view: &View<'_>) -> Option<Deferral> {
         let awaited = awaited(&mut self.session, view, request, self.requests.front())?;
         if awaited == Awaited::NextRequest && self.phase != Phase::Open {

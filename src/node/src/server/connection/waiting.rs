@@ -1,4 +1,4 @@
-//! What a connection waits for between its steps, and how it reacts.
+//! Waits for I/O, events and timeouts between a connection's steps, and handles each wakeup.
 
 use std::future::poll_fn;
 use std::io;
@@ -20,18 +20,19 @@ use crate::server::ServerState;
 use crate::server::close_signal::CloseReason;
 use crate::server::input::Read;
 
-/// How long a connection may take to close while the server stops.
+/// Timeout for a connection to close while the server is stopping.
 const DRAIN_LIMIT: Duration = Duration::from_millis(800);
 
+/// Why a waiting connection woke up.
 pub(super) enum Woken {
     Readable,
     Writable,
     Events,
-    /// The cluster has carried out or refused the write.
+    /// The cluster has executed or refused the write.
     Written(DatedReply),
-    /// The request that was held back can be tried again.
+    /// The delayed request can be retried.
     Resumed,
-    /// A request stayed incomplete for too long.
+    /// A partial request or a TLS handshake timed out.
     Incomplete,
     Killed,
     Draining,
@@ -145,7 +146,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Replies to a wrong password after a while; later requests of this connection wait for that.
+    /// Delays the reply to a wrong password. Later requests on this connection wait for it.
     pub(super) fn reply_later(&mut self, reply: Reply) {
         let over = self.shared.hold_back_login(self.session.peer());
         self.reply_after(None, async move {
@@ -154,7 +155,8 @@ impl Connection {
         });
     }
 
-    /// Sends a reply that another thread makes; later requests of this connection wait for that.
+    /// Renders an expensive reply on the survey thread. Later requests on this connection wait for
+    /// it.
     pub(super) fn survey(&mut self, survey: Survey) {
         let made = self.shared.clone().survey(survey);
         self.reply_after(
@@ -163,15 +165,16 @@ impl Connection {
         );
     }
 
-    /// Sends a document with what the leader adds; later requests of this connection wait for that.
+    /// Replies with a JSON document that includes the leader's data. Later requests on this
+    /// connection wait for it.
     pub(super) fn document(&mut self, made: Survey, whole: Whole) {
         let deputy = self.session.deputy(self.shared.clock.now());
         let made = self.shared.clone().whole(deputy, made, whole);
         self.reply_after(None, async move { (made.await, 0) });
     }
 
-    /// Sends a reply once it is there; later requests of this connection wait for that. `monitors`: the group that the
-    /// request monitors.
+    /// Sends a reply when the future resolves; later requests on this connection wait for it.
+    /// `monitors` is the group that the request adds, if any.
     pub(super) fn reply_after(
         &mut self,
         monitors: Option<GroupName>,
@@ -184,7 +187,8 @@ impl Connection {
         });
     }
 
-    /// Takes the reply to a write. On a subscriber the next step sends it, in order with the events of that write.
+    /// Records the reply to a write. For a subscriber the next step sends it, in order with the
+    /// write's events.
     fn written(&mut self, reply: DatedReply) {
         if let Some(write) = &mut self.write {
             write.stage = WriteStage::Done(reply);

@@ -1,11 +1,10 @@
-//! Bounds the connections beyond the limit, because each needs a file descriptor that the database or the probe may
-//! need.
+//! Bounds the over-limit connections, because each takes a file descriptor that the database or the
+//! probe may need.
 //!
-//! Such a connection first waits for its request, then it is closing: it is still read for a moment, so that the client
-//! receives the refusal. At most `max` connections are in each of the two states; one more ends the oldest of that
-//! state.
-//!
-//! Full: while connections arrive faster than these end, no further one is accepted.
+//! Such a connection is first waiting for its request, and then closing: it is read a little longer
+//! so that the client receives the refusal. Each state holds at most `max` connections; one more
+//! evicts the oldest in that state. While connections arrive faster than these end, accepting
+//! blocks.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,9 +13,11 @@ use cfgserver_io::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-/// Slots for each connection that may wait: one that waits, one that is closing, and one whose task is just ending.
+/// Slots needed per connection that may wait: one waiting, one closing, and one whose task is
+/// exiting.
 pub const SLOTS_PER_WAITING: usize = 3;
 
+/// A bounded pool of connection slots that evicts the oldest connection when full.
 pub(crate) struct Slots {
     max: usize,
     free: Arc<Semaphore>,
@@ -43,7 +44,7 @@ pub(crate) struct Slot {
 }
 
 impl Slots {
-    /// Slots for `max` connections that wait, and as many that are closing.
+    /// Creates slots for `max` waiting connections and as many closing ones.
     pub(crate) fn new(max: usize) -> Self {
         Self {
             max,
@@ -52,8 +53,8 @@ impl Slots {
         }
     }
 
-    /// Waits for a free slot, and takes it for a connection that waits for its first request. `None` never happens
-    /// while the server exists.
+    /// Waits for a free slot and takes it for a connection in the waiting state. Never returns
+    /// `None` while the server exists.
     pub(crate) async fn enter(self: &Arc<Self>) -> Option<Slot> {
         let permit = self.free.clone().acquire_owned().await.ok()?;
         let mut queues = self.lock();
@@ -74,7 +75,7 @@ impl Slots {
 }
 
 impl Queue {
-    /// Adds a connection. If there are more than `max` then, the oldest one is revoked.
+    /// Adds a connection, revoking the oldest one if there are then more than `max`.
     fn push(&mut self, id: u64, max: usize) -> CancellationToken {
         let revoked = CancellationToken::new();
         self.0.push_back((id, revoked.clone()));
@@ -97,7 +98,8 @@ impl Slot {
         &self.revoked
     }
 
-    /// Moves the connection from waiting to closing. [`Slot::revoked`] is another token afterwards.
+    /// Moves the connection from waiting to closing. [`Slot::revoked`] returns a new token
+    /// afterwards.
     pub(super) fn begin_closing(&mut self) {
         let mut queues = self.slots.lock();
         queues.waiting.remove(self.id);

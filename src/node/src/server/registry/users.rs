@@ -1,4 +1,4 @@
-//! As which users the connections act, and what was denied to them.
+//! Tracks each connection's ACL user, and the log of ACL denials.
 
 use std::sync::{Arc, MutexGuard};
 
@@ -16,7 +16,8 @@ pub(super) struct KnownUsers {
 }
 
 impl Registry {
-    /// Checks all connections against changed users, and closes those that may not stay. Returns their number.
+    /// Rechecks connections after the ACL users changed, and closes those that are no longer
+    /// authorized. Returns how many were closed.
     pub(crate) fn update_users(&self, users: &Arc<Users>, revision: Revision) -> usize {
         let mut inner = self.lock();
         let known = KnownUsers {
@@ -37,7 +38,7 @@ impl Registry {
         closed.len()
     }
 
-    /// What was denied to clients.
+    /// Locks the log of ACL denials.
     pub(crate) fn denial_log(&self) -> MutexGuard<'_, DenialLog> {
         lock(&self.denials)
     }
@@ -57,8 +58,9 @@ impl Inner {
         )
     }
 
-    /// Closes a connection. One without subscriptions gets the replies to what it has sent: it may have deleted its own
-    /// user. A subscriber could go on listening meanwhile.
+    /// Closes a connection. One without subscriptions first gets its pending replies, because it
+    /// may have deleted its own user. A subscriber is closed immediately so that it cannot keep
+    /// listening.
     fn end(&mut self, id: u64) {
         if self.topics.contains_key(&id) {
             self.rows.remove(&id);
@@ -72,8 +74,8 @@ impl Inner {
 }
 
 impl Registration {
-    /// Sets as which user the connection acts, as of `revision`, after its subscriptions were set. It is closed if the users
-    /// have changed since.
+    /// Records the connection's ACL user as of `revision`. Call it after setting its subscriptions.
+    /// Closes the connection if a later user change has revoked its access.
     pub(crate) fn set_login(&self, login: &Login, revision: Revision) {
         let mut inner = self.registry.lock();
         inner.logins.insert(self.id, login.clone());

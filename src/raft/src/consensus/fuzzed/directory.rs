@@ -1,4 +1,4 @@
-//! A data directory with damage in it.
+//! Fuzz target for a corrupted data directory.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -40,7 +40,8 @@ struct Image {
     records: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// The bytes say what is damaged, and how; then the directory is read as at a start.
+/// Fuzz target: corrupts a valid data directory as the input specifies, then loads it as at
+/// startup.
 pub fn data_directory(bytes: &[u8]) {
     let mut image = good().clone();
     let mut rest = bytes;
@@ -107,7 +108,7 @@ impl Image {
         Ok(store)
     }
 
-    /// Nothing of the directory was passed over.
+    /// Asserts that no stored record was skipped while loading.
     fn is_all_in(&self, store: &MemoryStore, state: State) {
         let kept = store.state().unwrap_or_default();
         let keys = |records: Vec<Record>| records.into_iter().map(|record| record.key).collect::<Vec<_>>();
@@ -127,7 +128,7 @@ impl Image {
 
 static CLOCK: LazyLock<Clock> = LazyLock::new(Clock::start);
 
-/// What a starting node reads, in its order.
+/// Reads the store in the same order as a starting node.
 fn read(store: &MemoryStore) -> io::Result<State> {
     let waits = || io::Error::from(io::ErrorKind::WouldBlock);
     let store: Arc<dyn Store> = Arc::new(copy(store)?);

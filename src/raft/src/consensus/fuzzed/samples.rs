@@ -1,4 +1,4 @@
-//! A small history in good order, for others to damage.
+//! A small valid log and state for the fuzz targets to corrupt.
 
 use std::sync::OnceLock;
 
@@ -45,7 +45,7 @@ pub(super) fn log_id(index: u64) -> LogId {
     }
 }
 
-/// A state that has seen something, and the log that made it.
+/// Returns a populated sample state, and the log that produced it.
 pub(super) fn used() -> &'static (State, Vec<LogEntry>) {
     static USED: OnceLock<(State, Vec<LogEntry>)> = OnceLock::new();
     USED.get_or_init(|| {

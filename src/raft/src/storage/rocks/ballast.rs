@@ -1,7 +1,7 @@
-//! Reserves disk space: the file `BALLAST`, which has no content.
+//! Reserves disk space in the placeholder file `BALLAST`.
 //!
-//! When other programs fill the disk, the file shrinks, so that the database never finds the disk full.
-//! What does not live here: when it shrinks and grows (`room`).
+//! When other programs fill the disk, the file shrinks so that the database never runs out of
+//! space. `room` decides when to resize it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -16,13 +16,14 @@ const NAME: &str = "BALLAST";
 /// Space for opening the database, besides the tables that it writes from the write-ahead logs.
 const OPENING_BYTES: u64 = 4 << 20;
 
+/// The file that reserves disk space in a data directory.
 #[derive(Clone, Debug)]
 pub(super) struct Ballast {
     dir: PathBuf,
 }
 
 impl Ballast {
-    /// The ballast of the data directory `dir`. The file may not exist yet.
+    /// Returns the ballast of the data directory `dir`. The file may not exist yet.
     pub(super) fn of(dir: &Path) -> Self {
         Self { dir: dir.to_owned() }
     }
@@ -33,6 +34,7 @@ impl Ballast {
         Some(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
+    /// Returns the current size of the file, or 0 if it is missing.
     pub(super) fn held(&self) -> u64 {
         fs::metadata(self.path()).map_or(0, |data| data.len())
     }

@@ -32,10 +32,10 @@ pub enum OpenError {
         /// The format that this program reads.
         known: u32,
     },
-    /// A new directory was to be filled, and there is something in it.
+    /// A new directory was to be created with initial content, but it already holds a database.
     #[error("data directory {dir:?} is not empty: choose a new one")]
     NotEmpty { dir: PathBuf },
-    /// A new directory was not completely filled.
+    /// Populating a new directory, as in a restore, was interrupted.
     #[error(
         "data directory {dir:?} was never completed, because a restore was interrupted: empty it, and restore again"
     )]
@@ -84,7 +84,7 @@ impl OpenError {
         Self::from_text(dir, error.as_ref())
     }
 
-    /// RocksDB's errors only differ in their text.
+    /// Classifies a RocksDB error by its message, the only thing in which they differ.
     fn from_text(dir: &Path, text: &str) -> Self {
         let (dir, reason) = (dir.to_owned(), one_line(text));
         let says = |part: &str| text.contains(part);

@@ -1,6 +1,7 @@
-//! A new data directory that gets its content before a node starts with it.
+//! Creates a data directory with initial content, before a node starts on it.
 //!
-//! Until it is complete, a file beside the database says so: a node must not found an empty cluster there.
+//! A marker file flags the directory until it is complete, so that no node bootstraps an empty
+//! cluster there.
 
 use std::path::Path;
 use std::{fs, io};

@@ -1,9 +1,9 @@
 //! Checks the record types in RocksDB's write-ahead logs and manifest before RocksDB reads them.
 //!
-//! Both files are blocks of 32 KiB with records, each with a header: checksum, length, type. When damage turns a type
-//! into one of a recycled log, RocksDB 11.8.1 reads that record in an endless loop. This database never recycles logs,
-//! so such a record is refused here.
-//! What does not live here: checksums and unfinished tails, which RocksDB judges.
+//! Both files consist of 32 KiB blocks of records, each with a header of checksum, length and type.
+//! If corruption turns a type into that of a recycled log, RocksDB 11.8.1 loops forever on the
+//! record. This database never recycles logs, so such a record is rejected here. Checksums and torn
+//! tails are left to RocksDB.
 
 use std::fs::{self, File};
 use std::io::{self, Read};

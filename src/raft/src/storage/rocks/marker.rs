@@ -1,8 +1,8 @@
 //! The marker file `CFGSERVER` of a data directory: four lines of text.
 //!
-//! It is written before the database, and does not change any more once the database is complete. So a directory that
-//! has lost its database is not taken for a new one. Format 1 is a directory without the file `SYNCED`, which is added
-//! when it is opened. What does not live here: the database.
+//! It is written before the database and never changes once the database is complete, so a
+//! directory that has lost its database is not mistaken for a new one. Format 1 lacks the file
+//! `SYNCED`, which is added on opening.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -26,6 +26,7 @@ pub(super) enum Stage {
     Ready,
 }
 
+/// The parsed content of the `CFGSERVER` marker file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Marker {
     pub(super) incarnation: String,

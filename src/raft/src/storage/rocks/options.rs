@@ -1,12 +1,13 @@
 //! The options of the database.
 //!
-//! By default RocksDB silently drops everything behind the first damage in the write-ahead log. A node that forgets
-//! votes and entries which it has acknowledged breaks Raft. So damage is refused here: only an unfinished record at the
-//! very end is dropped, and each log records where the one before it ends.
+//! By default RocksDB silently drops everything after the first corruption in the write-ahead log.
+//! A node that forgets acknowledged votes and entries breaks Raft, so corruption is rejected here:
+//! only a torn record at the very end is dropped, and each log records where the previous one ends.
 //!
-//! By default RocksDB also delays writes when it falls behind with writing tables. The thread that writes also sends
-//! the heartbeats of Raft, so a leader with a slow disk would lose leadership. These delays are switched off: a node
-//! has little data, and Raft limits how much can wait in memory.
+//! By default RocksDB also stalls writes when flushes or compactions fall behind. The writing
+//! thread also sends Raft's heartbeats, so a leader with a slow disk would lose leadership. Write
+//! stalls are therefore disabled: a node has little data, and Raft bounds how much can wait in
+//! memory.
 
 use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, Options};
 
@@ -20,9 +21,10 @@ pub(super) const META: &str = "meta";
 pub(super) const STATE: &str = "state";
 
 const MIB: usize = 1 << 20;
-/// More buffers and tables than there can be.
+/// An effectively unlimited number of write buffers or tables.
 const NO_LIMIT: i32 = 1 << 20;
 
+/// Whether the database being opened must already be complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expect {
     /// The database may be missing or incomplete, because nothing was acknowledged yet.

@@ -1,9 +1,8 @@
 //! Monitors the free space of the disk.
 //!
-//! A node has to end when a write of its database fails, so the database must never find the disk full. The node
-//! therefore reserves space (`ballast`), releases it in steps when other programs fill the disk, and reports early that
-//! space is low ([`Room`]), so that fewer writes are accepted.
-//! What does not live here: which writes are refused (`crate::consensus`).
+//! A node must exit when a database write fails, so the database must never run out of space. The
+//! node therefore reserves space (`ballast`), releases it in steps when other programs fill the
+//! disk, and reports low space early ([`Room`]). `crate::consensus` decides which writes to reject.
 
 use std::io;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -31,20 +30,21 @@ const STEP: u64 = 8 * MIB;
 const STEP_EVERY_MS: u64 = 1_000;
 /// Space to write out all buffers of the database. With less free space the disk counts as full.
 const FULL: u64 = 8 * MIB;
-/// Space is low below this, until there is [`ENOUGH`] again.
+/// Free space below which the disk counts as low, until it is back at [`ENOUGH`].
 const SHORT: u64 = 16 * MIB;
 const ENOUGH: u64 = 32 * MIB;
-/// Below this a warning is logged.
+/// Free space below which a warning is logged.
 const SOON_SHORT: u64 = 256 * MIB;
-/// Stands for free space that could not be read yet.
+/// Sentinel value for free space that has not been read yet.
 const UNKNOWN: u64 = u64::MAX;
 
-/// How often the free space is read. It is read more often when the disk could be full before the next time.
+/// Interval for polling free space. A shorter one is used when the disk could fill up between
+/// polls.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const LOOK_OFTEN: Duration = Duration::from_millis(10);
 const LOOK_OFTEN_BELOW: u64 = 1024 * MIB;
 
-/// What follows from the free space: how much room to report, and the new size of the ballast.
+/// The disk space level to report and the new ballast size, derived from the free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Verdict {
     room: Room,
@@ -70,7 +70,7 @@ fn judge(before: Room, free: u64, held: u64) -> Verdict {
     Verdict { room, ballast }
 }
 
-/// The monitoring thread. It ends when this is dropped.
+/// Handle of the thread that monitors free disk space. Dropping it stops the thread.
 #[derive(Debug)]
 pub(super) struct RoomWatch {
     room: Arc<AtomicU8>,
@@ -153,7 +153,7 @@ impl Watched {
         }
     }
 
-    /// Checks the disk and resizes the ballast. Returns the pause before the next check.
+    /// Checks the disk and resizes the ballast. Returns the interval until the next check.
     fn check(&mut self) -> Duration {
         let Some(free) = self.ballast.free() else {
             return LOOK_EVERY;

@@ -1,9 +1,10 @@
 //! Signs the write-ahead logs of a data directory.
 //!
-//! RocksDB checks the database id of tables and of the manifest, but not of write-ahead logs: it would read a log from
-//! another directory that has the same number and length. So every batch begins with the signature of its directory,
-//! and a log without it is refused. Behind the signature stands how far the disk was synced when the batch was written.
-//! That distinguishes damage from an unfinished write (`torn_tail`).
+//! RocksDB checks the database id of tables and the manifest, but not of write-ahead logs: it would
+//! accept a log from another directory with the same number and length. Every batch therefore
+//! starts with its directory's signature, and a log without it is rejected. The signature is
+//! followed by the last synced sequence number at the time of writing, which distinguishes
+//! corruption from a torn write (`torn_tail`).
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -15,18 +16,19 @@ use sha2::{Digest, Sha256};
 use crate::storage::rocks::error::OpenError;
 
 const BYTES: usize = 16;
-/// The signature, and a sequence number.
+/// Length of a batch's prefix: the signature and a sequence number.
 const NOTE_BYTES: usize = BYTES + 8;
 /// RocksDB's tag for data that is only written to the log.
 const LOG_DATA: u8 = 3;
 /// The first batch of a log begins within this number of bytes.
 const FRONT_BYTES: u64 = 1024;
-/// A log without a batch is not longer: it only has a reference to the log before it.
+/// Maximum size of a log without a batch, which holds only a reference to the previous log.
 const EMPTY_BYTES_MAX: u64 = 64;
 
 /// Identifies the data directory of a write-ahead log.
 pub(super) type Signature = [u8; BYTES];
 
+/// Derives the signature from a data directory's incarnation.
 pub(super) fn of(incarnation: &str) -> Signature {
     let digest = Sha256::new()
         .chain_update(b"cfgserver log of ")

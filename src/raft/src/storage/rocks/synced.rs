@@ -1,10 +1,10 @@
 //! The file `SYNCED`: the sequence number up to which the database was synced.
 //!
-//! RocksDB takes damage at the very end of its write-ahead log for an unfinished write, and silently drops it. So each
-//! completed sync is recorded here, and a database that has less is refused. The file itself is not synced: after a
-//! kill it is still in the page cache, and after a power cut it may be older than the last sync, but never newer. Two
-//! slots are written alternately and in place, so that an interrupted write damages at most one of them, and a full
-//! disk none.
+//! RocksDB treats corruption at the very end of its write-ahead log as a torn write and silently
+//! drops it. Each completed sync is therefore recorded here, and a database that has less is
+//! rejected. The file itself is not synced: after a kill it is still in the page cache, and after a
+//! power loss it may be older than the last sync, but never newer. Two slots are overwritten
+//! alternately, so an interrupted write corrupts at most one of them, and a full disk neither.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -28,6 +28,7 @@ const BLOCK_BYTES: usize = 4096;
 const SLOTS: usize = 2;
 const FILE_BYTES: usize = SLOTS * BLOCK_BYTES;
 
+/// The open `SYNCED` file, which records the last synced sequence number.
 #[derive(Debug)]
 pub(super) struct Synced {
     file: File,

@@ -1,11 +1,10 @@
-//! Cuts off the unfinished writes that a power cut leaves at the end of the write-ahead logs: missing or incomplete
-//! records, or zeros.
+//! Truncates the torn writes that a power loss leaves at the end of the write-ahead logs: missing
+//! or incomplete records, or zeros.
 //!
-//! They were never acknowledged. They have to be removed before RocksDB reads the logs, because RocksDB only accepts an
-//! unfinished record at the very end of a file. Damage to synced records is not touched, so that RocksDB refuses it.
-//! The difference is how far the disk was certainly synced, which the file `SYNCED` and each later batch record (see
-//! `signature`).
-//! What does not live here: damage that RocksDB refuses, and the other files of the database.
+//! They were never acknowledged, and must be removed before RocksDB reads the logs, because it
+//! tolerates an incomplete record only at the very end of a file. Corruption in synced records is
+//! left alone, so that RocksDB rejects it. The two are told apart by the last synced sequence
+//! number, which the file `SYNCED` and each later batch record (see `signature`).
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -21,8 +20,8 @@ use crate::storage::rocks::signature::{self, Signature};
 /// Header of a batch: its first sequence number and its number of changes.
 const BATCH_HEAD_BYTES: usize = 12;
 
-/// Cuts off everything behind the last complete record, if none of it was synced. `synced` is a sequence number that
-/// was certainly synced.
+/// Truncates everything after the last complete record, provided none of it was synced. `synced` is
+/// a sequence number known to be synced.
 pub(super) fn drop_it(dir: &Path, database_dir: &Path, signature: &Signature, synced: u64) -> Result<(), OpenError> {
     let failed = |error: io::Error| OpenError::from_io(dir, &error);
     let look = || -> io::Result<Option<Cut>> {
@@ -63,7 +62,7 @@ struct Log {
     bytes: Vec<u8>,
 }
 
-/// The new lengths of the files that have to be cut.
+/// The new lengths of the files to truncate.
 #[derive(Debug, PartialEq, Eq)]
 struct Cut {
     lengths: Vec<(PathBuf, u64)>,
@@ -89,7 +88,8 @@ fn logs(database_dir: &Path) -> io::Result<Vec<Log>> {
     found.into_iter().map(read).collect()
 }
 
-/// Finds the first position without a complete record. `None` if there is none, or if something behind it was synced.
+/// Finds the first position without a complete record. Returns `None` if there is none, or if
+/// anything after it was synced.
 fn find(logs: &[Log], signature: &Signature, synced: u64) -> Option<Cut> {
     let mut kept = None;
     for (place, log) in logs.iter().enumerate() {
@@ -120,7 +120,7 @@ fn find(logs: &[Log], signature: &Signature, synced: u64) -> Option<Cut> {
     None
 }
 
-/// The batches that can still be read behind the first damage.
+/// Summary of the batches that are still readable after the first damage.
 #[derive(Default)]
 struct Behind {
     batches: usize,

@@ -1,7 +1,7 @@
 //! Group commit: one thread that makes writes durable.
 //!
-//! It takes all waiting callbacks, syncs the write-ahead log once, and calls them in the order of the writes.
-//! What does not live here: RocksDB. The caller passes the function that syncs.
+//! It takes all waiting callbacks, syncs the write-ahead log once with the function that the caller
+//! supplies, and calls them in write order.
 
 use std::io;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -18,7 +18,8 @@ use crate::storage::OnDurable;
 /// Length of the queue of callbacks. When it is full, the writer waits. Raft has far fewer appends in progress.
 const WAITING_MAX: usize = 4096;
 
-/// The first write error. It is final: nothing is written any more, and every callback gets this error.
+/// The first write error. It is permanent: nothing more is written, and every callback gets this
+/// error.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Failure(Arc<OnceLock<(io::ErrorKind, String)>>);
 
@@ -91,8 +92,9 @@ impl Drop for WalSync {
     }
 }
 
-/// How long to wait for more writes before the next sync, if the last one took `last_ms`. A write that just misses a
-/// sync has to wait for a whole further one, which only matters on a slow disk.
+/// Returns how long to wait for more writes before the next sync, given that the last took
+/// `last_ms`. A write that just misses a sync waits for a whole further one, which matters only on
+/// a slow disk.
 fn gathering(last_ms: Age) -> Duration {
     const SLOW_MS: Age = 100;
     const GATHERING_MS_MAX: Age = 200;

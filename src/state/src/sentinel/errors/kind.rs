@@ -1,11 +1,11 @@
-//! The meaning of an error reply of a node: the only place that reads these texts.
+//! Classifies the error replies of a node. No other module interprets their texts.
 
 use super::{
     MOVED, NO_LEADER, NO_SUCH_MASTER, NO_SUCH_POOL, OUTCOME_UNKNOWN, PLANNED_WORK_NEEDS_USER, UNKNOWN_HOST,
     UNKNOWN_OBJECT,
 };
 
-/// The error replies that callers distinguish.
+/// The kinds of error reply that callers distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyKind {
     /// The node has not caught up with its cluster.
@@ -21,7 +21,7 @@ pub enum ReplyKind {
     NoLeader,
     /// The write may or may not have been applied.
     OutcomeUnknown,
-    /// The group changed while the request was decided.
+    /// The group changed while the request was being processed.
     GroupChanged,
     NoSuchGroup,
     NoSuchPool,
@@ -36,7 +36,8 @@ pub enum ReplyKind {
     Other,
 }
 
-/// Errors that share their code with others, by the start of their text. Part of the wire format: every release sends these.
+/// Errors that share a code and are distinguished by text prefix. These texts are part of the wire
+/// format: every release sends them.
 const BY_TEXT: [(&str, ReplyKind); 11] = [
     (PLANNED_WORK_NEEDS_USER, ReplyKind::UserRequired),
     (NO_LEADER, ReplyKind::NoLeader),
@@ -69,23 +70,23 @@ impl ReplyKind {
         }
     }
 
-    /// Whether the code is `NOAUTH`.
+    /// Whether the error code is `NOAUTH`.
     pub fn asks_for_login(self) -> bool {
         matches!(self, Self::LoginRequired | Self::UserRequired)
     }
 
-    /// Whether the text states what was done, or that this is unknown.
+    /// Whether the error text itself says that nothing was done, or that the outcome is unknown.
     pub fn states_outcome(self) -> bool {
         matches!(self, Self::NoLeader | Self::GroupChanged | Self::OutcomeUnknown)
     }
 
-    /// Whether the node's release lacks the request.
+    /// Whether the node's version does not know the command or subcommand.
     pub fn is_unknown_request(self) -> bool {
         matches!(self, Self::UnknownCommand | Self::UnknownSubcommand)
     }
 }
 
-/// The code of an error reply, and its message.
+/// Splits an error reply into its code and its message.
 pub fn split_code(error: &str) -> (&str, &str) {
     error.split_once(' ').unwrap_or((error, ""))
 }

@@ -1,16 +1,16 @@
-//! Error texts about users: logins, permissions, ACL.
+//! Error texts for authentication, permissions and `ACL` commands.
 
 use cfgserver_model::resp::Reply;
 
 use super::echo;
 
-/// A request before a login that is needed.
+/// The client sent a command without the required authentication.
 pub const LOGIN_REQUIRED: &str = "NOAUTH Authentication required.";
-/// HELLO without AUTH before a login that is needed.
+/// HELLO without AUTH, when authentication is required.
 pub const HELLO_LOGIN_REQUIRED: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
                                         HELLO AUTH <user> <pass> option can be used to authenticate the client and \
                                         select the RESP protocol version at the same time";
-/// AUTH with one argument while there is no password.
+/// AUTH with only a password, while the default user has none.
 pub const NO_PASSWORD_SET: &str = "ERR AUTH <password> called without any password configured for the default user. \
                                    Are you sure your configuration is correct?";
 /// AUTH of an unknown user, or with a wrong password.
@@ -18,17 +18,17 @@ pub const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or us
 /// SUBSCRIBE, PSUBSCRIBE, PUBLISH: the user may not use the channel.
 pub const CHANNEL_DENIED: &str = "NOPERM this user has no permissions to access one of the channels used as arguments";
 pub const ACL_DEFAULT_STAYS: &str = "ERR The 'default' user cannot be removed";
-/// ACL SETUSER: the name is not one.
+/// ACL SETUSER: the user name is invalid.
 pub const USER_NAME: &str = "ERR Usernames can't contain spaces or null characters";
 /// ACL GENPASS: too few or too many bits.
 pub const PASSWORD_BITS: &str =
     "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096";
-/// ACL LOAD, SAVE.
+/// ACL LOAD, ACL SAVE: there is no ACL file.
 pub const ACL_NO_FILE: &str = "ERR This Redis instance is not configured to use an ACL file. You may want to specify \
                                users via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a \
                                Redis configuration file set) in order to store users in the Redis configuration.";
 
-/// The user may not send this; `name` as in `sentinel|set`.
+/// Returns the error for a command that the user may not run. `name` has the form `sentinel|set`.
 pub fn command_denied(name: &str) -> Reply {
     Reply::error(format!(
         "NOPERM this user has no permissions to run the '{name}' command"
@@ -45,17 +45,17 @@ pub fn acl_user(name: &[u8]) -> Reply {
     Reply::error(format!("ERR User '{}' not found", echo(name)))
 }
 
-/// ACL DRYRUN: no such request.
+/// ACL DRYRUN: no such command.
 pub fn acl_command(name: &[u8]) -> Reply {
     Reply::error(format!("ERR Command '{}' not found", echo(name)))
 }
 
-/// ACL DRYRUN: the user may not send this; no error, but a text.
+/// ACL DRYRUN: the user may not run the command. Sent as a string, not as an error.
 pub fn dry_run_command(name: &str) -> String {
     format!("This user has no permissions to run the '{name}' command")
 }
 
-/// ACL DRYRUN: the user may not use this channel; no error, but a text.
+/// ACL DRYRUN: the user may not use the channel. Sent as a string, not as an error.
 pub fn dry_run_channel(channel: &[u8]) -> String {
     let channel = echo(channel);
     format!("This user has no permissions to access the '{channel}' channel")
@@ -76,9 +76,10 @@ pub fn no_such_user(name: &[u8]) -> Reply {
 
 // From here on: texts that Sentinel does not have.
 
-/// `--protected yes`: a client on another machine changes something without having logged in.
+/// With `--protected yes`: a remote client attempted a change without authenticating.
 pub const PROTECTED: &str = "NOAUTH Clients on other machines may only read until they have logged in with a password: \
                              this node runs with --protected yes";
-/// CONFIG SET sentinel-user, sentinel-pass.
+/// CONFIG SET `sentinel-user` or `sentinel-pass`: unsupported, because nodes authenticate each
+/// other with the cluster secret.
 pub const CONFIG_NO_USER_OF_NODES: &str =
     "ERR Nodes do not log in: they know each other by the secret of their cluster";

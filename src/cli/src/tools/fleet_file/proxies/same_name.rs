@@ -1,7 +1,8 @@
-//! Pools that have one name in several files: one pool, or several with data of their own. And pools that are for reads.
+//! Decides whether same-named pools in several proxy files are one pool or separate pools with
+//! their own data. Also detects read-only pools.
 //!
-//! One template often writes the files of two data centres, or of production and staging. A pool that mixed their servers would make
-//! the server of one a replica of the other.
+//! One template often generates the files of two data centres, or of production and staging.
+//! Merging their servers into one pool would make a server of one a replica of the other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,42 +13,43 @@ use cfgserver_model::pools::{PoolName, ServerName};
 use super::ProxyFile;
 use super::servers::{Relation, Servers};
 
-/// A pool of a file: the positions of the file and of the pool.
+/// Identifies a pool by the index of its file and its index within that file.
 pub(super) type PoolPosition = (usize, usize);
 
-/// Pools that differ in more files than this keep one name, and are refused where they contradict each other.
+/// Upper bound for the numeric suffixes that tell same-named pools apart. Further pools keep the
+/// shared name, and are refused where they conflict.
 const SAME_NAMES_MAX: usize = 1_000;
 
-/// What becomes of the pools of all files.
+/// The outcome for the pools of all proxy files: which are imported, and under which names.
 #[derive(Debug, Default)]
 pub(super) struct Sorted {
-    /// The pools that are imported, with the names that they get.
+    /// The imported pools, with their assigned names.
     pub(super) names: BTreeMap<PoolPosition, PoolName>,
-    /// Former addresses of servers, which are not taken over.
+    /// Stale server addresses, which are not imported.
     pub(super) old: BTreeSet<(PoolName, ServerName, Address)>,
     pub(super) notes: Vec<String>,
 }
 
-/// A pool as one file has it.
+/// A pool as defined in one proxy file.
 struct Version<'f> {
     place: PoolPosition,
     file: &'f str,
     line: usize,
     servers: BTreeMap<ServerName, Address>,
-    /// All its servers are replicas, and none has replicas for reads beside its primary.
+    /// Whether all its servers are replicas, and none of them lists separate read replicas.
     has_replicas_only: bool,
 }
 
-/// A pool that several files may have.
+/// One logical pool, which several proxy files may define.
 struct Variant<'f> {
     name: PoolName,
-    /// The first file that has it.
+    /// The first file that defines this pool.
     file: Option<&'f str>,
-    /// The addresses of each server, and the first file that has each.
+    /// The addresses of each server, each with the first file that lists it.
     servers: BTreeMap<ServerName, Vec<(Address, &'f str)>>,
 }
 
-/// Finds out which pools of the files are one.
+/// Determines which same-named pools in the files are the same pool, and assigns each its name.
 pub(super) fn sort(files: &[ProxyFile], known: &Servers<'_>) -> Sorted {
     let mut sorted = Sorted::default();
     let mut versions: BTreeMap<PoolName, Vec<Version<'_>>> = BTreeMap::new();
@@ -138,7 +140,7 @@ impl Sorted {
         }
     }
 
-    /// Adds the servers of a file to their pool, and finds the old addresses.
+    /// Adds the servers of one file's definition to their pool, and detects stale addresses.
     fn join<'f>(&mut self, variant: &mut Variant<'f>, version: Version<'f>, known: &Servers<'_>) {
         variant.file.get_or_insert(version.file);
         for (server, address) in version.servers {
@@ -176,7 +178,7 @@ impl<'f> Variant<'f> {
         }
     }
 
-    /// Why this is another pool than that of a file, if so.
+    /// Returns why `version` cannot be this pool, or `None` if it can.
     fn conflict(&self, version: &Version<'f>, known: &Servers<'_>) -> Option<String> {
         version.servers.iter().find_map(|(server, address)| {
             let in_files = self.servers.get(server).into_iter().flatten();
@@ -199,8 +201,8 @@ impl<'f> Variant<'f> {
     }
 }
 
-/// The name for a pool whose own name another one has: that of the cluster's pool with these servers, or else one after the part of
-/// the path in which the files differ.
+/// Picks a name for a pool whose own name is taken: that of the cluster's pool with these servers,
+/// or else one derived from the path component in which the files differ.
 fn another_name(name: &PoolName, version: &Version<'_>, variants: &[Variant<'_>], known: &Servers<'_>) -> PoolName {
     let is_free = |new: &PoolName| variants.iter().all(|variant| variant.name != *new);
     if let Some(present) = known.pool_of(&version.servers).filter(|present| is_free(present)) {

@@ -1,4 +1,5 @@
-//! What is known of the servers in the files of proxies: which are replicas, and whether two addresses mean one server.
+//! Information about the servers listed in proxy files: which are replicas, and whether two
+//! addresses belong to the same group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,37 +9,39 @@ use cfgserver_leader::fleet::Fleet;
 use cfgserver_model::pools::{PoolConfig, PoolName, ServerName};
 use cfgserver_model::{Address, GroupName, InstanceInfo, Role};
 
-/// What is known besides the files.
+/// Inputs of a proxy import other than the proxy files: existing groups, DNS results and `INFO`
+/// replies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Known {
-    /// Groups of the cluster.
+    /// The cluster's current fleet.
     pub cluster: Fleet,
-    /// The primaries of these groups; empty if no node was asked.
+    /// The primaries of the cluster's groups; empty if no node was queried.
     pub primaries: BTreeSet<Address>,
     /// Groups of a sentinel.conf.
     pub sentinel: Fleet,
     /// IP addresses of the host names in the files.
     pub hosts: BTreeMap<String, IpAddr>,
-    /// What the servers replied. One that is missing here did not reply.
+    /// The `INFO` result of each server. Servers that accepted no connection are absent.
     pub asked: BTreeMap<Address, Asked>,
 }
 
-/// The reply of a server to `INFO`.
+/// The result of sending `INFO` to a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Asked {
+    /// The parsed reply.
     Seen(Box<InstanceInfo>),
-    /// It is there, and shows nothing; the reason.
+    /// The server may exist, but returned no usable `INFO`. Holds the reason.
     Refused(String),
 }
 
-/// What two addresses of servers with one name are.
+/// The relation between two addresses listed under the same server name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Relation {
-    /// One group: the same instance, or one that follows the other.
+    /// The same instance, or instances of one replication group.
     OneGroup,
-    /// One of them does not answer: an old address.
+    /// One of the addresses is unreachable, and is taken to be stale.
     OldAddress,
-    /// Two servers, each with data of its own; why.
+    /// Two servers, each with its own data. Holds the reason for this conclusion.
     TwoServers(String),
 }
 
@@ -62,14 +65,15 @@ impl Known {
         all.map(address).collect()
     }
 
-    /// The instances with their groups. Of one that both have, the cluster knows more, and comes last.
+    /// Returns every known instance with its group. The cluster's entries come last, so that they
+    /// override those of the sentinel.conf.
     pub(super) fn groups(&self) -> impl Iterator<Item = (Address, &GroupName)> {
         let groups = self.sentinel.groups.iter().chain(&self.cluster.groups);
         groups.flat_map(|(name, group)| group.instances.iter().map(move |address| (*address, name)))
     }
 }
 
-/// The same, by address.
+/// The import context, with an index from instance address to group.
 pub(super) struct Servers<'a> {
     known: &'a Known,
     groups: BTreeMap<Address, &'a GroupName>,
@@ -81,7 +85,8 @@ impl<'a> Servers<'a> {
         Self { known, groups }
     }
 
-    /// The group of the cluster, or else of the sentinel.conf, that has this instance.
+    /// Returns the group that contains this instance, preferring the cluster's to the
+    /// sentinel.conf's.
     pub(super) fn group_at(&self, address: Address) -> Option<&'a GroupName> {
         self.groups.get(&address).copied()
     }
@@ -95,7 +100,7 @@ impl<'a> Servers<'a> {
         self.known.cluster.pools.contains_key(name)
     }
 
-    /// The pool of the cluster that has all these servers, whatever its name is.
+    /// Returns the cluster's pool that contains all these servers, regardless of its name.
     pub(super) fn pool_of(&self, servers: &BTreeMap<ServerName, Address>) -> Option<&'a PoolName> {
         let has = |pool: &PoolConfig, server: &ServerName, address: Address| {
             let mut all = pool.servers.iter();
@@ -106,8 +111,8 @@ impl<'a> Servers<'a> {
         found.map(|(name, _)| name)
     }
 
-    /// The instances that are known for a server of a pool: those of the cluster's pool, or of the group that would be made for the
-    /// server at an address without a group.
+    /// Returns the known instances of a pool server: those of its group in the cluster's pool or,
+    /// if `address` is in no group, those of the group that would be named after the server.
     pub(super) fn of_server(&self, pool: &PoolName, server: &ServerName, address: Address) -> &'a [Address] {
         let config = self.known.cluster.pools.get(pool);
         let served = config.and_then(|pool| pool.servers.iter().find(|other| other.name == *server));
@@ -119,18 +124,20 @@ impl<'a> Servers<'a> {
         group.map_or(&[], |group| self.instances(&group))
     }
 
-    /// The instances of a group that the cluster or the sentinel.conf has.
+    /// Returns the instances of a group in the cluster or, failing that, in the sentinel.conf.
     fn instances(&self, group: &GroupName) -> &'a [Address] {
         let (cluster, sentinel) = (&self.known.cluster.groups, &self.known.sentinel.groups);
         let group = cluster.get(group).or_else(|| sentinel.get(group));
         group.map_or(&[], |group| &group.instances)
     }
 
-    /// Whether nothing is known of an address: no group has it, and no server replied there.
+    /// Whether nothing is known about an address: it is in no group, and no server replied there.
     pub(super) fn is_silent(&self, address: Address) -> bool {
         self.group_at(address).is_none() && !self.known.asked.contains_key(&address)
     }
 
+    /// Whether the instance at `address` is a replica, according to the cluster or else to its
+    /// `INFO`.
     pub(super) fn has_replica(&self, address: Address) -> bool {
         let group = self.group_at(address);
         let is_in_cluster = group.is_some_and(|group| self.known.cluster.groups.contains_key(group));
@@ -140,7 +147,7 @@ impl<'a> Servers<'a> {
         matches!(self.known.asked.get(&address), Some(Asked::Seen(facts)) if facts.role == Role::Replica)
     }
 
-    /// What two addresses are that files have for one server.
+    /// Determines how two addresses that are listed for the same server relate to each other.
     pub(super) fn relation(&self, one: Address, other: Address) -> Relation {
         if one == other {
             return Relation::OneGroup;
@@ -164,7 +171,7 @@ impl<'a> Servers<'a> {
         }
     }
 
-    /// What an address is for a group that does not have it.
+    /// Determines how an address relates to a group that does not list it.
     fn beside(&self, group: &GroupName, address: Address) -> Relation {
         let follows = |facts: &InstanceInfo| {
             let primary = facts.primary.filter(|_| facts.role == Role::Replica);
@@ -195,7 +202,8 @@ fn relation((one, facts): (Address, &InstanceInfo), (other, others): (Address, &
     })
 }
 
-/// An instance that is there may have data: without its facts it is never taken for an old address.
+/// Returns the relation for a server whose `INFO` is unavailable. It may hold data, so it is never
+/// treated as a stale address.
 fn unclear(address: Address, why: &str) -> Relation {
     Relation::TwoServers(format!(
         "{address} does not show whether they are one ({why}): --auth-pass-file"

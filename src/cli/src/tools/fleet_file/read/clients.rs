@@ -1,4 +1,4 @@
-//! The clients of a pool in the file: `{ "10.1.0.0/24" = "rw" }`, or a section of its own.
+//! Parses the client allowlist of a pool: `{ "10.1.0.0/24" = "rw" }`, or a section of its own.
 
 use cfgserver_model::pools::{ClientRange, ClientRangeError, Clients, Rights};
 use toml::de::DeValue;
@@ -7,7 +7,7 @@ use super::super::table::{Entry, entries, text};
 use super::{Reader, Source};
 
 impl Reader {
-    /// The clients of a pool; none if there is a fault.
+    /// Parses a pool's `clients` table. Returns an empty list after reporting an error.
     pub(super) fn clients(&mut self, source: &Source<'_>, entry: &Entry<'_>) -> Clients {
         let listed = match entry.value {
             DeValue::Table(table) => entries(table),

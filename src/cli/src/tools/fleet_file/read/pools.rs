@@ -1,4 +1,4 @@
-//! Pools in the file, with their servers.
+//! Parses `[pools.NAME]` sections and their servers.
 
 use cfgserver_model::pools::{Clients, PoolConfig, PoolName, PoolServer, ReadRules, ServerName};
 use cfgserver_model::ring::{Distribution, HashTag, KeyHash, Rules};
@@ -9,7 +9,7 @@ use toml::de::DeValue;
 use super::super::table::{self, Entry, entries, text};
 use super::{FileFault, Reader, Source};
 
-/// What a pool may have, besides settings of groups.
+/// The keys allowed in a pool section, besides group settings.
 pub(super) const POOL: [&str; 12] = [
     "hash",
     "distribution",
@@ -24,6 +24,7 @@ pub(super) const POOL: [&str; 12] = [
     "clients",
     "redis",
 ];
+/// The keys allowed in a server entry.
 pub(super) const SERVER: [&str; 5] = ["name", "weight", "instances", "group", "part-of"];
 
 impl Reader {
@@ -179,12 +180,12 @@ impl Reader {
     }
 }
 
-/// The name of a server or group.
+/// Parses a server or group name with the constructor `new`.
 fn named<T, E: ToString>(value: &DeValue<'_>, new: impl Fn(&str) -> Result<T, E>) -> Result<T, String> {
     new(&text(value).unwrap_or_default()).map_err(|error| error.to_string())
 }
 
-/// One of a few words.
+/// Parses one of the `known` keywords, ignoring case. The error suggests the closest match.
 fn word<T>(value: &DeValue<'_>, named: fn(&str) -> Option<T>, known: &[&str]) -> Result<T, String> {
     let word = text(value).unwrap_or_default().to_ascii_lowercase();
     named(&word).ok_or_else(|| match closest(&word, known.iter().copied()) {

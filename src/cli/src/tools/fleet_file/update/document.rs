@@ -1,4 +1,4 @@
-//! A file of a fleet that is edited: its text, and the form in which it was saved.
+//! An editable fleet file that preserves its encoding, byte order mark and line endings.
 
 use std::path::PathBuf;
 
@@ -10,18 +10,19 @@ use super::edit::{find, of_others, remove_key, visit};
 
 const MARK: char = '\u{feff}';
 
-/// A file whose values can be changed.
+/// A fleet file opened for in-place editing.
 pub(super) struct Document {
     path: PathBuf,
     form: Form,
-    /// As it was before any change.
+    /// The text before any edit.
     text: String,
     pub(super) toml: DocumentMut,
-    /// New sections, for the end of the file.
+    /// New sections to append to the file.
     pub(super) added: String,
 }
 
-/// What a text does not tell.
+/// The on-disk format of a text file, which is lost in decoding: encoding, byte order mark and line
+/// endings.
 struct Form {
     encoding: Encoding,
     has_mark: bool,
@@ -30,7 +31,7 @@ struct Form {
 }
 
 impl Document {
-    /// Reads a file; the error says why it cannot be changed.
+    /// Parses a file for editing. The error says why it cannot be edited.
     pub(super) fn read(file: &SourceFile) -> Result<Self, String> {
         let fault = |fault: String| format!("{}: {fault}", file.path.display());
         let (text, encoding) = decode(&file.content).map_err(|error| fault(error.to_string()))?;
@@ -65,7 +66,8 @@ impl Document {
         find(self.toml.as_table(), section).is_some()
     }
 
-    /// Removes a part of a section. Comments above it that an empty line separates from it stay.
+    /// Removes the entry `key` from a section. Keeps comments above it that are separated from it
+    /// by a blank line.
     pub(super) fn remove(&mut self, section: &str, key: &str) {
         let Some(section) = self.toml.as_table_mut().get_mut(section) else {
             return;
@@ -110,7 +112,8 @@ impl Document {
         });
     }
 
-    /// The file with its new content, in the form of the old one; `None` if nothing has changed.
+    /// Returns the edited file in its original encoding and line endings, or `None` if nothing
+    /// changed.
     pub(super) fn finish(self) -> Option<SourceFile> {
         let mut text = self.toml.to_string();
         if text == self.text && self.added.is_empty() {

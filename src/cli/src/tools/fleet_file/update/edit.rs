@@ -1,30 +1,30 @@
-//! Changes values and lists of a TOML file, and keeps its comments and its spelling.
+//! Edits values and lists in a TOML document while preserving comments and formatting.
 
 use cfgserver_model::Endpoint;
 use toml_edit::{Array, ArrayOfTables, InlineTable, Item, RawString, Table, TableLike, Value};
 
 use super::super::table::option;
 
-/// The key of an option as the file spells it.
+/// Returns the key of option `wanted` as it is spelled in the file.
 pub(super) fn find(table: &dyn TableLike, wanted: &str) -> Option<String> {
     let mut keys = table.iter().map(|(key, _)| key);
     let wanted = option(wanted);
     keys.find(|key| option(key) == wanted).map(str::to_owned)
 }
 
-/// The value of an option, as the file spells it.
+/// Returns the value of option `wanted`, however its key is spelled.
 pub(super) fn find_mut<'a>(section: &'a mut Item, wanted: &str) -> Option<&'a mut Item> {
     let table = section.as_table_like_mut()?;
     let key = find(table, wanted)?;
     table.get_mut(&key)
 }
 
-/// All keys of a table, so that it can be changed meanwhile.
+/// Returns owned copies of a table's keys, so that the table can be modified while iterating.
 pub(super) fn keys(table: &dyn TableLike) -> Vec<String> {
     table.iter().map(|(key, _)| key.to_owned()).collect()
 }
 
-/// Calls a function with a table, and with all tables below it.
+/// Calls `act` on a table and, recursively, on all nested tables.
 pub(super) fn visit(table: &mut Table, act: &mut dyn FnMut(&mut Table)) {
     act(table);
     for (_, item) in table.iter_mut() {
@@ -47,7 +47,7 @@ pub(super) fn set(section: &mut Item, name: &str, value: Value) {
     }
 }
 
-/// Appends an option to `{ ... }`. The space before the brace stays there.
+/// Appends an option to an inline table, keeping the space before the closing brace.
 fn append(table: &mut InlineTable, name: &str, mut value: Value) {
     let last = table.iter().last().map(|(key, _)| key.to_owned());
     if let Some(last) = last.and_then(|key| table.get_mut(&key)) {
@@ -58,7 +58,7 @@ fn append(table: &mut InlineTable, name: &str, mut value: Value) {
     table.insert(name, value);
 }
 
-/// Puts a value in the place of another one, with its comment and in its spelling.
+/// Replaces a value, keeping its comment and quoting style.
 pub(super) fn replace(item: &mut Item, value: Value) {
     match item.as_value_mut() {
         Some(old) => replace_value(old, value),
@@ -72,7 +72,8 @@ pub(super) fn replace_value(old: &mut Value, value: Value) {
     *old = value;
 }
 
-/// The value with the quotes of the old one: people write numbers in quotes, and `"yes"` for `true`.
+/// Returns `new` in the quoting style of `old`, since users may quote numbers or write `"yes"` for
+/// `true`.
 fn spelled_like(old: &Value, new: Value) -> Value {
     let Value::String(quoted) = old else {
         let number = new.as_str().and_then(|text| text.parse::<i64>().ok());
@@ -94,14 +95,14 @@ fn spelled_like(old: &Value, new: Value) -> Value {
     literal.unwrap_or_else(|| text.into())
 }
 
-/// Removes an option, with the comment that is about it alone.
+/// Removes an option, along with any comment that belongs only to it.
 pub(super) fn remove(section: &mut Item, name: &str) {
     if let Some(key) = section.as_table_like().and_then(|table| find(table, name)) {
         remove_key(section, &key);
     }
 }
 
-/// The same for a key in exactly this spelling.
+/// Removes the option with exactly this key, along with any comment that belongs only to it.
 pub(super) fn remove_key(section: &mut Item, key: &str) {
     let is_inline = section.is_inline_table();
     let Some(table) = section.as_table_like_mut() else {
@@ -142,12 +143,14 @@ pub(super) fn remove_key(section: &mut Item, key: &str) {
     }
 }
 
-/// The text around a value. Everything has one: only documents that cannot be edited do not.
+/// Returns the raw whitespace and comments around a value, or an empty string. The text is
+/// unavailable only in documents that cannot be edited.
 pub(super) fn text(raw: Option<&RawString>) -> String {
     raw.and_then(RawString::as_str).unwrap_or_default().to_owned()
 }
 
-/// The lines above a part that an empty line separates from it, if there are comments: they are not about it.
+/// Returns the comment lines above an element that a blank line separates from it, and that
+/// therefore do not belong to it.
 pub(super) fn of_others(above: &str) -> &str {
     let (mut end, mut at) = (0, 0);
     for line in above.split_inclusive('\n') {
@@ -160,8 +163,8 @@ pub(super) fn of_others(above: &str) -> &str {
     if others.contains('#') { others } else { "" }
 }
 
-/// The same in a list, where the lines above the next entry are known, too. If it follows at once, a comment may be about
-/// both, and stays.
+/// Returns the comments above a list entry that must survive its removal. If the next entry follows
+/// directly, a comment may apply to both and is kept.
 pub(super) fn of_others_in_list<'a>(above: &'a str, next_above: Option<&str>) -> &'a str {
     let follows = next_above.is_some_and(|next| !next.contains(['\n', '#']));
     match follows && above.contains('#') {
@@ -170,13 +173,14 @@ pub(super) fn of_others_in_list<'a>(above: &'a str, next_above: Option<&str>) ->
     }
 }
 
-/// An entry of the new list: one that the list has, by its index, or a new one.
+/// An entry of a rearranged list: an existing entry by index, or a new value.
 pub(super) enum Entry {
     Known(usize),
     New(Value),
 }
 
-/// Gives a list of instances these places. New ones take the places of those that are gone.
+/// Updates a list of instances to these endpoints. New endpoints take the positions of removed
+/// ones.
 pub(super) fn set_places(item: &mut Item, places: &[Endpoint]) {
     let Some(list) = item.as_array_mut() else {
         // One text with commas.
@@ -203,16 +207,16 @@ pub(super) fn set_places(item: &mut Item, places: &[Endpoint]) {
     arrange(list, order);
 }
 
-/// An entry with what stands around it.
+/// A list entry with its surrounding comments and whitespace.
 struct Piece {
-    /// The lines above it, and its indentation.
+    /// The lines above the entry, and its indentation.
     above: String,
     value: Value,
-    /// The rest of its line, behind the comma.
+    /// The rest of the entry's line, after the comma.
     behind: String,
 }
 
-/// Gives a list these entries.
+/// Rebuilds a list with the entries in `order`, preserving comments and layout.
 pub(super) fn arrange(list: &mut Array, order: Vec<Entry>) {
     let is_same = |(at, entry): (usize, &Entry)| matches!(entry, Entry::Known(known) if *known == at);
     if order.len() == list.len() && order.iter().enumerate().all(is_same) {
@@ -277,7 +281,7 @@ pub(super) fn arrange(list: &mut Array, order: Vec<Entry>) {
     *list = arranged;
 }
 
-/// The rest of the line of `[`, the entries, and what stands before `]`.
+/// Splits a list into the rest of the line after `[`, the entries, and the text before `]`.
 fn take_apart(list: &Array, has_lines: bool) -> (String, Vec<Piece>, String) {
     // The rest of a line belongs to the entry before it, although it stands behind the comma.
     let split = |text: String| match text.find('\n').filter(|_| has_lines) {
@@ -302,7 +306,8 @@ fn take_apart(list: &Array, has_lines: bool) -> (String, Vec<Piece>, String) {
     (first_line, pieces, end)
 }
 
-/// Gives a list of `[[...]]` sections these entries. A new section follows the one before it.
+/// Rebuilds an array of `[[...]]` tables with the entries in `order`. A new table is placed after
+/// its predecessor.
 pub(super) fn arrange_sections(sections: &mut ArrayOfTables, order: Vec<Entry>) {
     let mut known: Vec<Option<Table>> = std::mem::take(sections).into_iter().map(Some).collect();
     let mut positions: Vec<isize> = known.iter().flatten().filter_map(Table::position).collect();

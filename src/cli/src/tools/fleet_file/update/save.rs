@@ -1,4 +1,4 @@
-//! Carries out `export --update`: asks a node, and replaces the files that have to change.
+//! Runs `export --update`: queries a node, and rewrites the files that must change.
 
 use std::fs;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use super::super::run::{read_fleet, read_sources};
 use super::update;
 use crate::tools::fleet_file::FleetRequests;
 
-/// Changes the files of a fleet. Returns the exit code.
+/// Updates fleet files in place to match the live fleet. Returns the exit code.
 pub fn update_files(files: &[PathBuf], nodes: &Nodes) -> anyhow::Result<u8> {
     let sources = read_sources(files)?;
     let Some(parsed) = read_fleet(&sources) else {
@@ -51,7 +51,8 @@ pub fn update_files(files: &[PathBuf], nodes: &Nodes) -> anyhow::Result<u8> {
     Ok(DONE)
 }
 
-/// Replaces all files, once each new one is on the disk.
+/// Replaces the changed files, but only after all new versions are on disk. Fails if a source file
+/// was modified in the meantime.
 fn save(sources: &[SourceFile], changed: &[SourceFile]) -> anyhow::Result<()> {
     let mut pending = Vec::new();
     for file in changed {

@@ -11,14 +11,14 @@ use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
 use crate::planner::state::Attempt;
 use crate::planner::{Action, Order, OrderFault};
 
-/// Duration of a pause of writes: longer than the fence and the orders after it take, and short enough that a pause
-/// left by a dead leader does little harm.
+/// Duration of a write pause: longer than the fence and the orders after it take, and short enough
+/// that a pause left by a dead leader does little harm.
 pub(crate) const PAUSE_MS: Age = 3_000;
 /// How long an operator's failover waits for equal offsets while writes are paused.
 pub(crate) const EQUAL_OFFSETS_MS: Age = 1_000;
-/// The same if writes cannot be paused: waiting longer does not help.
+/// How long to wait for equal offsets if writes cannot be paused. Waiting longer does not help.
 const EQUAL_OFFSETS_UNPAUSED_MS: Age = 100;
-/// The same if the primary is down by agreement, but this node reaches it.
+/// How long to wait for equal offsets if the outage is agreed, but this node reaches the primary.
 pub(crate) const EQUAL_OFFSETS_OUTAGE_MS: Age = 200;
 
 /// Whether the order to promote may be sent.
@@ -26,7 +26,7 @@ pub(crate) const EQUAL_OFFSETS_OUTAGE_MS: Age = 200;
 pub(crate) enum Gate {
     Open,
     Shut,
-    /// Not in this failover: it must be given up, for this reason.
+    /// The failover must be aborted, for this reason.
     Hopeless(Arc<str>),
 }
 
@@ -74,10 +74,11 @@ pub(crate) fn promoted_before(builder: &mut PlanBuilder<'_>, failover: &Failover
     matches!(link, LinkView::Ready { facts, facts_at, .. } if facts.role == Role::Primary && facts_at >= attempt.entered_at)
 }
 
-/// The process whose writes can be paused; `None` if there is nothing to fence.
+/// Returns the run id of the old primary if its writes can be paused; `None` if there is nothing to
+/// fence.
 ///
-/// INFO of the probe may be from before the old primary was promoted itself. An operator's failover reads it on the
-/// order connection instead.
+/// The probe's INFO may predate the old primary's own promotion. An operator's failover reads INFO
+/// on the order connection instead.
 fn fenceable(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> Option<RunId> {
     let member = builder.group.members.get(&failover.old_primary)?;
     let reinstated = failover.candidate == failover.old_primary;
@@ -91,8 +92,8 @@ fn fenceable(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) 
     (is_old_primary || planned(builder, failover)).then_some(run_id)
 }
 
-/// Whether an operator started the failover and the primary is not down by agreement: then there is time to ask the
-/// primary.
+/// Whether an operator started the failover and there is no agreed outage, so there is time to
+/// query the primary.
 fn planned(builder: &PlanBuilder<'_>, failover: &Failover) -> bool {
     failover.kind == FailoverKind::Operator && !builder.scene.outage_agreed()
 }
@@ -119,6 +120,8 @@ pub(crate) enum Pausing {
     },
 }
 
+/// Orders the old primary to pause writes if that is still needed, and returns the status of the
+/// pause.
 pub(crate) fn pause(builder: &mut PlanBuilder<'_>, primary: Address, run_id: &RunId, attempt: &Attempt) -> Pausing {
     let is_pause = |order: &Order| matches!(order, Order::Pause { .. });
     let last = builder.last_order(primary, attempt.entered_at, is_pause);
@@ -174,13 +177,15 @@ pub(crate) fn pause(builder: &mut PlanBuilder<'_>, primary: Address, run_id: &Ru
     }
 }
 
-/// The replication offset of the old primary.
+/// The result of reading the old primary's replication offset.
 pub(crate) enum Written {
     Offset(u64),
     Unknown,
     Hopeless,
 }
 
+/// Returns the old primary's replication offset as of the pause or after `since`, requesting INFO
+/// if needed.
 pub(crate) fn written(builder: &mut PlanBuilder<'_>, primary: Address, run_id: &RunId, since: Instant) -> Written {
     let paused = builder
         .memory
@@ -203,8 +208,9 @@ pub(crate) fn written(builder: &mut PlanBuilder<'_>, primary: Address, run_id: &
     }
 }
 
-/// Whether all candidates have everything up to `offset`. Until they have, INFO is read on their order connections without
-/// waiting for the probe. INFO from before this stage does not count: it may be about another stream.
+/// Whether all candidates have reached `offset`. Until they have, INFO is read on their order
+/// connections without waiting for the probe. INFO from before this stage does not count: it may be
+/// about another stream.
 pub(crate) fn has_all(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &Attempt, offset: u64) -> Gate {
     let mut gate = Gate::Open;
     for (candidate, run_id) in failover.candidates() {

@@ -1,15 +1,15 @@
-//! Instances that have left their groups: they must not serve clients.
+//! Fences instances that have left their groups, so that they do not serve clients.
 
 use super::*;
 
-/// How often an instance that has left is looked at.
+/// Polling interval for an instance that has left its group.
 const LEFT_LOOK_MS: Age = 5_000;
-/// The same of the former primary of a group that was split, to which proxies may still write.
+/// Polling interval for the former primary of a split group, to which proxies may still write.
 const AWAITED_LOOK_MS: Age = 200;
 
 impl PlannedWatch {
-    /// Instances that have left must not serve clients of the group, also while planned work is paused. Adds those that are to
-    /// be looked at, with the time of the last look.
+    /// Detaches former members that could serve the group's clients, even while planned work is
+    /// paused. Adds those that are due for a poll to `former`, with the time of their last poll.
     pub(super) fn fence_former(
         &mut self,
         fleet: &mut Fleet<'_>,

@@ -1,4 +1,4 @@
-//! What is known of instances that join or have left, and of those that they copy.
+//! Queries on the observed state of joining and former instances, and of their replication sources.
 
 use cfgserver_model::text::count;
 use cfgserver_model::{Joining, LinkState};
@@ -7,12 +7,14 @@ use cfgserver_state::HalfData;
 use super::*;
 
 impl Outsiders {
+    /// Returns an instance's last visit result, unless it is stale.
     pub(super) fn fresh(&self, address: Address, now: Instant) -> Option<&Result<InstanceInfo, AskError>> {
         let (seen, at) = self.seen.get(&address)?;
         (now.since(*at) <= SEEN_MS_MAX).then_some(seen)
     }
 
-    /// Whether an instance can begin to copy a member, if that copy is not running yet.
+    /// Whether a full resync that has not started yet still can: its source is in sync, and it has
+    /// not been waiting for too long.
     pub(super) fn can_begin(
         &self,
         (group, seen): (&Group, &BTreeMap<Address, Sighting>),
@@ -25,8 +27,8 @@ impl Outsiders {
         out_of_sync(group, seen, from).is_none() && tries_for < BEGIN_MS_MAX
     }
 
-    /// Hosts that are busy with copies. Copies that cannot begin keep no host: groups whose primaries died would wait for each
-    /// other's hosts for ever.
+    /// Returns the hosts that are busy with full resyncs. Resyncs that cannot start do not count:
+    /// groups whose primaries died would otherwise deadlock on each other's hosts.
     pub(super) fn busy_hosts(&self, state: &State, fleet: &dyn Observed) -> BusyHosts {
         let mut busy = BusyHosts::new();
         for (id, membership) in state.memberships() {
@@ -46,7 +48,8 @@ impl Outsiders {
         busy
     }
 
-    /// The newcomers of a group that have its data, or half of it: while the group is held, copies in progress are stopped.
+    /// Returns a group's joining instances that have all or part of its data. Running resyncs are
+    /// stopped while the group is paused.
     pub(super) fn copying(&self, group: &Group, membership: &Membership) -> BTreeSet<Address> {
         let newcomers = membership.joining.iter().filter(|(address, joining)| {
             let Some((Ok(facts), _)) = self.seen.get(*address) else {
@@ -59,7 +62,7 @@ impl Outsiders {
     }
 }
 
-/// Whether an instance has just replied, so that what is seen of it holds now.
+/// Whether an instance is connected and has just replied to INFO, so that its sighting is current.
 pub(super) fn is_here(seen: &BTreeMap<Address, Sighting>, address: Address, now: Instant) -> bool {
     seen.get(&address).is_some_and(|sighting| {
         let is_fresh = sighting.facts_at.is_some_and(|at| now.since(at) <= SEEN_MS_MAX);
@@ -67,7 +70,8 @@ pub(super) fn is_here(seen: &BTreeMap<Address, Sighting>, address: Address, now:
     })
 }
 
-/// A copy of the group that was left alone may be the last one, if the primary has come back without its data meanwhile.
+/// Returns a blocker if a joining instance with an earlier copy of the group's data may hold the
+/// last one, because the primary has since restarted without its data.
 pub(super) fn has_more_than_primary(
     state: &State,
     of: Changing<'_>,
