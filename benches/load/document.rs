@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
-use cfgserver_model::ring::Rules;
+use cfgserver_model::ring::RingConfig;
 use cfgserver_model::{Address, GroupName, Timestamp};
 use cfgserver_state::{Command, Entry, FleetChange, NewGroup, PoolChange, State, apply};
 
@@ -16,7 +16,7 @@ pub(crate) fn build(servers: u16, times: u32) -> u128 {
     let mut listed = Vec::new();
     for number in 0..servers {
         let server = ServerName::new(&format!("server{number:05}")).expect("a name");
-        let group = name.group_of(&server).expect("a name");
+        let group = name.group_name_for(&server).expect("a name");
         let primary = Address::new([10, 1, 0, 1].into(), number + 1).expect("an address");
         change.groups.insert(GroupName::clone(&group), new_group(primary));
         listed.push(PoolServer {
@@ -25,7 +25,7 @@ pub(crate) fn build(servers: u16, times: u32) -> u128 {
             group,
         });
     }
-    let config = Some(Arc::new(PoolConfig::new(Rules::default(), listed)));
+    let config = Some(Arc::new(PoolConfig::new(RingConfig::default(), listed)));
     change.pools = BTreeMap::from([(name, PoolChange { on: 0, config })]);
     let mut state = State::default();
     let command = Command::ApplyFleet {

@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, Read};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply};
+use cfgserver_model::resp::{Reply, ReplyDecoder, ReplyLimits};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ pub(crate) struct Load {
 /// A connection, and what has arrived on it.
 struct Line {
     stream: TcpStream,
-    decoder: AnswerDecoder,
+    decoder: ReplyDecoder,
     input: BytesMut,
 }
 
@@ -97,7 +97,7 @@ impl Load {
             poll.registry().register(&mut stream, token, Interest::READABLE)?;
             io::Result::Ok(Line {
                 stream,
-                decoder: AnswerDecoder::new(AnswerLimits::PEER),
+                decoder: ReplyDecoder::new(ReplyLimits::PEER),
                 input: BytesMut::new(),
             })
         };
@@ -211,7 +211,7 @@ fn version_in(reply: &Reply, mark: &str) -> Option<u64> {
 
 /// Waits for one reply.
 fn reply(stream: &mut std::net::TcpStream) -> io::Result<Reply> {
-    let (mut decoder, mut input, mut part) = (AnswerDecoder::new(AnswerLimits::PEER), BytesMut::new(), [0; 64 << 10]);
+    let (mut decoder, mut input, mut part) = (ReplyDecoder::new(ReplyLimits::PEER), BytesMut::new(), [0; 64 << 10]);
     loop {
         if let Some(reply) = decoder.decode(&mut input).map_err(io::Error::other)? {
             return match reply {

@@ -4,7 +4,9 @@ use std::hint::black_box;
 
 use bytes::BytesMut;
 use cfgserver_failover::detection::parse_info;
-use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Decoder, Limits, Protocol, Reply, encode, encode_request};
+use cfgserver_model::resp::{
+    Protocol, Reply, ReplyDecoder, ReplyLimits, RequestDecoder, RequestLimits, encode, encode_request,
+};
 use criterion::{BatchSize, Criterion, Throughput};
 
 use crate::fleet::info_of_replica;
@@ -21,7 +23,7 @@ pub(crate) fn benches(criterion: &mut Criterion) {
     }
     group.bench_function("16 lookups", |bencher| {
         bencher.iter_batched_ref(
-            || (Decoder::new(Limits::CLIENT), requests.clone()),
+            || (RequestDecoder::new(RequestLimits::CLIENT), requests.clone()),
             |(decoder, bytes)| {
                 while let Some(request) = decoder.decode(bytes).unwrap() {
                     black_box(request);
@@ -36,7 +38,7 @@ pub(crate) fn benches(criterion: &mut Criterion) {
     encode(&Reply::bulk(&info), Protocol::Resp2, &mut reply);
     group.bench_function("an INFO reply and its facts", |bencher| {
         bencher.iter_batched_ref(
-            || (AnswerDecoder::new(AnswerLimits::INSTANCE), reply.clone()),
+            || (ReplyDecoder::new(ReplyLimits::INSTANCE), reply.clone()),
             |(decoder, bytes)| {
                 let Ok(Some(Reply::Bulk(text))) = decoder.decode(bytes) else {
                     panic!("no reply")

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::{Event, EventKind};
 use cfgserver_node::board::Board;
-use cfgserver_node::events::Hub;
+use cfgserver_node::events::EventHub;
 use criterion::{Criterion, Throughput};
 
 pub(crate) fn benches(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("fan-out");
     for subscribers in [100, 1_000, 5_000] {
-        let hub = Hub::new(Arc::new(Board::new(NodeStatus::default())));
+        let hub = EventHub::new(Arc::new(Board::new(NodeStatus::default())));
         let mut subscriptions: Vec<_> = (0..subscribers).map(|_| hub.subscribe()).collect();
         group.throughput(Throughput::Elements(subscribers));
         group.bench_function(format!("{subscribers} subscribers"), |bencher| {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
-use cfgserver_api::view::{Clients, Knowledge};
+use cfgserver_api::view::{Clients, LocalKnowledge};
 use cfgserver_failover::detection::{Tally, parse_info};
 use cfgserver_failover::planner::{Action, PlannerInput, PlannerState, plan};
 use cfgserver_model::{
-    Address, Group, GroupId, GroupName, Instant, LinkState, MyId, Node, NodeId, Sighting, Sightings, Times, Timestamp,
-    Verdict,
+    Address, ClockReading, Group, GroupId, GroupName, Instant, LinkState, MyId, Node, NodeId, Sighting, Sightings,
+    Timestamp, Verdict,
 };
 use cfgserver_state::{Command, Entry, State, apply};
 
@@ -116,9 +116,9 @@ fn proposal(
         group: state.group(id)?,
         sightings,
         tally: &Tally::default(),
-        elsewhere: state,
+        fleet: state,
         node: 1,
-        times: Times::both(WALL),
+        times: ClockReading::both(WALL),
     };
     memory.observe(&scene, NOW);
     let actions = plan(&scene, memory, NOW).actions;
@@ -167,9 +167,9 @@ fn sightings(group: &Group, number: u32) -> BTreeMap<Address, Sighting> {
     let seen = |text: &str| Sighting {
         verdict: Verdict::Up,
         link: LinkState::Connected,
-        facts: Some(Arc::new(parse_info(text.as_bytes()).unwrap())),
-        facts_at: Some(NOW),
-        info: Some(text.as_bytes().into()),
+        last_info: Some(Arc::new(parse_info(text.as_bytes()).unwrap())),
+        last_info_at: Some(NOW),
+        raw_info: Some(text.as_bytes().into()),
         ok_reply_at: NOW,
         reply_at: NOW,
         ..Sighting::default()
@@ -186,7 +186,7 @@ impl Sightings for Fleet {
     }
 }
 
-impl Knowledge for Fleet {}
+impl LocalKnowledge for Fleet {}
 
 impl Clients for Fleet {
     fn list(&self) -> String {

@@ -9,7 +9,7 @@ use cfgserver_api::view::{ListenerMode, NoFiles, Stats, View};
 use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::resp::{Protocol, Request, encode, split_line};
 use cfgserver_model::runtime_settings::RuntimeSettings;
-use cfgserver_model::{Instant, Times};
+use cfgserver_model::{ClockReading, Instant};
 use criterion::Criterion;
 
 use crate::fleet::{Fleet, NOW, WALL};
@@ -32,7 +32,7 @@ pub(crate) fn benches(criterion: &mut Criterion) {
         files: &NoFiles,
         stats: &stats,
         now: NOW,
-        times: Times::both(WALL),
+        times: ClockReading::both(WALL),
     };
     let mut session = Session::new(ListenerMode::Default, 1, String::new(), String::new(), Instant(0));
     let mut out = BytesMut::new();

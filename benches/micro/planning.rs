@@ -4,7 +4,7 @@ use std::hint::black_box;
 
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{PlannerInput, PlannerState, plan};
-use cfgserver_model::Times;
+use cfgserver_model::ClockReading;
 use cfgserver_state::{State, apply};
 use criterion::{BatchSize, Criterion, Throughput};
 
@@ -25,9 +25,9 @@ pub(crate) fn benches(criterion: &mut Criterion) {
                     group,
                     sightings: &fleet.sightings[&group.id],
                     tally: &Tally::default(),
-                    elsewhere: fleet.state.as_ref(),
+                    fleet: fleet.state.as_ref(),
                     node: 1,
-                    times: Times::both(WALL),
+                    times: ClockReading::both(WALL),
                 };
                 let mut memory = PlannerState::new(NOW);
                 memory.observe(&scene, NOW);

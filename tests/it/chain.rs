@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_api::commands::{Effect, Session, dispatch};
-use cfgserver_api::view::{Clients, Knowledge, ListenerMode, NoFiles, Stats, View};
+use cfgserver_api::view::{Clients, ListenerMode, LocalKnowledge, NoFiles, Stats, View};
 use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::resp::{Reply, Request};
-use cfgserver_model::{Address, GroupId, GroupName, Instant, Member, RunId, Sighting, Sightings, Times, Timestamp};
-use cfgserver_state::sentinel::{Published, publish};
-use cfgserver_state::{Command, Entry, Outcome, State, SwitchProof, apply, differences};
+use cfgserver_model::{
+    Address, ClockReading, GroupId, GroupName, Instant, Member, RunId, Sighting, Sightings, Timestamp,
+};
+use cfgserver_state::sentinel::{RenderedEvent, render_event};
+use cfgserver_state::{Command, CommandOutcome, Entry, State, SwitchProof, apply, catch_up_events};
 use proptest::prelude::*;
 
 const GROUPS: usize = 3;
@@ -71,7 +73,7 @@ impl Sightings for Nothing {
     }
 }
 
-impl Knowledge for Nothing {}
+impl LocalKnowledge for Nothing {}
 
 impl Clients for Nothing {
     fn list(&self) -> String {
@@ -105,7 +107,7 @@ fn member(address: Address) -> u16 {
 struct TrustingClient {
     state: State,
     session: Session,
-    queue: VecDeque<Published>,
+    queue: VecDeque<RenderedEvent>,
     known: BTreeMap<String, String>,
     onward: bool,
 }
@@ -156,11 +158,11 @@ impl TrustingClient {
         let entry = Entry::new(command, Timestamp(1));
         let applied = apply(&mut self.state, &entry);
         assert!(
-            !matches!(applied.outcome, Outcome::Rejected(_)),
+            !matches!(applied.outcome, CommandOutcome::Rejected(_)),
             "{:?}",
             applied.outcome
         );
-        self.queue.extend(applied.events.iter().map(publish));
+        self.queue.extend(applied.events.iter().map(render_event));
     }
 
     fn switch(&mut self, number: usize, to: u16) {
@@ -197,7 +199,7 @@ impl TrustingClient {
             files: &NoFiles,
             stats: &Stats::default(),
             now: Instant(0),
-            times: Times::default(),
+            times: ClockReading::default(),
         };
         act(&mut self.session, &view)
     }
@@ -274,7 +276,8 @@ impl TrustingClient {
                     self.switch(*group, *to);
                 }
                 self.queue.truncate(queued);
-                self.queue.extend(differences(&before, &self.state).iter().map(publish));
+                self.queue
+                    .extend(catch_up_events(&before, &self.state).iter().map(render_event));
             }
             Step::Again(group, at) => {
                 let name = GroupName::new(name(*group)).unwrap();

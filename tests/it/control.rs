@@ -13,8 +13,8 @@ use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_io::lock;
 use cfgserver_leader::fleet::{Fleet, FleetGroup, FleetRequest};
 use cfgserver_leader::messages::{WriteError, WriteReply};
-use cfgserver_model::{GroupName, OwnSettings, Setting};
-use cfgserver_state::{Command, Outcome};
+use cfgserver_model::{GroupName, Setting, SettingOverrides};
+use cfgserver_state::{Command, CommandOutcome};
 use harness::TestedLeader;
 
 use crate::servers::{SOON, Server, redis_is_missing};
@@ -43,7 +43,7 @@ async fn stall_switchover(leader: &TestedLeader) {
     let is_done = matches!(
         reply,
         WriteReply::Outcome {
-            outcome: Outcome::Done { .. },
+            outcome: CommandOutcome::Done { .. },
             ..
         }
     );
@@ -122,7 +122,7 @@ async fn reset_forgets_unreachable_members() {
     let is_counted = matches!(
         reply,
         WriteReply::Outcome {
-            outcome: Outcome::Count(1),
+            outcome: CommandOutcome::Count(1),
             ..
         }
     );
@@ -217,9 +217,9 @@ async fn a_fleet_file_is_compared_again_if_its_group_changes_meanwhile() {
     let level = cfgserver_state::LEVEL;
     leader.cluster.apply(Command::Raise { level });
     interfere(&leader, |command| matches!(command, Command::ApplyFleet { .. }));
-    let own = OwnSettings {
+    let own = SettingOverrides {
         settings: vec![Setting::ParallelSyncs(2)],
-        ..OwnSettings::default()
+        ..SettingOverrides::default()
     };
     let group = FleetGroup {
         own,

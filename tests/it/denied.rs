@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cfgserver_api::commands::{Changes, Effect, Local, Session, dispatch};
-use cfgserver_api::view::{Clients, Knowledge, ListenerMode, NoFiles, Stats, View};
+use cfgserver_api::commands::{ChangeScope, Effect, LocalAction, Session, dispatch};
+use cfgserver_api::view::{Clients, ListenerMode, LocalKnowledge, NoFiles, Stats, View};
 use cfgserver_leader::messages::{NodeStatus, Write};
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::resp::{Reply, Request, split_line};
-use cfgserver_model::{Address, GroupId, Instant, Sighting, Sightings, Times, Timestamp};
+use cfgserver_model::{Address, ClockReading, GroupId, Instant, Sighting, Sightings, Timestamp};
 use cfgserver_relay::JoinedAction;
 use cfgserver_state::proxies::ProxyRequest;
 use cfgserver_state::testing::set;
-use cfgserver_state::{Entry, Outcome, State, apply};
+use cfgserver_state::{CommandOutcome, Entry, State, apply};
 
 use crate::transcripts::{requests, row_of};
 
@@ -26,7 +26,7 @@ impl Sightings for Nobody {
     }
 }
 
-impl Knowledge for Nobody {}
+impl LocalKnowledge for Nobody {}
 
 impl Clients for Nobody {
     fn list(&self) -> String {
@@ -54,7 +54,7 @@ fn state(users: &[(&str, &str)]) -> State {
         let command = set(name, rules);
         let at = Timestamp(1);
         let applied = apply(&mut state, &Entry::new(command, at));
-        assert!(matches!(applied.outcome, Outcome::Done { .. }), "{applied:?}");
+        assert!(matches!(applied.outcome, CommandOutcome::Done { .. }), "{applied:?}");
     }
     state
 }
@@ -90,7 +90,7 @@ impl Tested {
             files: &NoFiles,
             stats: &Stats::default(),
             now: Instant(1),
-            times: Times::both(Timestamp(1)),
+            times: ClockReading::both(Timestamp(1)),
         };
         dispatch(&mut self.session, &view, request)
     }
@@ -108,7 +108,7 @@ impl Tested {
 fn changes(effect: &Effect) -> bool {
     match effect {
         Effect::Reply(_) | Effect::Random(_) | Effect::Close(_) | Effect::Drop => false,
-        Effect::Survey(_) | Effect::Document { .. } => false,
+        Effect::Deferred(_) | Effect::Document { .. } => false,
         Effect::Write { write, .. } => match write {
             Write::Explain { .. } | Write::RedisSettings(_) => false,
             Write::Fleet(request) => request.apply,
@@ -120,7 +120,7 @@ fn changes(effect: &Effect) -> bool {
             },
             _ => true,
         },
-        Effect::Local { act, then } => !matches!(act, Local::Denied(_)) || changes(then),
+        Effect::Local { act, then } => !matches!(act, LocalAction::Denied(_)) || changes(then),
     }
 }
 
@@ -217,8 +217,8 @@ fn a_request_that_changes_something_says_so_in_the_table() {
         let row = row_of(&request).unwrap();
         let said = (row.changes)(&request.0);
         let expected = match &effect {
-            Effect::Write { .. } => vec![Changes::Cluster],
-            _ => vec![Changes::Node, Changes::Cluster],
+            Effect::Write { .. } => vec![ChangeScope::Cluster],
+            _ => vec![ChangeScope::Node, ChangeScope::Cluster],
         };
         assert!(expected.contains(&said), "{row:?} {said:?}");
         seen.insert(row.name);

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use cfgserver_io::net::{self, Stream};
 use cfgserver_io::tasks::Tasks;
 use cfgserver_model::Address;
-use cfgserver_model::resp::{Decoder, Limits};
+use cfgserver_model::resp::{RequestDecoder, RequestLimits};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// What to do about a request.
@@ -75,7 +75,7 @@ impl Drop for FakeRedis {
 }
 
 async fn serve(mut stream: Stream, connection: usize, manner: Arc<Manner>) {
-    let mut decoder = Decoder::new(Limits::CLIENT);
+    let mut decoder = RequestDecoder::new(RequestLimits::CLIENT);
     let mut input = BytesMut::new();
     let mut is_silent = false;
     for number in 0.. {

@@ -18,7 +18,7 @@ mod updates;
 
 use std::path::PathBuf;
 
-use cfgserver_cli::tools::fleet_file::{FileFault, Parsed, SourceFile, parse};
+use cfgserver_cli::tools::fleet_file::{FleetFileError, ParsedFleet, SourceFile, parse};
 
 fn source(name: &str, content: impl AsRef<[u8]>) -> SourceFile {
     SourceFile {
@@ -27,16 +27,16 @@ fn source(name: &str, content: impl AsRef<[u8]>) -> SourceFile {
     }
 }
 
-fn read(text: &str) -> Result<Parsed, Vec<FileFault>> {
+fn read(text: &str) -> Result<ParsedFleet, Vec<FleetFileError>> {
     parse(&[source("fleet.toml", text)])
 }
 
 #[track_caller]
-fn good(text: &str) -> Parsed {
+fn good(text: &str) -> ParsedFleet {
     read(text).unwrap_or_else(|faults| panic!("{}", lines(&faults)))
 }
 
-fn lines(faults: &[FileFault]) -> String {
+fn lines(faults: &[FleetFileError]) -> String {
     let lines: Vec<String> = faults.iter().map(ToString::to_string).collect();
     lines.join("\n")
 }

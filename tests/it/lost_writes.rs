@@ -5,7 +5,7 @@ use std::process::Output;
 use std::time::Duration;
 
 use cfgserver_model::{Fork, Timestamp};
-use cfgserver_redis::{Leaver, Link, OwnWritesError, read_own_writes, request};
+use cfgserver_redis::{DivergedWritesError, DivergedWritesSource, Link, read_diverged_writes, request};
 use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, Redis, cfgserver, shown, wait_until};
 
 use crate::servers::{SOON, Server, redis_is_missing};
@@ -212,7 +212,7 @@ async fn writes_without_a_replication_backlog_are_not_missed() {
     let server = Server::start(&[]).await;
     let mut client = Link::connect(&server.target(), SOON).await.unwrap();
     client.call(&[request(["SET", "a", "1"])], SOON).await.unwrap();
-    let leaver = Leaver {
+    let leaver = DivergedWritesSource {
         target: server.target(),
         fork: Fork {
             replid: "0123456789".into(),
@@ -221,5 +221,8 @@ async fn writes_without_a_replication_backlog_are_not_missed() {
         primary: server.target(),
         now: Timestamp(1),
     };
-    assert_eq!(read_own_writes(&leaver, None).await, Err(OwnWritesError::NoBacklog));
+    assert_eq!(
+        read_diverged_writes(&leaver, None).await,
+        Err(DivergedWritesError::NoBacklog)
+    );
 }

@@ -6,10 +6,10 @@ mod world;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cfgserver_failover::detection::{Judgement, VoteAck};
+use cfgserver_failover::detection::{VoteAck, VoteVerdict};
 use cfgserver_model::{EventKind, InstanceRef, LinkState, Role, RunId, Setting, Sighting, Verdict};
-use cfgserver_redis::Answer;
-use cfgserver_state::{Command, MemberFacts};
+use cfgserver_redis::RedisReply;
+use cfgserver_state::{Command, ReplicatedMember};
 use cfgserver_test_support::bench_limit;
 use world::ProbedGroup;
 
@@ -38,13 +38,13 @@ async fn a_frozen_primary_is_down_after_down_after_and_up_when_it_goes_on_timed(
     );
     let is_down = |kind: &EventKind| matches!(kind, EventKind::Down(InstanceRef::Primary { .. }));
     world.wait_event("+sdown", is_down).await;
-    world.wait_vote(Judgement::Down).await;
+    world.wait_vote(VoteVerdict::Down).await;
     server.thaw();
     world.wait_up(server.address).await;
     world
         .wait_event("-sdown", |kind| matches!(kind, EventKind::NotDown(_)))
         .await;
-    world.wait_vote(Judgement::Up).await;
+    world.wait_vote(VoteVerdict::Up).await;
 }
 
 #[tokio::test]
@@ -187,7 +187,7 @@ async fn a_wrong_password_is_shown_and_the_right_one_counts_at_once() {
     let world = ProbedGroup::watching(&server, &settings);
     let seen = world.wait_down(server.address).await;
     assert!(seen.last_error().starts_with("WRONGPASS"), "{}", seen.last_error());
-    assert!(seen.locked, "it was taken for dead");
+    assert!(seen.locked_out, "it was taken for dead");
     world.set(&[Setting::AuthPass("right".to_owned().into())]);
     let seen = world.wait_up(server.address).await;
     assert_eq!(seen.last_error(), "");
@@ -250,7 +250,7 @@ async fn votes_are_whole_for_each_leader_and_after_a_gap_and_are_refreshed() {
     }
     let server = Server::start(&[]).await;
     let world = ProbedGroup::watching(&server, &[]);
-    world.wait_vote(Judgement::Up).await;
+    world.wait_vote(VoteVerdict::Up).await;
     let reports = world.wait_reports(6).await;
     assert!(reports[0].whole);
     let tail = &reports[reports.len() - 2..];
@@ -284,13 +284,13 @@ async fn a_vote_is_about_the_process_that_the_state_names() {
     }
     let server = Server::start(&[]).await;
     let world = ProbedGroup::watching(&server, &[]);
-    world.wait_vote(Judgement::Up).await;
+    world.wait_vote(VoteVerdict::Up).await;
     assert_eq!(world.vote().unwrap().key.run_id, None);
     world.learn_facts(
         server.address,
-        MemberFacts {
+        ReplicatedMember {
             run_id: Some(RunId::new("abc")),
-            ..MemberFacts::default()
+            ..ReplicatedMember::default()
         },
     );
     world
@@ -338,7 +338,7 @@ async fn a_server_that_talks_unasked_is_no_instance() {
     let fake = FakeRedis::start(|_, _, _| Deed::Say("+OK\r\n+OK\r\n+OK\r\n".to_owned()));
     let world = ProbedGroup::watching_address(fake.address, &[Setting::DownAfterMs(500)]);
     world.wait_down(fake.address).await;
-    assert_eq!(world.sighting(fake.address).unwrap().facts, None);
+    assert_eq!(world.sighting(fake.address).unwrap().last_info, None);
 }
 
 #[tokio::test]
@@ -404,7 +404,7 @@ async fn a_node_that_stood_still_does_not_judge_by_that_time() {
 
 async fn clients(server: &Server) -> String {
     match server.call(["CLIENT", "LIST"]).await {
-        Answer::Bulk(text) => String::from_utf8_lossy(&text).into_owned(),
+        RedisReply::Bulk(text) => String::from_utf8_lossy(&text).into_owned(),
         other => panic!("{other:?}"),
     }
 }

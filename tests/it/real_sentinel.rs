@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
+use cfgserver_model::resp::{Reply, ReplyDecoder, ReplyLimits, encode_request};
 use cfgserver_test_support::{cfgserver, shown};
 
 use crate::transcripts::{Step, escape, files, matches, read};
@@ -131,7 +131,7 @@ impl Connection {
         self.send(arguments);
         let mut reply = None;
         self.read_until(|got| {
-            let mut decoder = AnswerDecoder::new(AnswerLimits::INSTANCE);
+            let mut decoder = ReplyDecoder::new(ReplyLimits::INSTANCE);
             reply = decoder.decode(&mut BytesMut::from(got)).expect("an answer");
             reply.is_some()
         });
@@ -208,7 +208,7 @@ fn master_begins_with_the_fields_of_redis_sentinel() {
         .expect("a MASTER in the transcript")
         .expected
         .replace("\\r\\n", "\r\n");
-    let mut decoder = AnswerDecoder::new(AnswerLimits::INSTANCE);
+    let mut decoder = ReplyDecoder::new(ReplyLimits::INSTANCE);
     let ours = decoder.decode(&mut BytesMut::from(bytes.as_bytes())).unwrap().unwrap();
     let ours = names(&ours);
     assert_eq!(ours[..theirs.len()], theirs, "ours: {ours:?}");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cfgserver_leader::conversations::{InstanceConnection as _, OrderConnection as _};
 use cfgserver_model::{Address, GroupConfig, InstanceInfo, MyId, OwnCluster, Role, RunId, Term};
-use cfgserver_redis::{Answer, LeaderName, Link, LinkError, Order, OrderError, OrderLink, request};
+use cfgserver_redis::{LeaderConnectionName, Link, LinkError, Order, OrderError, OrderLink, RedisReply, request};
 
 use crate::fake_redis::{Deed, FakeRedis, healthy, info};
 use crate::servers::{SOON, Server, redis_is_missing};
@@ -17,8 +17,8 @@ pub(crate) mod permissions;
 
 const PATIENCE: Duration = Duration::from_millis(300);
 
-fn leader(node: &str, term: Term) -> LeaderName {
-    LeaderName {
+fn leader(node: &str, term: Term) -> LeaderConnectionName {
+    LeaderConnectionName {
         node: MyId(node.into()),
         term,
         instance: "10.0.0.1:6379".parse().unwrap(),
@@ -39,7 +39,7 @@ async fn give(link: &mut OrderLink, order: Order) -> Result<Option<Role>, OrderE
 }
 
 fn follow(primary: Address) -> Order {
-    Order::Follow {
+    Order::ReplicaOf {
         host: None,
         primary,
         disconnect_clients: false,
@@ -85,7 +85,7 @@ async fn a_promotion_drops_clients_and_keeps_its_own_link() {
     client.call(&[request(["PING"])], SOON).await.unwrap();
     let mut link = open(&replica).await;
     give(&mut link, Order::Promote).await.unwrap();
-    assert_eq!(client.answer().await, Err(LinkError::Closed));
+    assert_eq!(client.next_reply().await, Err(LinkError::Closed));
     assert_eq!(link.refresh(SOON).await.unwrap().role, Role::Primary);
 }
 
@@ -105,13 +105,13 @@ async fn an_instance_is_made_to_follow() {
         client.call(&[request(["PING"])], SOON).await.is_ok(),
         "clients were not to be dropped"
     );
-    let order = Order::Follow {
+    let order = Order::ReplicaOf {
         host: None,
         primary: primary.address,
         disconnect_clients: true,
     };
     give(&mut link, order).await.unwrap();
-    assert_eq!(client.answer().await, Err(LinkError::Closed));
+    assert_eq!(client.next_reply().await, Err(LinkError::Closed));
 }
 
 #[tokio::test]
@@ -148,7 +148,7 @@ async fn a_part_that_is_forbidden_does_not_keep_clients_connected() {
         let target = replica.target_with(name, password);
         let mut link = OrderLink::open(&target, leader("0123456789", 7), SOON).await.unwrap();
         assert_eq!(give(&mut link, Order::Promote).await, Ok(Some(Role::Primary)));
-        assert_eq!(client.answer().await, Err(LinkError::Closed), "{options}");
+        assert_eq!(client.next_reply().await, Err(LinkError::Closed), "{options}");
     }
 }
 
@@ -165,7 +165,7 @@ async fn orders_go_out_under_the_names_that_the_instance_has_for_them() {
     let lines = lines.collect::<Vec<_>>().join("\n");
     let replica = Server::start(&[&lines, "requirepass secret", "replicaof 127.0.0.1 1"]).await;
     let mut target = replica.target_with("", "secret");
-    target.login.renamed = renamed;
+    target.connect_info.renamed = renamed;
     let mut link = OrderLink::open(&target, leader("0123456789", 7), SOON).await.unwrap();
     assert_eq!(link.facts().role, Role::Replica);
     assert_eq!(give(&mut link, Order::Promote).await, Ok(Some(Role::Primary)));
@@ -262,14 +262,14 @@ async fn links_of_older_leaders_and_those_that_were_given_up_are_closed_and_othe
         return;
     }
     let server = Server::start(&[]).await;
-    let connect = async |name: LeaderName| OrderLink::open(&server.target(), name, SOON).await.unwrap();
+    let connect = async |name: LeaderConnectionName| OrderLink::open(&server.target(), name, SOON).await.unwrap();
     let mut newer = connect(leader("cccccccccc", 9)).await;
     let mut older = connect(leader("aaaaaaaaaa", 6)).await;
     let mut probe = Link::connect(&server.target(), SOON).await.unwrap();
     let name = request(["CLIENT", "SETNAME", "cfgserver-aaaaaaaa-probe"]);
     probe.call(&[name], SOON).await.unwrap();
     let mut given_up = connect(leader("bbbbbbbbbb", 7)).await;
-    let by_another_way = LeaderName {
+    let by_another_way = LeaderConnectionName {
         instance: "10.0.0.2:6379".parse().unwrap(),
         ..leader("bbbbbbbbbb", 7)
     };
@@ -302,13 +302,13 @@ async fn a_pause_holds_back_writes_until_it_is_taken_back() {
     client.call(&[request(["GET", "key"])], SOON).await.unwrap();
     client.queue(&request(["SET", "key", "value"]));
     assert!(
-        tokio::time::timeout(PATIENCE, client.answer()).await.is_err(),
+        tokio::time::timeout(PATIENCE, client.next_reply()).await.is_err(),
         "a write went through a pause"
     );
     assert_eq!(give(&mut link, Order::Unpause).await, Ok(Some(Role::Primary)));
     assert_eq!(
-        tokio::time::timeout(SOON, client.answer()).await.unwrap(),
-        Ok(Answer::OK)
+        tokio::time::timeout(SOON, client.next_reply()).await.unwrap(),
+        Ok(RedisReply::OK)
     );
 }
 
@@ -321,7 +321,7 @@ async fn a_paused_primary_can_be_made_to_follow() {
     let mut old = open(&primary).await;
     give(&mut old, Order::Pause { ms: 60_000 }).await.unwrap();
     give(&mut open(&replica).await, Order::Promote).await.unwrap();
-    let order = Order::Follow {
+    let order = Order::ReplicaOf {
         host: None,
         primary: replica.address,
         disconnect_clients: true,
@@ -355,8 +355,8 @@ async fn a_hung_instance_times_out_and_a_dead_one_refuses() {
     assert_eq!(refused.unwrap_err(), LinkError::Refused);
 }
 
-fn target(fake: &FakeRedis) -> cfgserver_redis::Target {
-    cfgserver_redis::Target::new(fake.address, &GroupConfig::default())
+fn target(fake: &FakeRedis) -> cfgserver_redis::InstanceTarget {
+    cfgserver_redis::InstanceTarget::new(fake.address, &GroupConfig::default())
 }
 
 #[tokio::test]

@@ -7,8 +7,8 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use bytes::BytesMut;
-use cfgserver_model::resp::{Decoder, Limits};
-use cfgserver_model::ring::{Distribution, HashTag, KeyHash, Ring, Rules, unnamed};
+use cfgserver_model::resp::{RequestDecoder, RequestLimits};
+use cfgserver_model::ring::{Distribution, HashTag, KeyHash, Ring, RingConfig, default_server_name};
 use cfgserver_test_support::{Client, Lab, Process, SOON, has_program, wait_for};
 
 const SERVERS: usize = 6;
@@ -26,19 +26,21 @@ const KEYS: usize = 1_000;
 /// A pool of the proxy's file, and its ring.
 struct Pool {
     port: u16,
-    rules: Rules,
+    rules: RingConfig,
     weights: [u32; SERVERS],
 }
 
 impl Pool {
     fn ring(&self, addresses: &[String]) -> Ring {
-        let nameless = addresses[NAMES.len()..].iter().map(|address| unnamed(address));
+        let nameless = addresses[NAMES.len()..]
+            .iter()
+            .map(|address| default_server_name(address));
         let names: Vec<String> = NAMES.into_iter().map(str::to_owned).chain(nameless).collect();
         Ring::new(&self.rules, names.iter().map(String::as_str).zip(self.weights))
     }
 
     fn in_file(&self, addresses: &[String]) -> String {
-        let Rules {
+        let RingConfig {
             hash,
             distribution,
             hash_tag,
@@ -72,7 +74,11 @@ fn serve(listener: TcpListener, number: usize) {
 }
 
 fn answer(mut stream: TcpStream, number: usize) {
-    let (mut decoder, mut input, mut part) = (Decoder::new(Limits::CLIENT), BytesMut::new(), [0; 16 << 10]);
+    let (mut decoder, mut input, mut part) = (
+        RequestDecoder::new(RequestLimits::CLIENT),
+        BytesMut::new(),
+        [0; 16 << 10],
+    );
     while let Ok(count @ 1..) = stream.read(&mut part) {
         input.extend_from_slice(&part[..count]);
         let mut replies = String::new();
@@ -149,7 +155,7 @@ fn every_key_goes_where_nutcracker_sends_it() {
     pools.push((KeyHash::Fnv64a, Distribution::Random));
     let pool = |(turn, (hash, distribution)): (usize, (KeyHash, Distribution))| Pool {
         port: lab.port(),
-        rules: Rules {
+        rules: RingConfig {
             hash,
             distribution,
             hash_tag: TAGS[turn % TAGS.len()].map(|tag| HashTag::new(tag).unwrap()),

@@ -20,8 +20,8 @@ use cfgserver_io::tasks::Tasks;
 use cfgserver_leader::messages::{NodeStatus, Requester, Write, WriteError, WriteReply};
 use cfgserver_model::resp::Request;
 use cfgserver_node::board::Board;
-use cfgserver_node::events::Hub;
-use cfgserver_node::server::{Peers, Server, ServerOptions, ServerParts, Writes};
+use cfgserver_node::events::EventHub;
+use cfgserver_node::server::{PeerConnectionHandler, Server, ServerOptions, ServerParts, WriteExecutor};
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
@@ -34,7 +34,7 @@ type Result = std::result::Result<WriteReply, WriteError>;
 /// A node without a cluster: the test decides what becomes of a write.
 struct StandaloneServer {
     board: Arc<Board>,
-    hub: Arc<Hub>,
+    hub: Arc<EventHub>,
     server: Server,
     writes: mpsc::UnboundedReceiver<(Write, oneshot::Sender<Result>)>,
     peers: mpsc::UnboundedReceiver<(Request, BytesMut, Stream)>,
@@ -42,7 +42,7 @@ struct StandaloneServer {
 
 struct FakeWrites(mpsc::UnboundedSender<(Write, oneshot::Sender<Result>)>);
 
-impl Writes for FakeWrites {
+impl WriteExecutor for FakeWrites {
     fn write(&self, write: Write, _: Requester) -> BoxFuture<'static, Result> {
         let (sender, receiver) = oneshot::channel();
         self.0.send((write, sender)).unwrap();
@@ -52,7 +52,7 @@ impl Writes for FakeWrites {
 
 struct FakePeers(mpsc::UnboundedSender<(Request, BytesMut, Stream)>);
 
-impl Peers for FakePeers {
+impl PeerConnectionHandler for FakePeers {
     fn is_peer_request(&self, name: &[u8]) -> bool {
         name.starts_with(b"RAFT.")
     }
@@ -95,7 +95,7 @@ impl StandaloneServer {
             ..NodeStatus::default()
         };
         let board = Arc::new(Board::new(status));
-        let hub = Arc::new(Hub::with_bound(board.clone(), queue_bytes_max));
+        let hub = Arc::new(EventHub::with_queue_limit(board.clone(), queue_bytes_max));
         let (write_sender, writes) = mpsc::unbounded_channel();
         let (peer_sender, peers) = mpsc::unbounded_channel();
         let server = Server::start(ServerParts {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
 use cfgserver_model::{Address, GroupConfig, Instant};
-use cfgserver_redis::{Answer, Link, Target, request};
+use cfgserver_redis::{InstanceTarget, Link, RedisReply, request};
 use cfgserver_test_support::reserved_port;
 
 /// Long enough for whatever should happen at once, on a machine that does other things too.
@@ -36,9 +36,9 @@ pub(crate) fn redis_is_missing() -> bool {
     true
 }
 
-fn has_line(info: &Answer, line: &str) -> bool {
+fn has_line(info: &RedisReply, line: &str) -> bool {
     match info {
-        Answer::Bulk(text) => String::from_utf8_lossy(text).lines().any(|one| one == line),
+        RedisReply::Bulk(text) => String::from_utf8_lossy(text).lines().any(|one| one == line),
         other => panic!("INFO answered {other:?}"),
     }
 }
@@ -99,17 +99,17 @@ impl Server {
     }
 
     /// How to get in without a password.
-    pub(crate) fn target(&self) -> Target {
-        Target::new(self.address, &GroupConfig::default())
+    pub(crate) fn target(&self) -> InstanceTarget {
+        InstanceTarget::new(self.address, &GroupConfig::default())
     }
 
     /// How to get in with a password.
-    pub(crate) fn target_with(&self, user: &str, password: &str) -> Target {
-        self.target().login.as_user(user, password).into()
+    pub(crate) fn target_with(&self, user: &str, password: &str) -> InstanceTarget {
+        self.target().connect_info.as_user(user, password).into()
     }
 
     /// One request over a fresh connection.
-    pub(crate) async fn call<const N: usize>(&self, parts: [&str; N]) -> Answer {
+    pub(crate) async fn call<const N: usize>(&self, parts: [&str; N]) -> RedisReply {
         let mut link = Link::connect(&self.target(), SOON).await.unwrap();
         link.call(&[request(parts)], SOON).await.unwrap().remove(0)
     }

@@ -5,8 +5,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use cfgserver_raft::storage::memory::MemoryStore;
-use cfgserver_raft::storage::{Meta, OnDurable, Store};
-use cfgserver_state::Record;
+use cfgserver_raft::storage::{MetaKey, OnDurable, Store};
+use cfgserver_state::StateRecord;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -40,8 +40,8 @@ pub(crate) fn log(store: &dyn Store) -> Vec<(u64, Vec<u8>)> {
     store.read(0, u64::MAX, usize::MAX).unwrap()
 }
 
-fn record(key: &[u8], value: Option<&[u8]>) -> Record {
-    Record {
+fn record(key: &[u8], value: Option<&[u8]>) -> StateRecord {
+    StateRecord {
         key: key.to_vec(),
         value: value.map(<[u8]>::to_vec),
     }
@@ -62,7 +62,7 @@ fn written_entries_can_be_read_before_they_are_durable(store: &dyn Store) {
 fn a_store_that_was_never_written_is_empty(store: &dyn Store) {
     assert_eq!(log(store), []);
     assert_eq!(store.last().unwrap(), None);
-    assert_eq!(store.get(Meta::Vote).unwrap(), None);
+    assert_eq!(store.get(MetaKey::Vote).unwrap(), None);
     assert_eq!(store.state().unwrap(), []);
 }
 
@@ -127,7 +127,7 @@ fn a_purge_keeps_its_marker_and_never_goes_back(store: &dyn Store) {
     store.purge(4, b"four".to_vec()).unwrap();
     store.purge(4, b"four".to_vec()).unwrap();
     store.purge(2, b"two".to_vec()).unwrap();
-    assert_eq!(store.get(Meta::Purged).unwrap().as_deref(), Some(&b"four"[..]));
+    assert_eq!(store.get(MetaKey::Purged).unwrap().as_deref(), Some(&b"four"[..]));
     assert_eq!(log(store), entries(5..10, 1));
     store.truncate(0).unwrap();
     assert_eq!(store.last().unwrap(), None);
@@ -147,15 +147,15 @@ fn a_purge_beyond_the_end_moves_the_log(store: &dyn Store) {
 }
 
 fn metadata_is_kept_by_key(store: &dyn Store) {
-    let keys = Meta::ALL;
+    let keys = MetaKey::ALL;
     for key in keys {
         store.put(key, format!("{key:?}").into_bytes()).unwrap();
     }
-    durably(|done| store.put_durable(Meta::Vote, b"again".to_vec(), done));
+    durably(|done| store.put_durable(MetaKey::Vote, b"again".to_vec(), done));
     for key in &keys[1..] {
         assert_eq!(store.get(*key).unwrap(), Some(format!("{key:?}").into_bytes()));
     }
-    assert_eq!(store.get(Meta::Vote).unwrap().as_deref(), Some(&b"again"[..]));
+    assert_eq!(store.get(MetaKey::Vote).unwrap().as_deref(), Some(&b"again"[..]));
 }
 
 fn state_records_are_written_and_deleted_with_their_metadata(store: &dyn Store) {
@@ -165,14 +165,14 @@ fn state_records_are_written_and_deleted_with_their_metadata(store: &dyn Store) 
         record(b"g2", Some(b"two")),
     ];
     store
-        .write_state(&records, vec![(Meta::Applied, b"7".to_vec())])
+        .write_state(&records, vec![(MetaKey::Applied, b"7".to_vec())])
         .unwrap();
     let records = [record(b"g1", None), record(b"g2", Some(b"2")), record(b"g3", None)];
     store
-        .write_state(&records, vec![(Meta::Applied, b"8".to_vec())])
+        .write_state(&records, vec![(MetaKey::Applied, b"8".to_vec())])
         .unwrap();
     assert_eq!(store.state().unwrap(), [pair(b"g2", b"2"), pair(b"h", b"header")]);
-    assert_eq!(store.get(Meta::Applied).unwrap().as_deref(), Some(&b"8"[..]));
+    assert_eq!(store.get(MetaKey::Applied).unwrap().as_deref(), Some(&b"8"[..]));
 }
 
 fn a_replaced_state_leaves_nothing_of_the_old_one(store: &dyn Store) {
@@ -182,18 +182,18 @@ fn a_replaced_state_leaves_nothing_of_the_old_one(store: &dyn Store) {
         record(&[0xff; 12], Some(b"last")),
     ];
     store
-        .write_state(&old, vec![(Meta::Committed, b"kept".to_vec())])
+        .write_state(&old, vec![(MetaKey::Committed, b"kept".to_vec())])
         .unwrap();
     let new = [record(b"g1", Some(b"new")), record(b"g9", Some(b"nine"))];
     store
         .replace_state(
             &new,
-            vec![(Meta::Applied, b"9".to_vec()), (Meta::Snapshot, vec![7; 3 << 20])],
+            vec![(MetaKey::Applied, b"9".to_vec()), (MetaKey::Snapshot, vec![7; 3 << 20])],
         )
         .unwrap();
     assert_eq!(store.state().unwrap(), [pair(b"g1", b"new"), pair(b"g9", b"nine")]);
-    assert_eq!(store.get(Meta::Snapshot).unwrap(), Some(vec![7; 3 << 20]));
-    assert_eq!(store.get(Meta::Committed).unwrap().as_deref(), Some(&b"kept"[..]));
+    assert_eq!(store.get(MetaKey::Snapshot).unwrap(), Some(vec![7; 3 << 20]));
+    assert_eq!(store.get(MetaKey::Committed).unwrap().as_deref(), Some(&b"kept"[..]));
     store.replace_state(&[], Vec::new()).unwrap();
     assert_eq!(store.state().unwrap(), []);
 }
@@ -205,7 +205,7 @@ fn callbacks_come_in_the_order_of_the_writes(store: &dyn Store) {
         let heard = heard.clone();
         let done: OnDurable = Box::new(move |result| heard.send((number, result.is_ok())).unwrap());
         if number % 3 == 0 {
-            store.put_durable(Meta::Vote, value(number, 0), done).unwrap();
+            store.put_durable(MetaKey::Vote, value(number, 0), done).unwrap();
         } else {
             let next = store.last().unwrap().map_or(0, |(index, _)| index + 1);
             store.append(entries(next..next + 2, number), done).unwrap();
@@ -226,7 +226,7 @@ fn writers_on_many_threads_each_hear_in_their_order(store: &dyn Store) {
                 for number in 0..WRITES {
                     let heard = heard.clone();
                     let done: OnDurable = Box::new(move |result| heard.send((writer, number, result.is_ok())).unwrap());
-                    store.put_durable(Meta::Vote, value(number, 0), done).unwrap();
+                    store.put_durable(MetaKey::Vote, value(number, 0), done).unwrap();
                 }
             });
         }
@@ -287,7 +287,7 @@ mod alike {
         },
         Truncate(u64),
         Purge(u64),
-        Put(Meta, u8),
+        Put(MetaKey, u8),
         State {
             replace: bool,
             records: Vec<(u8, Option<u8>)>,
@@ -296,7 +296,7 @@ mod alike {
     }
 
     fn call() -> impl Strategy<Value = Call> {
-        let meta = prop_oneof![Just(Meta::Vote), Just(Meta::Applied), Just(Meta::Purged)];
+        let meta = prop_oneof![Just(MetaKey::Vote), Just(MetaKey::Applied), Just(MetaKey::Purged)];
         let records = prop::collection::vec((0..6_u8, any::<Option<u8>>()), 0..5);
         prop_oneof![
             // Mostly fitting, sometimes with a hole or an overlap.
@@ -328,7 +328,7 @@ mod alike {
                 let to_record =
                     |(key, value): &(u8, Option<u8>)| record(&[*key], value.as_ref().map(std::slice::from_ref));
                 let records: Vec<_> = records.iter().map(to_record).collect();
-                let meta = vec![(Meta::Applied, value(generation, 0))];
+                let meta = vec![(MetaKey::Applied, value(generation, 0))];
                 let written = match replace {
                     true => store.replace_state(&records, meta),
                     false => store.write_state(&records, meta),
@@ -347,7 +347,7 @@ mod alike {
     );
 
     fn seen(store: &dyn Store) -> Seen {
-        let meta = [Meta::Vote, Meta::Applied, Meta::Purged].map(|key| store.get(key).unwrap());
+        let meta = [MetaKey::Vote, MetaKey::Applied, MetaKey::Purged].map(|key| store.get(key).unwrap());
         (log(store), store.last().unwrap(), meta.to_vec(), store.state().unwrap())
     }
 

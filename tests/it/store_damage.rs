@@ -3,8 +3,8 @@
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
 
-use cfgserver_raft::storage::{Meta, OpenError, RocksStore, Store};
-use cfgserver_state::Record;
+use cfgserver_raft::storage::{MetaKey, OpenError, RocksStore, Store};
+use cfgserver_state::StateRecord;
 use tempfile::TempDir;
 
 use crate::store::{durably, entries, log, value};
@@ -76,7 +76,7 @@ fn flip(file: &Path, position: usize) {
 fn image_with_two_logs(at_start: impl FnOnce(&Path)) -> TempDir {
     image_of(|store| {
         at_start(store.dir());
-        durably(|done| store.put_durable(Meta::Vote, b"vote".to_vec(), done));
+        durably(|done| store.put_durable(MetaKey::Vote, b"vote".to_vec(), done));
         let mut next = 0;
         while files(store.dir(), "log").len() < 2 {
             assert!(next < 64, "RocksDB never began a second log");
@@ -93,20 +93,20 @@ fn everything_written_is_there_after_a_clean_end() {
     let store = RocksStore::open(&dir, "first").unwrap();
     durably(|done| store.append(entries(0..10, 1), done));
     store.truncate(8).unwrap();
-    store.put(Meta::Vote, b"vote".to_vec()).unwrap();
-    let record = Record {
+    store.put(MetaKey::Vote, b"vote".to_vec()).unwrap();
+    let record = StateRecord {
         key: b"h".to_vec(),
         value: Some(b"header".to_vec()),
     };
     store
-        .write_state(&[record], vec![(Meta::Applied, b"7".to_vec())])
+        .write_state(&[record], vec![(MetaKey::Applied, b"7".to_vec())])
         .unwrap();
     drop(store);
 
     let store = RocksStore::open(&dir, "second").unwrap();
     assert_eq!(store.incarnation(), "first");
     assert_eq!(log(&store), entries(0..8, 1));
-    assert_eq!(store.get(Meta::Vote).unwrap().as_deref(), Some(&b"vote"[..]));
+    assert_eq!(store.get(MetaKey::Vote).unwrap().as_deref(), Some(&b"vote"[..]));
     assert_eq!(store.state().unwrap(), [(b"h".to_vec(), b"header".to_vec())]);
     durably(|done| store.append(entries(8..9, 2), done));
 }
@@ -122,7 +122,7 @@ fn a_purged_log_is_whole_from_where_it_starts() {
         drop(store);
         let store = open(dir.path()).unwrap();
         assert_eq!(log(&store), entries(begin + 50..begin + 100, 1));
-        assert_eq!(store.get(Meta::Purged).unwrap(), Some(vec![round as u8]));
+        assert_eq!(store.get(MetaKey::Purged).unwrap(), Some(vec![round as u8]));
     }
     let store = open(dir.path()).unwrap();
     store.purge(10_000, b"beyond".to_vec()).unwrap();
@@ -150,7 +150,7 @@ fn an_unsynced_tail_may_be_torn() {
         durably(|done| store.append(entries(0..200, 1), done));
         synced_bytes = fs::metadata(files(store.dir(), "log").last().unwrap()).unwrap().len();
         for index in 200..230 {
-            store.put(Meta::Committed, vec![index as u8]).unwrap();
+            store.put(MetaKey::Committed, vec![index as u8]).unwrap();
         }
     });
     let length = fs::metadata(files(image.path(), "log").last().unwrap()).unwrap().len();
@@ -159,7 +159,7 @@ fn an_unsynced_tail_may_be_torn() {
         let kept = synced_bytes + (length - synced_bytes) * part / 8;
         cut(files(torn.path(), "log").last().unwrap(), length - kept);
         let store = open(torn.path()).unwrap();
-        let committed = store.get(Meta::Committed).unwrap().map_or(199, |bytes| bytes[0]);
+        let committed = store.get(MetaKey::Committed).unwrap().map_or(199, |bytes| bytes[0]);
         assert!((199..229).contains(&committed), "{committed} of 230 at {part}/8");
         assert_eq!(log(&store), entries(0..200, 1));
     }
@@ -199,7 +199,7 @@ fn an_older_log_that_lost_its_tail_is_refused() {
     cut(&files(damaged.path(), "log")[0], 1300);
     assert!(matches!(refusal(damaged.path()), OpenError::Damaged { .. }));
     assert_eq!(
-        open(image.path()).unwrap().get(Meta::Vote).unwrap(),
+        open(image.path()).unwrap().get(MetaKey::Vote).unwrap(),
         Some(b"vote".to_vec()),
         "the image itself is good"
     );
@@ -224,7 +224,7 @@ fn an_older_log_that_the_manifest_does_not_know_is_verified_by_the_next_one() {
         "{refusal}"
     );
     assert_eq!(
-        open(image.path()).unwrap().get(Meta::Vote).unwrap(),
+        open(image.path()).unwrap().get(MetaKey::Vote).unwrap(),
         Some(b"vote".to_vec()),
         "the image itself is good"
     );
@@ -255,7 +255,7 @@ fn a_missing_file_of_the_database_is_refused() {
         );
     }
     assert_eq!(
-        open(image.path()).unwrap().get(Meta::Vote).unwrap(),
+        open(image.path()).unwrap().get(MetaKey::Vote).unwrap(),
         Some(b"vote".to_vec()),
         "the image itself is good"
     );

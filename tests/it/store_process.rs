@@ -8,8 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use cfgserver_raft::storage::{Meta, OnDurable, OpenError, RocksStore, Store};
-use cfgserver_state::Record;
+use cfgserver_raft::storage::{MetaKey, OnDurable, OpenError, RocksStore, Store};
+use cfgserver_state::StateRecord;
 
 use crate::store::{callback, log, value};
 
@@ -106,18 +106,18 @@ fn child_that_appends_until_it_is_killed() {
         let heard = heard.clone();
         let done: OnDurable = Box::new(move |result| heard.send(result.map(|()| next - 1)).unwrap());
         store
-            .put_durable(Meta::Vote, next.to_be_bytes().to_vec(), done)
+            .put_durable(MetaKey::Vote, next.to_be_bytes().to_vec(), done)
             .unwrap();
         for _ in 0..5 {
             let last: u64 = hearing.recv_timeout(Duration::from_secs(20)).unwrap().unwrap();
             say(&format!("durable {last}"));
         }
         let applied = (next - 1).to_be_bytes().to_vec();
-        let record = Record {
+        let record = StateRecord {
             key: b"h".to_vec(),
             value: Some(applied.clone()),
         };
-        store.write_state(&[record], vec![(Meta::Applied, applied)]).unwrap();
+        store.write_state(&[record], vec![(MetaKey::Applied, applied)]).unwrap();
         if next.is_multiple_of(16) {
             store.purge(next - 10, (next - 10).to_be_bytes().to_vec()).unwrap();
         }
@@ -133,7 +133,7 @@ fn check(dir: &Path, acknowledged: Option<u64>) {
     let store = RocksStore::open(dir, "fresh").unwrap_or_else(|error| panic!("after a kill: {error}"));
     let last = store.last().unwrap().map(|(index, _)| index);
     assert!(last >= acknowledged, "acknowledged {acknowledged:?}, found {last:?}");
-    let purged = number(store.get(Meta::Purged).unwrap());
+    let purged = number(store.get(MetaKey::Purged).unwrap());
     let mut expected = purged.map_or(0, |purged| purged + 1);
     for (index, bytes) in log(&store) {
         assert_eq!(index, expected, "the log has a hole");
@@ -141,12 +141,12 @@ fn check(dir: &Path, acknowledged: Option<u64>) {
         expected += 1;
     }
     assert_eq!(last.map_or(0, |last| last + 1), expected);
-    let applied = number(store.get(Meta::Applied).unwrap());
+    let applied = number(store.get(MetaKey::Applied).unwrap());
     let state = store.state().unwrap().pop().map(|(_, bytes)| bytes);
     assert_eq!(number(state), applied, "state and applied index are one write");
     assert!(applied <= last, "the state is ahead of the log");
     assert!(
-        number(store.get(Meta::Vote).unwrap()).is_none_or(|vote| vote <= expected),
+        number(store.get(MetaKey::Vote).unwrap()).is_none_or(|vote| vote <= expected),
         "the vote is ahead of the log"
     );
 }
@@ -224,9 +224,9 @@ fn child_whose_disk_becomes_full() {
         assert!(store.append(vec![(index, vec![1])], done).is_err());
         assert!(wait(heard).is_err());
         let (done, heard) = callback();
-        assert!(store.put_durable(Meta::Vote, b"late".to_vec(), done).is_err());
+        assert!(store.put_durable(MetaKey::Vote, b"late".to_vec(), done).is_err());
         assert!(wait(heard).is_err());
-        assert!(store.put(Meta::Committed, b"late".to_vec()).is_err());
+        assert!(store.put(MetaKey::Committed, b"late".to_vec()).is_err());
         assert!(store.truncate(0).is_err());
         assert!(store.purge(0, Vec::new()).is_err());
         assert!(store.replace_state(&[], Vec::new()).is_err());
@@ -249,5 +249,5 @@ fn a_write_error_is_final_and_nothing_acknowledged_is_lost_by_it() {
         last >= durable.iter().max().copied() && !durable.is_empty(),
         "{durable:?} against {last:?}"
     );
-    assert_eq!(store.get(Meta::Vote).unwrap(), None);
+    assert_eq!(store.get(MetaKey::Vote).unwrap(), None);
 }

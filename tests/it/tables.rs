@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use cfgserver_api::commands::table;
-use cfgserver_model::settings::{Kind, TABLE};
+use cfgserver_model::settings::{SettingValueKind, TABLE};
 
 use crate::sources::read_all;
 
@@ -34,7 +34,10 @@ fn every_setting_has_a_row_in_the_manual() {
 fn every_setting_that_decides_something_is_changed_in_the_simulator() {
     let operators = read("tests/sim/clients/operators.rs");
     for row in TABLE {
-        let is_text = matches!(row.kind, Kind::Text(_) | Kind::Program { .. } | Kind::Renamed);
+        let is_text = matches!(
+            row.kind,
+            SettingValueKind::Text(_) | SettingValueKind::Program { .. } | SettingValueKind::Renamed
+        );
         assert!(
             is_text || operators.contains(&format!("{} {{", row.name)),
             "the operators of tests/sim/clients/operators.rs never set {}",

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use cfgserver_io::net::connect_by;
+use cfgserver_io::net::connect_with_tls;
 use cfgserver_io::tls::{CertificateFiles, Tls, TlsClient, TlsFiles};
 use cfgserver_test_support::certificates::Authority;
 use cfgserver_test_support::{
@@ -70,7 +70,7 @@ impl Secured {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let response = runtime.unwrap().block_on(async {
             let address = format!("127.0.0.1:{port}");
-            let mut stream = connect_by(Some(&client), &address, SOON).await.unwrap();
+            let mut stream = connect_with_tls(Some(&client), &address, SOON).await.unwrap();
             let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
             stream.write_all(request.as_bytes()).await.unwrap();
             let mut response = Vec::new();

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_api::commands::{Spec, table};
-use cfgserver_model::resp::{Decoder, Limits, Request};
+use cfgserver_model::resp::{Request, RequestDecoder, RequestLimits};
 use cfgserver_test_support::golden::updates_expected;
 use world::TranscriptNode;
 
@@ -48,7 +48,7 @@ impl Step {
     pub(crate) fn request(&self) -> Option<Request> {
         let text = self.line.strip_prefix("> ")?;
         let mut buffer = BytesMut::from(format!("{text}\r\n").as_bytes());
-        let request = Decoder::new(Limits::CLIENT).decode(&mut buffer);
+        let request = RequestDecoder::new(RequestLimits::CLIENT).decode(&mut buffer);
         Some(request.expect("a transcript's request").expect("a whole request"))
     }
 

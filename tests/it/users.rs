@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use cfgserver_api::commands::Changes;
+use cfgserver_api::commands::ChangeScope;
 use cfgserver_model::resp::{Request, split_line};
 use cfgserver_test_support::{Client, Cluster, Lab, Node, SOON, wait_until};
 
@@ -63,8 +63,8 @@ impl Manual {
 }
 
 /// The changes that it makes, by the words of the request.
-fn changes(request: &Request) -> Changes {
-    row_of(request).map_or(Changes::Nothing, |row| (row.changes)(&request.0))
+fn changes(request: &Request) -> ChangeScope {
+    row_of(request).map_or(ChangeScope::Nothing, |row| (row.changes)(&request.0))
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn the_rules_for_an_application_allow_what_client_libraries_send() {
     let mut manual = Manual::read();
     for request in requests("shared-calls") {
         // The libraries' tests set their groups up with it.
-        let is_setup = changes(&request) == Changes::Cluster;
+        let is_setup = changes(&request) == ChangeScope::Cluster;
         assert_eq!(manual.may("app", &request), Some(!is_setup), "{request:?}");
     }
     let more = [
@@ -129,7 +129,7 @@ fn only_the_operator_of_the_manual_changes_something_or_sees_other_clients() {
     let mut seen = 0;
     for request in requests("") {
         let is_private = row_of(&request).is_some_and(|row| row.is_private);
-        if !is_private && !matches!(changes(&request), Changes::Node | Changes::Cluster) {
+        if !is_private && !matches!(changes(&request), ChangeScope::Node | ChangeScope::Cluster) {
             continue;
         }
         let Some(allowed) = manual.may("operator", &request) else {

@@ -15,7 +15,7 @@ use cfgserver_leader::messages::Write;
 use cfgserver_linearizability::{Group, Histories, Ticket};
 use cfgserver_model::resp::{Reply, Request};
 use cfgserver_model::{Address, GroupName, Instant, NodeId};
-use cfgserver_state::sentinel::{Published, publish};
+use cfgserver_state::sentinel::{RenderedEvent, render_event};
 pub(crate) use proxies::{Proxy, Step};
 use view::with_view;
 
@@ -45,7 +45,7 @@ pub(crate) struct Subscriber {
     pub(crate) node: Option<NodeId>,
     pub(crate) connection: u64,
     session: Session,
-    queue: VecDeque<Arc<Published>>,
+    queue: VecDeque<Arc<RenderedEvent>>,
     /// A turn is planned.
     planned: bool,
     pub(crate) subscribed: bool,
@@ -162,13 +162,13 @@ impl Simulation {
                 continue;
             }
             let (id, events) = (node.id, std::mem::take(&mut node.published));
-            let mut rendered: Option<Vec<Arc<Published>>> = None;
+            let mut rendered: Option<Vec<Arc<RenderedEvent>>> = None;
             for (number, client) in self.clients.subscribers.iter_mut().enumerate() {
                 if client.node != Some(id) || !client.subscribed {
                     continue;
                 }
                 let rendered =
-                    rendered.get_or_insert_with(|| events.iter().map(|event| Arc::new(publish(event))).collect());
+                    rendered.get_or_insert_with(|| events.iter().map(|event| Arc::new(render_event(event))).collect());
                 client.queue.extend(rendered.iter().cloned());
                 if !client.planned {
                     client.planned = true;
@@ -185,8 +185,8 @@ impl Simulation {
             }
             for number in 0..self.clients.proxies.len() {
                 if self.clients.proxies[number].listens_at(id) {
-                    let rendered =
-                        rendered.get_or_insert_with(|| events.iter().map(|event| Arc::new(publish(event))).collect());
+                    let rendered = rendered
+                        .get_or_insert_with(|| events.iter().map(|event| Arc::new(render_event(event))).collect());
                     self.proxy_is_told(number, rendered);
                 }
             }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use cfgserver_failover::detection::{PingAnswer, VoteAck, VoteReport};
+use cfgserver_failover::detection::{PingReply, VoteAck, VoteReport};
 use cfgserver_leader::messages::{Write, WriteError, WriteReply};
 use cfgserver_model::{Address, GroupId, InstanceInfo, NodeId, Term};
-use cfgserver_state::proxies::{ProxyNews, SeenProxy};
+use cfgserver_state::proxies::{ObservedProxy, ProxyUpdate};
 
 use crate::clients::Step;
 use crate::faults::Fault;
@@ -131,7 +131,7 @@ pub(crate) enum Event {
     ProxiesSeen {
         to: NodeId,
         from: NodeId,
-        proxies: Vec<SeenProxy>,
+        proxies: Vec<ObservedProxy>,
     },
     /// A node asks the leader what it does not know.
     ProxiesAsked {
@@ -140,7 +140,7 @@ pub(crate) enum Event {
     },
     ProxiesTold {
         to: NodeId,
-        news: Box<ProxyNews>,
+        news: Box<ProxyUpdate>,
     },
     /// Requests of a conversation arrive at an instance.
     Sent(Box<Sent>),
@@ -249,7 +249,7 @@ pub(crate) enum Event {
 /// What an instance answered to a probe.
 #[derive(Debug)]
 pub(crate) enum ProbeAnswer {
-    Ping(PingAnswer),
+    Ping(PingReply),
     Info(Arc<InstanceInfo>),
     /// The value of the setting `save`.
     SavePoints(&'static str),

@@ -6,7 +6,7 @@ use cfgserver_failover::planner::Order;
 use cfgserver_leader::messages::{Write, WriteReply};
 use cfgserver_leader::planned_work::Visit;
 use cfgserver_model::{Address, Event, FailoverKind, GroupId, GroupName, NodeId, RunId, Term};
-use cfgserver_state::{Command, Outcome, State};
+use cfgserver_state::{Command, CommandOutcome, State};
 
 use crate::redis::{Continued, Index, Overwritten};
 
@@ -16,7 +16,7 @@ pub(crate) enum Fact {
     /// An entry was committed, and what it did.
     Committed {
         command: Arc<Command>,
-        outcome: Outcome,
+        outcome: CommandOutcome,
         before: Arc<State>,
         after: Arc<State>,
         events: Arc<Vec<Event>>,

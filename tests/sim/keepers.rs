@@ -2,7 +2,7 @@
 
 use cfgserver_leader::conversations::LeaderContext;
 use cfgserver_model::{Address, GroupName, Instant};
-use cfgserver_state::keepers::{KeeperReport, KeptGroups};
+use cfgserver_state::keepers::{KeeperAssignment, KeeperReport};
 
 use crate::core::START;
 use crate::event::Event;
@@ -80,7 +80,7 @@ impl Simulation {
             return;
         };
         let (address, own) = (server.address, group_name(group));
-        let mut kept = KeptGroups::of(&node.state, address);
+        let mut kept = KeeperAssignment::of(&node.state, address);
         let others = node.state.groups().map(|group| group.name.clone());
         let others: Vec<GroupName> = others.filter(|name| *name != own).collect();
         let leader = node.view.leader.filter(|leader| core.net.goes(node.id, *leader));
@@ -100,7 +100,7 @@ impl Simulation {
         }
         let leader = leader.and_then(|leader| self.nodes[leader as usize - 1].leader.as_ref());
         if let Some(leader) = leader {
-            leader.context.keepers().take(report, Instant(now));
+            leader.context.keepers().record(report, Instant(now));
         }
     }
 

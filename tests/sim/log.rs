@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use cfgserver_model::{NodeId, Term, Timestamp};
-use cfgserver_state::{Command, Entry, Outcome, State};
+use cfgserver_state::{Command, CommandOutcome, Entry, State};
 pub(crate) use members::Members;
 
 use crate::core::Core;
@@ -37,7 +37,7 @@ pub(crate) struct Committed {
     pub(crate) term: Term,
     pub(crate) origin: Option<Origin>,
     pub(crate) entry: Option<Arc<Entry>>,
-    pub(crate) outcome: Option<Outcome>,
+    pub(crate) outcome: Option<CommandOutcome>,
     pub(crate) events: Arc<Vec<cfgserver_model::Event>>,
     pub(crate) state: Arc<State>,
 }
@@ -221,18 +221,24 @@ impl Core {
         });
     }
 
-    fn tell_commit(&mut self, index: usize, entry: &Entry, outcome: &Outcome, events: &[cfgserver_model::Event]) {
+    fn tell_commit(
+        &mut self,
+        index: usize,
+        entry: &Entry,
+        outcome: &CommandOutcome,
+        events: &[cfgserver_model::Event],
+    ) {
         if !self.story.is_kept() {
             return;
         }
         let outcome = match outcome {
-            Outcome::Rejected(rejection) => format!("rejected: {rejection}"),
+            CommandOutcome::Rejected(rejection) => format!("rejected: {rejection}"),
             _ => String::new(),
         };
         let text = self.named(&format!("{index}: {:?} {outcome}", entry.command));
         self.tell("log", || text);
         for event in events {
-            let published = cfgserver_state::sentinel::publish(event);
+            let published = cfgserver_state::sentinel::render_event(event);
             let payload = String::from_utf8_lossy(&published.payload).into_owned();
             let text = self.named(&format!("    {} {payload}", published.channel));
             self.tell("log", || text);

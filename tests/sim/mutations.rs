@@ -3,7 +3,7 @@
 
 use std::process::ExitCode;
 
-use cfgserver_model::defects::{Mutation, switch};
+use cfgserver_model::defects::{Mutation, enable_only};
 
 use crate::runner::{Simulator, first_failure};
 
@@ -208,9 +208,9 @@ fn row(simulator: &Simulator, mutation: Mutation, limit: u64) -> bool {
 fn catch(simulator: &Simulator, mutation: Mutation, limit: u64) -> Option<(u64, String)> {
     let mut from = 1;
     loop {
-        switch(Some(mutation));
+        enable_only(Some(mutation));
         let found = first_failure(simulator, from..=limit);
-        switch(None);
+        enable_only(None);
         let (seed, why) = found?;
         match first_failure(simulator, seed..=seed) {
             None => return Some((seed, why)),

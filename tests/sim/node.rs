@@ -17,14 +17,14 @@ mod voter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_api::view::Knowledge;
+use cfgserver_api::view::LocalKnowledge;
 use cfgserver_failover::detection::Probing;
 use cfgserver_leader::leadership::TermVotes;
 use cfgserver_leader::messages::{NodeStatus, WriteError, WriteReply};
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, GroupId, MyId, NodeId, NodeRole, Sighting, Sightings, Term, Times, Timestamp};
+use cfgserver_model::{Address, ClockReading, GroupId, MyId, NodeId, NodeRole, Sighting, Sightings, Term, Timestamp};
 use cfgserver_raft::consensus::Leadership;
-use cfgserver_state::proxies::{KnownProxies, SeenProxy};
+use cfgserver_state::proxies::{KnownProxies, ObservedProxy};
 use cfgserver_state::{Entry, State};
 pub(crate) use conversations::{Answer, Sent, TaskId};
 use feed::Feed;
@@ -69,7 +69,7 @@ impl Sightings for Seen {
     }
 }
 
-impl Knowledge for Seen {}
+impl LocalKnowledge for Seen {}
 
 /// A node.
 pub(crate) struct Node {
@@ -84,7 +84,7 @@ pub(crate) struct Node {
     pub(crate) missed: Vec<Event>,
     /// The wall clock is ahead by this.
     pub(crate) skew_ms: i64,
-    /// What the cluster's time is ahead of the world's, at least: `clock::Clock::reached`.
+    /// What the cluster's time is ahead of the world's, at least: `clock::Clock::advance_to`.
     lead_ms: u64,
     /// What was published: on the board.
     pub(crate) state: Arc<State>,
@@ -103,7 +103,7 @@ pub(crate) struct Node {
     /// What agents have reported to it.
     known_proxies: KnownProxies,
     /// What is in its data directory of them, and since when.
-    saved_proxies: (Vec<SeenProxy>, u64),
+    saved_proxies: (Vec<ObservedProxy>, u64),
     sends_proxies: bool,
     proxies_sent_to: Option<NodeId>,
     proxies_asked_at: u64,
@@ -204,8 +204,8 @@ impl Node {
     }
 
     /// Both clocks that show a date.
-    pub(crate) fn times(&self, core: &Core) -> Times {
-        Times {
+    pub(crate) fn times(&self, core: &Core) -> ClockReading {
+        ClockReading {
             wall: self.wall(core),
             log: self.time(core),
         }
@@ -282,13 +282,13 @@ impl Node {
 
     /// Whether its service leads in that term.
     pub(crate) fn leads(&self, term: Term) -> bool {
-        self.leader.is_some() && self.view.me && self.view.term == term
+        self.leader.is_some() && self.view.is_leader && self.view.term == term
     }
 
     /// The majority lease holds, right now.
     pub(crate) fn holds_lease(&self, core: &Core) -> bool {
         let is_elected_again = core.log.leader == Some(self.id) && core.log.term != self.view.term;
-        self.view.me && !is_elected_again && self.gives_away != self.view.term && core.holds_lease(self.id)
+        self.view.is_leader && !is_elected_again && self.gives_away != self.view.term && core.holds_lease(self.id)
     }
 
     /// Somebody leads in a newer term, or in a term that it knows.
@@ -302,7 +302,7 @@ impl Node {
             Leadership {
                 leader: Some(leader),
                 term,
-                me: false,
+                is_leader: false,
             },
         );
         self.note_leadership(core);
@@ -317,24 +317,27 @@ impl Node {
                 .entries
                 .get(self.applied.wrapping_sub(1))
                 .is_some_and(|last| last.term == self.view.term);
-        if elected && knows && !self.view.me {
-            let view = Leadership { me: true, ..self.view };
+        if elected && knows && !self.view.is_leader {
+            let view = Leadership {
+                is_leader: true,
+                ..self.view
+            };
             self.set_view(core, view);
         }
     }
 
     fn set_view(&mut self, core: &mut Core, view: Leadership) {
-        let led = self.view.me;
+        let led = self.view.is_leader;
         self.view = view;
         self.status.leader = view.leader;
         self.status.term = view.term;
-        if led && !view.me {
+        if led && !view.is_leader {
             core.tell_node(self.id, || {
                 format!("leads no more; {:?} does in term {}", view.leader, view.term)
             });
             self.leader_leaves(core);
         }
-        if view.me {
+        if view.is_leader {
             core.tell_node(self.id, || format!("leads in term {}", view.term));
             self.leader = Some(Leader::new(self.id, view.term, core.now));
             if self.state.pool_count() > 0 {

@@ -1,7 +1,7 @@
 //! The goals of the simulator of groups: the stages, rules and reasons that its sweeps must reach.
 
-use cfgserver_model::{Automatic, FailoverKind, Fault, ReconfStep, Setting};
-use cfgserver_state::{Command, MembersChange, Outcome, PlannedWorkChange};
+use cfgserver_model::{AutoFailover, FailoverAbortReason, FailoverKind, ReconfStep, Setting};
+use cfgserver_state::{Command, CommandOutcome, MembersChange, PlannedWorkChange};
 
 use crate::faults::{KINDS, moments};
 use crate::invariants::Invariants;
@@ -150,8 +150,8 @@ pub(crate) fn goals() -> Vec<&'static str> {
 }
 
 /// Marks what a committed command says.
-pub(crate) fn mark(coverage: &mut Coverage, command: &Command, outcome: &Outcome) {
-    if matches!(outcome, Outcome::Rejected(_)) {
+pub(crate) fn mark(coverage: &mut Coverage, command: &Command, outcome: &CommandOutcome) {
+    if matches!(outcome, CommandOutcome::Rejected(_)) {
         return;
     }
     match command {
@@ -164,11 +164,11 @@ pub(crate) fn mark(coverage: &mut Coverage, command: &Command, outcome: &Outcome
             }
         }
         Command::AbortFailover { fault, .. } => match fault {
-            Fault::Candidate(why) => by_text(coverage, LOST, why),
-            Fault::PrimaryBack => coverage.mark("abort: primary back"),
-            Fault::Timeout => coverage.mark("abort: timeout"),
-            Fault::NoGoodReplica => coverage.mark("abort: no good replica"),
-            Fault::Primary(_) => coverage.mark("abort: the primary did not step down"),
+            FailoverAbortReason::Candidate(why) => by_text(coverage, LOST, why),
+            FailoverAbortReason::PrimaryBack => coverage.mark("abort: primary back"),
+            FailoverAbortReason::Timeout => coverage.mark("abort: timeout"),
+            FailoverAbortReason::NoGoodReplica => coverage.mark("abort: no good replica"),
+            FailoverAbortReason::Primary(_) => coverage.mark("abort: the primary did not step down"),
         },
         Command::Reconfigured { steps, .. } => steps.values().for_each(|step| coverage.mark(step_name(*step))),
         Command::Learn { members, .. } => {
@@ -197,7 +197,10 @@ fn step_name(step: ReconfStep) -> &'static str {
 }
 
 fn turns_off(setting: &Setting) -> bool {
-    matches!(setting, Setting::Automatic(Automatic::Off | Automatic::OffUntil(_)))
+    matches!(
+        setting,
+        Setting::Automatic(AutoFailover::Off | AutoFailover::OffUntil(_))
+    )
 }
 
 fn command_name(command: &Command) -> &'static str {

@@ -258,9 +258,9 @@ impl Simulation {
             return self.core.push(at, Event::Pinged(link));
         }
         let meaning = if instance.loading(now) {
-            cfgserver_failover::detection::PingAnswer::Busy
+            cfgserver_failover::detection::PingReply::Busy
         } else {
-            cfgserver_failover::detection::PingAnswer::Pong
+            cfgserver_failover::detection::PingReply::Pong
         };
         // It takes both ways in one: the node hears at once, unless it stands still.
         self.send_to_node(node, link.answered(ProbeAnswer::Ping(meaning)));

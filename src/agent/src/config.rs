@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use cfgserver_client::tls::TlsOptions;
 use cfgserver_io::telemetry::{LogFormat, LogLevel};
-use cfgserver_model::{Age, GroupName, HostPort, text};
+use cfgserver_model::{DurationMs, GroupName, HostPort, text};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
@@ -26,7 +26,7 @@ mod spelling;
 mod stats;
 mod to_toml;
 
-pub use pools::{PoolNames, WithoutReplica};
+pub use pools::{PoolMapping, ReadFallback};
 pub(super) use to_toml::digest;
 
 const STATE_DIR: &str = "cfgserver-agent";
@@ -59,21 +59,21 @@ pub struct Config {
     pub state_dir: PathBuf,
     pub log_level: LogLevel,
     pub log_format: LogFormat,
-    pub proxy: Option<Proxy>,
+    pub proxy: Option<ProxyConfig>,
     /// Maps a server in the proxy's config (`server` or `pool/server`) to its group, where the two
     /// names differ.
     pub groups: BTreeMap<String, String>,
     /// Which pools in the proxy's config track which pools of the cluster.
-    pub pools: PoolNames,
+    pub pools: PoolMapping,
     /// Command to run for each change.
-    pub hook: Option<Hook>,
+    pub hook: Option<HookConfig>,
     /// Debounce and rate-limit timings for applying changes.
-    pub pace: Pace,
+    pub pace: PaceConfig,
 }
 
 /// The `[proxy]` section: the proxy whose config file the agent writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proxy {
+pub struct ProxyConfig {
     /// The proxy implementation, which determines the config file format.
     pub kind: ProxyKind,
     /// The proxy config that the operator maintains.
@@ -86,24 +86,24 @@ pub struct Proxy {
     /// Command that validates a new config file; empty disables validation.
     pub check: Vec<String>,
     /// How the proxy is restarted to load a new config file.
-    pub process: Process,
+    pub process: RestartMethod,
     /// Host-name mode: servers are written as host names, so the proxy picks up a new primary
     /// without a restart. With `None`, servers are written as IP addresses.
-    pub names: Option<Names>,
+    pub names: Option<HostNamesConfig>,
     /// Address of the proxy's stats port; `None` if stats are not read.
     pub stats: Option<HostPort>,
 }
 
 /// Settings for host-name mode, in which the proxy's config refers to servers by host name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Names {
+pub struct HostNamesConfig {
     /// The hosts file from which the proxy resolves these names.
     pub hosts: PathBuf,
 }
 
 /// How the proxy is restarted to load a new config file. The command is never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Process {
+pub enum RestartMethod {
     /// A service manager runs the proxy; this command restarts it.
     Restart(Vec<String>),
     /// The agent runs the proxy with this command.
@@ -112,7 +112,7 @@ pub enum Process {
 
 /// The `[hook]` section: a command that the agent runs on every change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hook {
+pub struct HookConfig {
     /// Program and arguments; never empty. The program receives the change as JSON on standard
     /// input.
     pub command: Vec<String>,
@@ -123,20 +123,20 @@ pub struct Hook {
 
 /// The `[pace]` section: debounce and rate-limit timings for applying changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pace {
+pub struct PaceConfig {
     /// Quiet period: a change is applied once no further change has arrived for this long.
-    pub debounce_ms: Age,
+    pub debounce_ms: DurationMs,
     /// Upper bound on how long debouncing may delay a change.
-    pub debounce_max_ms: Age,
+    pub debounce_max_ms: DurationMs,
     /// Minimum interval between two proxy restarts.
-    pub restart_pause_ms: Age,
+    pub restart_pause_ms: DurationMs,
     /// How long a changed replica set must be stable before it is applied.
-    pub settle_ms: Age,
+    pub settle_ms: DurationMs,
     /// Interval at which all groups are looked up again.
-    pub refresh_ms: Age,
+    pub refresh_ms: DurationMs,
 }
 
-impl Default for Pace {
+impl Default for PaceConfig {
     fn default() -> Self {
         Self {
             debounce_ms: 30,
@@ -166,7 +166,7 @@ impl Config {
             let before = |bytes: Range<usize>| text[..bytes.start.min(text.len())].matches('\n').count();
             let line = bytes.map_or(0, before);
             let fault = fault.replace('\n', " ");
-            let cause = text.lines().nth(line).and_then(text::overlooked);
+            let cause = text.lines().nth(line).and_then(text::diagnose_line);
             let cause = cause.map_or_else(String::new, |cause| format!("; {cause}"));
             anyhow!("{} line {}: {fault}{cause}", path.display(), line + 1)
         };
@@ -263,7 +263,7 @@ struct PaceSection {
 
 /// A number of milliseconds from `MIN` to `MAX`.
 #[derive(Clone, Copy, Debug)]
-struct Ms<const MIN: u64, const MAX: u64>(Age);
+struct Ms<const MIN: u64, const MAX: u64>(DurationMs);
 
 impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for Ms<MIN, MAX> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -334,10 +334,10 @@ fn distinct(nodes: Vec<HostPort>) -> Result<Vec<HostPort>, String> {
 }
 
 impl ProxySection {
-    fn checked(self, base: &Path) -> Result<Proxy, String> {
+    fn checked(self, base: &Path) -> Result<ProxyConfig, String> {
         let process = match (self.restart, self.run) {
-            (Some(restart), None) => Process::Restart(command("[proxy] restart", restart)?),
-            (None, Some(run)) => Process::Run(command("[proxy] run", run)?),
+            (Some(restart), None) => RestartMethod::Restart(command("[proxy] restart", restart)?),
+            (None, Some(run)) => RestartMethod::Run(command("[proxy] run", run)?),
             (None, None) => {
                 return Err(
                     "[proxy] needs restart (a service manager runs the proxy) or run (the agent runs it)".to_owned(),
@@ -383,8 +383,8 @@ impl ProxySection {
         let hosts = self
             .hosts
             .map_or_else(|| PathBuf::from(HOSTS_FILE), |hosts| base.join(hosts));
-        Ok(Proxy {
-            names: self.names.then_some(Names { hosts }),
+        Ok(ProxyConfig {
+            names: self.names.then_some(HostNamesConfig { hosts }),
             kind: self.kind,
             template,
             output,
@@ -397,14 +397,14 @@ impl ProxySection {
 }
 
 impl HookSection {
-    const TIMEOUT_MS: Age = 10_000;
+    const TIMEOUT_MS: DurationMs = 10_000;
 
-    fn checked(self) -> Result<Hook, String> {
+    fn checked(self) -> Result<HookConfig, String> {
         let groups = self.groups.map(|names| names.into_iter().map(String::from).collect());
         if groups.as_ref().is_some_and(BTreeSet::is_empty) {
             return Err("[hook] groups is empty".to_owned());
         }
-        Ok(Hook {
+        Ok(HookConfig {
             command: command("[hook] command", self.command)?,
             groups,
             timeout: Duration::from_millis(self.timeout_ms.map_or(Self::TIMEOUT_MS, |ms| ms.0)),
@@ -413,11 +413,11 @@ impl HookSection {
 }
 
 impl PaceSection {
-    fn checked(self) -> Result<Pace, String> {
-        let default = Pace::default();
+    fn checked(self) -> Result<PaceConfig, String> {
+        let default = PaceConfig::default();
         let debounce_ms = self.debounce_ms.map_or(default.debounce_ms, |ms| ms.0);
         let debounce_max_ms = default.debounce_max_ms.max(debounce_ms);
-        let pace = Pace {
+        let pace = PaceConfig {
             debounce_ms,
             debounce_max_ms: self.debounce_max_ms.map_or(debounce_max_ms, |ms| ms.0),
             restart_pause_ms: self.restart_pause_ms.map_or(default.restart_pause_ms, |ms| ms.0),

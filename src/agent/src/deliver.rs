@@ -1,5 +1,5 @@
 //! The delivery loop: applies the routing table to the proxy and the hook, at the times that
-//! [`super::pace`] allows.
+//! [`super::level_for`] allows.
 //!
 //! Writing files and restarting the proxy is in `output`.
 
@@ -13,16 +13,16 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::follow::{Permission, ProxyReport, Switching};
-use crate::pace::{Pacer, Settle, Settling};
+use crate::follow::{OpenSwitches, ProxyReport, RestartPermit};
+use crate::pace::{Pacer, SettleFilter, SettlePolicy};
 use crate::run::{Board, publish};
-use crate::{Config, Outcome, OutputStatus, ProxyOutput, Table};
+use crate::{ApplyOutcome, Config, OutputStatus, ProxyOutput, RoutingTable};
 
 const TEMPLATE_CHECK_MS: u64 = 1_000;
 /// How long to wait for the first lookup before starting the proxy with the saved addresses.
 /// Without this wait, a proxy started with stale addresses would be restarted immediately.
-const FIRST_LOOKUP_LIMIT: Duration = Duration::from_millis(1_000);
-const COMPARE_AGAIN: Duration = Duration::from_millis(50);
+const FIRST_LOOKUP_TIMEOUT: Duration = Duration::from_millis(1_000);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Progress of applying the latest routing table to the proxy and the hook.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -40,36 +40,36 @@ pub struct DeliveryStatus {
     /// The last routing table that the delivery loop received. Any newer table also counts as
     /// pending.
     #[serde(skip)]
-    pub seen: Option<Arc<Table>>,
+    pub seen: Option<Arc<RoutingTable>>,
 }
 
 /// The task that applies routing table changes to the proxy and the hook.
 pub struct Delivery {
     board: Arc<Board>,
-    table: watch::Receiver<Arc<Table>>,
-    switching: watch::Receiver<Switching>,
-    permission: watch::Receiver<Permission>,
-    settling: Settling,
+    table: watch::Receiver<Arc<RoutingTable>>,
+    switching: watch::Receiver<OpenSwitches>,
+    permission: watch::Receiver<RestartPermit>,
+    settling: SettleFilter,
     pacer: Pacer,
     status: DeliveryStatus,
     next_template_check: Instant,
     /// The permit consumed by the last restart. A permit is valid for one restart only.
-    used_permission: Permission,
+    used_permission: RestartPermit,
     clock: Clock,
 }
 
 impl Delivery {
     pub fn new(config: &Config, board: Arc<Board>, clock: Clock) -> Self {
         let settle = match config.is_for_bdrp() {
-            true => Settle::All,
-            false => Settle::Replicas,
+            true => SettlePolicy::All,
+            false => SettlePolicy::Replicas,
         };
         Self {
             table: board.table.subscribe(),
-            switching: board.switching.subscribe(),
-            permission: board.permission.subscribe(),
+            switching: board.open_switches.subscribe(),
+            permission: board.restart_permit.subscribe(),
             board,
-            settling: Settling::new(settle, &config.pace, Table::default()),
+            settling: SettleFilter::new(settle, &config.pace, RoutingTable::default()),
             pacer: Pacer::new(config.pace),
             status: DeliveryStatus::default(),
             next_template_check: clock.now().plus(TEMPLATE_CHECK_MS),
@@ -81,7 +81,7 @@ impl Delivery {
     /// Applies changes until `stop` is cancelled, then stops the output.
     pub async fn run(mut self, mut output: ProxyOutput, stop: CancellationToken) {
         let delivering = async {
-            let _ = tokio::time::timeout(FIRST_LOOKUP_LIMIT, self.first_lookups(&mut output)).await;
+            let _ = tokio::time::timeout(FIRST_LOOKUP_TIMEOUT, self.first_lookups(&mut output)).await;
             self.start(&mut output).await;
             loop {
                 self.step(&mut output).await;
@@ -95,16 +95,16 @@ impl Delivery {
     /// start tracking a cluster pool. Learning them after the proxy has started would cost a
     /// restart.
     async fn first_lookups(&mut self, output: &mut ProxyOutput) {
-        let mut following = self.board.following.subscribe();
+        let mut following = self.board.tracking.subscribe();
         let _ = following.wait_for(|following| following.complete).await;
         loop {
             let table = self.table.borrow_and_update().clone();
-            if !output.lacks_lookups(&table).await {
+            if !output.needs_more_lookups(&table).await {
                 return;
             }
             publish(&self.board.needed, &output.needed());
             // With a limit, because the address of a host name arrives without a new table.
-            let _ = tokio::time::timeout(COMPARE_AGAIN, self.table.changed()).await;
+            let _ = tokio::time::timeout(RECHECK_INTERVAL, self.table.changed()).await;
         }
     }
 
@@ -128,7 +128,7 @@ impl Delivery {
         let next = [
             self.pacer.due(),
             self.settling.next_release(),
-            self.pacer.rests_until(clock.now()),
+            self.pacer.cooldown_until(clock.now()),
             Some(self.next_template_check),
         ];
         let next = next.into_iter().flatten().min().unwrap_or(self.next_template_check);
@@ -139,14 +139,14 @@ impl Delivery {
                 self.status.seen = Some(table.clone());
                 if self.settling.update(&table, clock.now()) {
                     self.pacer.changed(clock.now());
-                    if output.follow_names(self.settling.take()) {
-                        self.pacer.needs_no_restart();
+                    if output.update_host_names(self.settling.take()) {
+                        self.pacer.mark_restart_free();
                     }
                 }
             }
             Ok(()) = self.switching.changed() => {
                 let switching = self.switching.borrow_and_update();
-                self.pacer.expect(switching.values());
+                self.pacer.set_open_switches(switching.values());
             }
             Ok(()) = self.permission.changed() => {
                 if self.permission.borrow_and_update().is_some() {
@@ -173,7 +173,7 @@ impl Delivery {
             let holds = permission.is_some_and(|until| clock.now() < until) && permission != self.used_permission;
             output.permit_restart(holds);
             let outcome = output.apply(self.settling.take()).await;
-            if matches!(outcome, Outcome::Applied { .. }) {
+            if matches!(outcome, ApplyOutcome::Applied { .. }) {
                 self.used_permission = permission;
             }
             self.record(outcome, output);
@@ -182,20 +182,20 @@ impl Delivery {
         self.publish(output);
     }
 
-    fn record(&mut self, outcome: Outcome, output: &ProxyOutput) {
+    fn record(&mut self, outcome: ApplyOutcome, output: &ProxyOutput) {
         let now = self.clock.now();
         let refused = match outcome {
-            Outcome::Unchanged => {
+            ApplyOutcome::Unchanged => {
                 self.pacer.unchanged();
                 None
             }
-            Outcome::Applied { moved, proxy_down_ms } => {
+            ApplyOutcome::Applied { moved, proxy_down_ms } => {
                 let servers = moved.len();
                 info!(target: "cfgserver::agent", servers, proxy_down_ms, "changes applied");
-                self.pacer.applied(now, output.restart_pause());
+                self.pacer.applied(now, output.min_restart_interval());
                 None
             }
-            Outcome::Refused { reason } => {
+            ApplyOutcome::Refused { reason } => {
                 self.pacer.refused(now);
                 Some(reason)
             }
@@ -212,8 +212,11 @@ impl Delivery {
 
     fn publish(&mut self, output: &ProxyOutput) {
         let report = output.report().filter(|_| self.status.started);
-        let rests_until = self.pacer.rests_until(self.clock.now());
-        let report = report.map(|report| ProxyReport { rests_until, ..report });
+        let rests_until = self.pacer.cooldown_until(self.clock.now());
+        let report = report.map(|report| ProxyReport {
+            cooldown_until: rests_until,
+            ..report
+        });
         publish(&self.board.report, &report);
         if self.pacer.is_pending() || self.settling.is_holding() {
             self.status.pending_since.get_or_insert(self.clock.wall());

@@ -26,11 +26,11 @@ use connection::Connection;
 pub use connection::{Connector, read_password};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-pub use pools::ask_for_pools;
+pub use pools::query_pools;
 use recorder::Recorder;
-pub use recorder::{FollowStatus, NodeFault};
+pub use recorder::{NodeFault, TrackerStatus};
 use replies::NodeInfo;
-pub use report::{Permission, ProxyReport, ProxyState, report, sign_off};
+pub use report::{ProxyReport, ProxyState, RestartPermit, deregister, report};
 use session::Session;
 use tokio::sync::watch;
 
@@ -39,7 +39,7 @@ use crate::state::{SavedState, StateDir};
 use crate::{Config, NeededGroups};
 
 /// Timeout for connecting to a node, and separately for its first reply.
-const HANDSHAKE_LIMIT: Duration = Duration::from_millis(1_000);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// How long after a failure a node is chosen only as a last resort.
 const AVOID_MS: u64 = 5_000;
 /// A node counts as partitioned once its last contact with a leader is older than this. Longer than
@@ -51,7 +51,7 @@ const RETRY_MS: u64 = 50;
 const RETRY_MS_MAX: u64 = 1_000;
 
 /// Failovers and switchovers in progress, by group name.
-pub type Switching = BTreeMap<String, OpenSwitch>;
+pub type OpenSwitches = BTreeMap<String, OpenSwitch>;
 
 /// A failover or switchover that is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub enum SwitchKind {
 
 /// The task that tracks the needed groups and pools through one node, and moves to another node
 /// when that one fails.
-pub struct Follower {
+pub struct GroupTracker {
     nodes: Vec<HostPort>,
     connector: Arc<Connector>,
     /// Maps an index in `nodes` to the time until which other nodes are preferred.
@@ -86,14 +86,14 @@ pub struct Follower {
 }
 
 /// A connected node that the agent may choose to track.
-struct Candidate {
+struct CandidateNode {
     /// Index in `nodes`.
     index: usize,
     connection: Connection,
     info: NodeInfo,
 }
 
-impl Follower {
+impl GroupTracker {
     pub fn new(config: &Config, dir: Arc<StateDir>, saved: SavedState, board: Arc<Board>, clock: Clock) -> Self {
         Self {
             nodes: config.nodes.clone(),
@@ -152,7 +152,7 @@ impl Follower {
     /// Connects to all nodes but `except` concurrently. Returns the first one that is in contact
     /// with a leader and has not failed recently. If there is none, returns the best of the rest
     /// once all have replied or failed.
-    async fn choose(&mut self, except: Option<usize>) -> Option<Candidate> {
+    async fn choose(&mut self, except: Option<usize>) -> Option<CandidateNode> {
         let indices = (0..self.nodes.len()).filter(|index| Some(*index) != except);
         let mut connecting: FuturesUnordered<_> = indices
             .map(|index| {
@@ -160,7 +160,7 @@ impl Follower {
                 async move { (index, connect(index, &node, &connector).await) }
             })
             .collect();
-        let mut second_best: Option<((bool, bool), Candidate)> = None;
+        let mut second_best: Option<((bool, bool), CandidateNode)> = None;
         while let Some((index, connected)) = connecting.next().await {
             let node = self.nodes[index].to_string();
             let now = self.clock.now();
@@ -184,7 +184,7 @@ impl Follower {
     }
 
     /// Refuses a node that is not ready or belongs to another cluster.
-    fn check(&self, candidate: Candidate) -> Result<Candidate, String> {
+    fn check(&self, candidate: CandidateNode) -> Result<CandidateNode, String> {
         if !candidate.info.ready {
             return Err("the node is not ready".to_owned());
         }
@@ -202,10 +202,10 @@ fn in_contact(info: &NodeInfo) -> bool {
     info.contact_ms.is_some_and(|age| age <= CONTACT_MS_MAX)
 }
 
-async fn connect(index: usize, node: &str, connector: &Connector) -> Result<Candidate, String> {
-    let mut connection = connector.open(node, HANDSHAKE_LIMIT).await?;
-    let info = connection.node_info(HANDSHAKE_LIMIT).await?;
-    Ok(Candidate {
+async fn connect(index: usize, node: &str, connector: &Connector) -> Result<CandidateNode, String> {
+    let mut connection = connector.open(node, HANDSHAKE_TIMEOUT).await?;
+    let info = connection.node_info(HANDSHAKE_TIMEOUT).await?;
+    Ok(CandidateNode {
         index,
         connection,
         info,

@@ -23,11 +23,11 @@ pub mod state;
 pub mod status;
 pub mod table;
 
-pub use config::{Config, Hook, Names, Pace, PoolNames, Process, Proxy};
-pub use follow::FollowStatus;
-pub use output::{Move, Outcome, OutputStatus, ProxyOutput};
+pub use config::{Config, HookConfig, HostNamesConfig, PaceConfig, PoolMapping, ProxyConfig, RestartMethod};
+pub use follow::TrackerStatus;
+pub use output::{AddressChange, ApplyOutcome, OutputStatus, ProxyOutput};
 pub use run::{Agent, Board, open_state};
 pub use state::{SavedState, StateDir};
-pub use table::{ForeignCluster, Learned, NeededGroups, PoolDocument, ReadReplicas, Route, Table};
+pub use table::{NeededGroups, ReadReplicas, Route, RouteUpdate, RoutingTable, TrackedTopology, WrongClusterError};
 
 pub use crate::proxy_file::ProxyKind;

@@ -38,26 +38,26 @@ use anyhow::anyhow;
 use cfgserver_client::pending_file;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tasks::Tasks;
-pub use check::{Followed, followed_groups, missing_programs};
-use clients::ClientList;
-use pools::FollowedPools;
-pub use status::{ChildStatus, HookStatus, Move, Outcome, OutputStatus, PoolStatus, Unfollowed};
+pub use check::{MappingReport, check_mapping, missing_programs};
+use clients::BdrpAllowlist;
+use pools::TrackedPools;
+pub use status::{AddressChange, ApplyOutcome, ChildStatus, HookStatus, OutputStatus, PoolStatus, UntrackedServer};
 use tokio::sync::Notify;
 
 use crate::follow::ProxyReport;
 use crate::proxy_file::Template;
 use crate::state::cannot;
-use crate::{Config, NeededGroups, PoolDocument, Proxy, Table};
+use crate::{Config, NeededGroups, ProxyConfig, RoutingTable, TrackedTopology};
 
 /// Timeout for all tasks to stop. Longer than the supervisor needs to kill a proxy that ignores
 /// SIGTERM.
-const STOP_LIMIT: Duration = Duration::from_secs(12);
+const STOP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Everything that the routing table is applied to: the proxy's config file, the proxy process, and
 /// the hook.
 pub struct ProxyOutput {
-    proxy: Option<proxy::ProxyFile>,
-    clients: Option<ClientList>,
+    proxy: Option<proxy::ManagedProxy>,
+    clients: Option<BdrpAllowlist>,
     /// Whether the client allowlist still needs a retry: it had an error, but the last change was
     /// applied anyway.
     clients_wait: bool,
@@ -70,19 +70,19 @@ pub struct ProxyOutput {
 impl ProxyOutput {
     /// Reads the template. Writes no file and starts no process.
     pub async fn open(config: &Config, clock: Clock, tasks: Tasks) -> anyhow::Result<Self> {
-        let commands = command::Commands {
+        let commands = command::CommandRunner {
             folder: config.folder().to_owned(),
             tasks: tasks.child(),
         };
         let status_changed = Arc::new(Notify::new());
         std::fs::create_dir_all(&config.state_dir).map_err(cannot("create the state-dir", &config.state_dir))?;
-        let open = |proxy| proxy::ProxyFile::open(config, proxy, clock, &commands, &status_changed);
+        let open = |proxy| proxy::ManagedProxy::open(config, proxy, clock, &commands, &status_changed);
         let proxy = config.proxy.as_ref().map(open).transpose()?;
         let start = |hook| hook::HookRunner::start(config, hook, clock, &commands, &status_changed);
         let hook = config.hook.as_ref().map(start);
         Ok(Self {
             proxy,
-            clients: config.proxy.as_ref().map(ClientList::new),
+            clients: config.proxy.as_ref().map(BdrpAllowlist::new),
             clients_wait: false,
             hook,
             status_changed,
@@ -93,7 +93,7 @@ impl ProxyOutput {
     /// Returns the groups and pools that the proxy's config and the hook need. The result changes
     /// with the template.
     pub fn needed(&self) -> NeededGroups {
-        let mut needed = self.proxy.as_ref().map(proxy::ProxyFile::needed).unwrap_or_default();
+        let mut needed = self.proxy.as_ref().map(proxy::ManagedProxy::needed).unwrap_or_default();
         let of_hook = self.hook.iter().flat_map(|hook| &hook.groups);
         needed.groups.extend(of_hook.flatten().cloned());
         needed
@@ -107,15 +107,15 @@ impl ProxyOutput {
     }
 
     /// Returns the minimum delay before the next restart. `[pace]` may impose a longer one.
-    pub fn restart_pause(&self) -> Duration {
+    pub fn min_restart_interval(&self) -> Duration {
         let proxy = self.proxy.as_ref();
-        proxy.map_or(Duration::ZERO, |proxy| proxy.service.start_limit.pause)
+        proxy.map_or(Duration::ZERO, |proxy| proxy.service.start_limit.min_interval)
     }
 
     /// Returns the pool topologies that the proxy's config was generated from. Nodes are queried
     /// only for newer ones.
-    pub fn documents(&self) -> impl Iterator<Item = &PoolDocument> {
-        self.proxy.iter().flat_map(|proxy| proxy.pools.documents())
+    pub fn topologies(&self) -> impl Iterator<Item = &TrackedTopology> {
+        self.proxy.iter().flat_map(|proxy| proxy.pools.topologies())
     }
 
     /// Returns the proxy's state for reporting to the cluster; `None` without a proxy.
@@ -125,48 +125,48 @@ impl ProxyOutput {
 
     /// Compares the proxy's pools with those in `table` before startup. Returns whether a pool
     /// needs further lookups, which [`ProxyOutput::needed`] then includes.
-    pub async fn lacks_lookups(&mut self, table: &Table) -> bool {
+    pub async fn needs_more_lookups(&mut self, table: &RoutingTable) -> bool {
         let Some(proxy) = &mut self.proxy else { return false };
         proxy.resolve_hosts().await;
-        proxy.follow_pools(table);
-        proxy.pools.lacks_lookups
+        proxy.update_tracked_pools(table);
+        proxy.pools.needs_more_lookups
     }
 
     /// Applies the first routing table. A supervised proxy is always started, with its previous
     /// config if a new one cannot be written.
-    pub async fn start(&mut self, table: &Table) -> Outcome {
+    pub async fn start(&mut self, table: &RoutingTable) -> ApplyOutcome {
         self.pass_on(table).await;
         let outcome = match &mut self.proxy {
             Some(proxy) => proxy.start(table).await,
-            None => Outcome::Unchanged,
+            None => ApplyOutcome::Unchanged,
         };
         self.with_clients(outcome)
     }
 
     /// Immediately points the servers' host names at their new primaries. Returns whether nothing
     /// else requires a proxy restart.
-    pub fn follow_names(&mut self, table: &Table) -> bool {
-        self.proxy.as_mut().is_some_and(|proxy| proxy.follow_names(table))
+    pub fn update_host_names(&mut self, table: &RoutingTable) -> bool {
+        self.proxy.as_mut().is_some_and(|proxy| proxy.update_host_names(table))
     }
 
     /// Updates the proxy's config and restarts the proxy if the routing table requires it. After a
     /// refusal, the next call retries.
-    pub async fn apply(&mut self, table: &Table) -> Outcome {
+    pub async fn apply(&mut self, table: &RoutingTable) -> ApplyOutcome {
         self.pass_on(table).await;
         let outcome = match &mut self.proxy {
             Some(proxy) => proxy.apply(table).await,
-            None => Outcome::Unchanged,
+            None => ApplyOutcome::Unchanged,
         };
         self.with_clients(outcome)
     }
 
     /// Folds a client allowlist error into the outcome so that the write is retried. Such an error
     /// never blocks new addresses from reaching the proxy.
-    fn with_clients(&mut self, outcome: Outcome) -> Outcome {
-        let fault = self.clients.as_ref().and_then(ClientList::fault);
-        self.clients_wait = fault.is_some() && matches!(outcome, Outcome::Applied { .. });
+    fn with_clients(&mut self, outcome: ApplyOutcome) -> ApplyOutcome {
+        let fault = self.clients.as_ref().and_then(BdrpAllowlist::fault);
+        self.clients_wait = fault.is_some() && matches!(outcome, ApplyOutcome::Applied { .. });
         match (outcome, fault) {
-            (Outcome::Unchanged, Some(fault)) => Outcome::Refused { reason: fault.clone() },
+            (ApplyOutcome::Unchanged, Some(fault)) => ApplyOutcome::Refused { reason: fault.clone() },
             (outcome, _) => outcome,
         }
     }
@@ -188,8 +188,8 @@ impl ProxyOutput {
     }
 
     pub fn status(&self) -> OutputStatus {
-        let mut status = self.proxy.as_ref().map(proxy::ProxyFile::status).unwrap_or_default();
-        let clients = self.clients.as_ref().and_then(ClientList::fault);
+        let mut status = self.proxy.as_ref().map(proxy::ManagedProxy::status).unwrap_or_default();
+        let clients = self.clients.as_ref().and_then(BdrpAllowlist::fault);
         status.fault = status.fault.or_else(|| clients.cloned());
         status.hook = self.hook.as_ref().map(hook::HookRunner::status);
         status
@@ -200,33 +200,33 @@ impl ProxyOutput {
         if let Some(proxy) = self.proxy {
             proxy.stop().await;
         }
-        self.tasks.shut_down(STOP_LIMIT).await;
+        self.tasks.shut_down(STOP_TIMEOUT).await;
     }
 
     /// Updates the tracked pools, the client allowlist and the hook from `table`. Called before the
     /// proxy is restarted, so that a slow restart does not delay the hook.
-    async fn pass_on(&mut self, table: &Table) {
+    async fn pass_on(&mut self, table: &RoutingTable) {
         if let Some(proxy) = &mut self.proxy {
             proxy.resolve_hosts().await;
-            proxy.follow_pools(table);
+            proxy.update_tracked_pools(table);
             // Before the proxy starts: without a list, BDRP refuses everybody.
             if let Some(clients) = &mut self.clients {
                 clients.update(proxy.pools_of_process(table));
             }
         }
         let Some(hook) = &self.hook else { return };
-        let servers = self.proxy.as_ref().map(proxy::ProxyFile::servers_of_groups);
+        let servers = self.proxy.as_ref().map(proxy::ManagedProxy::servers_of_groups);
         hook.update(table, servers.unwrap_or_default());
     }
 }
 
-fn read_template(proxy: &Proxy, path: &Path) -> anyhow::Result<Template> {
+fn read_template(proxy: &ProxyConfig, path: &Path) -> anyhow::Result<Template> {
     let bytes = pending_file::read(path).map_err(cannot("read the template", path))?;
     Template::read(&bytes, proxy.kind).map_err(|error| anyhow!("{} {error}", path.display()))
 }
 
 /// Returns the template with the servers of each tracking pool replaced by the cluster's.
-fn reshaped(source: &Template, pools: &FollowedPools, path: &Path) -> anyhow::Result<Template> {
-    let shaped = source.reshaped(&pools.shapes());
+fn reshaped(source: &Template, pools: &TrackedPools, path: &Path) -> anyhow::Result<Template> {
+    let shaped = source.with_rings(&pools.shapes());
     shaped.map_err(|error| anyhow!("{} {error}", path.display()))
 }

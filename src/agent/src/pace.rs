@@ -1,6 +1,6 @@
 //! Decides when changes reach the proxy. Pure: every method takes `now`.
 //!
-//! A change passes through two stages. [`Settling`] delays addresses that may soon change back,
+//! A change passes through two stages. [`SettleFilter`] delays addresses that may soon change back,
 //! such as those of a restarting replica. [`Pacer`] debounces a burst of changes into one proxy
 //! restart, and enforces a minimum interval between restarts.
 
@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cfgserver_model::Instant;
-use cfgserver_state::proxies::REST_MS_MAX;
+use cfgserver_state::proxies::COOLDOWN_MS_MAX;
 
 use crate::follow::{OpenSwitch, SwitchKind};
-use crate::{Pace, Route, Table};
+use crate::{PaceConfig, Route, RoutingTable};
 
 /// Initial backoff after a refused change. Doubles with each further refusal.
 const BACKOFF_MS: u64 = 1_000;
@@ -25,7 +25,7 @@ const COORDINATED_MS_MAX: u64 = 2_000;
 
 /// Which changes are delayed until they have been stable for `settle-ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Settle {
+pub enum SettlePolicy {
     /// Only replica changes. A new primary is passed on immediately.
     Replicas,
     /// All changes, because the proxy tracks its primaries on its own.
@@ -35,21 +35,21 @@ pub enum Settle {
 /// Delays changed addresses until they have been stable for `settle-ms`. Each group settles
 /// independently, so that one flapping replica does not delay other groups.
 #[derive(Debug)]
-pub struct Settling {
-    rule: Settle,
+pub struct SettleFilter {
+    rule: SettlePolicy,
     settle_ms: u64,
-    settled: Table,
-    held: BTreeMap<String, Held>,
+    settled: RoutingTable,
+    held: BTreeMap<String, UnsettledRoute>,
 }
 
 #[derive(Clone, Debug)]
-struct Held {
+struct UnsettledRoute {
     route: Route,
     since: Instant,
 }
 
-impl Settling {
-    pub fn new(rule: Settle, pace: &Pace, settled: Table) -> Self {
+impl SettleFilter {
+    pub fn new(rule: SettlePolicy, pace: &PaceConfig, settled: RoutingTable) -> Self {
         Self {
             rule,
             settle_ms: pace.settle_ms,
@@ -62,7 +62,7 @@ impl Settling {
     ///
     /// A new primary is included even if it has not settled, because a restart with the old address
     /// would roll back a proxy that has already switched on its own.
-    pub fn take(&mut self) -> &Table {
+    pub fn take(&mut self) -> &RoutingTable {
         let settled = &mut self.settled.routes;
         self.held.retain(|group, held| {
             let known = settled.get_mut(group);
@@ -76,7 +76,7 @@ impl Settling {
     }
 
     /// Ingests the latest routing table. Returns whether there is something new to apply.
-    pub fn update(&mut self, table: &Table, now: Instant) -> bool {
+    pub fn update(&mut self, table: &RoutingTable, now: Instant) -> bool {
         self.settled.cluster.clone_from(&table.cluster);
         // Members do not settle: they only decide which servers belong to a group, and are never written to a file.
         let members_changed = self.settled.members != table.members;
@@ -91,7 +91,7 @@ impl Settling {
                 .filter(|held| has_same_addresses(&held.route, route));
             let since = held.map_or(now, |held| held.since);
             let route = route.clone();
-            self.held.insert(group.clone(), Held { route, since });
+            self.held.insert(group.clone(), UnsettledRoute { route, since });
         }
         self.held.retain(|group, _| table.routes.contains_key(group));
         self.release(now) || members_changed || pools_changed
@@ -106,8 +106,8 @@ impl Settling {
             let before = settled.get(group);
             let wait_ms = before.map_or(0, |before| match rule {
                 _ if has_same_addresses(before, &held.route) => 0,
-                Settle::Replicas if before.primary != held.route.primary => 0,
-                Settle::Replicas | Settle::All => settle_ms,
+                SettlePolicy::Replicas if before.primary != held.route.primary => 0,
+                SettlePolicy::Replicas | SettlePolicy::All => settle_ms,
             });
             if now.since(held.since) < wait_ms {
                 return true;
@@ -136,7 +136,7 @@ fn has_same_addresses(one: &Route, other: &Route) -> bool {
 /// Schedules the next attempt to apply changes.
 #[derive(Debug, Default)]
 pub struct Pacer {
-    pace: Pace,
+    pace: PaceConfig,
     /// Minimum interval between restarts that the proxy's service manager allows.
     service_pause: Duration,
     /// Times of the first and the last unapplied change.
@@ -152,7 +152,7 @@ pub struct Pacer {
 }
 
 impl Pacer {
-    pub fn new(pace: Pace) -> Self {
+    pub fn new(pace: PaceConfig) -> Self {
         Self {
             pace,
             ..Self::default()
@@ -169,13 +169,13 @@ impl Pacer {
     }
 
     /// Records that the changes so far need no restart.
-    pub fn needs_no_restart(&mut self) {
+    pub fn mark_restart_free(&mut self) {
         self.is_free = true;
     }
 
     /// Records the switches in progress. Changes wait for them: the proxy cannot restart again
     /// soon, so the clients of the last group to switch would otherwise be delayed.
-    pub fn expect<'a>(&mut self, open: impl Iterator<Item = &'a OpenSwitch>) {
+    pub fn set_open_switches<'a>(&mut self, open: impl Iterator<Item = &'a OpenSwitch>) {
         let limits = open.map(|switch| {
             let max_ms = match switch.kind {
                 SwitchKind::Failover => self.pace.debounce_max_ms,
@@ -215,8 +215,8 @@ impl Pacer {
     ///
     /// The cluster counts the applied versions only from then on, and proceeds to switch over the
     /// next primaries. A proxy that could not restart yet would cut off their clients.
-    pub fn rests_until(&self, now: Instant) -> Option<Instant> {
-        let pause_ms = self.restart_pause_ms().min(REST_MS_MAX);
+    pub fn cooldown_until(&self, now: Instant) -> Option<Instant> {
+        let pause_ms = self.restart_pause_ms().min(COOLDOWN_MS_MAX);
         let at = self.applied_at?.plus(pause_ms);
         Some(at).filter(|at| now < *at)
     }
@@ -255,7 +255,7 @@ fn backoff_ms(refusals: u32) -> u64 {
 mod tests {
     use super::*;
 
-    const PACE: Pace = Pace {
+    const PACE: PaceConfig = PaceConfig {
         debounce_ms: 30,
         debounce_max_ms: 200,
         restart_pause_ms: 1_000,
@@ -263,7 +263,7 @@ mod tests {
         refresh_ms: 10_000,
     };
 
-    fn table(routes: &[(&str, u16, u64, &[u16])]) -> Table {
+    fn table(routes: &[(&str, u16, u64, &[u16])]) -> RoutingTable {
         let at = |port: &u16| cfgserver_model::Address::parse("10.0.0.1", &port.to_string()).unwrap();
         let route = |(group, primary, version, replicas): &(&str, u16, u64, &[u16])| {
             let route = Route {
@@ -273,10 +273,10 @@ mod tests {
             };
             ((*group).to_owned(), route)
         };
-        Table {
+        RoutingTable {
             cluster: Some("c".to_owned()),
             routes: routes.iter().map(route).collect(),
-            ..Table::default()
+            ..RoutingTable::default()
         }
     }
 
@@ -307,18 +307,18 @@ mod tests {
     #[test]
     fn a_change_waits_for_switches_that_have_begun() {
         let mut pacer = Pacer::new(PACE);
-        pacer.expect([begun(SwitchKind::Failover, 990)].iter());
+        pacer.set_open_switches([begun(SwitchKind::Failover, 990)].iter());
         assert_eq!(pacer.due(), None);
         pacer.changed(Instant(1_000));
         assert_eq!(pacer.due(), Some(Instant(1_190)), "it may never end");
-        pacer.expect([begun(SwitchKind::Failover, 1_050)].iter());
+        pacer.set_open_switches([begun(SwitchKind::Failover, 1_050)].iter());
         assert_eq!(
             pacer.due(),
             Some(Instant(1_200)),
             "never longer than the longest debounce"
         );
         pacer.changed(Instant(1_080));
-        pacer.expect([].iter());
+        pacer.set_open_switches([].iter());
         assert_eq!(pacer.due(), Some(Instant(1_110)));
     }
 
@@ -328,11 +328,11 @@ mod tests {
         let mut open: Vec<_> = (0..20).map(|_| begun(SwitchKind::Coordinated, 1_000)).collect();
         for at in (1_100..).step_by(50).take(20) {
             open.pop();
-            pacer.expect(open.iter());
+            pacer.set_open_switches(open.iter());
             pacer.changed(Instant(at));
             assert_eq!(pacer.due().unwrap() <= Instant(at), open.is_empty(), "{at}");
         }
-        pacer.expect([begun(SwitchKind::Coordinated, 2_060)].iter());
+        pacer.set_open_switches([begun(SwitchKind::Coordinated, 2_060)].iter());
         assert_eq!(pacer.due(), Some(Instant(3_100)), "the first one waits for 2 s at most");
     }
 
@@ -391,7 +391,7 @@ mod tests {
 
     #[test]
     fn a_new_primary_does_not_wait_where_only_replicas_settle() {
-        let mut settling = Settling::new(Settle::Replicas, &PACE, Table::default());
+        let mut settling = SettleFilter::new(SettlePolicy::Replicas, &PACE, RoutingTable::default());
         assert!(settling.update(&table(&[("g", 1, 1, &[2])]), Instant(0)), "new");
         assert!(!settling.update(&table(&[("g", 1, 1, &[])]), Instant(10)), "replicas");
         assert_eq!(
@@ -405,7 +405,7 @@ mod tests {
 
     #[test]
     fn where_all_changes_settle_the_last_addresses_are_passed_on_after_settle_ms() {
-        let mut settling = Settling::new(Settle::All, &PACE, table(&[("g", 1, 1, &[2])]));
+        let mut settling = SettleFilter::new(SettlePolicy::All, &PACE, table(&[("g", 1, 1, &[2])]));
         assert!(!settling.update(&table(&[("g", 2, 2, &[])]), Instant(1_000)));
         assert!(
             !settling.update(&table(&[("g", 2, 3, &[])]), Instant(3_000)),
@@ -424,7 +424,7 @@ mod tests {
     #[test]
     fn an_unsettled_primary_is_applied_together_with_other_changes() {
         let start = table(&[("a", 1, 1, &[2]), ("b", 5, 1, &[6]), ("c", 7, 1, &[8])]);
-        let mut settling = Settling::new(Settle::All, &PACE, start);
+        let mut settling = SettleFilter::new(SettlePolicy::All, &PACE, start);
         assert!(!settling.update(
             &table(&[("a", 1, 1, &[]), ("b", 5, 1, &[6]), ("c", 7, 1, &[8])]),
             Instant(0)
@@ -441,7 +441,7 @@ mod tests {
 
     #[test]
     fn addresses_that_change_back_are_no_change() {
-        let mut settling = Settling::new(Settle::All, &PACE, table(&[("g", 1, 1, &[2])]));
+        let mut settling = SettleFilter::new(SettlePolicy::All, &PACE, table(&[("g", 1, 1, &[2])]));
         assert!(!settling.update(&table(&[("g", 1, 1, &[])]), Instant(0)));
         assert!(!settling.update(&table(&[("g", 1, 1, &[2])]), Instant(100)));
         assert_eq!(settling.next_release(), None);
@@ -451,7 +451,7 @@ mod tests {
     #[test]
     fn an_unstable_group_does_not_delay_others() {
         let start = table(&[("a", 1, 1, &[2]), ("b", 5, 1, &[6])]);
-        let mut settling = Settling::new(Settle::All, &PACE, start);
+        let mut settling = SettleFilter::new(SettlePolicy::All, &PACE, start);
         settling.update(&table(&[("a", 2, 2, &[]), ("b", 5, 1, &[])]), Instant(0));
         let mut flips = (500..5_000).step_by(500).enumerate();
         assert!(flips.all(|(at, ms)| {
@@ -465,11 +465,11 @@ mod tests {
     #[test]
     fn the_cluster_is_told_when_the_proxy_may_restart_again() {
         let mut pacer = Pacer::new(PACE);
-        assert_eq!(pacer.rests_until(Instant(5)), None);
+        assert_eq!(pacer.cooldown_until(Instant(5)), None);
         pacer.applied(Instant(1_000), Duration::from_millis(2_500));
-        assert_eq!(pacer.rests_until(Instant(1_000)), Some(Instant(3_500)));
-        assert_eq!(pacer.rests_until(Instant(3_500)), None);
+        assert_eq!(pacer.cooldown_until(Instant(1_000)), Some(Instant(3_500)));
+        assert_eq!(pacer.cooldown_until(Instant(3_500)), None);
         pacer.applied(Instant(4_000), Duration::from_secs(60));
-        assert_eq!(pacer.rests_until(Instant(4_000)), Some(Instant(12_000)));
+        assert_eq!(pacer.cooldown_until(Instant(4_000)), Some(Instant(12_000)));
     }
 }

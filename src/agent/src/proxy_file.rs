@@ -1,5 +1,5 @@
 //! Parses and edits the config files of twemproxy and its forks: changes server addresses in place,
-//! replaces a pool's hash ring ([`Shape`]), or reads whole pools ([`read_pools`]).
+//! replaces a pool's hash ring ([`RingSpec`]), or reads whole pools ([`read_pools`]).
 //!
 //! ```text
 //! text --parse--> servers (pool, name, address, position in the text) --render with placements--> text
@@ -23,13 +23,13 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::Address;
-use cfgserver_model::ring::unnamed;
+use cfgserver_model::ring::default_server_name;
 pub use error::TemplateError;
-pub use named::{DOMAIN, ServerNames, seen_by_proxy};
+pub use named::{DOMAIN, ServerNames, strip_address_comments};
 pub use nested::sockets_with_mode;
 pub use pools::{FilePool, read_pools};
 use serde::{Deserialize, Serialize};
-pub use shape::{Shape, ShapeServer, is_same_ring};
+pub use shape::{RingSpec, RingSpecServer, is_same_ring};
 
 /// The proxy implementation, which determines the syntax of server entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ impl ProxyKind {
 
 /// A server entry in a proxy's config.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Server {
+pub struct ProxyServer {
     pub pool: String,
     /// The server's name. Without one the proxy hashes by address, so changing the address would
     /// remap keys.
@@ -74,7 +74,7 @@ pub struct Server {
     pub part_of: Option<String>,
 }
 
-impl Server {
+impl ProxyServer {
     /// Returns the server's IP address and port; `None` for a host name or a socket path.
     pub fn primary(&self) -> Option<Address> {
         server::parse_address(&self.address)
@@ -107,7 +107,7 @@ impl Server {
 
     /// Returns the name under which twemproxy hashes an unnamed server.
     fn implied_name(&self) -> String {
-        unnamed(&self.address)
+        default_server_name(&self.address)
     }
 
     /// Returns the server's name in the hash ring.
@@ -118,7 +118,7 @@ impl Server {
 
 /// The addresses to write into a server entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Placement {
+pub struct ServerAddresses {
     pub primary: Address,
     /// The read replicas (BDRP only); `None` keeps those in the file.
     pub replicas: Option<Vec<Address>>,
@@ -130,8 +130,8 @@ pub struct Template {
     text: String,
     encoding: encoding::Encoding,
     kind: ProxyKind,
-    scan: scan::Scan,
-    servers: Vec<Server>,
+    scan: scan::ConfigLayout,
+    servers: Vec<ProxyServer>,
     /// The agent-assigned host names that the file had instead of addresses.
     names: Vec<String>,
 }
@@ -170,7 +170,7 @@ impl Template {
 
     fn parse_servers(text: &str, kind: ProxyKind) -> Result<Self, TemplateError> {
         let scan = scan::scan(text, kind)?;
-        let mut servers: Vec<Server> = Vec::with_capacity(scan.entries.len());
+        let mut servers: Vec<ProxyServer> = Vec::with_capacity(scan.entries.len());
         let mut lines: BTreeMap<(String, String), usize> = BTreeMap::new();
         for entry in &scan.entries {
             let mut server = server::read(entry, kind)?;
@@ -208,7 +208,7 @@ impl Template {
     }
 
     /// The servers, in the order of the file.
-    pub fn servers(&self) -> &[Server] {
+    pub fn servers(&self) -> &[ProxyServer] {
         &self.servers
     }
 
@@ -217,7 +217,7 @@ impl Template {
     pub fn remarks(&self) -> Vec<(usize, String)> {
         let servers: BTreeSet<usize> = self.servers.iter().map(|server| server.line).collect();
         let others = (1..).zip(self.text.lines()).filter(|(line, _)| !servers.contains(line));
-        let overlooked = others.filter_map(|(line, text)| Some((line, error::overlooked(text)?)));
+        let overlooked = others.filter_map(|(line, text)| Some((line, error::hidden_problem(text)?)));
         overlooked.chain(self.scan.empty_pools.iter().cloned()).collect()
     }
 
@@ -225,7 +225,7 @@ impl Template {
     /// (`auto_eject_hosts`).
     pub fn ejecting_pools(&self) -> Vec<(usize, String)> {
         let pools = read_pools(self.text.as_bytes()).unwrap_or_default();
-        let remark = |pool: &FilePool| Some((pool.line, format!("pool {} {}", pool.name, pool.ejects()?)));
+        let remark = |pool: &FilePool| Some((pool.line, format!("pool {} {}", pool.name, pool.auto_eject_warning()?)));
         pools.iter().filter_map(remark).collect()
     }
 
@@ -236,7 +236,7 @@ impl Template {
     /// Returns the text with new addresses for the servers at these indices in
     /// [`Template::servers`]. An equivalent address in another spelling is left as is. The result
     /// is parsed again, and rejected if anything else changed.
-    pub fn render(&self, placements: &BTreeMap<usize, Placement>) -> Result<String, TemplateError> {
+    pub fn render(&self, placements: &BTreeMap<usize, ServerAddresses>) -> Result<String, TemplateError> {
         let mut edits = Vec::new();
         for (index, placement) in placements {
             let (Some(server), Some(entry)) = (self.servers.get(*index), self.scan.entries.get(*index)) else {
@@ -253,10 +253,10 @@ impl Template {
         }
         let text = edit::apply(&self.text, edits);
         self.verify(&text, placements)?;
-        self.read_again(text)
+        self.round_trip(text)
     }
 
-    fn verify(&self, text: &str, placements: &BTreeMap<usize, Placement>) -> Result<(), TemplateError> {
+    fn verify(&self, text: &str, placements: &BTreeMap<usize, ServerAddresses>) -> Result<(), TemplateError> {
         let wrong = |line, what: &str| Err(TemplateError::changed(line, what));
         let result = match Self::parse(text, self.kind) {
             Ok(result) => result,

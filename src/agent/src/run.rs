@@ -11,16 +11,18 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
 use crate::deliver::{Delivery, DeliveryStatus};
-use crate::follow::{Connector, Follower, Permission, ProxyReport, Switching, report, sign_off};
+use crate::follow::{Connector, GroupTracker, OpenSwitches, ProxyReport, RestartPermit, deregister, report};
 use crate::state::{cannot, read_status};
-use crate::status::{Status, WRITE_INTERVAL_MS, groups};
-use crate::{Config, FollowStatus, NeededGroups, Process, Proxy, ProxyOutput, SavedState, StateDir, Table};
+use crate::status::{AgentStatus, WRITE_INTERVAL_MS, groups};
+use crate::{
+    Config, NeededGroups, ProxyConfig, ProxyOutput, RestartMethod, RoutingTable, SavedState, StateDir, TrackerStatus,
+};
 
 /// Minimum interval between two writes of the status file.
-const STATUS_PAUSE: Duration = Duration::from_millis(25);
+const STATUS_MIN_INTERVAL: Duration = Duration::from_millis(25);
 /// Timeout for the delivery task to stop, which includes stopping a supervised proxy.
-const DELIVERY_STOP_LIMIT: Duration = Duration::from_millis(15_000);
-const STOP_LIMIT: Duration = Duration::from_millis(1_000);
+const DELIVERY_STOP_TIMEOUT: Duration = Duration::from_millis(15_000);
+const STOP_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// A running agent, which owns its background tasks.
 pub struct Agent {
@@ -41,7 +43,7 @@ pub fn open_state(config: &Config) -> anyhow::Result<(StateDir, SavedState)> {
     let mut saved = dir.load()?;
     if let Some(cluster) = &config.cluster {
         let before = saved.table.cluster.clone();
-        if saved.table.follow_cluster(cluster) {
+        if saved.table.set_cluster(cluster) {
             info!(target: "cfgserver::agent", cluster, before, "following the configured cluster");
             dir.save(&saved).map_err(cannot("write in", &config.state_dir))?;
         }
@@ -60,7 +62,7 @@ impl Agent {
         }
         let tasks = Tasks::default();
         let output = ProxyOutput::open(config, clock, tasks.clone()).await?;
-        output.documents().for_each(|document| saved.table.runs_pool(document));
+        output.topologies().for_each(|document| saved.table.seed_pool(document));
         let delivery = tasks.child();
         let dir = Arc::new(dir);
         let board = Arc::new(Board::default());
@@ -71,11 +73,11 @@ impl Agent {
             first: first_status(config, clock),
             needed: board.needed.subscribe(),
             table: board.table.subscribe(),
-            following: board.following.subscribe(),
+            following: board.tracking.subscribe(),
             delivering: board.delivering.subscribe(),
             clock,
         };
-        let follower = Follower::new(config, dir, saved, board.clone(), clock);
+        let follower = GroupTracker::new(config, dir, saved, board.clone(), clock);
         let deliver = Delivery::new(config, board.clone(), clock).run(output, delivery.stopping());
         let report = report(Connector::new(config), board.clone(), clock);
         delivery.spawn("deliver", deliver);
@@ -83,7 +85,7 @@ impl Agent {
         reports.spawn_until_stopped("report", report);
         tasks.spawn_until_stopped("follow", follower.run());
         tasks.spawn("status", status_writer.run(tasks.stopping()));
-        let ends_with_agent = |proxy: &Proxy| matches!(proxy.process, Process::Run(_));
+        let ends_with_agent = |proxy: &ProxyConfig| matches!(proxy.process, RestartMethod::Run(_));
         let is_signed_off = config.proxy.as_ref().is_some_and(ends_with_agent);
         Ok(Self {
             delivery,
@@ -97,36 +99,36 @@ impl Agent {
     /// Stops the agent. Delivery stops first, so that the final status records the proxy's exit.
     pub async fn stop(self) {
         let last = self.board.report.borrow().clone();
-        self.delivery.shut_down(DELIVERY_STOP_LIMIT).await;
-        self.reports.shut_down(STOP_LIMIT).await;
+        self.delivery.shut_down(DELIVERY_STOP_TIMEOUT).await;
+        self.reports.shut_down(STOP_TIMEOUT).await;
         if let (Some(connector), Some(last)) = (&self.sign_off, last) {
-            let following = self.board.following.borrow().clone();
-            sign_off(connector, &following, &last).await;
+            let following = self.board.tracking.borrow().clone();
+            deregister(connector, &following, &last).await;
         }
-        self.tasks.shut_down(STOP_LIMIT).await;
+        self.tasks.shut_down(STOP_TIMEOUT).await;
         info!(target: "cfgserver::agent", "stopped");
     }
 }
 
-fn first_status(config: &Config, clock: Clock) -> Status {
-    Status {
+fn first_status(config: &Config, clock: Clock) -> AgentStatus {
+    AgentStatus {
         written: clock.wall(),
         started: clock.wall(),
         process_id: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         config: config.file.display().to_string(),
         config_digest: config.digest(),
-        ..Status::default()
+        ..AgentStatus::default()
     }
 }
 
 /// Writes the status whenever a part of it changes, and at least every [`WRITE_INTERVAL_MS`].
 struct StatusWriter {
     dir: Arc<StateDir>,
-    first: Status,
+    first: AgentStatus,
     needed: watch::Receiver<NeededGroups>,
-    table: watch::Receiver<Arc<Table>>,
-    following: watch::Receiver<FollowStatus>,
+    table: watch::Receiver<Arc<RoutingTable>>,
+    following: watch::Receiver<TrackerStatus>,
     delivering: watch::Receiver<DeliveryStatus>,
     clock: Clock,
 }
@@ -140,7 +142,7 @@ impl StatusWriter {
                 error!(target: "cfgserver::agent", fault, "cannot write the status");
             }
             known_fault = fault;
-            tokio::time::sleep(STATUS_PAUSE).await;
+            tokio::time::sleep(STATUS_MIN_INTERVAL).await;
             if stop.is_cancelled() {
                 // Once more, with what the other tasks published when they stopped.
                 let _ = self.write();
@@ -165,7 +167,7 @@ impl StatusWriter {
         if delivering.seen.as_ref() != Some(&table) {
             delivering.pending_since.get_or_insert(self.clock.wall());
         }
-        let status = Status {
+        let status = AgentStatus {
             written: self.clock.wall(),
             cluster: table.cluster.clone(),
             groups: groups(&names, &table, &following),
@@ -182,14 +184,14 @@ impl StatusWriter {
 pub struct Board {
     /// The groups and pools that the output needs.
     pub needed: watch::Sender<NeededGroups>,
-    pub table: watch::Sender<Arc<Table>>,
-    pub following: watch::Sender<FollowStatus>,
+    pub table: watch::Sender<Arc<RoutingTable>>,
+    pub tracking: watch::Sender<TrackerStatus>,
     /// The failovers and switchovers in progress.
-    pub switching: watch::Sender<Switching>,
+    pub open_switches: watch::Sender<OpenSwitches>,
     /// The proxy's state for the cluster; `None` while there is no proxy.
     pub report: watch::Sender<Option<ProxyReport>>,
     /// Whether the cluster permits a restart for a planned change.
-    pub permission: watch::Sender<Permission>,
+    pub restart_permit: watch::Sender<RestartPermit>,
     pub delivering: watch::Sender<DeliveryStatus>,
 }
 

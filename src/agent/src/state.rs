@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::Table;
+use crate::RoutingTable;
 
 const STATE: &str = "state.json";
 const STATUS: &str = "status.json";
@@ -52,7 +52,7 @@ pub struct StateDir {
 pub struct SavedState {
     #[serde(rename = "cfgserver-agent-state")]
     format: u32,
-    pub table: Table,
+    pub table: RoutingTable,
     /// When the agent learned of each group's last change of primary.
     pub moved: BTreeMap<String, Timestamp>,
 }
@@ -61,7 +61,7 @@ impl Default for SavedState {
     fn default() -> Self {
         Self {
             format: FORMAT,
-            table: Table::default(),
+            table: RoutingTable::default(),
             moved: BTreeMap::new(),
         }
     }
@@ -100,7 +100,7 @@ impl StateDir {
     /// Saves the state durably, with fsync.
     pub fn save(&self, state: &SavedState) -> io::Result<()> {
         let path = self.folder.join(STATE);
-        write_new(&path, text_of(state)?.as_bytes(), PRIVATE)?.sync_all()?;
+        write_new(&path, pretty_json(state)?.as_bytes(), PRIVATE)?.sync_all()?;
         install_new(&path)?;
         File::open(&self.folder)?.sync_all()
     }
@@ -108,13 +108,13 @@ impl StateDir {
     /// Writes the status for `agent status`, without fsync.
     pub fn save_status(&self, status: &impl Serialize) -> io::Result<()> {
         let path = self.folder.join(STATUS);
-        write_new(&path, text_of(status)?.as_bytes(), PUBLIC)?;
+        write_new(&path, pretty_json(status)?.as_bytes(), PUBLIC)?;
         install_new(&path)
     }
 }
 
 /// Serializes to pretty-printed JSON with a trailing newline.
-pub(super) fn text_of(document: &impl Serialize) -> serde_json::Result<String> {
+pub(super) fn pretty_json(document: &impl Serialize) -> serde_json::Result<String> {
     Ok(serde_json::to_string_pretty(document)? + "\n")
 }
 
@@ -259,14 +259,14 @@ mod tests {
     use crate::Route;
 
     fn state() -> SavedState {
-        let mut table = Table::default();
-        table.follow_cluster("c");
+        let mut table = RoutingTable::default();
+        table.set_cluster("c");
         let route = Route {
             primary: "10.0.0.1:1".parse().unwrap(),
             version: 5,
             replicas: ["[::1]:2".parse().unwrap()].into(),
         };
-        table.learn("g", route);
+        table.update_route("g", route);
         SavedState {
             table,
             moved: [("g".to_owned(), Timestamp(7))].into(),

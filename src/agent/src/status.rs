@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use cfgserver_model::text::count_that;
-use cfgserver_model::text::span;
+use cfgserver_model::text::count_with_verb;
+use cfgserver_model::text::format_duration;
 use cfgserver_model::{Revision, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::deliver::DeliveryStatus;
-use crate::state::text_of;
-use crate::{FollowStatus, Table};
+use crate::state::pretty_json;
+use crate::{RoutingTable, TrackerStatus};
 
 /// A running agent writes its status at least this often.
 pub const WRITE_INTERVAL_MS: u64 = 1_000;
@@ -20,11 +20,11 @@ pub const WRITE_INTERVAL_MS: u64 = 1_000;
 const STALE_MS: u64 = 5 * WRITE_INTERVAL_MS;
 /// After this long without a reply from the node, which is polled twice a second, the addresses may
 /// be stale.
-const SILENT_MS: u64 = 1_200;
+const NO_REPLY_MS: u64 = 1_200;
 
 /// The content of `status.json`, which a running agent writes for `agent status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Status {
+pub struct AgentStatus {
     pub written: Timestamp,
     pub started: Timestamp,
     pub process_id: u32,
@@ -37,7 +37,7 @@ pub struct Status {
     pub reconfigured: bool,
     /// ID of the tracked cluster.
     pub cluster: Option<String>,
-    pub following: FollowStatus,
+    pub following: TrackerStatus,
     pub groups: BTreeMap<String, GroupStatus>,
     /// Progress of applying the latest addresses to the proxy and the hook.
     pub delivering: DeliveryStatus,
@@ -59,7 +59,11 @@ pub struct GroupStatus {
 }
 
 /// Builds the status of each named group.
-pub fn groups(names: &BTreeSet<String>, table: &Table, following: &FollowStatus) -> BTreeMap<String, GroupStatus> {
+pub fn groups(
+    names: &BTreeSet<String>,
+    table: &RoutingTable,
+    following: &TrackerStatus,
+) -> BTreeMap<String, GroupStatus> {
     let group = |name: &String| {
         let route = table.routes.get(name);
         let replicas = route.iter().flat_map(|route| &route.replicas);
@@ -75,7 +79,7 @@ pub fn groups(names: &BTreeSet<String>, table: &Table, following: &FollowStatus)
     names.iter().map(group).collect()
 }
 
-impl Status {
+impl AgentStatus {
     /// Returns the reasons why the agent is not up to date; empty if it is. `running` says whether
     /// its process is alive.
     pub fn faults(&self, running: bool, now: Timestamp) -> Vec<String> {
@@ -84,7 +88,10 @@ impl Status {
         if !running {
             faults.push("the agent is not running".to_owned());
         } else if age_ms > STALE_MS {
-            faults.push(format!("the agent has written no status for {}", span(age_ms)));
+            faults.push(format!(
+                "the agent has written no status for {}",
+                format_duration(age_ms)
+            ));
         }
         if running && self.reconfigured {
             faults.push(format!("{} has changed: restart the agent", self.config));
@@ -96,8 +103,11 @@ impl Status {
             Some(node) if !following.in_contact => {
                 faults.push(format!("node {node} is not in contact with a leader"));
             }
-            Some(node) if silent_ms > SILENT_MS => {
-                faults.push(format!("node {node} has not replied for {}", span(silent_ms)));
+            Some(node) if silent_ms > NO_REPLY_MS => {
+                faults.push(format!(
+                    "node {node} has not replied for {}",
+                    format_duration(silent_ms)
+                ));
             }
             Some(_) if !following.complete => faults.push("not all groups were looked up yet".to_owned()),
             Some(_) => {}
@@ -136,7 +146,7 @@ impl Status {
             faults.push("no addresses were applied yet".to_owned());
         } else if let Some(since) = delivering.pending_since {
             let age_ms = now.0.saturating_sub(since.0);
-            faults.push(format!("a change has been pending for {}", span(age_ms)));
+            faults.push(format!("a change has been pending for {}", format_duration(age_ms)));
         }
         for (name, pool) in &output.pools {
             match &pool.fault {
@@ -176,20 +186,20 @@ impl Status {
             /// Empty: the agent is up to date.
             faults: Vec<String>,
             #[serde(flatten)]
-            status: &'s Status,
+            status: &'s AgentStatus,
         }
         let document = Document {
             running,
             faults: self.faults(running, now),
             status: self,
         };
-        text_of(&document).unwrap_or_default()
+        pretty_json(&document).unwrap_or_default()
     }
 
     /// Renders the status as text, including the problems derived from it at `now`.
     pub fn to_text(&self, running: bool, now: Timestamp) -> String {
         let mut text = String::new();
-        let ago = |then: Timestamp| format!("{} ago", span(now.0.saturating_sub(then.0)));
+        let ago = |then: Timestamp| format!("{} ago", format_duration(now.0.saturating_sub(then.0)));
         let mut line = |name: &str, value: String| {
             // Writing to a String cannot fail.
             let _ = writeln!(text, "{name:<10} {value}");
@@ -253,7 +263,7 @@ impl Status {
             line("restart", format!("{}{down}", when(output.restarted)));
         }
         if output.named > 0 {
-            let servers = count_that(output.named as u64, "server", ["follows", "follow"]);
+            let servers = count_with_verb(output.named as u64, "server", ["follows", "follow"]);
             line("names", format!("{servers} without a restart"));
         }
         if let [first, more @ ..] = output.other_ports.as_slice() {

@@ -11,17 +11,17 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::pools::{Clients, TopologyServer};
-use cfgserver_model::ring::Rules;
+use cfgserver_model::pools::{PoolAllowlist, TopologyServer};
+use cfgserver_model::ring::RingConfig;
 use cfgserver_model::{Address, Revision};
 use cfgserver_state::proxies::ring_id_of_document;
 use serde::{Deserialize, Serialize};
 
-use crate::proxy_file::{Shape, ShapeServer};
+use crate::proxy_file::{RingSpec, RingSpecServer};
 
 /// A group's primary and healthy replicas, with the group's version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "WrittenRoute", into = "WrittenRoute")]
+#[serde(try_from = "SerializedRoute", into = "SerializedRoute")]
 pub struct Route {
     pub primary: Address,
     /// Revision of the group's last change; 0 if the address comes from a cluster that is no longer
@@ -34,7 +34,7 @@ pub struct Route {
 /// The last known addresses of every group that the agent has found, plus pool topologies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Table {
+pub struct RoutingTable {
     /// ID of the tracked cluster; `None` before the first connection.
     pub cluster: Option<String>,
     /// The addresses of each group, by name.
@@ -50,7 +50,7 @@ pub struct Table {
     /// The latest topology of each cluster pool. Not persisted here; the output saves those that it
     /// has applied.
     #[serde(skip)]
-    pub pools: BTreeMap<String, Arc<PoolDocument>>,
+    pub pools: BTreeMap<String, Arc<TrackedTopology>>,
 }
 
 /// The groups and pools that the agent must look up for its proxy and hook.
@@ -75,7 +75,7 @@ impl NeededGroups {
 
 /// How a node's reply changed a group's entry in the routing table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Learned {
+pub enum RouteUpdate {
     New,
     Moved {
         from: Address,
@@ -89,7 +89,7 @@ pub enum Learned {
     },
     /// Ignored: the reply has the known version but a different primary, so one of two nodes is
     /// wrong.
-    Contradicts {
+    Conflicting {
         /// The known primary of this version.
         known: Address,
     },
@@ -98,24 +98,24 @@ pub enum Learned {
 /// Error for a node that belongs to a different cluster than the tracked one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the node belongs to cluster {met}, this agent follows {followed}")]
-pub struct ForeignCluster {
+pub struct WrongClusterError {
     /// The node's cluster ID.
     pub met: String,
     pub followed: String,
 }
 
-impl Table {
+impl RoutingTable {
     /// Rejects any cluster but the tracked one. The first cluster seen becomes the tracked one.
-    pub fn accept_cluster(&mut self, cluster: &str) -> Result<(), ForeignCluster> {
+    pub fn accept_cluster(&mut self, cluster: &str) -> Result<(), WrongClusterError> {
         self.check_cluster(cluster)?;
         self.cluster.get_or_insert_with(|| cluster.to_owned());
         Ok(())
     }
 
     /// Rejects any cluster but the tracked one, if one is tracked.
-    pub fn check_cluster(&self, cluster: &str) -> Result<(), ForeignCluster> {
+    pub fn check_cluster(&self, cluster: &str) -> Result<(), WrongClusterError> {
         match &self.cluster {
-            Some(followed) if followed != cluster => Err(ForeignCluster {
+            Some(followed) if followed != cluster => Err(WrongClusterError {
                 met: cluster.to_owned(),
                 followed: followed.clone(),
             }),
@@ -127,7 +127,7 @@ impl Table {
     ///
     /// Known addresses are kept until the new cluster supplies others. Their versions are reset,
     /// because versions are not comparable across clusters.
-    pub fn follow_cluster(&mut self, cluster: &str) -> bool {
+    pub fn set_cluster(&mut self, cluster: &str) -> bool {
         if self.cluster.as_deref() == Some(cluster) {
             return false;
         }
@@ -155,7 +155,7 @@ impl Table {
     }
 
     /// Stores a pool's topology if it is newer than the known one, and returns whether it was.
-    pub fn learn_pool(&mut self, document: PoolDocument) -> bool {
+    pub fn update_pool(&mut self, document: TrackedTopology) -> bool {
         let is_news = self
             .pools
             .get(&document.pool)
@@ -168,7 +168,7 @@ impl Table {
 
     /// Seeds the table with a topology that the proxy already runs. If several proxy pools track
     /// the same cluster pool, the oldest topology wins.
-    pub fn runs_pool(&mut self, document: &PoolDocument) {
+    pub fn seed_pool(&mut self, document: &TrackedTopology) {
         let known = self.pools.get(&document.pool);
         let is_oldest = known.is_none_or(|known| known.is_newer(document));
         if self.cluster.as_ref() == Some(&document.cluster) && is_oldest {
@@ -177,24 +177,24 @@ impl Table {
     }
 
     /// Updates a group from a reply, unless the reply is older than the known version.
-    pub fn learn(&mut self, group: &str, route: Route) -> Learned {
+    pub fn update_route(&mut self, group: &str, route: Route) -> RouteUpdate {
         let Some(known) = self.routes.get_mut(group) else {
             self.routes.insert(group.to_owned(), route);
-            return Learned::New;
+            return RouteUpdate::New;
         };
         if route.version < known.version {
-            return Learned::Older { known: known.version };
+            return RouteUpdate::Older { known: known.version };
         }
         if route.version == known.version && route.primary != known.primary {
-            return Learned::Contradicts { known: known.primary };
+            return RouteUpdate::Conflicting { known: known.primary };
         }
         let before = std::mem::replace(known, route);
         if before.primary != known.primary {
-            Learned::Moved { from: before.primary }
+            RouteUpdate::Moved { from: before.primary }
         } else if before.replicas != known.replicas {
-            Learned::Replicas
+            RouteUpdate::Replicas
         } else {
-            Learned::Same
+            RouteUpdate::Same
         }
     }
 }
@@ -202,13 +202,13 @@ impl Table {
 /// A route on disk, with each address as `ip:port`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct WrittenRoute {
+struct SerializedRoute {
     primary: String,
     version: Revision,
     replicas: Vec<String>,
 }
 
-impl From<Route> for WrittenRoute {
+impl From<Route> for SerializedRoute {
     fn from(route: Route) -> Self {
         Self {
             primary: route.primary.to_string(),
@@ -218,10 +218,10 @@ impl From<Route> for WrittenRoute {
     }
 }
 
-impl TryFrom<WrittenRoute> for Route {
+impl TryFrom<SerializedRoute> for Route {
     type Error = String;
 
-    fn try_from(written: WrittenRoute) -> Result<Self, String> {
+    fn try_from(written: SerializedRoute) -> Result<Self, String> {
         let address = |text: &String| text.parse().map_err(|error| format!("'{text}': {error}"));
         Ok(Self {
             primary: address(&written.primary)?,
@@ -234,7 +234,7 @@ impl TryFrom<WrittenRoute> for Route {
 /// A cluster pool's topology as the agent stores it. The version identifies the content, except for
 /// the read replicas, which have their own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PoolDocument {
+pub struct TrackedTopology {
     /// ID of the cluster that the pool belongs to.
     pub cluster: String,
     /// Name of the pool in the cluster.
@@ -245,11 +245,11 @@ pub struct PoolDocument {
     pub version: Revision,
     /// Hash, distribution and hash tag.
     #[serde(flatten)]
-    pub rules: Rules,
+    pub rules: RingConfig,
     pub servers: Vec<TopologyServer>,
     /// The client allowlist for the proxies; empty allows all.
-    #[serde(default, skip_serializing_if = "Clients::is_empty")]
-    pub clients: Clients,
+    #[serde(default, skip_serializing_if = "PoolAllowlist::is_empty")]
+    pub clients: PoolAllowlist,
     /// The replicas that may serve reads; `None` if the cluster does not specify them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reads: Option<ReadReplicas>,
@@ -267,9 +267,9 @@ pub struct ReadReplicas {
     pub region: Option<String>,
 }
 
-impl PoolDocument {
+impl TrackedTopology {
     /// Returns the pool's name on the nodes: for joined pools, that of the local side.
-    pub fn own_pool(&self) -> &str {
+    pub fn effective_pool(&self) -> &str {
         self.side.as_deref().unwrap_or(&self.pool)
     }
 
@@ -297,14 +297,14 @@ impl PoolDocument {
         }
     }
 
-    pub fn shape(&self) -> Shape {
-        let server = |server: &TopologyServer| ShapeServer {
+    pub fn ring_spec(&self) -> RingSpec {
+        let server = |server: &TopologyServer| RingSpecServer {
             name: server.name.as_str().to_owned(),
             weight: server.weight.max(1),
             part_of: server.part_of.as_ref().map(ToString::to_string),
             primary: Address::new(server.ip, server.port).ok(),
         };
-        Shape {
+        RingSpec {
             rules: self.rules.clone(),
             servers: self.servers.iter().map(server).collect(),
         }
@@ -339,38 +339,47 @@ mod tests {
 
     #[test]
     fn a_newer_version_wins_and_an_older_one_never_does() {
-        let mut table = Table::default();
-        assert_eq!(table.learn("g", route(1, 5, &[])), Learned::New);
-        assert_eq!(table.learn("g", route(2, 8, &[])), Learned::Moved { from: at(1) });
-        assert_eq!(table.learn("g", route(1, 7, &[])), Learned::Older { known: 8 });
-        assert_eq!(table.learn("g", route(2, 8, &[])), Learned::Same);
-        assert_eq!(table.learn("g", route(2, 9, &[])), Learned::Same);
+        let mut table = RoutingTable::default();
+        assert_eq!(table.update_route("g", route(1, 5, &[])), RouteUpdate::New);
+        assert_eq!(
+            table.update_route("g", route(2, 8, &[])),
+            RouteUpdate::Moved { from: at(1) }
+        );
+        assert_eq!(
+            table.update_route("g", route(1, 7, &[])),
+            RouteUpdate::Older { known: 8 }
+        );
+        assert_eq!(table.update_route("g", route(2, 8, &[])), RouteUpdate::Same);
+        assert_eq!(table.update_route("g", route(2, 9, &[])), RouteUpdate::Same);
         assert_eq!(table.routes["g"], route(2, 9, &[]));
     }
 
     #[test]
     fn one_version_has_one_primary() {
-        let mut table = Table::default();
-        table.learn("g", route(1, 5, &[]));
+        let mut table = RoutingTable::default();
+        table.update_route("g", route(1, 5, &[]));
         assert_eq!(
-            table.learn("g", route(2, 5, &[])),
-            Learned::Contradicts { known: at(1) }
+            table.update_route("g", route(2, 5, &[])),
+            RouteUpdate::Conflicting { known: at(1) }
         );
         assert_eq!(table.routes["g"].primary, at(1));
     }
 
     #[test]
     fn the_latest_replicas_count_unless_their_version_is_older() {
-        let mut table = Table::default();
-        table.learn("g", route(1, 5, &[2, 3]));
-        assert_eq!(table.learn("g", route(1, 5, &[2])), Learned::Replicas);
-        assert_eq!(table.learn("g", route(1, 4, &[2, 3])), Learned::Older { known: 5 });
+        let mut table = RoutingTable::default();
+        table.update_route("g", route(1, 5, &[2, 3]));
+        assert_eq!(table.update_route("g", route(1, 5, &[2])), RouteUpdate::Replicas);
+        assert_eq!(
+            table.update_route("g", route(1, 4, &[2, 3])),
+            RouteUpdate::Older { known: 5 }
+        );
         assert_eq!(table.routes["g"].replicas, BTreeSet::from([at(2)]));
     }
 
     #[test]
     fn the_first_cluster_is_followed_and_no_other() {
-        let mut table = Table::default();
+        let mut table = RoutingTable::default();
         assert_eq!(table.accept_cluster("one"), Ok(()));
         let refused = table.accept_cluster("two").unwrap_err();
         assert_eq!(
@@ -382,31 +391,37 @@ mod tests {
 
     #[test]
     fn a_configured_cluster_keeps_the_addresses_and_resets_their_versions() {
-        let mut table = Table::default();
-        assert!(table.follow_cluster("one"));
-        table.learn("g", route(1, 500, &[]));
-        assert!(!table.follow_cluster("one"), "nothing new");
-        assert!(table.follow_cluster("two"));
+        let mut table = RoutingTable::default();
+        assert!(table.set_cluster("one"));
+        table.update_route("g", route(1, 500, &[]));
+        assert!(!table.set_cluster("one"), "nothing new");
+        assert!(table.set_cluster("two"));
         assert_eq!(table.routes["g"], route(1, 0, &[]));
-        assert_eq!(table.learn("g", route(2, 3, &[])), Learned::Moved { from: at(1) });
+        assert_eq!(
+            table.update_route("g", route(2, 3, &[])),
+            RouteUpdate::Moved { from: at(1) }
+        );
     }
 
     #[test]
     fn addresses_are_saved_as_ip_and_port() {
-        let mut table = Table::default();
-        table.follow_cluster("c");
-        table.learn("g", route(1, 5, &[2]));
+        let mut table = RoutingTable::default();
+        table.set_cluster("c");
+        table.update_route("g", route(1, 5, &[2]));
         let text = serde_json::to_string(&table).unwrap();
         let expected =
             r#"{"cluster":"c","routes":{"g":{"primary":"10.0.0.1:1","version":5,"replicas":["10.0.0.1:2"]}}}"#;
         assert_eq!(text, expected);
-        assert_eq!(serde_json::from_str::<Table>(&text).unwrap(), table);
+        assert_eq!(serde_json::from_str::<RoutingTable>(&text).unwrap(), table);
         for (from, to) in [
             ("10.0.0.1:1", "10.0.0.1:0"),
             ("10.0.0.1:2", "x"),
             ("\"g\"", "\"g\":1,\"h\""),
         ] {
-            assert!(serde_json::from_str::<Table>(&text.replace(from, to)).is_err(), "{to}");
+            assert!(
+                serde_json::from_str::<RoutingTable>(&text.replace(from, to)).is_err(),
+                "{to}"
+            );
         }
     }
 }

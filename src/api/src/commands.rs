@@ -59,11 +59,11 @@ mod status;
 mod table;
 mod topology;
 
-pub use awaited::{Awaited, awaited};
-pub use dispatch::{dispatch, refusal};
-pub use effect::{Effect, Held, Local, RANDOM_BYTES, Render, RenderRandom, Survey};
+pub use awaited::{WaitCondition, wait_condition};
+pub use dispatch::{dispatch, permission_error};
+pub use effect::{DeferredReply, Effect, LocalAction, PauseScope, RANDOM_BYTES, Render, RenderRandom};
 pub use metrics::prepare_metrics;
 pub use session::Session;
-pub use spec::{Changes, ChannelArguments, Spec, is_replicated};
+pub use spec::{ChangeScope, ChannelArguments, Spec, is_replicated};
 pub use status::sample_load;
 pub use table::table;

@@ -19,11 +19,11 @@ mod switches;
 use cfgserver_model::Timestamp;
 use exposition::Exposition;
 
-use crate::status::{Sources, Survey};
+use crate::status::{FleetSurvey, StatusInput};
 use crate::view::{SwitchCounts, View};
 
 /// Renders all metrics of a node. `counts` carries the switch counters between scrapes.
-pub fn render(view: &View<'_>, sources: &Sources<'_>, counts: &mut SwitchCounts) -> String {
+pub fn render(view: &View<'_>, sources: &StatusInput<'_>, counts: &mut SwitchCounts) -> String {
     let mut text = Exposition::default();
     let up_ms = view.now.since(view.node.started);
     let started = Timestamp(view.times.wall.0.saturating_sub(up_ms));
@@ -38,15 +38,15 @@ pub fn render(view: &View<'_>, sources: &Sources<'_>, counts: &mut SwitchCounts)
 }
 
 /// Precomputes the metrics of a large fleet before they are scraped.
-pub fn prepare(view: &View<'_>, sources: &Sources<'_>) {
+pub fn prepare(view: &View<'_>, sources: &StatusInput<'_>) {
     let lists = view.knowledge.lists();
     lists.renew_metrics(view, Box::new(|| of_fleet(view, sources)));
 }
 
 /// Renders the metrics that require a pass over all groups.
-fn of_fleet(view: &View<'_>, sources: &Sources<'_>) -> String {
+fn of_fleet(view: &View<'_>, sources: &StatusInput<'_>) -> String {
     let mut text = Exposition::default();
-    let mut survey = Survey::new(sources);
+    let mut survey = FleetSurvey::new(sources);
     fleet::write(&mut text, view, sources, &mut survey);
     groups::write(&mut text, &survey.health);
     view.knowledge

@@ -17,7 +17,7 @@
 //! ```
 //!
 //! Any node can build a snapshot from its applied state and its own observations, even without a
-//! leader; [`Source`] tells how stale it may be. [`Document`] adds data that only the leader has.
+//! leader; [`SnapshotOrigin`] tells how stale it may be. [`Document`] adds data that only the leader has.
 //! Transport is in `commands` and `http`, and table output is in the `cli` crate.
 
 mod document;
@@ -50,27 +50,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_leader::messages::NodeStatus;
-use cfgserver_model::{Address, Group, Instant, Sighting, Sightings, Times};
+use cfgserver_model::{Address, ClockReading, Group, Instant, Sighting, Sightings};
 use cfgserver_state::State;
 pub use document::{
-    Condition, Finding, FleetStatus, GroupCounts, GroupHealth, GroupRow, Health, HostRow, LeftOut, MemoryUse, NodeRow,
-    PlaceRow, PoolRow, RegionRow, SinceApply, Source, ZoneRow,
+    ColocatedGroupRow, Finding, FleetStatus, GroupCondition, GroupCounts, GroupHealth, GroupRow, Health, HostRow,
+    MemoryUse, NodeRow, PoolRow, RegionRow, SinceApply, SnapshotOrigin, TruncatedRows, ZoneRow,
 };
 pub use gathered::InstanceCounts;
 pub use group::{GroupStatus, InstanceRow, InstanceState, IsolatedPrimary, ServerRow};
-pub use groups::{GroupFilter, GroupList, ListedGroup, Only};
-pub use keepers::KEEPER;
-pub use load::{Load, LoadOf, LoadReport, Loads};
-pub use map::KnownMap;
+pub use groups::{GroupFilter, GroupList, GroupStateFilter, ListedGroup};
+pub use keepers::KEEPER_KIND_PREFIX;
+pub use load::{Load, LoadHistory, LoadReport, LoadScope};
+pub use map::MapCache;
 pub use proxies::{ProxyPool, ProxyRow};
 pub use redis_clusters::{ClusterNodeRow, RedisClusterRow, RedisClusterStatus, SlotChange, SpareRow};
 pub use self_check::{ClientLoad, SelfCheck};
-pub use survey::Survey;
-pub use whole::{Document, NamedStatus, Whole};
+pub use survey::FleetSurvey;
+pub use whole::{Document, DocumentKind, NamedStatus};
 
 /// The inputs of a status snapshot: one node's knowledge at one moment.
 #[derive(Clone, Copy)]
-pub struct Sources<'a> {
+pub struct StatusInput<'a> {
     pub state: &'a State,
     /// The node's observations of instances.
     pub sightings: &'a dyn Sightings,
@@ -78,18 +78,18 @@ pub struct Sources<'a> {
     pub node: &'a NodeStatus,
     pub now: Instant,
     /// Wall-clock and log time. The log time is never earlier than that of the state.
-    pub times: Times,
+    pub times: ClockReading,
     /// Whether the snapshot may reveal which user made a change.
-    pub names_users: bool,
+    pub shows_user_names: bool,
 }
 
 /// Number of groups read per lock of the sightings.
-const PART_GROUPS: usize = 50;
+const GROUPS_PER_BATCH: usize = 50;
 
-impl<'a> Sources<'a> {
+impl<'a> StatusInput<'a> {
     /// Visits all groups in name order, each with the sightings of its members.
     fn each_group(&self, mut visit: impl FnMut(&'a Group, &BTreeMap<Address, Sighting>)) {
-        for part in Vec::from_iter(self.state.groups_by_name()).chunks(PART_GROUPS) {
+        for part in Vec::from_iter(self.state.groups_by_name()).chunks(GROUPS_PER_BATCH) {
             self.each_of(part, &mut visit);
         }
     }
@@ -104,9 +104,9 @@ impl<'a> Sources<'a> {
         self.sightings.of_members(group)
     }
 
-    fn source(&self) -> Source {
+    fn source(&self) -> SnapshotOrigin {
         let cluster = self.state.header().cluster.as_ref();
-        Source {
+        SnapshotOrigin {
             cluster: cluster.map(ToString::to_string).unwrap_or_default(),
             time_ms: self.times.wall,
             revision: self.state.revision(),
@@ -120,7 +120,7 @@ impl<'a> Sources<'a> {
 /// Returns since when an instance has been down. One that rejects this node's credentials is not
 /// down: it responds and may well serve other clients.
 fn down_since(sighting: &Sighting) -> Option<Instant> {
-    sighting.last_sign().filter(|_| !sighting.locked)
+    sighting.last_alive_at().filter(|_| !sighting.locked_out)
 }
 
 /// Returns a measure of the fleet's size: its groups, plus one per two Redis Cluster nodes.

@@ -1,7 +1,7 @@
 //! A request's view of a node: replicated state, observations of the fleet, clients and time.
 //!
 //! Commands are interpreted in `commands`. The observations are held by the node's board, which
-//! implements [`Knowledge`].
+//! implements [`LocalKnowledge`].
 
 mod listener_mode;
 mod lists;
@@ -13,32 +13,32 @@ use cfgserver_leader::messages::{NodeStatus, PeerStatus};
 use cfgserver_leader::rollout::SettingsReport;
 use cfgserver_model::access::LoggedDenial;
 use cfgserver_model::runtime_settings::RuntimeSettings;
-use cfgserver_model::{Instant, Naming, Node, NodeId, Revision, Sightings, Times};
+use cfgserver_model::{AnnounceMode, ClockReading, Instant, Node, NodeId, Revision, Sightings};
 use cfgserver_state::State;
 use cfgserver_state::keepers::KeeperRow;
-use cfgserver_state::proxies::{ProxyRow, SeenProxy};
-use cfgserver_state::scripts::Pending;
+use cfgserver_state::proxies::{ObservedProxy, ProxyRow};
+use cfgserver_state::scripts::PendingScript;
 pub use listener_mode::ListenerMode;
-pub use lists::{Lists, Make, NotKept};
+pub use lists::{GroupListCache, ListBuilder, NoListCache};
 pub use switch_counts::SwitchCounts;
 
-use crate::status::{KnownMap, Loads};
+use crate::status::{LoadHistory, MapCache};
 
 /// Everything that a request can read: one state revision, at one moment.
 pub struct View<'a> {
     pub state: Arc<State>,
     /// This node's observations of the fleet, and its caches.
-    pub knowledge: &'a dyn Knowledge,
+    pub knowledge: &'a dyn LocalKnowledge,
     /// This node's own status and Raft role.
     pub node: &'a NodeStatus,
     pub clients: &'a dyn Clients,
     pub runtime_settings: Arc<RuntimeSettings>,
-    pub scripts: Arc<Vec<Pending>>,
+    pub scripts: Arc<Vec<PendingScript>>,
     pub files: &'a dyn Files,
     pub stats: &'a Stats,
     pub now: Instant,
     /// Wall-clock and log time.
-    pub times: Times,
+    pub times: ClockReading,
 }
 
 impl View<'_> {
@@ -50,9 +50,9 @@ impl View<'_> {
 
     /// Returns whether a client is given IP addresses or host names. Sentinel-aware proxies accept
     /// only IP addresses.
-    pub fn naming(&self, listener_mode: ListenerMode) -> Naming {
+    pub fn naming(&self, listener_mode: ListenerMode) -> AnnounceMode {
         match listener_mode {
-            ListenerMode::LegacyProxy => Naming::Addresses,
+            ListenerMode::LegacyProxy => AnnounceMode::Addresses,
             ListenerMode::Default | ListenerMode::StrictSentinel => self.state.header().shared.naming(),
         }
     }
@@ -68,7 +68,7 @@ impl View<'_> {
 
     /// Whether the up/down state of every peer is known. A node that just started, or whose cluster
     /// is new, must hear from them first.
-    pub fn knows_nodes(&self) -> bool {
+    pub fn knows_peer_liveness(&self) -> bool {
         self.node.knows_peers() && self.state.electorate().next().is_some()
     }
 
@@ -81,10 +81,10 @@ impl View<'_> {
 
 /// A node's non-replicated knowledge and its reply caches. The default methods return empty values,
 /// for example for tests.
-pub trait Knowledge: Sightings {
+pub trait LocalKnowledge: Sightings {
     /// Returns the short-lived cache for listings of all groups.
-    fn lists(&self) -> &dyn Lists {
-        &NotKept
+    fn lists(&self) -> &dyn GroupListCache {
+        &NoListCache
     }
 
     /// Calls `with` on the primary switch counters for metrics.
@@ -93,17 +93,17 @@ pub trait Knowledge: Sightings {
     }
 
     /// Calls `with` on the load time series.
-    fn loads(&self, with: &mut dyn FnMut(&mut Loads)) {
-        with(&mut Loads::default());
+    fn loads(&self, with: &mut dyn FnMut(&mut LoadHistory)) {
+        with(&mut LoadHistory::default());
     }
 
     /// Calls `with` on the cached map and a number that changes with each verdict.
-    fn map(&self, with: &mut dyn FnMut(&mut KnownMap, u64)) {
-        with(&mut KnownMap::default(), 0);
+    fn map(&self, with: &mut dyn FnMut(&mut MapCache, u64)) {
+        with(&mut MapCache::default(), 0);
     }
 
     /// The proxies that this node knows.
-    fn proxies(&self, _now: Instant) -> Vec<SeenProxy> {
+    fn proxies(&self, _now: Instant) -> Vec<ObservedProxy> {
         Vec::new()
     }
 
@@ -113,7 +113,7 @@ pub trait Knowledge: Sightings {
     }
 
     /// Returns the fleet data that only the leader has; `None` on other nodes.
-    fn as_leader(&self, _state: &State, _times: Times, _now: Instant) -> Option<LeaderView> {
+    fn as_leader(&self, _state: &State, _times: ClockReading, _now: Instant) -> Option<LeaderView> {
         None
     }
 }

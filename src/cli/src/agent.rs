@@ -5,13 +5,13 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use cfgserver_agent::follow::read_password;
-use cfgserver_agent::output::{followed_groups, missing_programs};
+use cfgserver_agent::output::{check_mapping, missing_programs};
 use cfgserver_agent::state::{is_running, read_status};
-use cfgserver_agent::status::Status;
+use cfgserver_agent::status::AgentStatus;
 use cfgserver_agent::{Agent, Config, open_state};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::telemetry::{LogFormat, LogLevel};
-use cfgserver_model::text::count_that;
+use cfgserver_model::text::count_with_verb;
 use clap::{Args, Subcommand, ValueEnum};
 use tokio::runtime;
 use tracing::{info, warn};
@@ -77,9 +77,9 @@ environment, the environment wins over the file.
 Exit codes: 0 success (status: up to date), 1 cannot start (status: not up to date), 64 invalid command line."#;
 
 #[derive(Debug, Args)]
-pub(super) struct AgentLine {
+pub(super) struct AgentArgs {
     #[command(subcommand)]
-    verb: Option<AgentVerb>,
+    verb: Option<AgentSubcommand>,
     /// Configuration file of the agent, in TOML
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
@@ -92,7 +92,7 @@ pub(super) struct AgentLine {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum AgentVerb {
+pub enum AgentSubcommand {
     /// Show the state of the agent with this configuration; exit code 0 if it is up to date, else 1
     Status {
         /// Print JSON
@@ -106,7 +106,7 @@ pub enum AgentVerb {
 /// Loads the agent's configuration file, named by `--config` or the environment, and applies the
 /// log overrides.
 pub(super) fn read(
-    mut line: AgentLine,
+    mut line: AgentArgs,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<Invocation, UsageError> {
     for (name, value) in environment {
@@ -141,11 +141,11 @@ fn keyword<T: ValueEnum>(variable: &str, value: &OsString) -> Result<T, UsageErr
 }
 
 /// Runs the agent, or its `check` or `status` subcommand. Returns the exit code.
-pub(super) fn run(verb: Option<&AgentVerb>, config: &Config) -> u8 {
+pub(super) fn run(verb: Option<&AgentSubcommand>, config: &Config) -> u8 {
     let ended = match verb {
         None => return run_agent(config),
-        Some(AgentVerb::Check) => check(config),
-        Some(AgentVerb::Status { json }) => status(config, *json),
+        Some(AgentSubcommand::Check) => check(config),
+        Some(AgentSubcommand::Status { json }) => status(config, *json),
     };
     ended.unwrap_or_else(|fault| cannot_start(&fault))
 }
@@ -176,7 +176,7 @@ fn check(config: &Config) -> anyhow::Result<u8> {
     let mut text = config.to_toml();
     text.push_str("\n# Followed groups:\n");
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-    let followed = runtime.block_on(followed_groups(config))?;
+    let followed = runtime.block_on(check_mapping(config))?;
     for line in followed.lines {
         text.push_str(&format!("# {line}\n"));
     }
@@ -187,10 +187,10 @@ fn check(config: &Config) -> anyhow::Result<u8> {
     anyhow::ensure!(missing.is_empty(), "{}: {}", config.file.display(), missing.join("; "));
     print(&text);
     anyhow::ensure!(
-        followed.astray == 0,
+        followed.unmatched == 0,
         "{}: {} not follow any group of the cluster",
         config.file.display(),
-        count_that(followed.astray as u64, "server", ["does", "do"])
+        count_with_verb(followed.unmatched as u64, "server", ["does", "do"])
     );
     Ok(EXIT_OK)
 }
@@ -201,7 +201,7 @@ fn status(config: &Config, json: bool) -> anyhow::Result<u8> {
         let folder = config.state_dir.display();
         anyhow::bail!("no agent has run yet with state-dir {folder}");
     };
-    let mut status: Status =
+    let mut status: AgentStatus =
         serde_json::from_str(&text).context("the status was written by another version of the agent")?;
     status.reconfigured = status.config_digest != config.digest();
     let now = Clock::start().wall();

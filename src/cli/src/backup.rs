@@ -6,9 +6,9 @@ use cfgserver_io::secret::Secret;
 use cfgserver_model::NodeId;
 use clap::Args;
 
-use crate::nodes::{NodesLine, OperatorLine, ask, nodes, operator};
+use crate::nodes::{NodesArgs, OperatorArgs, invocation_with_nodes, nodes, operator};
 use crate::tools::backup;
-use crate::{Invocation, UsageError, Variables, Whole};
+use crate::{BoundedInt, EnvVars, Invocation, UsageError};
 
 /// Minimum length of a backup encryption key. A shorter key could be guessed.
 const KEY_BYTES_MIN: usize = 16;
@@ -25,16 +25,16 @@ A key is made with: (umask 077 && head -c 32 /dev/urandom | base64 > backup.key)
 Exit codes: 0 done, 1 refused or failed, 64 invalid command line.";
 
 #[derive(Debug, Args)]
-pub(super) struct BackupLine {
+pub(super) struct BackupArgs {
     /// Encrypt the backup with the key in this file
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]
-    nodes: NodesLine,
+    nodes: NodesArgs,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct RestoreLine {
+pub(super) struct RestoreArgs {
     /// The backup, or - for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -43,12 +43,12 @@ pub(super) struct RestoreLine {
     data_dir: PathBuf,
     /// Id of the new node
     #[arg(long, value_name = "ID", default_value = "1")]
-    node_id: Whole<1, { NodeId::MAX }>,
+    node_id: BoundedInt<1, { NodeId::MAX }>,
     /// File with the key of an encrypted backup
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]
-    operator: OperatorLine,
+    operator: OperatorArgs,
 }
 
 fn key(file: Option<&Path>) -> Result<Option<Secret>, UsageError> {
@@ -64,13 +64,15 @@ fn key(file: Option<&Path>) -> Result<Option<Secret>, UsageError> {
     Ok(Some(key))
 }
 
-pub(super) fn read_backup(line: BackupLine, variables: Variables) -> Result<Invocation, UsageError> {
+pub(super) fn read_backup(line: BackupArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     let key = key(line.key_file.as_deref())?;
     let (nodes, _) = nodes(line.nodes, variables)?;
-    Ok(ask(nodes, move |nodes| backup::back_up(key.as_ref(), nodes)))
+    Ok(invocation_with_nodes(nodes, move |nodes| {
+        backup::back_up(key.as_ref(), nodes)
+    }))
 }
 
-pub(super) fn read_restore(line: RestoreLine, variables: Variables) -> Result<Invocation, UsageError> {
+pub(super) fn read_restore(line: RestoreArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     let key = key(line.key_file.as_deref())?;
     let operator = operator(line.operator, &variables);
     Ok(Invocation::tool(move || {

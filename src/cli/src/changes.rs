@@ -1,17 +1,17 @@
 //! Options of the subcommands that start or show planned work: `changes`, `drain`, `region`,
 //! `redis-cluster` and `apply`.
 
-use cfgserver_model::Age;
+use cfgserver_model::DurationMs;
 use clap::{Args, Subcommand};
 
-use crate::nodes::{Asking, Changing, NodesLine, OperatorLine, ask, nodes, operator};
+use crate::nodes::{MutationArgs, NodesArgs, OperatorArgs, QueryArgs, invocation_with_nodes, nodes, operator};
 use crate::tools::changes::{
-    self, ChangesWanted, CloseOptions, DrainOptions, DrainedHosts, MoveOptions, Printing, PromoteOptions,
-    RecoverOptions, ReplaceOptions, ReshardOptions, SwitchOptions, TakeoverOptions, time,
+    self, ChangesAction, ChangesOutput, CloseOptions, ClusterTakeoverOptions, DrainOptions, DrainedHosts, MoveOptions,
+    PromoteOptions, ReplaceOptions, ReshardOptions, SwitchOptions, TakeoverOptions, parse_duration_arg,
 };
 use crate::tools::fleet_file::{self, ApplyOptions, PlanOptions};
-use crate::tools::status::{self, About, StatusOptions};
-use crate::{Invocation, UsageError, Variables};
+use crate::tools::status::{self, StatusOptions, StatusView};
+use crate::{EnvVars, Invocation, UsageError};
 
 pub(super) const HELP: &str = "\
 Examples:
@@ -26,7 +26,7 @@ Examples:
 Exit codes: 0 nothing is left to do, 2 something is left, 1 refused or failed, 64 invalid command line.";
 
 #[derive(Debug, Args)]
-pub(super) struct ChangesLine {
+pub(super) struct ChangesArgs {
     /// pause, resume, cancel, or the name of a group [default: show what is left to do]
     #[arg(value_name = "pause|resume|cancel|GROUP")]
     word: Option<String>,
@@ -34,12 +34,12 @@ pub(super) struct ChangesLine {
     #[arg(value_name = "GROUP")]
     group: Option<String>,
     #[command(flatten)]
-    operator: OperatorLine,
+    operator: OperatorArgs,
     #[command(flatten)]
-    nodes: NodesLine,
+    nodes: NodesArgs,
     /// With pause: go on by itself after this time, such as 30m or 2h
-    #[arg(long = "for", value_name = "TIME", value_parser = time)]
-    pause_ms: Option<Age>,
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration_arg)]
+    pause_ms: Option<DurationMs>,
     /// Print it again whenever it changes, until nothing is left
     #[arg(long, conflicts_with = "json")]
     watch: bool,
@@ -48,69 +48,71 @@ pub(super) struct ChangesLine {
     json: bool,
 }
 
-pub(super) fn read(line: ChangesLine, variables: Variables) -> Result<Invocation, UsageError> {
+pub(super) fn read(line: ChangesArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     let wanted = match line.word.as_deref() {
-        Some("pause") => ChangesWanted::Paused(line.pause_ms),
+        Some("pause") => ChangesAction::Pause(line.pause_ms),
         _ if line.pause_ms.is_some() => return Err(UsageError::misused("--for goes with pause")),
         Some("resume") => match line.group {
-            Some(group) => ChangesWanted::GroupResumed(group),
-            None => ChangesWanted::Resumed,
+            Some(group) => ChangesAction::ResumeGroup(group),
+            None => ChangesAction::Resume,
         },
         Some("cancel") => match line.group {
-            Some(group) => ChangesWanted::Cancelled(group),
+            Some(group) => ChangesAction::Cancel(group),
             None => return Err(UsageError::misused("cancel needs the name of a group")),
         },
         _ if line.group.is_some() => {
             return Err(UsageError::misused("a second word goes with resume and cancel"));
         }
-        _ => ChangesWanted::Shown {
+        _ => ChangesAction::Show {
             group: line.word,
             printing: match (line.watch, line.json) {
-                (true, _) => Printing::Watch,
-                (_, true) => Printing::Json,
-                _ => Printing::Once,
+                (true, _) => ChangesOutput::Watch,
+                (_, true) => ChangesOutput::Json,
+                _ => ChangesOutput::Once,
             },
         },
     };
     let operator = operator(line.operator, &variables);
     let (nodes, _) = nodes(line.nodes, variables)?;
-    Ok(ask(nodes, move |nodes| changes::run(&wanted, &operator, nodes)))
+    Ok(invocation_with_nodes(nodes, move |nodes| {
+        changes::run(&wanted, &operator, nodes)
+    }))
 }
 
 #[derive(Debug, Args)]
-pub(super) struct DrainLine {
+pub(super) struct DrainArgs {
     #[command(flatten)]
     hosts: DrainedHosts,
     #[command(flatten)]
-    operator: OperatorLine,
+    operator: OperatorArgs,
     #[command(flatten)]
     own: DrainOptions,
     #[command(flatten)]
-    nodes: NodesLine,
+    nodes: NodesArgs,
 }
 
-pub(super) fn read_drain(line: DrainLine, variables: Variables) -> Result<Invocation, UsageError> {
+pub(super) fn read_drain(line: DrainArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     let operator = operator(line.operator, &variables);
     let (nodes, _) = nodes(line.nodes, variables)?;
-    Ok(ask(nodes, move |nodes| {
+    Ok(invocation_with_nodes(nodes, move |nodes| {
         changes::drain(&line.hosts, &line.own, &operator, nodes)
     }))
 }
 
 #[derive(Debug, Args)]
-pub(super) struct ApplyLine {
+pub(super) struct ApplyArgs {
     #[command(flatten)]
-    plan: Asking<PlanOptions>,
+    plan: QueryArgs<PlanOptions>,
     #[command(flatten)]
-    operator: OperatorLine,
+    operator: OperatorArgs,
     #[command(flatten)]
     own: ApplyOptions,
 }
 
-pub(super) fn read_apply(line: ApplyLine, variables: Variables) -> Result<Invocation, UsageError> {
+pub(super) fn read_apply(line: ApplyArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     let operator = operator(line.operator, &variables);
     let (nodes, _) = nodes(line.plan.nodes, variables)?;
-    Ok(ask(nodes, move |nodes| {
+    Ok(invocation_with_nodes(nodes, move |nodes| {
         fleet_file::apply(&line.plan.own, &line.own, &operator, nodes)
     }))
 }
@@ -128,63 +130,63 @@ Exit codes: 0 done, 2 something is left to do, 1 refused or failed, 64 invalid c
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(super) struct RegionLine {
+pub(super) struct RegionArgs {
     #[command(subcommand)]
-    verb: Option<RegionVerb>,
+    verb: Option<RegionSubcommand>,
     /// Print it as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    nodes: NodesLine,
+    nodes: NodesArgs,
 }
 
 #[derive(Debug, Subcommand)]
-enum RegionVerb {
+enum RegionSubcommand {
     /// Move primaries to another region while both are well; no write is lost
-    Switch(Box<Changing<SwitchOptions>>),
+    Switch(Box<MutationArgs<SwitchOptions>>),
     /// Move the primaries of each pool to its home region; no write is lost
-    Home(Box<Changing<MoveOptions>>),
+    Home(Box<MutationArgs<MoveOptions>>),
     /// Promote the replicas of a region after the loss of another one
-    Takeover(Box<Changing<TakeoverOptions>>),
+    Takeover(Box<MutationArgs<TakeoverOptions>>),
 }
 
-pub(super) fn read_region(line: RegionLine, variables: Variables) -> Result<Invocation, UsageError> {
+pub(super) fn read_region(line: RegionArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     match line.verb {
         None => {
             let (nodes, _) = nodes(line.nodes, variables)?;
             let options = StatusOptions {
-                about: Some(About::Regions),
+                about: Some(StatusView::Regions),
                 full: true,
                 json: line.json,
             };
-            Ok(ask(nodes, move |nodes| status::run(&options, nodes)))
+            Ok(invocation_with_nodes(nodes, move |nodes| status::run(&options, nodes)))
         }
-        Some(RegionVerb::Switch(line)) => line.read(variables, changes::switch),
-        Some(RegionVerb::Home(line)) => line.read(variables, changes::go_home),
-        Some(RegionVerb::Takeover(line)) => line.read(variables, changes::take_over),
+        Some(RegionSubcommand::Switch(line)) => line.read(variables, changes::switch),
+        Some(RegionSubcommand::Home(line)) => line.read(variables, changes::go_home),
+        Some(RegionSubcommand::Takeover(line)) => line.read(variables, changes::take_over),
     }
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum RedisClusterVerb {
+pub(super) enum RedisClusterSubcommand {
     /// Make a replica the primary of its shard; no write is lost
-    Promote(Box<Changing<PromoteOptions>>),
+    Promote(Box<MutationArgs<PromoteOptions>>),
     /// Let a spare take the place of a node
-    Replace(Box<Changing<ReplaceOptions>>),
+    Replace(Box<MutationArgs<ReplaceOptions>>),
     /// Bring a Redis Cluster back that has lost most of its primaries, or whose nodes have new addresses
-    Takeover(Box<Changing<RecoverOptions>>),
+    Takeover(Box<MutationArgs<ClusterTakeoverOptions>>),
     /// Close slots that a migration has left open, or that two nodes claim
-    Close(Box<Changing<CloseOptions>>),
+    Close(Box<MutationArgs<CloseOptions>>),
     /// Move slots until no shard has 10 % more than the others
-    Reshard(Box<Changing<ReshardOptions>>),
+    Reshard(Box<MutationArgs<ReshardOptions>>),
 }
 
-pub(super) fn read_redis_cluster(verb: RedisClusterVerb, variables: Variables) -> Result<Invocation, UsageError> {
+pub(super) fn read_redis_cluster(verb: RedisClusterSubcommand, variables: EnvVars) -> Result<Invocation, UsageError> {
     match verb {
-        RedisClusterVerb::Promote(line) => line.read(variables, changes::promote),
-        RedisClusterVerb::Replace(line) => line.read(variables, changes::replace),
-        RedisClusterVerb::Takeover(line) => line.read(variables, changes::recover),
-        RedisClusterVerb::Close(line) => line.read(variables, changes::close),
-        RedisClusterVerb::Reshard(line) => line.read(variables, changes::reshard),
+        RedisClusterSubcommand::Promote(line) => line.read(variables, changes::promote),
+        RedisClusterSubcommand::Replace(line) => line.read(variables, changes::replace),
+        RedisClusterSubcommand::Takeover(line) => line.read(variables, changes::recover),
+        RedisClusterSubcommand::Close(line) => line.read(variables, changes::close),
+        RedisClusterSubcommand::Reshard(line) => line.read(variables, changes::reshard),
     }
 }

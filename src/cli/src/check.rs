@@ -8,13 +8,13 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use cfgserver_io::secret::Secret;
 use cfgserver_model::{HostPort, NodeId};
-use cfgserver_node::{Founding, Limits, LostWritesFolder, Protection, ServeConfig};
+use cfgserver_node::{BootstrapMode, Limits, LostWritesFolder, ProtectedMode, ServeConfig};
 use cfgserver_raft::peers::RoundTrip;
 
 use crate::tls::{self, check_port};
-use crate::{Layer, Peers, Whole, YesNo};
+use crate::{BoundedInt, Layer, Peers, YesNo};
 
-const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), HostPort::OF_NODES);
+const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), HostPort::DEFAULT_NODE_PORT);
 const DATA_DIR: &str = "./cfgserver-data";
 /// Default limit for the total size of all lost-writes files.
 const LOST_WRITES_BYTES: u64 = 1 << 30;
@@ -22,7 +22,7 @@ const LOST_WRITES_BYTES: u64 = 1 << 30;
 /// Validates the merged settings and builds the node's configuration. Reads only secret and
 /// certificate files.
 pub(super) fn config_of(mut layer: Layer) -> anyhow::Result<ServeConfig> {
-    let node_id = layer.node_id.map_or(1, Whole::get);
+    let node_id = layer.node_id.map_or(1, BoundedInt::get);
     let listen = layer.listen.or(layer.tls_listen).unwrap_or(LISTEN);
     let limits = limits(&layer)?;
     check_port(("proxy-listen", layer.proxy_listen), ("listen", Some(listen)))?;
@@ -59,9 +59,9 @@ pub(super) fn config_of(mut layer: Layer) -> anyhow::Result<ServeConfig> {
         data_dir: layer.data_dir.unwrap_or_else(|| PathBuf::from(DATA_DIR)),
         lost_writes: layer.lost_writes_dir.map(|path| LostWritesFolder {
             path,
-            bytes_max: layer.lost_writes_bytes.map_or(LOST_WRITES_BYTES, Whole::get),
+            bytes_max: layer.lost_writes_bytes.map_or(LOST_WRITES_BYTES, BoundedInt::get),
         }),
-        founding,
+        bootstrap: founding,
         advertise,
         cluster_secret_file: layer.cluster_secret_file,
         secret,
@@ -71,9 +71,9 @@ pub(super) fn config_of(mut layer: Layer) -> anyhow::Result<ServeConfig> {
         log_format: layer.log_format.unwrap_or_default(),
         strict_sentinel: layer.strict_sentinel == Some(YesNo::Yes),
         protected: match (layer.protected, layer.protect_new_cluster) {
-            (Some(YesNo::Yes), _) => Protection::On,
-            (None, Some(YesNo::Yes)) => Protection::OfNewCluster,
-            _ => Protection::Off,
+            (Some(YesNo::Yes), _) => ProtectedMode::On,
+            (None, Some(YesNo::Yes)) => ProtectedMode::IfBootstrapped,
+            _ => ProtectedMode::Off,
         },
         read_policy: layer.read_policy.unwrap_or_default(),
         probed_by: layer.probed_by.map(Into::into).unwrap_or_default(),
@@ -86,14 +86,14 @@ pub(super) fn config_of(mut layer: Layer) -> anyhow::Result<ServeConfig> {
     })
 }
 
-fn founding(node_id: NodeId, peers: Option<Peers>, join: Option<HostPort>) -> anyhow::Result<Founding> {
+fn founding(node_id: NodeId, peers: Option<Peers>, join: Option<HostPort>) -> anyhow::Result<BootstrapMode> {
     match (peers, join) {
-        (None, None) => Ok(Founding::Alone),
-        (None, Some(seed)) => Ok(Founding::Join(seed)),
+        (None, None) => Ok(BootstrapMode::SingleNode),
+        (None, Some(seed)) => Ok(BootstrapMode::Join(seed)),
         (Some(_), Some(_)) => {
             bail!("peers and join contradict each other: peers founds a cluster, join waits to be added to one")
         }
-        (Some(peers), None) if peers.0.contains_key(&node_id) => Ok(Founding::Peers(peers.0)),
+        (Some(peers), None) if peers.0.contains_key(&node_id) => Ok(BootstrapMode::Peers(peers.0)),
         (Some(peers), None) => bail!("node-id {node_id} is not among the peers ({peers})"),
     }
 }
@@ -104,20 +104,20 @@ fn advertise(
     node_id: NodeId,
     listen: SocketAddr,
     setting: Option<HostPort>,
-    founding: &Founding,
+    founding: &BootstrapMode,
 ) -> anyhow::Result<HostPort> {
     ensure!(listen.port() != 0, "listen needs a port other than 0");
     let addresses = match founding {
-        Founding::Peers(peers) => Vec::from_iter(peers.values().chain(&setting)),
-        Founding::Join(seed) => Vec::from_iter(std::iter::once(seed).chain(&setting)),
-        Founding::Alone => Vec::from_iter(&setting),
+        BootstrapMode::Peers(peers) => Vec::from_iter(peers.values().chain(&setting)),
+        BootstrapMode::Join(seed) => Vec::from_iter(std::iter::once(seed).chain(&setting)),
+        BootstrapMode::SingleNode => Vec::from_iter(&setting),
     };
     let is_unspecified = |address: &&HostPort| address.ip().is_some_and(|ip| ip.is_unspecified());
     if let Some(address) = addresses.into_iter().find(is_unspecified) {
         bail!("{address} is not an address that other nodes can connect to");
     }
     match founding {
-        Founding::Peers(peers) => {
+        BootstrapMode::Peers(peers) => {
             let own = &peers[&node_id];
             match setting {
                 Some(setting) if setting != *own => {
@@ -127,7 +127,7 @@ fn advertise(
                 None => own_entry(node_id, listen, own),
             }
         }
-        Founding::Join(seed) => {
+        BootstrapMode::Join(seed) => {
             let listening = HostPort {
                 host: listen.ip().to_canonical().to_string(),
                 port: listen.port(),
@@ -144,7 +144,7 @@ fn advertise(
             }
             Ok(own)
         }
-        Founding::Alone => Ok(setting.unwrap_or_else(|| alone(listen))),
+        BootstrapMode::SingleNode => Ok(setting.unwrap_or_else(|| alone(listen))),
     }
 }
 
@@ -180,12 +180,12 @@ fn alone(listen: SocketAddr) -> HostPort {
 }
 
 /// Rejects non-loopback addresses in a multi-node cluster. Called when no cluster secret is set.
-fn check_loopback_only(listen: SocketAddr, advertise: &HostPort, founding: &Founding) -> anyhow::Result<()> {
+fn check_loopback_only(listen: SocketAddr, advertise: &HostPort, founding: &BootstrapMode) -> anyhow::Result<()> {
     let others: Vec<&HostPort> = match founding {
-        Founding::Alone => return Ok(()),
-        Founding::Peers(peers) if peers.len() == 1 => return Ok(()),
-        Founding::Peers(peers) => peers.values().collect(),
-        Founding::Join(seed) => vec![seed],
+        BootstrapMode::SingleNode => return Ok(()),
+        BootstrapMode::Peers(peers) if peers.len() == 1 => return Ok(()),
+        BootstrapMode::Peers(peers) => peers.values().collect(),
+        BootstrapMode::Join(seed) => vec![seed],
     };
     let beyond = if let Some(peer) = others.into_iter().find(|peer| !peer.is_loopback()) {
         peer.to_string()
@@ -207,17 +207,23 @@ fn limits(layer: &Layer) -> anyhow::Result<Limits> {
         round_trip: layer
             .round_trip_ms
             .map_or(default.round_trip, |ms| RoundTrip::from_ms(ms.get())),
-        connections_max: count(layer.connections_max.map(Whole::get), default.connections_max),
-        connections_reserve: count(layer.connections_reserve.map(Whole::get), default.connections_reserve),
+        connections_max: count(layer.connections_max.map(BoundedInt::get), default.connections_max),
+        connections_reserve: count(
+            layer.connections_reserve.map(BoundedInt::get),
+            default.connections_reserve,
+        ),
         subscriber_queue_bytes: count(
-            layer.subscriber_queue_bytes.map(Whole::get),
+            layer.subscriber_queue_bytes.map(BoundedInt::get),
             default.subscriber_queue_bytes,
         ),
-        half_frame: period(layer.half_frame_ms.map(Whole::get), default.half_frame),
-        forward: period(layer.forward_ms.map(Whole::get), default.forward),
-        probe_floor: period(layer.probe_floor_ms.map(Whole::get), default.probe_floor),
-        info_every: period(layer.info_every_ms.map(Whole::get), default.info_every),
-        stall: period(layer.stall_ms.map(Whole::get), default.stall),
+        partial_request_timeout: period(
+            layer.half_frame_ms.map(BoundedInt::get),
+            default.partial_request_timeout,
+        ),
+        write_timeout: period(layer.forward_ms.map(BoundedInt::get), default.write_timeout),
+        probe_interval_min: period(layer.probe_floor_ms.map(BoundedInt::get), default.probe_interval_min),
+        info_interval: period(layer.info_every_ms.map(BoundedInt::get), default.info_interval),
+        stall_threshold: period(layer.stall_ms.map(BoundedInt::get), default.stall_threshold),
     };
     let (reserve, max) = (limits.connections_reserve, limits.connections_max);
     ensure!(
@@ -259,7 +265,7 @@ mod tests {
     fn three_nodes_on_loopback_need_no_secret() {
         let config = checked(&[THREE, "node-id = 2", "listen = \"127.0.0.1:26380\""]).unwrap();
         assert_eq!(config.advertise.to_string(), "127.0.0.1:26380");
-        assert!(matches!(config.founding, Founding::Peers(peers) if peers.len() == 3));
+        assert!(matches!(config.bootstrap, BootstrapMode::Peers(peers) if peers.len() == 3));
     }
 
     #[test]
@@ -407,10 +413,10 @@ mod tests {
     fn what_is_said_of_protection_wins_over_the_default_for_new_clusters() {
         let protection = |lines: &[&str]| checked(lines).unwrap().protected;
         let new = "protect-new-cluster = \"yes\"";
-        assert_eq!(protection(&[]), Protection::Off);
-        assert_eq!(protection(&[new]), Protection::OfNewCluster);
-        assert_eq!(protection(&[new, "protected = \"no\""]), Protection::Off);
-        assert_eq!(protection(&[new, "protected = \"yes\""]), Protection::On);
+        assert_eq!(protection(&[]), ProtectedMode::Off);
+        assert_eq!(protection(&[new]), ProtectedMode::IfBootstrapped);
+        assert_eq!(protection(&[new, "protected = \"no\""]), ProtectedMode::Off);
+        assert_eq!(protection(&[new, "protected = \"yes\""]), ProtectedMode::On);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use cfgserver_model::without_login;
+use cfgserver_model::redact_credentials;
 use clap::error::{ContextKind, ContextValue};
 
 use crate::{EXIT_CANNOT_START, EXIT_USAGE};
@@ -57,7 +57,7 @@ impl fmt::Display for UsageError {
 fn text_of(error: &clap::Error) -> String {
     let text = error.to_string();
     match error.get(ContextKind::InvalidValue) {
-        Some(ContextValue::String(value)) if !value.is_empty() => text.replace(value, &without_login(value)),
+        Some(ContextValue::String(value)) if !value.is_empty() => text.replace(value, &redact_credentials(value)),
         _ => text,
     }
 }

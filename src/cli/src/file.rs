@@ -25,7 +25,7 @@ impl Layer {
         let table = DeTable::parse(&text).map_err(|error| {
             let line = line_of(error.span().map_or(0, |span| span.start));
             let mut fault = error.message().replace('\n', " ");
-            if let Some(reason) = text.lines().nth(line - 1).and_then(text::overlooked) {
+            if let Some(reason) = text.lines().nth(line - 1).and_then(text::diagnose_line) {
                 fault += &format!(" ({reason})");
             }
             refuse(line, fault)
@@ -174,7 +174,7 @@ mod config_tests {
         let config = load(flags, environment).unwrap();
         assert_eq!(config.node_id, 5);
         assert_eq!(config.log_level, LogLevel::Error);
-        assert_eq!(config.limits.stall, Duration::from_millis(900));
+        assert_eq!(config.limits.stall_threshold, Duration::from_millis(900));
     }
 
     #[test]

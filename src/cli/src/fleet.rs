@@ -8,7 +8,7 @@ use cfgserver_io::tls::{CertificateFiles, Tls, TlsFiles};
 use clap::Args;
 
 use crate::run::run_fleet;
-use crate::tools::fake_fleet::{Config, Layout};
+use crate::tools::fake_fleet::{FakeFleetConfig, FakeFleetLayout};
 use crate::{Invocation, UsageError};
 
 pub(super) const HELP: &str = "\
@@ -24,9 +24,9 @@ Each instance needs one file descriptor, and one more for each connection. If th
 several fleets with different values of --first-group.";
 
 #[derive(Debug, Args)]
-pub(super) struct FleetLine {
+pub(super) struct FakeFleetArgs {
     #[command(flatten)]
-    layout: Layout,
+    layout: FakeFleetLayout,
     /// Loopback address on which to accept FLEET KILL, HANG, REVIVE, STATUS and STATS
     #[arg(long, value_name = "IP:PORT")]
     control: Option<SocketAddr>,
@@ -44,7 +44,7 @@ pub(super) struct FleetLine {
     log_level: LogLevel,
 }
 
-pub(super) fn read(line: FleetLine) -> Result<Invocation, UsageError> {
+pub(super) fn read(line: FakeFleetArgs) -> Result<Invocation, UsageError> {
     let layout = line.layout;
     layout.check().map_err(UsageError::misused)?;
     if let Some(quorum) = line.list {
@@ -62,6 +62,6 @@ pub(super) fn read(line: FleetLine) -> Result<Invocation, UsageError> {
         server: own.map(|(certificate, key)| CertificateFiles { certificate, key }),
         ..TlsFiles::default()
     })?;
-    let config = Config { layout, control, tls };
+    let config = FakeFleetConfig { layout, control, tls };
     Ok(Invocation::tool(move || Ok(run_fleet(&config, line.log_level))))
 }

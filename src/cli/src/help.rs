@@ -49,7 +49,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
 
 /// Commands to suggest, each with the unknown subcommand names that trigger it. Some of these names
 /// come from other tools.
-const MEANT: &[(&str, &[&str])] = &[
+const SUGGESTIONS: &[(&str, &[&str])] = &[
     ("cfgserver --version", &["version"]),
     ("cfgserver status", &["check", "get", "health", "info", "show", "state"]),
     ("cfgserver status groups", &["group", "groups", "list", "ls", "masters"]),
@@ -116,14 +116,14 @@ fn overview(program: &Command) -> String {
 
 /// Converts a clap parse error into a usage error, with a suggestion for an unknown subcommand if
 /// there is one.
-pub(super) fn refusal(error: &clap::Error, argv: &[OsString]) -> UsageError {
+pub(super) fn usage_error(error: &clap::Error, argv: &[OsString]) -> UsageError {
     let word = match error.get(ContextKind::InvalidSubcommand) {
         Some(ContextValue::String(word)) if error.kind() == ErrorKind::InvalidSubcommand => word,
         _ => return UsageError::usage(error),
     };
     let is_command = argv.get(1).is_some_and(|first| first == word.as_str());
     let known = |(_, words): &&(&str, &[&str])| words.contains(&word.to_ascii_lowercase().as_str());
-    match MEANT.iter().find(known).filter(|_| is_command) {
+    match SUGGESTIONS.iter().find(known).filter(|_| is_command) {
         Some((command, _)) => UsageError::misused(format!(
             "there is no command '{word}'. Did you mean this?\n\n    {command}\n\nAll commands: cfgserver --help"
         )),
@@ -162,7 +162,7 @@ mod tests {
     fn words_that_people_try_lead_to_a_command() {
         let program = CommandLine::command();
         let mut seen = BTreeSet::new();
-        for (command, words) in MEANT {
+        for (command, words) in SUGGESTIONS {
             let mut typed = command.split(' ');
             if typed.next() == Some("cfgserver") {
                 let first = typed.next().unwrap();

@@ -4,18 +4,20 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use cfgserver_client::login::Login;
+use cfgserver_client::login::ClientCredentials;
 use cfgserver_io::secret::Secret;
 use cfgserver_io::tls::TlsClient;
 use cfgserver_model::settings::mode_name;
-use cfgserver_model::{HostPort, Mode, RedisClusterName};
+use cfgserver_model::{GroupMode, HostPort, RedisClusterName};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
-use crate::nodes::{NODES, NodesLine, OperatorLine, TlsLine, nodes, operator};
+use crate::nodes::{NODES, NodesArgs, OperatorArgs, TlsArgs, nodes, operator};
 use crate::tools::fleet_file;
-use crate::tools::import::{self, FoundUsers, Import, ImportOptions, Origin, Remote, Secrets, Value};
-use crate::{Invocation, UsageError, Variables};
+use crate::tools::import::{
+    self, ImportJob, ImportOptions, ImportOrigin, ImportValue, RemoteServer, SecretPolicy, UserImportPolicy,
+};
+use crate::{EnvVars, Invocation, UsageError};
 
 pub(super) const HELP: &str = r#"Without --apply, the command only prints the plan. An interrupted import can be repeated, and a second one
 changes nothing.
@@ -68,7 +70,7 @@ pub(super) const EXPORT_HELP: &str = r#"The password comes from a file that not 
 Options win over the environment, and a file over a password in the environment."#;
 
 #[derive(Debug, Args)]
-pub(super) struct ImportLine {
+pub(super) struct ImportArgs {
     /// Path of a sentinel.conf; with --format toml, of the files of proxies as well
     #[arg(value_name = "FILE", conflicts_with = "from")]
     files: Vec<PathBuf>,
@@ -85,10 +87,10 @@ pub(super) struct ImportLine {
     #[arg(long, requires = "redis_cluster")]
     redis_cluster_tls: bool,
     /// Address of a running Sentinel, instead of a file
-    #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::of_node)]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
     from: Option<HostPort>,
     /// Nodes of the cluster; the first one that answers is asked [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
-    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::of_node, visible_alias = "to")]
+    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, visible_alias = "to")]
     node: Vec<HostPort>,
     /// User name for the nodes [env: CFGSERVER_NODES_USER]
     #[arg(long, value_name = "NAME", visible_alias = "to-user")]
@@ -97,10 +99,10 @@ pub(super) struct ImportLine {
     #[arg(long, value_name = "FILE", visible_alias = "to-password-file")]
     node_password_file: Option<PathBuf>,
     #[command(flatten)]
-    tls: TlsLine,
+    tls: TlsArgs,
     /// Mode of the groups; without FILE and --from, only the mode of the existing groups is changed
     #[arg(long, value_name = "observe|manage", value_parser = mode())]
-    mode: Option<Mode>,
+    mode: Option<GroupMode>,
     /// Import only groups whose names match, as in SENTINEL RESET; may be repeated [default: all]
     #[arg(long, value_name = "PATTERN")]
     group: Vec<String>,
@@ -114,7 +116,7 @@ pub(super) struct ImportLine {
     #[arg(long)]
     beside_sentinels: bool,
     #[command(flatten)]
-    operator: OperatorLine,
+    operator: OperatorArgs,
     /// Leave out refused groups and lines, instead of doing nothing at all
     #[arg(long)]
     skip_refused: bool,
@@ -151,9 +153,9 @@ pub(super) struct ImportLine {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct ExportLine {
+pub(super) struct ExportArgs {
     /// Address of any node of the cluster [default: 127.0.0.1:26379]
-    #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::of_node)]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
     from: Option<HostPort>,
     /// Print a fleet file, for cfgserver apply
     #[arg(long, value_name = "toml", value_parser = ["toml"])]
@@ -165,20 +167,20 @@ pub(super) struct ExportLine {
     #[arg(long, conflicts_with = "format")]
     users: bool,
     #[command(flatten)]
-    nodes: NodesLine,
+    nodes: NodesArgs,
 }
 
 /// Returns the value parser for `--mode`.
-fn mode() -> impl TypedValueParser<Value = Mode> {
-    let words = [Mode::Observe, Mode::Manage].map(mode_name);
-    PossibleValuesParser::new(words).map(|word| match word == mode_name(Mode::Manage) {
-        true => Mode::Manage,
-        false => Mode::Observe,
+fn mode() -> impl TypedValueParser<Value = GroupMode> {
+    let words = [GroupMode::Observe, GroupMode::Manage].map(mode_name);
+    PossibleValuesParser::new(words).map(|word| match word == mode_name(GroupMode::Manage) {
+        true => GroupMode::Manage,
+        false => GroupMode::Observe,
     })
 }
 
 /// Builds the `export` invocation from the options and the environment. Reads the password file.
-pub(super) fn read_export(line: ExportLine, variables: Variables) -> Result<Invocation, UsageError> {
+pub(super) fn read_export(line: ExportArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     let mut named = line.nodes;
     named.node.extend(line.from);
     let (nodes, _) = nodes(named, variables)?;
@@ -188,8 +190,8 @@ pub(super) fn read_export(line: ExportLine, variables: Variables) -> Result<Invo
     if line.format.is_some() {
         return Ok(Invocation::tool(move || fleet_file::print_fleet(&nodes)));
     }
-    let from = Remote {
-        place: nodes.places.into_iter().next().unwrap_or_else(default_node),
+    let from = RemoteServer {
+        address: nodes.addresses.into_iter().next().unwrap_or_else(default_node),
         login: nodes.login,
     };
     Ok(Invocation::tool(move || import::print_groups(&from, line.users)))
@@ -198,13 +200,13 @@ pub(super) fn read_export(line: ExportLine, variables: Variables) -> Result<Invo
 pub(super) fn default_node() -> HostPort {
     HostPort {
         host: "127.0.0.1".to_owned(),
-        port: HostPort::OF_NODES,
+        port: HostPort::DEFAULT_NODE_PORT,
     }
 }
 
 /// Builds and validates the `import` invocation from the options and the environment. Reads the
 /// password files.
-pub(super) fn read_import(line: ImportLine, variables: Variables) -> Result<Invocation, UsageError> {
+pub(super) fn read_import(line: ImportArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     if let Some(node) = line.redis_cluster.clone() {
         let mut login = server_login(&line, &variables)?;
         (_, login.tls) = line.tls.clients(line.redis_cluster_tls)?;
@@ -223,19 +225,19 @@ pub(super) fn read_import(line: ImportLine, variables: Variables) -> Result<Invo
     let operator = operator(line.operator, &variables);
     let mode = line.mode;
     let (to_tls, from_tls) = line.tls.clients(line.from_tls)?;
-    let named = NodesLine {
+    let named = NodesArgs {
         node: line.node,
         node_user: line.node_user,
         node_password_file: line.node_password_file,
-        tls: TlsLine::default(),
+        tls: TlsArgs::default(),
     };
     let (mut to, _) = nodes(named, node_variables(&variables))?;
     to.login.tls = to_tls;
-    let mut environment = Environment::read("CFGSERVER_IMPORT_", variables)?;
+    let mut environment = PrefixedEnv::read("CFGSERVER_IMPORT_", variables)?;
     let origin = match (file, line.from, mode) {
-        (Some(file), _, _) => Origin::File(file),
-        (None, Some(place), _) => Origin::Live(Remote {
-            place,
+        (Some(file), _, _) => ImportOrigin::File(file),
+        (None, Some(place), _) => ImportOrigin::Live(RemoteServer {
+            address: place,
             login: environment.login(
                 line.from_user,
                 line.from_password_file,
@@ -243,27 +245,30 @@ pub(super) fn read_import(line: ImportLine, variables: Variables) -> Result<Invo
                 ("FROM", "from-password-file"),
             )?,
         }),
-        (None, None, Some(mode)) => Origin::Cluster(mode),
+        (None, None, Some(mode)) => ImportOrigin::Cluster(mode),
         (None, None, None) => {
             let fault = "import needs a file, --from HOST:PORT, or --mode alone; see cfgserver import --help";
             return Err(UsageError::misused(fault));
         }
     };
-    if matches!(origin, Origin::Live(_)) && mode == Some(Mode::Manage) {
+    if matches!(origin, ImportOrigin::Live(_)) && mode == Some(GroupMode::Manage) {
         let fault = "--mode manage cannot be used with --from, because the running Sentinel also replaces primaries: import \
                      in mode observe, stop all Sentinels, then run import --mode manage";
         return Err(UsageError::misused(fault));
     }
-    if matches!(origin, Origin::Cluster(_)) && (line.replace || line.secrets) {
+    if matches!(origin, ImportOrigin::Cluster(_)) && (line.replace || line.secrets) {
         let fault = "--replace and --secrets need a file or --from HOST:PORT";
         return Err(UsageError::misused(fault));
     }
     let mut auth = Vec::new();
     if let Some(user) = line.auth_user.or_else(|| environment.take("AUTH_USER")) {
-        auth.push(("auth-user", Value::Open(text("auth-user", user.as_bytes())?)));
+        auth.push(("auth-user", ImportValue::Plain(text("auth-user", user.as_bytes())?)));
     }
     if let Some(password) = environment.password(line.auth_pass_file, "auth-pass-file", "AUTH_PASS")? {
-        auth.push(("auth-pass", Value::Secret(text("auth-pass-file", password.bytes())?)));
+        auth.push((
+            "auth-pass",
+            ImportValue::Secret(text("auth-pass-file", password.bytes())?),
+        ));
     }
     let options = ImportOptions {
         mode,
@@ -271,15 +276,19 @@ pub(super) fn read_import(line: ImportLine, variables: Variables) -> Result<Invo
         without: line.without,
         without_scripts: line.without_scripts,
         users: match (line.users, line.without_users) {
-            (true, _) => FoundUsers::Take,
-            (_, true) => FoundUsers::Leave,
-            _ => FoundUsers::TakeUnlessOpen,
+            (true, _) => UserImportPolicy::Import,
+            (_, true) => UserImportPolicy::Skip,
+            _ => UserImportPolicy::ImportUnlessOpen,
         },
         replace: line.replace,
-        secrets: if line.secrets { Secrets::Set } else { Secrets::Keep },
+        secrets: if line.secrets {
+            SecretPolicy::Overwrite
+        } else {
+            SecretPolicy::Keep
+        },
         auth,
     };
-    let import = Import {
+    let import = ImportJob {
         origin,
         to,
         options,
@@ -293,13 +302,13 @@ pub(super) fn read_import(line: ImportLine, variables: Variables) -> Result<Invo
 
 /// Builds the invocation for `import --format toml`, which reads proxy files and only queries the
 /// cluster for its groups.
-fn read_proxy_files(line: ImportLine, variables: Variables) -> Result<Invocation, UsageError> {
+fn read_proxy_files(line: ImportArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     if line.files.is_empty() {
         let fault = "import --format toml needs the files of the proxies, such as nutcracker.yml";
         return Err(UsageError::misused(fault));
     }
     let server_login = server_login(&line, &variables)?;
-    let named = NodesLine {
+    let named = NodesArgs {
         node: line.node,
         node_user: line.node_user,
         node_password_file: line.node_password_file,
@@ -312,10 +321,10 @@ fn read_proxy_files(line: ImportLine, variables: Variables) -> Result<Invocation
 }
 
 /// Returns the credentials for the Redis servers being imported, without TLS.
-fn server_login(line: &ImportLine, variables: &Variables) -> Result<Login, UsageError> {
-    let mut of_import = Environment::read("CFGSERVER_IMPORT_", variables.iter().cloned())?;
+fn server_login(line: &ImportArgs, variables: &EnvVars) -> Result<ClientCredentials, UsageError> {
+    let mut of_import = PrefixedEnv::read("CFGSERVER_IMPORT_", variables.iter().cloned())?;
     let user = line.auth_user.clone().or_else(|| of_import.take("AUTH_USER"));
-    Ok(Login {
+    Ok(ClientCredentials {
         user: user.unwrap_or_default(),
         password: of_import.password(line.auth_pass_file.clone(), "auth-pass-file", "AUTH_PASS")?,
         tls: None,
@@ -325,14 +334,14 @@ fn server_login(line: &ImportLine, variables: &Variables) -> Result<Login, Usage
 /// Returns the environment with `CFGSERVER_IMPORT_TO*` overriding `CFGSERVER_NODES*`. If any of the
 /// former is set, the general credentials are dropped, so that one cluster's password is never sent
 /// to another.
-fn node_variables(variables: &Variables) -> Variables {
+fn node_variables(variables: &EnvVars) -> EnvVars {
     const OF_IMPORT: &str = "CFGSERVER_IMPORT_TO";
     let renamed = |(name, value): &(OsString, OsString)| {
         let rest = name.to_str()?.strip_prefix(OF_IMPORT)?;
         let is_set = !value.is_empty() && (rest.is_empty() || rest.starts_with('_'));
         is_set.then(|| (OsString::from(format!("{NODES}{rest}")), value.clone()))
     };
-    let own: Variables = variables.iter().filter_map(renamed).collect();
+    let own: EnvVars = variables.iter().filter_map(renamed).collect();
     let is_replaced = |name: &OsString| {
         let is_login = name.to_str().is_some_and(|name| name.starts_with(&format!("{NODES}_")));
         !own.is_empty() && is_login || own.iter().any(|(new, _)| new == name)
@@ -342,11 +351,11 @@ fn node_variables(variables: &Variables) -> Variables {
 }
 
 /// The non-empty environment variables that share a prefix, keyed by name without the prefix.
-pub(super) struct Environment {
+pub(super) struct PrefixedEnv {
     variables: BTreeMap<String, String>,
 }
 
-impl Environment {
+impl PrefixedEnv {
     pub(super) fn read(
         prefix: &'static str,
         all: impl IntoIterator<Item = (OsString, OsString)>,
@@ -378,10 +387,10 @@ impl Environment {
         file: Option<PathBuf>,
         tls: Option<TlsClient>,
         (of, option): (&str, &'static str),
-    ) -> Result<Login, UsageError> {
+    ) -> Result<ClientCredentials, UsageError> {
         let user = user.or_else(|| self.take(&format!("{of}_USER"))).unwrap_or_default();
         let password = self.password(file, option, &format!("{of}_PASSWORD"))?;
-        Ok(Login { user, password, tls })
+        Ok(ClientCredentials { user, password, tls })
     }
 
     /// Returns the credentials for a node. A user name without a password is an error.
@@ -391,7 +400,7 @@ impl Environment {
         file: Option<PathBuf>,
         tls: Option<TlsClient>,
         names: (&str, &'static str),
-    ) -> Result<Login, UsageError> {
+    ) -> Result<ClientCredentials, UsageError> {
         let login = self.login(user, file, tls, names)?;
         if !login.user.is_empty() && login.password.is_none() {
             let (_, password) = names;

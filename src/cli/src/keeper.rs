@@ -8,9 +8,9 @@ use cfgserver_keeper::KeeperConfig;
 use cfgserver_model::Address;
 use clap::Args;
 
-use crate::nodes::{NodesLine, nodes};
+use crate::nodes::{NodesArgs, nodes};
 use crate::run::run_keeper;
-use crate::{Invocation, UsageError, Variables, Whole};
+use crate::{BoundedInt, EnvVars, Invocation, UsageError};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -24,7 +24,7 @@ replicas of other regions follow it. After a cut of the link they go on where th
 Manual: docs/keeper.md";
 
 #[derive(Debug, Args)]
-pub(super) struct KeeperLine {
+pub(super) struct KeeperArgs {
     /// Address for the replicas of other regions
     #[arg(long, value_name = "IP:PORT")]
     listen: SocketAddr,
@@ -36,12 +36,12 @@ pub(super) struct KeeperLine {
     dir: PathBuf,
     /// Hours for which a history is kept
     #[arg(long, value_name = "HOURS", default_value = "24")]
-    keep_hours: Whole<1, 8_760>,
+    keep_hours: BoundedInt<1, 8_760>,
     /// Most bytes of all histories on disk; the oldest parts go
     #[arg(long, value_name = "BYTES", default_value = "10737418240")]
-    disk_bytes: Whole<{ 64 << 20 }, { 1 << 50 }>,
+    disk_bytes: BoundedInt<{ 64 << 20 }, { 1 << 50 }>,
     #[command(flatten)]
-    nodes: NodesLine,
+    nodes: NodesArgs,
     /// Log level
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     log_level: LogLevel,
@@ -50,8 +50,8 @@ pub(super) struct KeeperLine {
     log_format: LogFormat,
 }
 
-pub(super) fn read(mut line: KeeperLine, variables: Variables) -> Result<Invocation, UsageError> {
-    let tls = line.nodes.tls.own()?;
+pub(super) fn read(mut line: KeeperArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
+    let tls = line.nodes.tls.load_server_tls()?;
     let (nodes, _) = nodes(line.nodes, variables)?;
     let listen = Address {
         ip: line.listen.ip(),
@@ -67,7 +67,7 @@ pub(super) fn read(mut line: KeeperLine, variables: Variables) -> Result<Invocat
         listen: line.listen,
         address,
         dir: line.dir,
-        keep_ms: line.keep_hours.get() * HOUR_MS,
+        retention_ms: line.keep_hours.get() * HOUR_MS,
         disk_bytes: line.disk_bytes.get(),
         nodes,
         tls,

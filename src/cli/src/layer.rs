@@ -44,7 +44,7 @@ layer! {
     pub struct Layer {
         /// Id of this node, unique in its cluster and never reused [default: 1]
         #[arg(long, value_name = "ID")]
-        pub node_id: Option<Whole<1, { i64::MAX as u64 }>>,
+        pub node_id: Option<BoundedInt<1, { i64::MAX as u64 }>>,
         /// Address to listen on [default: 127.0.0.1:26379]
         #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
         pub listen: Option<SocketAddr>,
@@ -68,13 +68,13 @@ layer! {
         pub lost_writes_dir: Option<PathBuf>,
         /// Most bytes of all files in --lost-writes-dir; the oldest ones go [default: 1073741824]
         #[arg(long, value_name = "BYTES")]
-        pub lost_writes_bytes: Option<Whole<4_096, { 1 << 50 }>>,
+        pub lost_writes_bytes: Option<BoundedInt<4_096, { 1 << 50 }>>,
         /// Found a cluster of these nodes, this one included, 15 at most; the same value on every node. A node that has data
         /// ignores it [default: a cluster of this node alone]
         #[arg(long, value_name = "ID=HOST[:PORT],...")]
         pub peers: Option<Peers>,
         /// Start without data, and wait to be added to the cluster of this node; excludes --peers
-        #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::of_node)]
+        #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
         pub join: Option<HostPort>,
         /// Address of this node for peers and clients. Needed where others cannot reach that of --listen, such as 0.0.0.0, or
         /// where addresses are translated [default: its entry in --peers, or --listen]
@@ -149,32 +149,32 @@ layer! {
         /// node, 200 to 800. A dead leader is replaced after 5 to 8 times this value, and a leader that is cut off can send
         /// orders for up to 3 times this value [default: 200]
         #[arg(long, value_name = "MS")]
-        pub round_trip_ms: Option<Whole<{ RoundTrip::USUAL_MS }, 800>>,
+        pub round_trip_ms: Option<BoundedInt<{ RoundTrip::DEFAULT_MS }, 800>>,
         /// Most connections at the same time, 128 to 1000000 [default: 10000]
         #[arg(long, value_name = "COUNT")]
-        pub connections_max: Option<Whole<128, 1_000_000>>,
+        pub connections_max: Option<BoundedInt<128, 1_000_000>>,
         /// How many of them are reserved for peers and operators, 8 or more [default: 64]
         #[arg(long, value_name = "COUNT")]
-        pub connections_reserve: Option<Whole<8, 1_000_000>>,
+        pub connections_reserve: Option<BoundedInt<8, 1_000_000>>,
         /// Bytes that may be queued for a subscriber before it is disconnected, 4096 to 1073741824 [default: 33554432]
         #[arg(long, value_name = "BYTES")]
-        pub subscriber_queue_bytes: Option<Whole<4_096, 1_073_741_824>>,
+        pub subscriber_queue_bytes: Option<BoundedInt<4_096, 1_073_741_824>>,
         /// Time limit for receiving the rest of an incomplete request, in milliseconds, 100 to 3600000 [default: 60000]
         #[arg(long, value_name = "MS")]
-        pub half_frame_ms: Option<Whole<100, HOUR_MS>>,
+        pub half_frame_ms: Option<BoundedInt<100, HOUR_MS>>,
         /// Time limit for a write that is forwarded to the leader, in milliseconds, 100 to 3600000 [default: 5000]
         #[arg(long, value_name = "MS")]
-        pub forward_ms: Option<Whole<100, HOUR_MS>>,
+        pub forward_ms: Option<BoundedInt<100, HOUR_MS>>,
         /// Shortest pause between two probes of an instance, in milliseconds, 10 to 1000 [default: 50]
         #[arg(long, value_name = "MS")]
-        pub probe_floor_ms: Option<Whole<10, 1_000>>,
+        pub probe_floor_ms: Option<BoundedInt<10, 1_000>>,
         /// Pause between two INFO of a healthy instance, in milliseconds, 100 to 3600000 [default: 10000]
         #[arg(long, value_name = "MS")]
-        pub info_every_ms: Option<Whole<100, HOUR_MS>>,
+        pub info_every_ms: Option<BoundedInt<100, HOUR_MS>>,
         /// If this node itself was paused for at least this time, the pause does not count as silence of an instance, in
         /// milliseconds, 100 to 60000 [default: 500]
         #[arg(long, value_name = "MS")]
-        pub stall_ms: Option<Whole<100, 60_000>>,
+        pub stall_ms: Option<BoundedInt<100, 60_000>>,
         /// TOML file with settings, which have the names of these options
         #[arg(long, value_name = "FILE")]
         pub config: Option<PathBuf>,
@@ -254,15 +254,15 @@ fn ip_port(text: &str) -> Result<SocketAddr, String> {
 
 /// An integer option value in the range `MIN..=MAX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Whole<const MIN: u64, const MAX: u64>(u64);
+pub struct BoundedInt<const MIN: u64, const MAX: u64>(u64);
 
-impl<const MIN: u64, const MAX: u64> Whole<MIN, MAX> {
+impl<const MIN: u64, const MAX: u64> BoundedInt<MIN, MAX> {
     pub fn get(self) -> u64 {
         self.0
     }
 }
 
-impl<const MIN: u64, const MAX: u64> FromStr for Whole<MIN, MAX> {
+impl<const MIN: u64, const MAX: u64> FromStr for BoundedInt<MIN, MAX> {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -297,7 +297,7 @@ impl FromStr for Peers {
                 .ok()
                 .filter(|id| *id > 0)
                 .ok_or_else(|| format!("'{id}' is not a node id of 1 or more"))?;
-            let address = HostPort::of_node(address).map_err(|fault| fault.to_string())?;
+            let address = HostPort::parse_node(address).map_err(|fault| fault.to_string())?;
             if let Some((other, _)) = peers.iter().find(|(_, known)| **known == address) {
                 return Err(format!("nodes {other} and {id} have the same address {address}"));
             }
@@ -457,7 +457,7 @@ mod values_tests {
 
     #[test]
     fn the_error_for_a_number_has_its_range() {
-        type Small = Whole<2, 9>;
+        type Small = BoundedInt<2, 9>;
         assert_eq!("9".parse::<Small>().unwrap().get(), 9);
         for text in ["1", "10", "-3", "x", "", "99999999999999999999"] {
             let fault = text.parse::<Small>().unwrap_err().to_string();

@@ -29,16 +29,16 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 
-pub use agent::AgentVerb;
+pub use agent::AgentSubcommand;
 use cfgserver_agent::Config;
 use cfgserver_node::ServeConfig;
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 pub use error::UsageError;
-pub use layer::{Layer, Peers, Whole, YesNo};
+pub use layer::{BoundedInt, Layer, Peers, YesNo};
 pub use run::run;
 
-use crate::nodes::{Asking, Changing};
+use crate::nodes::{MutationArgs, QueryArgs};
 use crate::tools::backup::RecoverOptions;
 use crate::tools::changes::{BalanceOptions, FailoverOptions, ForgetProxyOptions, UndrainOptions};
 use crate::tools::fleet_file::PlanOptions;
@@ -49,7 +49,7 @@ use crate::tools::split::SplitOptions;
 use crate::tools::status::StatusOptions;
 
 /// The process environment, as name-value pairs.
-type Variables = Vec<(OsString, OsString)>;
+type EnvVars = Vec<(OsString, OsString)>;
 
 /// Exit code for success.
 pub const EXIT_OK: u8 = 0;
@@ -75,11 +75,11 @@ Where shells look for it (the Debian package has these files):
 #[command(name = "cfgserver", version, about, after_help = AFTER_HELP)]
 struct CommandLine {
     #[command(subcommand)]
-    verb: Verb,
+    verb: CliSubcommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum CliSubcommand {
     /// Run a node
     #[command(after_help = AFTER_HELP)]
     Serve(Box<Layer>),
@@ -88,79 +88,79 @@ enum Verb {
     CheckConfig(Box<Layer>),
     /// Keep the configuration file of a proxy without Sentinel support up to date
     #[command(after_help = agent::HELP)]
-    Agent(Box<agent::AgentLine>),
+    Agent(Box<agent::AgentArgs>),
     /// Keep the replication history of groups on disk, for replicas in other regions
     #[command(after_help = keeper::HELP)]
-    Keeper(Box<keeper::KeeperLine>),
+    Keeper(Box<keeper::KeeperArgs>),
     /// Import the groups of a Redis Sentinel, from its file or from the running process
     #[command(after_help = import::HELP)]
-    Import(Box<import::ImportLine>),
+    Import(Box<import::ImportArgs>),
     /// Show what needs attention: groups, hosts, pools and nodes
     #[command(after_help = tools::status::HELP)]
-    Status(Box<Asking<StatusOptions>>),
+    Status(Box<QueryArgs<StatusOptions>>),
     /// Show planned work that is left to do, pause all of it, or let it go on
     #[command(after_help = changes::HELP)]
-    Changes(Box<changes::ChangesLine>),
+    Changes(Box<changes::ChangesArgs>),
     /// Give a group another primary
     #[command(after_help = tools::changes::FAILOVER_HELP)]
-    Failover(Box<Changing<FailoverOptions>>),
+    Failover(Box<MutationArgs<FailoverOptions>>),
     /// Move the primaries away from hosts before a reboot
     #[command(after_help = tools::changes::DRAIN_HELP)]
-    Drain(Box<changes::DrainLine>),
+    Drain(Box<changes::DrainArgs>),
     /// Spread the primaries over hosts and zones again
     #[command(after_help = tools::changes::BALANCE_HELP)]
-    Balance(Box<Changing<BalanceOptions>>),
+    Balance(Box<MutationArgs<BalanceOptions>>),
     /// Show how far behind each region is, and move primaries from one to the other
     #[command(after_help = changes::REGION_HELP)]
-    Region(Box<changes::RegionLine>),
+    Region(Box<changes::RegionArgs>),
     /// Show replication lag and conflicts of joined (active-active) pools (preview)
     #[command(after_help = tools::changes::JOINED_HELP)]
-    Joined(Box<Changing<tools::changes::JoinedOptions>>),
+    Joined(Box<MutationArgs<tools::changes::JoinedOptions>>),
     /// Move a primary or slots of a Redis Cluster, replace a node, or bring a lost majority back
     #[command(subcommand, after_help = tools::changes::REDIS_CLUSTER_HELP)]
-    RedisCluster(changes::RedisClusterVerb),
+    RedisCluster(changes::RedisClusterSubcommand),
     /// End a drain, and give the host its primaries back
     #[command(after_help = tools::changes::DRAIN_HELP)]
-    Undrain(Box<Changing<UndrainOptions>>),
+    Undrain(Box<MutationArgs<UndrainOptions>>),
     /// Take a proxy that is gone for good out of the list of proxies
     #[command(after_help = tools::changes::FORGET_PROXY_HELP)]
-    ForgetProxy(Box<Changing<ForgetProxyOptions>>),
+    ForgetProxy(Box<MutationArgs<ForgetProxyOptions>>),
     /// Show who changed what, when and why, and how long each change of a primary took
     #[command(after_help = tools::history::HELP)]
-    History(Box<Asking<HistoryOptions>>),
+    History(Box<QueryArgs<HistoryOptions>>),
     /// Show the writes that failovers have lost
     #[command(after_help = tools::lost::HELP)]
-    Lost(Box<Asking<LostOptions>>),
+    Lost(Box<QueryArgs<LostOptions>>),
     /// Show where the Redis instances differ in any setting
     #[command(after_help = tools::redis_config::HELP)]
-    Config(Box<Asking<ConfigOptions>>),
+    Config(Box<QueryArgs<ConfigOptions>>),
     /// Show what a fleet file would change
     #[command(after_help = tools::fleet_file::HELP)]
-    Plan(Box<Asking<PlanOptions>>),
+    Plan(Box<QueryArgs<PlanOptions>>),
     /// Make the cluster as a fleet file says
     #[command(after_help = tools::fleet_file::HELP)]
-    Apply(Box<changes::ApplyLine>),
+    Apply(Box<changes::ApplyArgs>),
     /// Print the servers that give a pool more groups, for the fleet file
     #[command(after_help = tools::split::HELP)]
-    Split(Box<Asking<SplitOptions>>),
+    Split(Box<QueryArgs<SplitOptions>>),
     /// Print the groups of the cluster as lines of a sentinel.conf, or as a fleet file, without passwords
     #[command(after_help = import::EXPORT_HELP)]
-    Export(Box<import::ExportLine>),
+    Export(Box<import::ExportArgs>),
     /// Write the whole state of the cluster to standard output, with all passwords
     #[command(after_help = backup::HELP)]
-    Backup(Box<backup::BackupLine>),
+    Backup(Box<backup::BackupArgs>),
     /// Make the data directory of a new cluster from a backup
     #[command(after_help = backup::HELP)]
-    Restore(Box<backup::RestoreLine>),
+    Restore(Box<backup::RestoreArgs>),
     /// Let the last node of a cluster go on alone, when the majority is lost for good
     #[command(after_help = tools::backup::RECOVER_HELP)]
     Recover(RecoverOptions),
     /// Replace a lost password, with access to the data directory of a running node
     #[command(after_help = reset_password::HELP)]
-    ResetPassword(reset_password::ResetLine),
+    ResetPassword(reset_password::ResetPasswordArgs),
     /// Simulate thousands of Redis instances, for benchmarks and capacity planning
     #[command(after_help = fleet::HELP)]
-    Fleet(fleet::FleetLine),
+    Fleet(fleet::FakeFleetArgs),
     /// Print a script that completes commands and options in a shell
     #[command(after_help = COMPLETIONS_HELP)]
     Completions {
@@ -180,7 +180,7 @@ enum Verb {
 pub enum Invocation {
     Serve(Box<ServeConfig>),
     /// Run the agent, or one of its subcommands.
-    Agent(Option<AgentVerb>, Box<Config>),
+    Agent(Option<AgentSubcommand>, Box<Config>),
     /// Run a subcommand that does not start a node in this process.
     Tool(Tool),
     /// Print a node's effective configuration and its warnings.
@@ -218,48 +218,48 @@ pub fn read(
             let error = help::program().try_get_matches_from(&argv).err().unwrap_or(error);
             return match error.use_stderr() {
                 false => Ok(Invocation::Print(error.to_string())),
-                true => Err(help::refusal(&error, &argv)),
+                true => Err(help::usage_error(&error, &argv)),
             };
         }
     };
-    let environment: Variables = environment.into_iter().collect();
+    let environment: EnvVars = environment.into_iter().collect();
     match line.verb {
-        Verb::Serve(flags) => Ok(Invocation::Serve(file::load(*flags, environment)?.into())),
-        Verb::CheckConfig(flags) => Ok(Invocation::Check(file::load(*flags, environment)?.into())),
-        Verb::Agent(line) => agent::read(*line, environment),
-        Verb::Keeper(line) => keeper::read(*line, environment),
-        Verb::Import(line) => import::read_import(*line, environment),
-        Verb::Status(line) => line.read(environment, tools::status::run),
-        Verb::Changes(line) => changes::read(*line, environment),
-        Verb::Failover(line) => line.read(environment, tools::changes::failover),
-        Verb::Drain(line) => changes::read_drain(*line, environment),
-        Verb::Balance(line) => line.read(environment, tools::changes::balance),
-        Verb::Region(line) => changes::read_region(*line, environment),
-        Verb::Joined(line) => line.read(environment, tools::changes::joined),
-        Verb::RedisCluster(verb) => changes::read_redis_cluster(verb, environment),
-        Verb::Undrain(line) => line.read(environment, tools::changes::undrain),
-        Verb::ForgetProxy(line) => line.read(environment, tools::changes::forget_proxy),
-        Verb::History(line) => line.read(environment, tools::history::run),
-        Verb::Lost(line) => line.read(environment, tools::lost::run),
-        Verb::Config(line) => line.read(environment, tools::redis_config::run),
-        Verb::Plan(line) => line.read(environment, tools::fleet_file::plan),
-        Verb::Apply(line) => changes::read_apply(*line, environment),
-        Verb::Split(line) => line.read(environment, tools::split::run),
-        Verb::Export(line) => import::read_export(*line, environment),
-        Verb::Backup(line) => backup::read_backup(*line, environment),
-        Verb::Restore(line) => backup::read_restore(*line, environment),
-        Verb::Recover(options) => Ok(Invocation::tool(move || tools::backup::recover(&options))),
-        Verb::ResetPassword(line) => reset_password::read(line, &environment),
-        Verb::Fleet(line) => fleet::read(line),
-        Verb::Completions { shell } => Ok(Invocation::Print(manual::completions(shell))),
-        Verb::Man { folder } => Ok(Invocation::tool(move || manual::write(&folder).map(|()| EXIT_OK))),
+        CliSubcommand::Serve(flags) => Ok(Invocation::Serve(file::load(*flags, environment)?.into())),
+        CliSubcommand::CheckConfig(flags) => Ok(Invocation::Check(file::load(*flags, environment)?.into())),
+        CliSubcommand::Agent(line) => agent::read(*line, environment),
+        CliSubcommand::Keeper(line) => keeper::read(*line, environment),
+        CliSubcommand::Import(line) => import::read_import(*line, environment),
+        CliSubcommand::Status(line) => line.read(environment, tools::status::run),
+        CliSubcommand::Changes(line) => changes::read(*line, environment),
+        CliSubcommand::Failover(line) => line.read(environment, tools::changes::failover),
+        CliSubcommand::Drain(line) => changes::read_drain(*line, environment),
+        CliSubcommand::Balance(line) => line.read(environment, tools::changes::balance),
+        CliSubcommand::Region(line) => changes::read_region(*line, environment),
+        CliSubcommand::Joined(line) => line.read(environment, tools::changes::joined),
+        CliSubcommand::RedisCluster(verb) => changes::read_redis_cluster(verb, environment),
+        CliSubcommand::Undrain(line) => line.read(environment, tools::changes::undrain),
+        CliSubcommand::ForgetProxy(line) => line.read(environment, tools::changes::forget_proxy),
+        CliSubcommand::History(line) => line.read(environment, tools::history::run),
+        CliSubcommand::Lost(line) => line.read(environment, tools::lost::run),
+        CliSubcommand::Config(line) => line.read(environment, tools::redis_config::run),
+        CliSubcommand::Plan(line) => line.read(environment, tools::fleet_file::plan),
+        CliSubcommand::Apply(line) => changes::read_apply(*line, environment),
+        CliSubcommand::Split(line) => line.read(environment, tools::split::run),
+        CliSubcommand::Export(line) => import::read_export(*line, environment),
+        CliSubcommand::Backup(line) => backup::read_backup(*line, environment),
+        CliSubcommand::Restore(line) => backup::read_restore(*line, environment),
+        CliSubcommand::Recover(options) => Ok(Invocation::tool(move || tools::backup::recover(&options))),
+        CliSubcommand::ResetPassword(line) => reset_password::read(line, &environment),
+        CliSubcommand::Fleet(line) => fleet::read(line),
+        CliSubcommand::Completions { shell } => Ok(Invocation::Print(manual::completions(shell))),
+        CliSubcommand::Man { folder } => Ok(Invocation::tool(move || manual::write(&folder).map(|()| EXIT_OK))),
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use cfgserver_node::Founding;
+    use cfgserver_node::BootstrapMode;
 
     use super::*;
 
@@ -281,7 +281,7 @@ mod tests {
         };
         assert_eq!(config.node_id, 1);
         assert_eq!(config.listen.to_string(), "127.0.0.1:26379");
-        assert_eq!(config.founding, Founding::Alone);
+        assert_eq!(config.bootstrap, BootstrapMode::SingleNode);
     }
 
     #[test]
@@ -386,13 +386,13 @@ mod tests {
             let invocation = read(argv(words), []);
             let json = matches!(
                 invocation,
-                Ok(Invocation::Agent(Some(AgentVerb::Status { json: true }), _))
+                Ok(Invocation::Agent(Some(AgentSubcommand::Status { json: true }), _))
             );
             assert!(json, "{invocation:?}");
         }
         let invocation = read(argv(&["agent", "check", "--config", there]), []);
         assert!(
-            matches!(invocation, Ok(Invocation::Agent(Some(AgentVerb::Check), _))),
+            matches!(invocation, Ok(Invocation::Agent(Some(AgentSubcommand::Check), _))),
             "{invocation:?}"
         );
     }

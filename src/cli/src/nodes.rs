@@ -5,24 +5,24 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use cfgserver_client::login::Nodes;
+use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
-use cfgserver_client::tls::{TlsOptions, pair};
+use cfgserver_client::tls::{TlsOptions, certificate_pair};
 use cfgserver_io::tls::{AuthClients, Tls, TlsClient, TlsFiles};
 use cfgserver_model::HostPort;
 use clap::{Arg, Args, Command, CommandFactory};
 
-use crate::import::Environment;
-use crate::{CommandLine, Invocation, UsageError, Variables};
+use crate::import::PrefixedEnv;
+use crate::{CommandLine, EnvVars, Invocation, UsageError};
 
 pub(super) const NODES: &str = "CFGSERVER_NODES";
 /// Name of the command-line option that corresponds to `CFGSERVER_NODES`.
 const NODE: &str = "node";
 
 #[derive(Debug, Args)]
-pub(super) struct NodesLine {
+pub(super) struct NodesArgs {
     /// Nodes of the cluster; the first one that answers is asked [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
-    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::of_node)]
+    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node)]
     pub(super) node: Vec<HostPort>,
     /// User name for the nodes [env: CFGSERVER_NODES_USER]
     #[arg(long, value_name = "NAME", alias = "from-user")]
@@ -31,10 +31,10 @@ pub(super) struct NodesLine {
     #[arg(long, value_name = "FILE", alias = "from-password-file")]
     pub(super) node_password_file: Option<PathBuf>,
     #[command(flatten)]
-    pub(super) tls: TlsLine,
+    pub(super) tls: TlsArgs,
 }
 
-impl NodesLine {
+impl NodesArgs {
     /// Returns the options given on the command line, each with its value if it takes one.
     fn given(&self) -> Vec<(&'static str, Option<String>)> {
         let nodes: Vec<String> = self.node.iter().map(ToString::to_string).collect();
@@ -58,61 +58,63 @@ impl NodesLine {
 
 /// The options of a command that asks the nodes.
 #[derive(Debug, Args)]
-pub(super) struct Asking<T: Args> {
+pub(super) struct QueryArgs<T: Args> {
     #[command(flatten)]
-    pub(super) nodes: NodesLine,
+    pub(super) nodes: NodesArgs,
     #[command(flatten)]
     pub(super) own: T,
 }
 
 /// The options of a command that changes something.
 #[derive(Debug, Args)]
-pub(super) struct Changing<T: Args> {
+pub(super) struct MutationArgs<T: Args> {
     #[command(flatten)]
     own: T,
     #[command(flatten)]
-    operator: OperatorLine,
+    operator: OperatorArgs,
     #[command(flatten)]
-    nodes: NodesLine,
+    nodes: NodesArgs,
 }
 
-impl<T: Args + 'static> Asking<T> {
+impl<T: Args + 'static> QueryArgs<T> {
     /// Builds an invocation that runs the read-only subcommand `tool` against the nodes.
     pub(super) fn read(
         self,
-        variables: Variables,
-        tool: fn(&T, &Nodes) -> anyhow::Result<u8>,
+        variables: EnvVars,
+        tool: fn(&T, &ClusterClient) -> anyhow::Result<u8>,
     ) -> Result<Invocation, UsageError> {
         let (nodes, _) = nodes(self.nodes, variables)?;
-        Ok(ask(nodes, move |nodes| tool(&self.own, nodes)))
+        Ok(invocation_with_nodes(nodes, move |nodes| tool(&self.own, nodes)))
     }
 }
 
-impl<T: Args + 'static> Changing<T> {
+impl<T: Args + 'static> MutationArgs<T> {
     /// Builds an invocation that runs the mutating subcommand `tool` against the nodes, on behalf
     /// of the operator.
     pub(super) fn read(
         self,
-        variables: Variables,
-        tool: fn(&T, &Operator, &Nodes) -> anyhow::Result<u8>,
+        variables: EnvVars,
+        tool: fn(&T, &Operator, &ClusterClient) -> anyhow::Result<u8>,
     ) -> Result<Invocation, UsageError> {
         let operator = operator(self.operator, &variables);
         let (nodes, _) = nodes(self.nodes, variables)?;
-        Ok(ask(nodes, move |nodes| tool(&self.own, &operator, nodes)))
+        Ok(invocation_with_nodes(nodes, move |nodes| {
+            tool(&self.own, &operator, nodes)
+        }))
     }
 }
 
 /// Returns the nodes to connect to with their credentials, and whether they were given explicitly
 /// rather than defaulted.
-pub(super) fn nodes(line: NodesLine, variables: Variables) -> Result<(Nodes, bool), UsageError> {
-    let mut environment = Environment::read(NODES, variables)?;
+pub(super) fn nodes(line: NodesArgs, variables: EnvVars) -> Result<(ClusterClient, bool), UsageError> {
+    let mut environment = PrefixedEnv::read(NODES, variables)?;
     let typed_for = typed_for(&line);
     let (tls, names) = (line.tls.client()?, ("", "node-password-file"));
     let login = environment.node_login(line.node_user, line.node_password_file, tls, names)?;
     let (places, named) = places(line.node, environment.take(""))?;
-    let nodes = Nodes {
-        places,
-        typed_for,
+    let nodes = ClusterClient {
+        addresses: places,
+        node_options: typed_for,
         login,
     };
     Ok((nodes, named))
@@ -120,13 +122,18 @@ pub(super) fn nodes(line: NodesLine, variables: Variables) -> Result<(Nodes, boo
 
 /// Builds an invocation that runs `tool` against the nodes. Commands suggested in its error message
 /// get the same connection options.
-pub(super) fn ask(nodes: Nodes, tool: impl FnOnce(&Nodes) -> anyhow::Result<u8> + 'static) -> Invocation {
-    Invocation::tool(move || tool(&nodes).map_err(|fault| anyhow::Error::msg(nodes.typed(&format!("{fault:#}")))))
+pub(super) fn invocation_with_nodes(
+    nodes: ClusterClient,
+    tool: impl FnOnce(&ClusterClient) -> anyhow::Result<u8> + 'static,
+) -> Invocation {
+    Invocation::tool(move || {
+        tool(&nodes).map_err(|fault| anyhow::Error::msg(nodes.with_node_options(&format!("{fault:#}"))))
+    })
 }
 
 /// Renders the given connection options in each subcommand's syntax, for use in suggested commands.
 /// Settings from the environment are left out, because every command reads them itself.
-fn typed_for(line: &NodesLine) -> BTreeMap<String, String> {
+fn typed_for(line: &NodesArgs) -> BTreeMap<String, String> {
     fn add(found: &mut BTreeMap<String, String>, of: &Command, path: &str, given: &[(&str, Option<String>)]) {
         for command in of.get_subcommands() {
             let name = format!("{path}{}", command.get_name());
@@ -185,7 +192,7 @@ fn places(given: Vec<HostPort>, set: Option<String>) -> Result<(Vec<HostPort>, b
     }
     let text = set.unwrap_or_default();
     let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
-    let nodes: Result<Vec<HostPort>, _> = words.map(HostPort::of_node).collect();
+    let nodes: Result<Vec<HostPort>, _> = words.map(HostPort::parse_node).collect();
     let nodes = nodes.map_err(|error| UsageError::cannot_start(format!("{NODES}: {error}")))?;
     if nodes.is_empty() {
         return Ok((vec![super::import::default_node()], false));
@@ -194,7 +201,7 @@ fn places(given: Vec<HostPort>, set: Option<String>) -> Result<(Vec<HostPort>, b
 }
 
 #[derive(Debug, Default, Args)]
-pub(super) struct TlsLine {
+pub(super) struct TlsArgs {
     /// Speak TLS with the nodes
     #[arg(long)]
     tls: bool,
@@ -212,16 +219,16 @@ pub(super) struct TlsLine {
     tls_name: Option<String>,
 }
 
-impl TlsLine {
+impl TlsArgs {
     /// Loads the TLS files for a process that accepts connections itself. They apply even if it
     /// connects to the nodes without TLS.
-    pub(super) fn own(&mut self) -> Result<Tls, UsageError> {
-        let pair = pair(self.tls_cert_file.clone(), self.tls_key_file.clone());
+    pub(super) fn load_server_tls(&mut self) -> Result<Tls, UsageError> {
+        let pair = certificate_pair(self.tls_cert_file.clone(), self.tls_key_file.clone());
         let pair = pair.map_err(UsageError::misused)?;
         let files = TlsFiles {
             server: pair,
             client: None,
-            auth_clients: AuthClients::usual(self.tls_ca_cert_file.as_deref()),
+            auth_clients: AuthClients::default_for(self.tls_ca_cert_file.as_deref()),
             ca: self.tls_ca_cert_file.clone(),
         };
         if !self.tls {
@@ -264,7 +271,7 @@ const NAME_BYTES_MAX: usize = 128;
 
 /// Options of every command that changes something.
 #[derive(Debug, Args)]
-pub(super) struct OperatorLine {
+pub(super) struct OperatorArgs {
     /// Why, for the history
     #[arg(long, value_name = "TEXT", value_parser = reason)]
     reason: Option<String>,
@@ -279,7 +286,7 @@ fn reason(text: &str) -> Result<String, String> {
 
 /// Identifies the operator as `user@host`, with the given reason. Under `sudo`, the user is the one
 /// who invoked it.
-pub(super) fn operator(line: OperatorLine, environment: &[(OsString, OsString)]) -> Operator {
+pub(super) fn operator(line: OperatorArgs, environment: &[(OsString, OsString)]) -> Operator {
     let variable = |name: &str| {
         let found = environment.iter().find(|(known, _)| known == name)?;
         found.1.to_str().filter(|value| !value.is_empty())
@@ -309,7 +316,7 @@ mod tests {
                 .iter()
                 .map(|(name, value)| (OsString::from(name), OsString::from(value)))
                 .collect();
-            let operator = operator(OperatorLine { reason: None }, &environment);
+            let operator = operator(OperatorArgs { reason: None }, &environment);
             operator.name.split('@').next().map(str::to_owned)
         };
         assert_eq!(
@@ -326,8 +333,8 @@ mod tests {
     #[test]
     fn a_command_to_type_has_the_options_that_were_typed() {
         let options = |words: &[&str], command: &str| {
-            let line = NodesLine::augment_args(Command::new("test").no_binary_name(true));
-            let line = NodesLine::from_arg_matches(&line.try_get_matches_from(words).unwrap()).unwrap();
+            let line = NodesArgs::augment_args(Command::new("test").no_binary_name(true));
+            let line = NodesArgs::from_arg_matches(&line.try_get_matches_from(words).unwrap()).unwrap();
             typed_for(&line).remove(command)
         };
         assert_eq!(options(&[], "status"), None, "the shell has them");

@@ -10,7 +10,7 @@ use cfgserver_model::access::{PasswordHash, UserName};
 use cfgserver_node::password_reset;
 use clap::Args;
 
-use super::nodes::{OperatorLine, operator};
+use super::nodes::{OperatorArgs, operator};
 use super::run::print;
 use super::{Invocation, UsageError};
 
@@ -26,7 +26,7 @@ Exit codes: 0 replaced; 1 not replaced, or not known; 64 invalid command line."#
 const STANDARD_INPUT: &str = "-";
 
 #[derive(Debug, Args)]
-pub(super) struct ResetLine {
+pub(super) struct ResetPasswordArgs {
     /// Data directory of the node on this machine
     #[arg(long, value_name = "FOLDER")]
     data_dir: PathBuf,
@@ -37,12 +37,12 @@ pub(super) struct ResetLine {
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
     #[command(flatten)]
-    operator: OperatorLine,
+    operator: OperatorArgs,
 }
 
 /// Builds the `reset-password` invocation. Only a generated password is printed to stdout, never a
 /// supplied one.
-pub(super) fn read(line: ResetLine, environment: &[(OsString, OsString)]) -> Result<Invocation, UsageError> {
+pub(super) fn read(line: ResetPasswordArgs, environment: &[(OsString, OsString)]) -> Result<Invocation, UsageError> {
     let user = UserName::new(&line.user).map_err(|fault| UsageError::misused(format!("--user: {fault}")))?;
     let by = operator(line.operator, environment).author();
     let given = line.password_file.as_deref().map(read_password).transpose()?;

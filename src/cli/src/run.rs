@@ -22,7 +22,7 @@ use crate::{EXIT_CANNOT_START, EXIT_OK, Invocation};
 /// File descriptors for each instance of a simulated fleet: its listener, and two connections from each of three Sentinels.
 const DESCRIPTORS_PER_INSTANCE: usize = 7;
 
-const FLEET_STOP_LIMIT: Duration = Duration::from_secs(5);
+const FLEET_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// File descriptors for a keeper: enough for two connections per group in a large fleet.
 const KEEPER_DESCRIPTORS: usize = 16_000;
 
@@ -52,7 +52,7 @@ pub fn run(
 
 /// Returns `code`, or a failure code if writing to stdout failed.
 fn checked_output(code: u8) -> u8 {
-    match output::fault() {
+    match output::write_error() {
         None => code,
         Some(error) => {
             complain!("cfgserver: standard output is incomplete: {error}");
@@ -63,7 +63,7 @@ fn checked_output(code: u8) -> u8 {
 
 /// Runs a simulated fleet until the process is signalled, and returns the exit code. Uses a single
 /// thread, so that it takes at most one core away from the system under test.
-pub(super) fn run_fleet(config: &fake_fleet::Config, level: LogLevel) -> u8 {
+pub(super) fn run_fleet(config: &fake_fleet::FakeFleetConfig, level: LogLevel) -> u8 {
     let mut runtime = runtime::Builder::new_current_thread();
     run_on(&mut runtime, level, LogFormat::Text, async {
         let mut signals = StopSignals::new()?;
@@ -75,7 +75,7 @@ pub(super) fn run_fleet(config: &fake_fleet::Config, level: LogLevel) -> u8 {
             first = %layout.address(layout.first_group, 0), "fleet started"
         );
         signals.received().await;
-        fleet.shut_down(FLEET_STOP_LIMIT).await;
+        fleet.shut_down(FLEET_STOP_TIMEOUT).await;
         Ok(EXIT_OK)
     })
 }

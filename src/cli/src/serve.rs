@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
 use cfgserver_io::{complain, random, service_manager};
-use cfgserver_model::Age;
-use cfgserver_node::open_files::OpenFiles;
-use cfgserver_node::ports::is_missing;
+use cfgserver_model::DurationMs;
+use cfgserver_node::open_files::FdBudget;
+use cfgserver_node::ports::is_address_unavailable;
 use cfgserver_node::{Node, NodeParts, Ports, ServeConfig, password_reset};
-use cfgserver_raft::consensus::{Failure, Tuning};
+use cfgserver_raft::consensus::{NodeFailure, Tuning};
 use cfgserver_raft::storage::{OpenError, RocksStore};
 use tokio::runtime;
 use tracing::{error, info, warn};
@@ -23,9 +23,9 @@ use super::run::{StopSignals, run_on};
 use crate::{EXIT_CANNOT_START, EXIT_FATAL, EXIT_OK};
 
 /// Interval between attempts to open the data directory on a full disk.
-const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
+const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Minimum interval between log lines about the full disk.
-const FULL_DISK_LOG_MS: Age = 60_000;
+const FULL_DISK_LOG_MS: DurationMs = 60_000;
 /// Interval at which a starting node checks whether it serves lookups yet.
 const READY_TICK: Duration = Duration::from_millis(20);
 
@@ -41,7 +41,7 @@ async fn serve_until_stopped(config: &ServeConfig) -> anyhow::Result<u8> {
     for warning in config.warnings() {
         warn!(target: "cfgserver::app", "{warning}");
     }
-    let mut open_files = OpenFiles::new(config);
+    let mut open_files = FdBudget::new(config);
     let mut signals = StopSignals::new()?;
     let store = tokio::select! {
         biased;
@@ -55,7 +55,7 @@ async fn serve_until_stopped(config: &ServeConfig) -> anyhow::Result<u8> {
     };
     let node = match start(config, &open_files, store, ports).await {
         Ok(node) => node,
-        Err(fault) if may_pass(&fault) => {
+        Err(fault) if is_transient(&fault) => {
             complain!("cfgserver: {fault:#}");
             return Ok(EXIT_FATAL);
         }
@@ -65,12 +65,12 @@ async fn serve_until_stopped(config: &ServeConfig) -> anyhow::Result<u8> {
         biased;
         signal = signals.received() => signal,
         () = node.stop_requested() => "SHUTDOWN",
-        never = open_files.follow(&node) => match never {},
-        never = password_reset::follow(&node, &config.data_dir) => match never {},
+        never = open_files.track_fleet_size(&node) => match never {},
+        never = password_reset::serve_requests(&node, &config.data_dir) => match never {},
         never = report_ready(&node) => match never {},
         failure = node.failed() => {
-            service_manager::report("STOPPING=1");
-            if failure == Failure::Removed {
+            service_manager::notify("STOPPING=1");
+            if failure == NodeFailure::Removed {
                 // Sends the reply to the client that removed this node through the node itself.
                 node.stop().await;
             }
@@ -78,7 +78,7 @@ async fn serve_until_stopped(config: &ServeConfig) -> anyhow::Result<u8> {
         }
     };
     info!(target: "cfgserver::app", signal, "stopping");
-    service_manager::report("STOPPING=1");
+    service_manager::notify("STOPPING=1");
     node.stop().await;
     Ok(EXIT_OK)
 }
@@ -88,18 +88,18 @@ async fn serve_until_stopped(config: &ServeConfig) -> anyhow::Result<u8> {
 /// as ready: otherwise the first host would wait for the others, and the others for the first.
 async fn report_ready(node: &Node) -> Infallible {
     if node.handle().identity().await.cluster.is_none() {
-        service_manager::report("READY=1\nSTATUS=Waiting for the other nodes of a new cluster");
+        service_manager::notify("READY=1\nSTATUS=Waiting for the other nodes of a new cluster");
     }
     while !node.board().status().answers() {
         tokio::time::sleep(READY_TICK).await;
     }
-    service_manager::report("READY=1\nSTATUS=Answering lookups");
+    service_manager::notify("READY=1\nSTATUS=Answering lookups");
     std::future::pending().await
 }
 
 async fn start(
     config: &ServeConfig,
-    open_files: &OpenFiles,
+    open_files: &FdBudget,
     store: anyhow::Result<RocksStore>,
     ports: anyhow::Result<Ports>,
 ) -> anyhow::Result<Node> {
@@ -116,7 +116,7 @@ async fn start(
         incarnation,
         tuning: Tuning::default(),
         over_limit_max: open_files.over_limit_max(),
-        witness: None,
+        apply_observer: None,
     };
     Node::start(parts).await
 }
@@ -133,7 +133,7 @@ async fn open_store(config: &ServeConfig) -> anyhow::Result<RocksStore> {
                     warn!(target: "cfgserver::app", reason = %full, "disk full, waiting for free space");
                     logged = Some(clock.now());
                 }
-                tokio::time::sleep(FULL_DISK_PAUSE).await;
+                tokio::time::sleep(FULL_DISK_RETRY_INTERVAL).await;
             }
             opened => return Ok(opened?),
         }
@@ -142,21 +142,21 @@ async fn open_store(config: &ServeConfig) -> anyhow::Result<RocksStore> {
 
 /// Whether a startup error is transient: the disk is full, or this host does not have its address
 /// yet. A service manager then restarts the node.
-fn may_pass(fault: &anyhow::Error) -> bool {
+fn is_transient(fault: &anyhow::Error) -> bool {
     let is_full = |error: &io::Error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
     let mut causes = fault.chain().filter_map(|cause| cause.downcast_ref());
-    causes.any(|error| is_full(error) || is_missing(error))
+    causes.any(|error| is_full(error) || is_address_unavailable(error))
 }
 
 /// Reports why the node failed and returns the exit code. There is no graceful shutdown, because
 /// the state of the disk or of Raft is unknown.
-fn report(failure: &Failure) -> u8 {
+fn report(failure: &NodeFailure) -> u8 {
     match failure {
-        Failure::Refused(_) | Failure::Removed => {
+        NodeFailure::Refused(_) | NodeFailure::Removed => {
             complain!("cfgserver: {failure}");
             EXIT_CANNOT_START
         }
-        Failure::Fatal(reason) => {
+        NodeFailure::Fatal(reason) => {
             error!(target: "cfgserver::app", %reason, "fatal");
             EXIT_FATAL
         }

@@ -3,21 +3,21 @@
 use std::net::SocketAddr;
 
 use anyhow::{anyhow, bail};
-use cfgserver_client::tls::pair;
+use cfgserver_client::tls::certificate_pair;
 use cfgserver_io::tls::{AuthClients, Tls, TlsFiles};
-use cfgserver_node::{Founding, TlsConfig};
+use cfgserver_node::{BootstrapMode, TlsConfig};
 
 use crate::{Layer, YesNo};
 
 /// Takes the TLS options out of the merged settings, validates them and loads the files they name.
 /// Also returns warnings about expired certificates.
-pub(super) fn take(layer: &mut Layer, founding: &Founding) -> anyhow::Result<(TlsConfig, Vec<String>)> {
+pub(super) fn take(layer: &mut Layer, founding: &BootstrapMode) -> anyhow::Result<(TlsConfig, Vec<String>)> {
     let server = (layer.tls_cert_file.take(), layer.tls_key_file.take());
     let client = (layer.tls_client_cert_file.take(), layer.tls_client_key_file.take());
     let ca = layer.tls_ca_cert_file.take();
-    let usual = AuthClients::usual(ca.as_deref());
+    let usual = AuthClients::default_for(ca.as_deref());
     let pair = |(certificate, key), options: &str| {
-        pair(certificate, key).map_err(|_| anyhow!("{options} belong together: set both"))
+        certificate_pair(certificate, key).map_err(|_| anyhow!("{options} belong together: set both"))
     };
     let files = TlsFiles {
         server: pair(server, "tls-cert-file and tls-key-file")?,
@@ -37,9 +37,9 @@ pub(super) fn take(layer: &mut Layer, founding: &Founding) -> anyhow::Result<(Tl
         bail!("tls-peers yes needs tls-cert-file, tls-key-file and tls-ca-cert-file");
     }
     let is_alone = match founding {
-        Founding::Alone => true,
-        Founding::Peers(peers) => peers.len() == 1,
-        Founding::Join(_) => false,
+        BootstrapMode::SingleNode => true,
+        BootstrapMode::Peers(peers) => peers.len() == 1,
+        BootstrapMode::Join(_) => false,
     };
     if is_required && !towards_peers && !is_alone {
         bail!("tls-listen without listen needs tls-peers yes: a plain connection between the nodes is refused",);
@@ -50,7 +50,7 @@ pub(super) fn take(layer: &mut Layer, founding: &Founding) -> anyhow::Result<(Tl
     let config = TlsConfig {
         is_required,
         listen: layer.tls_listen.filter(|_| !is_required),
-        towards_peers,
+        to_peers: towards_peers,
         files,
     };
     Ok((config, warnings.collect()))

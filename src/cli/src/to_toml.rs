@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cfgserver_node::{Founding, Protection, ServeConfig};
+use cfgserver_node::{BootstrapMode, ProtectedMode, ServeConfig};
 use clap::ValueEnum;
 use toml_edit::{Table, Value};
 
@@ -14,12 +14,12 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
     let path = |path: &PathBuf| text(path.display());
     let (tls, limits) = (&config.tls, &config.limits);
     let (server, client) = (tls.files.server.as_ref(), tls.files.client.as_ref());
-    let (peers, join) = match &config.founding {
-        Founding::Alone => (None, None),
-        Founding::Peers(peers) => (Some(Peers(peers.clone())), None),
-        Founding::Join(seed) => (None, Some(seed)),
+    let (peers, join) = match &config.bootstrap {
+        BootstrapMode::SingleNode => (None, None),
+        BootstrapMode::Peers(peers) => (Some(Peers(peers.clone())), None),
+        BootstrapMode::Join(seed) => (None, Some(seed)),
     };
-    let of_new_cluster = config.protected == Protection::OfNewCluster;
+    let of_new_cluster = config.protected == ProtectedMode::IfBootstrapped;
     let lost_writes = config.lost_writes.as_ref();
     let listen = if tls.is_required { "tls-listen" } else { "listen" };
     let lines = [
@@ -32,7 +32,7 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ("tls-client-key-file", client.map(|own| path(&own.key))),
         ("tls-ca-cert-file", tls.files.ca.as_ref().map(path)),
         ("tls-auth-clients", Some(keyword(&tls.files.auth_clients))),
-        ("tls-peers", Some(yes_no(tls.towards_peers))),
+        ("tls-peers", Some(yes_no(tls.to_peers))),
         ("proxy-listen", config.proxy_listen.map(text)),
         ("proxy-allow", config.proxy_allow.as_ref().map(text)),
         ("http-listen", config.http_listen.map(text)),
@@ -52,7 +52,7 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ("strict-sentinel", Some(yes_no(config.strict_sentinel))),
         (
             "protected",
-            (!of_new_cluster).then(|| yes_no(config.protected == Protection::On)),
+            (!of_new_cluster).then(|| yes_no(config.protected == ProtectedMode::On)),
         ),
         ("protect-new-cluster", of_new_cluster.then(|| yes_no(true))),
         ("read-policy", Some(keyword(&config.read_policy))),
@@ -63,11 +63,14 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ("connections-max", Some(number(limits.connections_max))),
         ("connections-reserve", Some(number(limits.connections_reserve))),
         ("subscriber-queue-bytes", Some(number(limits.subscriber_queue_bytes))),
-        ("half-frame-ms", Some(number(limits.half_frame.as_millis()))),
-        ("forward-ms", Some(number(limits.forward.as_millis()))),
-        ("probe-floor-ms", Some(number(limits.probe_floor.as_millis()))),
-        ("info-every-ms", Some(number(limits.info_every.as_millis()))),
-        ("stall-ms", Some(number(limits.stall.as_millis()))),
+        (
+            "half-frame-ms",
+            Some(number(limits.partial_request_timeout.as_millis())),
+        ),
+        ("forward-ms", Some(number(limits.write_timeout.as_millis()))),
+        ("probe-floor-ms", Some(number(limits.probe_interval_min.as_millis()))),
+        ("info-every-ms", Some(number(limits.info_interval.as_millis()))),
+        ("stall-ms", Some(number(limits.stall_threshold.as_millis()))),
     ];
     let set = lines.into_iter().filter_map(|(name, value)| Some((name, value?)));
     set.collect::<Table>().to_string()

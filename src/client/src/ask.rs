@@ -7,39 +7,39 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use cfgserver_io::clock::Clock;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Age, HostPort};
+use cfgserver_model::{DurationMs, HostPort};
 use cfgserver_redis::Link;
-use cfgserver_state::sentinel::errors::ReplyKind;
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use serde::de::DeserializeOwned;
 
-use crate::login::{Login, Nodes};
+use crate::login::{ClientCredentials, ClusterClient};
 use crate::operator::Operator;
 
 /// Connect timeout when there are several nodes to try.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Connect timeout when there is only one node.
-const ONLY_NODE_LIMIT: Duration = Duration::from_secs(5);
+const SINGLE_NODE_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Default request timeout. Longer than a node waits for a leader.
-const CALL_LIMIT: Duration = Duration::from_secs(15);
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for fleet-wide requests. Longer than the leader may need to query thousands of
 /// instances.
-pub const FLEET_LIMIT: Duration = Duration::from_secs(100);
+pub const FLEET_TIMEOUT: Duration = Duration::from_secs(100);
 /// How long to keep retrying while a node catches up with its cluster.
-const READY_MS: Age = 10_000;
+const READY_TIMEOUT_MS: DurationMs = 10_000;
 /// Interval between retries while a node catches up.
-const AGAIN_MS: Age = 500;
+const RETRY_INTERVAL_MS: DurationMs = 500;
 
 /// Exit code for success.
-pub const DONE: u8 = 0;
+pub const EXIT_OK: u8 = 0;
 /// Exit code for a failure.
-pub const FAILED: u8 = 1;
+pub const EXIT_FAILED: u8 = 1;
 /// Exit code when work remains or something needs attention.
-pub const LEFT: u8 = 2;
+pub const EXIT_PENDING: u8 = 2;
 /// Exit code for a usage error, such as a missing option.
-pub const USAGE: u8 = 64;
+pub const EXIT_USAGE: u8 = 64;
 
 /// A node's reply, or the verbatim text of its error reply.
-pub type Answer<T> = Result<T, String>;
+pub type NodeResult<T> = Result<T, String>;
 
 /// Runs a tool's future to completion on a single-threaded runtime.
 pub fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
@@ -48,7 +48,7 @@ pub fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Res
 }
 
 /// Deserializes the JSON document in a reply. An error reply is passed through.
-pub fn document<T: DeserializeOwned>(answer: Answer<Reply>) -> anyhow::Result<Answer<T>> {
+pub fn parse_document<T: DeserializeOwned>(answer: NodeResult<Reply>) -> anyhow::Result<NodeResult<T>> {
     match answer {
         Ok(Reply::Bulk(text)) => Ok(Ok(serde_json::from_slice(&text).context("its reply makes no sense")?)),
         Ok(_) => bail!("its reply makes no sense"),
@@ -57,49 +57,49 @@ pub fn document<T: DeserializeOwned>(answer: Answer<Reply>) -> anyhow::Result<An
 }
 
 /// Strips the generic `ERR ` prefix from an error reply.
-pub fn plain(refusal: &str) -> &str {
+pub fn strip_error_code(refusal: &str) -> &str {
     refusal.strip_prefix("ERR ").unwrap_or(refusal)
 }
 
-impl Nodes {
+impl ClusterClient {
     /// Prints an error reply and returns the failure exit code.
-    pub fn refused(&self, refusal: &str) -> u8 {
-        self.complain(&format!("cfgserver: {}", plain(refusal)));
-        FAILED
+    pub fn report_refusal(&self, refusal: &str) -> u8 {
+        self.print_error(&format!("cfgserver: {}", strip_error_code(refusal)));
+        EXIT_FAILED
     }
 
     /// Returns the connect timeout per node, which is longer if there is only one.
-    pub(crate) fn connect_limit(&self) -> Duration {
-        match self.places.len() {
-            1 => ONLY_NODE_LIMIT,
-            _ => CONNECT_LIMIT,
+    pub(crate) fn connect_timeout(&self) -> Duration {
+        match self.addresses.len() {
+            1 => SINGLE_NODE_CONNECT_TIMEOUT,
+            _ => CONNECT_TIMEOUT,
         }
     }
 
     /// Sends a request to each node in turn and returns the first usable reply.
-    pub async fn ask(&self, words: &[&str]) -> anyhow::Result<Answer<Reply>> {
-        self.ask_within(CALL_LIMIT, words).await
+    pub async fn query(&self, words: &[&str]) -> anyhow::Result<NodeResult<Reply>> {
+        self.query_with_timeout(CALL_TIMEOUT, words).await
     }
 
     /// Sends a request to each node in turn, with the given timeout, and returns the first usable
     /// reply.
-    pub async fn ask_within(&self, limit: Duration, words: &[&str]) -> anyhow::Result<Answer<Reply>> {
-        let ask = async |place: &HostPort| Node::reach(self, place).await?.answer(words, limit).await;
-        self.first(ask).await
+    pub async fn query_with_timeout(&self, limit: Duration, words: &[&str]) -> anyhow::Result<NodeResult<Reply>> {
+        let ask = async |place: &HostPort| NodeClient::connect_to(self, place).await?.query(words, limit).await;
+        self.try_each(ask).await
     }
 
     /// Queries the first responsive node and deserializes its JSON reply.
-    pub async fn document<T: DeserializeOwned>(&self, words: &[&str]) -> anyhow::Result<Answer<T>> {
-        document(self.ask(words).await?)
+    pub async fn query_document<T: DeserializeOwned>(&self, words: &[&str]) -> anyhow::Result<NodeResult<T>> {
+        parse_document(self.query(words).await?)
     }
 
     /// Sends a change, attributed to `operator` in the history, to the first reachable node. It is
     /// never retried on another node, because it may have been applied even without a reply.
-    pub async fn change(&self, operator: &Operator, words: &[&str]) -> anyhow::Result<Answer<Reply>> {
-        let mut node = Node::meet(self).await?;
-        operator.introduce(&mut node.link, CALL_LIMIT).await;
-        let reply = node.ask(request(words), CALL_LIMIT).await;
-        Ok(answer(reply.with_context(|| format!("the node at {}", node.place))?))
+    pub async fn send_change(&self, operator: &Operator, words: &[&str]) -> anyhow::Result<NodeResult<Reply>> {
+        let mut node = NodeClient::connect_any(self).await?;
+        operator.identify(&mut node.link, CALL_TIMEOUT).await;
+        let reply = node.ask(request(words), CALL_TIMEOUT).await;
+        Ok(answer(reply.with_context(|| format!("the node at {}", node.address))?))
     }
 }
 
@@ -111,7 +111,7 @@ pub fn request(words: &[&str]) -> Vec<Bytes> {
         .collect()
 }
 
-fn answer(reply: Reply) -> Answer<Reply> {
+fn answer(reply: Reply) -> NodeResult<Reply> {
     match reply {
         Reply::Error(refusal) => Err(refusal.into_owned()),
         reply => Ok(reply),
@@ -119,36 +119,36 @@ fn answer(reply: Reply) -> Answer<Reply> {
 }
 
 /// A connection to one node, for several requests.
-pub struct Node {
-    pub place: HostPort,
-    pub login: Login,
+pub struct NodeClient {
+    pub address: HostPort,
+    pub login: ClientCredentials,
     /// Name of the password file option, for error messages.
     pub(crate) password_option: &'static str,
     pub link: Link,
 }
 
-impl Node {
+impl NodeClient {
     /// Connects to the first reachable node.
-    pub async fn meet(nodes: &Nodes) -> anyhow::Result<Self> {
-        nodes.first(async |place| Self::reach(nodes, place).await).await
+    pub async fn connect_any(nodes: &ClusterClient) -> anyhow::Result<Self> {
+        nodes.try_each(async |place| Self::connect_to(nodes, place).await).await
     }
 
     /// Connects to one of `nodes`, using their credentials and connect timeout.
-    pub async fn reach(nodes: &Nodes, place: &HostPort) -> anyhow::Result<Self> {
-        Self::connect(&nodes.login, place, nodes.connect_limit()).await
+    pub async fn connect_to(nodes: &ClusterClient, place: &HostPort) -> anyhow::Result<Self> {
+        Self::connect(&nodes.login, place, nodes.connect_timeout()).await
     }
 
     /// Connects to the node at this address, with no fallback.
-    pub async fn at(login: &Login, place: &HostPort) -> anyhow::Result<Self> {
-        let node = Self::connect(login, place, ONLY_NODE_LIMIT).await;
+    pub async fn connect_only(login: &ClientCredentials, place: &HostPort) -> anyhow::Result<Self> {
+        let node = Self::connect(login, place, SINGLE_NODE_CONNECT_TIMEOUT).await;
         node.with_context(|| format!("the node at {place}"))
     }
 
-    async fn connect(login: &Login, place: &HostPort, limit: Duration) -> anyhow::Result<Self> {
+    async fn connect(login: &ClientCredentials, place: &HostPort, limit: Duration) -> anyhow::Result<Self> {
         let link = login.dial(place, limit).await?;
         let (place, login) = (place.clone(), login.clone());
         Ok(Self {
-            place,
+            address: place,
             login,
             password_option: "--node-password-file",
             link,
@@ -156,25 +156,28 @@ impl Node {
     }
 
     async fn ask(&mut self, words: Vec<Bytes>, limit: Duration) -> anyhow::Result<Reply> {
-        let replies = self.ask_all(&[words], limit).await?;
+        let replies = self.query_all(&[words], limit).await?;
         replies.into_iter().next().context("it sent no reply")
     }
 
     /// Pipelines requests and returns their replies. Fails if the node rejects any for
     /// authentication or permission reasons.
-    pub async fn ask_all(&mut self, requests: &[Vec<Bytes>], limit: Duration) -> anyhow::Result<Vec<Reply>> {
+    pub async fn query_all(&mut self, requests: &[Vec<Bytes>], limit: Duration) -> anyhow::Result<Vec<Reply>> {
         let replies = self.link.call(requests, limit).await;
-        if let Some(reason) = self.login.refused(&replies, requests.len(), self.password_option) {
+        if let Some(reason) = self
+            .login
+            .find_auth_error(&replies, requests.len(), self.password_option)
+        {
             bail!(reason);
         }
         Ok(replies?)
     }
 
     /// Sends a read-only request. An outer error means that another node may be able to answer.
-    pub async fn answer(&mut self, words: &[&str], limit: Duration) -> anyhow::Result<Answer<Reply>> {
+    pub async fn query(&mut self, words: &[&str], limit: Duration) -> anyhow::Result<NodeResult<Reply>> {
         match answer(self.ask(request(words), limit).await?) {
-            Err(refusal) if ReplyKind::of(&refusal) == ReplyKind::Loading => bail!(refusal),
-            Err(refusal) if ReplyKind::of(&refusal) == ReplyKind::UnknownSubcommand => {
+            Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::Loading => bail!(refusal),
+            Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::UnknownSubcommand => {
                 let command: Vec<&str> = words.iter().take(2).copied().collect();
                 bail!("its version has no {}: ask a newer node", command.join(" "))
             }
@@ -184,11 +187,11 @@ impl Node {
 
     /// Sends a request, retrying while the node catches up, and deserializes the JSON reply. `what`
     /// is the context for parse errors.
-    pub async fn read<T: DeserializeOwned>(
+    pub async fn query_document<T: DeserializeOwned>(
         &mut self,
         words: Vec<Bytes>,
         what: &'static str,
-    ) -> anyhow::Result<Answer<T>> {
+    ) -> anyhow::Result<NodeResult<T>> {
         Ok(match self.call(words).await? {
             Ok(text) => Ok(serde_json::from_slice(&text).context(what)?),
             Err(refusal) => Err(refusal),
@@ -196,16 +199,16 @@ impl Node {
     }
 
     /// Sends a request, retrying while the node catches up, and returns the bulk reply.
-    pub async fn call(&mut self, words: Vec<Bytes>) -> anyhow::Result<Answer<Bytes>> {
+    pub async fn call(&mut self, words: Vec<Bytes>) -> anyhow::Result<NodeResult<Bytes>> {
         let clock = Clock::start();
-        let until = clock.now().plus(READY_MS);
+        let until = clock.now().plus(READY_TIMEOUT_MS);
         loop {
-            let reply = self.ask(words.clone(), FLEET_LIMIT).await;
-            match answer(reply.with_context(|| format!("the node at {}", self.place))?) {
+            let reply = self.ask(words.clone(), FLEET_TIMEOUT).await;
+            match answer(reply.with_context(|| format!("the node at {}", self.address))?) {
                 Ok(Reply::Bulk(text)) => return Ok(Ok(text)),
-                Ok(_) => bail!("the node at {}: its reply makes no sense", self.place),
-                Err(refusal) if ReplyKind::of(&refusal) == ReplyKind::Loading && clock.now() < until => {
-                    clock.sleep_until(clock.now().plus(AGAIN_MS)).await;
+                Ok(_) => bail!("the node at {}: its reply makes no sense", self.address),
+                Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::Loading && clock.now() < until => {
+                    clock.sleep_until(clock.now().plus(RETRY_INTERVAL_MS)).await;
                 }
                 Err(refusal) => return Ok(Err(refusal)),
             }

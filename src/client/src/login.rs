@@ -10,15 +10,15 @@ use cfgserver_io::secret::Secret;
 use cfgserver_io::tls::TlsClient;
 use cfgserver_model::HostPort;
 use cfgserver_model::resp::Reply;
-use cfgserver_redis::{Link, LinkError, auth, request};
-use cfgserver_state::sentinel::errors::ReplyKind;
+use cfgserver_redis::{Link, LinkError, auth_request, request};
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 
-use crate::replies::{OF_NODES, OF_REDIS, OF_SENTINELS, ReplyError, check_kind};
-use crate::terminal::say_plainly;
+use crate::replies::{NODE_PROBE_COMMAND, REDIS_OR_SENTINEL, ReplyError, SENTINEL_PROBE_COMMAND, check_server_kind};
+use crate::terminal::say_sanitized;
 
 /// Credentials and TLS settings for connecting to a node or Sentinel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Login {
+pub struct ClientCredentials {
     /// User name; empty for the default user.
     pub user: String,
     pub password: Option<Secret>,
@@ -28,18 +28,18 @@ pub struct Login {
 
 /// The node addresses and credentials of one cluster. Requests go to the first node that responds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Nodes {
-    pub places: Vec<HostPort>,
+pub struct ClusterClient {
+    pub addresses: Vec<HostPort>,
     /// For each subcommand that contacts nodes, the options that select these nodes. Empty if the
     /// operator's environment selects them, since every command then finds them.
-    pub typed_for: BTreeMap<String, String>,
-    pub login: Login,
+    pub node_options: BTreeMap<String, String>,
+    pub login: ClientCredentials,
 }
 
-impl Nodes {
+impl ClusterClient {
     /// Adds the options that select these nodes to each `cfgserver` command suggested in `text`.
     /// Commands that already have them are unchanged.
-    pub fn typed(&self, text: &str) -> String {
+    pub fn with_node_options(&self, text: &str) -> String {
         const PROGRAM: &str = "cfgserver ";
         let mut parts = text.split(PROGRAM);
         let mut typed = parts.next().unwrap_or_default().to_owned();
@@ -48,7 +48,7 @@ impl Nodes {
             let ends = |rest: &str| !rest.starts_with(|letter: char| letter.is_ascii_lowercase() || letter == '-');
             let is_it = |(command, _): &(&String, &String)| part.strip_prefix(command.as_str()).is_some_and(ends);
             let command = self
-                .typed_for
+                .node_options
                 .iter()
                 .filter(is_it)
                 .max_by_key(|(command, _)| command.len());
@@ -65,19 +65,19 @@ impl Nodes {
 
     /// Prints a message to stdout, with node options added to suggested commands so that they can
     /// be pasted.
-    pub fn say(&self, text: &str) {
-        say_plainly(&self.typed(text));
+    pub fn print(&self, text: &str) {
+        say_sanitized(&self.with_node_options(text));
     }
 
     /// Prints a message to stderr, with node options added to suggested commands.
-    pub fn complain(&self, text: &str) {
-        complain!("{}", self.typed(text));
+    pub fn print_error(&self, text: &str) {
+        complain!("{}", self.with_node_options(text));
     }
 
     /// Calls `ask` on each node in turn and returns the first success, or all errors combined.
-    pub async fn first<T>(&self, ask: impl AsyncFn(&HostPort) -> anyhow::Result<T>) -> anyhow::Result<T> {
+    pub async fn try_each<T>(&self, ask: impl AsyncFn(&HostPort) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let (mut faults, mut is_stranger) = (Vec::new(), false);
-        for place in &self.places {
+        for place in &self.addresses {
             match ask(place).await {
                 Ok(answer) => return Ok(answer),
                 Err(fault) => {
@@ -91,30 +91,30 @@ impl Nodes {
     }
 }
 
-impl Login {
+impl ClientCredentials {
     /// The AUTH request; `None` without a password.
     pub fn request(&self) -> Option<Vec<Bytes>> {
-        auth(&self.user, self.password.as_ref()?.bytes())
+        auth_request(&self.user, self.password.as_ref()?.bytes())
     }
 
     /// Explains an error reply if it is about authentication or permissions. `option` is the name
     /// of the password file option.
-    pub fn explain(&self, refusal: &str, option: &str) -> Option<String> {
+    pub fn explain_auth_error(&self, refusal: &str, option: &str) -> Option<String> {
         let user = match self.user.as_str() {
             "" => "default",
             user => user,
         };
-        let kind = ReplyKind::of(refusal);
-        if kind.asks_for_login() && self.password.is_some() {
+        let kind = ErrorReplyKind::of(refusal);
+        if kind.requires_auth() && self.password.is_some() {
             let of_user = option.replace("password-file", "user");
             return Some(format!(
                 "the node refuses user {user} with this password: name another one with {of_user}"
             ));
         }
         Some(match kind {
-            _ if kind.asks_for_login() => format!("the node asks for a password: {option}"),
-            ReplyKind::WrongPassword => format!("the node refuses user {user} or the password: {option}"),
-            ReplyKind::NotPermitted => format!("user {user} lacks a permission: {refusal}"),
+            _ if kind.requires_auth() => format!("the node asks for a password: {option}"),
+            ErrorReplyKind::WrongPassword => format!("the node refuses user {user} or the password: {option}"),
+            ErrorReplyKind::NotPermitted => format!("user {user} lacks a permission: {refusal}"),
             _ => return None,
         })
     }
@@ -122,36 +122,41 @@ impl Login {
     /// Connects to a node. The server is identified first, so that other servers get no credentials
     /// or further requests. AUTH is sent with the first request.
     pub async fn dial(&self, place: &HostPort, limit: Duration) -> anyhow::Result<Link> {
-        self.dial_kind(OF_NODES, place, limit).await
+        self.dial_kind(NODE_PROBE_COMMAND, place, limit).await
     }
 
     /// Connects like `dial`, but to a server identified by the command `word`, such as
-    /// [`OF_SENTINELS`].
+    /// [`SENTINEL_PROBE_COMMAND`].
     pub async fn dial_kind(&self, word: &'static str, place: &HostPort, limit: Duration) -> anyhow::Result<Link> {
         let mut link = Link::dial(place, self.tls.as_ref(), None, limit).await?;
         let replies = link.call(&[request([word])], limit).await;
         let checked = match replies.as_deref() {
-            Ok([reply]) => check_kind(word, reply),
-            Ok(_) | Err(LinkError::Protocol(_)) => check_kind(word, &Reply::Null),
+            Ok([reply]) => check_server_kind(word, reply),
+            Ok(_) | Err(LinkError::Protocol(_)) => check_server_kind(word, &Reply::Null),
             Err(error) => return Err(error.clone().into()),
         };
-        if checked == Err(ReplyError::NotANode(OF_REDIS)) {
+        if checked == Err(ReplyError::NotANode(REDIS_OR_SENTINEL)) {
             return Err(kind_of_redis(&mut link, limit).await.into());
         }
         checked?;
-        link.log_in(self.request());
+        link.queue_auth(self.request());
         Ok(link)
     }
 
     /// Explains an authentication or permission error on the connection or in the first `needed`
     /// replies, if any. `option` is the name of the password file option.
-    pub fn refused(&self, answers: &Result<Vec<Reply>, LinkError>, needed: usize, option: &str) -> Option<String> {
+    pub fn find_auth_error(
+        &self,
+        answers: &Result<Vec<Reply>, LinkError>,
+        needed: usize,
+        option: &str,
+    ) -> Option<String> {
         match answers {
             Ok(answers) => {
                 let mut refusals = answers.iter().take(needed).filter_map(error_text);
-                refusals.find_map(|refusal| self.explain(refusal, option))
+                refusals.find_map(|refusal| self.explain_auth_error(refusal, option))
             }
-            Err(LinkError::Auth(refusal)) => self.explain(refusal, option),
+            Err(LinkError::Auth(refusal)) => self.explain_auth_error(refusal, option),
             Err(_) => None,
         }
     }
@@ -160,8 +165,9 @@ impl Login {
 /// Determines whether a server that does not know CFG is a Sentinel or a Redis server, which does
 /// not know SENTINEL either.
 async fn kind_of_redis(link: &mut Link, limit: Duration) -> ReplyError {
-    let replies = link.call(&[request([OF_SENTINELS])], limit).await;
-    let is_sentinel = matches!(replies.as_deref(), Ok([reply]) if check_kind(OF_SENTINELS, reply).is_ok());
+    let replies = link.call(&[request([SENTINEL_PROBE_COMMAND])], limit).await;
+    let is_sentinel =
+        matches!(replies.as_deref(), Ok([reply]) if check_server_kind(SENTINEL_PROBE_COMMAND, reply).is_ok());
     ReplyError::NotANode(match is_sentinel {
         true => "a Redis Sentinel replies there",
         false => "a Redis server replies there",
@@ -187,12 +193,12 @@ mod tests {
             ("region switch", " --node a:1"),
         ];
         let typed_for = typed_for.into_iter().chain([("import", " --to a:1")]);
-        let nodes = Nodes {
-            places: Vec::new(),
-            typed_for: typed_for
+        let nodes = ClusterClient {
+            addresses: Vec::new(),
+            node_options: typed_for
                 .map(|(command, options)| (command.to_owned(), options.to_owned()))
                 .collect(),
-            login: Login::default(),
+            login: ClientCredentials::default(),
         };
         for (text, typed) in [
             (
@@ -210,18 +216,18 @@ mod tests {
                 "cfgserver serve; a cfgserver node; cfgserver statuses",
             ),
         ] {
-            assert_eq!(nodes.typed(text), typed);
-            assert_eq!(nodes.typed(typed), typed, "once is enough");
+            assert_eq!(nodes.with_node_options(text), typed);
+            assert_eq!(nodes.with_node_options(typed), typed, "once is enough");
         }
     }
 
     #[test]
     fn a_refusal_because_of_the_login_names_the_option_to_set() {
-        let login = Login {
+        let login = ClientCredentials {
             user: "watcher".to_owned(),
-            ..Login::default()
+            ..ClientCredentials::default()
         };
-        let explained = |refusal| login.explain(refusal, "--to-password-file");
+        let explained = |refusal| login.explain_auth_error(refusal, "--to-password-file");
         assert_eq!(
             explained("NOAUTH Authentication required."),
             Some("the node asks for a password: --to-password-file".to_owned())
@@ -231,11 +237,11 @@ mod tests {
         let lacking = explained("NOPERM User watcher has no permissions to run the 'cfg|groups' command");
         assert!(lacking.is_some_and(|text| text.contains("'cfg|groups'")));
         assert_eq!(explained("LOADING the node is starting"), None);
-        let without_name = Login {
+        let without_name = ClientCredentials {
             password: Some(Secret::new(b"secret")),
-            ..Login::default()
+            ..ClientCredentials::default()
         };
-        let text = without_name.explain("NOAUTH Authentication required.", "--node-password-file");
+        let text = without_name.explain_auth_error("NOAUTH Authentication required.", "--node-password-file");
         assert!(text.is_some_and(|text| text.ends_with("--node-user")));
     }
 }

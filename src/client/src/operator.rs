@@ -24,7 +24,7 @@ impl Operator {
 
     /// Sends CFG BY on a connection, before the first change. Older nodes reject the command but
     /// still apply the changes.
-    pub async fn introduce(&self, link: &mut cfgserver_redis::Link, limit: std::time::Duration) {
+    pub async fn identify(&self, link: &mut cfgserver_redis::Link, limit: std::time::Duration) {
         let mut words = vec!["CFG", "BY", &self.name];
         if !self.reason.is_empty() {
             words.extend(["REASON", &self.reason]);

@@ -4,7 +4,7 @@
 
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, GroupName};
-use cfgserver_state::sentinel::errors::{self, ReplyKind};
+use cfgserver_state::sentinel::errors::{self, ErrorReplyKind};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplyError {
@@ -23,26 +23,31 @@ pub enum ReplyError {
 
 /// The command that identifies a node before credentials or documents are sent. Every version
 /// replies to it without authentication.
-pub const OF_NODES: &str = "CFG";
+pub const NODE_PROBE_COMMAND: &str = "CFG";
 /// The command that identifies a Sentinel.
-pub const OF_SENTINELS: &str = "SENTINEL";
+pub const SENTINEL_PROBE_COMMAND: &str = "SENTINEL";
 
 /// Error detail for a server that does not know the CFG command.
-pub(crate) const OF_REDIS: &str = "a Redis server or a Sentinel replies there";
+pub(crate) const REDIS_OR_SENTINEL: &str = "a Redis server or a Sentinel replies there";
 
 /// Checks the kind of a server by its reply to the bare command `word`, which only that kind knows.
 /// Other kinds of server may use the same port.
-pub fn check_kind(word: &str, reply: &Reply) -> Result<(), ReplyError> {
+pub fn check_server_kind(word: &str, reply: &Reply) -> Result<(), ReplyError> {
     match reply {
         reply if *reply == errors::arity(&word.to_ascii_lowercase()) => Ok(()),
         Reply::Error(text)
-            if word == OF_SENTINELS
-                || matches!(ReplyKind::of(text), ReplyKind::TooManyClients | ReplyKind::Loading) =>
+            if word == SENTINEL_PROBE_COMMAND
+                || matches!(
+                    ErrorReplyKind::of(text),
+                    ErrorReplyKind::TooManyClients | ErrorReplyKind::Loading
+                ) =>
         {
-            Err(refusal(text))
+            Err(classify_error(text))
         }
-        _ if word == OF_SENTINELS => Err(ReplyError::Malformed("another program replies there")),
-        Reply::Error(text) if ReplyKind::of(text) == ReplyKind::UnknownCommand => Err(ReplyError::NotANode(OF_REDIS)),
+        _ if word == SENTINEL_PROBE_COMMAND => Err(ReplyError::Malformed("another program replies there")),
+        Reply::Error(text) if ErrorReplyKind::of(text) == ErrorReplyKind::UnknownCommand => {
+            Err(ReplyError::NotANode(REDIS_OR_SENTINEL))
+        }
         _ => Err(ReplyError::NotANode("another program replies there")),
     }
 }
@@ -51,7 +56,7 @@ pub fn check_kind(word: &str, reply: &Reply) -> Result<(), ReplyError> {
 pub struct Fields<'a>(&'a Reply);
 
 impl<'a> Fields<'a> {
-    pub fn of(reply: &'a Reply) -> Result<Self, ReplyError> {
+    pub fn parse(reply: &'a Reply) -> Result<Self, ReplyError> {
         match reply {
             Reply::Array(items) if items.len() % 2 == 0 => Ok(Self(reply)),
             _ => Err(ReplyError::Malformed("an entry is not a list of names and values")),
@@ -85,9 +90,9 @@ impl<'a> Fields<'a> {
 pub struct Info<'a>(&'a str);
 
 impl<'a> Info<'a> {
-    pub fn of(reply: &'a Reply) -> Result<Self, ReplyError> {
+    pub fn parse(reply: &'a Reply) -> Result<Self, ReplyError> {
         match reply {
-            Reply::Error(text) => Err(refusal(text)),
+            Reply::Error(text) => Err(classify_error(text)),
             _ => reply
                 .as_text()
                 .map(Self)
@@ -115,15 +120,15 @@ impl<'a> Info<'a> {
 pub fn list<'a>(reply: &'a Reply, what: &'static str) -> Result<&'a [Reply], ReplyError> {
     match reply {
         Reply::Array(items) => Ok(items),
-        Reply::Error(text) => Err(refusal(text)),
+        Reply::Error(text) => Err(classify_error(text)),
         _ => Err(ReplyError::Malformed(what)),
     }
 }
 
 /// Converts an error reply to `NotReady` if the server is loading, otherwise to `Refused`.
-pub fn refusal(text: &str) -> ReplyError {
-    match ReplyKind::of(text) {
-        ReplyKind::Loading => ReplyError::NotReady(printable(text)),
+pub fn classify_error(text: &str) -> ReplyError {
+    match ErrorReplyKind::of(text) {
+        ErrorReplyKind::Loading => ReplyError::NotReady(printable(text)),
         _ => ReplyError::Refused(printable(text)),
     }
 }
@@ -142,15 +147,20 @@ mod tests {
 
     #[test]
     fn a_node_is_recognised_before_a_login() {
-        let check = |text: &'static str| check_kind(OF_NODES, &Reply::error(text)).map_err(|fault| fault.to_string());
+        let check = |text: &'static str| {
+            check_server_kind(NODE_PROBE_COMMAND, &Reply::error(text)).map_err(|fault| fault.to_string())
+        };
         assert_eq!(check("ERR wrong number of arguments for 'cfg' command"), Ok(()));
         let redis = check("ERR unknown command 'CFG', with args beginning with: ");
         assert!(redis.is_err_and(|fault| fault.contains("a Redis server or a Sentinel")));
-        assert!(check("NOAUTH Authentication required.").is_err() && check_kind(OF_NODES, &Reply::OK).is_err());
+        assert!(
+            check("NOAUTH Authentication required.").is_err()
+                && check_server_kind(NODE_PROBE_COMMAND, &Reply::OK).is_err()
+        );
         let full = check("ERR max number of clients reached");
         let sentinel = Reply::error("ERR wrong number of arguments for 'sentinel' command");
-        assert_eq!(check_kind(OF_SENTINELS, &sentinel), Ok(()));
-        assert!(check_kind(OF_SENTINELS, &Reply::error("ERR unknown command 'SENTINEL'")).is_err());
+        assert_eq!(check_server_kind(SENTINEL_PROBE_COMMAND, &sentinel), Ok(()));
+        assert!(check_server_kind(SENTINEL_PROBE_COMMAND, &Reply::error("ERR unknown command 'SENTINEL'")).is_err());
         assert_eq!(full, Err("error reply: ERR max number of clients reached".to_owned()));
     }
 }

@@ -11,14 +11,14 @@ use serde::Serialize;
 pub const NOTHING_DONE: &str = "Nothing was done.";
 
 /// Prompts for a yes/no confirmation; the default is no.
-pub fn is_agreed(question: &str) -> std::io::Result<bool> {
+pub fn confirm(question: &str) -> std::io::Result<bool> {
     let is_yes = |answer: &str| matches!(answer.to_ascii_lowercase().as_str(), "y" | "yes");
-    is_answered(&format!("{question} [y/N] "), is_yes)
+    confirm_with(&format!("{question} [y/N] "), is_yes)
 }
 
-/// Prompts the operator and returns whether `is_wanted` accepts the answer. Otherwise prints that
+/// Prompts the operator and returns whether `confirm` accepts the answer. Otherwise prints that
 /// nothing was done.
-pub fn is_answered(question: &str, is_wanted: impl FnOnce(&str) -> bool) -> std::io::Result<bool> {
+pub fn confirm_with(question: &str, is_wanted: impl FnOnce(&str) -> bool) -> std::io::Result<bool> {
     use std::io::BufRead;
 
     say(question);
@@ -38,7 +38,7 @@ pub fn say(text: &str) {
 
 /// Prints text with control characters other than newline blanked, since text from instances and
 /// operators may contain any.
-pub fn say_plainly(text: &str) {
+pub fn say_sanitized(text: &str) {
     let shown = |letter: char| {
         if letter.is_control() && letter != '\n' {
             ' '
@@ -53,8 +53,8 @@ pub fn say_plainly(text: &str) {
 /// Prints a document as JSON or as human-readable text.
 pub fn say_document(json: bool, document: &impl Serialize, text: impl FnOnce() -> String) -> anyhow::Result<()> {
     match json {
-        true => say_plainly(&format!("{}\n", serde_json::to_string(document)?)),
-        false => say_plainly(&text()),
+        true => say_sanitized(&format!("{}\n", serde_json::to_string(document)?)),
+        false => say_sanitized(&text()),
     }
     Ok(())
 }

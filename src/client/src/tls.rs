@@ -5,7 +5,10 @@ use std::path::PathBuf;
 use cfgserver_io::tls::{CertificateFiles, Tls, TlsClient, TlsFileError, TlsFiles};
 
 /// Combines a certificate and its key. Fails if only one of them is given.
-pub fn pair(certificate: Option<PathBuf>, key: Option<PathBuf>) -> Result<Option<CertificateFiles>, &'static str> {
+pub fn certificate_pair(
+    certificate: Option<PathBuf>,
+    key: Option<PathBuf>,
+) -> Result<Option<CertificateFiles>, &'static str> {
     match (certificate, key) {
         (None, None) => Ok(None),
         (Some(certificate), Some(key)) => Ok(Some(CertificateFiles { certificate, key })),
@@ -32,7 +35,7 @@ impl TlsOptions {
         key: Option<PathBuf>,
         name: Option<String>,
     ) -> Result<Option<Self>, &'static str> {
-        let certificate = pair(certificate, key)?;
+        let certificate = certificate_pair(certificate, key)?;
         match (tls, ca) {
             (true, Some(ca)) => Ok(Some(Self {
                 ca,

@@ -23,20 +23,21 @@ mod vote_table;
 mod watchers;
 mod write_refusals;
 
-pub use ask_error::{AskError, AskErrorKind};
+pub use ask_error::{QueryError, QueryErrorKind};
 pub use cluster_replies::{
-    ViewError, connection_ages, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
+    ClusterNodesError, connection_ages, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
 };
 pub(crate) use failure_detector::REMOTE_MS;
-pub use failure_detector::{Cause, DetectorRules, FailureDetector, PingAnswer, ProbeLevel, Seen};
+pub use failure_detector::{DetectorRules, DownCause, FailureDetector, InfoChanges, PingReply, ProbeLevel};
 pub use info::{
-    INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, data_requests_in, databases, first_in_backlog, number_in, parse_info,
+    INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, backlog_start_offset, count_data_requests, info_number,
+    keys_per_database, parse_info,
 };
 pub use own_votes::Voter;
 pub use probe_level::{ProbeLevels, Probing};
-pub use refusal::{explained, refuses_this_node, says_full, says_out_of_memory};
-pub use slot_replies::{parse_keys, parse_libraries, parse_migrations, parse_slot_stats, whole_number};
+pub use refusal::{is_access_error, is_maxclients_error, is_oom_error, with_rename_hint};
+pub use slot_replies::{parse_keys, parse_libraries, parse_migrations, parse_slot_stats, reply_as_u64};
 pub use stall::{Stall, StallDetector};
-pub use vote_table::{Judgement, Tally, Vote, VoteAck, VoteReport, VoteTable};
-pub use watchers::{Watcher, watchers};
-pub use write_refusals::WriteRefusals;
+pub use vote_table::{Tally, Vote, VoteAck, VoteReport, VoteTable, VoteVerdict};
+pub use watchers::{SentinelSubscriber, sentinel_subscribers};
+pub use write_refusals::WriteRefusalDetector;

@@ -45,45 +45,45 @@ mod sources;
 pub mod stages;
 mod state;
 
-pub use candidates::hindrance::{Hindrance, hindrance};
-pub use candidates::leading::fault_beside;
-pub use candidates::local_candidates::{fit_replicas, lacks_candidate};
-pub use candidates::release::{cannot_load, left_behind, needs_upgrade};
-pub use candidates::selection::{Purpose, Selection, has_candidate, replica_fault, select};
-pub use candidates::unfit::Unfit;
+pub use candidates::hindrance::{PromotionRisk, promotion_risk};
+pub use candidates::leading::blocker_after_catch_up;
+pub use candidates::local_candidates::{eligible_replicas, needs_candidate};
+pub use candidates::release::{needs_upgrade, rdb_incompatibility, stranded_replica};
+pub use candidates::selection::{Selection, SelectionPurpose, has_candidate, promotion_blocker, select};
+pub use candidates::unfit::Ineligible;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Instant, Stage};
+use cfgserver_model::{FailoverStage, Instant};
 pub use data::missing_keys::{MissingKeys, has_dropped_keys, missing_keys};
-pub use explain::{Voices, explain};
+pub use explain::{VerdictsByNode, explain};
 pub use fleet_lookup::FleetLookup;
-pub use held_back::{HeldBack, held_back};
-pub use host_names::{FoundHost, Holder};
+pub use held_back::{FailoverBlocker, failover_blocker};
+pub use host_names::{AddressHolder, ResolvedHost};
 pub use input::PlannerInput;
-pub use manual_failover::{FailoverOptions, FailoverRefusal, plan_manual_failover, unreachable};
+pub use manual_failover::{FailoverOptions, FailoverRefusal, plan_manual_failover, replicas_to_forget};
 pub use order::{Action, FailoverPlan, Order};
-pub use own_writes::{OwnWrites, Surplus, effective_fork, own_writes, surplus_of_replica};
+pub use own_writes::{DivergedWrites, ReplicaSurplus, diverged_writes, effective_fork, surplus_of_replica};
 use plan_builder::PlanBuilder;
 pub use record_members::in_sync;
-pub use safety::brake::held_until;
-pub use safety::order_guard::{Read, still_stands};
-pub use safety::promoted_abroad::is_promoted_abroad;
+pub use safety::brake::braked_until;
+pub use safety::order_guard::{OrderCheckInput, is_order_still_valid};
+pub use safety::promoted_abroad::is_promoted_in_remote_region;
 pub use safety::sync_source::has_the_only_keys;
-pub use state::{LinkFault, OrderFault, PlannerState};
+pub use state::{OrderFailure, OrderLinkError, PlannerState};
 
 /// Plans the next actions for one group.
 pub fn plan(scene: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> FailoverPlan {
     let mut builder = PlanBuilder::new(scene, memory, now);
     host_names::plan(&mut builder);
-    if builder.proposes() {
+    if builder.has_proposal() {
         return builder.finish();
     }
     let forgotten = defects::is_on(Mutation::StageForgotten) && memory.attempt.is_some_and(|attempt| !attempt.mine);
     match scene.group.failover.as_ref().filter(|_| !forgotten) {
         None => stages::no_failover::plan(&mut builder),
         Some(failover) => match &failover.stage {
-            Stage::Promote => stages::promote::plan(&mut builder, failover),
-            Stage::Undo { fault } => stages::undo::plan(&mut builder, failover, fault),
-            Stage::Reconfigure { steps } => stages::reconfigure::plan(&mut builder, failover, steps),
+            FailoverStage::Promote => stages::promote::plan(&mut builder, failover),
+            FailoverStage::Undo { fault } => stages::undo::plan(&mut builder, failover, fault),
+            FailoverStage::Reconfigure { steps } => stages::reconfigure::plan(&mut builder, failover, steps),
         },
     }
     builder.finish()
@@ -98,7 +98,7 @@ mod testing {
     use std::sync::LazyLock;
 
     use cfgserver_model::testing::{ADDRESSES, group};
-    use cfgserver_model::{Address, Group, GroupId, GroupName, RunId, Sighting, Times};
+    use cfgserver_model::{Address, ClockReading, Group, GroupId, GroupName, RunId, Sighting};
     use cfgserver_state::State;
 
     use super::{FleetLookup, PlannerInput};
@@ -114,9 +114,9 @@ mod testing {
             group: &GROUP,
             sightings: &SIGHTINGS,
             tally: &TALLY,
-            elsewhere: &*ELSEWHERE,
+            fleet: &*ELSEWHERE,
             node: 1,
-            times: Times::default(),
+            times: ClockReading::default(),
         }
     }
 

@@ -24,15 +24,15 @@ mod sighting_builder;
 mod testing;
 mod vote_reporter;
 
-use cfgserver_model::Age;
-pub use connection::{Failure, FailureKind, Request, Slot};
+use cfgserver_model::DurationMs;
+pub use connection::{ConnectionFailure, ConnectionFailureKind, ConnectionSlot, ProbeRequest};
 pub use group_context::{GroupContext, Suspicion};
-pub use instance::{Action, Finding, Happening, InstanceProbe, Turn};
+pub use instance::{InstanceProbe, ProbeAction, ProbeEvent, ProbeLogEntry, ProbeTurn};
 pub use node_health::{NodeHealth, TICK_MS};
 pub use roster::{Roster, RosterChange};
-pub use schedule::Phase;
-pub use sighting_builder::Change;
-pub use vote_reporter::{REPORT_LIMIT_MS, VoteReporter};
+pub use schedule::ProbePhase;
+pub use sighting_builder::SightingChange;
+pub use vote_reporter::{REPORT_TIMEOUT_MS, VoteReporter};
 
 use super::detection::Probing;
 
@@ -40,11 +40,11 @@ use super::detection::Probing;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbeSettings {
     /// Minimum PING interval.
-    pub floor_ms: Age,
+    pub min_interval_ms: DurationMs,
     /// INFO interval in a healthy group.
-    pub info_every_ms: Age,
+    pub info_every_ms: DurationMs,
     /// A pause of this node longer than this is a stall.
-    pub stall_ms: Age,
+    pub stall_ms: DurationMs,
     /// How many nodes watch a primary closely.
     pub probing: Probing,
 }
@@ -52,7 +52,7 @@ pub struct ProbeSettings {
 impl Default for ProbeSettings {
     fn default() -> Self {
         Self {
-            floor_ms: 50,
+            min_interval_ms: 50,
             info_every_ms: 10_000,
             stall_ms: 500,
             probing: Probing::All,

@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cfgserver_model::{Age, Instant, Times, Timestamp};
+use cfgserver_model::{ClockReading, DurationMs, Instant, Timestamp};
 use tracing::warn;
 
 /// A warning is logged when the cluster's time is further ahead of this machine's clock than this.
-const AHEAD_MS: Age = 60_000;
+const AHEAD_MS: DurationMs = 60_000;
 
 /// The clocks of a node: monotonic time since startup, the wall clock, and cluster time. Cheap to
 /// copy. Create only one per process, because the state shared by its copies is never freed.
@@ -43,23 +43,23 @@ impl Clock {
 
     /// Returns cluster time: the wall clock, or a later time if a Raft log entry was ahead of it.
     /// That lower bound advances with the monotonic clock and never goes back.
-    pub fn time(&self) -> Timestamp {
+    pub fn cluster_time(&self) -> Timestamp {
         let at_least = self.now().0.saturating_add(self.lead_ms.load(Ordering::Relaxed));
         Timestamp(at_least.max(wall_ms()))
     }
 
     /// Returns this machine's wall-clock time together with cluster time.
-    pub fn times(&self) -> Times {
-        Times {
+    pub fn times(&self) -> ClockReading {
+        ClockReading {
             wall: self.wall(),
-            log: self.time(),
+            log: self.cluster_time(),
         }
     }
 
     /// Advances cluster time to the timestamp of a Raft log entry. The entry may come from a node
     /// whose clock was wrong.
-    pub fn reached(&self, time: Timestamp) {
-        let ahead_ms = time.0.saturating_sub(self.time().0);
+    pub fn advance_to(&self, time: Timestamp) {
+        let ahead_ms = time.0.saturating_sub(self.cluster_time().0);
         let lead_ms = time.0.saturating_sub(self.now().0);
         if ahead_ms > 0 && self.lead_ms.fetch_max(lead_ms, Ordering::Relaxed) < lead_ms && ahead_ms > AHEAD_MS {
             warn!(
@@ -99,11 +99,11 @@ mod tests {
     async fn cluster_time_never_goes_back_after_a_wrong_clock() {
         let clock = Clock::start();
         let wrong = Timestamp(clock.wall().0 + 1_000_000_000);
-        clock.reached(wrong);
-        clock.reached(Timestamp(5));
-        assert!(clock.time() >= wrong);
+        clock.advance_to(wrong);
+        clock.advance_to(Timestamp(5));
+        assert!(clock.cluster_time() >= wrong);
         clock.sleep_until(clock.now().plus(20)).await;
-        assert!(clock.time() >= Timestamp(wrong.0 + 20));
+        assert!(clock.cluster_time() >= Timestamp(wrong.0 + 20));
         assert!(clock.wall() < wrong, "the wall clock is not changed");
     }
 }

@@ -16,14 +16,14 @@ mod real;
 mod session;
 mod stream;
 
-pub use listener::{Bound, Listener, bind, listen};
-pub use ready::is_local_shortage;
+pub use listener::{BoundSocket, Listener, bind, listen};
+pub use ready::is_resource_exhaustion;
 #[cfg(not(feature = "sim"))]
 use real as socket;
 #[cfg(feature = "sim")]
-pub use socket::{forget, orphan};
+pub use socket::{break_connections, orphan_connections};
 pub use socket::{resolve, source_address};
-pub use stream::{DetachedStream, Stream, TlsPolicy, Unmet, connect, connect_by};
+pub use stream::{DetachedStream, Stream, TlsPolicy, UnmetTlsRequirement, connect, connect_with_tls};
 
 #[cfg(feature = "sim")]
 use crate::testing::network as socket;

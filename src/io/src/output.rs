@@ -22,6 +22,6 @@ pub fn print(text: impl AsRef<[u8]>) {
 }
 
 /// Returns the first error that occurred while writing to standard output, if any.
-pub fn fault() -> Option<&'static io::Error> {
+pub fn write_error() -> Option<&'static io::Error> {
     FAULT.get()
 }

@@ -22,6 +22,6 @@ fn fill(bytes: &mut [u8]) -> io::Result<()> {
 fn fill(bytes: &mut [u8]) -> io::Result<()> {
     let nowhere = || io::Error::other("random numbers belong to a simulated machine, and this task runs on none");
     let host = crate::testing::host::Host::current().ok_or_else(nowhere)?;
-    bytes.fill_with(|| host.draw() as u8);
+    bytes.fill_with(|| host.next_random() as u8);
     Ok(())
 }

@@ -11,7 +11,7 @@ use tracing::warn;
 const VARIABLE: &str = "NOTIFY_SOCKET";
 
 /// Sends status lines such as `READY=1` to the service manager, if one is listening.
-pub fn report(lines: &str) {
+pub fn notify(lines: &str) {
     let Some(socket) = std::env::var_os(VARIABLE).filter(|socket| !socket.is_empty()) else {
         return;
     };

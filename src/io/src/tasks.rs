@@ -87,7 +87,7 @@ fn placed<F: Future>(task: F) -> F {
 }
 
 #[cfg(feature = "sim")]
-use crate::testing::host::place as placed;
+use crate::testing::host::on_current_host as placed;
 
 /// Spawns a task of a simulated machine's kernel: it keeps running while the process of that machine is stopped.
 #[cfg(feature = "sim")]

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
 
 use cfgserver_model::macros::named_enum;
-use cfgserver_model::runtime_settings::LogWord;
+use cfgserver_model::runtime_settings::SentinelLogLevel;
 use tracing_subscriber::EnvFilter;
 
 named_enum! {
@@ -28,11 +28,11 @@ named_enum! {
 
 impl LogLevel {
     /// Returns the closest Sentinel log level.
-    pub fn word(self) -> LogWord {
+    pub fn to_sentinel_level(self) -> SentinelLogLevel {
         match self {
-            Self::Error | Self::Warn => LogWord::Warning,
-            Self::Info => LogWord::Notice,
-            Self::Debug | Self::Trace => LogWord::Debug,
+            Self::Error | Self::Warn => SentinelLogLevel::Warning,
+            Self::Info => SentinelLogLevel::Notice,
+            Self::Debug | Self::Trace => SentinelLogLevel::Debug,
         }
     }
 }
@@ -97,12 +97,12 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), LogError> {
 }
 
 /// Changes the log level. Does nothing if logging was not set up.
-pub fn set(word: LogWord) {
+pub fn set_level(word: SentinelLogLevel) {
     let level = match word {
-        LogWord::Debug => "debug",
-        LogWord::Verbose | LogWord::Notice => "info",
-        LogWord::Warning => "warn",
-        LogWord::Nothing => "off",
+        SentinelLogLevel::Debug => "debug",
+        SentinelLogLevel::Verbose | SentinelLogLevel::Notice => "info",
+        SentinelLogLevel::Warning => "warn",
+        SentinelLogLevel::Nothing => "off",
     };
     if let (Some(set), Ok(filter)) = (FILTER.get(), EnvFilter::try_new(filter(level))) {
         set(filter);

@@ -23,10 +23,10 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use cfgserver_model::CertificateExpiry;
 use clap::ValueEnum;
-pub use fault::{TlsFault, TlsFaultKind};
+pub use fault::{TlsError, TlsErrorKind};
 pub use files::TlsFileError;
-use load::Loaded;
-use reload::Stamp;
+use load::TlsConfigs;
+use reload::FileStamp;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, ServerConfig};
 
@@ -63,7 +63,7 @@ pub enum AuthClients {
 
 impl AuthClients {
     /// Returns the default mode: client certificates are required if a CA file is configured.
-    pub fn usual(ca: Option<&Path>) -> Self {
+    pub fn default_for(ca: Option<&Path>) -> Self {
         if ca.is_some() { Self::Yes } else { Self::No }
     }
 }
@@ -74,7 +74,7 @@ pub enum TlsCheck {
     /// During the handshake, before the client can send a request.
     Handshake,
     /// On each request that requires them: the server checks
-    /// [`Stream::unmet`](crate::net::Stream::unmet).
+    /// [`Stream::unmet_tls_requirement`](crate::net::Stream::unmet_tls_requirement).
     EachRequest,
 }
 
@@ -85,15 +85,15 @@ pub struct Tls(Option<Arc<TlsState>>);
 
 struct TlsState {
     files: TlsFiles,
-    loaded: ArcSwapOption<Loaded>,
+    loaded: ArcSwapOption<TlsConfigs>,
     /// Metadata of the files at the last load attempt, used to detect changes.
-    stamps: std::sync::Mutex<Vec<Option<Stamp>>>,
+    stamps: std::sync::Mutex<Vec<Option<FileStamp>>>,
 }
 
 impl Tls {
     pub fn load(files: TlsFiles) -> Result<Self, TlsFileError> {
         let stamps = reload::stamps(&files);
-        let loaded = Loaded::read(&files)?;
+        let loaded = TlsConfigs::read(&files)?;
         Ok(Self(Some(Arc::new(TlsState {
             files,
             loaded: ArcSwapOption::from_pointee(loaded),
@@ -124,7 +124,7 @@ impl Tls {
         files.is_some_and(|files| files.auth_clients == AuthClients::Yes)
     }
 
-    fn loaded(&self) -> Option<Arc<Loaded>> {
+    fn loaded(&self) -> Option<Arc<TlsConfigs>> {
         self.0.as_ref()?.loaded.load_full()
     }
 }
@@ -162,7 +162,7 @@ impl TlsClient {
 
     /// Replaces the certificates and CAs, keeping the server name.
     #[must_use]
-    pub fn with(self, tls: &Tls) -> Self {
+    pub fn with_certificates(self, tls: &Tls) -> Self {
         Self {
             tls: tls.clone(),
             ..self
@@ -176,10 +176,10 @@ impl TlsClient {
     }
 
     /// Begins a session with the server at `host:port`.
-    pub(crate) fn session(&self, host_port: &str) -> Result<ClientConnection, TlsFault> {
+    pub(crate) fn session(&self, host_port: &str) -> Result<ClientConnection, TlsError> {
         let loaded = self.tls.loaded();
         let clients = loaded.as_ref().and_then(|loaded| loaded.client.as_ref());
-        let clients = clients.ok_or_else(TlsFault::no_ca)?;
+        let clients = clients.ok_or_else(TlsError::no_ca)?;
         let (config, name) = if self.name.is_empty() {
             let host = host_port.rsplit_once(':').map_or(host_port, |(host, _)| host);
             let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -189,7 +189,7 @@ impl TlsClient {
         } else {
             (&clients.of_one_name, ServerName::try_from(self.name.as_str()))
         };
-        let name = name.map_err(|_| TlsFault::no_name(&self.name))?;
+        let name = name.map_err(|_| TlsError::no_name(&self.name))?;
         Ok(ClientConnection::new(config.clone(), name.to_owned())?)
     }
 }

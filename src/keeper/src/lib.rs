@@ -21,9 +21,9 @@ mod process;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use cfgserver_client::login::Nodes;
+use cfgserver_client::login::ClusterClient;
 use cfgserver_io::tls::Tls;
-use cfgserver_model::{Address, Age};
+use cfgserver_model::{Address, DurationMs};
 pub use process::Keeper;
 
 /// The settings of a keeper process.
@@ -34,10 +34,10 @@ pub struct KeeperConfig {
     pub address: Address,
     pub dir: PathBuf,
     /// How long replication history is retained.
-    pub keep_ms: Age,
+    pub retention_ms: DurationMs,
     /// Maximum total size of all groups' histories on disk.
     pub disk_bytes: u64,
-    pub nodes: Nodes,
+    pub nodes: ClusterClient,
     /// TLS settings for groups that use TLS.
     pub tls: Tls,
 }

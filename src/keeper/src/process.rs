@@ -29,19 +29,19 @@ use cfgserver_io::net::TlsPolicy;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::{lock, net, watch};
 use cfgserver_model::{Address, GroupName, Instant};
-use cfgserver_state::keepers::{Extent, KeeperReport, KeptGroups, KeptLoss};
-use groups::Groups;
-use joined::JoinedWork;
-use kept::Kept;
+use cfgserver_state::keepers::{KeeperAssignment, KeeperLossReport, KeeperReport, StreamExtent};
+use groups::GroupRegistry;
+use joined::RelayRegistry;
+use kept::HostedGroup;
 use rustix::fs::FlockOperation;
-use source::Followed;
+use source::PolledPrimaries;
 use tokio::sync::Semaphore;
 
 use crate::KeeperConfig;
 
 /// Maximum number of full resyncs forwarded concurrently.
-const COPIES_AT_ONCE: usize = 2;
-const STOP_LIMIT: Duration = Duration::from_secs(2);
+const FULL_RESYNCS_MAX: usize = 2;
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running keeper.
 pub struct Keeper {
@@ -49,8 +49,8 @@ pub struct Keeper {
     clock: Clock,
     tasks: Tasks,
     /// The assignment from the nodes; `None` until the first one arrives.
-    wanted: watch::Sender<Option<Arc<KeptGroups>>>,
-    groups: Mutex<Groups>,
+    desired: watch::Sender<Option<Arc<KeeperAssignment>>>,
+    groups: Mutex<GroupRegistry>,
     /// Cache of replica credentials that an instance of their group has accepted.
     accepted: Mutex<BTreeSet<(GroupName, Option<Vec<Bytes>>)>>,
     /// The group of each replica that this keeper has admitted.
@@ -59,12 +59,12 @@ pub struct Keeper {
     /// their former group.
     strays: Mutex<BTreeMap<Address, (Instant, GroupName)>>,
     /// The lost writes recovered for each group after a switch.
-    lost: Mutex<BTreeMap<GroupName, KeptLoss>>,
+    lost: Mutex<BTreeMap<GroupName, KeeperLossReport>>,
     copies: Semaphore,
     /// The current disk error, if any.
     disk_fault: Mutex<Option<String>>,
     /// Counts the primaries that this keeper replicates from directly.
-    followed: Followed,
+    followed: PolledPrimaries,
     /// When each replica's last full resync began.
     copied: Mutex<BTreeMap<Address, Instant>>,
     /// Pairs of a replica and an instance whose RDB it cannot load, with the time of detection.
@@ -72,7 +72,7 @@ pub struct Keeper {
     /// Maps the source address of a multi-homed replica to the address under which its group knows
     /// it.
     other_addresses: Mutex<BTreeMap<Address, Address>>,
-    joined: JoinedWork,
+    joined: RelayRegistry,
     /// Lock that keeps other keepers out of the data directory.
     _lock: File,
 }
@@ -91,37 +91,37 @@ impl Keeper {
             config,
             clock,
             tasks: Tasks::default(),
-            wanted: watch::Sender::new(None),
+            desired: watch::Sender::new(None),
             groups: Mutex::default(),
             accepted: Mutex::default(),
             served: Mutex::default(),
             strays: Mutex::default(),
             lost: Mutex::default(),
-            copies: Semaphore::new(COPIES_AT_ONCE),
+            copies: Semaphore::new(FULL_RESYNCS_MAX),
             disk_fault: Mutex::default(),
-            followed: Followed::default(),
+            followed: PolledPrimaries::default(),
             copied: Mutex::default(),
             unloadable: Mutex::default(),
             other_addresses: Mutex::default(),
-            joined: JoinedWork::default(),
+            joined: RelayRegistry::default(),
             _lock: lock,
         });
         let tasks = &keeper.tasks;
-        tasks.spawn("tls", keeper.config.tls.clone().follow(clock, tasks.stopping()));
+        tasks.spawn("tls", keeper.config.tls.clone().watch_files(clock, tasks.stopping()));
         tasks.spawn_until_stopped("server", server::serve(keeper.clone(), listener, tasks.clone()));
-        tasks.spawn_until_stopped("cluster", cluster::follow(keeper.clone()));
-        tasks.spawn_until_stopped("groups", groups::follow(keeper.clone()));
-        tasks.spawn_until_stopped("relays", joined::follow(keeper.clone()));
+        tasks.spawn_until_stopped("cluster", cluster::poll_nodes(keeper.clone()));
+        tasks.spawn_until_stopped("groups", groups::reconcile(keeper.clone()));
+        tasks.spawn_until_stopped("relays", joined::reconcile_relays(keeper.clone()));
         tasks.spawn_until_stopped("disk", disk::save(keeper.clone()));
-        tasks.spawn_until_stopped("left-behind", left_behind::look(keeper.clone()));
+        tasks.spawn_until_stopped("left-behind", left_behind::recover_lost_writes(keeper.clone()));
         Ok(keeper)
     }
 
     pub async fn stop(&self) {
-        self.tasks.shut_down(STOP_LIMIT).await;
+        self.tasks.shut_down(STOP_TIMEOUT).await;
     }
 
-    fn groups(&self) -> Vec<Arc<Kept>> {
+    fn groups(&self) -> Vec<Arc<HostedGroup>> {
         lock(&self.groups).all()
     }
 
@@ -130,7 +130,7 @@ impl Keeper {
     fn info(&self) -> String {
         let groups = self.groups();
         let report = self.report().unwrap_or_else(|| KeeperReport::new(self.config.address));
-        let replicas = |kept: &Arc<Kept>| kept.replicas.load(Ordering::Relaxed);
+        let replicas = |kept: &Arc<HostedGroup>| kept.replicas.load(Ordering::Relaxed);
         let mut text = format!(
             "# Replication\r\nrole:slave\r\nslave_priority:0\r\nreplica_announced:0\r\n\r\n# Keeper\r\nkeeper_groups:{}\r\n\
              keeper_groups_receiving:{}\r\nkeeper_replicas:{}\r\nkeeper_disk_bytes:{}\r\n",
@@ -151,7 +151,7 @@ impl Keeper {
                 (None, Some(why)) if source.is_left_out => format!("source=none,{why}"),
                 (None, fault) => format!("fault={}", fault.unwrap_or_default()),
             };
-            let Extent { first, next, .. } = *kept.history().extent();
+            let StreamExtent { first, next, .. } = *kept.history().extent();
             _ = write!(
                 text,
                 "group_{name}:first={first},next={next},replicas={replicas},{from}\r\n"

@@ -45,42 +45,42 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_model::{Author, By};
-pub use context::{FormerClients, LeaderContext, LeaderSees, UnderWay};
+use cfgserver_model::{Author, RequestedBy};
+pub use context::{FormerClients, InFlightGuard, LeaderContext, LeaderObservations};
 pub use error::{LinkError, OrderError};
 pub use fence::Fence;
 pub use fleet::apply_fleet;
-pub use former_clients::look_at_former_clients;
-pub use former_primary::take_back;
+pub use former_clients::poll_former_clients;
+pub use former_primary::fail_over_to_former_primary;
 use futures_util::future::{Either, select};
 use futures_util::stream::{BufferUnordered, Collect, Iter};
 use futures_util::{StreamExt as _, stream};
-pub use host_names::{look_for_host, monitor};
+pub use host_names::{locate_host, monitor};
 pub use keepers::watch_keepers;
-pub use key_scan::{KeptScan, clean};
-pub use links::{InstanceConnection, Leaver, MayWrite, OrderConnection, OrderLinks, QuestionConnection, Request};
-pub use managers::{check_managers, to_be_managed};
-pub use orders::{JobDone, do_job, open_for_orders};
+pub use key_scan::{ScanConnection, clean_up_batch};
+pub use links::{InstanceConnection, LostWritesQuery, MayWrite, OrderConnection, OrderLinks, QueryConnection, Request};
+pub use managers::{check_no_foreign_sentinels, group_to_be_managed};
+pub use orders::{JobDone, open_for_orders, run_job};
 pub use redis_clusters::{ClusterWatch, check_monitor};
 pub use rollout::roll_out;
 pub use settings_survey::{report_settings, survey_settings};
-pub use standing::{StandingLooks, give_way, look_for_others, may_act};
+pub use standing::{OtherClusterSearch, may_send_orders, poll_other_clusters, yield_to_later_generation};
 pub use visits::visit;
 
 use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::PlannedRequest;
 
 /// Maximum number of instances that are queried concurrently.
-const ASKED_AT_ONCE: usize = 128;
+const MAX_CONCURRENT_QUERIES: usize = 128;
 /// Timeout for an instance's replies to a query.
-const ASK_LIMIT: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Dispatches an operator's planned-work request (drain, balance, region switch, ...) to its
 /// conversation.
-pub async fn plan_work(
+pub async fn handle_planned_request(
     context: &dyn LeaderContext,
     request: &PlannedRequest,
-    by: By,
+    by: RequestedBy,
 ) -> Result<WriteReply, WriteError> {
     let by = with_reason(by, request.reason());
     match request {
@@ -90,13 +90,13 @@ pub async fn plan_work(
         PlannedRequest::RegionTakeover(request) => regions::take_over(context, request, by).await,
         PlannedRequest::Members(request) => instance_changes::change(context, request, by).await,
         PlannedRequest::RedisCluster(request) => redis_clusters::request(context, request, by).await,
-        PlannedRequest::Joined(request) => joined::carry_out(context, request, by).await,
+        PlannedRequest::Joined(request) => joined::handle_request(context, request, by).await,
         PlannedRequest::Missing(_) | PlannedRequest::Status => Ok(WriteReply::Accepted),
     }
 }
 
 /// Adds the request's own `reason` to its author, unless `CFG BY` has already supplied one.
-fn with_reason(by: By, reason: &str) -> By {
+fn with_reason(by: RequestedBy, reason: &str) -> RequestedBy {
     let by = by?;
     if reason.is_empty() || !by.reason.is_empty() {
         return Some(by);
@@ -109,19 +109,19 @@ fn with_reason(by: By, reason: &str) -> By {
 }
 
 /// Future that runs queries with bounded concurrency and collects their results.
-type Answers<F, C> = Collect<BufferUnordered<Iter<std::vec::IntoIter<F>>>, C>;
+type ConcurrentQueries<F, C> = Collect<BufferUnordered<Iter<std::vec::IntoIter<F>>>, C>;
 
 /// Runs the queries concurrently, up to the default limit at a time, and collects the results in
 /// order of completion.
-fn all<F: Future, C: Default + Extend<F::Output>>(questions: impl IntoIterator<Item = F>) -> Answers<F, C> {
-    at_once(ASKED_AT_ONCE, questions)
+fn all<F: Future, C: Default + Extend<F::Output>>(questions: impl IntoIterator<Item = F>) -> ConcurrentQueries<F, C> {
+    at_once(MAX_CONCURRENT_QUERIES, questions)
 }
 
 /// Runs up to `number` queries at a time, and collects the results in order of completion.
 fn at_once<F: Future, C: Default + Extend<F::Output>>(
     number: usize,
     questions: impl IntoIterator<Item = F>,
-) -> Answers<F, C> {
+) -> ConcurrentQueries<F, C> {
     let questions: Vec<F> = questions.into_iter().collect();
     stream::iter(questions).buffer_unordered(number).collect()
 }

@@ -39,16 +39,19 @@ mod splits;
 
 pub use cancelled::discard_options;
 pub use compare::{ValueVerdict, compare};
-pub use form::{Formed, form};
-pub use groups::{groups_to_make, may_be_in_file};
+pub use form::{InitialTopology, infer_topology};
+pub use groups::{groups_to_create, may_be_in_file};
 pub use instances::instances_to_join;
 pub use joined::{JoinedInstance, instances_to_be_joined};
 pub use known::KnownFleet;
-pub use plan::{FleetPlan, FleetPlanLine, FleetRefusal, Kept, Surroundings, Unfinished, plan};
-pub use present::present;
-pub use redis::{InstanceFacts, settings_to_ask};
-pub use redis_clusters::{SeenSeeds, seeds_to_ask};
+pub use plan::{FleetPlan, FleetPlanInput, FleetPlanLine, FleetRefusal, KeptDrift, PendingInstanceChange, plan};
+pub use present::current_fleet;
+pub use redis::{InstancePlanInfo, settings_to_query};
+pub use redis_clusters::{SeedDiscovery, seeds_to_query};
 pub use refusal_code::RefusalCode;
 pub use request::{ALLOW_REVERT, BESIDE_SENTINELS, Fleet, FleetGroup, FleetRequest, ONLY_SETTINGS};
-pub use sentinels::{SeenSentinels, instances_to_watch, two_managers, unknown_managers, watching};
-pub use splits::{GroupSample, SAMPLED_KEYS, WantedSplit, wanted_splits};
+pub use sentinels::{
+    ObservedSentinels, describe_sentinels, hidden_sentinels_warning, instances_to_check_for_sentinels,
+    sentinel_conflict_warning,
+};
+pub use splits::{DesiredSplit, GroupSample, SAMPLED_KEYS, desired_splits};

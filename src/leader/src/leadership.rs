@@ -22,9 +22,9 @@ mod reset;
 mod term_votes;
 mod timers;
 
-pub use action::{ConnectionId, Job, LeaderAction, News, Owner};
+pub use action::{ConnectionEvent, ConnectionId, ConnectionJob, ConnectionOwner, LeaderAction};
 pub use engine::{LeaderEngine, PlanContext};
-pub use others::{NodeConnection, Others, Whose};
-pub use reads::ReadWatch;
-pub use reset::Reset;
+pub use others::{ConnectionOrigin, NodeConnection, OtherClusterNodes};
+pub use reads::ReadReplicaTracker;
+pub use reset::ResetRequest;
 pub use term_votes::TermVotes;

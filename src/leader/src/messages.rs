@@ -9,12 +9,12 @@ use std::net::{IpAddr, SocketAddr};
 use cfgserver_model::access::Users;
 use cfgserver_model::release::Release;
 use cfgserver_model::{
-    Address, Age, By, CertificateExpiry, Complaints, GroupName, Histogram, HostName, Instant, MyId, NodeId, Revision,
-    Setting, Term,
+    Address, CertificateExpiry, DurationMs, GroupName, Histogram, HostName, Instant, MyId, NodeId, NodeWarnings,
+    RequestedBy, Revision, Setting, Term,
 };
 use cfgserver_state::keepers::KeeperRequest;
 use cfgserver_state::proxies::ProxyRequest;
-use cfgserver_state::{Command, Outcome, Rejection};
+use cfgserver_state::{Command, CommandOutcome, Rejection};
 use serde::{Deserialize, Serialize};
 
 use crate::fleet::FleetRequest;
@@ -56,7 +56,7 @@ pub enum Write {
     /// `CFG`: membership and leadership.
     Admin(AdminRequest),
     /// `SENTINEL MONITOR` or `CFG MONITOR` with a host name, which the leader resolves.
-    Monitor(Monitoring),
+    Monitor(MonitorByHostName),
     /// `CFG EXPLAIN`. Read-only, but only the leader has the votes.
     Explain {
         name: GroupName,
@@ -80,12 +80,12 @@ pub struct Requester {
     /// users have changed since.
     pub users: Option<Revision>,
     /// The author of the write.
-    pub by: By,
+    pub by: RequestedBy,
 }
 
 /// A request to monitor a group whose primary is given by host name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Monitoring {
+pub struct MonitorByHostName {
     pub name: GroupName,
     pub host: HostName,
     /// The primary's port; never 0.
@@ -98,9 +98,9 @@ pub struct Monitoring {
     pub configures: bool,
 }
 
-impl Monitoring {
+impl MonitorByHostName {
     /// Converts the request into a command, with the primary resolved to `ip`.
-    pub fn at(self, ip: IpAddr) -> Command {
+    pub fn into_command(self, ip: IpAddr) -> Command {
         let primary = Address {
             ip: ip.to_canonical(),
             port: self.port,
@@ -132,7 +132,7 @@ impl Monitoring {
 impl Write {
     /// Converts the write to a form that nodes of every version understand. For `REMOVE`, also
     /// returns the revision at which the client saw the group.
-    pub fn into_known(self) -> (Self, Option<Revision>) {
+    pub fn into_wire_form(self) -> (Self, Option<Revision>) {
         match self {
             Self::RemoveSeen { name, seen } => (Self::Command(Command::Remove { name }), Some(seen)),
             known => (known, None),
@@ -184,7 +184,7 @@ pub enum WriteReply {
     /// The result of applying a command to the replicated state.
     Outcome {
         /// The state machine's result, which may be a rejection.
-        outcome: Outcome,
+        outcome: CommandOutcome,
         /// The state's revision after the command.
         revision: Revision,
     },
@@ -210,7 +210,7 @@ impl WriteReply {
     pub fn done_at(&self) -> Option<Revision> {
         match self {
             Self::Outcome {
-                outcome: Outcome::Done { revision },
+                outcome: CommandOutcome::Done { revision },
                 ..
             } => Some(*revision),
             _ => None,
@@ -221,7 +221,7 @@ impl WriteReply {
     pub fn rejection(&self) -> Option<&Rejection> {
         match self {
             Self::Outcome {
-                outcome: Outcome::Rejected(rejection),
+                outcome: CommandOutcome::Rejected(rejection),
                 ..
             } => Some(rejection),
             _ => None,
@@ -295,7 +295,7 @@ pub struct NodeStatus {
     /// Whether remote clients are read-only until they authenticate with a password.
     pub protected: bool,
     /// How long a write may wait for a leader.
-    pub write_ms: Age,
+    pub write_ms: DurationMs,
     pub role: RaftRole,
     /// The current leader, if this node knows one.
     pub leader: Option<NodeId>,
@@ -306,7 +306,7 @@ pub struct NodeStatus {
     pub last_log: u64,
     /// Milliseconds since the leader was last known to be in contact with a majority. On a
     /// follower, this is the time since the leader's last message. `None` if never.
-    pub contact_ms: Option<Age>,
+    pub contact_ms: Option<DurationMs>,
     /// The other nodes, as far as this one knows them. Acks are known on the leader only.
     pub peers: Vec<PeerStatus>,
     /// Whether the node is ready for lookups: it has applied the commit index that the first leader
@@ -328,7 +328,7 @@ pub struct NodeStatus {
     pub disk_free: Option<u64>,
     /// Whether disk space is too low, so that the node refuses client writes, or even log entries.
     pub lacks_room: bool,
-    pub complaints: Complaints,
+    pub complaints: NodeWarnings,
 }
 
 impl NodeStatus {
@@ -347,7 +347,7 @@ impl NodeStatus {
     pub fn release_of(&self, id: NodeId) -> Option<Release> {
         let is_peer = |peer: &&PeerStatus| peer.id == id;
         if id == self.id {
-            Some(Release::THIS)
+            Some(Release::CURRENT)
         } else {
             self.peers.iter().find(is_peer)?.release
         }
@@ -382,7 +382,7 @@ pub struct PeerStatus {
     /// Index of the last log entry that the peer is known to have. Set on the leader only.
     pub matched: Option<u64>,
     /// Milliseconds since the peer's last message; `None` if it never sent one.
-    pub contact_ms: Option<Age>,
+    pub contact_ms: Option<DurationMs>,
     /// Whether the peer has been unreachable for too long. For one that never answered, the time
     /// counts from when this node learned of it.
     pub down: bool,
@@ -391,13 +391,13 @@ pub struct PeerStatus {
     /// Whether the peer is low on disk space.
     pub lacks_room: bool,
     /// Problems that the peer reports about itself. Empty for versions before 0.4.0.
-    pub complaints: Complaints,
+    pub complaints: NodeWarnings,
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_model::access::{AnyVersion, Rule, UserName};
+    use cfgserver_model::access::{AclRule, PermissiveVocabulary, UserName};
 
     use super::*;
 
@@ -424,7 +424,11 @@ mod tests {
         }
         assert_eq!(exposure("0.0.0.0:1", true, &open), Some(true));
         let mut closed = Users::default();
-        let off = closed.after(&UserName::default(), &[Rule::new(b"off").unwrap()], &AnyVersion);
+        let off = closed.preview_rules(
+            &UserName::default(),
+            &[AclRule::new(b"off").unwrap()],
+            &PermissiveVocabulary,
+        );
         closed.put(UserName::default(), off.unwrap());
         assert_eq!(exposure("0.0.0.0:1", false, &closed), None);
     }

@@ -30,20 +30,23 @@ use cfgserver_redis_cluster::{ClusterRequest, MissingReport};
 use cfgserver_relay::JoinedRequest;
 pub use check::{DrainRequest, check_drain};
 use document::drain_rows;
-pub use document::{DrainPhase, DrainRow, HELD_MS, PlannedRow, PlannedStatus, paused};
+pub use document::{DrainPhase, DrainRow, PlannedRow, PlannedStatus, STUCK_AFTER_MS, pause_notice};
 pub use instance_changes::{
-    Access, Admission, GroupData, Joined, MemberWish, MembersPhase, MembersRequest, MembersRow, NewcomerInfo,
-    Newcomers, Objections, StaleReads, UnusedRow, Visit, VisitOrder, check_members, is_former_primary, may_order,
+    AccessConfig, AccessSetup, JoinRequirements, JoinTarget, JoiningInstanceInfo, JoiningInstances, MembersPhase,
+    MembersRequest, MembersRow, MembershipAction, MembershipBlockers, StaleReads, UnusedRow, Visit, VisitOrder,
+    check_members, is_former_primary, may_order,
 };
 use instance_changes::{group_lines, members_rows, unused_rows};
-pub use plan::{DrainPlan, Obstacle, ObstacleKind};
-pub use regions::{Staying, SwitchPlan, SwitchRequest, TakeoverPlan, TakeoverRequest, check_switch, check_takeover};
+pub use plan::{DrainBlocker, DrainBlockerKind, DrainPlan};
+pub use regions::{
+    StayingGroups, SwitchPlan, SwitchRequest, TakeoverPlan, TakeoverRequest, check_switch, check_takeover,
+};
 use serde::{Deserialize, Serialize};
 pub use settings::{InstanceSettings, setting_value};
 pub use shards::ClusterRow;
-pub use split::{CleanOrder, Cleaned, KeyFate, ScanPlace, SplitPhase, SplitRow, key_fate, may_delete};
-pub use waits::{Waits, waits, waits_for_group};
-pub use watch::{MOVES_AT_ONCE, Observed, PlannedStep, PlannedWatch};
+pub use split::{CleanupBatch, CleanupResult, KeyFate, ScanPosition, SplitPhase, SplitRow, key_fate, may_delete};
+pub use waits::{WaitReason, group_wait_reason, wait_reason};
+pub use watch::{FleetObservations, MOVES_AT_ONCE, PlannedStep, PlannedWorkReconciler};
 
 /// A planned-work request that a node forwards to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -22,15 +22,15 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::Group;
 use cfgserver_state::State;
-pub use engine::{Changed, RolloutEngine, RolloutStep, RolloutView, instances, is_meant, may_change};
-pub use fleet_config::{ConfigSurvey, FleetConfig, SettingPlace, SettingRow, ValueRow};
-pub use instance::{Difference, KnownSettings, SeenSettings, asked_for};
-pub use permit::{Permit, is_paused, of_group};
-pub use report::{LeftAlone, SettingDifference, SettingsReport};
+pub use engine::{RolloutEngine, RolloutStep, RolloutView, SettingsUpdateResult, instances, is_selected, may_change};
+pub use fleet_config::{ConfigSurvey, FleetConfig, SettingRow, SurveyedInstance, ValueRow};
+pub use instance::{ObservedSettings, SettingMismatch, SettingsCache, queried_settings};
+pub use permit::{RolloutPermit, is_paused, permit_for_group};
+pub use report::{SettingDifference, SettingsReport, SkippedInstances};
 use serde::{Deserialize, Serialize};
 
 /// The desired Redis settings of a group's instances, by name.
-pub type WantedSettings = BTreeMap<String, String>;
+pub type DesiredSettings = BTreeMap<String, String>;
 
 /// A read-only query to the leader about the instances' Redis settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,8 +47,8 @@ pub enum SettingsQuery {
 }
 
 /// Returns the desired Redis settings of a group's instances.
-pub fn wanted(state: &State, group: &Group) -> WantedSettings {
-    let all = state.wanted_redis(group).into_iter();
+pub fn desired_settings(state: &State, group: &Group) -> DesiredSettings {
+    let all = state.desired_redis_settings(group).into_iter();
     all.map(|(name, (value, _))| (name.to_owned(), value.to_owned()))
         .collect()
 }

@@ -20,11 +20,13 @@ mod selector;
 mod user;
 mod users;
 
-pub use denial_log::{Denial, DenialLog, LoggedDenial, Reason};
-pub use login::{Identity, Login, Proof};
+pub use denial_log::{Denial, DenialLog, DenialReason, LoggedDenial};
+pub use login::{AuthMethod, AuthState, UserIdentity};
 pub use name::{InvalidUserName, UserName};
 pub use password::PasswordHash;
-pub use rule::{AnyVersion, CommandKind, Rule, RuleFault, Unmatched, Vocabulary, merge};
-pub use selector::{CommandSpec, KeyAccess, KeyPattern, Patterns, Selector, Subject};
-pub use user::{Payload, User};
-pub use users::{AclRefusal, Users};
+pub use rule::{
+    AclRule, AclRuleError, AclVocabulary, CommandKind, PermissiveVocabulary, UnclosedSelector, merge_selectors,
+};
+pub use selector::{AclRequest, CommandSpec, KeyAccess, KeyPattern, Patterns, Selector};
+pub use user::{PayloadSanitization, User};
+pub use users::{SetUserError, Users};

@@ -16,7 +16,7 @@ const UNRESOLVED_PREFIX: u128 = 0x0100 << 48;
 /// The IP address and port of a Redis instance. An IPv4-mapped IPv6 address is stored as IPv4, so
 /// that each instance has one canonical address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Parts")]
+#[serde(try_from = "RawAddress")]
 pub struct Address {
     pub ip: IpAddr,
     /// TCP port, never 0.
@@ -104,15 +104,15 @@ impl PartialOrd for Address {
 
 /// The serialized form of an address, before validation.
 #[derive(Deserialize)]
-struct Parts {
+struct RawAddress {
     ip: IpAddr,
     port: u16,
 }
 
-impl TryFrom<Parts> for Address {
+impl TryFrom<RawAddress> for Address {
     type Error = AddressError;
 
-    fn try_from(parts: Parts) -> Result<Self, AddressError> {
+    fn try_from(parts: RawAddress) -> Result<Self, AddressError> {
         Self::new(parts.ip, parts.port)
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::is_default;
 
 /// The author of a change. `None` if the change was automatic or the operator is unknown.
-pub type By = Option<Arc<Author>>;
+pub type RequestedBy = Option<Arc<Author>>;
 
 /// The operator and client that requested a change, and the reason given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,14 +4,14 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Age, Timestamp};
+use crate::{DurationMs, Timestamp};
 
 /// Whether a group's failovers and repairs are automatic. While off, failure detection, votes and
 /// events continue, manual failovers still work, and a failover whose candidate is already
 /// committed runs to completion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Automatic {
+pub enum AutoFailover {
     #[default]
     On,
     /// Off until an operator switches it on.
@@ -19,7 +19,7 @@ pub enum Automatic {
     OffUntil(Timestamp),
 }
 
-impl Automatic {
+impl AutoFailover {
     /// Whether automatic failover is off at `now`. Takes wall-clock time, because operators specify
     /// the end that way.
     pub fn is_off(self, now: Timestamp) -> bool {
@@ -31,7 +31,7 @@ impl Automatic {
     }
 
     /// Time left until automatic failover is on again; `None` if it is on, or off without an end.
-    pub fn left_ms(self, now: Timestamp) -> Option<Age> {
+    pub fn remaining_ms(self, now: Timestamp) -> Option<DurationMs> {
         match self {
             Self::OffUntil(end) if now < end => Some(end.0 - now.0),
             _ => None,
@@ -46,7 +46,7 @@ impl Automatic {
 }
 
 /// As `SENTINEL SET name failover` takes it: `on`, `off`, `until` and a Unix time in seconds.
-impl fmt::Display for Automatic {
+impl fmt::Display for AutoFailover {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::On => f.write_str("on"),
@@ -62,13 +62,13 @@ mod tests {
 
     #[test]
     fn automatic_failover_is_on_again_after_the_end() {
-        let until = Automatic::OffUntil(Timestamp(5_000));
+        let until = AutoFailover::OffUntil(Timestamp(5_000));
         assert!(until.is_off(Timestamp(4_999)) && !until.is_off(Timestamp(5_000)));
-        assert_eq!(until.left_ms(Timestamp(4_000)), Some(1_000));
-        assert_eq!(until.left_ms(Timestamp(5_000)), None);
+        assert_eq!(until.remaining_ms(Timestamp(4_000)), Some(1_000));
+        assert_eq!(until.remaining_ms(Timestamp(5_000)), None);
         assert_eq!(until.at(Timestamp(4_999)), until);
-        assert_eq!(until.at(Timestamp(5_000)), Automatic::On);
-        assert!(Automatic::Off.is_off(Timestamp(u64::MAX)) && !Automatic::On.is_off(Timestamp(0)));
+        assert_eq!(until.at(Timestamp(5_000)), AutoFailover::On);
+        assert!(AutoFailover::Off.is_off(Timestamp(u64::MAX)) && !AutoFailover::On.is_off(Timestamp(0)));
         assert_eq!(until.to_string(), "until 5");
     }
 }

@@ -23,26 +23,26 @@ impl Group {
     }
 
     /// Returns the member that a replica replicates from, if that member is itself a replica.
-    pub fn followed_replica(&self, facts: &InstanceInfo) -> Option<Address> {
+    pub fn upstream_replica(&self, facts: &InstanceInfo) -> Option<Address> {
         let named = || self.member_named(&HostName::new(&facts.primary_host).ok()?, facts.primary_port);
         let followed = facts.primary.or_else(named).filter(|_| facts.role == Role::Replica)?;
         (followed != self.primary && self.members.contains_key(&followed)).then_some(followed)
     }
 
     /// Returns the bridge that a replica replicates from, if any.
-    pub fn followed_bridge(&self, facts: &InstanceInfo) -> Option<Address> {
-        self.followed_replica(facts)
+    pub fn upstream_bridge(&self, facts: &InstanceInfo) -> Option<Address> {
+        self.upstream_replica(facts)
             .filter(|followed| self.bridges.contains(followed))
     }
 
     /// Whether a replica is configured to replicate from the keeper, regardless of link state.
-    pub fn follows_keeper(&self, facts: &InstanceInfo) -> bool {
-        facts.role == Role::Replica && self.keeper.is_some_and(|keeper| facts.is_set_to_follow(keeper))
+    pub fn replicates_from_keeper(&self, facts: &InstanceInfo) -> bool {
+        facts.role == Role::Replica && self.keeper.is_some_and(|keeper| facts.is_replicaof(keeper))
     }
 
     /// Returns the address that a replica is configured to replicate from, if it belongs to neither
     /// a member nor the current keeper. It may be that of a former keeper.
-    pub fn source_outside(&self, facts: &InstanceInfo) -> Option<Address> {
+    pub fn external_upstream(&self, facts: &InstanceInfo) -> Option<Address> {
         let is_present = |followed| self.has_address(followed) || self.keeper == Some(followed);
         facts.primary.filter(|followed| !is_present(*followed))
     }
@@ -50,16 +50,20 @@ impl Group {
     /// Whether a replica receives the primary's writes, directly or through a bridge. `facts_of`
     /// returns the latest INFO of a member.
     pub fn is_linked<'a>(&self, facts: &InstanceInfo, facts_of: impl Fn(Address) -> Option<&'a InstanceInfo>) -> bool {
-        let bridge = self.followed_bridge(facts).and_then(facts_of);
-        facts.primary_link_up && bridge.is_none_or(|bridge| !bridge.is_cut_off())
+        let bridge = self.upstream_bridge(facts).and_then(facts_of);
+        facts.primary_link_up && bridge.is_none_or(|bridge| !bridge.is_link_down())
     }
 
     /// Returns a replica's replication lag in bytes as reported by the primary, or summed over both
     /// hops if it is behind a bridge. Only offsets from the same INFO reply are compared.
-    pub fn behind<'a>(&self, address: Address, facts_of: impl Fn(Address) -> Option<&'a InstanceInfo>) -> Option<u64> {
+    pub fn replication_lag_bytes<'a>(
+        &self,
+        address: Address,
+        facts_of: impl Fn(Address) -> Option<&'a InstanceInfo>,
+    ) -> Option<u64> {
         let primary = facts_of(self.primary)?;
         let to = |source: &InstanceInfo, replica| {
-            let has = self.acknowledged(source, replica)?;
+            let has = self.acknowledged_offset(source, replica)?;
             Some(source.primary_offset.saturating_sub(has))
         };
         to(primary, address).or_else(|| {
@@ -71,23 +75,23 @@ impl Group {
 
 impl InstanceInfo {
     /// Whether the instance is receiving a full resync or loading its dataset.
-    pub fn is_copying(&self) -> bool {
+    pub fn is_syncing_or_loading(&self) -> bool {
         self.sync_in_progress || self.loading
     }
 
     /// Whether this is a replica that has finished its sync and is receiving the replication
     /// stream.
-    pub fn is_receiving(&self) -> bool {
-        self.role == Role::Replica && self.primary_link_up && !self.is_copying()
+    pub fn is_streaming(&self) -> bool {
+        self.role == Role::Replica && self.primary_link_up && !self.is_syncing_or_loading()
     }
 
     /// Whether the instance's `replicaof` setting points to `address`, regardless of link state.
-    pub fn is_set_to_follow(&self, address: Address) -> bool {
+    pub fn is_replicaof(&self, address: Address) -> bool {
         self.primary_host.parse() == Ok(address.ip) && self.primary_port == address.port
     }
 
     /// Whether this is a replica whose replication link is down.
-    pub fn is_cut_off(&self) -> bool {
+    pub fn is_link_down(&self) -> bool {
         self.role == Role::Replica && !self.primary_link_up
     }
 }
@@ -99,7 +103,7 @@ mod tests {
 
     use super::*;
     use crate::ReplicaLine;
-    use crate::testing::{ADDRESSES, facts, group, member};
+    use crate::testing::{ADDRESSES, group, healthy_info, member};
 
     const PRIMARY: Address = ADDRESSES[0];
     const BRIDGE: Address = ADDRESSES[1];
@@ -130,9 +134,9 @@ mod tests {
     fn a_replica_behind_a_bridge_lacks_what_either_lacks() {
         let group = with_bridge();
         let line = |address, offset| vec![ReplicaLine { address, offset }];
-        let mut of_primary = facts("a", Role::Primary);
+        let mut of_primary = healthy_info("a", Role::Primary);
         (of_primary.primary_offset, of_primary.replicas) = (1_000, line(BRIDGE, 900));
-        let mut of_bridge = facts("b", Role::Replica);
+        let mut of_bridge = healthy_info("b", Role::Replica);
         (of_bridge.primary_offset, of_bridge.replicas) = (950, line(OTHER, 930));
         let facts_of = |address| {
             [(PRIMARY, &of_primary), (BRIDGE, &of_bridge)]
@@ -140,10 +144,10 @@ mod tests {
                 .find(|(at, _)| *at == address)
         };
         let facts_of = |address| facts_of(address).map(|(_, facts)| facts);
-        assert_eq!(group.behind(BRIDGE, facts_of), Some(100));
-        assert_eq!(group.behind(OTHER, facts_of), Some(120));
+        assert_eq!(group.replication_lag_bytes(BRIDGE, facts_of), Some(100));
+        assert_eq!(group.replication_lag_bytes(OTHER, facts_of), Some(120));
 
-        let mut behind_it = facts("c", Role::Replica);
+        let mut behind_it = healthy_info("c", Role::Replica);
         behind_it.primary = Some(BRIDGE);
         assert!(group.is_linked(&behind_it, facts_of));
         let mut cut_off = of_bridge.clone();

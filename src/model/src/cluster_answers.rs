@@ -3,35 +3,35 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Address, Age, ClusterNodeId, InstanceInfo, Instant, Slots};
+use super::{Address, ClusterNodeId, DurationMs, InstanceInfo, Instant, Slots};
 
 /// Everything read from one Redis Cluster node in one poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeAnswers {
+pub struct ClusterNodeReport {
     pub at: Instant,
-    pub facts: Arc<InstanceInfo>,
+    pub instance_info: Arc<InstanceInfo>,
     pub info: ClusterInfo,
     pub view: ClusterView,
     pub settings: ClusterSettings,
     /// Ages of the newest and the oldest connection from its replicas.
-    pub replica_ages: Option<(Age, Age)>,
+    pub replica_ages: Option<(DurationMs, DurationMs)>,
     /// Whether the node takes part in an atomic slot migration.
-    pub migrates: bool,
+    pub is_migrating: bool,
     /// The node's atomic slot migrations, including finished ones, newest first.
-    pub migrations: Vec<Migration>,
+    pub migrations: Vec<AtomicMigration>,
 }
 
 /// An atomic slot migration, as reported by one of its two nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Migration {
+pub struct AtomicMigration {
     pub slots: Slots,
     pub is_running: bool,
     /// Whether the migration was started on this node, and so can be cancelled here.
-    pub is_led_here: bool,
+    pub is_initiator: bool,
     /// Whether the migration has failed at least once.
     pub has_failed: bool,
     /// The server's error message for the failure.
-    pub fault: String,
+    pub error: String,
 }
 
 /// A node's `IMPORTING` or `MIGRATING` state for a slot that is migrated key by key.
@@ -49,7 +49,7 @@ pub struct ClusterInfo {
     /// The epoch of its shard's primary.
     pub own_epoch: u64,
     /// Whether the node has requested failover votes since it started.
-    pub has_stood: bool,
+    pub has_requested_votes: bool,
     /// Number of Redis 8.4 atomic migrations that the node takes part in.
     pub migrations: u64,
     /// Numbers of slots and nodes in each state. A change in any of them means that the node's view
@@ -79,13 +79,13 @@ pub struct NodeLine {
     /// The node that this one replicates from.
     pub primary: Option<ClusterNodeId>,
     pub epoch: u64,
-    pub failing: Failing,
+    pub failing: FailureFlag,
     pub slots: Slots,
 }
 
 /// The failure flag that one Redis Cluster node has set for another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Failing {
+pub enum FailureFlag {
     #[default]
     No,
     /// The node has been unreachable for `cluster-node-timeout` (`fail?`), or a different node
@@ -100,15 +100,15 @@ pub enum Failing {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSettings {
     /// `cluster-node-timeout`
-    pub node_timeout_ms: Option<Age>,
+    pub node_timeout_ms: Option<DurationMs>,
     /// `cluster-replica-validity-factor`
     pub validity_factor: Option<u64>,
     /// `cluster-allow-replica-migration`
-    pub replicas_migrate: Option<bool>,
+    pub allow_replica_migration: Option<bool>,
     /// `cluster-require-full-coverage`
-    pub needs_all_slots: Option<bool>,
+    pub require_full_coverage: Option<bool>,
     /// `cluster-replica-no-failover`
-    pub never_stands: Option<bool>,
+    pub replica_no_failover: Option<bool>,
 }
 
 impl ClusterView {
@@ -126,7 +126,7 @@ impl ClusterView {
     }
 
     /// Returns the slots that this node is importing or migrating.
-    pub fn open(&self) -> Slots {
+    pub fn open_slots(&self) -> Slots {
         Slots::of(self.marks.keys().copied())
     }
 

@@ -4,13 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Address, Age, ClusterNodeId, InstanceInfo, Instant, NodeAnswers, NotableSlots, Role, ShardNumber, Slots};
+use super::{
+    Address, ClusterNodeId, ClusterNodeReport, DurationMs, InstanceInfo, Instant, NotableSlots, Role, ShardNumber,
+    Slots,
+};
 
 /// The observed topology and health of a Redis Cluster at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClusterPicture {
+pub struct RedisClusterSnapshot {
     pub at: Instant,
-    pub nodes: BTreeMap<ClusterNodeId, PictureNode>,
+    pub nodes: BTreeMap<ClusterNodeId, ObservedClusterNode>,
     pub shards: BTreeMap<ShardNumber, Shard>,
     /// Slots that have no owner.
     pub uncovered: Slots,
@@ -21,50 +24,50 @@ pub struct ClusterPicture {
     /// Nodes whose view lacks a node, or disagrees with a slot's owner about who owns it.
     pub disagreeing: BTreeSet<ClusterNodeId>,
     /// How long `disagreeing` has been non-empty.
-    pub disagree_ms: Age,
+    pub disagree_ms: DurationMs,
     /// How long the first of the `open` slots has been open.
-    pub open_ms: Age,
+    pub open_ms: DurationMs,
     /// Time since another tool was last observed migrating slots.
-    pub others_migrated_ms: Option<Age>,
+    pub others_migrated_ms: Option<DurationMs>,
     /// The largest and the hottest slot of each primary.
     pub notable: BTreeMap<ClusterNodeId, NotableSlots>,
     /// Replies from the addresses of spares and retired nodes, or the reason why there is no reply.
-    pub outside: BTreeMap<Address, Result<Arc<NodeAnswers>, Arc<str>>>,
+    pub outside: BTreeMap<Address, Result<Arc<ClusterNodeReport>, Arc<str>>>,
     /// Spares that cannot be given the primaries' ACL users, each with the reason.
     pub unadmitted: BTreeMap<Address, String>,
     /// The longest `cluster-node-timeout` of its nodes.
-    pub node_timeout_ms: Age,
+    pub node_timeout_ms: DurationMs,
     /// The conditions that block the next step. Known only on the leader.
     pub waits: Vec<String>,
     /// How long work has been blocked without a step being taken.
-    pub waits_ms: Age,
+    pub waits_ms: DurationMs,
 }
 
 /// One node of a Redis Cluster snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PictureNode {
+pub struct ObservedClusterNode {
     pub address: Address,
-    pub presence: Presence,
+    pub presence: NodeReachability,
     pub shard: Option<ShardNumber>,
     /// The node's slots: as it reports them if reachable, otherwise as the other nodes report them.
     pub slots: Slots,
     /// The node's latest replies, retained while it is unreachable.
-    pub last: Option<Arc<NodeAnswers>>,
+    pub last: Option<Arc<ClusterNodeReport>>,
     /// How long the node has been observed in its current role and with its shard's current
     /// primary.
-    pub role_ms: Age,
+    pub role_ms: DurationMs,
     /// Whether another node flags this one as failing.
     pub is_suspected: bool,
 }
 
 /// Whether a Redis Cluster node replies to cfgserver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Presence {
+pub enum NodeReachability {
     Up,
     /// The node has not replied for this long, but the other nodes do not consider it failed.
-    Silent(Age),
+    Unreachable(DurationMs),
     /// The node has not replied for this long, and the other nodes agree that it is down.
-    Down(Age),
+    Down(DurationMs),
     /// The node replies, but rejects the queries or sends replies that cannot be parsed.
     Unknown(Arc<str>),
 }
@@ -77,39 +80,39 @@ pub struct Shard {
     pub replicas: Vec<ClusterNodeId>,
 }
 
-impl PictureNode {
+impl ObservedClusterNode {
     /// Returns the node's latest replies, or `None` unless it is up.
-    pub fn answers(&self) -> Option<&NodeAnswers> {
+    pub fn report(&self) -> Option<&ClusterNodeReport> {
         self.last.as_deref().filter(|_| self.is_up())
     }
 
     /// Returns the node's latest INFO, or `None` unless it is up.
-    pub fn facts(&self) -> Option<&InstanceInfo> {
-        self.answers().map(|answers| answers.facts.as_ref())
+    pub fn info(&self) -> Option<&InstanceInfo> {
+        self.report().map(|answers| answers.instance_info.as_ref())
     }
 
     pub fn is_up(&self) -> bool {
-        self.presence == Presence::Up
+        self.presence == NodeReachability::Up
     }
 
-    pub fn down_ms(&self) -> Option<Age> {
+    pub fn down_ms(&self) -> Option<DurationMs> {
         match self.presence {
-            Presence::Down(ms) => Some(ms),
+            NodeReachability::Down(ms) => Some(ms),
             _ => None,
         }
     }
 
     /// Returns how long the node has not replied, or `None` if it replies.
-    pub fn missing_ms(&self) -> Option<Age> {
+    pub fn unreachable_ms(&self) -> Option<DurationMs> {
         match self.presence {
-            Presence::Silent(ms) | Presence::Down(ms) => Some(ms),
-            Presence::Up | Presence::Unknown(_) => None,
+            NodeReachability::Unreachable(ms) | NodeReachability::Down(ms) => Some(ms),
+            NodeReachability::Up | NodeReachability::Unknown(_) => None,
         }
     }
 
     /// Whether this node is a replica that has the data of `primary` and receives its writes.
-    pub fn copies(&self, primary: &Self) -> bool {
-        let Some((own, its)) = self.facts().zip(primary.facts()) else {
+    pub fn is_in_sync_with(&self, primary: &Self) -> bool {
+        let Some((own, its)) = self.info().zip(primary.info()) else {
             return false;
         };
         let lineages = own.lineage.as_ref().zip(its.lineage.as_ref());
@@ -118,21 +121,21 @@ impl PictureNode {
     }
 }
 
-impl ClusterPicture {
-    pub fn node_at(&self, address: Address) -> Option<(&ClusterNodeId, &PictureNode)> {
+impl RedisClusterSnapshot {
+    pub fn node_at(&self, address: Address) -> Option<(&ClusterNodeId, &ObservedClusterNode)> {
         self.nodes.iter().find(|(_, node)| node.address == address)
     }
 
     /// Returns the nodes that are up, with their replies.
-    pub fn answering(&self) -> impl Iterator<Item = (&PictureNode, &NodeAnswers)> {
-        self.nodes.values().filter_map(|node| Some((node, node.answers()?)))
+    pub fn reachable_nodes(&self) -> impl Iterator<Item = (&ObservedClusterNode, &ClusterNodeReport)> {
+        self.nodes.values().filter_map(|node| Some((node, node.report()?)))
     }
 
-    pub fn primary(&self, shard: ShardNumber) -> Option<(&ClusterNodeId, &PictureNode)> {
+    pub fn primary(&self, shard: ShardNumber) -> Option<(&ClusterNodeId, &ObservedClusterNode)> {
         self.nodes.get_key_value(&self.shards.get(&shard)?.primary)
     }
 
-    pub fn primaries(&self) -> impl Iterator<Item = (ShardNumber, &ClusterNodeId, &PictureNode)> {
+    pub fn primaries(&self) -> impl Iterator<Item = (ShardNumber, &ClusterNodeId, &ObservedClusterNode)> {
         let shards = self.shards.iter();
         shards.filter_map(|(number, shard)| Some((*number, &shard.primary, self.nodes.get(&shard.primary)?)))
     }
@@ -142,20 +145,20 @@ impl ClusterPicture {
         shard.is_some_and(|shard| shard.primary == *id)
     }
 
-    pub fn replicas(&self, shard: ShardNumber) -> impl Iterator<Item = (&ClusterNodeId, &PictureNode)> {
+    pub fn replicas(&self, shard: ShardNumber) -> impl Iterator<Item = (&ClusterNodeId, &ObservedClusterNode)> {
         let ids = self.shards.get(&shard).into_iter().flat_map(|shard| &shard.replicas);
         ids.filter_map(|id| self.nodes.get_key_value(id))
     }
 
     /// The replicas of a shard that are in sync.
-    pub fn copies(&self, shard: ShardNumber) -> impl Iterator<Item = (&ClusterNodeId, &PictureNode)> {
+    pub fn in_sync_replicas(&self, shard: ShardNumber) -> impl Iterator<Item = (&ClusterNodeId, &ObservedClusterNode)> {
         let primary = self.primary(shard);
         self.replicas(shard)
-            .filter(move |(_, node)| primary.is_some_and(|(_, primary)| node.copies(primary)))
+            .filter(move |(_, node)| primary.is_some_and(|(_, primary)| node.is_in_sync_with(primary)))
     }
 
     /// Whether more than half of the primaries remain after excluding those selected by `is_away`.
-    pub fn has_majority_without(&self, is_away: impl Fn(ShardNumber, &PictureNode) -> bool) -> bool {
+    pub fn has_majority_without(&self, is_away: impl Fn(ShardNumber, &ObservedClusterNode) -> bool) -> bool {
         let left = self.primaries().filter(|(shard, _, node)| !is_away(*shard, node));
         left.count() > self.shards.len() / 2
     }
@@ -167,7 +170,7 @@ impl ClusterPicture {
 
     /// Returns a node that is neither up nor confirmed down. No repairs are made while there is
     /// one.
-    pub fn unknown_node(&self) -> Option<&PictureNode> {
+    pub fn unknown_node(&self) -> Option<&ObservedClusterNode> {
         self.nodes
             .values()
             .find(|node| !node.is_up() && node.down_ms().is_none())
@@ -175,9 +178,10 @@ impl ClusterPicture {
 
     /// Whether all nodes are up and agree, every slot has exactly one owner, and all replicas are
     /// in sync.
-    pub fn is_calm(&self) -> bool {
-        let is_whole = |(number, shard): (&ShardNumber, &Shard)| self.copies(*number).count() == shard.replicas.len();
+    pub fn is_healthy(&self) -> bool {
+        let is_whole =
+            |(number, shard): (&ShardNumber, &Shard)| self.in_sync_replicas(*number).count() == shard.replicas.len();
         let is_served = self.uncovered.is_empty() && self.disputed.is_empty() && self.disagreeing.is_empty();
-        is_served && self.nodes.values().all(PictureNode::is_up) && self.shards.iter().all(is_whole)
+        is_served && self.nodes.values().all(ObservedClusterNode::is_up) && self.shards.iter().all(is_whole)
     }
 }

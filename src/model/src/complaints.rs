@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// A node's self-reported health problems. Alerts fire on the same conditions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Complaints {
+pub struct NodeWarnings {
     /// The node has not been serving lookups for a while.
     pub not_ready: bool,
     /// The node stalls repeatedly.

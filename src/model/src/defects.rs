@@ -132,7 +132,7 @@ static ON: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
 
 /// Enables one defect for the whole process and disables all others.
 #[cfg(feature = "mutations")]
-pub fn switch(mutation: Option<Mutation>) {
+pub fn enable_only(mutation: Option<Mutation>) {
     let number = mutation.map_or(0, |mutation| mutation as u8);
     ON.store(number, std::sync::atomic::Ordering::SeqCst);
 }

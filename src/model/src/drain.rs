@@ -30,12 +30,12 @@ pub struct Drain {
     pub ignored_proxies: BTreeSet<String>,
     /// The primaries that the host had when the drain began and that have not moved back yet.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub primaries: BTreeMap<GroupId, TakenPrimary>,
+    pub primaries: BTreeMap<GroupId, DrainedPrimary>,
 }
 
 /// A primary that is moved off a drained host, and moved back when the drain ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TakenPrimary {
+pub struct DrainedPrimary {
     pub address: Address,
     /// The revision at which this instance was the primary. If several drained hosts held the same
     /// group's primary, the earliest gets it back.
@@ -60,7 +60,7 @@ pub enum DrainStage {
 
 impl Drain {
     /// Whether the host must currently hold no primaries.
-    pub fn is_in_force(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.stage != DrainStage::Returning
     }
 }

@@ -7,7 +7,7 @@ use crate::{Address, AddressError, Group, HostName};
 
 /// Whether instances are advertised to clients by IP address or by host name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Naming {
+pub enum AnnounceMode {
     #[default]
     Addresses,
     /// Host names, where instances have one.

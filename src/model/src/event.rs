@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{Address, Epoch, GroupId, GroupName, Loss, MyId, Revision};
+use crate::{Address, Epoch, GroupId, GroupName, MyId, Revision, WriteLoss};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
@@ -15,7 +15,7 @@ pub struct Event {
 
 impl Event {
     /// Creates an event for a local observation that does not come from the Raft log.
-    pub fn seen_here(group: Option<GroupId>, kind: EventKind) -> Self {
+    pub fn local(group: Option<GroupId>, kind: EventKind) -> Self {
         let revision = None;
         Self { revision, group, kind }
     }
@@ -144,7 +144,7 @@ pub enum EventKind {
     FixReplica(InstanceRef),
     /// `+lost-writes`: an instance had, or may have had, unreplicated writes when it became a
     /// replica.
-    LostWrites { instance: InstanceRef, loss: Loss },
+    LostWrites { instance: InstanceRef, loss: WriteLoss },
     /// `-script-error`: a script failed permanently, or could not be started.
     ScriptError {
         path: Arc<str>,

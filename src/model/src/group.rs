@@ -7,9 +7,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, Age, By, Endpoint, Epoch, GroupConfig, GroupId, GroupName, GroupOwn, HostName, InstanceInfo, Lineage,
-    LostWrites, NamedReplica, Naming, PrimaryWish, Quarantine, ReadOverride, ReplicaLine, Revision, Role, RunId,
-    Switch, Timestamp, VoteKey,
+    Address, AnnounceMode, DesiredPrimary, DurationMs, Endpoint, Epoch, GroupConfig, GroupId, GroupName,
+    GroupOverrides, HostName, InstanceInfo, Lineage, LostWrites, NamedReplica, Quarantine, ReadOverride, ReplicaLine,
+    RequestedBy, Revision, Role, RunId, Switch, Timestamp, VoteKey,
 };
 
 /// The replicated state of one monitored primary and its replicas (a Sentinel "master").
@@ -20,12 +20,12 @@ pub struct Group {
     /// The name by which clients look up the group.
     pub name: GroupName,
     /// Arguments of the first MONITOR: a MONITOR that repeats them is answered with OK.
-    pub monitored: Monitored,
+    pub monitored: OriginalMonitorArgs,
     /// Effective settings, including inherited ones.
     pub config: GroupConfig,
     /// Which settings the group overrides, and the desired Redis configuration of its instances.
-    #[serde(default, skip_serializing_if = "GroupOwn::is_unknown")]
-    pub own: GroupOwn,
+    #[serde(default, skip_serializing_if = "GroupOverrides::is_unknown")]
+    pub own: GroupOverrides,
     /// The current primary: the address that clients get.
     pub primary: Address,
     /// Every instance of the group by address, the primary included.
@@ -52,7 +52,7 @@ pub struct Group {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub histories: Vec<Arc<str>>,
     /// Why the last attempt ended without a switch; cleared by the next switch.
-    pub abort: Option<Abort>,
+    pub abort: Option<AbortedFailover>,
     /// For each remote region, the replica from which the others in that region replicate, so that
     /// data crosses the inter-region link only once.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -71,7 +71,7 @@ pub struct Group {
     pub lost: Option<Arc<LostWrites>>,
     /// The desired placement of the primary, if it should move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub wish: Option<Arc<PrimaryWish>>,
+    pub wish: Option<Arc<DesiredPrimary>>,
     /// The group was restored from a backup and its primary has not been observed since. Lookups do
     /// not return that primary.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -84,7 +84,7 @@ pub struct Group {
 
 /// The arguments of the `SENTINEL MONITOR` command that created the group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Monitored {
+pub struct OriginalMonitorArgs {
     /// Address as given, or what the host name resolved to then.
     pub address: Address,
     /// Host name as given.
@@ -97,7 +97,7 @@ pub struct Monitored {
 /// Whether cfgserver manages a group or only observes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Mode {
+pub enum GroupMode {
     /// Fails over and repairs.
     #[default]
     Manage,
@@ -108,7 +108,7 @@ pub enum Mode {
 /// How to treat an instance with an unknown run id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Identity {
+pub enum IdentityPolicy {
     /// Accept it: a restarted process stays a member.
     #[default]
     Open,
@@ -146,7 +146,7 @@ pub struct Member {
     /// Why the instance's data is stale; cleared once it is in sync again. Set on a primary while
     /// another member may have newer data.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub old: Option<OldCopy>,
+    pub old: Option<StaleReason>,
     /// The instance was promoted in another region, and not by this cluster. Writes that it has
     /// accepted since exist nowhere else.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -160,7 +160,7 @@ pub struct Member {
 /// Why a replica's data is older than its group's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum OldCopy {
+pub enum StaleReason {
     /// The process restarted and loaded a dataset of unknown age from disk.
     Restarted,
     /// The instance has received no writes since this time, because it was partitioned or detached,
@@ -175,7 +175,7 @@ impl Member {
     }
 
     /// Whether the instance is recorded as in sync with the group and not stale.
-    pub fn has_copy(&self) -> bool {
+    pub fn has_current_data(&self) -> bool {
         self.synced && self.old.is_none()
     }
 }
@@ -189,7 +189,7 @@ pub struct Outage {
     pub votes: u32,
     /// How long the primary had been unreachable from the leader at that moment, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub silent_ms: Option<Age>,
+    pub silent_ms: Option<DurationMs>,
 }
 
 /// A failover in progress: one candidate, one epoch.
@@ -206,18 +206,18 @@ pub struct Failover {
     pub old_run_id: Option<RunId>,
     pub opened_at: Timestamp,
     /// The current stage.
-    pub stage: Stage,
+    pub stage: FailoverStage,
     /// The operator who requested the failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub by: By,
+    pub by: RequestedBy,
     /// A second replica to promote, when a coordinated failover splits one group into two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub twin: Option<Twin>,
+    pub twin: Option<SplitCandidate>,
 }
 
 /// The second replica promoted by a failover that splits a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Twin {
+pub struct SplitCandidate {
     pub address: Address,
     pub run_id: RunId,
 }
@@ -246,12 +246,12 @@ impl FailoverKind {
 /// The stage of a failover. Committed to the Raft log, so that a new leader can resume from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Stage {
+pub enum FailoverStage {
     /// The candidate is committed; the order to promote may have been sent.
     Promote,
     /// A coordinated failover was aborted: the old primary gets its role back and accepts writes
     /// again, then the failover ends.
-    Undo { fault: Fault },
+    Undo { fault: FailoverAbortReason },
     /// The switch is committed; the other instances are made replicas of the new primary.
     Reconfigure {
         /// Every remaining replica, the old primary included.
@@ -277,11 +277,11 @@ pub enum ReconfStep {
 
 /// A failover attempt that ended without a switch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Abort {
+pub struct AbortedFailover {
     /// Epoch of the attempt; the epoch of the group if no failover was opened.
     pub epoch: Epoch,
     pub at: Timestamp,
-    pub fault: Fault,
+    pub fault: FailoverAbortReason,
     /// Why each replica was ineligible. Filled for `NoGoodReplica`.
     pub replicas: BTreeMap<Address, Arc<str>>,
 }
@@ -289,7 +289,7 @@ pub struct Abort {
 /// Why a failover was aborted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Fault {
+pub enum FailoverAbortReason {
     /// No replica may be promoted.
     NoGoodReplica,
     /// The committed candidate failed, for this reason.
@@ -311,11 +311,11 @@ impl Failover {
 
     /// Whether the failover may still end with or without a switch.
     pub fn is_undecided(&self) -> bool {
-        matches!(self.stage, Stage::Promote | Stage::Undo { .. })
+        matches!(self.stage, FailoverStage::Promote | FailoverStage::Undo { .. })
     }
 }
 
-impl Monitored {
+impl OriginalMonitorArgs {
     /// Whether two `MONITOR` commands name the same instance and quorum. Equal host names match
     /// whatever they resolve to, and equal addresses match under any name.
     pub fn same_as(&self, other: &Self) -> bool {
@@ -336,7 +336,7 @@ impl Group {
 
     /// Returns the role that the replicated state assigns to the member at `address`.
     pub fn recorded_role(&self, address: Address) -> Role {
-        if self.counted_at(address) == self.primary {
+        if self.canonical_address(address) == self.primary {
             Role::Primary
         } else {
             Role::Replica
@@ -357,7 +357,7 @@ impl Group {
 
     /// Returns the replication offset that `replica` has acknowledged, according to the INFO of
     /// `primary`.
-    pub fn acknowledged(&self, primary: &InstanceInfo, replica: Address) -> Option<u64> {
+    pub fn acknowledged_offset(&self, primary: &InstanceInfo, replica: Address) -> Option<u64> {
         let by_address = primary.replicas.iter().find(|line| line.address == replica);
         let is_named = |line: &&NamedReplica| self.member_named(&line.host, line.port) == Some(replica);
         let by_name = || primary.named_replicas.iter().find(is_named).map(|line| line.offset);
@@ -366,7 +366,7 @@ impl Group {
 
     /// Maps an alias address to its member's canonical address. Any other address is returned
     /// unchanged.
-    pub fn counted_at(&self, address: Address) -> Address {
+    pub fn canonical_address(&self, address: Address) -> Address {
         self.other_addresses.get(&address).copied().unwrap_or(address)
     }
 
@@ -384,11 +384,11 @@ impl Group {
     pub fn switches_from(&self, member: Address) -> impl DoubleEndedIterator<Item = &Switch> {
         self.switches
             .iter()
-            .filter(move |switch| self.replaced_by(switch) == member)
+            .filter(move |switch| self.former_primary_of(switch) == member)
     }
 
     /// Returns the current address of the primary that `switch` replaced.
-    pub fn replaced_by(&self, switch: &Switch) -> Address {
+    pub fn former_primary_of(&self, switch: &Switch) -> Address {
         let named = switch
             .from_host
             .as_ref()
@@ -397,7 +397,7 @@ impl Group {
     }
 
     /// Whether the member's address, or one of its aliases, has an IP selected by `is_meant`.
-    pub fn is_on(&self, member: Address, is_meant: impl Fn(IpAddr) -> bool) -> bool {
+    pub fn is_on_host(&self, member: Address, is_meant: impl Fn(IpAddr) -> bool) -> bool {
         let others = self.other_addresses.iter().filter(|(_, its)| **its == member);
         is_meant(member.ip) || others.into_iter().any(|(other, _)| is_meant(other.ip))
     }
@@ -405,7 +405,7 @@ impl Group {
     /// Returns a copy of `facts` with members' host names and aliases replaced by their canonical
     /// addresses, and a link to the keeper shown as one to the primary. Returns `None` if there is
     /// nothing to replace.
-    pub fn with_names_found(&self, facts: &InstanceInfo) -> Option<InstanceInfo> {
+    pub fn canonicalize_info(&self, facts: &InstanceInfo) -> Option<InstanceInfo> {
         if self.hosts.is_empty() && self.other_addresses.is_empty() && self.keeper.is_none() {
             return None;
         }
@@ -444,7 +444,7 @@ impl Group {
     /// Adds a `slaveN:` line under the replica's canonical address, merging duplicates. A primary
     /// lists a replica twice until it notices that the old connection is gone.
     fn add_line(&self, facts: &mut InstanceInfo, line: ReplicaLine) {
-        let address = self.counted_at(line.address);
+        let address = self.canonical_address(line.address);
         match facts.replicas.iter_mut().find(|known| known.address == address) {
             Some(known) => known.offset = known.offset.max(line.offset),
             None => facts.replicas.push(ReplicaLine { address, ..line }),
@@ -462,36 +462,36 @@ impl Group {
     }
 
     /// Returns the revision of the last switch, or of the group's creation if there was none.
-    pub fn moved_at(&self) -> Revision {
+    pub fn primary_changed_at(&self) -> Revision {
         let switched = self.switches.last().map_or(0, |switch| switch.revision);
         self.created.max(switched)
     }
 
     /// Returns a member's endpoint as advertised to clients.
-    pub fn place(&self, address: Address, naming: Naming) -> Endpoint {
+    pub fn endpoint(&self, address: Address, naming: AnnounceMode) -> Endpoint {
         let host = match naming {
-            Naming::Addresses => None,
-            Naming::Names => self.hosts.get(&address).cloned(),
+            AnnounceMode::Addresses => None,
+            AnnounceMode::Names => self.hosts.get(&address).cloned(),
         };
         Endpoint { address, host }
     }
 
-    pub fn primary_place(&self, naming: Naming) -> Endpoint {
-        self.place(self.primary, naming)
+    pub fn primary_endpoint(&self, naming: AnnounceMode) -> Endpoint {
+        self.endpoint(self.primary, naming)
     }
 
     /// Returns the primary's endpoint as advertised at `revision`, or `None` if the group did not
     /// exist then. For a revision before the retained switches, returns the oldest retained
     /// endpoint.
-    pub fn primary_place_at(&self, revision: Revision, naming: Naming) -> Option<Endpoint> {
+    pub fn primary_endpoint_at(&self, revision: Revision, naming: AnnounceMode) -> Option<Endpoint> {
         if revision < self.created {
             return None;
         }
         let later = self.switches.iter().find(|switch| switch.revision > revision);
         Some(match (later, naming) {
-            (None, _) => self.primary_place(naming),
-            (Some(later), Naming::Addresses) => later.from.into(),
-            (Some(later), Naming::Names) => Endpoint {
+            (None, _) => self.primary_endpoint(naming),
+            (Some(later), AnnounceMode::Addresses) => later.from.into(),
+            (Some(later), AnnounceMode::Names) => Endpoint {
                 address: later.from,
                 host: later.from_host.clone(),
             },
@@ -500,7 +500,7 @@ impl Group {
 }
 
 /// Wraps the reason why a candidate failed as an abort reason.
-impl From<&str> for Fault {
+impl From<&str> for FailoverAbortReason {
     fn from(text: &str) -> Self {
         Self::Candidate(Arc::from(text))
     }

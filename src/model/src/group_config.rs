@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Automatic, FailoverRegion, Identity, Mode, Password, ReplicasListed, Timestamp, is_default};
+use crate::{AutoFailover, FailoverRegion, GroupMode, IdentityPolicy, Password, ReplicasListed, Timestamp, is_default};
 
 /// The settings of a group. The defaults are Sentinel's where Sentinel has the setting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,7 +14,7 @@ pub struct GroupConfig {
     /// Down votes that an automatic failover needs.
     pub quorum: u32,
     /// Configured time without a reply after which an instance is Down, in milliseconds.
-    /// [`GroupConfig::silence_ms`] returns the effective value.
+    /// [`GroupConfig::effective_down_after_ms`] returns the effective value.
     pub down_after_ms: u64,
     /// Upper bound, in milliseconds, of each waiting stage of a failover.
     pub failover_timeout_ms: u64,
@@ -26,9 +26,9 @@ pub struct GroupConfig {
     /// 0 turns it off.
     pub reboot_down_after_ms: u64,
     /// Whether cfgserver manages the group or only observes it.
-    pub mode: Mode,
+    pub mode: GroupMode,
     /// How to treat an unknown run id.
-    pub identity: Identity,
+    pub identity: IdentityPolicy,
     /// User name for authenticating to the instances; empty for the default user.
     pub auth_user: String,
     /// Password for authenticating to the instances; empty for none.
@@ -44,7 +44,7 @@ pub struct GroupConfig {
     pub client_reconfig_script: String,
     /// Whether failovers and repairs are automatic.
     #[serde(skip_serializing_if = "is_default")]
-    pub automatic: Automatic,
+    pub automatic: AutoFailover,
     /// Whether the nodes connect to the instances over TLS.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub tls: bool,
@@ -76,29 +76,29 @@ impl GroupConfig {
     pub const DOWN_AFTER_MS_MIN: u64 = 10;
     /// The shortest time without a reply that counts as a failure. A busy machine may answer only
     /// every few tens of milliseconds.
-    pub const SILENCE_MS_MIN: u64 = 100;
+    pub const EFFECTIVE_DOWN_AFTER_MS_MIN: u64 = 100;
 
     /// Returns the time without a reply after which an instance is Down, in milliseconds: the
-    /// setting, but at least [`GroupConfig::SILENCE_MS_MIN`].
-    pub fn silence_ms(&self) -> u64 {
-        self.down_after_ms.max(Self::SILENCE_MS_MIN)
+    /// setting, but at least [`GroupConfig::EFFECTIVE_DOWN_AFTER_MS_MIN`].
+    pub fn effective_down_after_ms(&self) -> u64 {
+        self.down_after_ms.max(Self::EFFECTIVE_DOWN_AFTER_MS_MIN)
     }
 
     /// Returns why cfgserver takes no automatic action on the group at wall-clock time `wall`, or
     /// `None` if it does.
-    pub fn left_alone(&self, wall: Timestamp) -> Option<LeftAlone> {
+    pub fn unmanaged_reason(&self, wall: Timestamp) -> Option<UnmanagedReason> {
         match self.mode {
-            Mode::Observe => Some(LeftAlone::Observed),
-            Mode::Manage => self
+            GroupMode::Observe => Some(UnmanagedReason::Observed),
+            GroupMode::Manage => self
                 .automatic
                 .is_off(wall)
-                .then_some(LeftAlone::FailoverOff(self.automatic)),
+                .then_some(UnmanagedReason::FailoverOff(self.automatic)),
         }
     }
 
     /// Returns the settings that a connection to an instance depends on: user, passwords, TLS flag
     /// and TLS name. A change to any of them requires a reconnect.
-    pub fn access(&self) -> (&str, [&Password; 2], bool, &str) {
+    pub fn connection_params(&self) -> (&str, [&Password; 2], bool, &str) {
         let passwords = [&self.auth_pass, &self.other_auth_pass];
         (&self.auth_user, passwords, self.tls, &self.tls_name)
     }
@@ -106,11 +106,11 @@ impl GroupConfig {
 
 /// Why cfgserver takes no automatic action on a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeftAlone {
+pub enum UnmanagedReason {
     /// The group is in `observe` mode, so its instances get no orders.
     Observed,
     /// Automatic failover is off: only operators start failovers, and nothing is repaired.
-    FailoverOff(Automatic),
+    FailoverOff(AutoFailover),
 }
 
 impl Default for GroupConfig {
@@ -122,14 +122,14 @@ impl Default for GroupConfig {
             parallel_syncs: 1,
             refused_after_ms: 0,
             reboot_down_after_ms: 0,
-            mode: Mode::Manage,
-            identity: Identity::Open,
+            mode: GroupMode::Manage,
+            identity: IdentityPolicy::Open,
             auth_user: String::new(),
             auth_pass: Password::default(),
             renamed: BTreeMap::new(),
             notification_script: String::new(),
             client_reconfig_script: String::new(),
-            automatic: Automatic::On,
+            automatic: AutoFailover::On,
             tls: false,
             tls_name: String::new(),
             other_auth_pass: Password::default(),
@@ -157,9 +157,9 @@ pub enum Setting {
     /// `master-reboot-down-after-period`
     RebootDownAfterMs(u64),
     /// `mode` (cfgserver extension)
-    Mode(Mode),
+    Mode(GroupMode),
     /// `identity` (cfgserver extension)
-    Identity(Identity),
+    Identity(IdentityPolicy),
     /// `auth-user`
     AuthUser(String),
     /// `auth-pass`
@@ -176,7 +176,7 @@ pub enum Setting {
     /// `client-reconfig-script`
     ClientReconfigScript(String),
     /// `failover` (cfgserver extension)
-    Automatic(Automatic),
+    Automatic(AutoFailover),
     /// `tls`
     Tls(bool),
     /// `tls-name`

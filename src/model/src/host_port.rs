@@ -23,7 +23,7 @@ pub struct HostPortError(String);
 
 /// Replaces everything before the last `@` with `***`, because Redis addresses may carry a password
 /// there.
-pub fn without_login(text: &str) -> String {
+pub fn redact_credentials(text: &str) -> String {
     match text.rsplit_once('@') {
         Some((_, place)) => format!("***@{place}"),
         None => text.to_owned(),
@@ -33,12 +33,12 @@ pub fn without_login(text: &str) -> String {
 impl HostPort {
     const HOST_BYTES_MAX: usize = 253;
     /// The default port of a node, the same as Sentinel's.
-    pub const OF_NODES: u16 = 26_379;
+    pub const DEFAULT_NODE_PORT: u16 = 26_379;
 
     /// Parses a node address as typed by a user. The port is optional; without one, an IPv6 address
     /// needs no brackets.
-    pub fn of_node(text: &str) -> Result<Self, HostPortError> {
-        let port = Self::OF_NODES;
+    pub fn parse_node(text: &str) -> Result<Self, HostPortError> {
+        let port = Self::DEFAULT_NODE_PORT;
         if let Ok(ip) = text.parse::<Ipv6Addr>() {
             return format!("[{ip}]:{port}").parse();
         }
@@ -50,7 +50,7 @@ impl HostPort {
             return text.parse();
         }
         let named = format!("{text}:{port}").parse();
-        named.map_err(|_| HostPortError(without_login(text)))
+        named.map_err(|_| HostPortError(redact_credentials(text)))
     }
 
     /// The host as an IP address; `None` for a host name.
@@ -68,7 +68,7 @@ impl FromStr for HostPort {
     type Err = HostPortError;
 
     fn from_str(text: &str) -> Result<Self, HostPortError> {
-        let wrong = || HostPortError(without_login(text));
+        let wrong = || HostPortError(redact_credentials(text));
         let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
         let port = port.parse::<u16>().map_err(|_| wrong())?;
         let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
@@ -104,7 +104,7 @@ impl TryFrom<String> for HostPort {
     type Error = HostPortError;
 
     fn try_from(text: String) -> Result<Self, HostPortError> {
-        Self::of_node(&text)
+        Self::parse_node(&text)
     }
 }
 
@@ -145,7 +145,7 @@ mod tests {
             ("[::1]:7", "[::1]:7"),
             ("n1", "n1:26379"),
         ] {
-            assert_eq!(HostPort::of_node(text).unwrap().to_string(), expected);
+            assert_eq!(HostPort::parse_node(text).unwrap().to_string(), expected);
         }
         for text in [
             "",
@@ -159,10 +159,10 @@ mod tests {
             "redis://a",
             "joe:hush@a",
         ] {
-            assert!(HostPort::of_node(text).is_err(), "{text}");
+            assert!(HostPort::parse_node(text).is_err(), "{text}");
         }
         assert_eq!(
-            HostPort::of_node("hush@a").unwrap_err().to_string(),
+            HostPort::parse_node("hush@a").unwrap_err().to_string(),
             "'***@a' is not HOST:PORT"
         );
     }

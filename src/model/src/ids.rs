@@ -30,24 +30,24 @@ impl fmt::Display for GroupId {
 #[serde(try_from = "String", into = "String")]
 pub struct GroupName(Arc<str>);
 
-text_type!(GroupName, NameError);
+text_type!(GroupName, GroupNameError);
 
 /// Why a text is not a group name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a group name is 1 to 255 bytes of printable ASCII without space and comma")]
-pub struct NameError;
+pub struct GroupNameError;
 
 impl GroupName {
     /// Longest accepted name, in bytes.
     pub const BYTES_MAX: usize = 255;
 
-    pub fn new(name: impl AsRef<[u8]>) -> Result<Self, NameError> {
+    pub fn new(name: impl AsRef<[u8]>) -> Result<Self, GroupNameError> {
         let bytes = name.as_ref();
         let good = |b: &u8| b.is_ascii_graphic() && *b != b',';
         if bytes.is_empty() || bytes.len() > Self::BYTES_MAX || !bytes.iter().all(good) {
-            return Err(NameError);
+            return Err(GroupNameError);
         }
-        let text = std::str::from_utf8(bytes).map_err(|_| NameError)?;
+        let text = std::str::from_utf8(bytes).map_err(|_| GroupNameError)?;
         Ok(Self(text.into()))
     }
 }
@@ -87,7 +87,7 @@ impl RunId {
     }
 
     /// Whether this is a real, unique run id rather than a substitute.
-    pub fn is_drawn(&self) -> bool {
+    pub fn is_real(&self) -> bool {
         !self.0.starts_with(SUBSTITUTE)
     }
 

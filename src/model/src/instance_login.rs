@@ -8,7 +8,7 @@ use crate::{Address, GroupConfig};
 /// Everything needed to connect to an instance: address, credentials, TLS name and renamed
 /// commands.
 #[derive(Clone, PartialEq, Eq)]
-pub struct InstanceLogin {
+pub struct InstanceConnectInfo {
     pub address: Address,
     /// User name; empty for the default user.
     pub user: String,
@@ -23,7 +23,7 @@ pub struct InstanceLogin {
     pub tls_name: Option<String>,
 }
 
-impl InstanceLogin {
+impl InstanceConnectInfo {
     /// Builds the connection parameters for an instance from its group's settings.
     pub fn new(address: Address, config: &GroupConfig) -> Self {
         Self {
@@ -49,7 +49,7 @@ impl InstanceLogin {
 }
 
 /// Omits the passwords, so that they never reach a log.
-impl fmt::Debug for InstanceLogin {
+impl fmt::Debug for InstanceConnectInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("InstanceLogin")
             .field("address", &self.address)

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use crate::{Age, InstanceInfo, Instant};
+use crate::{DurationMs, InstanceInfo, Instant};
 
 /// Number of most recent samples that are kept.
-const PLACES_MAX: usize = 8;
-const EVERY_MS: Age = 2_000;
+const SAMPLES_MAX: usize = 8;
+const EVERY_MS: DurationMs = 2_000;
 
 /// An instance's key counts at one replication offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,11 +32,12 @@ impl KeyCount {
     /// Takes a sample from an INFO reply. Returns `None` while the dataset is incomplete or has no
     /// replication offset.
     pub fn of(facts: &InstanceInfo) -> Option<Self> {
-        (!facts.is_copying() && facts.offset() > InstanceInfo::NO_OFFSET).then(|| Self::shown(facts))
+        (!facts.is_syncing_or_loading() && facts.offset() > InstanceInfo::NO_OFFSET)
+            .then(|| Self::from_info_unchecked(facts))
     }
 
     /// Takes a sample from an INFO reply without checking that it is comparable.
-    pub fn shown(facts: &InstanceInfo) -> Self {
+    pub fn from_info_unchecked(facts: &InstanceInfo) -> Self {
         Self {
             offset: facts.offset(),
             keys: facts.keys,
@@ -47,8 +48,8 @@ impl KeyCount {
 }
 
 impl KeyCounts {
-    /// Whether an INFO reply has a new sample to [record](Self::note).
-    pub fn lacks(&self, facts: &InstanceInfo, now: Instant) -> bool {
+    /// Whether an INFO reply has a new sample to [record](Self::record).
+    pub fn needs_sample(&self, facts: &InstanceInfo, now: Instant) -> bool {
         let replid = facts.lineage.as_ref().map(|lineage| &lineage.replid);
         let Some(count) = KeyCount::of(facts).filter(|_| replid.is_some()) else {
             return false;
@@ -60,7 +61,7 @@ impl KeyCounts {
     /// Records a sample from an INFO reply. If the replication id has changed, returns the samples
     /// of the previous one. A sample at a known offset replaces the earlier one, so an idle stream
     /// does not evict older samples.
-    pub fn note(&mut self, facts: &InstanceInfo, now: Instant) -> Option<Self> {
+    pub fn record(&mut self, facts: &InstanceInfo, now: Instant) -> Option<Self> {
         let lineage = facts.lineage.as_ref()?;
         let count = KeyCount::of(facts)?;
         let mut former = None;
@@ -74,7 +75,7 @@ impl KeyCounts {
         }
         // A new copy may begin at an earlier place than the last one ended.
         self.places.retain(|known| known.offset < count.offset);
-        if self.places.len() == PLACES_MAX {
+        if self.places.len() == SAMPLES_MAX {
             self.places.remove(0);
         }
         self.places.push(count);
@@ -89,7 +90,7 @@ impl KeyCounts {
 
     /// Returns the samples for `replid`, oldest first; empty if it is not the current replication
     /// id.
-    pub fn of_stream(&self, replid: &str) -> &[KeyCount] {
+    pub fn for_replid(&self, replid: &str) -> &[KeyCount] {
         match self.replid.as_deref() == Some(replid) {
             true => &self.places,
             false => &[],
@@ -102,44 +103,47 @@ impl KeyCounts {
 mod tests {
     use super::*;
     use crate::Role;
-    use crate::testing::facts;
+    use crate::testing::healthy_info;
 
     #[test]
     fn the_last_places_of_the_present_stream_are_kept() {
         let mut counts = KeyCounts::default();
-        let mut replica = facts("b", Role::Replica);
+        let mut replica = healthy_info("b", Role::Replica);
         for second in 1..=99 {
             (replica.replica_offset, replica.keys) = (second * 100, second);
             let now = Instant(second * 1_000);
-            if counts.lacks(&replica, now) {
-                counts.note(&replica, now);
+            if counts.needs_sample(&replica, now) {
+                counts.record(&replica, now);
             }
         }
         let offsets = |counts: &KeyCounts, replid| {
-            let places = counts.of_stream(replid).iter();
+            let places = counts.for_replid(replid).iter();
             places.map(|place| place.offset).collect::<Vec<_>>()
         };
         let kept = offsets(&counts, "data");
-        assert_eq!((kept.len(), kept.last()), (PLACES_MAX, Some(&9_900)));
+        assert_eq!((kept.len(), kept.last()), (SAMPLES_MAX, Some(&9_900)));
         let later = Instant(900_000);
-        assert!(!counts.lacks(&replica, later), "the stream has ended: nothing is new");
+        assert!(
+            !counts.needs_sample(&replica, later),
+            "the stream has ended: nothing is new"
+        );
         replica.keys = 1;
-        counts.note(&replica, later);
+        counts.record(&replica, later);
         assert_eq!(offsets(&counts, "data"), kept, "the same place, with its last count");
-        assert_eq!(counts.of_stream("data").last().unwrap().keys, 1);
+        assert_eq!(counts.for_replid("data").last().unwrap().keys, 1);
         replica.loading = true;
         replica.replica_offset += 1;
         assert!(
-            !counts.lacks(&replica, Instant(999_000)),
+            !counts.needs_sample(&replica, Instant(999_000)),
             "it has only a part of the keys"
         );
         (replica.loading, replica.replica_offset) = (false, 9_900);
         replica.lineage.as_mut().unwrap().replid = "another".into();
         assert!(
-            counts.lacks(&replica, later),
+            counts.needs_sample(&replica, later),
             "a new stream that begins at the same place"
         );
-        counts.note(&replica, later);
+        counts.record(&replica, later);
         assert_eq!(offsets(&counts, "data").len(), 0);
         assert_eq!(offsets(&counts, "another"), [9_900]);
     }

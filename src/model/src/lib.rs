@@ -83,64 +83,65 @@ mod value_change;
 mod write_refusal;
 
 pub use address::{Address, AddressError};
-pub use author::{Author, By};
-pub use automatic::Automatic;
+pub use author::{Author, RequestedBy};
+pub use automatic::AutoFailover;
 pub use certificate_expiry::CertificateExpiry;
 pub use cluster_answers::{
-    ClusterInfo, ClusterSettings, ClusterView, Failing, Migration, NodeAnswers, NodeLine, SlotMark,
+    AtomicMigration, ClusterInfo, ClusterNodeReport, ClusterSettings, ClusterView, FailureFlag, NodeLine, SlotMark,
 };
-pub use cluster_picture::{ClusterPicture, PictureNode, Presence, Shard};
-pub use complaints::Complaints;
-pub use drain::{Drain, DrainStage, TakenPrimary};
-pub use endpoint::{Endpoint, Naming};
+pub use cluster_picture::{NodeReachability, ObservedClusterNode, RedisClusterSnapshot, Shard};
+pub use complaints::NodeWarnings;
+pub use drain::{Drain, DrainStage, DrainedPrimary};
+pub use endpoint::{AnnounceMode, Endpoint};
 pub use event::{Event, EventKind, InstanceRef};
 pub use group::{
-    Abort, Failover, FailoverKind, Fault, Group, Identity, Member, Mode, Monitored, OldCopy, Outage, ReconfStep, Stage,
-    Twin,
+    AbortedFailover, Failover, FailoverAbortReason, FailoverKind, FailoverStage, Group, GroupMode, IdentityPolicy,
+    Member, OriginalMonitorArgs, Outage, ReconfStep, SplitCandidate, StaleReason,
 };
-pub use group_config::{GroupConfig, LeftAlone, Setting};
+pub use group_config::{GroupConfig, Setting, UnmanagedReason};
 pub use histogram::Histogram;
 pub use host_name::{Host, HostName, HostNameError};
-pub use host_port::{HostPort, HostPortError, without_login};
-pub use ids::{ClusterId, Epoch, GroupId, GroupName, MyId, NameError, NodeId, Revision, RunId, Term};
-pub use instance_login::InstanceLogin;
+pub use host_port::{HostPort, HostPortError, redact_credentials};
+pub use ids::{ClusterId, Epoch, GroupId, GroupName, GroupNameError, MyId, NodeId, Revision, RunId, Term};
+pub use instance_login::InstanceConnectInfo;
 pub use key_counts::{KeyCount, KeyCounts};
 pub use lineage::Lineage;
-pub use logins::Logins;
-pub use lost_writes::{Fork, KeptWrites, Loss, LossCount, LostWrites, SavedWrites};
-pub use membership::{FormerMember, Joining, Membership};
+pub use logins::InstanceUsers;
+pub use lost_writes::{Fork, KeeperLostWritesFile, LossCount, LostWrites, NodeLostWritesFile, WriteLoss};
+pub use membership::{FormerMember, JoiningInstance, Membership};
 pub use network::{Network, NetworkError, Networks};
 pub use node::{Node, NodeRole};
-pub use own_settings::{GroupOwn, OwnSettings};
+pub use own_settings::{GroupOverrides, SettingOverrides};
 pub use password::Password;
-pub use permission::{Permission, Reception};
-pub use planned_work::PlannedWork;
-pub use primary_wish::PrimaryWish;
+pub use permission::{InstanceAccess, RequiredCommand};
+pub use planned_work::PlannedWorkMode;
+pub use primary_wish::DesiredPrimary;
 pub use quarantine::{Quarantine, QuarantineKind};
 pub use reads::ReadOverride;
 pub use redis_cluster::{
-    ClusterNodeId, ClusterWork, GivenUpMove, KnownNode, KnownNodes, PromotionKind, Recovery, RedisCluster,
-    RedisClusterConfig, RedisClusterName, ReplaceAfter, Replacement, ShardMove, ShardNumber, ShardWish,
+    ClusterNodeId, ClusterWork, DesiredShardPrimary, KnownNode, KnownNodes, NodeReplacement, PromotionKind,
+    RedisCluster, RedisClusterConfig, RedisClusterName, RedisClusterRecovery, ReplaceAfter, ShardMove,
+    ShardMoveBackoff, ShardNumber,
 };
-pub use region::{FailoverRegion, ReplicasListed, Takeover};
-pub use server_release::{AtomicWay, ServerRelease};
+pub use region::{FailoverRegion, RegionTakeover, ReplicasListed};
+pub use server_release::{AtomicMigrationProtocol, ServerRelease};
 pub use sighting::{
-    Copied, InstanceInfo, LinkState, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, Sighting, Verdict,
-    VoteKey,
+    FullSyncProgress, InstanceInfo, LinkState, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, Sighting,
+    Verdict, VoteKey,
 };
-pub use sightings::{Sightings, Work, sightings_of};
+pub use sightings::{ReplyJob, Sightings, sightings_of};
 pub use slot_sizes::{NotableSlots, SlotSize, SlotSizes};
 pub use slot_work::{
-    ClusterShape, EarlyEnd, HaltedWork, JoiningNode, Measure, SlotBatch, SlotGoal, SlotMove, SlotPlan, SlotRoute,
-    SlotWork,
+    AbortedSlotWork, BalanceMetric, ClusterShape, JoiningNode, SlotBatch, SlotGoal, SlotMove, SlotPlan, SlotRoute,
+    SlotWork, SlotWorkAbort,
 };
 pub use slots::Slots;
-pub use standing::{NODE_CHARS, OwnCluster, Side, Standing};
-pub use storage::{Aof, Loaded};
+pub use standing::{ClusterTag, NODE_CHARS, OrderAuthority, OwnCluster};
+pub use storage::{AofState, LoadedKeys};
 pub use stream_history::StreamHistory;
 pub use switch::Switch;
-pub use time::{Age, DAY_MS, Instant, Times, Timestamp, parse_time};
-pub use timeline::{Position, Relation, Timelines};
+pub use time::{ClockReading, DAY_MS, DurationMs, Instant, Timestamp, parse_duration};
+pub use timeline::{Relation, ReplicationPosition, Timelines};
 pub use value_change::ValueChange;
 pub use write_refusal::WriteRefusal;
 

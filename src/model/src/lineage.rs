@@ -40,7 +40,7 @@ impl Group {
 
     /// Whether an instance's data descends from one of the primary's current or former replication
     /// ids.
-    pub fn has_history_of(&self, facts: &InstanceInfo) -> bool {
+    pub fn shares_history_with(&self, facts: &InstanceInfo) -> bool {
         let present = self.primary_lineage().into_iter().flat_map(Lineage::ids);
         let left = self
             .switches
@@ -52,7 +52,7 @@ impl Group {
 
     /// Carries over the former replication ids of `before`, and adds the ids that its primary had
     /// and this group's primary no longer has.
-    pub fn keep_histories(&mut self, before: &Self) {
+    pub fn carry_over_histories(&mut self, before: &Self) {
         if self.histories != before.histories {
             // One entry of the log may put a group twice, each time from what it was before.
             self.histories.retain(|id| !before.histories.contains(id));
@@ -90,7 +90,7 @@ mod tests {
                 replid2: (number % 2 == 1).then(|| (number - 1).to_string().into()),
             };
             group.members.get_mut(&primary).unwrap().lineage = Some(lineage);
-            group.keep_histories(&before);
+            group.carry_over_histories(&before);
         }
         let known: Vec<&str> = group.histories.iter().map(|id| &**id).collect();
         let expected: Vec<String> = (2..18).map(|number: u32| number.to_string()).collect();
@@ -98,7 +98,7 @@ mod tests {
         let mut put_again = group.clone();
         put_again.histories.pop();
         put_again.histories.insert(0, "1".into());
-        put_again.keep_histories(&group);
+        put_again.carry_over_histories(&group);
         assert_eq!(put_again.histories, group.histories);
     }
 }

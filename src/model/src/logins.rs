@@ -10,20 +10,20 @@ const NO_PASSWORD: &str = "nopass";
 /// The users that can authenticate to a Redis instance, each with its password hashes. `Debug`
 /// shows only their number.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Logins(BTreeMap<String, BTreeSet<String>>);
+pub struct InstanceUsers(BTreeMap<String, BTreeSet<String>>);
 
-impl fmt::Debug for Logins {
+impl fmt::Debug for InstanceUsers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Logins({})", self.0.len())
     }
 }
 
-impl Logins {
+impl InstanceUsers {
     /// The user of clients that give no user name.
     pub const DEFAULT_USER: &str = "default";
 
     /// Parses the lines of `ACL LIST`: `user NAME on #HASH RULES`.
-    pub fn read<'a>(lines: impl IntoIterator<Item = &'a str>) -> Self {
+    pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Self {
         let user = |line: &'a str| {
             let (name, rules) = line.strip_prefix("user ")?.split_once(' ')?;
             let is_on = rules.split(' ').any(|rule| rule == "on");
@@ -37,13 +37,13 @@ impl Logins {
     }
 
     /// Whether the instance serves clients that do not authenticate.
-    pub fn let_everybody_in(&self) -> bool {
+    pub fn allows_unauthenticated(&self) -> bool {
         let default = self.0.get(Self::DEFAULT_USER);
         default.is_some_and(|passwords| passwords.contains(NO_PASSWORD))
     }
 
     /// Returns the users of `other` that cannot authenticate here with the same passwords.
-    pub fn lacks<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
+    pub fn missing_from<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
         let may_log_in = |(name, passwords): &(&String, &BTreeSet<String>)| {
             let own = self.0.get(*name);
             // Clients of the default user send a password alone, which Redis refuses where that user has none.
@@ -61,14 +61,19 @@ mod tests {
 
     #[test]
     fn a_user_is_lacking_if_its_clients_could_not_log_in() {
-        let logins = |lines: &[&'static str]| Logins::read(lines.iter().copied());
+        let logins = |lines: &[&'static str]| InstanceUsers::parse(lines.iter().copied());
         let primary = logins(&[
             "user default on nopass sanitize-payload ~* &* +@all",
             "user app on #aa #bb ~* resetchannels -@all +@read",
             "user former off #cc ~* -@all",
             "user unfinished on ~* -@all",
         ]);
-        let lacks = |lines: &[&'static str]| logins(lines).lacks(&primary).map(str::to_owned).collect::<Vec<_>>();
+        let lacks = |lines: &[&'static str]| {
+            logins(lines)
+                .missing_from(&primary)
+                .map(str::to_owned)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(lacks(&[]), ["app", "default"]);
         assert_eq!(lacks(&["user default on nopass ~* +@all"]), ["app"]);
         let all = ["user default on nopass ~* +@all", "user app on #bb #aa #dd ~* +@all"];
@@ -85,10 +90,10 @@ mod tests {
 
     #[test]
     fn an_instance_without_a_password_lets_everybody_in_but_clients_that_send_one() {
-        let logins = |line: &'static str| Logins::read([line]);
+        let logins = |line: &'static str| InstanceUsers::parse([line]);
         let (open, closed) = (logins("user default on nopass ~*"), logins("user default on #aa ~*"));
-        assert!(open.let_everybody_in() && !closed.let_everybody_in());
-        assert_eq!(open.lacks(&closed).collect::<Vec<_>>(), ["default"]);
-        assert_eq!(open.lacks(&open).count(), 0);
+        assert!(open.allows_unauthenticated() && !closed.allows_unauthenticated());
+        assert_eq!(open.missing_from(&closed).collect::<Vec<_>>(), ["default"]);
+        assert_eq!(open.missing_from(&open).count(), 0);
     }
 }

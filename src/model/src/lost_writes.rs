@@ -23,13 +23,13 @@ pub struct LostWrites {
     /// The instance that held the writes.
     pub instance: Address,
     pub at: Timestamp,
-    pub loss: Loss,
+    pub loss: WriteLoss,
     /// The file on a node in which the lost commands were saved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub saved: Option<SavedWrites>,
+    pub saved: Option<NodeLostWritesFile>,
     /// The file on a keeper, if the writes were found in its backlog and saved there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub kept: Option<KeptWrites>,
+    pub kept: Option<KeeperLostWritesFile>,
     /// Revision of the switch that lost the writes; `None` if the instance was not a primary of the
     /// group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -42,7 +42,7 @@ pub struct LostWrites {
 
 /// A file of lost writes on a cfgserver node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedWrites {
+pub struct NodeLostWritesFile {
     /// The node that stores the file.
     pub node: NodeId,
     pub file: Arc<str>,
@@ -50,7 +50,7 @@ pub struct SavedWrites {
 
 /// A file of lost writes on a keeper.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptWrites {
+pub struct KeeperLostWritesFile {
     pub keeper: Address,
     /// Path on the keeper's host.
     pub file: Arc<str>,
@@ -59,7 +59,7 @@ pub struct KeptWrites {
 /// The amount of lost writes, or the reason why it is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Loss {
+pub enum WriteLoss {
     Counted(LossCount),
     #[serde(rename_all = "kebab-case")]
     Unknown {
@@ -92,7 +92,7 @@ impl Fork {
     }
 }
 
-impl Loss {
+impl WriteLoss {
     /// Whether anything is, or may be, lost.
     pub fn is_possible(&self) -> bool {
         !matches!(self, Self::Counted(LossCount { writes: 0, .. }))

@@ -19,7 +19,7 @@ pub struct Membership {
     pub since: Timestamp,
     /// Instances that become members once they are in sync.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub joining: BTreeMap<Address, Joining>,
+    pub joining: BTreeMap<Address, JoiningInstance>,
     /// Members that leave once the others are in sync.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub leaving: BTreeSet<Address>,
@@ -36,7 +36,7 @@ pub struct Membership {
 
 /// An instance that is being added to a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Joining {
+pub struct JoiningInstance {
     /// The process that was checked. Data is never discarded in any other process.
     pub run_id: RunId,
     /// An operator explicitly allowed this process's data to be discarded, by naming its address.

@@ -11,7 +11,7 @@ use crate::{Revision, Setting, is_default};
 /// The settings defined at one level: the fleet, a pool or a group. Anything omitted is inherited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct OwnSettings {
+pub struct SettingOverrides {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<Setting>,
     /// Settings of the Redis instances, by their names.
@@ -19,13 +19,13 @@ pub struct OwnSettings {
     pub redis: BTreeMap<String, String>,
 }
 
-impl OwnSettings {
+impl SettingOverrides {
     pub fn is_empty(&self) -> bool {
         self.settings.is_empty() && self.redis.is_empty()
     }
 }
 
-impl From<Vec<Setting>> for OwnSettings {
+impl From<Vec<Setting>> for SettingOverrides {
     fn from(settings: Vec<Setting>) -> Self {
         let redis = BTreeMap::new();
         Self { settings, redis }
@@ -36,7 +36,7 @@ impl From<Vec<Setting>> for OwnSettings {
 /// together with the inherited ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct GroupOwn {
+pub struct GroupOverrides {
     /// Names of the overridden settings. `None` means that nothing is inherited, as for groups that
     /// predate inheritance.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -50,9 +50,9 @@ pub struct GroupOwn {
     pub changed: Revision,
 }
 
-impl GroupOwn {
+impl GroupOverrides {
     /// Returns the overrides of a group that inherits everything.
-    pub fn nothing() -> Self {
+    pub fn inherit_all() -> Self {
         Self {
             names: Some(BTreeSet::new()),
             ..Self::default()

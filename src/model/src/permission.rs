@@ -1,30 +1,30 @@
 //! The Redis commands that cfgserver needs on the instances. An instance may deny one to
 //! cfgserver's user through its ACL, or to all users because the command is disabled or renamed.
 
-use crate::Logins;
+use crate::InstanceUsers;
 
 /// The result of checking access to an instance: the commands that it denies to cfgserver, and its
 /// ACL users.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reception {
+pub struct InstanceAccess {
     /// The commands that the instance denies to the nodes.
-    pub refused: Vec<Permission>,
+    pub refused: Vec<RequiredCommand>,
     /// The instance's ACL users; `None` if they were not queried or may not be read.
-    pub logins: Option<Logins>,
+    pub users: Option<InstanceUsers>,
 }
 
 /// A Redis command that cfgserver needs on the instances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Permission {
+pub struct RequiredCommand {
     /// The command, with its subcommand.
     pub command: &'static str,
     /// A harmless request that shows whether the command is permitted.
-    pub trial: &'static str,
+    pub probe: &'static str,
     /// What stops working without the command, if that matters.
-    pub loss: Option<&'static str>,
+    pub consequence: Option<&'static str>,
 }
 
-impl Permission {
+impl RequiredCommand {
     /// Needed because orders are sent as transactions. Without `MULTI` no other command can be
     /// probed.
     pub const MULTI: Self = Self::new("MULTI", "MULTI", Some("orders are not atomic"));
@@ -40,7 +40,7 @@ impl Permission {
     pub const FAILOVER: Self = Self::new("FAILOVER", "FAILOVER ABORT", None);
 
     /// All required commands except `MULTI`, most important first.
-    pub const TRIED: [Self; 12] = [
+    pub const PROBED: [Self; 12] = [
         Self::SLAVEOF,
         Self::PAUSE,
         Self::new(
@@ -72,6 +72,10 @@ impl Permission {
     ];
 
     const fn new(command: &'static str, trial: &'static str, loss: Option<&'static str>) -> Self {
-        Self { command, trial, loss }
+        Self {
+            command,
+            probe: trial,
+            consequence: loss,
+        }
     }
 }

@@ -4,13 +4,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Age, Timestamp};
+use crate::{DurationMs, Timestamp};
 
 /// Whether the cluster runs planned work: host drains, group moves and settings rollouts. Failovers
 /// and repairs do not depend on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum PlannedWork {
+pub enum PlannedWorkMode {
     /// No operator has ever switched it on.
     #[default]
     Off,
@@ -19,7 +19,7 @@ pub enum PlannedWork {
     PausedUntil(Timestamp),
 }
 
-impl fmt::Display for PlannedWork {
+impl fmt::Display for PlannedWorkMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Off => f.write_str("off"),
@@ -33,10 +33,10 @@ impl fmt::Display for PlannedWork {
     }
 }
 
-impl PlannedWork {
+impl PlannedWorkMode {
     /// Whether planned work may run at `now`. Takes wall-clock time, because operators specify the
     /// end of a pause that way.
-    pub fn goes_on(self, now: Timestamp) -> bool {
+    pub fn is_enabled(self, now: Timestamp) -> bool {
         self.at(now) == Self::On
     }
 
@@ -50,7 +50,7 @@ impl PlannedWork {
     }
 
     /// Returns a pause that starts at `now` and lasts `ms`, or indefinitely if `ms` is `None`.
-    pub fn paused_for(ms: Option<Age>, now: Timestamp) -> Self {
+    pub fn paused_for(ms: Option<DurationMs>, now: Timestamp) -> Self {
         match ms {
             Some(ms) => Self::PausedUntil(Timestamp(now.0.saturating_add(ms))),
             None => Self::Paused,
@@ -65,10 +65,10 @@ mod tests {
     #[test]
     fn a_pause_ends_by_itself_only_if_it_has_an_end() {
         let now = Timestamp(1_000);
-        let pause = PlannedWork::paused_for(Some(500), now);
-        assert!(!pause.goes_on(Timestamp(1_499)) && pause.goes_on(Timestamp(1_500)));
-        assert!(!PlannedWork::paused_for(None, now).goes_on(Timestamp(u64::MAX)));
-        assert!(!PlannedWork::default().goes_on(Timestamp(u64::MAX)));
-        assert!(PlannedWork::On.goes_on(Timestamp(0)));
+        let pause = PlannedWorkMode::paused_for(Some(500), now);
+        assert!(!pause.is_enabled(Timestamp(1_499)) && pause.is_enabled(Timestamp(1_500)));
+        assert!(!PlannedWorkMode::paused_for(None, now).is_enabled(Timestamp(u64::MAX)));
+        assert!(!PlannedWorkMode::default().is_enabled(Timestamp(u64::MAX)));
+        assert!(PlannedWorkMode::On.is_enabled(Timestamp(0)));
     }
 }

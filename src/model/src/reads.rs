@@ -20,7 +20,7 @@ pub struct ReadOverride {
 }
 
 impl ReadOverride {
-    pub fn holds(&self, now: Timestamp) -> bool {
+    pub fn is_active(&self, now: Timestamp) -> bool {
         self.until.is_none_or(|until| now < until)
     }
 }

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Address, Age, ClusterShape, EarlyEnd, GroupName, HaltedWork, Revision, RunId, Setting, SlotWork, Timestamp,
-    ValueChange, is_default,
+    AbortedSlotWork, Address, ClusterShape, DurationMs, GroupName, Revision, RunId, Setting, SlotWork, SlotWorkAbort,
+    Timestamp, ValueChange, is_default,
 };
 
 /// The name of a Redis Cluster. Shares a namespace with group names.
@@ -109,7 +109,7 @@ impl RedisClusterConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReplaceAfter {
-    Ms(Age),
+    Ms(DurationMs),
     Never,
 }
 
@@ -153,7 +153,7 @@ pub struct KnownNode {
 pub struct ClusterWork {
     /// One-time requests to move a shard's primary.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub wishes: BTreeMap<ShardNumber, ShardWish>,
+    pub wishes: BTreeMap<ShardNumber, DesiredShardPrimary>,
     /// Nodes that were demoted by a drain and become primaries again after it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub taken: BTreeMap<ShardNumber, ClusterNodeId>,
@@ -161,11 +161,11 @@ pub struct ClusterWork {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moving: Option<ShardMove>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub given_up: Option<GivenUpMove>,
+    pub given_up: Option<ShardMoveBackoff>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub replacing: Option<Replacement>,
+    pub replacing: Option<NodeReplacement>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub recovery: Option<Recovery>,
+    pub recovery: Option<RedisClusterRecovery>,
     /// Nodes that were replaced while down, oldest first. One that returns would try to rejoin.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub retired: Vec<(ClusterNodeId, Address)>,
@@ -176,7 +176,7 @@ pub struct ClusterWork {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slots: Option<SlotWork>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub halted: Option<HaltedWork>,
+    pub halted: Option<AbortedSlotWork>,
     /// Nodes that were down while slots moved, with their shards.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub absent: BTreeMap<ClusterNodeId, ShardNumber>,
@@ -184,7 +184,7 @@ pub struct ClusterWork {
 
 /// A one-time request to make a node the primary of its shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShardWish {
+pub struct DesiredShardPrimary {
     pub to: ClusterNodeId,
     /// When the request expires if it is still unfulfilled.
     pub until: Timestamp,
@@ -217,7 +217,7 @@ pub enum PromotionKind {
 
 /// Backoff state after consecutive failed switchovers. Each attempt pauses writes for five seconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GivenUpMove {
+pub struct ShardMoveBackoff {
     pub count: u32,
     /// No move begins before this time.
     pub until: Timestamp,
@@ -226,7 +226,7 @@ pub struct GivenUpMove {
 
 /// The replacement of a Redis Cluster node by a spare.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replacement {
+pub struct NodeReplacement {
     pub shard: ShardNumber,
     pub old: ClusterNodeId,
     pub old_address: Address,
@@ -238,7 +238,7 @@ pub struct Replacement {
 
 /// An operator-requested recovery of a Redis Cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Recovery {
+pub struct RedisClusterRecovery {
     /// The primaries that the operator has declared dead.
     pub dead: BTreeSet<ClusterNodeId>,
     /// New addresses of nodes that have moved.
@@ -274,7 +274,7 @@ impl RedisCluster {
 
     /// Returns the addresses that are monitored in addition to the nodes: spares, joining and
     /// replaced nodes, and addresses given for a recovery.
-    pub fn outsiders(&self) -> impl Iterator<Item = Address> + '_ {
+    pub fn extra_watched_addresses(&self) -> impl Iterator<Item = Address> + '_ {
         let replacing = self.work.replacing.iter();
         let replacing = replacing.flat_map(|replacing| [replacing.spare_address, replacing.old_address]);
         let retired = self.work.retired.iter().map(|(_, address)| *address);
@@ -288,7 +288,7 @@ impl RedisCluster {
 
     /// Returns the configuration with `shards` and `replicas`, where set, replaced by the actual
     /// counts, unless work in progress is changing them.
-    pub fn present_config(&self) -> RedisClusterConfig {
+    pub fn current_config(&self) -> RedisClusterConfig {
         let mut nodes = BTreeMap::<ShardNumber, u16>::new();
         for shard in self.nodes.values().filter_map(|node| node.shard) {
             *nodes.entry(shard).or_default() += 1;
@@ -310,7 +310,7 @@ impl RedisCluster {
     }
 
     /// Returns the shards whose primaries a drain moved off `host`.
-    pub fn taken_from(&self, host: IpAddr) -> impl Iterator<Item = ShardNumber> + '_ {
+    pub fn shards_drained_from(&self, host: IpAddr) -> impl Iterator<Item = ShardNumber> + '_ {
         let is_there = move |id: &ClusterNodeId| self.nodes.get(id).is_some_and(|node| node.address.ip == host);
         let taken = self.work.taken.iter();
         taken.filter(move |(_, id)| is_there(id)).map(|(shard, _)| *shard)
@@ -319,7 +319,7 @@ impl RedisCluster {
 
 impl ClusterWork {
     /// Whether any work remains that an operator can cancel.
-    pub fn is_open(&self) -> bool {
+    pub fn is_pending(&self) -> bool {
         !self.wishes.is_empty() || self.replacing.is_some() || self.recovery.is_some() || self.slots.is_some()
     }
 
@@ -329,12 +329,12 @@ impl ClusterWork {
         self.wishes.clear();
         (self.replacing, self.recovery) = (None, None);
         if let Some(slots) = &mut self.slots {
-            slots.ends.get_or_insert(EarlyEnd::Cancelled);
+            slots.ends.get_or_insert(SlotWorkAbort::Cancelled);
         }
     }
 
     /// Starts slot work and clears the record of any halted work.
-    pub fn begin(&mut self, slots: SlotWork) {
+    pub fn begin_slot_work(&mut self, slots: SlotWork) {
         (self.slots, self.halted) = (Some(slots), None);
     }
 

@@ -13,10 +13,12 @@ mod stops;
 mod table;
 mod value;
 
-pub use refused::{is_of_one_instance, is_secret};
-pub use stops::{DECISIVE, Stop, begun, info_of_new_group, stopped_now, stops};
+pub use refused::{is_per_instance, is_secret};
+pub use stops::{
+    DISRUPTIVE_SETTINGS, SettingDisruption, disruptions, disruptions_from_replies, info_of_new_group, new_disruptions,
+};
 pub use table::TABLE;
-pub use value::Kind;
+pub use value::RedisValueKind;
 
 use crate::text::closest;
 
@@ -26,17 +28,17 @@ pub struct RedisSetting {
     /// The setting's name in current Redis versions.
     pub name: &'static str,
     /// The name sent to Redis: the oldest one, which every version understands.
-    pub first_name: &'static str,
-    pub kind: Kind,
+    pub wire_name: &'static str,
+    pub kind: RedisValueKind,
     /// The first Redis version that has the setting.
     pub since: &'static str,
     /// The side effect of changing the setting.
-    pub effect: Effect,
+    pub effect: SettingSideEffect,
 }
 
 /// The immediate side effect that changing a setting may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub enum SettingSideEffect {
     /// No side effect that needs a warning.
     Plain,
     /// An instance that is over its memory limit may evict keys.
@@ -46,13 +48,13 @@ pub enum Effect {
 impl RedisSetting {
     /// Whether an instance has the desired value. `wanted` must be normalized; `present` is the
     /// reply to `CONFIG GET`.
-    pub fn holds(&self, wanted: &str, present: &str) -> bool {
+    pub fn matches(&self, wanted: &str, present: &str) -> bool {
         self.kind.holds(wanted, present)
     }
 
-    /// Whether an instance that appears to [match](Self::holds) the desired value may really have
+    /// Whether an instance that appears to [match](Self::matches) the desired value may really have
     /// another, which `CONFIG GET` shows identically.
-    pub fn is_unsure(&self, wanted: &str, present: &str) -> bool {
+    pub fn is_ambiguous(&self, wanted: &str, present: &str) -> bool {
         self.kind.is_unsure(wanted, present)
     }
 }
@@ -60,7 +62,7 @@ impl RedisSetting {
 /// Looks up a setting by its current or its oldest name, ignoring case.
 pub fn find(name: &str) -> Option<&'static RedisSetting> {
     let is_named = |row: &&RedisSetting| {
-        [row.name, row.first_name]
+        [row.name, row.wire_name]
             .iter()
             .any(|own| own.eq_ignore_ascii_case(name))
     };
@@ -74,7 +76,7 @@ pub fn check(name: &str, value: &str) -> Result<(&'static str, String), String> 
         if let Some(instead) = refused::instead(name) {
             return Err(format!("'{name}' cannot be set for a fleet: {instead}"));
         }
-        let names = TABLE.iter().flat_map(|row| [row.name, row.first_name]);
+        let names = TABLE.iter().flat_map(|row| [row.name, row.wire_name]);
         return Err(match closest(name, names) {
             Some(meant) => format!("there is no Redis setting '{name}'; did you mean {meant}?"),
             None => {
@@ -127,11 +129,11 @@ mod tests {
     #[test]
     fn names_are_unique_and_nothing_is_allowed_and_refused() {
         for (at, row) in TABLE.iter().enumerate() {
-            for name in [row.name, row.first_name] {
+            for name in [row.name, row.wire_name] {
                 assert!(refused::instead(name).is_none() && !is_secret(name), "{name}");
                 let mut others = TABLE.iter().enumerate().filter(|(other, _)| *other != at);
                 assert!(
-                    !others.any(|(_, other)| [other.name, other.first_name].contains(&name)),
+                    !others.any(|(_, other)| [other.name, other.wire_name].contains(&name)),
                     "{name}"
                 );
             }

@@ -30,7 +30,7 @@ pub enum ReplicasListed {
 /// An operator's decision to abandon a region: groups whose primaries are down there fail over to
 /// another region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Takeover {
+pub struct RegionTakeover {
     /// The region that takes over.
     pub to: String,
     /// When the takeover expires. Groups that are still in the region then stay there.

@@ -10,7 +10,7 @@ pub struct Release(u16, u16, u16);
 
 impl Release {
     /// The version of this build.
-    pub const THIS: Self = Self(
+    pub const CURRENT: Self = Self(
         number(env!("CARGO_PKG_VERSION_MAJOR")),
         number(env!("CARGO_PKG_VERSION_MINOR")),
         number(env!("CARGO_PKG_VERSION_PATCH")),
@@ -42,11 +42,11 @@ mod tests {
     fn the_manual_describes_the_upgrade_to_this_version() {
         let manual = include_str!("../../../docs/nodes.md");
         let (_, releases) = manual.split_once("\n## Releases\n").unwrap_or_default();
-        let row = format!("| {} |", Release::THIS);
+        let row = format!("| {} |", Release::CURRENT);
         let first = releases
             .lines()
             .find(|line| line.starts_with("| ") && line.contains('.'));
         assert!(first.is_some_and(|first| first.starts_with(&row)), "{first:?}");
-        assert_eq!(Release::THIS.to_string(), env!("CARGO_PKG_VERSION"));
+        assert_eq!(Release::CURRENT.to_string(), env!("CARGO_PKG_VERSION"));
     }
 }

@@ -21,13 +21,13 @@ mod record;
 mod reply;
 mod words;
 
-pub use answer::AnswerDecoder;
-pub use boundary::{AnswerError, AnswerLimits};
+pub use answer::ReplyDecoder;
+pub use boundary::{ReplyDecodeError, ReplyLimits};
 pub use client_list::ClientLine;
-pub use decode::{Decoder, Limits, ProtocolError, Request};
+pub use decode::{ProtocolError, Request, RequestDecoder, RequestLimits};
 pub use encode::{encode, encode_each, encode_request, request};
 pub use glob::glob_matches;
 pub use info_fields::info_fields;
-pub use inline::{Unbalanced, split_line};
-pub use record::{Record, Value};
+pub use inline::{UnbalancedQuotesError, split_line};
+pub use record::{BulkValue, EncodedMap};
 pub use reply::{Protocol, Reply};

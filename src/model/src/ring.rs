@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A proxy sorts its servers by name length, then by name bytes, so their order in its file does
-//! not matter. A server without a name in the file is named after its address ([`unnamed`]).
+//! not matter. A server without a name in the file is named after its address ([`default_server_name`]).
 //!
 //! A server of a `ketama` pool can have parts: a second proxy pool spreads its keys over it and its
 //! parts with `modula`.
@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 pub use hash::{CharSign, KeyHash};
 use ketama::Point;
-pub use moved::{Share, moved};
+pub use moved::{KeyFraction, moved_fraction};
 use serde::{Deserialize, Serialize};
 
 /// BDRP takes the hash modulo this first.
@@ -51,7 +51,7 @@ named_enum! {
 }
 
 impl Distribution {
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
 }
@@ -90,7 +90,7 @@ impl HashTag {
 /// The parameters of a hash ring, apart from its servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct Rules {
+pub struct RingConfig {
     pub hash: KeyHash,
     /// The algorithm that maps a hash to a server.
     pub distribution: Distribution,
@@ -101,7 +101,7 @@ pub struct Rules {
 
 /// Returns the ring name of a server that has no name in the proxy's file. `address` is `host:port`
 /// or a socket path.
-pub fn unnamed(address: &str) -> String {
+pub fn default_server_name(address: &str) -> String {
     match address.rsplit_once(':') {
         _ if address.starts_with('/') => format!("{address}:"),
         Some((host, port)) if port.parse() == Ok(MEMCACHED_PORT) => host.to_owned(),
@@ -112,10 +112,10 @@ pub fn unnamed(address: &str) -> String {
 /// The ring of one pool. A lookup is a binary search.
 #[derive(Clone, Debug)]
 pub struct Ring {
-    rules: Rules,
+    rules: RingConfig,
     /// Indices of the pool's servers, in the proxy's sort order.
     order: Vec<usize>,
-    table: Table,
+    table: RingLookupTable,
     /// Maps each server that has parts to the servers that share its keys, itself included, in the
     /// proxy's sort order.
     parts: BTreeMap<usize, Vec<usize>>,
@@ -132,7 +132,7 @@ pub struct RingServer<'a> {
 }
 
 #[derive(Clone, Debug)]
-enum Table {
+enum RingLookupTable {
     /// `ketama`: sorted by value.
     Points(Vec<Point>),
     /// `modula` and `slot`: for each server the sum of the weights up to its own.
@@ -144,7 +144,7 @@ enum Table {
 impl Ring {
     /// Builds the ring for servers with these names and weights. There must be at least one server,
     /// and each weight must be at least 1.
-    pub fn new<'a>(rules: &Rules, servers: impl IntoIterator<Item = (&'a str, u32)>) -> Self {
+    pub fn new<'a>(rules: &RingConfig, servers: impl IntoIterator<Item = (&'a str, u32)>) -> Self {
         let whole = |(name, weight)| RingServer {
             name,
             weight,
@@ -154,7 +154,7 @@ impl Ring {
     }
 
     /// Builds the ring for servers that may be parts of other servers.
-    pub fn with_parts<'a>(rules: &Rules, servers: impl IntoIterator<Item = RingServer<'a>>) -> Self {
+    pub fn with_parts<'a>(rules: &RingConfig, servers: impl IntoIterator<Item = RingServer<'a>>) -> Self {
         let mut servers: Vec<(usize, RingServer<'_>)> = servers.into_iter().enumerate().collect();
         servers.sort_by_key(|(_, server)| (server.name.len(), server.name));
         let mut shared: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
@@ -176,15 +176,15 @@ impl Ring {
             .map(|(place, server)| (place, (server.name, server.weight)));
         let (order, servers): (Vec<usize>, Vec<(&str, u32)>) = servers.unzip();
         let table = match rules.distribution {
-            Distribution::Ketama => Table::Points(ketama::points(&servers)),
+            Distribution::Ketama => RingLookupTable::Points(ketama::points(&servers)),
             Distribution::Modula | Distribution::Slot => {
                 let sums = servers.iter().scan(0, |sum: &mut u32, (_, weight)| {
                     *sum = sum.saturating_add(*weight);
                     Some(*sum)
                 });
-                Table::Weights(sums.collect())
+                RingLookupTable::Weights(sums.collect())
             }
-            Distribution::Random => Table::Anywhere,
+            Distribution::Random => RingLookupTable::Anywhere,
         };
         let rules = rules.clone();
         Self {
@@ -228,11 +228,11 @@ impl Ring {
             return Some(*only);
         }
         let place = match &self.table {
-            Table::Points(points) => {
+            RingLookupTable::Points(points) => {
                 let next = points.partition_point(|point| point.value < hash);
                 points.get(next).or(points.first())?.server
             }
-            Table::Weights(sums) => {
+            RingLookupTable::Weights(sums) => {
                 let hash = match self.rules.distribution {
                     Distribution::Slot => hash % SLOTS,
                     _ => hash,
@@ -240,7 +240,7 @@ impl Ring {
                 let entry = hash.checked_rem(*sums.last()?)?;
                 sums.partition_point(|sum| *sum <= entry)
             }
-            Table::Anywhere => return None,
+            RingLookupTable::Anywhere => return None,
         };
         self.order.get(place).copied()
     }
@@ -251,8 +251,8 @@ impl Ring {
 mod tests {
     use super::*;
 
-    fn rules(hash: KeyHash, distribution: Distribution, tag: Option<&str>) -> Rules {
-        Rules {
+    fn rules(hash: KeyHash, distribution: Distribution, tag: Option<&str>) -> RingConfig {
+        RingConfig {
             hash,
             distribution,
             hash_tag: tag.map(|tag| HashTag::new(tag).unwrap()),
@@ -278,7 +278,7 @@ mod tests {
         };
         let ring = Ring::with_parts(&rules, names.map(server));
         let outer = Ring::new(&rules, [("a", 1), ("b", 1), ("c", 1)]);
-        let of_modula = Rules {
+        let of_modula = RingConfig {
             distribution: Distribution::Modula,
             ..rules
         };
@@ -291,13 +291,13 @@ mod tests {
             };
             assert_eq!(names[ring.server_of(&key).unwrap()].0, expected);
         }
-        let share = moved(&outer, &ring, |one, other| ["a", "b", "c"][one] == names[other].0);
-        let whole = moved(&outer, &ring, |one, other| {
+        let share = moved_fraction(&outer, &ring, |one, other| ["a", "b", "c"][one] == names[other].0);
+        let whole = moved_fraction(&outer, &ring, |one, other| {
             let (name, part_of) = names[other];
             ["a", "b", "c"][one] == part_of.unwrap_or(name)
         });
         assert!(
-            whole.is_none() && (150_000..300_000).contains(&share.millionths),
+            whole.is_zero() && (150_000..300_000).contains(&share.millionths),
             "{share:?}"
         );
     }
@@ -341,7 +341,7 @@ mod tests {
             ("cache:11211", "cache"),
             ("/run/a.sock", "/run/a.sock:"),
         ] {
-            assert_eq!(unnamed(address), name);
+            assert_eq!(default_server_name(address), name);
         }
     }
 
@@ -350,16 +350,16 @@ mod tests {
         let random = rules(KeyHash::Md5, Distribution::Random, None);
         assert_eq!(Ring::new(&random, [("a", 1), ("b", 1)]).server_of(b"k"), None);
         assert_eq!(Ring::new(&random, [("a", 1)]).server_of(b"k"), Some(0));
-        assert_eq!(Ring::new(&Rules::default(), []).server_of(b"k"), None);
+        assert_eq!(Ring::new(&RingConfig::default(), []).server_of(b"k"), None);
     }
 
     #[test]
     fn every_hash_and_distribution_has_its_name() {
         for hash in KeyHash::ALL {
-            assert_eq!(KeyHash::named(hash.name()), Some(hash));
+            assert_eq!(KeyHash::from_name(hash.name()), Some(hash));
         }
         for distribution in Distribution::ALL {
-            assert_eq!(Distribution::named(distribution.name()), Some(distribution));
+            assert_eq!(Distribution::from_name(distribution.name()), Some(distribution));
         }
     }
 }

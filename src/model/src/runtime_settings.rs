@@ -2,40 +2,40 @@
 
 use std::collections::BTreeMap;
 
-use crate::Age;
+use crate::DurationMs;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuntimeSettings {
     /// The log level, under Sentinel's names.
-    pub log: LogWord,
-    pub simulated: Simulated,
+    pub log: SentinelLogLevel,
+    pub simulated: SimulatedFailures,
     /// Periods configured at startup; the others have Sentinel's defaults.
-    configured: BTreeMap<Period, Age>,
+    configured: BTreeMap<DebugPeriod, DurationMs>,
     /// Periods changed at run time.
-    changed: BTreeMap<Period, Age>,
+    changed: BTreeMap<DebugPeriod, DurationMs>,
 }
 
 /// A change to one run-time setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RuntimeSetting {
     /// `SENTINEL CONFIG SET loglevel`
-    Log(LogWord),
+    Log(SentinelLogLevel),
     /// `SENTINEL SIMULATE-FAILURE`
-    Simulate(Simulated),
+    Simulate(SimulatedFailures),
     /// `SENTINEL DEBUG`: sets a period, in milliseconds.
-    Period(Period, Age),
+    Period(DebugPeriod, DurationMs),
 }
 
 /// The `SENTINEL SIMULATE-FAILURE` flags: the points of a failover at which this node exits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Simulated {
+pub struct SimulatedFailures {
     /// Exit once a failover and its candidate are committed.
     pub after_election: bool,
     /// Exit once the candidate has acknowledged its promotion.
     pub after_promotion: bool,
 }
 
-impl Simulated {
+impl SimulatedFailures {
     /// Returns the bit mask shown in INFO.
     pub fn flags(self) -> u8 {
         u8::from(self.after_election) | u8::from(self.after_promotion) << 1
@@ -45,7 +45,7 @@ impl Simulated {
 named_enum! {
     /// A log level as Sentinel names it.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-    pub enum LogWord {
+    pub enum SentinelLogLevel {
         /// Also logs the reasons for decisions.
         Debug = "debug",
         Verbose = "verbose",
@@ -61,7 +61,7 @@ named_enum! {
     pub fn as_str;
 }
 
-impl LogWord {
+impl SentinelLogLevel {
     pub fn parse(text: &[u8]) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -72,7 +72,7 @@ impl LogWord {
 named_enum! {
     /// A timing parameter of `SENTINEL DEBUG`, in Sentinel's order.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-    pub enum Period {
+    pub enum DebugPeriod {
         /// Interval between INFO requests in normal operation.
         Info = "INFO-PERIOD",
         /// Maximum interval between two PINGs.
@@ -106,7 +106,7 @@ named_enum! {
     pub fn name;
 }
 
-impl Period {
+impl DebugPeriod {
     /// Looks up a period by name, ignoring case.
     pub fn parse(name: &[u8]) -> Option<Self> {
         Self::ALL
@@ -114,7 +114,7 @@ impl Period {
             .find(|period| period.name().as_bytes().eq_ignore_ascii_case(name))
     }
 
-    fn default_ms(self) -> Age {
+    fn default_ms(self) -> DurationMs {
         match self {
             Self::Ping | Self::Ask => 1_000,
             Self::Publish | Self::TiltTrigger => 2_000,
@@ -130,19 +130,19 @@ impl Period {
 impl RuntimeSettings {
     /// Records a period configured at startup, overriding Sentinel's default.
     #[must_use]
-    pub fn configured(mut self, period: Period, ms: Age) -> Self {
+    pub fn with_configured_period(mut self, period: DebugPeriod, ms: DurationMs) -> Self {
         self.configured.insert(period, ms);
         self
     }
 
     /// Returns the effective value of a period, in milliseconds.
-    pub fn period_ms(&self, period: Period) -> Age {
+    pub fn period_ms(&self, period: DebugPeriod) -> DurationMs {
         let started = || self.configured.get(&period).copied();
         self.changed_ms(period).or_else(started).unwrap_or(period.default_ms())
     }
 
     /// Returns the value to which a period was set at run time, if any.
-    pub fn changed_ms(&self, period: Period) -> Option<Age> {
+    pub fn changed_ms(&self, period: DebugPeriod) -> Option<DurationMs> {
         self.changed.get(&period).copied()
     }
 

@@ -21,17 +21,17 @@ enum Product {
 
 /// The command set used for atomic slot migration. Both nodes must support the same one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AtomicWay {
+pub enum AtomicMigrationProtocol {
     /// `CLUSTER MIGRATION`, sent to the destination node.
     Redis,
     /// `CLUSTER MIGRATESLOTS`, sent to the source node.
     Valkey,
 }
 
-type Numbers = (u32, u32);
+type MajorMinor = (u32, u32);
 
 /// RDB versions (`RDB_VERSION`), each with the first Redis release that writes it, newest first.
-const REDIS_FILES: [(Numbers, u32); 9] = [
+const REDIS_FILES: [(MajorMinor, u32); 9] = [
     ((8, 8), 14),
     ((8, 6), 13),
     ((7, 4), 12),
@@ -43,7 +43,7 @@ const REDIS_FILES: [(Numbers, u32); 9] = [
     ((0, 0), 6),
 ];
 /// RDB versions of Valkey, which forked from Redis 7.2, in the same form.
-const VALKEY_FILES: [(Numbers, u32); 4] = [((10, 0), 82), ((9, 2), 81), ((9, 0), 80), ((0, 0), 11)];
+const VALKEY_FILES: [(MajorMinor, u32); 4] = [((10, 0), 82), ((9, 2), 81), ((9, 0), 80), ((0, 0), 11)];
 /// The last RDB version that Redis and Valkey share.
 const SHARED_FILES: u32 = 11;
 /// The first of Valkey's own RDB versions.
@@ -81,20 +81,20 @@ impl ServerRelease {
     }
 
     /// Whether the instance supports `CLIENT PAUSE WRITE` and `FAILOVER`.
-    pub fn pauses_writes(&self) -> bool {
+    pub fn supports_write_pause(&self) -> bool {
         self.product == Product::Valkey || self.numbers().unwrap_or_default() >= (6, 2)
     }
 
     /// Whether a Redis Cluster node can be elected immediately after its shard's previous election.
-    pub fn elects_at_any_time(&self) -> bool {
+    pub fn has_no_election_cooldown(&self) -> bool {
         self.product == Product::Valkey && self.numbers().unwrap_or_default() >= (9, 0)
     }
 
     /// Returns the release's protocol for atomic slot migration, if it has one.
-    pub fn atomic_way(&self) -> Option<AtomicWay> {
+    pub fn atomic_migration_protocol(&self) -> Option<AtomicMigrationProtocol> {
         let way = match self.product {
-            Product::Redis => AtomicWay::Redis,
-            Product::Valkey => AtomicWay::Valkey,
+            Product::Redis => AtomicMigrationProtocol::Redis,
+            Product::Valkey => AtomicMigrationProtocol::Valkey,
         };
         self.is_at_least((8, 4), (9, 0)).then_some(way)
     }
@@ -113,12 +113,12 @@ impl ServerRelease {
         self.product == Product::Valkey && self.numbers().unwrap_or_default() >= (8, 0)
     }
 
-    fn is_at_least(&self, redis: Numbers, valkey: Numbers) -> bool {
+    fn is_at_least(&self, redis: MajorMinor, valkey: MajorMinor) -> bool {
         self.numbers().unwrap_or_default() >= if self.product == Product::Redis { redis } else { valkey }
     }
 
     /// Whether the instance disconnects its replicas when it becomes a replica itself.
-    pub fn closes_replicas(&self) -> bool {
+    pub fn disconnects_replicas_on_demotion(&self) -> bool {
         self.product == Product::Redis && self.numbers().unwrap_or_default() < (7, 0)
     }
 
@@ -137,7 +137,7 @@ impl ServerRelease {
 
     /// Whether this release can load an RDB file of this version (`RDB_VERSION`). True if the
     /// release is unknown.
-    pub fn can_load_file(&self, version: u32) -> bool {
+    pub fn can_load_rdb(&self, version: u32) -> bool {
         let Some((own, unknown_numbers)) = self.data_files() else {
             return true;
         };
@@ -146,12 +146,12 @@ impl ServerRelease {
             Product::Redis => is_valkeys,
             Product::Valkey => version > SHARED_FILES && !is_valkeys,
         };
-        !is_foreign && (own >= version || unknown_numbers != Numbers::default())
+        !is_foreign && (own >= version || unknown_numbers != MajorMinor::default())
     }
 
     /// Whether this release can be a replica of `primary`. An older release of the same product may
     /// load the data yet lack commands that the primary sends, and would then diverge silently.
-    pub fn can_follow(&self, primary: &Self) -> bool {
+    pub fn can_replicate_from(&self, primary: &Self) -> bool {
         let is_older = match (self.numbers(), primary.numbers()) {
             (Some(own), Some(primarys)) => self.product == primary.product && own < primarys,
             _ => false,
@@ -161,7 +161,7 @@ impl ServerRelease {
 
     /// Formats this release for display next to `other`, omitting the product name if it is the
     /// same.
-    pub fn beside(&self, other: &Self) -> String {
+    pub fn label_next_to(&self, other: &Self) -> String {
         if self.product == other.product && !self.version.is_empty() {
             self.version.clone()
         } else {
@@ -170,7 +170,7 @@ impl ServerRelease {
     }
 
     /// `(7, 0)` for `7.0.15`.
-    fn numbers(&self) -> Option<Numbers> {
+    fn numbers(&self) -> Option<MajorMinor> {
         let mut parts = self.version.split('.').map_while(|part| part.parse::<u32>().ok());
         Some((parts.next()?, parts.next().unwrap_or(0)))
     }
@@ -178,7 +178,7 @@ impl ServerRelease {
     /// Returns the RDB version that this release writes. A release newer than the table may write a
     /// newer format, so its own numbers are returned as a tie-breaker that ranks it above all
     /// earlier ones.
-    fn data_files(&self) -> Option<(u32, Numbers)> {
+    fn data_files(&self) -> Option<(u32, MajorMinor)> {
         let files = match self.product {
             Product::Redis => &REDIS_FILES[..],
             Product::Valkey => &VALKEY_FILES,
@@ -186,7 +186,7 @@ impl ServerRelease {
         let numbers = self.numbers()?;
         let (first, version) = files.iter().find(|(first, _)| *first <= numbers)?;
         let is_unknown = files.first().is_some_and(|(newest, _)| newest == first) && numbers > *first;
-        Some((*version, if is_unknown { numbers } else { Numbers::default() }))
+        Some((*version, if is_unknown { numbers } else { MajorMinor::default() }))
     }
 }
 
@@ -264,22 +264,22 @@ mod tests {
 
     #[test]
     fn a_data_file_is_loaded_by_its_version() {
-        let newest = |text: &str| (0..100).filter(|version| release(text).can_load_file(*version)).max();
+        let newest = |text: &str| (0..100).filter(|version| release(text).can_load_rdb(*version)).max();
         assert_eq!(["7.0.15", "8.6.2", "8.8.0"].map(newest), [Some(10), Some(13), Some(14)]);
         assert_eq!(["v8.1.8", "v9.1.2"].map(newest), [Some(11), Some(80)]);
         assert!(
-            !release("v9.1.2").can_load_file(12),
+            !release("v9.1.2").can_load_rdb(12),
             "Valkey loads no files of later Redis releases"
         );
         assert!(
-            release("").can_load_file(99) && release("9.0.0").can_load_file(15),
+            release("").can_load_rdb(99) && release("9.0.0").can_load_rdb(15),
             "not known"
         );
     }
 
     #[test]
     fn an_older_release_of_the_same_product_does_not_follow_a_newer_one() {
-        let can_follow = |replica: &str, primary: &str| release(replica).can_follow(&release(primary));
+        let can_follow = |replica: &str, primary: &str| release(replica).can_replicate_from(&release(primary));
         assert!(can_follow("7.0.2", "7.0.15"), "patches do not matter");
         assert!(
             !can_follow("6.0.16", "6.2.14"),
@@ -303,19 +303,25 @@ mod tests {
             ("", false),
             ("x", false),
         ] {
-            assert_eq!(release(text).pauses_writes(), pauses, "{text}");
+            assert_eq!(release(text).supports_write_pause(), pauses, "{text}");
         }
     }
 
     #[test]
     fn the_product_is_named_once() {
         let (newer, older) = (release("v9.0.1"), release("v8.1.4"));
-        assert_eq!(format!("{older}, {}", newer.beside(&older)), "Valkey 8.1.4, 9.0.1");
-        assert_eq!(newer.beside(&release("7.0.15")), "Valkey 9.0.1");
+        assert_eq!(
+            format!("{older}, {}", newer.label_next_to(&older)),
+            "Valkey 8.1.4, 9.0.1"
+        );
+        assert_eq!(newer.label_next_to(&release("7.0.15")), "Valkey 9.0.1");
         assert_eq!(
             [newer.label(), release("7.0.15").label(), release("").label()],
             ["Valkey 9.0.1", "7.0.15", ""]
         );
-        assert_eq!(release("").beside(&release("7.0.15")), "Redis of an unknown release");
+        assert_eq!(
+            release("").label_next_to(&release("7.0.15")),
+            "Redis of an unknown release"
+        );
     }
 }

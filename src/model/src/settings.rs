@@ -19,11 +19,13 @@ use std::fmt;
 use std::sync::LazyLock;
 
 use bytes::BytesMut;
-pub use change::{INHERIT, TABLE, accepted, all, changes, differing, level, put, row};
-pub use inherit::{inherit, inherited, is_of, of_row};
+pub use change::{INHERIT, TABLE, all, apply, changes, clamp_to_minimums, differing, level, row};
+pub use inherit::{belongs_to_row, inherit, inherited, settings_of_row};
 
-use crate::resp::Value;
-use crate::{Automatic, FailoverRegion, GroupConfig, Identity, Mode, Password, ReplicasListed, Setting, Timestamp};
+use crate::resp::BulkValue;
+use crate::{
+    AutoFailover, FailoverRegion, GroupConfig, GroupMode, IdentityPolicy, Password, ReplicasListed, Setting, Timestamp,
+};
 
 const NO_NOTIFICATION_SCRIPT: &str = "ERR Notification script seems non existing or non executable";
 const NO_RECONFIG_SCRIPT: &str = "ERR Client reconfiguration script seems non existing or non executable";
@@ -35,7 +37,7 @@ pub const MASK: &str = "******";
 pub const NEVER: &str = "never";
 
 /// One row of the settings table: a group setting's names, value type and presentation.
-pub struct Row {
+pub struct SettingSpec {
     /// The setting's name in requests, replies and events.
     pub name: &'static str,
     /// Other names by which it can be set.
@@ -43,19 +45,19 @@ pub struct Row {
     /// The feature level that the cluster must have, because older nodes cannot read the setting.
     /// See `cfgserver_state::LEVEL`.
     pub level: u32,
-    pub kind: Kind,
+    pub kind: SettingValueKind,
     /// Reads the setting's value from a configuration, as of the given time.
-    pub value: fn(&GroupConfig, Timestamp) -> Shown<'_>,
+    pub value: fn(&GroupConfig, Timestamp) -> SettingDisplayValue<'_>,
     /// Whether the value must never be displayed.
     pub is_secret: bool,
     /// How SENTINEL MASTER shows it.
-    pub in_master: InMaster,
+    pub in_master: MasterReplyPlacement,
     /// How Redis Sentinel represents the setting.
-    pub in_sentinel: InSentinel,
+    pub in_sentinel: SentinelRepresentation,
 }
 
 /// The values that a setting accepts, with the constructor of the corresponding change.
-pub enum Kind {
+pub enum SettingValueKind {
     /// Milliseconds, at least `least`.
     Ms { least: u64, set: fn(u64) -> Setting },
     /// Milliseconds, or [`NEVER`].
@@ -80,7 +82,7 @@ pub enum Kind {
 
 /// Where a setting appears in the reply to `SENTINEL MASTER`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InMaster {
+pub enum MasterReplyPlacement {
     /// Not shown.
     Hidden,
     /// At the position where clients expect it, which `sentinel::instance` defines.
@@ -91,7 +93,7 @@ pub enum InMaster {
 
 /// How Redis Sentinel represents a setting, for import and export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InSentinel {
+pub enum SentinelRepresentation {
     /// Sentinel has no such setting.
     Unknown,
     /// Part of the `monitor` line in `sentinel.conf`.
@@ -108,229 +110,235 @@ pub enum InSentinel {
 
 /// A setting's value in displayable form, with secrets masked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shown<'a> {
+pub enum SettingDisplayValue<'a> {
     Number(u64),
     /// A text; empty for none.
     Text(&'a str),
     /// `command=name`, joined by commas.
     Renamed(&'a BTreeMap<String, String>),
     /// Displayed as `SENTINEL SET` accepts it.
-    Automatic(Automatic),
+    Automatic(AutoFailover),
 }
 
 /// Default field values for rows. Every row overrides the name, kind and value.
-const ROW: Row = Row {
+const ROW: SettingSpec = SettingSpec {
     name: "",
     aliases: &[],
     level: 1,
-    kind: Kind::Renamed,
-    value: |config, _| Shown::Renamed(&config.renamed),
+    kind: SettingValueKind::Renamed,
+    value: |config, _| SettingDisplayValue::Renamed(&config.renamed),
     is_secret: false,
-    in_master: InMaster::Placed,
-    in_sentinel: InSentinel::Unknown,
+    in_master: MasterReplyPlacement::Placed,
+    in_sentinel: SentinelRepresentation::Unknown,
 };
 
-pub static QUORUM: Row = Row {
+pub static QUORUM: SettingSpec = SettingSpec {
     name: "quorum",
-    kind: Kind::Count(Setting::Quorum),
-    value: |config, _| Shown::Number(config.quorum.into()),
-    in_sentinel: InSentinel::Monitor,
+    kind: SettingValueKind::Count(Setting::Quorum),
+    value: |config, _| SettingDisplayValue::Number(config.quorum.into()),
+    in_sentinel: SentinelRepresentation::Monitor,
     ..ROW
 };
 
 /// `down-after-milliseconds`
-pub static DOWN_AFTER: Row = Row {
+pub static DOWN_AFTER: SettingSpec = SettingSpec {
     name: "down-after-milliseconds",
-    kind: Kind::Ms {
+    kind: SettingValueKind::Ms {
         least: GroupConfig::DOWN_AFTER_MS_MIN,
         set: Setting::DownAfterMs,
     },
-    value: |config, _| Shown::Number(config.down_after_ms),
-    in_sentinel: InSentinel::Number,
+    value: |config, _| SettingDisplayValue::Number(config.down_after_ms),
+    in_sentinel: SentinelRepresentation::Number,
     ..ROW
 };
 
-pub static FAILOVER_TIMEOUT: Row = Row {
+pub static FAILOVER_TIMEOUT: SettingSpec = SettingSpec {
     name: "failover-timeout",
-    kind: Kind::Ms {
+    kind: SettingValueKind::Ms {
         least: 1,
         set: Setting::FailoverTimeoutMs,
     },
-    value: |config, _| Shown::Number(config.failover_timeout_ms),
-    in_sentinel: InSentinel::Number,
+    value: |config, _| SettingDisplayValue::Number(config.failover_timeout_ms),
+    in_sentinel: SentinelRepresentation::Number,
     ..ROW
 };
 
-pub static PARALLEL_SYNCS: Row = Row {
+pub static PARALLEL_SYNCS: SettingSpec = SettingSpec {
     name: "parallel-syncs",
-    kind: Kind::Count(Setting::ParallelSyncs),
-    value: |config, _| Shown::Number(config.parallel_syncs.into()),
-    in_sentinel: InSentinel::Number,
+    kind: SettingValueKind::Count(Setting::ParallelSyncs),
+    value: |config, _| SettingDisplayValue::Number(config.parallel_syncs.into()),
+    in_sentinel: SentinelRepresentation::Number,
     ..ROW
 };
 
-pub static REBOOT_DOWN_AFTER: Row = Row {
+pub static REBOOT_DOWN_AFTER: SettingSpec = SettingSpec {
     name: "master-reboot-down-after-period",
     aliases: &["primary-reboot-down-after-period"],
-    kind: Kind::Ms {
+    kind: SettingValueKind::Ms {
         least: 0,
         set: Setting::RebootDownAfterMs,
     },
-    value: |config, _| Shown::Number(config.reboot_down_after_ms),
-    in_sentinel: InSentinel::Number,
+    value: |config, _| SettingDisplayValue::Number(config.reboot_down_after_ms),
+    in_sentinel: SentinelRepresentation::Number,
     ..ROW
 };
 
-pub static REFUSED_AFTER: Row = Row {
+pub static REFUSED_AFTER: SettingSpec = SettingSpec {
     name: "refused-after-milliseconds",
-    kind: Kind::Ms {
+    kind: SettingValueKind::Ms {
         least: 0,
         set: Setting::RefusedAfterMs,
     },
-    value: |config, _| Shown::Number(config.refused_after_ms),
+    value: |config, _| SettingDisplayValue::Number(config.refused_after_ms),
     ..ROW
 };
 
-pub static MODE: Row = Row {
+pub static MODE: SettingSpec = SettingSpec {
     name: "mode",
-    kind: Kind::Choice(MODES),
-    value: |config, _| Shown::Text(mode_name(config.mode)),
+    kind: SettingValueKind::Choice(MODES),
+    value: |config, _| SettingDisplayValue::Text(mode_name(config.mode)),
     ..ROW
 };
 
-pub static IDENTITY: Row = Row {
+pub static IDENTITY: SettingSpec = SettingSpec {
     name: "identity",
-    kind: Kind::Choice(IDENTITIES),
-    value: |config, _| Shown::Text(word(IDENTITIES, &Setting::Identity(config.identity))),
+    kind: SettingValueKind::Choice(IDENTITIES),
+    value: |config, _| SettingDisplayValue::Text(word(IDENTITIES, &Setting::Identity(config.identity))),
     ..ROW
 };
 
-pub static AUTH_USER: Row = Row {
+pub static AUTH_USER: SettingSpec = SettingSpec {
     name: "auth-user",
-    kind: Kind::Text(Setting::AuthUser),
-    value: |config, _| Shown::Text(&config.auth_user),
-    in_sentinel: InSentinel::HiddenText,
+    kind: SettingValueKind::Text(Setting::AuthUser),
+    value: |config, _| SettingDisplayValue::Text(&config.auth_user),
+    in_sentinel: SentinelRepresentation::HiddenText,
     ..ROW
 };
 
-pub static AUTH_PASS: Row = Row {
+pub static AUTH_PASS: SettingSpec = SettingSpec {
     name: "auth-pass",
-    kind: Kind::Text(|password| Setting::AuthPass(password.into())),
-    value: |config, _| Shown::Text(masked(&config.auth_pass)),
+    kind: SettingValueKind::Text(|password| Setting::AuthPass(password.into())),
+    value: |config, _| SettingDisplayValue::Text(masked(&config.auth_pass)),
     is_secret: true,
-    in_master: InMaster::Hidden,
-    in_sentinel: InSentinel::HiddenText,
+    in_master: MasterReplyPlacement::Hidden,
+    in_sentinel: SentinelRepresentation::HiddenText,
     ..ROW
 };
 
-pub static NOTIFICATION_SCRIPT: Row = Row {
+pub static NOTIFICATION_SCRIPT: SettingSpec = SettingSpec {
     name: "notification-script",
-    kind: Kind::Program {
+    kind: SettingValueKind::Program {
         set: Setting::NotificationScript,
         missing: NO_NOTIFICATION_SCRIPT,
     },
-    value: |config, _| Shown::Text(&config.notification_script),
-    in_sentinel: InSentinel::Text,
+    value: |config, _| SettingDisplayValue::Text(&config.notification_script),
+    in_sentinel: SentinelRepresentation::Text,
     ..ROW
 };
 
-pub static CLIENT_RECONFIG_SCRIPT: Row = Row {
+pub static CLIENT_RECONFIG_SCRIPT: SettingSpec = SettingSpec {
     name: "client-reconfig-script",
-    kind: Kind::Program {
+    kind: SettingValueKind::Program {
         set: Setting::ClientReconfigScript,
         missing: NO_RECONFIG_SCRIPT,
     },
-    value: |config, _| Shown::Text(&config.client_reconfig_script),
-    in_sentinel: InSentinel::Text,
+    value: |config, _| SettingDisplayValue::Text(&config.client_reconfig_script),
+    in_sentinel: SentinelRepresentation::Text,
     ..ROW
 };
 
-pub static RENAME_COMMAND: Row = Row {
+pub static RENAME_COMMAND: SettingSpec = SettingSpec {
     name: "rename-command",
-    kind: Kind::Renamed,
-    value: |config, _| Shown::Renamed(&config.renamed),
-    in_sentinel: InSentinel::Renamed,
+    kind: SettingValueKind::Renamed,
+    value: |config, _| SettingDisplayValue::Renamed(&config.renamed),
+    in_sentinel: SentinelRepresentation::Renamed,
     ..ROW
 };
 
-pub static FAILOVER: Row = Row {
+pub static FAILOVER: SettingSpec = SettingSpec {
     name: "failover",
-    kind: Kind::Automatic,
-    value: |config, now| Shown::Automatic(config.automatic.at(now)),
-    in_master: InMaster::Last("automatic-failover"),
+    kind: SettingValueKind::Automatic,
+    value: |config, now| SettingDisplayValue::Automatic(config.automatic.at(now)),
+    in_master: MasterReplyPlacement::Last("automatic-failover"),
     ..ROW
 };
 
-pub static TLS: Row = Row {
+pub static TLS: SettingSpec = SettingSpec {
     name: "tls",
     level: 3,
-    kind: Kind::Choice(YES_OR_NO),
-    value: |config, _| Shown::Text(word(YES_OR_NO, &Setting::Tls(config.tls))),
-    in_master: InMaster::Last("tls"),
+    kind: SettingValueKind::Choice(YES_OR_NO),
+    value: |config, _| SettingDisplayValue::Text(word(YES_OR_NO, &Setting::Tls(config.tls))),
+    in_master: MasterReplyPlacement::Last("tls"),
     ..ROW
 };
 
-pub static TLS_NAME: Row = Row {
+pub static TLS_NAME: SettingSpec = SettingSpec {
     name: "tls-name",
     level: 3,
-    kind: Kind::Text(Setting::TlsName),
-    value: |config, _| Shown::Text(&config.tls_name),
-    in_master: InMaster::Last("tls-name"),
+    kind: SettingValueKind::Text(Setting::TlsName),
+    value: |config, _| SettingDisplayValue::Text(&config.tls_name),
+    in_master: MasterReplyPlacement::Last("tls-name"),
     ..ROW
 };
 
-pub static OTHER_AUTH_PASS: Row = Row {
+pub static OTHER_AUTH_PASS: SettingSpec = SettingSpec {
     name: "other-auth-pass",
     level: 3,
-    kind: Kind::Text(|password| Setting::OtherAuthPass(password.into())),
-    value: |config, _| Shown::Text(masked(&config.other_auth_pass)),
+    kind: SettingValueKind::Text(|password| Setting::OtherAuthPass(password.into())),
+    value: |config, _| SettingDisplayValue::Text(masked(&config.other_auth_pass)),
     is_secret: true,
-    in_master: InMaster::Hidden,
+    in_master: MasterReplyPlacement::Hidden,
     ..ROW
 };
 
-pub static FAILOVER_REGION: Row = Row {
+pub static FAILOVER_REGION: SettingSpec = SettingSpec {
     name: "failover-region",
     level: 4,
-    kind: Kind::Choice(FAILOVER_REGIONS),
-    value: |config, _| Shown::Text(word(FAILOVER_REGIONS, &Setting::FailoverRegion(config.failover_region))),
-    in_master: InMaster::Hidden,
+    kind: SettingValueKind::Choice(FAILOVER_REGIONS),
+    value: |config, _| {
+        SettingDisplayValue::Text(word(FAILOVER_REGIONS, &Setting::FailoverRegion(config.failover_region)))
+    },
+    in_master: MasterReplyPlacement::Hidden,
     ..ROW
 };
 
-pub static REPLICAS_LISTED: Row = Row {
+pub static REPLICAS_LISTED: SettingSpec = SettingSpec {
     name: "replicas-listed",
     level: 4,
-    kind: Kind::Choice(REPLICAS_LISTED_VALUES),
+    kind: SettingValueKind::Choice(REPLICAS_LISTED_VALUES),
     value: |config, _| {
-        Shown::Text(word(
+        SettingDisplayValue::Text(word(
             REPLICAS_LISTED_VALUES,
             &Setting::ReplicasListed(config.replicas_listed),
         ))
     },
-    in_master: InMaster::Hidden,
+    in_master: MasterReplyPlacement::Hidden,
     ..ROW
 };
 
-pub static ACCEPT_LOSS_AFTER: Row = Row {
+pub static ACCEPT_LOSS_AFTER: SettingSpec = SettingSpec {
     name: "accept-loss-after-milliseconds",
     level: 6,
-    kind: Kind::MsOrNever(Setting::AcceptLossAfterMs),
-    value: |config, _| config.accept_loss_after_ms.map_or(Shown::Text(NEVER), Shown::Number),
-    in_master: InMaster::Hidden,
+    kind: SettingValueKind::MsOrNever(Setting::AcceptLossAfterMs),
+    value: |config, _| {
+        config
+            .accept_loss_after_ms
+            .map_or(SettingDisplayValue::Text(NEVER), SettingDisplayValue::Number)
+    },
+    in_master: MasterReplyPlacement::Hidden,
     ..ROW
 };
 
 const YES_OR_NO: &[(&str, Setting)] = &[("no", Setting::Tls(false)), ("yes", Setting::Tls(true))];
 
 const MODES: &[(&str, Setting)] = &[
-    ("manage", Setting::Mode(Mode::Manage)),
-    ("observe", Setting::Mode(Mode::Observe)),
+    ("manage", Setting::Mode(GroupMode::Manage)),
+    ("observe", Setting::Mode(GroupMode::Observe)),
 ];
 
 const IDENTITIES: &[(&str, Setting)] = &[
-    ("open", Setting::Identity(Identity::Open)),
-    ("strict", Setting::Identity(Identity::Strict)),
+    ("open", Setting::Identity(IdentityPolicy::Open)),
+    ("strict", Setting::Identity(IdentityPolicy::Strict)),
 ];
 
 const FAILOVER_REGIONS: &[(&str, Setting)] = &[
@@ -349,7 +357,7 @@ fn masked(password: &Password) -> &'static str {
 }
 
 /// `manage` or `observe`.
-pub fn mode_name(mode: Mode) -> &'static str {
+pub fn mode_name(mode: GroupMode) -> &'static str {
     word(MODES, &Setting::Mode(mode))
 }
 
@@ -360,27 +368,27 @@ fn word(choices: &'static [(&'static str, Setting)], value: &Setting) -> &'stati
 }
 
 /// Looks up a setting by its name or an alias, ignoring case.
-pub fn find(name: &[u8]) -> Option<&'static Row> {
+pub fn find(name: &[u8]) -> Option<&'static SettingSpec> {
     let is_it = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
     let mut rows = TABLE.iter().copied();
     rows.find(|row| is_it(&row.name) || row.aliases.iter().any(is_it))
 }
 
-impl Row {
+impl SettingSpec {
     /// Returns the value for a group that never set this setting.
-    pub fn default_value(&self) -> Shown<'static> {
+    pub fn default_value(&self) -> SettingDisplayValue<'static> {
         static DEFAULTS: LazyLock<GroupConfig> = LazyLock::new(GroupConfig::default);
         (self.value)(&DEFAULTS, Timestamp(0))
     }
 }
 
-impl fmt::Debug for Row {
+impl fmt::Debug for SettingSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name)
     }
 }
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for SettingDisplayValue<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Number(number) => write!(f, "{number}"),
@@ -394,7 +402,7 @@ impl fmt::Display for Shown<'_> {
     }
 }
 
-impl Value for Shown<'_> {
+impl BulkValue for SettingDisplayValue<'_> {
     fn put(&self, out: &mut BytesMut) {
         match self {
             Self::Number(number) => number.put(out),

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, Age, Aof, AtomicWay, Epoch, GroupId, HostName, Instant, Lineage, Loaded, RunId, ServerRelease,
-    StreamHistory, WriteRefusal,
+    Address, AofState, AtomicMigrationProtocol, DurationMs, Epoch, GroupId, HostName, Instant, Lineage, LoadedKeys,
+    RunId, ServerRelease, StreamHistory, WriteRefusal,
 };
 
 /// The verdict of one node about an instance (Sentinel's SDOWN).
@@ -71,7 +71,7 @@ pub struct InstanceInfo {
     /// `role`.
     pub role: Role,
     /// `role:active-replica` (KeyDB): the instance is a replica that also accepts writes.
-    pub takes_writes: bool,
+    pub is_active_replica: bool,
     /// `cluster_enabled:1`: the instance is a node of a Redis Cluster, or waits to become one.
     pub cluster_enabled: bool,
     /// `master_replid` and `master_replid2`; `None` before Redis 4.
@@ -93,11 +93,11 @@ pub struct InstanceInfo {
     pub primary_link_up: bool,
     /// `master_link_down_since_seconds` in milliseconds; 0 while the link is up. `None` if the process was never
     /// connected: servers then report -1, and before Redis 6.2.2 the time since 1970.
-    pub primary_link_down_ms: Option<Age>,
+    pub primary_link_down_ms: Option<DurationMs>,
     /// `master_sync_in_progress:1`.
     pub sync_in_progress: bool,
     /// Progress of the running full resync.
-    pub copied: Copied,
+    pub sync_progress: FullSyncProgress,
     /// `loading_loaded_perc` in whole percent, while the instance loads its data.
     pub loaded_percent: Option<u8>,
     /// `slave_priority` (`replica_priority`). `None` on a master, which does not show it.
@@ -111,9 +111,9 @@ pub struct InstanceInfo {
     /// Number of keys with a TTL.
     pub volatile_keys: u64,
     /// Number of keys in the dataset that the instance last loaded.
-    pub loaded: Loaded,
+    pub loaded: LoadedKeys,
     /// `aof_enabled` and `aof_base_size`.
-    pub aof: Aof,
+    pub aof: AofState,
     /// `evicted_keys`.
     pub evicted_keys: u64,
     /// `connected_clients`.
@@ -126,11 +126,11 @@ pub struct InstanceInfo {
     /// `rdb_last_bgsave_status:err`
     pub snapshot_failed: bool,
     /// `aof_last_write_status:err`, while AOF is enabled.
-    pub log_failed: bool,
+    pub aof_write_failed: bool,
     /// `min_slaves_good_slaves` is present: writes require a replica in sync.
     pub needs_replicas: bool,
     /// A `module:` line lacks the option `handle-atomic-slot-migration`.
-    pub has_module_against_atomic: bool,
+    pub module_blocks_atomic_migration: bool,
     /// `master_failover_state`: whether a Redis `FAILOVER` is in progress. `None` before Redis 6.2.
     pub failing_over: Option<bool>,
     /// The `slaveN:` lines of a primary.
@@ -139,7 +139,7 @@ pub struct InstanceInfo {
     pub named_replicas: Vec<NamedReplica>,
     /// Listed replicas that have acknowledged nothing for seconds. They may be gone: a primary
     /// keeps listing them for a minute.
-    pub silent_replicas: Vec<Address>,
+    pub unresponsive_replicas: Vec<Address>,
 }
 
 /// How many requests an instance has served.
@@ -168,7 +168,7 @@ pub struct MemorySizes {
 
 /// How much of a full resync an instance has received, as far as its version reports it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Copied {
+pub enum FullSyncProgress {
     /// No full resync is running, or the source is still preparing the RDB.
     #[default]
     Nothing,
@@ -185,10 +185,10 @@ pub enum Copied {
     AllBut(u64),
 }
 
-impl Copied {
+impl FullSyncProgress {
     /// Estimates how many of `data` bytes of in-memory data have been transferred. The RDB is
     /// smaller than the data in memory.
-    pub fn of(self, data: u64) -> u64 {
+    pub fn estimate_transferred(self, data: u64) -> u64 {
         match self {
             Self::Nothing => 0,
             Self::Part { read, total } => {
@@ -208,10 +208,10 @@ impl InstanceInfo {
 
     /// Returns the atomic slot migration protocol that both nodes support, if any. Valkey refuses
     /// unless all of its modules declare support.
-    pub fn atomic_way_with(&self, other: &Self) -> Option<AtomicWay> {
+    pub fn atomic_migration_protocol_with(&self, other: &Self) -> Option<AtomicMigrationProtocol> {
         let [own, others] = [self, other].map(|node| {
-            let way = node.release.atomic_way();
-            way.filter(|way| *way != AtomicWay::Valkey || !node.has_module_against_atomic)
+            let way = node.release.atomic_migration_protocol();
+            way.filter(|way| *way != AtomicMigrationProtocol::Valkey || !node.module_blocks_atomic_migration)
         });
         own.filter(|_| own == others)
     }
@@ -249,8 +249,8 @@ impl InstanceInfo {
     /// Adjusts the INFO of an instance that is recorded as the primary. Two KeyDB servers may
     /// replicate from each other and both accept writes; the recorded one then counts as a primary,
     /// not as one that was demoted.
-    pub fn of_primary(mut self) -> Self {
-        if self.takes_writes {
+    pub fn as_recorded_primary(mut self) -> Self {
+        if self.is_active_replica {
             self.role = Role::Primary;
         }
         self
@@ -273,7 +273,7 @@ pub struct Sighting {
     pub verdict: Verdict,
     /// The instance replies, but rejects this node's credentials or has too many clients. A Down
     /// verdict then does not show whether it serves other clients.
-    pub locked: bool,
+    pub locked_out: bool,
     /// The instance is recorded as primary, was restarted, and has not replied PONG since (Sentinel's `master_reboot`).
     /// Set only if reboot-down-after is in use.
     pub rebooting: bool,
@@ -299,15 +299,15 @@ pub struct Sighting {
     /// Time of the last reply of any kind; the start of probing before the first.
     pub reply_at: Instant,
     /// Last INFO, parsed.
-    pub facts: Option<Arc<InstanceInfo>>,
+    pub last_info: Option<Arc<InstanceInfo>>,
     /// When the last INFO arrived.
-    pub facts_at: Option<Instant>,
+    pub last_info_at: Option<Instant>,
     /// Earlier replication offsets of the instance while it was a primary, and its key counts.
-    pub written: Arc<StreamHistory>,
+    pub offset_history: Arc<StreamHistory>,
     /// The text of the last INFO, truncated to [`Sighting::INFO_BYTES_MAX`].
-    pub info: Option<Arc<[u8]>>,
+    pub raw_info: Option<Arc<[u8]>>,
     /// Reasons why the instance rejects writes, if it reports that it is a primary.
-    pub refuses_writes: Vec<WriteRefusal>,
+    pub write_refusals: Vec<WriteRefusal>,
     /// When the reported role last changed.
     pub role_since: Instant,
     /// The last error of the instance or the socket.
@@ -315,7 +315,7 @@ pub struct Sighting {
 }
 
 impl Sighting {
-    /// Message that explains why nothing is known about a [`locked`](Self::locked) instance.
+    /// Message that explains why nothing is known about a [`locked_out`](Self::locked_out) instance.
     pub const LOCKED: &str = "refuses the login of the nodes, or has too many clients";
 
     /// Maximum stored size of an INFO reply. Redis sends about 5 KB.
@@ -323,14 +323,14 @@ impl Sighting {
 
     /// Returns the error of an instance that answers PING but has never returned a usable INFO.
     /// Nothing is known about such an instance, not even a primary's replicas.
-    pub fn info_fault(&self) -> Option<&str> {
-        let answers_only = self.verdict == Verdict::Up && self.facts.is_none();
+    pub fn info_error(&self) -> Option<&str> {
+        let answers_only = self.verdict == Verdict::Up && self.last_info.is_none();
         self.error.as_deref().filter(|_| answers_only)
     }
 
     /// Returns when an instance that is down last replied acceptably. An outage starts then, not at
     /// the verdict.
-    pub fn last_sign(&self) -> Option<Instant> {
+    pub fn last_alive_at(&self) -> Option<Instant> {
         match self.verdict {
             Verdict::Down { since } => Some(since.min(self.ok_reply_at)),
             Verdict::Unknown | Verdict::Up => None,

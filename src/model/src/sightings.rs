@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{ClusterPicture, RedisClusterName};
-use crate::{Address, Group, GroupId, Instant, Permission, Sighting};
+use super::{RedisClusterName, RedisClusterSnapshot};
+use crate::{Address, Group, GroupId, Instant, RequiredCommand, Sighting};
 
 /// One unit of work in building a large reply.
-pub type Work<'a> = Box<dyn FnOnce() + Send + 'a>;
+pub type ReplyJob<'a> = Box<dyn FnOnce() + Send + 'a>;
 
 /// Collects the sightings of a group's members by calling `find` for each.
 pub fn sightings_of(group: &Group, find: impl Fn(Address) -> Option<Sighting>) -> BTreeMap<Address, Sighting> {
@@ -37,12 +37,12 @@ pub trait Sightings: Send + Sync {
     }
 
     /// Runs the jobs to completion; sequentially by default.
-    fn run_all(&self, works: Vec<Work<'_>>) {
+    fn run_all(&self, works: Vec<ReplyJob<'_>>) {
         works.into_iter().for_each(|work| work());
     }
 
     /// Returns the commands that each member denies to this node, omitting members that deny none.
-    fn refused(&self, _group: &Group) -> BTreeMap<Address, Vec<Permission>> {
+    fn refused(&self, _group: &Group) -> BTreeMap<Address, Vec<RequiredCommand>> {
         BTreeMap::new()
     }
 
@@ -52,7 +52,7 @@ pub trait Sightings: Send + Sync {
     }
 
     /// Returns the latest snapshot of a Redis Cluster, or `None` before the first one.
-    fn redis_cluster(&self, _name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
+    fn redis_cluster(&self, _name: &RedisClusterName) -> Option<Arc<RedisClusterSnapshot>> {
         None
     }
 

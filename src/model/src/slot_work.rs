@@ -24,7 +24,7 @@ pub struct ClusterShape {
 /// The quantity that resharding equalizes across shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Measure {
+pub enum BalanceMetric {
     #[default]
     Memory,
     /// CPU time spent on commands.
@@ -38,7 +38,7 @@ pub enum SlotGoal {
     /// Close all open slots.
     Close,
     /// Balance the shards by this metric.
-    Even(Measure),
+    Even(BalanceMetric),
     /// Bootstrap: assign all slots to the only node, then continue with [`SlotGoal::Shape`].
     Found,
     /// Reach the numbers of shards and replicas in the fleet file.
@@ -68,7 +68,7 @@ pub struct SlotWork {
     pub pinned: Option<(Slots, String)>,
     /// Why the work will stop short of its goal, once its open slots are closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ends: Option<EarlyEnd>,
+    pub ends: Option<SlotWorkAbort>,
 }
 
 /// The remaining steps of a resharding, in field order.
@@ -135,21 +135,21 @@ pub struct SlotBatch {
 /// Why slot work ended before reaching its goal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum EarlyEnd {
+pub enum SlotWorkAbort {
     Cancelled,
     Failed(String),
 }
 
 /// Slot work that ended before reaching its goal. Displayed until new slot work starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HaltedWork {
+pub struct AbortedSlotWork {
     pub goal: SlotGoal,
-    pub end: EarlyEnd,
+    pub end: SlotWorkAbort,
 }
 
 impl ClusterShape {
     /// Returns the minimum number of nodes that this shape needs.
-    pub fn nodes(self) -> usize {
+    pub fn min_nodes(self) -> usize {
         usize::from(self.shards.unwrap_or(1)) * (usize::from(self.replicas.unwrap_or(0)) + 1)
     }
 }
@@ -170,21 +170,21 @@ impl SlotWork {
     }
 
     /// The slots that are left to move.
-    pub fn left(&self) -> Slots {
+    pub fn remaining_slots(&self) -> Slots {
         Slots::union(self.plan.moves.iter().map(|one| &one.slots))
     }
 
-    pub fn left_bytes(&self) -> u64 {
+    pub fn remaining_bytes(&self) -> u64 {
         self.plan.moves.iter().map(|one| one.bytes).sum()
     }
 
     /// Marks the work as failed, unless it is already ending for another reason.
     pub fn fail(&mut self, why: String) {
-        self.ends.get_or_insert(EarlyEnd::Failed(why));
+        self.ends.get_or_insert(SlotWorkAbort::Failed(why));
     }
 
     /// Removes slots from the plan and returns their estimated size in bytes.
-    pub fn take_out(&mut self, slots: &Slots) -> u64 {
+    pub fn remove_from_plan(&mut self, slots: &Slots) -> u64 {
         let mut taken = 0;
         for one in &mut self.plan.moves {
             let bytes = one.bytes_of(slots);
@@ -197,16 +197,16 @@ impl SlotWork {
 
     /// Excludes slots from this plan and all later ones.
     pub fn pin(&mut self, slots: &Slots, why: String) {
-        self.take_out(slots);
+        self.remove_from_plan(slots);
         let before = self.pinned.take().map(|(slots, _)| slots).unwrap_or_default();
         self.pinned = Some((Slots::union([&before, slots]), why));
     }
 
     /// Removes `slots` from the batch and the plan, and counts `arrived` as moved.
     pub fn finish(&mut self, slots: &Slots, arrived: &Slots) {
-        self.moved_bytes += self.take_out(arrived);
+        self.moved_bytes += self.remove_from_plan(arrived);
         self.moved = Slots::union([&self.moved, arrived]);
-        self.take_out(slots);
+        self.remove_from_plan(slots);
         if let Some(batch) = &mut self.batch {
             batch.slots = batch.slots.without(slots);
         }
@@ -224,7 +224,7 @@ impl SlotMove {
     /// Estimates the size of those of `slots` that belong to this move, assuming equally sized
     /// slots.
     pub fn bytes_of(&self, slots: &Slots) -> u64 {
-        let part = u128::from(self.slots.common(slots).count());
+        let part = u128::from(self.slots.intersection(slots).count());
         let bytes = u128::from(self.bytes) * part / u128::from(self.slots.count().max(1));
         u64::try_from(bytes).unwrap_or(self.bytes)
     }
@@ -234,18 +234,18 @@ impl std::fmt::Display for SlotGoal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Close => "closing of slots",
-            Self::Even(Measure::Memory) => "resharding by memory",
-            Self::Even(Measure::Load) => "resharding by load",
+            Self::Even(BalanceMetric::Memory) => "resharding by memory",
+            Self::Even(BalanceMetric::Load) => "resharding by load",
             Self::Found | Self::Shape | Self::EvenShape => "change of shards and replicas",
         })
     }
 }
 
-impl std::fmt::Display for HaltedWork {
+impl std::fmt::Display for AbortedSlotWork {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.end {
-            EarlyEnd::Cancelled => write!(f, "the {} was cancelled", self.goal),
-            EarlyEnd::Failed(why) => write!(f, "the {} was given up: {why}", self.goal),
+            SlotWorkAbort::Cancelled => write!(f, "the {} was cancelled", self.goal),
+            SlotWorkAbort::Failed(why) => write!(f, "the {} was given up: {why}", self.goal),
         }
     }
 }

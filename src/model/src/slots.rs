@@ -35,13 +35,13 @@ impl Slots {
 
     /// Returns at most `number` of the lowest slots.
     #[must_use]
-    pub fn first_ones(&self, number: u64) -> Self {
+    pub fn lowest(&self, number: u64) -> Self {
         Self::of(self.iter().take(usize::try_from(number).unwrap_or(usize::MAX)))
     }
 
     #[must_use]
-    pub fn common(&self, other: &Self) -> Self {
-        Self::shared([self, other])
+    pub fn intersection(&self, other: &Self) -> Self {
+        Self::overlapping([self, other])
     }
 
     pub fn is_empty(&self) -> bool {
@@ -66,7 +66,7 @@ impl Slots {
     }
 
     /// The slots that are in more than one of the sets.
-    pub fn shared<'a>(sets: impl IntoIterator<Item = &'a Self>) -> Self {
+    pub fn overlapping<'a>(sets: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut ranges: Vec<(u16, u16)> = sets.into_iter().flat_map(Self::ranges).collect();
         ranges.sort_unstable();
         let mut reached: Option<u16> = None;
@@ -80,7 +80,7 @@ impl Slots {
 
     /// The slots that are not in this set.
     #[must_use]
-    pub fn others(&self) -> Self {
+    pub fn complement(&self) -> Self {
         let firsts = std::iter::once(0).chain(self.0.iter().map(|(_, last)| last + 1));
         let ends = self.0.iter().map(|(first, _)| *first).chain([Self::COUNT]);
         let gaps = firsts.zip(ends).filter(|(first, end)| first < end);
@@ -89,7 +89,7 @@ impl Slots {
 
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
-        Self::union([&self.others(), other]).others()
+        Self::union([&self.complement(), other]).complement()
     }
 }
 
@@ -141,17 +141,20 @@ mod tests {
     fn ranges_are_joined_and_sets_are_compared() {
         let some = slots(&[(10, 20), (0, 4), (5, 5), (15, 30), (9, 8), (16_000, 16_384)]);
         assert_eq!((some.to_string(), some.count()), ("0-5, 10-30".to_owned(), 27));
-        assert_eq!(some.others().to_string(), "6-9, 31-16383");
-        assert_eq!(some.others().others(), some);
-        assert_eq!(some.first_ones(8).to_string(), "0-5, 10-11");
+        assert_eq!(some.complement().to_string(), "6-9, 31-16383");
+        assert_eq!(some.complement().complement(), some);
+        assert_eq!(some.lowest(8).to_string(), "0-5, 10-11");
         assert_eq!(
             [5, 6, 10, 31].map(|slot| some.contains(slot)),
             [true, false, true, false]
         );
-        assert!(Slots::all().others().is_empty());
+        assert!(Slots::all().complement().is_empty());
         assert_eq!(some.without(&slots(&[(3, 12)])).to_string(), "0-2, 13-30");
         let (second, third) = (slots(&[(5, 11), (29, 40)]), slots(&[(12, 12), (41, 41)]));
-        assert_eq!(Slots::shared([&some, &second, &third]).to_string(), "5, 10-12, 29-30");
-        assert!(Slots::shared([&some, &some.others()]).is_empty());
+        assert_eq!(
+            Slots::overlapping([&some, &second, &third]).to_string(),
+            "5, 10-12, 29-30"
+        );
+        assert!(Slots::overlapping([&some, &some.complement()]).is_empty());
     }
 }

@@ -19,7 +19,7 @@ use crate::ClusterId;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Standing {
+pub enum OrderAuthority {
     /// The cluster sends orders.
     #[default]
     Acts,
@@ -38,10 +38,10 @@ pub enum Standing {
     },
 }
 
-impl Standing {
+impl OrderAuthority {
     /// Whether the cluster leaves the instances alone. False for `Ready`, which plans and becomes
     /// `Acts` with its first order.
-    pub fn only_watches(&self) -> bool {
+    pub fn is_observe_only(&self) -> bool {
         matches!(self, Self::Watches { .. } | Self::Replaced { .. })
     }
 
@@ -55,7 +55,7 @@ impl Standing {
     }
 
     /// Returns a short label for the history, saying whether orders are given.
-    pub fn word(&self) -> &'static str {
+    pub fn history_label(&self) -> &'static str {
         match self {
             Self::Acts | Self::Ready => "given",
             Self::Watches { .. } => "not given",
@@ -64,7 +64,7 @@ impl Standing {
     }
 }
 
-impl fmt::Display for Standing {
+impl fmt::Display for OrderAuthority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Acts | Self::Ready => f.write_str("gives orders"),
@@ -86,7 +86,7 @@ impl fmt::Display for Standing {
 /// Identifies a node's cluster in the names of its connections to instances: `<8 characters of the
 /// id>.<generation>`, plus `.watches` while it sends no orders.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Side {
+pub struct ClusterTag {
     /// Prefix of the cluster id.
     pub cluster: Arc<str>,
     /// The cluster's generation, which increases with each restore and each recovery.
@@ -95,23 +95,23 @@ pub struct Side {
     pub acts: bool,
 }
 
-impl Default for Side {
+impl Default for ClusterTag {
     fn default() -> Self {
-        Self::new(None, 0, &Standing::Acts)
+        Self::new(None, 0, &OrderAuthority::Acts)
     }
 }
 
 const WATCHES: &str = ".watches";
 
-impl Side {
+impl ClusterTag {
     const CLUSTER_CHARS: usize = 8;
 
-    pub fn new(cluster: Option<&ClusterId>, generation: u64, standing: &Standing) -> Self {
+    pub fn new(cluster: Option<&ClusterId>, generation: u64, standing: &OrderAuthority) -> Self {
         let id = cluster.map_or("", |cluster| &cluster.0);
         Self {
             cluster: id.get(..Self::CLUSTER_CHARS).unwrap_or(id).into(),
             generation,
-            acts: *standing == Standing::Acts,
+            acts: *standing == OrderAuthority::Acts,
         }
     }
 
@@ -141,7 +141,7 @@ impl Side {
     }
 }
 
-impl fmt::Display for Side {
+impl fmt::Display for ClusterTag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let watches = if self.acts { "" } else { WATCHES };
         write!(f, "{}.{}{watches}", self.cluster, self.generation)
@@ -155,7 +155,7 @@ pub const NODE_CHARS: usize = 8;
 /// clusters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnCluster {
-    pub side: Side,
+    pub side: ClusterTag,
     /// Id prefixes of the cluster's nodes.
     pub nodes: BTreeSet<Arc<str>>,
     /// Whether connections of other leaders may be closed.
@@ -165,7 +165,7 @@ pub struct OwnCluster {
 impl Default for OwnCluster {
     fn default() -> Self {
         Self {
-            side: Side::default(),
+            side: ClusterTag::default(),
             nodes: BTreeSet::new(),
             may_close: true,
         }
@@ -180,15 +180,15 @@ mod tests {
     #[test]
     fn the_side_of_a_node_is_read_from_the_name_of_its_connection() {
         let id = ClusterId("00112233445566778899aabbccddeeff".into());
-        for standing in [Standing::Acts, Standing::Ready] {
-            let side = Side::new(Some(&id), 1_700_000_000_000, &standing);
-            assert_eq!(Side::parse(&side.to_string()), Some(side));
+        for standing in [OrderAuthority::Acts, OrderAuthority::Ready] {
+            let side = ClusterTag::new(Some(&id), 1_700_000_000_000, &standing);
+            assert_eq!(ClusterTag::parse(&side.to_string()), Some(side));
         }
-        let side = Side::new(Some(&id), 0, &Standing::Ready);
+        let side = ClusterTag::new(Some(&id), 0, &OrderAuthority::Ready);
         assert_eq!(side.to_string(), "00112233.0.watches");
         // Addresses stand at the same place in names of released versions.
         for other in ["10.0.0.1:6379", "[fd00::1]:6379", "settings", "", ".1", "a.b.c"] {
-            assert_eq!(Side::parse(other), None, "{other}");
+            assert_eq!(ClusterTag::parse(other), None, "{other}");
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::{InstanceInfo, Sighting};
 /// Number of keys in the dataset that an instance last loaded, as far as its version reports it.
 /// For a primary, these are the keys that it started with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Loaded {
+pub enum LoadedKeys {
     /// Not reported, or the instance uses AOF.
     #[default]
     Unknown,
@@ -19,7 +19,7 @@ pub enum Loaded {
 
 /// The state of a process's append-only file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Aof {
+pub enum AofState {
     /// Turned off, or not shown.
     #[default]
     Off,
@@ -32,16 +32,16 @@ pub enum Aof {
 impl InstanceInfo {
     /// Whether the process is known to have loaded no keys.
     pub fn loaded_nothing(&self) -> bool {
-        self.loaded == Loaded::Snapshot(0) || self.aof == Aof::Created
+        self.loaded == LoadedKeys::Snapshot(0) || self.aof == AofState::Created
     }
 }
 
 impl Sighting {
     /// Whether the instance has neither an append-only file nor save points; `None` if this node does not know.
     pub fn is_ephemeral(&self) -> Option<bool> {
-        match self.facts.as_ref()?.aof {
-            Aof::Off => self.has_save_points.map(|saves| !saves),
-            Aof::Created | Aof::InUse => Some(false),
+        match self.last_info.as_ref()?.aof {
+            AofState::Off => self.has_save_points.map(|saves| !saves),
+            AofState::Created | AofState::InUse => Some(false),
         }
     }
 }

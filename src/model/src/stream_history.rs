@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use crate::{Age, InstanceInfo, Instant, KeyCount, KeyCounts, Role};
+use crate::{DurationMs, InstanceInfo, Instant, KeyCount, KeyCounts, Role};
 
 /// Maximum number of offset samples. Older samples are spaced further apart.
 const MOMENTS_MAX: usize = 64;
-const EVERY_MS: Age = 2_000;
+const EVERY_MS: DurationMs = 2_000;
 
 /// Recent samples of a primary's replication offset, and of an instance's key counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,13 +15,13 @@ pub struct StreamHistory {
     counts: KeyCounts,
     /// Key counts of the previous stream, which replicas still hold until they switch to another.
     former_counts: KeyCounts,
-    present: Stream,
+    present: OffsetSamples,
     /// The stream before the last restart, which replicas still hold until they resync.
-    former: Stream,
+    former: OffsetSamples,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Stream {
+struct OffsetSamples {
     /// The replication id that the offsets belong to.
     replid: Option<Arc<str>>,
     /// (time, offset) samples, oldest first.
@@ -30,18 +30,18 @@ struct Stream {
 
 impl StreamHistory {
     /// Whether an INFO reply has anything new to [record](Self::note).
-    pub fn lacks(&self, facts: &InstanceInfo, now: Instant) -> bool {
-        if self.counts.lacks(facts, now) {
+    pub fn needs_sample(&self, facts: &InstanceInfo, now: Instant) -> bool {
+        if self.counts.needs_sample(facts, now) {
             return true;
         }
         let Some(lineage) = facts.lineage.as_ref().filter(|_| facts.role == Role::Primary) else {
-            return self.present != Stream::default();
+            return self.present != OffsetSamples::default();
         };
         self.present.replid.as_ref() != Some(&lineage.replid) || self.present.is_due(now)
     }
 
     /// Records the offset and key counts from an INFO reply.
-    pub fn note(&mut self, facts: &InstanceInfo, now: Instant) {
+    pub fn record(&mut self, facts: &InstanceInfo, now: Instant) {
         self.count_keys(facts, now);
         let Some(lineage) = facts.lineage.as_ref().filter(|_| facts.role == Role::Primary) else {
             (self.present, self.former) = Default::default();
@@ -61,8 +61,8 @@ impl StreamHistory {
     }
 
     fn count_keys(&mut self, facts: &InstanceInfo, now: Instant) {
-        if self.counts.lacks(facts, now)
-            && let Some(former) = self.counts.note(facts, now)
+        if self.counts.needs_sample(facts, now)
+            && let Some(former) = self.counts.record(facts, now)
         {
             self.former_counts = former;
         }
@@ -70,8 +70,8 @@ impl StreamHistory {
 
     /// Returns the key count samples for `replid`, oldest first.
     pub fn key_counts(&self, replid: &str) -> &[KeyCount] {
-        match self.counts.of_stream(replid) {
-            [] => self.former_counts.of_stream(replid),
+        match self.counts.for_replid(replid) {
+            [] => self.former_counts.for_replid(replid),
             present => present,
         }
     }
@@ -89,12 +89,12 @@ impl StreamHistory {
     }
 
     /// Returns the latest offset of `replid` sampled at or before `moment`.
-    pub fn until(&self, replid: &str, moment: Instant) -> Option<u64> {
+    pub fn offset_at(&self, replid: &str, moment: Instant) -> Option<u64> {
         let mut moments = self.stream(replid)?.moments.iter().rev();
         moments.find(|(at, _)| *at <= moment).map(|(_, written)| *written)
     }
 
-    fn stream(&self, replid: &str) -> Option<&Stream> {
+    fn stream(&self, replid: &str) -> Option<&OffsetSamples> {
         let streams = [&self.present, &self.former];
         streams
             .into_iter()
@@ -102,13 +102,13 @@ impl StreamHistory {
     }
 
     /// Returns the time of the first sample in which the offset of `replid` exceeded `offset`.
-    pub fn beyond(&self, replid: &str, offset: u64) -> Option<Instant> {
+    pub fn first_exceeded_at(&self, replid: &str, offset: u64) -> Option<Instant> {
         let mut moments = self.stream(replid)?.moments.iter();
         moments.find(|(_, written)| *written > offset).map(|(at, _)| *at)
     }
 }
 
-impl Stream {
+impl OffsetSamples {
     fn is_due(&self, now: Instant) -> bool {
         self.moments.last().is_none_or(|(at, _)| now.since(*at) >= EVERY_MS)
     }
@@ -132,19 +132,19 @@ impl Stream {
 mod tests {
     use super::*;
     use crate::Lineage;
-    use crate::testing::facts;
+    use crate::testing::healthy_info;
 
     #[test]
     fn the_age_of_an_offset_is_known_however_long_ago_it_was() {
         let mut written = StreamHistory::default();
-        let mut primary = facts("a", Role::Primary);
+        let mut primary = healthy_info("a", Role::Primary);
         let replid = primary.lineage.as_ref().unwrap().replid.clone();
         for second in 0..2_000 {
             primary.primary_offset = second * 10;
-            written.note(&primary, Instant(second * 1_000));
+            written.record(&primary, Instant(second * 1_000));
         }
         assert!(written.present.moments.len() <= MOMENTS_MAX);
-        let age = |offset| written.beyond(&replid, offset).map(|at| 2_000_000 - at.0);
+        let age = |offset| written.first_exceeded_at(&replid, offset).map(|at| 2_000_000 - at.0);
         assert_eq!(age(19_990), None, "it has everything");
         assert!(age(19_900).unwrap() <= 10_000);
         for (offset, expected) in [(19_000, 100_000), (17_000, 300_000), (9_000, 1_100_000)] {
@@ -154,7 +154,7 @@ mod tests {
                 "{age} {expected} {written:?}"
             );
         }
-        assert_eq!(written.beyond("another", 0), None);
+        assert_eq!(written.first_exceeded_at("another", 0), None);
 
         // It was restarted, and its replicas do not follow it yet.
         let restarted = Lineage {
@@ -162,12 +162,14 @@ mod tests {
             replid2: None,
         };
         primary.lineage = Some(restarted);
-        written.note(&primary, Instant(2_000_000));
-        assert!(written.beyond(&replid, 19_900).is_some() && written.beyond("restarted", 0).is_some());
+        written.record(&primary, Instant(2_000_000));
+        assert!(
+            written.first_exceeded_at(&replid, 19_900).is_some() && written.first_exceeded_at("restarted", 0).is_some()
+        );
         primary.role = Role::Replica;
-        assert!(written.lacks(&primary, Instant(2_001_000)));
-        written.note(&primary, Instant(2_001_000));
-        assert_eq!(written.beyond(&replid, 0), None, "it is no primary any more");
+        assert!(written.needs_sample(&primary, Instant(2_001_000)));
+        written.record(&primary, Instant(2_001_000));
+        assert_eq!(written.first_exceeded_at(&replid, 0), None, "it is no primary any more");
         assert_eq!(written.key_counts(&replid).last().unwrap().offset, 19_990);
     }
 }

@@ -5,8 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use crate::{
-    Address, Aof, Copied, Group, GroupConfig, GroupId, GroupName, GroupOwn, InstanceInfo, Instant, Lineage, LinkState,
-    Loaded, Member, MemorySizes, Monitored, RequestCounts, Role, RunId, ServerRelease, Sighting, Verdict,
+    Address, AofState, FullSyncProgress, Group, GroupConfig, GroupId, GroupName, GroupOverrides, InstanceInfo, Instant,
+    Lineage, LinkState, LoadedKeys, Member, MemorySizes, OriginalMonitorArgs, RequestCounts, Role, RunId,
+    ServerRelease, Sighting, Verdict,
 };
 
 /// A primary and its replicas.
@@ -49,13 +50,13 @@ pub fn group() -> Group {
     Group {
         id: GroupId(1),
         name: GroupName::new("g").unwrap(),
-        monitored: Monitored {
+        monitored: OriginalMonitorArgs {
             host: None,
             address: primary,
             quorum: 1,
         },
         config: GroupConfig::default(),
-        own: GroupOwn::default(),
+        own: GroupOverrides::default(),
         primary,
         members: BTreeMap::from([(primary, member("a"))]),
         hosts: BTreeMap::new(),
@@ -79,26 +80,26 @@ pub fn group() -> Group {
 }
 
 /// Returns the sighting of an instance that has just replied.
-pub fn seen_up(facts: InstanceInfo, now: Instant) -> Sighting {
+pub fn up_sighting(facts: InstanceInfo, now: Instant) -> Sighting {
     Sighting {
         verdict: Verdict::Up,
         link: LinkState::Connected,
         ok_reply_at: now,
         reply_at: now,
-        facts: Some(Arc::new(facts)),
-        facts_at: Some(now),
+        last_info: Some(Arc::new(facts)),
+        last_info_at: Some(now),
         ..Sighting::default()
     }
 }
 
 /// INFO of a healthy instance.
-pub fn facts(run_id: &str, role: Role) -> InstanceInfo {
+pub fn healthy_info(run_id: &str, role: Role) -> InstanceInfo {
     let primary = (role == Role::Replica).then_some(ADDRESSES[0]);
     InstanceInfo {
         run_id: RunId::new(run_id),
         release: ServerRelease::redis("7.0.15"),
         role,
-        takes_writes: false,
+        is_active_replica: false,
         cluster_enabled: false,
         lineage: Some(lineage()),
         second_offset: 0,
@@ -110,27 +111,27 @@ pub fn facts(run_id: &str, role: Role) -> InstanceInfo {
         primary_link_up: primary.is_some(),
         primary_link_down_ms: Some(0),
         sync_in_progress: false,
-        copied: Copied::Nothing,
+        sync_progress: FullSyncProgress::Nothing,
         loaded_percent: None,
         priority: (role == Role::Replica).then_some(100),
         announced: true,
         loading: false,
         keys: 1,
         volatile_keys: 0,
-        loaded: Loaded::Unknown,
-        aof: Aof::Off,
+        loaded: LoadedKeys::Unknown,
+        aof: AofState::Off,
         evicted_keys: 0,
         clients: 1,
         uptime_s: 1,
         memory: MemorySizes::default(),
         snapshot_failed: false,
-        log_failed: false,
+        aof_write_failed: false,
         needs_replicas: false,
-        has_module_against_atomic: false,
+        module_blocks_atomic_migration: false,
         failing_over: Some(false),
         replicas: Vec::new(),
         named_replicas: Vec::new(),
-        silent_replicas: Vec::new(),
+        unresponsive_replicas: Vec::new(),
         requests: RequestCounts::default(),
     }
 }

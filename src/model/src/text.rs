@@ -5,8 +5,9 @@ mod file;
 mod phrases;
 mod spelling;
 
-pub use file::{NotUtf8, decode, has_placeholder, overlooked, read};
+pub use file::{NotUtf8, decode, diagnose_line, has_placeholder, read};
 pub use phrases::{
-    amount, are, count, count_that, data_size, day_and_time, have, lost, part_of, shortened, span, until,
+    count, count_are, count_have, count_with_verb, data_size, day_and_time, format_duration, format_large_size,
+    format_loss, format_size_progress, truncate, until,
 };
 pub use spelling::closest;

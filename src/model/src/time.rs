@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 /// A duration in milliseconds.
-pub type Age = u64;
+pub type DurationMs = u64;
 
-pub const DAY_MS: Age = 86_400_000;
+pub const DAY_MS: DurationMs = 86_400_000;
 
 /// Wall-clock time in Unix milliseconds, as stored in log entries. Never used for failure
 /// detection.
@@ -37,7 +37,7 @@ impl Timestamp {
 
 /// One moment, read from both the wall clock and cluster time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Times {
+pub struct ClockReading {
     /// This machine's wall clock, against which operators specify times. It may jump, even
     /// backwards.
     pub wall: Timestamp,
@@ -46,7 +46,7 @@ pub struct Times {
     pub log: Timestamp,
 }
 
-impl Times {
+impl ClockReading {
     /// Returns a reading in which both clocks show `time`.
     pub fn both(time: Timestamp) -> Self {
         Self { wall: time, log: time }
@@ -59,24 +59,24 @@ pub struct Instant(pub u64);
 
 impl Instant {
     /// This instant minus `ms` milliseconds; never before 0.
-    pub fn minus(self, ms: Age) -> Self {
+    pub fn minus(self, ms: DurationMs) -> Self {
         Self(self.0.saturating_sub(ms))
     }
 
     /// Milliseconds since `earlier`; 0 when `earlier` is later.
-    pub fn since(self, earlier: Self) -> Age {
+    pub fn since(self, earlier: Self) -> DurationMs {
         self.0.saturating_sub(earlier.0)
     }
 
     /// This instant plus `ms` milliseconds.
-    pub fn plus(self, ms: Age) -> Self {
+    pub fn plus(self, ms: DurationMs) -> Self {
         Self(self.0.saturating_add(ms))
     }
 }
 
 /// Parses a positive duration such as `90s`, `30m`, `1h` or `2d` into milliseconds. A bare number
 /// is seconds.
-pub fn parse_time(text: &str) -> Option<Age> {
+pub fn parse_duration(text: &str) -> Option<DurationMs> {
     let end = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
     let seconds: u64 = match &text[end..] {
         "" | "s" => 1,
@@ -102,7 +102,7 @@ mod tests {
             ("1h", 3_600_000),
             ("2d", 172_800_000),
         ] {
-            assert_eq!(parse_time(text), Some(ms), "{text}");
+            assert_eq!(parse_duration(text), Some(ms), "{text}");
         }
         for wrong in [
             "",
@@ -115,7 +115,7 @@ mod tests {
             "99999999999999999999d",
             "18446744073709551615d",
         ] {
-            assert_eq!(parse_time(wrong), None, "{wrong}");
+            assert_eq!(parse_duration(wrong), None, "{wrong}");
         }
     }
 }

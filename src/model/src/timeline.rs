@@ -16,7 +16,7 @@ use crate::{Fork, Group, InstanceInfo, Lineage, Role};
 
 /// The position of a dataset: a replication id and the offset of the last byte applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Position {
+pub struct ReplicationPosition {
     pub replid: Arc<str>,
     pub offset: u64,
 }
@@ -33,7 +33,7 @@ pub enum Relation {
 
 /// The known forks of a group: for each replication id, where it branched off.
 #[derive(Clone, Debug, Default)]
-pub struct Timelines(BTreeMap<Arc<str>, Position>);
+pub struct Timelines(BTreeMap<Arc<str>, ReplicationPosition>);
 
 impl InstanceInfo {
     /// The offset that Redis reports for a replica without a position: it never synced, loaded an append-only file, or began a
@@ -58,23 +58,23 @@ impl InstanceInfo {
     }
 
     /// Returns the position of the instance's data, or `None` without replication ids.
-    pub fn position(&self) -> Option<Position> {
-        Some(Position {
+    pub fn position(&self) -> Option<ReplicationPosition> {
+        Some(ReplicationPosition {
             replid: self.lineage.as_ref()?.replid.clone(),
             offset: self.data_offset(),
         })
     }
 
     /// Returns where the current timeline branched off, if the instance still reports that.
-    pub fn fork_position(&self) -> Option<Position> {
+    pub fn fork_position(&self) -> Option<ReplicationPosition> {
         Fork::of(self).map(|fork| fork.position())
     }
 }
 
 impl Fork {
     /// The last byte before the fork.
-    pub fn position(&self) -> Position {
-        Position {
+    pub fn position(&self) -> ReplicationPosition {
+        ReplicationPosition {
             replid: self.replid.clone(),
             offset: self.first.saturating_sub(1),
         }
@@ -100,12 +100,12 @@ impl Timelines {
     }
 
     /// Records that timeline `replid` branched off at `parent`.
-    pub fn add(&mut self, replid: Arc<str>, parent: Position) {
+    pub fn add(&mut self, replid: Arc<str>, parent: ReplicationPosition) {
         self.0.insert(replid, parent);
     }
 
     /// Compares two data sets by their last common byte.
-    pub fn compare(&self, own: &Position, other: &Position) -> Relation {
+    pub fn compare(&self, own: &ReplicationPosition, other: &ReplicationPosition) -> Relation {
         let common = self.ancestry(own).find_map(|one| {
             let same = self.ancestry(other).find(|two| two.replid == one.replid)?;
             Some(one.offset.min(same.offset))
@@ -117,7 +117,7 @@ impl Timelines {
     }
 
     /// A position and the forks before it, the newest first. Bounded, because instances may report a cycle.
-    fn ancestry<'a>(&'a self, end: &'a Position) -> impl Iterator<Item = &'a Position> {
+    fn ancestry<'a>(&'a self, end: &'a ReplicationPosition) -> impl Iterator<Item = &'a ReplicationPosition> {
         std::iter::successors(Some(end), |at| self.0.get(&at.replid)).take(self.0.len() + 1)
     }
 }
@@ -126,9 +126,9 @@ impl Timelines {
 mod tests {
     use super::*;
 
-    fn at(replid: &str, offset: u64) -> Position {
+    fn at(replid: &str, offset: u64) -> ReplicationPosition {
         let replid = replid.into();
-        Position { replid, offset }
+        ReplicationPosition { replid, offset }
     }
 
     fn tree() -> Timelines {

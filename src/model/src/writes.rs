@@ -8,5 +8,7 @@
 mod effect;
 mod write;
 
-pub use effect::Effect;
-pub use write::{Kind, Part, Reach, Touch, WORDS_MAX, Way, Write, is_float_field};
+pub use effect::CommandEffect;
+pub use write::{
+    ARGS_MAX, AccessKind, KeyPart, KeyTouch, MemberType, WriteCommand, WriteDependency, is_replicated_hincrbyfloat,
+};

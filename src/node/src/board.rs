@@ -26,25 +26,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwap;
-use cfgserver_api::status::{KnownMap, Loads};
-use cfgserver_api::view::{self, Knowledge, LeaderView, SwitchCounts};
-pub use cfgserver_failover::probing::Change;
+use cfgserver_api::status::{LoadHistory, MapCache};
+use cfgserver_api::view::{self, LeaderView, LocalKnowledge, SwitchCounts};
+pub use cfgserver_failover::probing::SightingChange;
 use cfgserver_io::{lock, runtime, watch};
 use cfgserver_leader::messages::NodeStatus;
-use cfgserver_leader::rollout::{KnownSettings, RolloutView, SettingsReport, wanted};
+use cfgserver_leader::rollout::{RolloutView, SettingsCache, SettingsReport, desired_settings};
 use cfgserver_model::runtime_settings::{RuntimeSetting, RuntimeSettings};
 use cfgserver_model::{
-    Address, ClusterPicture, Complaints, Group, GroupId, InstanceLogin, Instant, Permission, Reception,
-    RedisClusterName, Revision, Role, Sighting, Sightings, Times, Verdict, Work, sightings_of,
+    Address, ClockReading, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, NodeWarnings,
+    RedisClusterName, RedisClusterSnapshot, ReplyJob, RequiredCommand, Revision, Role, Sighting, Sightings, Verdict,
+    sightings_of,
 };
-use cfgserver_redis_cluster::KnownClusters;
+use cfgserver_redis_cluster::ObservedClusters;
 use cfgserver_state::State;
-use cfgserver_state::foreign_sentinels::{Foreigners, Hello};
-use cfgserver_state::keepers::Keepers;
-use cfgserver_state::proxies::{KnownProxies, Registry, SeenProxy};
-use cfgserver_state::scripts::Pending;
+use cfgserver_state::foreign_sentinels::{ForeignSentinels, SentinelHello};
+use cfgserver_state::keepers::KeeperRegistry;
+use cfgserver_state::proxies::{KnownProxies, ObservedProxy, ProxyRegistry};
+use cfgserver_state::scripts::PendingScript;
 use lists::CachedLists;
-use receptions::Receptions;
+use receptions::AccessChecks;
 use tokio::sync::{Notify, broadcast};
 
 use crate::LostWritesFolder;
@@ -55,17 +56,17 @@ const INFO_REQUESTS_MAX: usize = 4096;
 
 /// Startup milestones of a node that client requests may have to wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Settled {
+pub struct StartupProgress {
     /// Whether the node is ready to answer lookups.
-    pub answers: bool,
+    pub serves_lookups: bool,
     /// Whether the node has determined for every peer if it is up or down.
     pub knows_peers: bool,
 }
 
-impl Settled {
+impl StartupProgress {
     pub fn of(status: &NodeStatus) -> Self {
         Self {
-            answers: status.answers(),
+            serves_lookups: status.answers(),
             knows_peers: status.knows_peers(),
         }
     }
@@ -77,29 +78,29 @@ pub struct Board {
     state: ArcSwap<State>,
     status: ArcSwap<NodeStatus>,
     /// Problems detected on this node.
-    pub complaints: Mutex<Complaints>,
-    settled: watch::Sender<Settled>,
+    pub complaints: Mutex<NodeWarnings>,
+    settled: watch::Sender<StartupProgress>,
     runtime_settings: ArcSwap<RuntimeSettings>,
-    scripts: ArcSwap<Vec<Pending>>,
-    foreigners: Mutex<Foreigners>,
+    scripts: ArcSwap<Vec<PendingScript>>,
+    foreigners: Mutex<ForeignSentinels>,
     pub lists: CachedLists,
     pub known_proxies: Arc<Mutex<KnownProxies>>,
     /// The proxies reported by all nodes. Maintained only on the leader.
-    pub registry: Mutex<Registry>,
+    pub registry: Mutex<ProxyRegistry>,
     /// The keepers that have reported. Maintained only on the leader.
-    pub keepers: Mutex<Keepers>,
+    pub keepers: Mutex<KeeperRegistry>,
     /// Observed values of the managed Redis settings on each instance. Maintained only on the
     /// leader.
-    pub redis_settings: Mutex<KnownSettings>,
+    pub redis_settings: Mutex<SettingsCache>,
     /// The latest topology snapshot of each Redis Cluster.
-    pub redis_clusters: Mutex<KnownClusters>,
+    pub redis_clusters: Mutex<ObservedClusters>,
     switch_counts: Mutex<SwitchCounts>,
-    loads: Mutex<Loads>,
-    map: Mutex<KnownMap>,
+    loads: Mutex<LoadHistory>,
+    map: Mutex<MapCache>,
     revision: watch::Sender<Revision>,
     // One map: a map per group would be mostly empty space, ten thousand times.
     sightings: Mutex<BTreeMap<(GroupId, Address), Sighting>>,
-    receptions: Mutex<Receptions>,
+    receptions: Mutex<AccessChecks>,
     dirty: Mutex<BTreeSet<GroupId>>,
     dirty_notify: Notify,
     info_requests: broadcast::Sender<GroupId>,
@@ -110,7 +111,7 @@ impl Board {
     pub fn new(status: NodeStatus) -> Self {
         Self {
             state: ArcSwap::default(),
-            settled: watch::Sender::new(Settled::of(&status)),
+            settled: watch::Sender::new(StartupProgress::of(&status)),
             status: ArcSwap::from_pointee(status),
             complaints: Mutex::default(),
             runtime_settings: ArcSwap::default(),
@@ -141,7 +142,7 @@ impl Board {
     }
 
     /// Sets the directory in which lost writes are saved. Only the first call has an effect.
-    pub fn save_lost_writes(&self, folder: LostWritesFolder) {
+    pub fn set_lost_writes_dir(&self, folder: LostWritesFolder) {
         _ = self.lost_writes.set(folder);
     }
 
@@ -165,17 +166,17 @@ impl Board {
         self.status.load_full()
     }
 
-    /// Replaces the node status, and notifies the receivers of [`Board::watch_settled`] if startup
+    /// Replaces the node status, and notifies the receivers of [`Board::watch_startup_progress`] if startup
     /// progress changed.
     pub fn set_status(&self, status: NodeStatus) {
-        let settled = Settled::of(&status);
+        let settled = StartupProgress::of(&status);
         self.status.store(Arc::new(status));
         self.settled
             .send_if_modified(|before| std::mem::replace(before, settled) != settled);
     }
 
     /// Subscribes to startup progress. Deferred requests should be retried when it changes.
-    pub fn watch_settled(&self) -> watch::Receiver<Settled> {
+    pub fn watch_startup_progress(&self) -> watch::Receiver<StartupProgress> {
         self.settled.subscribe()
     }
 
@@ -197,20 +198,20 @@ impl Board {
     }
 
     /// Returns the queued and running scripts, as last published by the script runner.
-    pub fn scripts(&self) -> Arc<Vec<Pending>> {
+    pub fn scripts(&self) -> Arc<Vec<PendingScript>> {
         self.scripts.load_full()
     }
 
-    pub fn set_scripts(&self, scripts: Vec<Pending>) {
+    pub fn set_scripts(&self, scripts: Vec<PendingScript>) {
         self.scripts.store(Arc::new(scripts));
     }
 
     /// Records the hello message of a foreign Sentinel. Returns whether that Sentinel is new.
-    pub fn note_hello(&self, hello: Hello, now: Instant) -> bool {
+    pub fn note_hello(&self, hello: SentinelHello, now: Instant) -> bool {
         let (state, runtime_settings) = (self.state(), self.runtime_settings());
-        let is_new = lock(&self.foreigners).note(hello, &state, &runtime_settings, now);
+        let is_new = lock(&self.foreigners).record(hello, &state, &runtime_settings, now);
         if is_new {
-            self.lists.verdict_changed();
+            self.lists.invalidate();
         }
         is_new
     }
@@ -224,14 +225,14 @@ impl Board {
             .collect()
     }
 
-    /// Replaces the sighting of an instance. [`Change::News`] marks the group dirty.
-    pub fn put_sighting(&self, group: GroupId, address: Address, sighting: Sighting, change: Change) {
+    /// Replaces the sighting of an instance. [`SightingChange::Significant`] marks the group dirty.
+    pub fn put_sighting(&self, group: GroupId, address: Address, sighting: Sighting, change: SightingChange) {
         let judged = judgement(&sighting);
         let before = lock(&self.sightings).insert((group, address), sighting);
         if before.as_ref().map(judgement) != Some(judged) {
-            self.lists.verdict_changed();
+            self.lists.invalidate();
         }
-        if change == Change::News {
+        if change == SightingChange::Significant {
             self.mark_dirty(group);
         }
     }
@@ -239,26 +240,26 @@ impl Board {
     /// Removes the sighting of an instance that is no longer probed.
     pub fn drop_sighting(&self, group: GroupId, address: Address) {
         lock(&self.sightings).remove(&(group, address));
-        self.lists.verdict_changed();
+        self.lists.invalidate();
     }
 
     /// Records the result of an instance's access check with the given credentials: the commands it
     /// denies to this node, and its ACL users.
-    pub fn put_reception(&self, group: GroupId, login: InstanceLogin, reception: Reception) {
+    pub fn put_access_check(&self, group: GroupId, login: InstanceConnectInfo, reception: InstanceAccess) {
         if lock(&self.receptions).put(group, login, reception) {
             self.permissions_changed(group);
         }
     }
 
     /// Removes the recorded access check (denied commands and ACL users) of an instance.
-    pub fn forget_reception(&self, group: GroupId, address: Address) {
+    pub fn forget_access_check(&self, group: GroupId, address: Address) {
         if lock(&self.receptions).forget(group, address) {
             self.permissions_changed(group);
         }
     }
 
     fn permissions_changed(&self, group: GroupId) {
-        self.lists.verdict_changed();
+        self.lists.invalidate();
         self.mark_dirty(group);
     }
 
@@ -293,12 +294,12 @@ impl Board {
 
 /// Returns the parts of a sighting whose change must invalidate the cached lists immediately.
 fn judgement(sighting: &Sighting) -> (Verdict, bool, Option<Role>) {
-    let role = sighting.facts.as_ref().map(|facts| facts.role);
-    (sighting.verdict, sighting.locked, role)
+    let role = sighting.last_info.as_ref().map(|facts| facts.role);
+    (sighting.verdict, sighting.locked_out, role)
 }
 
 impl Sightings for Board {
-    fn run_all(&self, works: Vec<Work<'_>>) {
+    fn run_all(&self, works: Vec<ReplyJob<'_>>) {
         runtime::run_all(works);
     }
 
@@ -318,7 +319,7 @@ impl Sightings for Board {
         groups.iter().map(of_members).collect()
     }
 
-    fn refused(&self, group: &Group) -> BTreeMap<Address, Vec<Permission>> {
+    fn refused(&self, group: &Group) -> BTreeMap<Address, Vec<RequiredCommand>> {
         lock(&self.receptions).refused(group)
     }
 
@@ -326,17 +327,17 @@ impl Sightings for Board {
         lock(&self.receptions).lacking_logins(group)
     }
 
-    fn redis_cluster(&self, name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
-        lock(&self.redis_clusters).picture(name)
+    fn redis_cluster(&self, name: &RedisClusterName) -> Option<Arc<RedisClusterSnapshot>> {
+        lock(&self.redis_clusters).snapshot(name)
     }
 
     fn foreign_sentinels(&self, group: GroupId, now: Instant) -> Vec<Address> {
-        lock(&self.foreigners).of(group, &self.runtime_settings(), now)
+        lock(&self.foreigners).addresses(group, &self.runtime_settings(), now)
     }
 }
 
-impl Knowledge for Board {
-    fn lists(&self) -> &dyn view::Lists {
+impl LocalKnowledge for Board {
+    fn lists(&self) -> &dyn view::GroupListCache {
         &self.lists
     }
 
@@ -344,23 +345,23 @@ impl Knowledge for Board {
         with(&mut lock(&self.switch_counts));
     }
 
-    fn loads(&self, with: &mut dyn FnMut(&mut Loads)) {
+    fn loads(&self, with: &mut dyn FnMut(&mut LoadHistory)) {
         with(&mut lock(&self.loads));
     }
 
-    fn map(&self, with: &mut dyn FnMut(&mut KnownMap, u64)) {
+    fn map(&self, with: &mut dyn FnMut(&mut MapCache, u64)) {
         with(&mut lock(&self.map), self.lists.verdicts());
     }
 
-    fn proxies(&self, now: Instant) -> Vec<SeenProxy> {
-        lock(&self.known_proxies).seen(now)
+    fn proxies(&self, now: Instant) -> Vec<ObservedProxy> {
+        lock(&self.known_proxies).list(now)
     }
 
     fn silent_proxies(&self, now: Instant) -> usize {
-        lock(&self.known_proxies).silent(now)
+        lock(&self.known_proxies).unreachable_count(now)
     }
 
-    fn as_leader(&self, state: &State, times: Times, now: Instant) -> Option<LeaderView> {
+    fn as_leader(&self, state: &State, times: ClockReading, now: Instant) -> Option<LeaderView> {
         let status = self.status();
         if !status.leads() {
             return None;
@@ -368,8 +369,8 @@ impl Knowledge for Board {
         let proxies = lock(&self.registry).list_in(status.term, state, now)?;
         let settings = SettingsReport::new(&RolloutView {
             state,
-            wanted: &|group| wanted(state, group),
-            known: &lock(&self.redis_settings),
+            desired: &|group| desired_settings(state, group),
+            observed: &lock(&self.redis_settings),
             sightings: self,
             times,
             now,

@@ -35,7 +35,7 @@ pub struct ServeConfig {
     pub lost_writes: Option<LostWritesFolder>,
     /// How a node with an empty data directory bootstraps or joins a cluster. Ignored once the node
     /// has data.
-    pub founding: Founding,
+    pub bootstrap: BootstrapMode,
     /// Address of this node as advertised to peers and clients.
     pub advertise: HostPort,
     /// Path of the cluster secret, for display only.
@@ -51,7 +51,7 @@ pub struct ServeConfig {
     /// Whether every subscriber gets all events that Sentinel would send, instead of events
     /// filtered by what the client looked up.
     pub strict_sentinel: bool,
-    pub protected: Protection,
+    pub protected: ProtectedMode,
     pub read_policy: ReadPolicy,
     /// How many nodes probe each primary at the full rate.
     pub probed_by: Probing,
@@ -74,15 +74,15 @@ pub struct TlsConfig {
     /// Additional TLS-only listen address.
     pub listen: Option<SocketAddr>,
     /// Whether this node uses TLS to connect to its peers.
-    pub towards_peers: bool,
+    pub to_peers: bool,
     pub files: TlsFiles,
 }
 
 /// How a node without data bootstraps or joins a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Founding {
+pub enum BootstrapMode {
     /// Bootstraps a single-node cluster.
-    Alone,
+    SingleNode,
     /// Bootstraps a cluster with these nodes, including itself.
     Peers(BTreeMap<NodeId, HostPort>),
     /// Waits to be added to the cluster of the node at this address.
@@ -101,16 +101,16 @@ pub struct Limits {
     /// Maximum bytes of events queued for one subscriber.
     pub subscriber_queue_bytes: usize,
     /// Timeout for the rest of a partially received request.
-    pub half_frame: Duration,
+    pub partial_request_timeout: Duration,
     /// Timeout for a write, including forwarding to the leader.
-    pub forward: Duration,
+    pub write_timeout: Duration,
     /// Minimum interval between two probes of an instance.
-    pub probe_floor: Duration,
+    pub probe_interval_min: Duration,
     /// Interval between INFO requests to a healthy instance.
-    pub info_every: Duration,
+    pub info_interval: Duration,
     /// Minimum duration for a pause of this node to count as a stall, which is subtracted from the
     /// time that instances were unreachable.
-    pub stall: Duration,
+    pub stall_threshold: Duration,
 }
 
 impl Default for Limits {
@@ -120,11 +120,11 @@ impl Default for Limits {
             connections_max: 10_000,
             connections_reserve: 64,
             subscriber_queue_bytes: QUEUE_BYTES_MAX,
-            half_frame: Duration::from_secs(60),
-            forward: Duration::from_secs(5),
-            probe_floor: Duration::from_millis(50),
-            info_every: Duration::from_secs(10),
-            stall: Duration::from_millis(500),
+            partial_request_timeout: Duration::from_secs(60),
+            write_timeout: Duration::from_secs(5),
+            probe_interval_min: Duration::from_millis(50),
+            info_interval: Duration::from_secs(10),
+            stall_threshold: Duration::from_millis(500),
         }
     }
 }
@@ -133,7 +133,7 @@ impl ServeConfig {
     /// Returns warnings about settings that are valid but probably unintended.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.remarks.clone();
-        if let Founding::Peers(peers) = &self.founding
+        if let BootstrapMode::Peers(peers) = &self.bootstrap
             && peers.len() % 2 == 0
         {
             let count = peers.len();
@@ -165,12 +165,12 @@ impl ServeConfig {
 
 /// Whether remote clients are read-only until they authenticate with a password.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Protection {
+pub enum ProtectedMode {
     #[default]
     Off,
     On,
     /// On if this node bootstrapped its cluster with this setting.
-    OfNewCluster,
+    IfBootstrapped,
 }
 
 /// When a node answers lookups. It always answers them from the state that it has applied.

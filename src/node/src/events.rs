@@ -22,9 +22,9 @@ use std::task::{Context, Poll};
 use cfgserver_io::lock;
 use cfgserver_model::{Event, Revision};
 use cfgserver_state::State;
-use cfgserver_state::sentinel::{self, Around, Published};
-pub use queue::Wanted;
-use queue::{Publication, Pushed, Queue};
+use cfgserver_state::sentinel::{self, RenderedEvent, StateTransition};
+pub use queue::EventFilter;
+use queue::{EnqueueResult, Publication, Queue};
 use thread_waker::ThreadWaker;
 use tracing::info;
 
@@ -40,7 +40,7 @@ const BATCHES_MAX: usize = 8 << 20;
 /// Publishes applied states to the board and events to subscribers. A subscription whose queue
 /// overflows is closed and counted, so a subscriber may lose its connection but never silently
 /// misses an event. When the total limit is exceeded, the longest queues are closed.
-pub struct Hub {
+pub struct EventHub {
     shared: Arc<HubState>,
 }
 
@@ -63,14 +63,14 @@ type Queues = BTreeMap<SubscriptionId, Arc<Queue>>;
 /// Index of the thread's waker, if it has one, and a unique number.
 type SubscriptionId = (Option<usize>, u64);
 
-impl Hub {
+impl EventHub {
     /// Creates a hub that publishes states on `board`.
     pub fn new(board: Arc<Board>) -> Self {
-        Self::with_bound(board, QUEUE_BYTES_MAX)
+        Self::with_queue_limit(board, QUEUE_BYTES_MAX)
     }
 
     /// Creates a hub whose subscriptions each queue at most `queue_bytes_max` bytes.
-    pub fn with_bound(board: Arc<Board>, queue_bytes_max: usize) -> Self {
+    pub fn with_queue_limit(board: Arc<Board>, queue_bytes_max: usize) -> Self {
         Self::with_bounds(board, queue_bytes_max, BATCHES_MAX)
     }
 
@@ -98,7 +98,7 @@ impl Hub {
         Subscription {
             id: (thread, number),
             queue,
-            wanted: Wanted::default(),
+            wanted: EventFilter::default(),
             shared: self.shared.clone(),
         }
     }
@@ -116,7 +116,7 @@ impl Hub {
     /// Publishes events, and the resulting state if it changed.
     fn send(&self, events: &[Event], state: Option<Arc<State>>) {
         let before = self.shared.board.state();
-        let around = Around {
+        let around = StateTransition {
             before: &before,
             after: state.as_ref().unwrap_or(&before),
         };
@@ -133,7 +133,7 @@ impl Hub {
 
     /// Returns a task that wakes the subscribers of the runtime it runs on, so that a publisher has
     /// to wake only this task. It covers subscriptions made on that runtime after its first poll.
-    pub fn wake_here(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub fn run_thread_waker(&self) -> impl Future<Output = ()> + Send + use<> {
         let shared = self.shared.clone();
         async move {
             let (thread, waker) = shared.add_waker();
@@ -182,11 +182,11 @@ impl HubState {
         }
         let mut waiting = 0;
         queues.retain(|_, queue| match queue.push(publication) {
-            Pushed::Queued(batches) => {
+            EnqueueResult::Queued(batches) => {
                 waiting += batches;
                 true
             }
-            Pushed::Overflowed => {
+            EnqueueResult::Overflowed => {
                 self.count_closed(queue);
                 false
             }
@@ -212,8 +212,10 @@ impl HubState {
     }
 }
 
-fn render(events: &[Event], around: Around<'_>) -> Publication {
-    let published = events.iter().map(|event| sentinel::publish_around(event, around));
+fn render(events: &[Event], around: StateTransition<'_>) -> Publication {
+    let published = events
+        .iter()
+        .map(|event| sentinel::render_event_with_hosts(event, around));
     Publication::new(published.map(Arc::new).collect())
 }
 
@@ -235,30 +237,30 @@ fn wake(queues: &Queues, publication: &Publication) {
 pub struct Subscription {
     id: SubscriptionId,
     queue: Arc<Queue>,
-    wanted: Wanted,
+    wanted: EventFilter,
     shared: Arc<HubState>,
 }
 
 impl Subscription {
-    /// Sets which events are queued from now on. Like [`Hub::subscribe`], call it before loading
+    /// Sets which events are queued from now on. Like [`EventHub::subscribe`], call it before loading
     /// the state.
-    pub fn want(&mut self, wanted: Wanted) {
+    pub fn set_filter(&mut self, wanted: EventFilter) {
         if self.wanted != wanted {
             // The lock keeps this from happening between the events and their state.
             let _queues = self.shared.lock();
-            self.queue.want(wanted);
+            self.queue.set_filter(wanted);
             self.wanted = wanted;
         }
     }
 
     /// Takes the next event if its revision is at most `up_to`. An event without a revision only
     /// waits for the events ahead of it.
-    pub fn try_next(&mut self, up_to: Revision) -> Option<Arc<Published>> {
+    pub fn try_next(&mut self, up_to: Revision) -> Option<Arc<RenderedEvent>> {
         self.queue.pop(up_to)
     }
 
     /// Waits for the next event whose state is on the board. `None` when the subscription is closed.
-    pub async fn next(&mut self) -> Option<Arc<Published>> {
+    pub async fn next(&mut self) -> Option<Arc<RenderedEvent>> {
         loop {
             self.ready().await;
             if self.overflowed() {

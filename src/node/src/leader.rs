@@ -45,11 +45,11 @@ use cfgserver_model::{Instant, NodeId};
 use cfgserver_raft::consensus::LeaderApi;
 use futures_util::future::BoxFuture;
 use leadership::Leader;
-use operator_requests::{ASKS_MAX, OperatorRequest, OperatorRequests};
-pub use ports::{Names, Proposals};
-use queue::Queue;
+use operator_requests::{LeaderRequestHandler, OPERATOR_REQUESTS_MAX, OperatorRequest};
+pub use ports::{DnsResolver, RaftProposer};
+use queue::LeaderRequestQueue;
 use tokio::sync::mpsc;
-pub use wiring::{RedisLinks, Resolver};
+pub use wiring::{RedisLinks, SystemResolver};
 
 use crate::board::Board;
 
@@ -58,11 +58,11 @@ pub struct LeaderParts {
     /// This node's applied state and sightings.
     pub board: Arc<Board>,
     /// Access to the Raft log and leadership.
-    pub proposals: Arc<dyn Proposals>,
+    pub proposals: Arc<dyn RaftProposer>,
     /// Opens connections to Redis instances.
     pub links: Arc<dyn OrderLinks>,
     /// Resolves host names.
-    pub names: Arc<dyn Names>,
+    pub resolver: Arc<dyn DnsResolver>,
     pub clock: Clock,
     /// Spawns the service's tasks.
     pub tasks: Tasks,
@@ -77,9 +77,9 @@ pub struct LeaderService;
 /// State shared by the leader service's tasks and its request handler.
 struct LeaderState {
     board: Arc<Board>,
-    proposals: Arc<dyn Proposals>,
+    proposals: Arc<dyn RaftProposer>,
     links: Arc<dyn OrderLinks>,
-    names: Arc<dyn Names>,
+    names: Arc<dyn DnsResolver>,
     clock: Clock,
     node: NodeId,
     votes: Mutex<TermVotes>,
@@ -102,7 +102,7 @@ impl LeaderState {
     /// Exits the process if a test or an operator has armed this fail point.
     fn stop_at(&self, point: FailPoint) {
         fail_points::here(point);
-        fail_points::simulated(point, self.board.runtime_settings().simulated);
+        fail_points::exit_if_simulated(point, self.board.runtime_settings().simulated);
     }
 }
 
@@ -113,7 +113,7 @@ impl LeaderService {
             board: parts.board,
             proposals: parts.proposals,
             links: parts.links,
-            names: parts.names,
+            names: parts.resolver,
             clock: parts.clock,
             node: parts.node,
             votes: Mutex::default(),
@@ -121,16 +121,16 @@ impl LeaderService {
             former_clients: Mutex::default(),
             orders: AtomicUsize::new(0),
         });
-        let (asks, asked) = mpsc::channel(ASKS_MAX);
-        let (fleets, fleets_asked) = Queue::new("other fleet files are being compared: try again");
-        let (drains, drains_asked) = Queue::new("other planned work is being checked: try again");
-        let (queries, queries_asked) = Queue::new("too many ask for settings: try again");
+        let (asks, asked) = mpsc::channel(OPERATOR_REQUESTS_MAX);
+        let (fleets, fleets_asked) = LeaderRequestQueue::new("other fleet files are being compared: try again");
+        let (drains, drains_asked) = LeaderRequestQueue::new("other planned work is being checked: try again");
+        let (queries, queries_asked) = LeaderRequestQueue::new("too many ask for settings: try again");
         let services: [(&'static str, BoxFuture<'static, ()>); 11] = [
             ("permissions", Box::pin(permissions::run(shared.clone()))),
             ("reads", Box::pin(reads::run(shared.clone()))),
             ("redis-clusters", Box::pin(redis_clusters::run(shared.clone()))),
             ("keepers", Box::pin(services::watch_keepers(shared.clone()))),
-            ("standing", Box::pin(services::watch_others(shared.clone()))),
+            ("standing", Box::pin(services::watch_other_clusters(shared.clone()))),
             ("control", Box::pin(serve(shared.clone(), asked))),
             (
                 "fleet-file",
@@ -150,9 +150,9 @@ impl LeaderService {
         for (name, service) in services {
             parts.tasks.spawn_until_stopped(name, service);
         }
-        Arc::new(OperatorRequests {
+        Arc::new(LeaderRequestHandler {
             shared,
-            asks,
+            group_requests: asks,
             fleets,
             drains,
             queries,
@@ -166,7 +166,7 @@ async fn serve(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<OperatorReque
     let mut leadership = shared.proposals.leadership();
     loop {
         let leading = *leadership.borrow_and_update();
-        if leading.me {
+        if leading.is_leader {
             let leader = Leader::new(shared.clone(), leading.term);
             leader.lead(&mut leadership, &mut asked).await;
             continue;

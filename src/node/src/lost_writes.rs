@@ -31,10 +31,10 @@ pub struct LostWritesFolder {
 }
 
 /// A lost-writes file that is being written.
-pub(super) struct Saving {
+pub(super) struct LostWritesFileWriter {
     pub(super) file: String,
     /// Accepts the lost commands, as chunks of RESP.
-    pub(super) parts: mpsc::Sender<Bytes>,
+    pub(super) chunks: mpsc::Sender<Bytes>,
     written: JoinHandle<io::Result<bool>>,
 }
 
@@ -49,7 +49,7 @@ impl LostWritesFolder {
 
     /// Starts a file for the writes that `address` accepted after diverging at `fork`. The same
     /// writes always get the same file name.
-    pub(super) fn save(&self, group: &Group, address: Address, fork: &Fork) -> Saving {
+    pub(super) fn save(&self, group: &Group, address: Address, fork: &Fork) -> LostWritesFileWriter {
         let letter = |letter: char| {
             if letter.is_ascii_alphanumeric() || letter == '-' {
                 letter
@@ -63,7 +63,11 @@ impl LostWritesFolder {
         let (parts, waiting) = mpsc::channel(WAITING_MAX);
         let (folder, name) = (self.clone(), file.clone());
         let written = tokio::task::spawn_blocking(move || folder.write(&name, waiting));
-        Saving { file, parts, written }
+        LostWritesFileWriter {
+            file,
+            chunks: parts,
+            written,
+        }
     }
 
     /// Writes chunks to a file until an empty chunk ends it. Returns false if there was no data.
@@ -147,11 +151,11 @@ impl LostWritesFolder {
     }
 }
 
-impl Saving {
+impl LostWritesFileWriter {
     /// Waits until everything is written. Returns the file name, or `None` if there was no data.
     pub(super) async fn finish(self) -> io::Result<Option<String>> {
         // A writer that has ended has an error to report.
-        _ = self.parts.send(Bytes::new()).await;
+        _ = self.chunks.send(Bytes::new()).await;
         let written = self.written.await.map_err(io::Error::other)??;
         Ok(written.then_some(self.file))
     }

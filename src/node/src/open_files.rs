@@ -37,13 +37,13 @@ const COUNT_EVERY: Duration = Duration::from_secs(1);
 
 /// Numbers of nodes and instances, whose connections compete with clients for descriptors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Fleet {
+struct FleetSize {
     nodes: u64,
     instances: u64,
 }
 
 /// The process's file descriptor budget, from which the client connection limit is derived.
-pub struct OpenFiles {
+pub struct FdBudget {
     configured: Limits,
     http: u64,
     /// The process's soft descriptor limit, minus the descriptors reserved for HTTP.
@@ -52,7 +52,7 @@ pub struct OpenFiles {
     logged: usize,
 }
 
-impl OpenFiles {
+impl FdBudget {
     /// Raises the soft limit to what the configuration may need, as far as the hard limit allows.
     pub fn new(config: &ServeConfig) -> Self {
         let configured = config.limits;
@@ -65,7 +65,7 @@ impl OpenFiles {
             allowed: 0,
             logged: configured.connections_max,
         };
-        files.allow_for(Fleet::default());
+        files.allow_for(FleetSize::default());
         files
     }
 
@@ -78,7 +78,7 @@ impl OpenFiles {
     /// Returns the configured limits, with the connection limit reduced if there are too few
     /// descriptors.
     pub fn limits(&self) -> Limits {
-        let (connections_max, connections_reserve) = self.connections(Fleet::default());
+        let (connections_max, connections_reserve) = self.connections(FleetSize::default());
         Limits {
             connections_max,
             connections_reserve,
@@ -87,14 +87,14 @@ impl OpenFiles {
     }
 
     /// Keeps adjusting the client connection limit to the number of instances while the node runs.
-    pub async fn follow(&mut self, node: &Node) -> Infallible {
+    pub async fn track_fleet_size(&mut self, node: &Node) -> Infallible {
         let (board, connection_limit) = (node.board(), node.connection_limit());
         let mut counted = None;
         loop {
             let state = board.state();
             if counted != Some(state.revision()) {
                 counted = Some(state.revision());
-                let fleet = Fleet::of(&state);
+                let fleet = FleetSize::of(&state);
                 self.allow_for(fleet);
                 let (count, reserve) = self.connections(fleet);
                 connection_limit.set(count, reserve);
@@ -106,14 +106,14 @@ impl OpenFiles {
     }
 
     /// Raises the soft limit if it is too low for a fleet and all clients.
-    fn allow_for(&mut self, fleet: Fleet) {
+    fn allow_for(&mut self, fleet: FleetSize) {
         let wanted = self.configured.connections_max as u64 + besides_clients(OVER_LIMIT_MAX, fleet);
         self.allowed = allow(wanted + self.http).saturating_sub(self.http);
     }
 
     /// Returns the connection limit, and how many of those connections are reserved for peers and
     /// operators.
-    fn connections(&self, fleet: Fleet) -> (usize, usize) {
+    fn connections(&self, fleet: FleetSize) -> (usize, usize) {
         let (configured, reserve) = (self.configured.connections_max, self.configured.connections_reserve);
         let count = connections(self.allowed, fleet).min(configured as u64) as usize;
         let reserve = if count < configured {
@@ -124,7 +124,7 @@ impl OpenFiles {
         (count, reserve)
     }
 
-    fn warn_if_reduced(&mut self, count: usize, fleet: Fleet) {
+    fn warn_if_reduced(&mut self, count: usize, fleet: FleetSize) {
         if count >= self.logged {
             return;
         }
@@ -169,7 +169,7 @@ pub fn raise_open_files(connections: usize) {
     }
 }
 
-impl Fleet {
+impl FleetSize {
     fn of(state: &State) -> Self {
         Self {
             nodes: state.nodes().len() as u64,
@@ -179,7 +179,7 @@ impl Fleet {
                 .chain(
                     state
                         .redis_clusters()
-                        .map(|cluster| cluster.nodes.len() + cluster.outsiders().count()),
+                        .map(|cluster| cluster.nodes.len() + cluster.extra_watched_addresses().count()),
                 )
                 .sum::<usize>() as u64,
         }
@@ -191,18 +191,18 @@ fn over_limit_max(allowed: u64) -> u64 {
 }
 
 /// Descriptors for everything except client connections.
-fn besides_clients(over_limit_max: u64, fleet: Fleet) -> u64 {
+fn besides_clients(over_limit_max: u64, fleet: FleetSize) -> u64 {
     without_instances(over_limit_max, fleet) + PER_INSTANCE * (fleet.instances + SPARE_INSTANCES)
 }
 
 /// Descriptors for everything except client connections and instances.
-fn without_instances(over_limit_max: u64, fleet: Fleet) -> u64 {
+fn without_instances(over_limit_max: u64, fleet: FleetSize) -> u64 {
     let over_limit = over_limit_max * SLOTS_PER_WAITING as u64;
     OWN + u64::from(storage::OPEN_TABLES_MAX) + over_limit + PER_NODE * fleet.nodes
 }
 
 /// Returns how many client connections fit into `allowed` descriptors alongside the fleet.
-fn connections(allowed: u64, fleet: Fleet) -> u64 {
+fn connections(allowed: u64, fleet: FleetSize) -> u64 {
     let over_limit_max = over_limit_max(allowed);
     let rest = allowed.saturating_sub(besides_clients(over_limit_max, fleet));
     // When a fleet is too large for the limit, each instance still gets its first connection. Clients get half of what
@@ -220,7 +220,7 @@ mod tests {
     fn fit(allowed: u64, instances: u64) -> u64 {
         connections(
             allowed,
-            Fleet {
+            FleetSize {
                 nodes: NODES,
                 instances,
             },
@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn clients_get_the_descriptors_that_remain() {
         for (allowed, instances) in [(300, 4), (1_024, 30), (4_096, 300), (65_536, 3_000)] {
-            let fleet = Fleet {
+            let fleet = FleetSize {
                 nodes: NODES,
                 instances,
             };

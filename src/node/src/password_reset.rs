@@ -16,8 +16,8 @@ use std::{fs, io};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::random;
 use cfgserver_leader::messages::{Requester, Write, WriteError};
-use cfgserver_model::access::{PasswordHash, Rule, UserName};
-use cfgserver_model::{Age, Author, By, Timestamp};
+use cfgserver_model::access::{AclRule, PasswordHash, UserName};
+use cfgserver_model::{Author, DurationMs, RequestedBy, Timestamp};
 use cfgserver_state::Command;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -29,36 +29,36 @@ const REQUEST: &str = "CFGSERVER.password-request";
 const REPLY: &str = "CFGSERVER.password-reply";
 const MARKER: &str = "CFGSERVER";
 /// Interval at which the node polls for a request file.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const REQUEST_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which `reset-password` polls for the reply file.
-const REPLY_EVERY: Duration = Duration::from_millis(50);
+const REPLY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time within which a running node picks up a request.
-const TAKEN_MS_MAX: Age = 5_000;
-const CHANGED_MS_MAX: Age = 30_000;
+const PICKUP_TIMEOUT_MS: DurationMs = 5_000;
+const REPLY_TIMEOUT_MS: DurationMs = 30_000;
 /// Maximum age of a request. An older one was left by a command that has exited, so its password is
 /// unknown.
-const REQUEST_MS_MAX: Age = 60_000;
+const REQUEST_MS_MAX: DurationMs = 60_000;
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Request {
+struct PasswordResetRequest {
     /// Random id, echoed in the reply.
     id: String,
     at: Timestamp,
     user: UserName,
     password: PasswordHash,
     #[serde(default)]
-    by: By,
+    by: RequestedBy,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Reply {
+struct PasswordResetReply {
     id: String,
     fault: Option<String>,
 }
 
 /// Why `reset_password` failed.
 #[derive(Debug, thiserror::Error)]
-pub enum ResetError {
+pub enum PasswordResetError {
     /// The path is not a cfgserver data directory.
     #[error("{} is no data directory of cfgserver: give the --data-dir of the node", .0.display())]
     NoDataDirectory(PathBuf),
@@ -77,18 +77,23 @@ pub enum ResetError {
 
 /// Makes the node running on this data directory replace a user's password, and waits for the
 /// result. A user that does not exist is created with all permissions.
-pub fn reset_password(dir: &Path, user: UserName, password: PasswordHash, by: Author) -> Result<(), ResetError> {
-    let unwritable = |error| ResetError::Unwritable {
+pub fn reset_password(
+    dir: &Path,
+    user: UserName,
+    password: PasswordHash,
+    by: Author,
+) -> Result<(), PasswordResetError> {
+    let unwritable = |error| PasswordResetError::Unwritable {
         dir: dir.to_owned(),
         error,
     };
     match fs::metadata(dir.join(MARKER)) {
         Ok(_) => {}
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Err(unwritable(error)),
-        Err(_) => return Err(ResetError::NoDataDirectory(dir.to_owned())),
+        Err(_) => return Err(PasswordResetError::NoDataDirectory(dir.to_owned())),
     }
     let clock = Clock::start();
-    let request = Request {
+    let request = PasswordResetRequest {
         id: random::hex::<16>().map_err(unwritable)?,
         at: clock.wall(),
         user,
@@ -98,31 +103,33 @@ pub fn reset_password(dir: &Path, user: UserName, password: PasswordHash, by: Au
     put(dir, REQUEST, &request).map_err(unwritable)?;
     let asked_at = clock.now();
     loop {
-        std::thread::sleep(REPLY_EVERY);
-        if let Ok(Some(reply)) = take::<Reply>(dir, REPLY)
+        std::thread::sleep(REPLY_POLL_INTERVAL);
+        if let Ok(Some(reply)) = take::<PasswordResetReply>(dir, REPLY)
             && reply.id == request.id
         {
-            return reply.fault.map_or(Ok(()), |fault| Err(ResetError::Refused(fault)));
+            return reply
+                .fault
+                .map_or(Ok(()), |fault| Err(PasswordResetError::Refused(fault)));
         }
         let waited_ms = clock.now().since(asked_at);
         // Only a request that can still be removed was not taken.
-        if waited_ms > TAKEN_MS_MAX && fs::remove_file(dir.join(REQUEST)).is_ok() {
-            return Err(ResetError::NotRunning(dir.to_owned()));
+        if waited_ms > PICKUP_TIMEOUT_MS && fs::remove_file(dir.join(REQUEST)).is_ok() {
+            return Err(PasswordResetError::NotRunning(dir.to_owned()));
         }
-        if waited_ms > CHANGED_MS_MAX {
-            return Err(ResetError::NoReply);
+        if waited_ms > REPLY_TIMEOUT_MS {
+            return Err(PasswordResetError::NoReply);
         }
     }
 }
 
 /// Polls the data directory for password reset requests and executes them while the node runs.
-pub async fn follow(node: &Node, dir: &Path) -> Infallible {
+pub async fn serve_requests(node: &Node, dir: &Path) -> Infallible {
     let clock = Clock::start();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(REQUEST_POLL_INTERVAL).await;
         let place = dir.to_owned();
         // On a thread of its own: a disk that hangs must not keep the node from stopping.
-        let taken = tokio::task::spawn_blocking(move || take::<Request>(&place, REQUEST)).await;
+        let taken = tokio::task::spawn_blocking(move || take::<PasswordResetRequest>(&place, REQUEST)).await;
         let request = match taken {
             Ok(Ok(Some(request))) => request,
             Ok(Err(error)) => {
@@ -137,7 +144,7 @@ pub async fn follow(node: &Node, dir: &Path) -> Infallible {
         }
         let fault = replace(node, &request).await.err();
         warn!(target: "cfgserver::app", user = %request.user, fault, "reset-password: asked to replace a password");
-        let (place, reply) = (dir.to_owned(), Reply { id: request.id, fault });
+        let (place, reply) = (dir.to_owned(), PasswordResetReply { id: request.id, fault });
         let replied = tokio::task::spawn_blocking(move || put(&place, REPLY, &reply)).await;
         if let Ok(Err(error)) = replied {
             warn!(target: "cfgserver::app", %error, "cannot reply to the request to replace a password");
@@ -145,13 +152,13 @@ pub async fn follow(node: &Node, dir: &Path) -> Infallible {
     }
 }
 
-async fn replace(node: &Node, request: &Request) -> Result<(), String> {
+async fn replace(node: &Node, request: &PasswordResetRequest) -> Result<(), String> {
     let password = format!("#{}", request.password.as_str());
     let mut rules = vec!["on", "resetpass", &password];
     if node.board().state().users().get(request.user.as_str()).is_none() {
         rules.extend(["allkeys", "allchannels", "+@all"]);
     }
-    let rules: Result<Vec<Rule>, _> = rules.into_iter().map(|rule| Rule::new(rule.as_bytes())).collect();
+    let rules: Result<Vec<AclRule>, _> = rules.into_iter().map(|rule| AclRule::new(rule.as_bytes())).collect();
     let command = Command::SetUser {
         name: request.user.clone(),
         rules: rules.map_err(|fault| fault.to_string())?,

@@ -7,17 +7,17 @@ use std::net::SocketAddr;
 
 use anyhow::Context;
 use cfgserver_io::clock::Clock;
-use cfgserver_io::net::{self, Bound, Listener};
+use cfgserver_io::net::{self, BoundSocket, Listener};
 use cfgserver_io::service_manager;
-use cfgserver_model::{Age, Instant};
+use cfgserver_model::{DurationMs, Instant};
 use tracing::warn;
 
 use super::config::ServeConfig;
 
 /// How long to wait for a listen address that is not yet assigned to this host. At boot it can
 /// appear seconds after the network is reported up.
-const WAIT_MS: Age = 10_000;
-const AGAIN_MS: Age = 100;
+const ADDRESS_WAIT_MS: DurationMs = 10_000;
+const BIND_RETRY_MS: DurationMs = 100;
 
 /// A node's sockets, bound but not yet listening.
 pub struct Ports {
@@ -31,14 +31,14 @@ pub struct Ports {
 pub(super) struct Port {
     /// Error context that names the option and the address.
     name: String,
-    bound: Bound,
+    bound: BoundSocket,
 }
 
 impl Ports {
     /// Binds all listen addresses, waiting for those not yet assigned to this host.
     pub async fn bind(config: &ServeConfig) -> anyhow::Result<Self> {
         let clock = Clock::start();
-        let until = clock.now().plus(WAIT_MS);
+        let until = clock.now().plus(ADDRESS_WAIT_MS);
         let further = async |option: &str, address: Option<SocketAddr>| match address {
             Some(address) => Port::bind(option, address, &clock, until).await.map(Some),
             None => Ok(None),
@@ -58,13 +58,13 @@ impl Port {
         let mut has_waited = false;
         loop {
             match net::bind(address) {
-                Err(error) if is_missing(&error) && clock.now() < until => {
+                Err(error) if is_address_unavailable(&error) && clock.now() < until => {
                     if !has_waited {
                         warn!(target: "cfgserver::app", %address, "this host does not have the address yet, waiting for it");
-                        service_manager::report(&format!("STATUS=Waiting until this host has the address {address}"));
+                        service_manager::notify(&format!("STATUS=Waiting until this host has the address {address}"));
                     }
                     has_waited = true;
-                    clock.sleep_until(clock.now().plus(AGAIN_MS)).await;
+                    clock.sleep_until(clock.now().plus(BIND_RETRY_MS)).await;
                 }
                 bound => {
                     let bound = bound.with_context(|| name.clone())?;
@@ -80,6 +80,6 @@ impl Port {
 }
 
 /// Whether a bind failed because the address is not assigned to this host.
-pub fn is_missing(error: &io::Error) -> bool {
+pub fn is_address_unavailable(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable
 }

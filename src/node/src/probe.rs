@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use cfgserver_failover::detection::{VoteAck, VoteReport};
 pub use cfgserver_failover::probing::ProbeSettings;
-use cfgserver_failover::probing::{Action, NodeHealth, Turn};
+use cfgserver_failover::probing::{NodeHealth, ProbeAction, ProbeTurn};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::runtime::Runtime;
 use cfgserver_io::tasks::Tasks;
@@ -33,12 +33,12 @@ use cfgserver_state::State;
 use connection::HANDSHAKES_MAX;
 use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
-use voter::Changes;
+use voter::ChangedVoteGroups;
 
 use crate::board::Board;
 
 /// Delivers this node's vote reports to the leader.
-pub trait Votes: Send + Sync + 'static {
+pub trait VoteTransport: Send + Sync + 'static {
     /// Sends a report to the leader, which may be this node.
     fn report(&self, report: VoteReport) -> BoxFuture<'_, Result<VoteAck, WriteError>>;
     /// Subscribes to the current leader and term, if known.
@@ -46,7 +46,7 @@ pub trait Votes: Send + Sync + 'static {
 }
 
 /// Publishes the probe's events to this node's subscribers.
-pub trait Announce: Send + Sync + 'static {
+pub trait LocalEventSink: Send + Sync + 'static {
     /// Publishes an event that this node observed locally.
     fn announce(&self, event: Event);
 }
@@ -60,8 +60,8 @@ pub struct ProbeParts {
     pub node: NodeId,
     /// This node's id, used in the client name of probe connections.
     pub my_id: MyId,
-    pub votes: Arc<dyn Votes>,
-    pub announce: Arc<dyn Announce>,
+    pub votes: Arc<dyn VoteTransport>,
+    pub announce: Arc<dyn LocalEventSink>,
     /// Lends probe connections to the leader for sending orders.
     pub lender: Arc<ConnectionLender>,
     pub tls: Tls,
@@ -76,7 +76,7 @@ pub struct Probe {
 
 /// How long the probe thread lets replies accumulate. Thousands would otherwise arrive one by one,
 /// microseconds apart.
-const DOZE: Duration = Duration::from_millis(1);
+const BATCH_DELAY: Duration = Duration::from_millis(1);
 
 struct ProbeState {
     /// The dedicated thread for all probes: requests that are due together are sent before the
@@ -84,7 +84,7 @@ struct ProbeState {
     runtime: Runtime,
     board: Arc<Board>,
     clock: Clock,
-    announce: Arc<dyn Announce>,
+    announce: Arc<dyn LocalEventSink>,
     lender: Arc<ConnectionLender>,
     tls: Tls,
     handshakes: Arc<Semaphore>,
@@ -93,9 +93,9 @@ struct ProbeState {
     /// A generation counter and the client name for probe connections.
     link_name: Mutex<(u64, Arc<str>)>,
     health: Mutex<NodeHealth>,
-    changes: Changes,
+    changes: ChangedVoteGroups,
     /// Scratch buffer, empty between steps and kept to reuse its allocation.
-    actions: Mutex<Vec<Action>>,
+    actions: Mutex<Vec<ProbeAction>>,
 }
 
 impl ProbeState {
@@ -110,15 +110,20 @@ impl ProbeState {
     }
 
     /// Calls `take` with the context for one step of an instance's probe.
-    fn turn<T>(&self, address: Address, actions: &mut Vec<Action>, take: impl FnOnce(&mut Turn<'_>) -> T) -> T {
-        let is_borrowing = self.lender.is_wanted(address);
-        take(&mut Turn {
+    fn turn<T>(
+        &self,
+        address: Address,
+        actions: &mut Vec<ProbeAction>,
+        take: impl FnOnce(&mut ProbeTurn<'_>) -> T,
+    ) -> T {
+        let is_borrowing = self.lender.has_borrower(address);
+        take(&mut ProbeTurn {
             now: self.clock.now(),
             settings: &self.settings,
             runtime_settings: &self.board.runtime_settings(),
             health: &mut lock(&self.health),
-            leads: self.board.status().role == RaftRole::Leader && self.board.state().gives_orders(),
-            name: lock(&self.link_name).0,
+            is_leader: self.board.status().role == RaftRole::Leader && self.board.state().may_send_orders(),
+            name_version: lock(&self.link_name).0,
             is_borrowing,
             actions,
         })
@@ -132,14 +137,14 @@ impl Probe {
     /// Fails if the system is out of threads or file descriptors.
     pub fn start(parts: ProbeParts) -> io::Result<Self> {
         let shared = Arc::new(ProbeState {
-            runtime: Runtime::start_batching("cfgserver-probe", DOZE)?,
+            runtime: Runtime::start_batching("cfgserver-probe", BATCH_DELAY)?,
             link_name: Mutex::new((
                 0,
                 parts.board.state().own_cluster().side.probe_name(&parts.my_id).into(),
             )),
             my_id: parts.my_id,
             health: Mutex::new(NodeHealth::new(parts.settings.stall_ms, parts.clock.now())),
-            changes: Changes::default(),
+            changes: ChangedVoteGroups::default(),
             actions: Mutex::default(),
             board: parts.board,
             clock: parts.clock,

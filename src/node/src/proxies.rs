@@ -8,9 +8,9 @@ use std::time::Duration;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
 use cfgserver_leader::messages::{Write, WriteReply};
-use cfgserver_model::{Age, Instant, NodeId, Timestamp};
-use cfgserver_raft::consensus::Handle;
-use cfgserver_state::proxies::{KnownProxies, ProxyNews, ProxyReport, ProxyRequest, SeenProxy};
+use cfgserver_model::{DurationMs, Instant, NodeId, Timestamp};
+use cfgserver_raft::consensus::RaftHandle;
+use cfgserver_state::proxies::{KnownProxies, ObservedProxy, ProxyReport, ProxyRequest, ProxyUpdate};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -19,16 +19,16 @@ use crate::directory_file;
 
 /// Interval for reporting changes to the leader. Also the interval for polling the leader while
 /// agents report to this node or a split is in progress.
-const SEND_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval for polling the leader while no agent reports to this node and no split is in progress.
-const ASK_EVERY_MS: Age = 5_000;
+const IDLE_POLL_INTERVAL_MS: DurationMs = 5_000;
 /// File in the data directory that stores the known proxies.
 const FILE: &str = "CFGSERVER.proxies";
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Saved {
+struct SavedProxies {
     at: Timestamp,
-    proxies: Vec<SeenProxy>,
+    proxies: Vec<ObservedProxy>,
 }
 
 /// Guard that keeps a connected Sentinel-aware proxy listed until it is dropped.
@@ -39,7 +39,7 @@ pub(super) struct ConnectedProxy {
 
 impl ConnectedProxy {
     /// Lists the proxy on a connection, replacing that connection's previous entry.
-    pub(super) fn note(board: &Board, connection: u64, report: ProxyReport) -> Self {
+    pub(super) fn register(board: &Board, connection: u64, report: ProxyReport) -> Self {
         let proxies = board.known_proxies.clone();
         lock(&proxies).connect(connection, report);
         Self { proxies, connection }
@@ -54,7 +54,7 @@ impl Drop for ConnectedProxy {
 
 /// Reports this node's proxies to the leader and fetches the leader's updates, until the node
 /// stops.
-pub(super) async fn send(board: Arc<Board>, handle: Handle, node: NodeId, clock: Clock) {
+pub(super) async fn sync_with_leader(board: Arc<Board>, handle: RaftHandle, node: NodeId, clock: Clock) {
     let mut leadership = handle.leadership();
     let mut leader = None;
     let mut asked_at: Option<Instant> = None;
@@ -63,30 +63,30 @@ pub(super) async fn send(board: Arc<Board>, handle: Handle, node: NodeId, clock:
         if present.leader.is_some() && leader != present.leader {
             // It knows nothing yet.
             leader = present.leader;
-            lock(&board.known_proxies).send_again();
+            lock(&board.known_proxies).mark_unsent();
         }
-        let news = lock(&board.known_proxies).take_news(clock.now());
+        let news = lock(&board.known_proxies).take_unsent(clock.now());
         let mut knows_ours = present.leader.is_some();
         if let Some(proxies) = news {
             let request = Box::new(ProxyRequest::Seen { node, proxies });
             if handle.write(Write::Proxies(request)).await.is_err() {
-                lock(&board.known_proxies).send_again();
+                lock(&board.known_proxies).mark_unsent();
                 knows_ours = false;
             }
         }
         let is_urgent = lock(&board.known_proxies).has_agents() || board.state().splits().next().is_some();
-        let is_due = asked_at.is_none_or(|at| is_urgent || clock.now().since(at) >= ASK_EVERY_MS);
+        let is_due = asked_at.is_none_or(|at| is_urgent || clock.now().since(at) >= IDLE_POLL_INTERVAL_MS);
         if knows_ours && is_due {
             asked_at = Some(clock.now());
             // An older leader refuses the request.
             if let Some(news) = ask(&handle, node).await {
-                lock(&board.known_proxies).learn(news, clock.now());
+                lock(&board.known_proxies).apply_update(news, clock.now());
             }
         }
         tokio::select! {
             biased;
             changed = leadership.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(SEND_EVERY) => {}
+            () = tokio::time::sleep(REPORT_INTERVAL) => {}
         }
     }
 }
@@ -95,13 +95,13 @@ pub(super) async fn send(board: Arc<Board>, handle: Handle, node: NodeId, clock:
 pub(super) async fn save(board: Arc<Board>, dir: PathBuf, clock: Clock) {
     let mut is_faulty = false;
     loop {
-        tokio::time::sleep(SEND_EVERY).await;
+        tokio::time::sleep(REPORT_INTERVAL).await;
         let Some(proxies) = lock(&board.known_proxies).take_unsaved(clock.now()) else {
             continue;
         };
         let (saved, at) = (dir.clone(), clock.wall());
         // On a thread of its own: a disk that hangs must not keep the node from stopping.
-        let save = move || directory_file::put(&saved, FILE, &Saved { at, proxies });
+        let save = move || directory_file::put(&saved, FILE, &SavedProxies { at, proxies });
         let fault = match tokio::task::spawn_blocking(save).await {
             Ok(Err(error)) => Some(error),
             _ => None,
@@ -111,17 +111,17 @@ pub(super) async fn save(board: Arc<Board>, dir: PathBuf, clock: Clock) {
         }
         is_faulty = fault.is_some();
         if is_faulty {
-            lock(&board.known_proxies).save_again();
+            lock(&board.known_proxies).mark_unsaved();
         }
     }
 }
 
 /// Loads the proxies that were saved before a restart.
-pub(super) fn remember(board: &Board, dir: &std::path::Path, clock: Clock) {
-    match directory_file::get::<Saved>(dir, FILE) {
-        Ok(Some(Saved { at, proxies })) => {
+pub(super) fn restore(board: &Board, dir: &std::path::Path, clock: Clock) {
+    match directory_file::get::<SavedProxies>(dir, FILE) {
+        Ok(Some(SavedProxies { at, proxies })) => {
             let age_ms = clock.wall().0.saturating_sub(at.0);
-            lock(&board.known_proxies).remember(proxies, age_ms, clock.now());
+            lock(&board.known_proxies).restore(proxies, age_ms, clock.now());
         }
         Ok(None) => {}
         Err(error) => {
@@ -130,7 +130,7 @@ pub(super) fn remember(board: &Board, dir: &std::path::Path, clock: Clock) {
     }
 }
 
-async fn ask(handle: &Handle, node: NodeId) -> Option<ProxyNews> {
+async fn ask(handle: &RaftHandle, node: NodeId) -> Option<ProxyUpdate> {
     let request = Box::new(ProxyRequest::News { node });
     match handle.write(Write::Proxies(request)).await {
         Ok(WriteReply::Told(lines)) => serde_json::from_str(lines.first()?).ok(),

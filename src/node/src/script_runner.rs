@@ -25,11 +25,11 @@ use cfgserver_raft::consensus::Leadership;
 use run_loop::RunLoop;
 
 use crate::board::Board;
-use crate::events::Hub;
+use crate::events::EventHub;
 
 /// When this node runs scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Runs {
+pub enum ScriptPolicy {
     /// Scripts are disabled, because the operator does not allow clients to configure them.
     Never,
     WhenLeading,
@@ -37,23 +37,23 @@ pub enum Runs {
 }
 
 /// Dependencies of the script runner.
-pub struct RunnerParts {
+pub struct ScriptRunnerParts {
     /// Source of events, and destination of the service's own events.
-    pub hub: Arc<Hub>,
+    pub hub: Arc<EventHub>,
     /// Source of the groups' settings, and destination of the list of pending scripts.
     pub board: Arc<Board>,
     pub leadership: watch::Receiver<Leadership>,
     pub clock: Clock,
     pub tasks: Tasks,
-    pub runs: Runs,
+    pub policy: ScriptPolicy,
 }
 
 /// The service that runs notification and client-reconfig scripts.
-pub struct Runner;
+pub struct ScriptRunner;
 
-impl Runner {
+impl ScriptRunner {
     /// Starts the service. On shutdown it kills the scripts that are still running.
-    pub fn start(parts: RunnerParts) {
+    pub fn start(parts: ScriptRunnerParts) {
         let tasks = parts.tasks.clone();
         tasks.clone().spawn("scripts", async move {
             let mut run_loop = RunLoop::new(parts);

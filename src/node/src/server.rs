@@ -50,41 +50,41 @@ use cfgserver_io::net::{Listener, Stream};
 use cfgserver_io::runtime::Runtime;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_leader::messages::{NodeStatus, Requester, Write, WriteError, WriteReply};
-use cfgserver_model::resp::{Limits, Request};
+use cfgserver_model::resp::{Request, RequestLimits};
 use cfgserver_model::{Instant, Networks};
 use cfgserver_state::State;
 use counters::Counters;
 use futures_util::future::BoxFuture;
 pub use http::CONNECTIONS_MAX as HTTP_CONNECTIONS_MAX;
 use listener::Service;
-use local::Disk;
-use logged_hosts::LoggedHosts;
+use local::LocalFiles;
+use logged_hosts::HostLogLimiter;
 use login_delays::LoginDelays;
+use over_limit::ConnectionSlots;
 pub use over_limit::SLOTS_PER_WAITING;
-use over_limit::Slots;
 use pause::Pauses;
 use prefix_warnings::PrefixWarnings;
-use proxy_clients::ProxyClients;
-use registry::Registry;
+use proxy_clients::ProxyAllowlist;
+use registry::ConnectionRegistry;
 use shared_replies::SharedReplies;
 pub use threads::ThreadCounts;
 use threads::Threads;
 use tokio_util::sync::CancellationToken;
 
 use crate::board::Board;
-use crate::events::Hub;
+use crate::events::EventHub;
 
 /// Time allowed at shutdown for delivering the replies to requests already read.
-const DRAIN: Duration = Duration::from_millis(1000);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// Executes writes through the cluster: the Raft handle in a node, a fake in tests.
-pub trait Writes: Send + Sync {
+pub trait WriteExecutor: Send + Sync {
     /// Resolves when the write is applied on this node, was refused, or its outcome is unknown.
     fn write(&self, write: Write, requester: Requester) -> BoxFuture<'static, Result<WriteReply, WriteError>>;
 }
 
 /// Takes over inbound connections from other nodes.
-pub trait Peers: Send + Sync {
+pub trait PeerConnectionHandler: Send + Sync {
     /// Whether a request with this name opens a peer connection.
     fn is_peer_request(&self, name: &[u8]) -> bool;
 
@@ -101,10 +101,10 @@ pub struct ServerParts {
     pub proxy_allow: Option<Networks>,
     /// State, sightings and status that requests are answered from.
     pub board: Arc<Board>,
-    pub hub: Arc<Hub>,
-    pub writes: Arc<dyn Writes>,
+    pub hub: Arc<EventHub>,
+    pub writes: Arc<dyn WriteExecutor>,
     /// Takes over the connections of other nodes.
-    pub peers: Arc<dyn Peers>,
+    pub peers: Arc<dyn PeerConnectionHandler>,
     pub clock: Clock,
     /// The node's tasks; the server stops with them, or alone by [`Server::drain`].
     pub tasks: Tasks,
@@ -122,16 +122,16 @@ pub struct ServerOptions {
     /// the oldest.
     pub over_limit_max: usize,
     /// Timeout for an over-limit connection to send its first request, in milliseconds.
-    pub over_limit_ms: u64,
+    pub over_limit_timeout_ms: u64,
     /// Timeout for the rest of a partially received request, in milliseconds.
-    pub half_frame_ms: u64,
+    pub partial_request_timeout_ms: u64,
     /// Timeout for a client's TLS handshake, in milliseconds.
     pub handshake_ms: u64,
     /// High watermark for unsent output. At or above it, a connection is not read and its events
     /// stay in the hub.
     pub output_bytes_high: usize,
     /// Size limits for RESP requests.
-    pub limits: Limits,
+    pub limits: RequestLimits,
     pub threads: ThreadCounts,
 }
 
@@ -141,11 +141,11 @@ impl Default for ServerOptions {
             connections_max: 10_000,
             reserve: 64,
             over_limit_max: 256,
-            over_limit_ms: 5_000,
-            half_frame_ms: 60_000,
+            over_limit_timeout_ms: 5_000,
+            partial_request_timeout_ms: 60_000,
             handshake_ms: 10_000,
             output_bytes_high: 256 << 10,
-            limits: Limits::CLIENT,
+            limits: RequestLimits::CLIENT,
             threads: ThreadCounts::of_this_machine(),
         }
     }
@@ -153,9 +153,9 @@ impl Default for ServerOptions {
 
 struct ServerState {
     board: Arc<Board>,
-    hub: Arc<Hub>,
-    writes: Arc<dyn Writes>,
-    peers: Arc<dyn Peers>,
+    hub: Arc<EventHub>,
+    writes: Arc<dyn WriteExecutor>,
+    peers: Arc<dyn PeerConnectionHandler>,
     clock: Clock,
     /// The server's own tasks, which end when it drains.
     tasks: Tasks,
@@ -166,20 +166,20 @@ struct ServerState {
     node_tasks: Tasks,
     options: ServerOptions,
     counters: Counters,
-    registry: Arc<Registry>,
-    over_limit_slots: Arc<Slots>,
-    http_slots: Arc<Slots>,
+    registry: Arc<ConnectionRegistry>,
+    over_limit_slots: Arc<ConnectionSlots>,
+    http_slots: Arc<ConnectionSlots>,
     /// Fleet status replies shared between concurrent requests. The web UI polls them every two
     /// seconds.
     fleet_statuses: SharedReplies,
     prefix_warnings: PrefixWarnings,
     /// Rate limiter for warnings about failed TLS connections.
-    tls_warnings: LoggedHosts,
-    proxy_clients: ProxyClients,
+    tls_warnings: HostLogLimiter,
+    proxy_clients: ProxyAllowlist,
     pauses: Pauses,
     login_delays: Mutex<LoginDelays>,
     stop_requested: CancellationToken,
-    disk: Disk,
+    disk: LocalFiles,
 }
 
 impl ServerState {
@@ -223,7 +223,7 @@ impl Server {
         let addresses = listeners.iter().map(|(listener, _)| listener.local_addr());
         let addresses = addresses.collect::<io::Result<_>>()?;
         let shared = Arc::new(ServerState {
-            disk: Disk(parts.board.clone()),
+            disk: LocalFiles(parts.board.clone()),
             board: parts.board,
             hub: parts.hub,
             writes: parts.writes,
@@ -235,20 +235,20 @@ impl Server {
             node_tasks: parts.tasks,
             options: parts.options,
             counters: Counters::default(),
-            registry: Arc::new(Registry::new(parts.clock, parts.options)),
-            over_limit_slots: Arc::new(Slots::new(parts.options.over_limit_max)),
-            http_slots: Arc::new(Slots::new(http::CONNECTIONS_MAX)),
+            registry: Arc::new(ConnectionRegistry::new(parts.clock, parts.options)),
+            over_limit_slots: Arc::new(ConnectionSlots::new(parts.options.over_limit_max)),
+            http_slots: Arc::new(ConnectionSlots::new(http::CONNECTIONS_MAX)),
             fleet_statuses: SharedReplies::default(),
             prefix_warnings: PrefixWarnings::default(),
-            tls_warnings: LoggedHosts::default(),
-            proxy_clients: ProxyClients::new(parts.proxy_allow),
+            tls_warnings: HostLogLimiter::default(),
+            proxy_clients: ProxyAllowlist::new(parts.proxy_allow),
             pauses: Pauses::default(),
             login_delays: Mutex::default(),
             stop_requested: CancellationToken::new(),
         });
         let tasks = shared.tasks.clone();
         for thread in shared.threads.all() {
-            let waking = tasks.until_stopped(shared.hub.wake_here());
+            let waking = tasks.until_stopped(shared.hub.run_thread_waker());
             tasks.spawn_on("wake-subscribers", thread.handle(), waking);
         }
         for (listener, service) in listeners {
@@ -256,10 +256,10 @@ impl Server {
             tasks.spawn_on("listener", shared.threads.first().handle(), accepting);
         }
         tasks.spawn_until_stopped("counters", counters::sample(shared.clone()));
-        tasks.spawn_until_stopped("users", users::follow(shared.clone()));
-        tasks.spawn_until_stopped("load", shared.clone().keep_load());
+        tasks.spawn_until_stopped("users", users::watch_users(shared.clone()));
+        tasks.spawn_until_stopped("load", shared.clone().record_load_history());
         if has_http {
-            tasks.spawn_until_stopped("metrics", shared.clone().keep_metrics());
+            tasks.spawn_until_stopped("metrics", shared.clone().prerender_metrics());
         }
         let (stopping, registry) = (tasks.stopping(), shared.registry.clone());
         tasks.spawn("server-stop", async move {
@@ -287,12 +287,12 @@ impl Server {
     /// Stops accepting, answers the requests that were read, and closes the connections of clients. Takes at most
     /// a second. Connections of other nodes stay open.
     pub async fn drain(&self) {
-        self.shared.tasks.shut_down(DRAIN).await;
+        self.shared.tasks.shut_down(DRAIN_TIMEOUT).await;
     }
 }
 
 /// Handle for changing a running server's connection limit.
-pub struct ConnectionLimit(Arc<Registry>);
+pub struct ConnectionLimit(Arc<ConnectionRegistry>);
 
 impl ConnectionLimit {
     /// Sets the limit to `count` connections, of which `reserve` are reserved for peers and

@@ -13,34 +13,34 @@ use cfgserver_io::random;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::{Tls, TlsClient};
 use cfgserver_leader::messages::NodeStatus;
-use cfgserver_model::runtime_settings::{Period, RuntimeSetting, RuntimeSettings};
-use cfgserver_raft::consensus::{self, ApplySink, Failure, Formation, Handle, StartOptions, Tuning};
+use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSetting, RuntimeSettings};
+use cfgserver_raft::consensus::{self, ApplySink, NodeFailure, RaftBootstrap, RaftHandle, StartOptions, Tuning};
 use cfgserver_raft::peers::Secret;
 use cfgserver_raft::storage::Store;
 use cfgserver_redis::ConnectionLender;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::config::{Founding, RunScripts, ServeConfig};
+use super::config::{BootstrapMode, RunScripts, ServeConfig};
 use super::ports::{Port, Ports};
-use super::status::StatusKeeper;
-use super::wiring::{ToHub, ToLeader};
+use super::status::StatusUpdater;
+use super::wiring::{HubPublisher, RaftVoteTransport};
 use super::{protection, proxies, witness};
 use crate::board::Board;
-use crate::events::Hub;
-use crate::leader::{LeaderParts, LeaderService, RedisLinks, Resolver};
+use crate::events::EventHub;
+use crate::leader::{LeaderParts, LeaderService, RedisLinks, SystemResolver};
 use crate::probe::{Probe, ProbeParts, ProbeSettings};
-use crate::script_runner::{Runner, RunnerParts, Runs};
+use crate::script_runner::{ScriptPolicy, ScriptRunner, ScriptRunnerParts};
 use crate::server::{ConnectionLimit, Server, ServerOptions, ServerParts};
 
 /// Timeout for the leadership transfer when the leader stops. It takes four round trips between
 /// nodes, of up to 200 ms each by default.
-const HAND_OVER_LIMIT: Duration = Duration::from_millis(900);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(900);
 /// Timeout for tasks to finish after client connections are closed.
-const TASKS_LIMIT: Duration = Duration::from_millis(200);
+const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
 /// Timeout for the whole shutdown. The process then exits anyway; as with `kill -9`, nothing
 /// acknowledged is lost.
-const STOP_LIMIT: Duration = Duration::from_millis(1_900);
+const STOP_TIMEOUT: Duration = Duration::from_millis(1_900);
 
 /// The configuration and resources needed to start a node.
 pub struct NodeParts {
@@ -57,14 +57,14 @@ pub struct NodeParts {
     /// Maximum number of over-limit connections waiting for their first request.
     pub over_limit_max: usize,
     /// Additional receiver of every applied entry, for simulations.
-    pub witness: Option<Arc<dyn ApplySink>>,
+    pub apply_observer: Option<Arc<dyn ApplySink>>,
 }
 
 /// A running cfgserver node: Raft, the services and the server.
 pub struct Node {
     tasks: Tasks,
     board: Arc<Board>,
-    handle: Handle,
+    handle: RaftHandle,
     server: Server,
 }
 
@@ -81,25 +81,28 @@ impl Node {
         if let Some(folder) = &config.lost_writes {
             let prepared = folder.prepare();
             prepared.with_context(|| format!("cannot write in the lost-writes-dir {}", folder.path.display()))?;
-            board.save_lost_writes(folder.clone());
+            board.set_lost_writes_dir(folder.clone());
         }
-        let hub = Arc::new(Hub::with_bound(board.clone(), config.limits.subscriber_queue_bytes));
+        let hub = Arc::new(EventHub::with_queue_limit(
+            board.clone(),
+            config.limits.subscriber_queue_bytes,
+        ));
         let protected = protection::is_protected(config, parts.store.as_ref(), parts.directory.as_deref())
             .context("cannot note in the data directory that the new cluster is protected")?;
         let options = StartOptions {
             node_id: config.node_id,
             advertise: config.advertise.to_string(),
-            formation: formation(config),
+            bootstrap: formation(config),
             store: parts.store,
             incarnation: Some(parts.incarnation),
             clock,
             tasks: tasks.clone(),
-            sink: Arc::new(ToHub::new(hub.clone(), parts.witness)),
+            sink: Arc::new(HubPublisher::new(hub.clone(), parts.apply_observer)),
             secret: cluster_secret(config),
-            tls: config.tls.towards_peers.then(|| TlsClient::new(tls.clone(), "")),
+            tls: config.tls.to_peers.then(|| TlsClient::new(tls.clone(), "")),
             tuning: Tuning {
                 round_trip: config.limits.round_trip,
-                write_ms: config.limits.forward.as_millis() as u64,
+                write_ms: config.limits.write_timeout.as_millis() as u64,
                 ..parts.tuning
             },
         };
@@ -120,7 +123,7 @@ impl Node {
             executable: std::env::current_exe().map_or_else(|_| String::new(), |path| path.display().to_string()),
             denies_scripts: config.deny_scripts_reconfig,
             protected,
-            write_ms: config.limits.forward.as_millis() as u64,
+            write_ms: config.limits.write_timeout.as_millis() as u64,
             ..NodeStatus::default()
         };
         board.set_status(handle.status(&base));
@@ -129,20 +132,20 @@ impl Node {
         let leader_api = LeaderService::start(LeaderParts {
             board: board.clone(),
             proposals: Arc::new(handle.clone()),
-            links: Arc::new(RedisLinks::new(my_id.clone(), lender.clone(), tls.clone()).of_cluster(board.clone())),
-            names: Arc::new(Resolver),
+            links: Arc::new(RedisLinks::new(my_id.clone(), lender.clone(), tls.clone()).with_board(board.clone())),
+            resolver: Arc::new(SystemResolver),
             clock,
             tasks: tasks.clone(),
             node: config.node_id,
         });
-        handle.set_desk(leader_api);
-        Runner::start(RunnerParts {
+        handle.set_leader_api(leader_api);
+        ScriptRunner::start(ScriptRunnerParts {
             hub: hub.clone(),
             board: board.clone(),
             leadership: handle.leadership(),
             clock,
             tasks: tasks.clone(),
-            runs: runs(config),
+            policy: runs(config),
         });
         let probe = Probe::start(ProbeParts {
             board: board.clone(),
@@ -150,8 +153,8 @@ impl Node {
             tasks: tasks.clone(),
             node: config.node_id,
             my_id,
-            votes: Arc::new(ToLeader::start(handle.clone(), &tasks)),
-            announce: Arc::new(ToHub::new(hub.clone(), None)),
+            votes: Arc::new(RaftVoteTransport::start(handle.clone(), &tasks)),
+            announce: Arc::new(HubPublisher::new(hub.clone(), None)),
             lender,
             tls: tls.clone(),
             settings: probe_settings(config),
@@ -159,7 +162,7 @@ impl Node {
         .context("cannot start the thread of the probe")?;
         tasks.spawn(
             "status",
-            StatusKeeper {
+            StatusUpdater {
                 board: board.clone(),
                 handle: handle.clone(),
                 hub: hub.clone(),
@@ -173,20 +176,20 @@ impl Node {
             .run(),
         );
         if let Some(dir) = parts.directory {
-            proxies::remember(&board, &dir, clock);
+            proxies::restore(&board, &dir, clock);
             let saving = proxies::save(board.clone(), dir, clock);
             tasks.spawn("saved proxies", until(tasks.stopping(), saving));
         }
-        let sending = proxies::send(board.clone(), handle.clone(), config.node_id, clock);
+        let sending = proxies::sync_with_leader(board.clone(), handle.clone(), config.node_id, clock);
         tasks.spawn("proxies", until(tasks.stopping(), sending));
-        let sending = witness::send(board.clone(), handle.clone(), config.node_id, clock);
+        let sending = witness::report_unreachable_primaries(board.clone(), handle.clone(), config.node_id, clock);
         tasks.spawn("witness", until(tasks.stopping(), sending));
         let listener_mode = if config.strict_sentinel {
             ListenerMode::StrictSentinel
         } else {
             ListenerMode::Default
         };
-        tasks.spawn("certificates", tls.clone().follow(clock, tasks.stopping()));
+        tasks.spawn("certificates", tls.clone().watch_files(clock, tasks.stopping()));
         let policy = if config.tls.is_required {
             TlsPolicy::Required
         } else {
@@ -203,7 +206,7 @@ impl Node {
         let http = ports.http.map(Port::listen).transpose()?;
         let server = Server::start(ServerParts {
             listeners,
-            http: http.map(|listener| listener.with_tls(&tls, policy).checking_each_request()),
+            http: http.map(|listener| listener.with_tls(&tls, policy).with_per_request_tls_check()),
             proxy_allow: config.proxy_allow.clone(),
             board: board.clone(),
             hub,
@@ -242,12 +245,12 @@ impl Node {
     }
 
     /// Returns the node's Raft handle.
-    pub fn handle(&self) -> &Handle {
+    pub fn handle(&self) -> &RaftHandle {
         &self.handle
     }
 
     /// Resolves when the node cannot continue and the process must end.
-    pub async fn failed(&self) -> Failure {
+    pub async fn failed(&self) -> NodeFailure {
         self.handle.failed().await
     }
 
@@ -260,15 +263,15 @@ impl Node {
     /// all tasks.
     pub async fn stop(self) {
         let down = async {
-            if self.handle.leadership().borrow().me {
+            if self.handle.leadership().borrow().is_leader {
                 // An error means that no other node can lead. Then the cluster has no leader until this node returns.
-                let _ = tokio::time::timeout(HAND_OVER_LIMIT, self.handle.hand_over(None)).await;
+                let _ = tokio::time::timeout(HAND_OVER_TIMEOUT, self.handle.hand_over(None)).await;
             }
             self.server.drain().await;
-            self.tasks.shut_down(TASKS_LIMIT).await;
+            self.tasks.shut_down(TASK_SHUTDOWN_TIMEOUT).await;
             self.handle.shut_down().await;
         };
-        if tokio::time::timeout(STOP_LIMIT, down).await.is_err() {
+        if tokio::time::timeout(STOP_TIMEOUT, down).await.is_err() {
             info!(target: "cfgserver::app", "not all tasks ended in time");
         }
         info!(target: "cfgserver::app", "stopped");
@@ -285,13 +288,13 @@ fn shown(listen: Option<SocketAddr>) -> String {
     listen.map_or_else(|| "none".to_owned(), |listen| listen.to_string())
 }
 
-fn formation(config: &ServeConfig) -> Formation {
-    match &config.founding {
-        Founding::Alone => Formation::Alone,
-        Founding::Peers(peers) => {
-            Formation::Peers(peers.iter().map(|(id, address)| (*id, address.to_string())).collect())
+fn formation(config: &ServeConfig) -> RaftBootstrap {
+    match &config.bootstrap {
+        BootstrapMode::SingleNode => RaftBootstrap::Alone,
+        BootstrapMode::Peers(peers) => {
+            RaftBootstrap::Peers(peers.iter().map(|(id, address)| (*id, address.to_string())).collect())
         }
-        Founding::Join(seed) => Formation::Join(seed.to_string()),
+        BootstrapMode::Join(seed) => RaftBootstrap::Join(seed.to_string()),
     }
 }
 
@@ -299,15 +302,15 @@ fn formation(config: &ServeConfig) -> Formation {
 fn cluster_secret(config: &ServeConfig) -> Option<Secret> {
     let secrets = [&config.secret, &config.previous_secret].into_iter().flatten();
     secrets
-        .map(|secret| Secret::new(secret.bytes()).or_as_saved(secret.as_saved()))
-        .reduce(Secret::or_previous)
+        .map(|secret| Secret::new(secret.bytes()).with_raw_form(secret.as_saved()))
+        .reduce(Secret::with_previous)
 }
 
 fn probe_settings(config: &ServeConfig) -> ProbeSettings {
     ProbeSettings {
-        floor_ms: config.limits.probe_floor.as_millis() as u64,
-        info_every_ms: config.limits.info_every.as_millis() as u64,
-        stall_ms: config.limits.stall.as_millis() as u64,
+        min_interval_ms: config.limits.probe_interval_min.as_millis() as u64,
+        info_every_ms: config.limits.info_interval.as_millis() as u64,
+        stall_ms: config.limits.stall_threshold.as_millis() as u64,
         probing: config.probed_by,
     }
 }
@@ -315,19 +318,19 @@ fn probe_settings(config: &ServeConfig) -> ProbeSettings {
 fn runtime_settings(config: &ServeConfig) -> RuntimeSettings {
     let ms = |period: Duration| period.as_millis() as u64;
     let mut runtime_settings = RuntimeSettings::default()
-        .configured(Period::Info, ms(config.limits.info_every))
-        .configured(Period::TiltTrigger, ms(config.limits.stall));
-    runtime_settings.set(RuntimeSetting::Log(config.log_level.word()));
+        .with_configured_period(DebugPeriod::Info, ms(config.limits.info_interval))
+        .with_configured_period(DebugPeriod::TiltTrigger, ms(config.limits.stall_threshold));
+    runtime_settings.set(RuntimeSetting::Log(config.log_level.to_sentinel_level()));
     runtime_settings
 }
 
 /// Returns when this node runs scripts. A node that refuses to set scripts does not run them
 /// either: they are replicated settings, so a client could have set them on another node.
-fn runs(config: &ServeConfig) -> Runs {
+fn runs(config: &ServeConfig) -> ScriptPolicy {
     match config.run_scripts {
-        _ if config.deny_scripts_reconfig => Runs::Never,
-        RunScripts::Leader => Runs::WhenLeading,
-        RunScripts::Always => Runs::Always,
+        _ if config.deny_scripts_reconfig => ScriptPolicy::Never,
+        RunScripts::Leader => ScriptPolicy::WhenLeading,
+        RunScripts::Always => ScriptPolicy::Always,
     }
 }
 
@@ -335,7 +338,7 @@ fn server_options(config: &ServeConfig) -> ServerOptions {
     ServerOptions {
         connections_max: config.limits.connections_max,
         reserve: config.limits.connections_reserve,
-        half_frame_ms: config.limits.half_frame.as_millis() as u64,
+        partial_request_timeout_ms: config.limits.partial_request_timeout.as_millis() as u64,
         ..ServerOptions::default()
     }
 }

@@ -9,23 +9,23 @@ use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
 use cfgserver_leader::messages::{NodeStatus, PeerStatus};
 use cfgserver_model::{Event, EventKind, Group, InstanceRef, NodeId};
-use cfgserver_raft::consensus::Handle;
+use cfgserver_raft::consensus::RaftHandle;
 use cfgserver_state::State;
 use tracing::{info, warn};
 
 use super::config::ReadPolicy;
 use crate::board::Board;
-use crate::events::Hub;
+use crate::events::EventHub;
 use crate::probe::Probe;
 
 /// How often the status is updated. A change of leadership updates it at once.
 const STATUS_EVERY: Duration = Duration::from_millis(50);
 
 /// The task that periodically refreshes the node status on the board.
-pub(super) struct StatusKeeper {
+pub(super) struct StatusUpdater {
     pub(super) board: Arc<Board>,
-    pub(super) handle: Handle,
-    pub(super) hub: Arc<Hub>,
+    pub(super) handle: RaftHandle,
+    pub(super) hub: Arc<EventHub>,
     pub(super) probe: Probe,
     /// The fields that do not change while the node runs.
     pub(super) base: NodeStatus,
@@ -35,7 +35,7 @@ pub(super) struct StatusKeeper {
     pub(super) tasks: Tasks,
 }
 
-impl StatusKeeper {
+impl StatusUpdater {
     pub(super) async fn run(self) {
         let stopping = self.tasks.stopping();
         let mut leadership = self.handle.leadership();
@@ -45,7 +45,7 @@ impl StatusKeeper {
             let refuses = cut_off && self.policy == ReadPolicy::Contact;
             // A starting node has no contact yet: the time counts from when it has caught up.
             let since = before.out_of_contact.filter(|_| before.ready);
-            self.handle.complain(*lock(&self.board.complaints));
+            self.handle.set_problems(*lock(&self.board.complaints));
             let status = NodeStatus {
                 stalled_since: self.probe.stalled_since(),
                 probe_latency: self.probe.latency(),
@@ -104,7 +104,7 @@ fn node_events(state: &State, id: NodeId, kind: fn(InstanceRef) -> EventKind) ->
     let Some(node) = state.nodes().get(&id) else {
         return Vec::new();
     };
-    let (host, port) = state.header().shared.told(id, node);
+    let (host, port) = state.header().shared.announced_address(id, node);
     let event = |group: &Arc<Group>| Event {
         revision: None,
         group: Some(group.id),

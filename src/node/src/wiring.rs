@@ -10,29 +10,29 @@ use cfgserver_io::watch;
 use cfgserver_leader::messages::{Requester, Write, WriteError, WriteReply};
 use cfgserver_model::resp::Request;
 use cfgserver_model::{Event, NodeId, Term};
-use cfgserver_raft::consensus::{Applied, ApplySink, Handle};
+use cfgserver_raft::consensus::{AppliedEntry, ApplySink, RaftHandle};
 use cfgserver_raft::peers::Acceptor;
-use cfgserver_state::{State, differences};
+use cfgserver_state::{State, catch_up_events};
 use futures_util::future::BoxFuture;
 
-use crate::events::Hub;
-use crate::probe::{Announce, Votes};
-use crate::server::{Peers, Writes};
+use crate::events::EventHub;
+use crate::probe::{LocalEventSink, VoteTransport};
+use crate::server::{PeerConnectionHandler, WriteExecutor};
 
 /// Publishes applied states and events through the event hub, and forwards them to an optional
 /// observer.
-pub(super) struct ToHub {
-    hub: Arc<Hub>,
+pub(super) struct HubPublisher {
+    hub: Arc<EventHub>,
     witness: Option<Arc<dyn ApplySink>>,
 }
 
-impl ToHub {
-    pub(super) fn new(hub: Arc<Hub>, witness: Option<Arc<dyn ApplySink>>) -> Self {
+impl HubPublisher {
+    pub(super) fn new(hub: Arc<EventHub>, witness: Option<Arc<dyn ApplySink>>) -> Self {
         Self { hub, witness }
     }
 }
 
-impl ApplySink for ToHub {
+impl ApplySink for HubPublisher {
     fn applied(&self, state: Arc<State>, events: Vec<Event>) {
         if let Some(witness) = &self.witness {
             witness.applied(state.clone(), events.clone());
@@ -44,11 +44,11 @@ impl ApplySink for ToHub {
         if let Some(witness) = &self.witness {
             witness.replaced(before.clone(), after.clone());
         }
-        let events = differences(&before, &after);
+        let events = catch_up_events(&before, &after);
         self.hub.publish(after, events);
     }
 
-    fn entry(&self, entry: Applied<'_>) {
+    fn entry(&self, entry: AppliedEntry<'_>) {
         if let Some(witness) = &self.witness {
             witness.entry(entry);
         }
@@ -61,20 +61,20 @@ impl ApplySink for ToHub {
     }
 }
 
-impl Announce for ToHub {
+impl LocalEventSink for HubPublisher {
     fn announce(&self, event: Event) {
         self.hub.publish_local(event);
     }
 }
 
 /// Sends the votes of the probe to the current leader.
-pub(super) struct ToLeader {
-    handle: Handle,
+pub(super) struct RaftVoteTransport {
+    handle: RaftHandle,
     leader: watch::Receiver<Option<(NodeId, Term)>>,
 }
 
-impl ToLeader {
-    pub(super) fn start(handle: Handle, tasks: &Tasks) -> Self {
+impl RaftVoteTransport {
+    pub(super) fn start(handle: RaftHandle, tasks: &Tasks) -> Self {
         let mut leadership = handle.leadership();
         let (changes, leader) = watch::channel(None);
         let stopping = tasks.stopping();
@@ -94,7 +94,7 @@ impl ToLeader {
     }
 }
 
-impl Votes for ToLeader {
+impl VoteTransport for RaftVoteTransport {
     fn report(&self, report: VoteReport) -> BoxFuture<'_, Result<VoteAck, WriteError>> {
         Box::pin(self.handle.report_votes(report))
     }
@@ -104,14 +104,14 @@ impl Votes for ToLeader {
     }
 }
 
-impl Writes for Handle {
+impl WriteExecutor for RaftHandle {
     fn write(&self, write: Write, requester: Requester) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
         let handle = self.clone();
         Box::pin(async move { handle.write_for(write, requester).await })
     }
 }
 
-impl Peers for Acceptor {
+impl PeerConnectionHandler for Acceptor {
     fn is_peer_request(&self, name: &[u8]) -> bool {
         Self::is_peer_request(name)
     }

@@ -9,19 +9,19 @@ use cfgserver_io::lock;
 use cfgserver_leader::messages::Write;
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::NodeId;
-use cfgserver_raft::consensus::Handle;
+use cfgserver_raft::consensus::RaftHandle;
 use cfgserver_redis_cluster::MissingReport;
 
 use super::board::Board;
 
-const SEND_EVERY: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Periodically reports unreachable Redis Cluster primaries to the leader, until the node stops.
-pub(super) async fn send(board: Arc<Board>, handle: Handle, node: NodeId, clock: Clock) {
+pub(super) async fn report_unreachable_primaries(board: Arc<Board>, handle: RaftHandle, node: NodeId, clock: Clock) {
     loop {
-        tokio::time::sleep(SEND_EVERY).await;
+        tokio::time::sleep(REPORT_INTERVAL).await;
         let state = board.state();
-        let is_seen = |name| lock(&board.redis_clusters).picture(name).is_some();
+        let is_seen = |name| lock(&board.redis_clusters).snapshot(name).is_some();
         // A report without a Redis Cluster would say that all its primaries answer.
         let mut clusters = state.redis_clusters().peekable();
         if clusters.peek().is_none() || !clusters.all(|cluster| is_seen(&cluster.name)) {

@@ -45,10 +45,10 @@ mod tuning;
 mod types;
 mod write;
 
-pub use feed::{Applied, ApplySink};
-pub use handle::Handle;
-pub use identity::{Identity, Origin};
-pub use leader_api::{Checking, Failure, LeaderApi, Leadership, Working};
-pub use refounded::{Survivor, go_on_alone, restore, survivor};
-pub use start::{Formation, StartError, StartOptions, start};
+pub use feed::{AppliedEntry, ApplySink};
+pub use handle::RaftHandle;
+pub use identity::{MembershipOrigin, NodeIdentity};
+pub use leader_api::{LeaderApi, Leadership, NodeFailure, PreflightFuture, WriteFuture};
+pub use refounded::{Survivor, force_single_node, inspect_survivor, restore};
+pub use start::{RaftBootstrap, StartError, StartOptions, start};
 pub use tuning::Tuning;

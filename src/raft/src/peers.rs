@@ -24,11 +24,11 @@ mod round_trip;
 #[cfg(all(test, not(feature = "sim")))]
 mod secrets;
 
-pub use acceptor::{Acceptor, Answer, Caller, Service};
+pub use acceptor::{Acceptor, Caller, PeerReplyFuture, PeerService};
 use cfgserver_model::macros::named_enum;
 pub use handshake::HandshakeRefusal;
-pub use link::{CallError, Link, LinkParts, Links, Pending, Purpose};
-pub use local::{Local, Secret};
+pub use link::{CallError, Link, LinkParts, LinkPurpose, Links, PendingPeerReply};
+pub use local::{LocalPeerIdentity, Secret};
 pub use round_trip::RoundTrip;
 
 /// Version of the peer protocol. Nodes with different versions refuse each other.

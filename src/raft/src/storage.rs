@@ -11,9 +11,9 @@ mod rocks;
 
 use std::io;
 
-pub use bounds::{Bounds, take_bytes};
+pub use bounds::{LogBounds, take_bytes};
 use cfgserver_model::macros::listed_enum;
-use cfgserver_state::Record;
+use cfgserver_state::StateRecord;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use memory::MemoryStore;
 #[cfg(feature = "rocksdb")]
@@ -47,29 +47,29 @@ pub trait Store: Send + Sync + 'static {
     /// Removes the entries from `index` on. Becomes durable with the next durable write.
     fn truncate(&self, index: u64) -> io::Result<()>;
 
-    /// Removes the entries up to and including `index`, and stores `marker` under [`Meta::Purged`], as one write.
+    /// Removes the entries up to and including `index`, and stores `marker` under [`MetaKey::Purged`], as one write.
     fn purge(&self, index: u64, marker: Vec<u8>) -> io::Result<()>;
 
     /// Stores a value. Becomes durable with the next durable write.
-    fn put(&self, key: Meta, value: Vec<u8>) -> io::Result<()>;
+    fn put(&self, key: MetaKey, value: Vec<u8>) -> io::Result<()>;
 
     /// Stores a value; `done` is called when it is durable.
-    fn put_durable(&self, key: Meta, value: Vec<u8>, done: OnDurable) -> io::Result<()>;
+    fn put_durable(&self, key: MetaKey, value: Vec<u8>, done: OnDurable) -> io::Result<()>;
 
-    fn get(&self, key: Meta) -> io::Result<Option<Vec<u8>>>;
+    fn get(&self, key: MetaKey) -> io::Result<Option<Vec<u8>>>;
 
     /// Writes changed state records and their metadata as one write. Becomes durable with the next durable write.
-    fn write_state(&self, records: &[Record], meta: Vec<(Meta, Vec<u8>)>) -> io::Result<()>;
+    fn write_state(&self, records: &[StateRecord], meta: Vec<(MetaKey, Vec<u8>)>) -> io::Result<()>;
 
     /// Replaces the whole state and its metadata as one write, which is durable when this returns.
-    fn replace_state(&self, records: &[Record], meta: Vec<(Meta, Vec<u8>)>) -> io::Result<()>;
+    fn replace_state(&self, records: &[StateRecord], meta: Vec<(MetaKey, Vec<u8>)>) -> io::Result<()>;
 
     /// Returns all state records as key-value pairs.
     fn state(&self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>>;
 
     /// Returns whether the disk has enough free space, is low, or is full.
-    fn room(&self) -> Room {
-        Room::Enough
+    fn room(&self) -> DiskSpace {
+        DiskSpace::Enough
     }
 
     /// Returns the free disk space in bytes, if known.
@@ -80,12 +80,12 @@ pub trait Store: Send + Sync + 'static {
 
 /// Level of free disk space. The store only reports it; the caller decides which writes to reject.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Room {
+pub enum DiskSpace {
     /// Enough for all writes.
     #[default]
     Enough,
     /// Client writes must be rejected.
-    Short,
+    Low,
     /// Only votes may be written.
     Full,
 }
@@ -93,7 +93,7 @@ pub enum Room {
 listed_enum! {
     /// Keys of the values that are stored besides log and state.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-    pub enum Meta {
+    pub enum MetaKey {
         Vote,
         Committed,
         Purged,

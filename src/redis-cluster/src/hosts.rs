@@ -4,11 +4,13 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use cfgserver_model::{ClusterNodeId, ClusterPicture, Drain, DrainStage, PictureNode, RedisCluster, RedisClusterName};
+use cfgserver_model::{
+    ClusterNodeId, Drain, DrainStage, ObservedClusterNode, RedisCluster, RedisClusterName, RedisClusterSnapshot,
+};
 use cfgserver_state::State;
 
 /// Looks up the latest snapshot of a Redis Cluster by name.
-pub type Pictures<'a> = &'a dyn Fn(&RedisClusterName) -> Option<Arc<ClusterPicture>>;
+pub type ClusterSnapshotLookup<'a> = &'a dyn Fn(&RedisClusterName) -> Option<Arc<RedisClusterSnapshot>>;
 
 /// The drain progress of all Redis Cluster nodes on one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,13 +23,13 @@ pub struct HostShards {
     /// sync.
     pub back: usize,
     /// Number of primaries still to move away, or back.
-    pub left: u64,
+    pub remaining: u64,
     /// Blockers for the next stage of the drain, each as a cluster name or address with a reason.
-    pub waits: Vec<(String, String)>,
+    pub blockers: Vec<(String, String)>,
 }
 
 impl HostShards {
-    pub fn of(state: &State, pictures: Pictures<'_>, host: IpAddr, drain: &Drain) -> Self {
+    pub fn of(state: &State, pictures: ClusterSnapshotLookup<'_>, host: IpAddr, drain: &Drain) -> Self {
         let mut shards = Self::default();
         for cluster in state.redis_clusters_on(host) {
             match pictures(&cluster.name) {
@@ -35,7 +37,7 @@ impl HostShards {
                 None => {
                     shards.nodes += cluster.nodes_on(host).count();
                     shards
-                        .waits
+                        .blockers
                         .push((cluster.name.to_string(), "it was not seen yet".to_owned()));
                 }
             }
@@ -43,19 +45,19 @@ impl HostShards {
         shards
     }
 
-    fn add(&mut self, cluster: &RedisCluster, picture: &ClusterPicture, host: IpAddr, drain: &Drain) {
+    fn add(&mut self, cluster: &RedisCluster, picture: &RedisClusterSnapshot, host: IpAddr, drain: &Drain) {
         let here = || picture.nodes.iter().filter(|(_, node)| node.address.ip == host);
-        let left = match drain.is_in_force() {
+        let left = match drain.is_active() {
             true => here().filter(|(id, _)| picture.is_primary(id)).count(),
-            false => cluster.taken_from(host).count(),
+            false => cluster.shards_drained_from(host).count(),
         };
-        self.left += left as u64;
+        self.remaining += left as u64;
         if left > 0 || cluster.work.moving.is_some() {
             let why = picture.waits.first().map_or("a primary moves", String::as_str);
-            self.waits.push((cluster.name.to_string(), why.to_owned()));
+            self.blockers.push((cluster.name.to_string(), why.to_owned()));
         }
         for (id, node) in here() {
-            let run_id = node.facts().map(|facts| &facts.run_id);
+            let run_id = node.info().map(|facts| &facts.run_id);
             let fault = out_of_sync(picture, id, node);
             let is_new = match &drain.stage {
                 DrainStage::Ready { processes } => {
@@ -67,25 +69,25 @@ impl HostShards {
             self.down += usize::from(node.down_ms().is_some());
             self.back += usize::from(is_new && fault.is_none());
             // One that is off already is no obstacle. The others are on record by their processes, which show the reboot.
-            let is_off = drain.is_in_force() && node.down_ms().is_some();
+            let is_off = drain.is_active() && node.down_ms().is_some();
             let is_recorded = run_id == cluster.nodes.get(id).and_then(|known| known.run_id.as_ref());
             let fault = fault.or((!is_recorded).then_some("a new process")).filter(|_| !is_off);
-            self.waits
+            self.blockers
                 .extend(fault.map(|why| (node.address.to_string(), why.to_owned())));
         }
     }
 }
 
 /// Returns why a node is unreachable or out of sync.
-fn out_of_sync(picture: &ClusterPicture, id: &ClusterNodeId, node: &PictureNode) -> Option<&'static str> {
-    let Some(facts) = node.facts() else {
+fn out_of_sync(picture: &RedisClusterSnapshot, id: &ClusterNodeId, node: &ObservedClusterNode) -> Option<&'static str> {
+    let Some(facts) = node.info() else {
         return Some("it does not answer");
     };
     let (primary_id, primary) = picture.primary(node.shard?)?;
-    let Some(of_primary) = primary.facts() else {
+    let Some(of_primary) = primary.info() else {
         return Some("the primary of its shard does not answer");
     };
     // An older release cannot copy before its upgrade, for which the host may be drained.
     let can_copy = facts.release.can_load_data_of(&of_primary.release);
-    (primary_id != id && can_copy && !node.copies(primary)).then_some("it is not in sync")
+    (primary_id != id && can_copy && !node.is_in_sync_with(primary)).then_some("it is not in sync")
 }

@@ -34,16 +34,17 @@ pub mod testing;
 #[allow(clippy::unwrap_used)]
 mod tests;
 
-pub use hosts::{HostShards, Pictures};
-pub use next_step::{ClusterOrder, ClusterStep, Next, OrderKind, next_step};
-pub use picture::{draw, known_nodes};
-pub use primary::{Purpose, reasons, successors};
-pub use recovery::{Witnesses, lost_nodes, strayed_replicas};
+pub use hosts::{ClusterSnapshotLookup, HostShards};
+pub use next_step::{ClusterDecision, ClusterOrder, ClusterStep, OrderKind, next_step};
+pub use picture::{build_snapshot, known_nodes};
+pub use primary::{ShardMovePurpose, describe_blockers, ranked_candidates};
+pub use recovery::{UnreachableReports, misdirected_replicas, readdressed_nodes};
 pub use requests::{ClusterAction, ClusterPlan, ClusterRequest, MissingReport, check_request};
-pub use scene::ClusterScene;
-pub use sightings::{ClusterSightings, KnownClusters, NoAnswer};
+pub use scene::ClusterInput;
+pub use sightings::{ClusterSightings, NodePollError, ObservedClusters};
 pub use slots::{
-    PlannedSlots, SetSlot, SlotAt, SlotFindings, SlotJob, SlotStep, SlotWish, adopt, big_key_bytes, destination,
-    needs_sizes, next_slot_step, note_fault, plan_founding, plan_slots, primary_for, turn_back, unsettled,
+    NodeSlotView, PlannedSlots, SetSlot, SlotFindings, SlotIntent, SlotJob, SlotStep, adopt_slot_plan, big_key_bytes,
+    eventual_owner, needs_sizes, next_slot_step, plan_bootstrap, plan_slots, primary_for, record_batch_failure,
+    roll_back_batch, unsettled_slots,
 };
-pub use spares::{choose_spare, spare_fault};
+pub use spares::{choose_spare, spare_blocker};

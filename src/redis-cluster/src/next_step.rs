@@ -15,26 +15,26 @@
 use std::fmt;
 
 use cfgserver_model::{
-    Address, Age, AtomicWay, ClusterNodeId, ClusterWork, InstanceInfo, Loaded, NodeAnswers, PromotionKind, Role, RunId,
-    Slots,
+    Address, AtomicMigrationProtocol, ClusterNodeId, ClusterNodeReport, ClusterWork, DurationMs, InstanceInfo,
+    LoadedKeys, PromotionKind, Role, RunId, Slots,
 };
 
-use super::{ClusterScene, SlotJob, primary, recovery, replace, slots};
+use super::{ClusterInput, SlotJob, primary, recovery, replace, slots};
 
 /// How long the successor of a dead migration source pauses writes after each order, unless its
 /// slots are marked sooner.
-const HOLD_MS: Age = 3_000;
+const HOLD_MS: DurationMs = 3_000;
 
 /// The planner's decision for a Redis Cluster: nothing to do, wait, or take a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum ClusterDecision {
     /// Nothing is left to do.
-    Rest,
+    Idle,
     /// The work is blocked, for this reason.
-    Wait(String),
+    Blocked(String),
     /// The work waits for something that ends by itself: a full resync, a promotion, or the
     /// cool-down after one.
-    Await(String),
+    InProgress(String),
     Step(ClusterStep),
 }
 
@@ -89,25 +89,25 @@ pub enum OrderKind {
     Found,
     /// Begins an atomic migration.
     Migrate {
-        way: AtomicWay,
+        way: AtomicMigrationProtocol,
         slots: Slots,
         to: ClusterNodeId,
     },
-    CancelMigration(AtomicWay),
+    CancelMigration(AtomicMigrationProtocol),
     /// `CLIENT PAUSE` of writes, to a replica.
     HoldWrites,
 }
 
 impl ClusterOrder {
-    pub(super) fn new(address: Address, answers: &NodeAnswers, kind: OrderKind) -> Self {
-        let process = answers.facts.run_id.clone();
+    pub(super) fn new(address: Address, answers: &ClusterNodeReport, kind: OrderKind) -> Self {
+        let process = answers.instance_info.run_id.clone();
         Self { address, process, kind }
     }
 }
 
 impl OrderKind {
     /// Returns the command and its arguments.
-    pub fn words(&self) -> Vec<String> {
+    pub fn args(&self) -> Vec<String> {
         let meet = |other: &Address, bus_port: &Option<u16>| {
             let place = ["MEET".to_owned(), other.ip.to_string(), other.port.to_string()];
             place.into_iter().chain(bus_port.map(|port| port.to_string())).collect()
@@ -136,8 +136,8 @@ impl OrderKind {
             Self::Migrate { way, slots, to } => {
                 let ends = slots.ranges().flat_map(<[u16; 2]>::from).map(|slot| slot.to_string());
                 match way {
-                    AtomicWay::Redis => [texts(&["MIGRATION", "IMPORT"]), ends.collect()].concat(),
-                    AtomicWay::Valkey => [
+                    AtomicMigrationProtocol::Redis => [texts(&["MIGRATION", "IMPORT"]), ends.collect()].concat(),
+                    AtomicMigrationProtocol::Valkey => [
                         texts(&["MIGRATESLOTS", "SLOTSRANGE"]),
                         ends.collect(),
                         texts(&["NODE", to.as_str()]),
@@ -145,8 +145,8 @@ impl OrderKind {
                     .concat(),
                 }
             }
-            Self::CancelMigration(AtomicWay::Redis) => texts(&["MIGRATION", "CANCEL", "ALL"]),
-            Self::CancelMigration(AtomicWay::Valkey) => texts(&["CANCELSLOTMIGRATIONS"]),
+            Self::CancelMigration(AtomicMigrationProtocol::Redis) => texts(&["MIGRATION", "CANCEL", "ALL"]),
+            Self::CancelMigration(AtomicMigrationProtocol::Valkey) => texts(&["CANCELSLOTMIGRATIONS"]),
             Self::HoldWrites => return texts(&["CLIENT", "PAUSE", &HOLD_MS.to_string(), "WRITE"]),
         };
         std::iter::once("CLUSTER".to_owned()).chain(rest).collect()
@@ -154,15 +154,15 @@ impl OrderKind {
 
     /// Whether the node still meets the order's preconditions, by INFO from the connection that
     /// carries the order.
-    pub fn fits(&self, facts: &InstanceInfo) -> bool {
+    pub fn precondition_holds(&self, facts: &InstanceInfo) -> bool {
         let is_replica = facts.role == Role::Replica;
         facts.cluster_enabled
             && match self {
                 Self::Promote { kind, .. } => is_replica && (*kind != PromotionKind::Planned || facts.primary_link_up),
                 Self::Join { .. } | Self::Copy(_) | Self::Found | Self::SaveEmpty => !is_replica && facts.keys == 0,
-                Self::RewriteEmpty => !is_replica && facts.keys == 0 && facts.loaded == Loaded::Unknown,
+                Self::RewriteEmpty => !is_replica && facts.keys == 0 && facts.loaded == LoadedKeys::Unknown,
                 Self::DropOutdatedKeys => {
-                    let is_loaded = matches!(facts.loaded, Loaded::Snapshot(keys) if keys >= facts.keys);
+                    let is_loaded = matches!(facts.loaded, LoadedKeys::Snapshot(keys) if keys >= facts.keys);
                     !is_replica && is_loaded && !facts.loading && facts.replicas.is_empty()
                 }
                 Self::CopyAgain(_) | Self::HoldWrites => is_replica,
@@ -176,13 +176,13 @@ impl OrderKind {
 impl fmt::Display for OrderKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN: usize = 9;
-        let words = self.words();
+        let words = self.args();
         let more = if words.len() > SHOWN { " ..." } else { "" };
         write!(f, "{}{more}", words[..words.len().min(SHOWN)].join(" "))
     }
 }
 
-impl Next {
+impl ClusterDecision {
     /// Returns a step that only updates the record.
     pub(super) fn record(work: ClusterWork) -> Self {
         Self::record_and_order(work, Vec::new())
@@ -216,8 +216,8 @@ impl Next {
     /// nothing to do.
     fn unless(self, against: impl FnOnce() -> Option<String>) -> Self {
         match self {
-            Self::Rest => Self::Rest,
-            wanted => against().map_or(wanted, Self::Wait),
+            Self::Idle => Self::Idle,
+            wanted => against().map_or(wanted, Self::Blocked),
         }
     }
 
@@ -226,8 +226,8 @@ impl Next {
     fn or_else(self, other: impl FnOnce() -> Self) -> Self {
         match self {
             Self::Step(_) => self,
-            Self::Rest => other(),
-            Self::Wait(_) | Self::Await(_) => Some(other())
+            Self::Idle => other(),
+            Self::Blocked(_) | Self::InProgress(_) => Some(other())
                 .filter(|other| matches!(other, Self::Step(_)))
                 .unwrap_or(self),
         }
@@ -236,7 +236,7 @@ impl Next {
 
 /// Plans the next step for a Redis Cluster. `was_ordered` is whether this leader has sent the order
 /// for the recorded promotion.
-pub fn next_step(scene: &ClusterScene<'_>, was_ordered: bool) -> Next {
+pub fn next_step(scene: &ClusterInput<'_>, was_ordered: bool) -> ClusterDecision {
     if let Some(moving) = &scene.cluster.work.moving {
         return primary::follow_up(scene, moving, was_ordered);
     }
@@ -246,11 +246,11 @@ pub fn next_step(scene: &ClusterScene<'_>, was_ordered: bool) -> Next {
     recovery::drop_ended(scene, &mut work);
     slots::drop_ended(scene, &mut work);
     if work != scene.cluster.work {
-        return Next::record(work);
+        return ClusterDecision::record(work);
     }
     if let Some(wanted) = &scene.cluster.work.recovery {
-        let next = recovery::mend_addresses(scene).or_else(|| recovery::promote(scene, wanted));
-        return next.unless(|| scene.forbidden());
+        let next = recovery::repair_addresses(scene).or_else(|| recovery::promote(scene, wanted));
+        return next.unless(|| scene.orders_blocker());
     }
     let planned = || primary::next(scene).or_else(|| replace::next(scene));
     let next = || match scene
@@ -260,8 +260,10 @@ pub fn next_step(scene: &ClusterScene<'_>, was_ordered: bool) -> Next {
         .as_ref()
         .and_then(|slots| Some((slots, slots.batch.as_ref()?)))
     {
-        Some((slots, batch)) => slots::go_on(scene, slots, batch),
-        None => planned().unless(|| scene.unrest()).or_else(|| slots::next(scene)),
+        Some((slots, batch)) => slots::continue_batch(scene, slots, batch),
+        None => planned().unless(|| scene.instability()).or_else(|| slots::next(scene)),
     };
-    recovery::mend_addresses(scene).or_else(next).unless(|| scene.held())
+    recovery::repair_addresses(scene)
+        .or_else(next)
+        .unless(|| scene.planned_work_blocker())
 }

@@ -6,31 +6,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, Age, ClusterNodeId, ClusterPicture, ClusterView, Failing, Instant, KnownNode, KnownNodes, NodeAnswers,
-    NodeLine, PictureNode, Presence, RedisCluster, Shard, ShardNumber, Slots,
+    Address, ClusterNodeId, ClusterNodeReport, ClusterView, DurationMs, FailureFlag, Instant, KnownNode, KnownNodes,
+    NodeLine, NodeReachability, ObservedClusterNode, RedisCluster, RedisClusterSnapshot, Shard, ShardNumber, Slots,
 };
 
-use super::{ClusterSightings, NoAnswer};
+use super::{ClusterSightings, NodePollError};
 
 /// Redis's default, for nodes that do not show their settings.
-const NODE_TIMEOUT_MS: Age = 15_000;
+const NODE_TIMEOUT_MS: DurationMs = 15_000;
 
 /// The addresses at which each node answers, with its replies. A node may answer at several.
-type Found<'a> = BTreeMap<&'a ClusterNodeId, Vec<(Address, &'a Arc<NodeAnswers>)>>;
+type RepliesByNode<'a> = BTreeMap<&'a ClusterNodeId, Vec<(Address, &'a Arc<ClusterNodeReport>)>>;
 
 /// Builds the snapshot at `now`, and records in the sightings since when nodes have been missing.
-pub fn draw(cluster: &RedisCluster, sightings: &mut ClusterSightings, now: Instant) -> ClusterPicture {
+pub fn build_snapshot(cluster: &RedisCluster, sightings: &mut ClusterSightings, now: Instant) -> RedisClusterSnapshot {
     let seen = sightings.clone();
-    let mut found = Found::new();
+    let mut found = RepliesByNode::new();
     for (address, answers) in seen.answering() {
         found.entry(&answers.view.id).or_default().push((address, answers));
     }
     let members = members(cluster, &found);
     let views: Vec<&ClusterView> = members.iter().filter_map(|id| view_of(&found, id)).collect();
     let missing = sightings.note_missing(&members, |id| !found.contains_key(id), now);
-    let mut picture = ClusterPicture {
+    let mut picture = RedisClusterSnapshot {
         at: now,
-        ..ClusterPicture::default()
+        ..RedisClusterSnapshot::default()
     };
     let mut lines = BTreeMap::new();
     for id in &members {
@@ -42,14 +42,14 @@ pub fn draw(cluster: &RedisCluster, sightings: &mut ClusterSightings, now: Insta
         let newest = others.iter().copied().max_by_key(|line| line.epoch);
         let line = view_of(&found, id).map(|view| &view.own).or(newest);
         let line = line.or(last.map(|(answers, _)| &answers.view.own));
-        let node = PictureNode {
+        let node = ObservedClusterNode {
             address,
             presence: presence(seen.at(address), missing.get(id).copied(), &others),
             shard: None,
             slots: line.map(|line| line.slots.clone()).unwrap_or_default(),
             last: last.map(|(answers, _)| answers.clone()),
             role_ms: last.map_or(0, |(_, role_ms)| role_ms),
-            is_suspected: others.iter().any(|line| line.failing != Failing::No),
+            is_suspected: others.iter().any(|line| line.failing != FailureFlag::No),
         };
         picture.nodes.insert(id.clone(), node);
         lines.extend(line.map(|line| (id, line)));
@@ -59,7 +59,7 @@ pub fn draw(cluster: &RedisCluster, sightings: &mut ClusterSightings, now: Insta
     let timeouts = picture.nodes.values();
     let timeouts = timeouts.filter_map(|node| node.last.as_ref()?.settings.node_timeout_ms);
     picture.node_timeout_ms = timeouts.max().unwrap_or(NODE_TIMEOUT_MS);
-    for address in cluster.outsiders() {
+    for address in cluster.extra_watched_addresses() {
         let result = seen.at(address).cloned();
         let result = result.map(|result| result.map_err(|fault| fault.why().clone()));
         picture.outside.extend(result.map(|result| (address, result)));
@@ -72,7 +72,7 @@ pub fn draw(cluster: &RedisCluster, sightings: &mut ClusterSightings, now: Insta
     picture
 }
 
-fn view_of<'a>(found: &Found<'a>, id: &ClusterNodeId) -> Option<&'a ClusterView> {
+fn view_of<'a>(found: &RepliesByNode<'a>, id: &ClusterNodeId) -> Option<&'a ClusterView> {
     Some(&found.get(id)?.first()?.1.view)
 }
 
@@ -80,7 +80,7 @@ fn view_of<'a>(found: &Found<'a>, id: &ClusterNodeId) -> Option<&'a ClusterView>
 ///
 /// A node that was reset, or has joined another Redis Cluster, must not speak for this one. So a
 /// view counts only if it has slots and at least half of the known nodes.
-fn members(cluster: &RedisCluster, found: &Found<'_>) -> BTreeSet<ClusterNodeId> {
+fn members(cluster: &RedisCluster, found: &RepliesByNode<'_>) -> BTreeSet<ClusterNodeId> {
     let known: Vec<&ClusterView> = cluster.nodes.keys().filter_map(|id| view_of(found, id)).collect();
     let speaks = |view: &&ClusterView| {
         let listed = cluster.nodes.keys().filter(|id| view.line(id).is_some());
@@ -103,9 +103,14 @@ fn members(cluster: &RedisCluster, found: &Found<'_>) -> BTreeSet<ClusterNodeId>
 
 /// Returns the address at which a node answers, preferring the one that its peers know. For an
 /// unreachable node, returns the address that they or the record have.
-fn address_of(cluster: &RedisCluster, found: &Found<'_>, id: &ClusterNodeId, others: &[&NodeLine]) -> Option<Address> {
+fn address_of(
+    cluster: &RedisCluster,
+    found: &RepliesByNode<'_>,
+    id: &ClusterNodeId,
+    others: &[&NodeLine],
+) -> Option<Address> {
     let recorded = cluster.nodes.get(id).map(|node| node.address);
-    let reached = others.iter().filter(|line| line.failing == Failing::No);
+    let reached = others.iter().filter(|line| line.failing == FailureFlag::No);
     let told = reached.filter_map(|line| line.address).chain(recorded);
     let mut told = told.chain(others.iter().filter_map(|line| line.address));
     match found.get(id) {
@@ -117,35 +122,37 @@ fn address_of(cluster: &RedisCluster, found: &Found<'_>, id: &ClusterNodeId, oth
 }
 
 fn presence(
-    at_address: Option<&Result<Arc<NodeAnswers>, NoAnswer>>,
-    missing_ms: Option<Age>,
+    at_address: Option<&Result<Arc<ClusterNodeReport>, NodePollError>>,
+    missing_ms: Option<DurationMs>,
     others: &[&NodeLine],
-) -> Presence {
-    let Some(ms) = missing_ms else { return Presence::Up };
-    if let Some(Err(NoAnswer::Unreadable(why))) = at_address {
-        return Presence::Unknown(why.clone());
+) -> NodeReachability {
+    let Some(ms) = missing_ms else {
+        return NodeReachability::Up;
+    };
+    if let Some(Err(NodePollError::Unreadable(why))) = at_address {
+        return NodeReachability::Unknown(why.clone());
     }
     // Without a majority of primaries, a node is suspected for ever, and never counts as failed.
-    let suspecting = others.iter().filter(|line| line.failing != Failing::No).count();
-    let has_failed = others.iter().any(|line| line.failing == Failing::Failed) || 2 * suspecting > others.len();
+    let suspecting = others.iter().filter(|line| line.failing != FailureFlag::No).count();
+    let has_failed = others.iter().any(|line| line.failing == FailureFlag::Failed) || 2 * suspecting > others.len();
     match has_failed && at_address.is_some() {
-        true => Presence::Down(ms),
-        false => Presence::Silent(ms),
+        true => NodeReachability::Down(ms),
+        false => NodeReachability::Unreachable(ms),
     }
 }
 
-fn add_slots(picture: &mut ClusterPicture, views: &[&ClusterView]) {
+fn add_slots(picture: &mut RedisClusterSnapshot, views: &[&ClusterView]) {
     let claims = || views.iter().map(|view| &view.own.slots);
     let claimed = Slots::union(claims());
     for node in picture.nodes.values_mut().filter(|node| !node.is_up()) {
         node.slots = node.slots.without(&claimed);
     }
-    picture.disputed = Slots::shared(claims());
+    picture.disputed = Slots::overlapping(claims());
     // Replicas of Valkey repeat the marks of their primaries, later.
     let primaries = views.iter().filter(|view| view.own.primary.is_none());
     picture.open = Slots::of(primaries.flat_map(|view| view.marks.keys().copied()));
     if !views.is_empty() {
-        picture.uncovered = Slots::union(picture.nodes.values().map(|node| &node.slots)).others();
+        picture.uncovered = Slots::union(picture.nodes.values().map(|node| &node.slots)).complement();
     }
     let agrees = |view: &ClusterView, other: &ClusterView| {
         let line = view.line(&other.id);
@@ -158,7 +165,7 @@ fn add_slots(picture: &mut ClusterPicture, views: &[&ClusterView]) {
 }
 
 /// Numbers the shards, and gives each its nodes.
-fn add_shards(picture: &mut ClusterPicture, cluster: &RedisCluster, lines: &BTreeMap<&ClusterNodeId, &NodeLine>) {
+fn add_shards(picture: &mut RedisClusterSnapshot, cluster: &RedisCluster, lines: &BTreeMap<&ClusterNodeId, &NodeLine>) {
     let recorded = |id: &ClusterNodeId| cluster.nodes.get(id)?.shard;
     let primary_of = |id: &ClusterNodeId| lines.get(id)?.primary.as_ref();
     let mut numbers = number_primaries(picture, cluster, lines);
@@ -190,18 +197,18 @@ fn add_shards(picture: &mut ClusterPicture, cluster: &RedisCluster, lines: &BTre
 /// Assigns shard numbers to primaries. Existing shards keep theirs; new ones are numbered in the
 /// order of their slots.
 fn number_primaries(
-    picture: &ClusterPicture,
+    picture: &RedisClusterSnapshot,
     cluster: &RedisCluster,
     lines: &BTreeMap<&ClusterNodeId, &NodeLine>,
 ) -> BTreeMap<ClusterNodeId, ShardNumber> {
     let recorded = |id: &ClusterNodeId| cluster.nodes.get(id)?.shard;
-    let leads = |(id, node): &(&ClusterNodeId, &PictureNode)| match lines.contains_key(id) {
+    let leads = |(id, node): &(&ClusterNodeId, &ObservedClusterNode)| match lines.contains_key(id) {
         true => !node.slots.is_empty(),
         false => cluster.nodes.get(*id).is_some_and(|known| known.is_primary),
     };
     let mut primaries: Vec<_> = picture.nodes.iter().filter(leads).collect();
     primaries.sort_by_key(|(id, _)| Reverse(lines.get(id).map(|line| line.epoch)));
-    let mut owners: BTreeMap<ShardNumber, (&ClusterNodeId, &PictureNode)> = BTreeMap::new();
+    let mut owners: BTreeMap<ShardNumber, (&ClusterNodeId, &ObservedClusterNode)> = BTreeMap::new();
     let mut new = Vec::new();
     for (id, node) in primaries {
         let replicas = lines.iter().filter(|(_, line)| line.primary.as_ref() == Some(id));
@@ -209,7 +216,7 @@ fn number_primaries(
         match number.map(|number| (number, owners.get(&number))) {
             Some((number, None)) => _ = owners.insert(number, (id, node)),
             // A former primary that is back, and has not heard of its successor yet.
-            Some((_, Some((_, owner)))) if !Slots::shared([&owner.slots, &node.slots]).is_empty() => {}
+            Some((_, Some((_, owner)))) if !Slots::overlapping([&owner.slots, &node.slots]).is_empty() => {}
             _ => new.push((id, node)),
         }
     }
@@ -223,10 +230,10 @@ fn number_primaries(
 }
 
 /// Returns the node records that the replicated state should have for this snapshot.
-pub fn known_nodes(cluster: &RedisCluster, picture: &ClusterPicture) -> KnownNodes {
-    let known = |(id, node): (&ClusterNodeId, &PictureNode)| {
+pub fn known_nodes(cluster: &RedisCluster, picture: &RedisClusterSnapshot) -> KnownNodes {
+    let known = |(id, node): (&ClusterNodeId, &ObservedClusterNode)| {
         let recorded = cluster.nodes.get(id);
-        let run_id = node.facts().map(|facts| &facts.run_id);
+        let run_id = node.info().map(|facts| &facts.run_id);
         let known = KnownNode {
             address: node.address,
             shard: node.shard,

@@ -5,90 +5,99 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, Age, ClusterNodeId, ClusterPicture, ClusterWork, Failing, Instant, NodeAnswers, NodeId, PictureNode,
-    PromotionKind, Recovery, Role, ShardNumber,
+    Address, ClusterNodeId, ClusterNodeReport, ClusterWork, DurationMs, FailureFlag, Instant, NodeId,
+    ObservedClusterNode, PromotionKind, RedisClusterRecovery, RedisClusterSnapshot, Role, ShardNumber,
 };
 
-use super::{ClusterOrder, ClusterScene, Next, OrderKind, primary};
+use super::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind, primary};
 
 /// How long the other shards get to elect a primary by themselves, once there is a majority.
-const ELECTIONS_MS: Age = 2_000;
+const ELECTIONS_MS: DurationMs = 2_000;
 /// `repl-ping-replica-period`, which Redis adds to the age that the data of a candidate may have.
-const PING_PERIOD_MS: Age = 10_000;
+const PING_PERIOD_MS: DurationMs = 10_000;
 const VALIDITY_FACTOR: u64 = 10;
 /// Maximum age of a node's report of unreachable primaries.
-const REPORT_MS_MAX: Age = 3_000;
+const REPORT_MS_MAX: DurationMs = 3_000;
 
 /// Each cfgserver node's latest report of the shard primaries that it cannot reach, and for how
 /// long.
 #[derive(Debug, Default)]
-pub struct Witnesses(BTreeMap<NodeId, (Instant, BTreeMap<ClusterNodeId, Age>)>);
+pub struct UnreachableReports(BTreeMap<NodeId, (Instant, BTreeMap<ClusterNodeId, DurationMs>)>);
 
-impl Witnesses {
-    pub fn put(&mut self, node: NodeId, missing: BTreeMap<ClusterNodeId, Age>, now: Instant) {
+impl UnreachableReports {
+    pub fn put(&mut self, node: NodeId, missing: BTreeMap<ClusterNodeId, DurationMs>, now: Instant) {
         self.0.insert(node, (now, missing));
     }
 
     /// Returns a node's report, if it has a recent one.
-    pub(super) fn of(&self, node: NodeId, now: Instant) -> Option<&BTreeMap<ClusterNodeId, Age>> {
+    pub(super) fn of(&self, node: NodeId, now: Instant) -> Option<&BTreeMap<ClusterNodeId, DurationMs>> {
         let (at, missing) = self.0.get(&node)?;
         (now.since(*at) <= REPORT_MS_MAX).then_some(missing)
     }
 }
 
 /// Returns the dead primary's replica with the most data. Replicas that never synced are excluded.
-pub(super) fn best_replica(picture: &ClusterPicture, shard: ShardNumber) -> Option<(&ClusterNodeId, &NodeAnswers)> {
+pub(super) fn best_replica(
+    picture: &RedisClusterSnapshot,
+    shard: ShardNumber,
+) -> Option<(&ClusterNodeId, &ClusterNodeReport)> {
     let (id, primary) = picture.primary(shard)?;
-    let was_empty = primary.last.as_ref().is_some_and(|last| last.facts.keys == 0);
+    let was_empty = primary.last.as_ref().is_some_and(|last| last.instance_info.keys == 0);
     let replicas = picture
         .replicas(shard)
-        .filter_map(|(id, node)| Some((id, node.answers()?)));
+        .filter_map(|(id, node)| Some((id, node.report()?)));
     let usable = replicas.filter(|(_, answers)| {
-        let facts = &answers.facts;
+        let facts = &answers.instance_info;
         let was_connected = facts.primary_link_down_ms.is_some();
         let has_data = facts.keys > 0 || was_connected || was_empty;
         answers.view.own.primary.as_ref() == Some(id) && !facts.loading && has_data
     });
-    usable.max_by_key(|(_, answers)| (answers.facts.replica_offset, answers.facts.keys))
+    usable.max_by_key(|(_, answers)| (answers.instance_info.replica_offset, answers.instance_info.keys))
 }
 
 /// Returns the shards whose primaries an operator has declared dead, that are still down, and that
 /// have a replica.
-fn left<'a>(scene: &ClusterScene<'a>, wanted: &Recovery) -> Vec<(ShardNumber, &'a ClusterNodeId, &'a NodeAnswers)> {
-    let picture = scene.picture;
+fn left<'a>(
+    scene: &ClusterInput<'a>,
+    wanted: &RedisClusterRecovery,
+) -> Vec<(ShardNumber, &'a ClusterNodeId, &'a ClusterNodeReport)> {
+    let picture = scene.snapshot;
     let primaries = picture.primaries();
-    let dead = primaries.filter(|(_, id, node)| wanted.dead.contains(id) && node.missing_ms().is_some());
+    let dead = primaries.filter(|(_, id, node)| wanted.dead.contains(id) && node.unreachable_ms().is_some());
     let replaceable =
         dead.filter_map(|(shard, ..)| best_replica(picture, shard).map(|(id, answers)| (shard, id, answers)));
     replaceable.collect()
 }
 
 /// Whether a replica starts an election by itself.
-fn stands(scene: &ClusterScene<'_>, replica: &NodeAnswers) -> bool {
-    let timeout_ms = scene.picture.node_timeout_ms;
+fn stands(scene: &ClusterInput<'_>, replica: &ClusterNodeReport) -> bool {
+    let timeout_ms = scene.snapshot.node_timeout_ms;
     let factor = replica.settings.validity_factor.unwrap_or(VALIDITY_FACTOR);
     let valid_ms = timeout_ms
         .saturating_mul(factor.saturating_add(1))
         .saturating_add(PING_PERIOD_MS);
-    let is_recent = replica.facts.primary_link_down_ms.is_some_and(|ms| ms <= valid_ms);
-    replica.settings.never_stands != Some(true) && (factor == 0 || is_recent)
+    let is_recent = replica
+        .instance_info
+        .primary_link_down_ms
+        .is_some_and(|ms| ms <= valid_ms);
+    replica.settings.replica_no_failover != Some(true) && (factor == 0 || is_recent)
 }
 
 /// Plans the next recovery promotion: as few `TAKEOVER`s as restore the majority, then time for
 /// elections, then `FORCE`.
-pub(super) fn promote(scene: &ClusterScene<'_>, wanted: &Recovery) -> Next {
+pub(super) fn promote(scene: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -> ClusterDecision {
     let left = left(scene, wanted);
     let Some((shard, to, _)) = left.first().copied() else {
-        return Next::Wait("the nodes find each other".to_owned());
+        return ClusterDecision::Blocked("the nodes find each other".to_owned());
     };
-    let picture = scene.picture;
+    let picture = scene.snapshot;
     // A primary that a replica still hears would go on taking writes beside its successor.
     if let Some((shard, ..)) = left.iter().find(|(shard, ..)| {
         picture
             .primary(*shard)
             .is_some_and(|(_, node)| node.down_ms().is_none())
     }) {
-        return Next::Wait(format!("shard {shard}: other nodes still reach its primary"));
+        return ClusterDecision::Blocked(format!("shard {shard}: other nodes still reach its primary"));
     }
     if !picture.has_majority() || defects::is_on(Mutation::TakeoverWithMajority) {
         return primary::begin(scene, scene.work(), shard, to, PromotionKind::Takeover);
@@ -96,80 +105,85 @@ pub(super) fn promote(scene: &ClusterScene<'_>, wanted: &Recovery) -> Next {
     // Two elections at the same moment split the votes.
     let is_early = wanted.promoted_at.is_some_and(|at| scene.since(at) < ELECTIONS_MS);
     if is_early && left.iter().any(|(.., replica)| stands(scene, replica)) {
-        return Next::Wait("the other shards elect their primaries".to_owned());
+        return ClusterDecision::Blocked("the other shards elect their primaries".to_owned());
     }
     primary::begin(scene, scene.work(), shard, to, PromotionKind::Force)
 }
 
-pub(super) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
+pub(super) fn drop_ended(scene: &ClusterInput<'_>, work: &mut ClusterWork) {
     let Some(wanted) = &work.recovery else { return };
     let was_asked = wanted
         .at
         .iter()
-        .all(|address| scene.picture.outside.contains_key(address));
-    let is_done = was_asked && left(scene, wanted).is_empty() && mend_addresses(scene) == Next::Rest;
+        .all(|address| scene.snapshot.outside.contains_key(address));
+    let is_done = was_asked && left(scene, wanted).is_empty() && repair_addresses(scene) == ClusterDecision::Idle;
     if is_done || wanted.until <= scene.times.log {
         work.recovery = None;
     }
 }
 
 /// Returns the nodes for which `seeker` has a stale address.
-fn lost_by<'a>(picture: &'a ClusterPicture, seeker: &'a NodeAnswers) -> impl Iterator<Item = &'a PictureNode> {
+fn lost_by<'a>(
+    picture: &'a RedisClusterSnapshot,
+    seeker: &'a ClusterNodeReport,
+) -> impl Iterator<Item = &'a ObservedClusterNode> {
     let lines = seeker.view.others.iter();
     let known = lines.filter_map(|(id, line)| Some((picture.nodes.get(id)?, line)));
-    let lost =
-        known.filter(|(node, line)| node.is_up() && line.failing != Failing::No && line.address != Some(node.address));
+    let lost = known
+        .filter(|(node, line)| node.is_up() && line.failing != FailureFlag::No && line.address != Some(node.address));
     lost.map(|(node, _)| node)
 }
 
 /// Returns the current addresses of the nodes for which any peer has a stale address.
-pub fn lost_nodes(picture: &ClusterPicture) -> BTreeSet<Address> {
-    let lost = picture.answering().flat_map(|(_, answers)| lost_by(picture, answers));
+pub fn readdressed_nodes(picture: &RedisClusterSnapshot) -> BTreeSet<Address> {
+    let lost = picture
+        .reachable_nodes()
+        .flat_map(|(_, answers)| lost_by(picture, answers));
     lost.map(|node| node.address).collect()
 }
 
 /// Returns the replicas that replicate from an address other than their primary's, each with that
 /// primary.
-pub fn strayed_replicas(
-    picture: &ClusterPicture,
-) -> impl Iterator<Item = (&PictureNode, &ClusterNodeId, &PictureNode)> {
-    picture.answering().filter_map(|(node, answers)| {
+pub fn misdirected_replicas(
+    picture: &RedisClusterSnapshot,
+) -> impl Iterator<Item = (&ObservedClusterNode, &ClusterNodeId, &ObservedClusterNode)> {
+    picture.reachable_nodes().filter_map(|(node, answers)| {
         let (id, primary) = picture.nodes.get_key_value(answers.view.own.primary.as_ref()?)?;
-        let facts = &answers.facts;
+        let facts = &answers.instance_info;
         let asks_other = facts.role == Role::Replica && facts.primary != Some(primary.address);
-        (asks_other && primary.is_up() && picture.is_primary(id) && !node.copies(primary))
+        (asks_other && primary.is_up() && picture.is_primary(id) && !node.is_in_sync_with(primary))
             .then_some((node, id, primary))
     })
 }
 
 /// Repairs stale addresses: one node meets those that it has lost, and gossip informs the rest.
 /// Then replicas are pointed at their primaries again.
-pub(super) fn mend_addresses(scene: &ClusterScene<'_>) -> Next {
-    let picture = scene.picture;
+pub(super) fn repair_addresses(scene: &ClusterInput<'_>) -> ClusterDecision {
+    let picture = scene.snapshot;
     let seeker = picture
-        .answering()
+        .reachable_nodes()
         .find(|(_, answers)| lost_by(picture, answers).next().is_some());
     if let Some((node, answers)) = seeker {
-        let meet = |other: &PictureNode| {
-            let bus_port = other.answers().and_then(|its| its.view.own.bus_port);
+        let meet = |other: &ObservedClusterNode| {
+            let bus_port = other.report().and_then(|its| its.view.own.bus_port);
             let other = other.address;
             ClusterOrder::new(node.address, answers, OrderKind::Meet { other, bus_port })
         };
-        return Next::order(lost_by(picture, answers).map(meet).collect());
+        return ClusterDecision::order(lost_by(picture, answers).map(meet).collect());
     }
     // A primary that is back empty must not be copied: the replica may have the last data.
-    let keeps_data = |replica: &NodeAnswers, primary: &PictureNode| {
-        replica.facts.keys == 0 || primary.facts().is_some_and(|facts| facts.keys > 0 && !facts.loading)
+    let keeps_data = |replica: &ClusterNodeReport, primary: &ObservedClusterNode| {
+        replica.instance_info.keys == 0 || primary.info().is_some_and(|facts| facts.keys > 0 && !facts.loading)
     };
-    let orders = strayed_replicas(picture).filter_map(|(node, id, primary)| {
-        let answers = node.answers().filter(|answers| keeps_data(answers, primary))?;
+    let orders = misdirected_replicas(picture).filter_map(|(node, id, primary)| {
+        let answers = node.report().filter(|answers| keeps_data(answers, primary))?;
         let knows_address = answers.view.line(id)?.address == Some(primary.address);
         knows_address.then(|| ClusterOrder::new(node.address, answers, OrderKind::CopyAgain(id.clone())))
     });
     let orders: Vec<ClusterOrder> = orders.collect();
     if orders.is_empty() {
-        Next::Rest
+        ClusterDecision::Idle
     } else {
-        Next::order(orders)
+        ClusterDecision::order(orders)
     }
 }

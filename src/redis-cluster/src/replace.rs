@@ -8,24 +8,25 @@
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, Age, ClusterNodeId, ClusterWork, NodeAnswers, PictureNode, ReplaceAfter, Replacement, Role, ShardNumber,
+    Address, ClusterNodeId, ClusterNodeReport, ClusterWork, DurationMs, NodeReplacement, ObservedClusterNode,
+    ReplaceAfter, Role, ShardNumber,
 };
 
-use super::{ClusterOrder, ClusterScene, Next, OrderKind, choose_spare, spare_fault};
+use super::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind, choose_spare, spare_blocker};
 
 /// How many replaced nodes are remembered.
 const RETIRED_MAX: usize = 32;
 
-impl ClusterScene<'_> {
+impl ClusterInput<'_> {
     /// Returns the time until a node that is down is replaced automatically; `None` if it will not
     /// be.
-    pub fn replaced_in_ms(&self, id: &ClusterNodeId) -> Option<Age> {
+    pub fn replaced_in_ms(&self, id: &ClusterNodeId) -> Option<DurationMs> {
         let ReplaceAfter::Ms(after_ms) = self.cluster.config.replace_after else {
             return None;
         };
-        let node = self.picture.nodes.get(id)?;
+        let node = self.snapshot.nodes.get(id)?;
         let is_expected_back = self.is_drained(node.address);
-        let is_replica = node.shard.is_some() && !self.picture.is_primary(id);
+        let is_replica = node.shard.is_some() && !self.snapshot.is_primary(id);
         let has_spares = self.cluster.spares().next().is_some();
         let down_ms = node
             .down_ms()
@@ -34,9 +35,9 @@ impl ClusterScene<'_> {
     }
 
     /// Builds the record of a replacement that begins now.
-    pub(super) fn replacement(&self, old: &ClusterNodeId, spare: Address, is_asked: bool) -> Option<Replacement> {
-        let (node, answers) = (self.picture.nodes.get(old)?, self.outside(spare)?);
-        Some(Replacement {
+    pub(super) fn replacement(&self, old: &ClusterNodeId, spare: Address, is_asked: bool) -> Option<NodeReplacement> {
+        let (node, answers) = (self.snapshot.nodes.get(old)?, self.outside(spare)?);
+        Some(NodeReplacement {
             shard: node.shard?,
             old: old.clone(),
             old_address: node.address,
@@ -47,72 +48,72 @@ impl ClusterScene<'_> {
     }
 }
 
-pub(super) fn next(scene: &ClusterScene<'_>) -> Next {
+pub(super) fn next(scene: &ClusterInput<'_>) -> ClusterDecision {
     let next = match (clear_retired(scene), &scene.cluster.work.replacing) {
         (Some(orders), _) => orders,
         (None, Some(replacing)) => go_on(scene, replacing),
         (None, None) => begin(scene),
     };
     match next {
-        Next::Step(_) => scene.incomplete().map_or(next, Next::Wait),
+        ClusterDecision::Step(_) => scene.unknown_node_blocker().map_or(next, ClusterDecision::Blocked),
         next => next,
     }
 }
 
 /// Begins to replace a replica that has been down for too long. Shards with the fewest synced
 /// replicas go first.
-fn begin(scene: &ClusterScene<'_>) -> Next {
-    let picture = scene.picture;
+fn begin(scene: &ClusterInput<'_>) -> ClusterDecision {
+    let picture = scene.snapshot;
     let due = picture
         .nodes
         .iter()
         .filter(|(id, _)| scene.replaced_in_ms(id) == Some(0));
     let mut due: Vec<(&ClusterNodeId, ShardNumber)> = due.filter_map(|(id, node)| Some((id, node.shard?))).collect();
-    due.sort_by_key(|(_, shard)| picture.copies(*shard).count());
+    due.sort_by_key(|(_, shard)| picture.in_sync_replicas(*shard).count());
     let mut waits = None;
     for (old, shard) in due {
         match choose_spare(scene, shard, old) {
             Ok(spare) => {
                 let mut work = scene.work();
                 work.replacing = scene.replacement(old, spare, false);
-                return Next::record(work);
+                return ClusterDecision::record(work);
             }
             Err(why) => _ = waits.get_or_insert(format!("shard {shard}: {why}")),
         }
     }
-    waits.map_or(Next::Rest, Next::Wait)
+    waits.map_or(ClusterDecision::Idle, ClusterDecision::Blocked)
 }
 
-fn go_on(scene: &ClusterScene<'_>, replacing: &Replacement) -> Next {
-    let (picture, shard) = (scene.picture, replacing.shard);
+fn go_on(scene: &ClusterInput<'_>, replacing: &NodeReplacement) -> ClusterDecision {
+    let (picture, shard) = (scene.snapshot, replacing.shard);
     let joined = picture.nodes.get(&replacing.spare);
     let address = joined.map_or(replacing.spare_address, |node| node.address);
-    let wait = |why: String| Next::Wait(format!("shard {shard}: {why}"));
+    let wait = |why: String| ClusterDecision::Blocked(format!("shard {shard}: {why}"));
     let Some((primary_id, primary)) = picture.primary(shard).filter(|(id, _)| **id != replacing.old) else {
         return wait(format!("{} is still the primary", replacing.old_address));
     };
     let Some((spare, of_primary)) = scene
-        .newcomer(&replacing.spare, replacing.spare_address)
-        .zip(primary.answers())
+        .joining_node(&replacing.spare, replacing.spare_address)
+        .zip(primary.report())
     else {
         return wait(format!("the spare {address} does not answer"));
     };
-    let order = |kind| Next::order(vec![ClusterOrder::new(address, spare, kind)]);
+    let order = |kind| ClusterDecision::order(vec![ClusterOrder::new(address, spare, kind)]);
     if spare.view.others.is_empty() && !spare.view.has_handshake {
         let (primary, bus_port) = (primary.address, of_primary.view.own.bus_port);
         return order(OrderKind::Join { primary, bus_port });
     }
-    if spare.facts.role == Role::Primary {
+    if spare.instance_info.role == Role::Primary {
         let knows_primary = spare.view.line(primary_id).is_some();
         return match knows_primary && of_primary.view.line(&replacing.spare).is_some() {
             true => order(OrderKind::Copy(primary_id.clone())),
             false => wait(format!("the spare {address} meets the other nodes")),
         };
     }
-    let is_in_sync = picture.copies(shard).any(|(id, _)| *id == replacing.spare);
+    let is_in_sync = picture.in_sync_replicas(shard).any(|(id, _)| *id == replacing.spare);
     if !is_in_sync && !defects::is_on(Mutation::ForgetsBeforeTheCopy) {
-        return match spare.facts.sync_in_progress || spare.facts.loading {
-            true => Next::Await(format!("shard {shard}: the spare {address} copies the data")),
+        return match spare.instance_info.sync_in_progress || spare.instance_info.loading {
+            true => ClusterDecision::InProgress(format!("shard {shard}: the spare {address} copies the data")),
             false => wait(format!("the spare {address} waits for its copy")),
         };
     }
@@ -125,7 +126,7 @@ fn go_on(scene: &ClusterScene<'_>, replacing: &Replacement) -> Next {
         &replacing.old,
         old.map_or(replacing.old_address, |node| node.address),
     );
-    Next::record(work)
+    ClusterDecision::record(work)
 }
 
 /// Records a node as retired, so that it is reset and forgotten.
@@ -137,68 +138,72 @@ pub(super) fn retire(work: &mut ClusterWork, id: &ClusterNodeId, address: Addres
 
 /// Resets a replaced node that runs, and has the nodes that still list one forget it. A node that was forgotten while it ran would be
 /// back within a minute.
-fn clear_retired(scene: &ClusterScene<'_>) -> Option<Next> {
-    let picture = scene.picture;
+fn clear_retired(scene: &ClusterInput<'_>) -> Option<ClusterDecision> {
+    let picture = scene.snapshot;
     scene.cluster.work.retired.iter().find_map(|(id, address)| {
         if let Some(answers) = scene.outside(*address).filter(|answers| answers.view.id == *id) {
             return may_reset(scene, answers).then(|| {
                 let mut work = scene.work();
                 work.freed.insert(*address);
-                Next::record_and_order(work, vec![ClusterOrder::new(*address, answers, OrderKind::Reset)])
+                ClusterDecision::record_and_order(work, vec![ClusterOrder::new(*address, answers, OrderKind::Reset)])
             });
         }
         // A node refuses to forget the primary that it copies.
-        let lists_it = |(_, answers): &(&PictureNode, &NodeAnswers)| {
+        let lists_it = |(_, answers): &(&ObservedClusterNode, &ClusterNodeReport)| {
             answers.view.others.contains_key(id) && answers.view.own.primary.as_ref() != Some(id)
         };
-        let forget = |(node, answers): (&PictureNode, _)| {
+        let forget = |(node, answers): (&ObservedClusterNode, _)| {
             ClusterOrder::new(node.address, answers, OrderKind::Forget(id.clone()))
         };
-        let orders: Vec<ClusterOrder> = picture.answering().filter(lists_it).map(forget).collect();
-        (!orders.is_empty()).then(|| Next::order(orders))
+        let orders: Vec<ClusterOrder> = picture.reachable_nodes().filter(lists_it).map(forget).collect();
+        (!orders.is_empty()).then(|| ClusterDecision::order(orders))
     })
 }
 
 /// Whether a replaced node holds nothing that is needed: it is a replica whose shard has another
 /// synced replica, or has neither keys nor slots. A node that leaves by plan needs no other replica
 /// if its shard is to have none.
-fn may_reset(scene: &ClusterScene<'_>, retired: &NodeAnswers) -> bool {
-    let picture = scene.picture;
+fn may_reset(scene: &ClusterInput<'_>, retired: &ClusterNodeReport) -> bool {
+    let picture = scene.snapshot;
     let primary = retired.view.own.primary.as_ref();
     let shard = primary.and_then(|primary| picture.nodes.get(primary)?.shard);
     let mut planned = scene.cluster.work.slots.iter();
     let leaves = planned.any(|slots| slots.plan.leaving.contains_key(&retired.view.id));
-    let is_kept = |shard| picture.copies(shard).next().is_some() || leaves && picture.replicas(shard).next().is_none();
-    let is_empty = retired.facts.keys == 0 && !retired.facts.loading && retired.view.own.slots.is_empty();
-    match (retired.facts.role, shard) {
+    let is_kept =
+        |shard| picture.in_sync_replicas(shard).next().is_some() || leaves && picture.replicas(shard).next().is_none();
+    let is_empty =
+        retired.instance_info.keys == 0 && !retired.instance_info.loading && retired.view.own.slots.is_empty();
+    match (retired.instance_info.role, shard) {
         (Role::Replica, Some(shard)) => is_kept(shard),
         (Role::Replica, None) | (Role::Primary, _) => is_empty,
     }
 }
 
 /// Ends a replacement that cannot continue, or is no longer needed.
-pub(super) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
-    let picture = scene.picture;
+pub(super) fn drop_ended(scene: &ClusterInput<'_>, work: &mut ClusterWork) {
+    let picture = scene.snapshot;
     work.freed
         .retain(|address| picture.node_at(*address).is_none_or(|(_, node)| node.shard.is_none()));
     // Redis can elect a replaced node before it is forgotten. It has the data of its shard then, and stays.
     let is_elected = |id: &ClusterNodeId| {
-        let lines = picture.answering().filter_map(|(_, answers)| answers.view.line(id));
-        2 * lines.filter(|line| !line.slots.is_empty()).count() > picture.answering().count()
+        let lines = picture
+            .reachable_nodes()
+            .filter_map(|(_, answers)| answers.view.line(id));
+        2 * lines.filter(|line| !line.slots.is_empty()).count() > picture.reachable_nodes().count()
     };
     work.retired.retain(|(id, _)| !is_elected(id));
     let Some(replacing) = work.replacing.clone() else {
         return;
     };
     let (old, joined) = (picture.nodes.get(&replacing.old), picture.nodes.get(&replacing.spare));
-    let spare = scene.newcomer(&replacing.spare, replacing.spare_address);
+    let spare = scene.joining_node(&replacing.spare, replacing.spare_address);
     let has_met = scene.has_met(&replacing.spare, replacing.spare_address);
-    let is_back = !replacing.is_asked && old.is_some_and(PictureNode::is_up);
+    let is_back = !replacing.is_asked && old.is_some_and(ObservedClusterNode::is_up);
     let is_needless = is_back && (!has_met || picture.is_primary(&replacing.old));
     let was_asked = picture.outside.contains_key(&replacing.spare_address);
     let is_unfit = !has_met
         && was_asked
-        && (spare.is_none() || spare_fault(scene, replacing.spare_address, Some(replacing.shard)).is_some());
+        && (spare.is_none() || spare_blocker(scene, replacing.spare_address, Some(replacing.shard)).is_some());
     let has_died = joined.is_some_and(|node| node.down_ms().is_some()) && !picture.is_primary(&replacing.spare);
     let has_no_shard = picture.uncovered.is_empty() && !picture.shards.contains_key(&replacing.shard);
     if has_died {

@@ -3,23 +3,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::text::{are, count, data_size, span};
+use cfgserver_model::text::{count, count_are, data_size, format_duration};
 use cfgserver_model::{
-    Address, Age, ClusterNodeId, ClusterWork, Measure, NodeId, PictureNode, Presence, Recovery, RedisClusterName,
-    ShardNumber, ShardWish,
+    Address, BalanceMetric, ClusterNodeId, ClusterWork, DesiredShardPrimary, DurationMs, NodeId, NodeReachability,
+    ObservedClusterNode, RedisClusterName, RedisClusterRecovery, ShardNumber,
 };
 use cfgserver_state::Zones;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterScene, Next, Purpose, SlotFindings, Witnesses, choose_spare, primary, recovery, slots, spare_fault,
-    strayed_replicas, successors,
+    ClusterDecision, ClusterInput, ShardMovePurpose, SlotFindings, UnreachableReports, choose_spare,
+    misdirected_replicas, primary, ranked_candidates, recovery, slots, spare_blocker,
 };
 
 /// A requested promotion expires if it cannot begin within this time.
-const WISH_MS: Age = 10 * 60_000;
+const WISH_MS: DurationMs = 10 * 60_000;
 /// How long an operator's declaration that primaries are dead stays valid.
-const RECOVERY_MS: Age = 2 * 60_000;
+const RECOVERY_MS: DurationMs = 2 * 60_000;
 
 /// An operator's request for work on a Redis Cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ pub enum ClusterAction {
     /// win.
     Close { keep: Option<Address> },
     /// Slots move until the shards are balanced.
-    Reshard(Measure),
+    Reshard(BalanceMetric),
 }
 
 /// A cfgserver node's report to the leader: the shard primaries that it cannot reach, and for how
@@ -55,7 +55,7 @@ pub enum ClusterAction {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingReport {
     pub node: NodeId,
-    pub missing: BTreeMap<ClusterNodeId, Age>,
+    pub missing: BTreeMap<ClusterNodeId, DurationMs>,
 }
 
 /// The reply to `CFG REDIS-CLUSTER`. Programs read the fields: they keep their names and meanings.
@@ -74,12 +74,12 @@ pub struct ClusterPlan {
 /// Runs the preflight checks for a request. Returns the plan, and the work that carries it out.
 /// `me` is the leader.
 pub fn check_request(
-    scene: &ClusterScene<'_>,
+    scene: &ClusterInput<'_>,
     action: &ClusterAction,
-    (me, witnesses): (NodeId, &Witnesses),
+    (me, witnesses): (NodeId, &UnreachableReports),
     found: &SlotFindings,
 ) -> (ClusterPlan, ClusterWork) {
-    let mut check = Check {
+    let mut check = ClusterPreflight {
         scene,
         plan: ClusterPlan::default(),
         work: scene.work(),
@@ -91,30 +91,30 @@ pub fn check_request(
         ClusterAction::Close { keep } => slots::close(&mut check, *keep, found),
         ClusterAction::Reshard(by) => slots::reshard(&mut check, *by, found),
     }
-    let Check { mut plan, work, .. } = check;
+    let ClusterPreflight { mut plan, work, .. } = check;
     plan.name = scene.cluster.name.to_string();
     plan.changes = plan.refused.is_empty() && work != scene.cluster.work;
     (plan, work)
 }
 
 /// Collects the blockers, the description and the work for one request.
-pub(super) struct Check<'a> {
-    pub(super) scene: &'a ClusterScene<'a>,
+pub(super) struct ClusterPreflight<'a> {
+    pub(super) scene: &'a ClusterInput<'a>,
     plan: ClusterPlan,
     pub(super) work: ClusterWork,
 }
 
-impl<'a> Check<'a> {
+impl<'a> ClusterPreflight<'a> {
     pub(super) fn refuse(&mut self, why: impl IntoIterator<Item = String>) {
         self.plan.refused.extend(why);
     }
 
-    pub(super) fn say(&mut self, line: String) {
+    pub(super) fn add_line(&mut self, line: String) {
         self.plan.lines.push(line);
     }
 
-    fn node_at(&mut self, address: Address) -> Option<(&'a ClusterNodeId, &'a PictureNode, ShardNumber)> {
-        let found = self.scene.picture.node_at(address);
+    fn node_at(&mut self, address: Address) -> Option<(&'a ClusterNodeId, &'a ObservedClusterNode, ShardNumber)> {
+        let found = self.scene.snapshot.node_at(address);
         let found = found.and_then(|(id, node)| Some((id, node, node.shard?)));
         let name = &self.scene.cluster.name;
         self.refuse(found.is_none().then(|| format!("{address} is in no shard of {name}")));
@@ -124,11 +124,15 @@ impl<'a> Check<'a> {
     /// Adds the blockers that currently apply to all planned work.
     pub(super) fn refuse_if_busy(&mut self) {
         let (scene, work) = (self.scene, &self.scene.cluster.work);
-        let is_busy = work.is_open() || work.moving.is_some();
+        let is_busy = work.is_pending() || work.moving.is_some();
         let name = &scene.cluster.name;
         let busy = is_busy
             .then(|| format!("other work is under way in {name}: it may go when cfgserver changes --watch ends"));
-        self.refuse([scene.held(), busy, scene.unrest()].into_iter().flatten());
+        self.refuse(
+            [scene.planned_work_blocker(), busy, scene.instability()]
+                .into_iter()
+                .flatten(),
+        );
     }
 
     fn promote(&mut self, address: Address) {
@@ -136,27 +140,27 @@ impl<'a> Check<'a> {
         let Some((id, node, shard)) = self.node_at(address) else {
             return;
         };
-        if scene.picture.is_primary(id) {
-            return self.say(format!("{address} is the primary of shard {shard} already"));
+        if scene.snapshot.is_primary(id) {
+            return self.add_line(format!("{address} is the primary of shard {shard} already"));
         }
         self.refuse_if_busy();
-        let against = primary::unfit(scene, shard, id, Purpose::Stay);
+        let against = primary::ineligibility(scene, shard, id, ShardMovePurpose::Stay);
         self.refuse(against.map(|why| format!("{address} {why}: it may go when that is over")));
         let from = scene
-            .picture
+            .snapshot
             .primary(shard)
             .map_or(address, |(_, primary)| primary.address);
-        self.say(format!(
+        self.add_line(format!(
             "shard {shard}: the primary moves from {from} to {address}; clients wait up to 0.1 s, and no write is lost"
         ));
-        match primary::not_now(scene, shard, node) {
-            Some(Next::Await(why)) => self.say(why),
-            Some(Next::Wait(why)) => self.refuse([why]),
+        match primary::reason_to_wait(scene, shard, node) {
+            Some(ClusterDecision::InProgress(why)) => self.add_line(why),
+            Some(ClusterDecision::Blocked(why)) => self.refuse([why]),
             _ => {}
         }
-        let wish = ShardWish {
+        let wish = DesiredShardPrimary {
             to: id.clone(),
-            until: scene.log_time_in(WISH_MS.max(primary::too_soon_ms(scene, shard, node) * 2)),
+            until: scene.log_time_in(WISH_MS.max(primary::cooldown_ms(scene, shard, node) * 2)),
             spreads: false,
         };
         self.work.wishes.insert(shard, wish);
@@ -165,27 +169,27 @@ impl<'a> Check<'a> {
     }
 
     fn replace(&mut self, old: Address, by: Option<Address>) {
-        let (scene, picture) = (self.scene, self.scene.picture);
+        let (scene, picture) = (self.scene, self.scene.snapshot);
         let Some((id, _, shard)) = self.node_at(old) else {
             return;
         };
         self.refuse_if_busy();
-        self.refuse(scene.incomplete());
+        self.refuse(scene.unknown_node_blocker());
         if picture.is_primary(id) {
-            let replicas = successors(scene, shard, Purpose::Leave);
+            let replicas = ranked_candidates(scene, shard, ShardMovePurpose::Leave);
             match replicas.first() {
                 Some((_, next, None)) => {
-                    self.say(format!("shard {shard}: the primary moves to {} first", next.address))
+                    self.add_line(format!("shard {shard}: the primary moves to {} first", next.address))
                 }
                 _ => self.refuse([format!(
                     "{old} is a primary, and cannot move: {}",
-                    primary::reasons(&replicas)
+                    primary::describe_blockers(&replicas)
                 )]),
             }
         }
         let spare = match by {
             Some(by) if scene.is_drained(by) => Err(format!("{by} stands on a drained host")),
-            Some(by) => spare_fault(scene, by, Some(shard)).map_or(Ok(by), |why| Err(format!("{by} {why}"))),
+            Some(by) => spare_blocker(scene, by, Some(shard)).map_or(Ok(by), |why| Err(format!("{by} {why}"))),
             None => choose_spare(scene, shard, id),
         };
         let spare = match spare {
@@ -197,23 +201,23 @@ impl<'a> Check<'a> {
             zone => format!("zone {zone}, "),
         };
         let last = picture.primary(shard).and_then(|(_, primary)| primary.last.as_ref());
-        let size = last.map_or("the data".to_owned(), |last| data_size(last.facts.memory.used));
+        let size = last.map_or("the data".to_owned(), |last| data_size(last.instance_info.memory.used));
         let others = count(picture.nodes.len() as u64, "node");
-        let runs = picture.nodes.get(id).is_some_and(PictureNode::is_up);
+        let runs = picture.nodes.get(id).is_some_and(ObservedClusterNode::is_up);
         let reset = if runs {
             ", which is emptied and becomes a spare"
         } else {
             ""
         };
-        self.say(format!(
+        self.add_line(format!(
             "shard {shard}: {spare} ({zone}empty) copies {size}; then {others} forget {old}{reset}"
         ));
         self.work.replacing = scene.replacement(id, spare, true);
     }
 
-    fn take_over(&mut self, at: &BTreeSet<Address>, me: NodeId, witnesses: &Witnesses) {
-        let (scene, picture) = (self.scene, self.scene.picture);
-        self.refuse(scene.forbidden());
+    fn take_over(&mut self, at: &BTreeSet<Address>, me: NodeId, witnesses: &UnreachableReports) {
+        let (scene, picture) = (self.scene, self.scene.snapshot);
+        self.refuse(scene.orders_blocker());
         for address in at {
             let why = match picture.outside.get(address) {
                 Some(Ok(answers)) if picture.nodes.contains_key(&answers.view.id) => continue,
@@ -222,15 +226,15 @@ impl<'a> Check<'a> {
             };
             self.refuse([format!("{address} {why}")]);
         }
-        let lost = recovery::lost_nodes(picture);
-        let strayed = strayed_replicas(picture).count() as u64;
+        let lost = recovery::readdressed_nodes(picture);
+        let strayed = misdirected_replicas(picture).count() as u64;
         if !lost.is_empty() {
-            self.say(format!(
+            self.add_line(format!(
                 "{} with new addresses are introduced to each other",
                 count(lost.len() as u64, "node")
             ));
         } else if strayed > 0 {
-            self.say(format!(
+            self.add_line(format!(
                 "{} get the present addresses of their primaries",
                 count(strayed, "replica")
             ));
@@ -240,7 +244,7 @@ impl<'a> Check<'a> {
         if lost.is_empty() && (strayed == 0 || !picture.has_majority()) {
             dead = self.dead_primaries(me, witnesses);
         }
-        self.work.recovery = Some(Recovery {
+        self.work.recovery = Some(RedisClusterRecovery {
             dead,
             at: at.clone(),
             until: scene.log_time_in(RECOVERY_MS.max(10 * scene.election_ms())),
@@ -249,15 +253,15 @@ impl<'a> Check<'a> {
     }
 
     /// Returns the primaries to declare dead, and describes the resulting data loss.
-    fn dead_primaries(&mut self, me: NodeId, witnesses: &Witnesses) -> BTreeSet<ClusterNodeId> {
-        let (scene, picture) = (self.scene, self.scene.picture);
+    fn dead_primaries(&mut self, me: NodeId, witnesses: &UnreachableReports) -> BTreeSet<ClusterNodeId> {
+        let (scene, picture) = (self.scene, self.scene.snapshot);
         let (name, all) = (&scene.cluster.name, picture.shards.len());
         let missing: Vec<_> = picture
             .primaries()
-            .filter(|(.., node)| node.missing_ms().is_some())
+            .filter(|(.., node)| node.unreachable_ms().is_some())
             .collect();
         let answering = all - missing.len();
-        if picture.answering().next().is_none() {
+        if picture.reachable_nodes().next().is_none() {
             let how = "start its nodes. If they have new addresses: --at HOST:PORT,...";
             self.refuse([format!("no node of {name} answers: {how}")]);
             return BTreeSet::new();
@@ -266,7 +270,7 @@ impl<'a> Check<'a> {
             self.refuse([format!("{answering} of {all} primaries answer: Redis elects by itself")]);
             return BTreeSet::new();
         }
-        self.say(format!(
+        self.add_line(format!(
             "{} of {all} primaries are dead: {name} cannot elect others",
             missing.len()
         ));
@@ -283,20 +287,22 @@ impl<'a> Check<'a> {
         }
         self.ask_witnesses(&dead, me, witnesses);
         let needed = (all / 2 + 1 - answering) as u64;
-        self.say(format!(
+        self.add_line(format!(
             "{} promoted without a vote; then the other shards elect",
-            are(needed, "replica")
+            count_are(needed, "replica")
         ));
-        self.say("Starting the dead nodes is better: writes that only they have are lost after a takeover.".to_owned());
+        self.add_line(
+            "Starting the dead nodes is better: writes that only they have are lost after a takeover.".to_owned(),
+        );
         dead
     }
 
     /// Returns whether a replica can take the place of a dead primary.
-    fn describe_dead(&mut self, shard: ShardNumber, primary: &PictureNode) -> bool {
-        let picture = self.scene.picture;
-        let (address, silent) = (primary.address, span(primary.missing_ms().unwrap_or(0)));
+    fn describe_dead(&mut self, shard: ShardNumber, primary: &ObservedClusterNode) -> bool {
+        let picture = self.scene.snapshot;
+        let (address, silent) = (primary.address, format_duration(primary.unreachable_ms().unwrap_or(0)));
         let best = recovery::best_replica(picture, shard).map(|(id, _)| id);
-        if matches!(primary.presence, Presence::Silent(_)) {
+        if matches!(primary.presence, NodeReachability::Unreachable(_)) {
             self.refuse([format!(
                 "other nodes of the Redis Cluster have not given {address} up: it may live"
             )]);
@@ -307,43 +313,43 @@ impl<'a> Check<'a> {
                 count(primary.slots.count(), "slot")
             )
         });
-        self.say(format!(
+        self.add_line(format!(
             "shard {shard}: {address} is silent for {silent}{}",
             no_replica.unwrap_or_default()
         ));
         for (id, replica) in picture.replicas(shard) {
-            let lag = match (replica.facts(), &primary.last) {
+            let lag = match (replica.info(), &primary.last) {
                 (None, _) => "does not answer".to_owned(),
                 (Some(_), None) => "may lack any number of writes: this node never saw the primary".to_owned(),
                 (Some(facts), Some(last)) => {
-                    let behind = data_size(last.facts.primary_offset.saturating_sub(facts.replica_offset));
+                    let behind = data_size(last.instance_info.primary_offset.saturating_sub(facts.replica_offset));
                     format!(
                         "is {behind} behind the primary as it was last seen, {} ago",
-                        span(picture.at.since(last.at))
+                        format_duration(picture.at.since(last.at))
                     )
                 }
             };
             let chosen = if Some(id) == best { ": it takes over" } else { "" };
-            self.say(format!("  {} {lag}{chosen}", replica.address));
+            self.add_line(format!("  {} {lag}{chosen}", replica.address));
         }
         best.is_some()
     }
 
     /// Checks that no cfgserver node reaches the dead primaries. One that only some nodes cannot
     /// reach may be alive, and accept writes alongside its successor.
-    fn ask_witnesses(&mut self, dead: &BTreeSet<ClusterNodeId>, me: NodeId, witnesses: &Witnesses) {
-        let (scene, picture) = (self.scene, self.scene.picture);
+    fn ask_witnesses(&mut self, dead: &BTreeSet<ClusterNodeId>, me: NodeId, witnesses: &UnreachableReports) {
+        let (scene, picture) = (self.scene, self.scene.snapshot);
         let own = picture
             .nodes
             .iter()
-            .filter_map(|(id, node)| Some((id.clone(), node.missing_ms()?)));
-        let own: BTreeMap<ClusterNodeId, Age> = own.collect();
+            .filter_map(|(id, node)| Some((id.clone(), node.unreachable_ms()?)));
+        let own: BTreeMap<ClusterNodeId, DurationMs> = own.collect();
         let needed_ms = 2 * picture.node_timeout_ms;
-        let (mut voters, mut reports, mut shortest_ms) = (0, 0, Age::MAX);
+        let (mut voters, mut reports, mut shortest_ms) = (0, 0, DurationMs::MAX);
         for node in scene.state.electorate() {
             voters += 1;
             let Some(missing) = Some(&own).filter(|_| node == me).or(witnesses.of(node, picture.at)) else {
-                self.say(format!("node {node} of cfgserver has not said what it sees"));
+                self.add_line(format!("node {node} of cfgserver has not said what it sees"));
                 continue;
             };
             reports += 1;
@@ -354,9 +360,9 @@ impl<'a> Check<'a> {
             if !reached.is_empty() {
                 self.refuse([format!("node {node} of cfgserver reaches {}", reached.join(", "))]);
             } else if let Some(ms) = dead.iter().filter_map(|id| missing.get(id)).min() {
-                self.say(format!(
+                self.add_line(format!(
                     "node {node} of cfgserver has reached none of them for {}",
-                    span(*ms)
+                    format_duration(*ms)
                 ));
                 shortest_ms = shortest_ms.min(*ms);
             }
@@ -365,7 +371,7 @@ impl<'a> Check<'a> {
             self.refuse(["too few nodes of cfgserver have said what they see: try again".to_owned()]);
         }
         if shortest_ms < needed_ms {
-            let left = span((needed_ms - shortest_ms).max(1_000));
+            let left = format_duration((needed_ms - shortest_ms).max(1_000));
             self.refuse([format!(
                 "primaries count as dead after twice the cluster-node-timeout: try again in {left}"
             )]);

@@ -1,23 +1,23 @@
 //! The input for decisions about one Redis Cluster.
 
 use cfgserver_model::{
-    Address, Age, ClusterNodeId, ClusterPicture, ClusterWork, NodeAnswers, PictureNode, PlannedWork, RedisCluster,
-    SlotWork, Times, Timestamp,
+    Address, ClockReading, ClusterNodeId, ClusterNodeReport, ClusterWork, DurationMs, ObservedClusterNode,
+    PlannedWorkMode, RedisCluster, RedisClusterSnapshot, SlotWork, Timestamp,
 };
 use cfgserver_state::State;
 
 /// The replicated record and the observed snapshot of one Redis Cluster, from which its next step
 /// is planned.
 #[derive(Clone, Copy)]
-pub struct ClusterScene<'a> {
+pub struct ClusterInput<'a> {
     pub state: &'a State,
     pub cluster: &'a RedisCluster,
-    pub picture: &'a ClusterPicture,
+    pub snapshot: &'a RedisClusterSnapshot,
     /// The current wall-clock and log time. The log time is not behind the state.
-    pub times: Times,
+    pub times: ClockReading,
 }
 
-impl<'a> ClusterScene<'a> {
+impl<'a> ClusterInput<'a> {
     /// Returns a clone of the recorded work, for modification.
     pub(super) fn work(&self) -> ClusterWork {
         self.cluster.work.clone()
@@ -33,21 +33,21 @@ impl<'a> ClusterScene<'a> {
     }
 
     /// Returns the replies of a spare, or of a former node.
-    pub(super) fn outside(&self, address: Address) -> Option<&'a NodeAnswers> {
-        self.picture.outside.get(&address)?.as_deref().ok()
+    pub(super) fn outside(&self, address: Address) -> Option<&'a ClusterNodeReport> {
+        self.snapshot.outside.get(&address)?.as_deref().ok()
     }
 
     /// Returns the replies of a spare, before or after it has joined. After joining, its address
     /// may change.
-    pub(super) fn newcomer(&self, id: &ClusterNodeId, address: Address) -> Option<&'a NodeAnswers> {
-        let joined = self.picture.nodes.get(id).and_then(PictureNode::answers);
+    pub(super) fn joining_node(&self, id: &ClusterNodeId, address: Address) -> Option<&'a ClusterNodeReport> {
+        let joined = self.snapshot.nodes.get(id).and_then(ObservedClusterNode::report);
         joined.or_else(|| self.outside(address).filter(|answers| answers.view.id == *id))
     }
 
     /// Whether a spare knows other nodes, or they know it.
     pub(super) fn has_met(&self, id: &ClusterNodeId, address: Address) -> bool {
-        let knows_others = |answers: &NodeAnswers| answers.view.has_handshake || !answers.view.others.is_empty();
-        self.picture.nodes.contains_key(id) || self.newcomer(id, address).is_some_and(knows_others)
+        let knows_others = |answers: &ClusterNodeReport| answers.view.has_handshake || !answers.view.others.is_empty();
+        self.snapshot.nodes.contains_key(id) || self.joining_node(id, address).is_some_and(knows_others)
     }
 
     /// Returns why keys cannot move now. That needs a reply from every primary, and no former
@@ -55,18 +55,18 @@ impl<'a> ClusterScene<'a> {
     pub(super) fn missing_primary(&self) -> Option<String> {
         // A former primary that is back has old keys, and claims their slots.
         let mut nodes = self
-            .picture
+            .snapshot
             .nodes
             .iter()
-            .filter(|(id, node)| node.shard.is_some() && !self.picture.is_primary(id));
-        let former = nodes.find(|(_, node)| node.answers().is_some_and(|its| its.view.own.primary.is_none()));
+            .filter(|(id, node)| node.shard.is_some() && !self.snapshot.is_primary(id));
+        let former = nodes.find(|(_, node)| node.report().is_some_and(|its| its.view.own.primary.is_none()));
         let former = former.map(|(_, node)| format!("{} has not heard of its successor yet", node.address));
         self.absent_primary(|node| node.is_up() && !node.is_suspected)
             .or(former)
     }
 
-    fn absent_primary(&self, is_there: impl Fn(&PictureNode) -> bool) -> Option<String> {
-        let (shard, _, node) = self.picture.primaries().find(|(.., node)| !is_there(node))?;
+    fn absent_primary(&self, is_there: impl Fn(&ObservedClusterNode) -> bool) -> Option<String> {
+        let (shard, _, node) = self.snapshot.primaries().find(|(.., node)| !is_there(node))?;
         let what = if node.is_up() {
             "counts as failed for other nodes"
         } else {
@@ -80,38 +80,39 @@ impl<'a> ClusterScene<'a> {
     }
 
     /// Returns `cluster-node-timeout` as elections use it: at least a second.
-    pub(super) fn election_ms(&self) -> Age {
-        self.picture.node_timeout_ms.max(1_000)
+    pub(super) fn election_ms(&self) -> DurationMs {
+        self.snapshot.node_timeout_ms.max(1_000)
     }
 
     /// Returns the log time `ms` from now.
-    pub(super) fn log_time_in(&self, ms: Age) -> Timestamp {
+    pub(super) fn log_time_in(&self, ms: DurationMs) -> Timestamp {
         Timestamp(self.times.log.0.saturating_add(ms))
     }
 
-    pub(super) fn since(&self, at: Timestamp) -> Age {
+    pub(super) fn since(&self, at: Timestamp) -> DurationMs {
         self.times.log.0.saturating_sub(at.0)
     }
 
     /// Returns why no order may be sent at all, not even in an emergency.
-    pub fn forbidden(&self) -> Option<String> {
-        self.state.forbids_orders(self.cluster, self.times.wall)
+    pub fn orders_blocker(&self) -> Option<String> {
+        self.state.order_blocker(self.cluster, self.times.wall)
     }
 
     /// Returns why planned work is disabled.
-    pub fn held(&self) -> Option<String> {
-        let is_off = self.state.header().planned_work == PlannedWork::Off;
+    pub fn planned_work_blocker(&self) -> Option<String> {
+        let is_off = self.state.header().planned_work == PlannedWorkMode::Off;
         let off = || is_off.then(|| "planned work is off: cfgserver changes resume".to_owned());
-        self.forbidden().or_else(off)
+        self.orders_blocker().or_else(off)
     }
 
     /// Returns why the Redis Cluster is too unstable for orders, which could collide with one of
     /// its own elections.
-    pub fn unrest(&self) -> Option<String> {
-        let picture = self.picture;
+    pub fn instability(&self) -> Option<String> {
+        let picture = self.snapshot;
         // A node that has just died looks like one that only cfgserver cannot reach, until its neighbours suspect it.
-        let is_reached_by_others =
-            |node: &PictureNode| !node.is_suspected && node.missing_ms().is_none_or(|ms| ms >= 2 * self.election_ms());
+        let is_reached_by_others = |node: &ObservedClusterNode| {
+            !node.is_suspected && node.unreachable_ms().is_none_or(|ms| ms >= 2 * self.election_ms())
+        };
         if let Some(why) = self.absent_primary(is_reached_by_others) {
             return Some(why);
         }
@@ -128,7 +129,7 @@ impl<'a> ClusterScene<'a> {
                 node.address
             ));
         }
-        let epochs = picture.primaries().filter_map(|(.., node)| node.answers());
+        let epochs = picture.primaries().filter_map(|(.., node)| node.report());
         let mut epochs = epochs.map(|answers| answers.info.current_epoch);
         epochs
             .any(|epoch| epoch != self.epoch())
@@ -137,13 +138,16 @@ impl<'a> ClusterScene<'a> {
 
     /// Returns the highest `cluster_current_epoch` of the nodes that answer.
     pub(super) fn epoch(&self) -> u64 {
-        let epochs = self.picture.answering().map(|(_, answers)| answers.info.current_epoch);
+        let epochs = self
+            .snapshot
+            .reachable_nodes()
+            .map(|(_, answers)| answers.info.current_epoch);
         epochs.max().unwrap_or(0)
     }
 
     /// Returns why repairs must wait: they need a reply from every node that is not down.
-    pub(super) fn incomplete(&self) -> Option<String> {
-        let node = self.picture.unknown_node()?;
+    pub(super) fn unknown_node_blocker(&self) -> Option<String> {
+        let node = self.snapshot.unknown_node()?;
         Some(format!("nothing is known of {}", node.address))
     }
 }

@@ -4,21 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, Age, ClusterInfo, ClusterNodeId, ClusterPicture, Instant, NodeAnswers, RedisClusterName, Slots,
+    Address, ClusterInfo, ClusterNodeId, ClusterNodeReport, DurationMs, Instant, RedisClusterName,
+    RedisClusterSnapshot, Slots,
 };
 
-use super::Witnesses;
+use super::UnreachableReports;
 
 /// Why polling an address gave no usable replies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NoAnswer {
+pub enum NodePollError {
     /// No node of a Redis Cluster replies there.
     Missing(Arc<str>),
     /// A process replies, but cannot be identified.
     Unreadable(Arc<str>),
 }
 
-impl NoAnswer {
+impl NodePollError {
     pub fn why(&self) -> &Arc<str> {
         let (Self::Missing(why) | Self::Unreadable(why)) = self;
         why
@@ -29,7 +30,7 @@ impl NoAnswer {
 #[derive(Clone, Debug, Default)]
 pub struct ClusterSightings {
     /// The result of the last poll of each address.
-    addresses: BTreeMap<Address, Result<Arc<NodeAnswers>, NoAnswer>>,
+    addresses: BTreeMap<Address, Result<Arc<ClusterNodeReport>, NodePollError>>,
     nodes: BTreeMap<ClusterNodeId, LastAnswers>,
     missing_since: BTreeMap<ClusterNodeId, Instant>,
     disagree_since: Option<Instant>,
@@ -41,17 +42,17 @@ pub struct ClusterSightings {
 
 #[derive(Clone, Debug)]
 struct LastAnswers {
-    answers: Arc<NodeAnswers>,
+    answers: Arc<ClusterNodeReport>,
     role_since: Instant,
 }
 
 impl ClusterSightings {
     /// Records the result of a full poll of an address.
-    pub fn put(&mut self, address: Address, result: Result<NodeAnswers, NoAnswer>) {
+    pub fn put(&mut self, address: Address, result: Result<ClusterNodeReport, NodePollError>) {
         let result = result.map(Arc::new);
         if let Ok(answers) = &result {
             // Each promotion gives the shard a new epoch, so that none is missed between two questions.
-            let role = |answers: &NodeAnswers| (answers.view.own.primary.clone(), answers.info.own_epoch);
+            let role = |answers: &ClusterNodeReport| (answers.view.own.primary.clone(), answers.info.own_epoch);
             let before = self.nodes.get(&answers.view.id);
             let before = before.filter(|before| role(&before.answers) == role(answers));
             let last = LastAnswers {
@@ -68,22 +69,22 @@ impl ClusterSightings {
         self.answers_at(address).is_some_and(|answers| answers.info == *info)
     }
 
-    pub fn at(&self, address: Address) -> Option<&Result<Arc<NodeAnswers>, NoAnswer>> {
+    pub fn at(&self, address: Address) -> Option<&Result<Arc<ClusterNodeReport>, NodePollError>> {
         self.addresses.get(&address)
     }
 
-    pub fn answers_at(&self, address: Address) -> Option<&Arc<NodeAnswers>> {
+    pub fn answers_at(&self, address: Address) -> Option<&Arc<ClusterNodeReport>> {
         self.at(address)?.as_ref().ok()
     }
 
     /// Returns the addresses at which nodes currently answer, with their replies.
-    pub fn answering(&self) -> impl Iterator<Item = (Address, &Arc<NodeAnswers>)> {
+    pub fn answering(&self) -> impl Iterator<Item = (Address, &Arc<ClusterNodeReport>)> {
         let all = self.addresses.iter();
         all.filter_map(|(address, result)| Some((*address, result.as_ref().ok()?)))
     }
 
     /// Returns a node's last replies, and how long it had had its role by then.
-    pub(super) fn last(&self, id: &ClusterNodeId) -> Option<(&Arc<NodeAnswers>, Age)> {
+    pub(super) fn last(&self, id: &ClusterNodeId) -> Option<(&Arc<ClusterNodeReport>, DurationMs)> {
         let last = self.nodes.get(id)?;
         Some((&last.answers, last.answers.at.since(last.role_since)))
     }
@@ -100,7 +101,7 @@ impl ClusterSightings {
         members: &BTreeSet<ClusterNodeId>,
         is_missing: impl Fn(&ClusterNodeId) -> bool,
         now: Instant,
-    ) -> BTreeMap<ClusterNodeId, Age> {
+    ) -> BTreeMap<ClusterNodeId, DurationMs> {
         self.nodes.retain(|id, _| members.contains(id));
         let since = |id: &ClusterNodeId| (id.clone(), self.missing_since.get(id).copied().unwrap_or(now));
         self.missing_since = members.iter().filter(|id| is_missing(id)).map(since).collect();
@@ -110,12 +111,12 @@ impl ClusterSightings {
 
     /// Adds to a snapshot how long nodes have disagreed, how long a slot has been open, and when an
     /// external migration was last observed. `own` are the slots that cfgserver is moving.
-    pub(super) fn add_ages(&mut self, picture: &mut ClusterPicture, own: &Slots) {
+    pub(super) fn add_ages(&mut self, picture: &mut RedisClusterSnapshot, own: &Slots) {
         let now = picture.at;
-        let migrations = || picture.answering().flat_map(|(_, answers)| &answers.migrations);
+        let migrations = || picture.reachable_nodes().flat_map(|(_, answers)| &answers.migrations);
         let is_foreign = |slots: &Slots| !slots.without(own).is_empty();
         if is_foreign(&picture.open)
-            || migrations().any(|one| one.is_running && one.is_led_here && is_foreign(&one.slots))
+            || migrations().any(|one| one.is_running && one.is_initiator && is_foreign(&one.slots))
         {
             self.others_migrated_at = Some(now);
         }
@@ -132,18 +133,18 @@ impl ClusterSightings {
 
 /// One cfgserver node's snapshots and sightings of all Redis Clusters.
 #[derive(Debug, Default)]
-pub struct KnownClusters {
-    seen: BTreeMap<RedisClusterName, (Arc<ClusterPicture>, ClusterSightings)>,
+pub struct ObservedClusters {
+    seen: BTreeMap<RedisClusterName, (Arc<RedisClusterSnapshot>, ClusterSightings)>,
     /// The other cfgserver nodes' reports of unreachable primaries, while this node leads.
-    pub witnesses: Witnesses,
+    pub reports: UnreachableReports,
     /// The start of the last reserved turn for counting keys.
     last_count: Option<Instant>,
 }
 
-impl KnownClusters {
+impl ObservedClusters {
     /// Minimum interval between key counts. Counting a Redis Cluster slot by slot takes 16,384
     /// requests, and a hundred clusters at once would take 500 MiB.
-    const COUNTS_APART_MS: Age = 4_000;
+    const COUNTS_APART_MS: DurationMs = 4_000;
 
     /// Reserves the next turn for counting the keys of one Redis Cluster, and returns when it begins.
     pub fn turn_to_count(&mut self, now: Instant) -> Instant {
@@ -153,7 +154,7 @@ impl KnownClusters {
         *self.last_count.insert(turn)
     }
 
-    pub fn put(&mut self, name: &RedisClusterName, picture: Arc<ClusterPicture>, sightings: ClusterSightings) {
+    pub fn put(&mut self, name: &RedisClusterName, picture: Arc<RedisClusterSnapshot>, sightings: ClusterSightings) {
         self.seen.insert(name.clone(), (picture, sightings));
     }
 
@@ -161,7 +162,7 @@ impl KnownClusters {
         self.seen.remove(name);
     }
 
-    pub fn picture(&self, name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
+    pub fn snapshot(&self, name: &RedisClusterName) -> Option<Arc<RedisClusterSnapshot>> {
         self.seen.get(name).map(|(picture, _)| picture.clone())
     }
 
@@ -171,10 +172,10 @@ impl KnownClusters {
     }
 
     /// Returns the primaries that do not answer, and for how long.
-    pub fn missing_primaries(&self, now: Instant) -> BTreeMap<ClusterNodeId, Age> {
+    pub fn missing_primaries(&self, now: Instant) -> BTreeMap<ClusterNodeId, DurationMs> {
         let missing = self.seen.values().flat_map(|(picture, _)| {
             let primaries = picture.primaries();
-            primaries.filter_map(|(_, id, node)| Some((id.clone(), node.missing_ms()? + now.since(picture.at))))
+            primaries.filter_map(|(_, id, node)| Some((id.clone(), node.unreachable_ms()? + now.since(picture.at))))
         });
         missing.collect()
     }

@@ -21,11 +21,11 @@ mod requests;
 #[allow(clippy::unwrap_used)]
 mod tests;
 
-pub(super) use batches::go_on;
-pub use batches::{SlotJob, big_key_bytes, note_fault, turn_back};
-pub use one_slot::{SetSlot, SlotAt, SlotStep, SlotWish, destination, next_slot_step};
-pub use plan::{PlannedSlots, needs_sizes, plan_founding, plan_slots};
-pub use progress::{adopt, primary_for};
+pub(super) use batches::continue_batch;
+pub use batches::{SlotJob, big_key_bytes, record_batch_failure, roll_back_batch};
+pub use one_slot::{NodeSlotView, SetSlot, SlotIntent, SlotStep, eventual_owner, next_slot_step};
+pub use plan::{PlannedSlots, needs_sizes, plan_bootstrap, plan_slots};
+pub use progress::{adopt_slot_plan, primary_for};
 pub(super) use progress::{drop_ended, next};
-pub use requests::{SlotFindings, unsettled};
+pub use requests::{SlotFindings, unsettled_slots};
 pub(super) use requests::{close, reshard};

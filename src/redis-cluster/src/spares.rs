@@ -2,21 +2,21 @@
 
 use std::net::IpAddr;
 
-use cfgserver_failover::planner::hindrance;
+use cfgserver_failover::planner::promotion_risk;
 use cfgserver_model::text::{count, data_size};
-use cfgserver_model::{Address, ClusterNodeId, NodeAnswers, Role, ShardNumber};
+use cfgserver_model::{Address, ClusterNodeId, ClusterNodeReport, Role, ShardNumber};
 use cfgserver_state::Zones;
 
-use super::ClusterScene;
+use super::ClusterInput;
 
 /// Returns why an instance cannot be a spare for `shard` or, without one, for any shard.
-pub fn spare_fault(scene: &ClusterScene<'_>, address: Address, shard: Option<ShardNumber>) -> Option<String> {
-    let answers = match scene.picture.outside.get(&address) {
+pub fn spare_blocker(scene: &ClusterInput<'_>, address: Address, shard: Option<ShardNumber>) -> Option<String> {
+    let answers = match scene.snapshot.outside.get(&address) {
         None => return Some("was not asked yet".to_owned()),
         Some(Err(why)) => return Some(why.to_string()),
         Some(Ok(answers)) => answers,
     };
-    let (facts, view) = (&answers.facts, &answers.view);
+    let (facts, view) = (&answers.instance_info, &answers.view);
     if let Some(group) = scene.state.group_at(address) {
         return Some(format!("belongs to group {}", group.name));
     }
@@ -33,14 +33,14 @@ pub fn spare_fault(scene: &ClusterScene<'_>, address: Address, shard: Option<Sha
     if scene.cluster.work.is_retired(&view.id) {
         return Some("was replaced under its present id: CLUSTER RESET HARD there".to_owned());
     }
-    if let Some(why) = scene.picture.unadmitted.get(&address) {
+    if let Some(why) = scene.snapshot.unadmitted.get(&address) {
         return Some(format!("cannot join: {why}"));
     }
     match shard {
         Some(shard) => unfit_for(scene, answers, shard),
         None => {
             let mut faults = scene
-                .picture
+                .snapshot
                 .shards
                 .keys()
                 .map(|shard| unfit_for(scene, answers, *shard));
@@ -52,10 +52,10 @@ pub fn spare_fault(scene: &ClusterScene<'_>, address: Address, shard: Option<Sha
 }
 
 /// Returns why an empty instance could not hold a shard's data.
-fn unfit_for(scene: &ClusterScene<'_>, spare: &NodeAnswers, shard: ShardNumber) -> Option<String> {
-    let (_, primary) = scene.picture.primary(shard)?;
-    let (facts, of_primary) = (&spare.facts, primary.facts()?);
-    if !facts.release.can_follow(&of_primary.release) {
+fn unfit_for(scene: &ClusterInput<'_>, spare: &ClusterNodeReport, shard: ShardNumber) -> Option<String> {
+    let (_, primary) = scene.snapshot.primary(shard)?;
+    let (facts, of_primary) = (&spare.instance_info, primary.info()?);
+    if !facts.release.can_replicate_from(&of_primary.release) {
         let (own, its) = (&facts.release, &of_primary.release);
         return Some(format!(
             "runs {own}, which is older than {its} of {}, or cannot load its data",
@@ -70,14 +70,14 @@ fn unfit_for(scene: &ClusterScene<'_>, spare: &NodeAnswers, shard: ShardNumber) 
             primary.address
         ));
     }
-    let hindered = hindrance(facts, Some(of_primary)).filter(|found| found.is_certain());
+    let hindered = promotion_risk(facts, Some(of_primary)).filter(|found| found.is_certain());
     hindered.map(|hindered| hindered.to_string())
 }
 
 /// Selects the spare that replaces `old`: preferably in a zone without a node of the shard, and
 /// never on the primary's host. The error gives the reason for each spare.
-pub fn choose_spare(scene: &ClusterScene<'_>, shard: ShardNumber, old: &ClusterNodeId) -> Result<Address, String> {
-    let (picture, zones) = (scene.picture, Zones::of(scene.state));
+pub fn choose_spare(scene: &ClusterInput<'_>, shard: ShardNumber, old: &ClusterNodeId) -> Result<Address, String> {
+    let (picture, zones) = (scene.snapshot, Zones::of(scene.state));
     let stays = picture.primary(shard).into_iter().chain(picture.replicas(shard));
     let stays = stays.filter(|(id, node)| *id != old && node.is_up());
     let hosts: Vec<IpAddr> = stays.map(|(_, node)| node.address.ip).collect();
@@ -89,7 +89,7 @@ pub fn choose_spare(scene: &ClusterScene<'_>, shard: ShardNumber, old: &ClusterN
             ip if hosts.first() == Some(&ip) => Some("stands on the host of the primary".to_owned()),
             _ => None,
         };
-        match spare_fault(scene, address, Some(shard)).or_else(placed_badly) {
+        match spare_blocker(scene, address, Some(shard)).or_else(placed_badly) {
             Some(why) => faults.push(format!("{address} {why}")),
             None => fit.push(address),
         }

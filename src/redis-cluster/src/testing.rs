@@ -15,32 +15,33 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::parse_info;
 use cfgserver_model::{
-    Address, Age, ClusterInfo, ClusterNodeId, ClusterPicture, ClusterSettings, ClusterView, ClusterWork, Failing,
-    GroupId, InstanceInfo, Instant, KnownNode, NodeAnswers, NodeLine, PlannedWork, RedisCluster, RedisClusterConfig,
-    RedisClusterName, ReplaceAfter, Role, Sighting, Sightings, SlotMark, Slots, Times, Timestamp,
+    Address, ClockReading, ClusterInfo, ClusterNodeId, ClusterNodeReport, ClusterSettings, ClusterView, ClusterWork,
+    DurationMs, FailureFlag, GroupId, InstanceInfo, Instant, KnownNode, NodeLine, PlannedWorkMode, RedisCluster,
+    RedisClusterConfig, RedisClusterName, RedisClusterSnapshot, ReplaceAfter, Role, Sighting, Sightings, SlotMark,
+    Slots, Timestamp,
 };
 use cfgserver_state::{
-    AppliedFile, AppliedRedisCluster, Command, Entry, FleetChange, LEVEL, NewDrain, Outcome, PlannedWorkChange,
+    AppliedFile, AppliedRedisCluster, Command, CommandOutcome, Entry, FleetChange, LEVEL, NewDrain, PlannedWorkChange,
     RedisClusterChange, State, apply,
 };
 
-use crate::{ClusterScene, ClusterSightings, NoAnswer, draw, known_nodes};
+use crate::{ClusterInput, ClusterSightings, NodePollError, build_snapshot, known_nodes};
 
 const HOSTS: [u8; 8] = [1, 2, 3, 2, 3, 1, 3, 4];
 const SLOTS: [(u16, u16); 3] = [(0, 4_999), (5_000, 9_999), (10_000, 16_383)];
-const NODE_TIMEOUT_MS: Age = 2_000;
-pub const REPLACE_AFTER_MS: Age = 60_000;
+const NODE_TIMEOUT_MS: DurationMs = 2_000;
+pub const REPLACE_AFTER_MS: DurationMs = 60_000;
 
 /// A test case: its name, a change to the healthy Redis Cluster, and the expected result as text.
-pub type Case = (&'static str, fn(&mut Bench), &'static str);
+pub type ClusterTestCase = (&'static str, fn(&mut MockCluster), &'static str);
 
 /// Runs all cases, and reports all that fail. `..` in the expected text matches anything.
-pub fn check(cases: &[Case], result: impl Fn(&mut Bench) -> String) {
+pub fn check(cases: &[ClusterTestCase], result: impl Fn(&mut MockCluster) -> String) {
     let mut failed = Vec::new();
     for (name, change, expected) in cases {
-        let mut bench = Bench::new();
+        let mut bench = MockCluster::new();
         change(&mut bench);
-        bench.look();
+        bench.poll();
         let found = result(&mut bench).replace("10.1.0.", "h").replace(&"0".repeat(39), "#");
         if !fits(&found, expected) {
             failed.push(format!("{name}:\n  expected {expected}\n  found    {found}"));
@@ -74,12 +75,12 @@ fn name() -> RedisClusterName {
 }
 
 /// A mock Redis Cluster of three shards and two spares, with its replicated state.
-pub struct Bench {
+pub struct MockCluster {
     pub state: State,
-    pub picture: ClusterPicture,
+    pub picture: RedisClusterSnapshot,
     /// Each node's address and replies.
-    answers: BTreeMap<u8, (Address, NodeAnswers)>,
-    faults: BTreeMap<u8, NoAnswer>,
+    answers: BTreeMap<u8, (Address, ClusterNodeReport)>,
+    faults: BTreeMap<u8, NodePollError>,
     sightings: ClusterSightings,
     now: u64,
 }
@@ -94,7 +95,7 @@ fn line(node: u8) -> NodeLine {
     }
 }
 
-fn answers(node: u8) -> NodeAnswers {
+fn answers(node: u8) -> ClusterNodeReport {
     let (own, is_member) = (line(node), node <= 6);
     let role = match own.primary.is_some().then(|| at(node - 3)) {
         Some(Address { ip, port }) => format!("slave\nmaster_host:{ip}\nmaster_port:{port}\nmaster_link_status:up"),
@@ -107,9 +108,9 @@ fn answers(node: u8) -> NodeAnswers {
         u8::from(is_member),
     );
     let others = (1..=6).filter(|other| is_member && *other != node);
-    NodeAnswers {
+    ClusterNodeReport {
         at: Instant(0),
-        facts: Arc::new(parse_info(info.replace('\n', "\r\n").as_bytes()).unwrap()),
+        instance_info: Arc::new(parse_info(info.replace('\n', "\r\n").as_bytes()).unwrap()),
         info: ClusterInfo {
             is_ok: true,
             current_epoch: 3,
@@ -128,24 +129,24 @@ fn answers(node: u8) -> NodeAnswers {
             ..ClusterSettings::default()
         },
         replica_ages: None,
-        migrates: false,
+        is_migrating: false,
         migrations: Vec::new(),
     }
 }
 
-impl Bench {
+impl MockCluster {
     #[allow(clippy::new_without_default)]
     pub fn new() -> Self {
         let mut bench = Self {
             state: State::default(),
-            picture: ClusterPicture::default(),
+            picture: RedisClusterSnapshot::default(),
             answers: (1..=8).map(|node| (node, (at(node), answers(node)))).collect(),
             faults: BTreeMap::new(),
             sightings: ClusterSightings::default(),
             now: 3_600_000,
         };
         bench.commit(Command::Raise { level: LEVEL });
-        bench.switch(PlannedWork::On);
+        bench.switch(PlannedWorkMode::On);
         let seed = KnownNode {
             address: at(1),
             shard: None,
@@ -164,13 +165,17 @@ impl Bench {
             begins: None,
         };
         bench.apply(applied);
-        bench.look();
+        bench.poll();
         bench
     }
 
     pub fn commit(&mut self, command: Command) {
         let applied = apply(&mut self.state, &Entry::new(command, Timestamp(self.now)));
-        assert!(matches!(applied.outcome, Outcome::Done { .. }), "{:?}", applied.outcome);
+        assert!(
+            matches!(applied.outcome, CommandOutcome::Done { .. }),
+            "{:?}",
+            applied.outcome
+        );
     }
 
     fn apply(&mut self, applied: AppliedRedisCluster) {
@@ -210,7 +215,7 @@ impl Bench {
         self.commit(Command::ApplyFleet { change });
     }
 
-    pub fn switch(&mut self, to: PlannedWork) {
+    pub fn switch(&mut self, to: PlannedWorkMode) {
         let change = PlannedWorkChange::Switch(to);
         self.commit(Command::Planned { change });
     }
@@ -238,44 +243,44 @@ impl Bench {
         self.state.redis_cluster("carts").unwrap()
     }
 
-    pub fn scene(&self) -> ClusterScene<'_> {
-        ClusterScene {
+    pub fn scene(&self) -> ClusterInput<'_> {
+        ClusterInput {
             state: &self.state,
             cluster: self.cluster(),
-            picture: &self.picture,
-            times: Times::both(Timestamp(self.now)),
+            snapshot: &self.picture,
+            times: ClockReading::both(Timestamp(self.now)),
         }
     }
 
     /// Polls all nodes, builds the snapshot, and records its nodes.
-    pub fn look(&mut self) {
+    pub fn poll(&mut self) {
         let (at, cluster) = (Instant(self.now), self.cluster().clone());
         for (node, (address, answers)) in &self.answers {
-            let answers = NodeAnswers { at, ..answers.clone() };
+            let answers = ClusterNodeReport { at, ..answers.clone() };
             let result = self.faults.get(node).cloned().map_or(Ok(answers), Err);
             self.sightings.put(*address, result);
         }
         let addresses = self.answers.values().map(|(address, _)| *address);
         self.sightings.keep_addresses(&addresses.collect());
-        self.picture = draw(&cluster, &mut self.sightings, at);
+        self.picture = build_snapshot(&cluster, &mut self.sightings, at);
         let (on, nodes) = (cluster.version, known_nodes(&cluster, &self.picture));
         let (name, change) = (name(), RedisClusterChange::Nodes { on, nodes });
         self.commit(Command::RedisCluster { name, change });
     }
 
     /// Advances the time by `ms`, polling before and after.
-    pub fn pass(&mut self, ms: Age) {
-        self.look();
+    pub fn advance(&mut self, ms: DurationMs) {
+        self.poll();
         self.now += ms;
-        self.look();
+        self.poll();
     }
 
-    pub fn answers(&mut self, node: u8) -> &mut NodeAnswers {
+    pub fn answers(&mut self, node: u8) -> &mut ClusterNodeReport {
         &mut self.answers.get_mut(&node).unwrap().1
     }
 
-    pub fn facts(&mut self, node: u8) -> &mut InstanceInfo {
-        Arc::make_mut(&mut self.answers(node).facts)
+    pub fn info(&mut self, node: u8) -> &mut InstanceInfo {
+        Arc::make_mut(&mut self.answers(node).instance_info)
     }
 
     /// Marks a slot as importing on a node.
@@ -284,12 +289,12 @@ impl Bench {
     }
 
     /// Returns the line about node `about` in the `CLUSTER NODES` view of node `of`.
-    pub fn belief(&mut self, of: u8, about: u8) -> &mut NodeLine {
+    pub fn peer_line(&mut self, of: u8, about: u8) -> &mut NodeLine {
         self.answers(of).view.others.get_mut(&id(about)).unwrap()
     }
 
     /// Changes the line of a node in all views, its own included.
-    pub fn tell_all(&mut self, node: u8, change: impl Fn(&mut NodeLine)) {
+    pub fn update_all_views(&mut self, node: u8, change: impl Fn(&mut NodeLine)) {
         change(&mut self.answers(node).view.own);
         let views = self.answers.values_mut().map(|(_, answers)| &mut answers.view);
         views.filter_map(|view| view.others.get_mut(&id(node))).for_each(change);
@@ -297,27 +302,28 @@ impl Bench {
 
     /// Makes a node unreachable for cfgserver, while its peers still reach it.
     pub fn cut(&mut self, node: u8) {
-        self.faults.insert(node, NoAnswer::Missing("does not answer".into()));
+        self.faults
+            .insert(node, NodePollError::Missing("does not answer".into()));
     }
 
     pub fn refuse(&mut self, node: u8) {
         self.faults
-            .insert(node, NoAnswer::Unreadable("asks for a login".into()));
+            .insert(node, NodePollError::Unreadable("asks for a login".into()));
     }
 
     pub fn kill(&mut self, node: u8) {
         self.cut(node);
-        self.tell_all(node, |line| line.failing = Failing::Failed);
+        self.update_all_views(node, |line| line.failing = FailureFlag::Failed);
     }
 
     pub fn revive(&mut self, node: u8) {
         self.faults.remove(&node);
-        self.tell_all(node, |line| line.failing = Failing::No);
+        self.update_all_views(node, |line| line.failing = FailureFlag::No);
     }
 
     /// Restarts a node on host 9, while its peers keep its old address.
     pub fn readdress(&mut self, node: u8) {
-        self.tell_all(node, |line| line.failing = Failing::Failed);
+        self.update_all_views(node, |line| line.failing = FailureFlag::Failed);
         self.answers.get_mut(&node).unwrap().0.ip = host(9);
     }
 
@@ -338,13 +344,13 @@ impl Bench {
     }
 
     /// Makes a node an in-sync replica of `primary`.
-    pub fn follow(&mut self, node: u8, primary: u8) {
-        let (of_primary, epoch) = (self.facts(primary).clone(), self.answers(primary).view.own.epoch);
-        self.tell_all(node, |line| {
+    pub fn make_replica(&mut self, node: u8, primary: u8) {
+        let (of_primary, epoch) = (self.info(primary).clone(), self.answers(primary).view.own.epoch);
+        self.update_all_views(node, |line| {
             (line.primary, line.slots, line.epoch) = (Some(id(primary)), Slots::default(), epoch);
         });
         self.answers(node).info.own_epoch = epoch;
-        let facts = self.facts(node);
+        let facts = self.info(node);
         (facts.role, facts.primary, facts.primary_link_up) = (Role::Replica, Some(at(primary)), true);
         (facts.lineage, facts.keys) = (of_primary.lineage, of_primary.keys);
     }
@@ -355,28 +361,28 @@ impl Bench {
             self.answers(former).view.own.slots.clone(),
             self.answers(node).info.current_epoch + 1,
         );
-        self.tell_all(node, |line| {
+        self.update_all_views(node, |line| {
             (line.primary, line.slots, line.epoch) = (None, slots.clone(), epoch);
         });
         for (_, answers) in self.answers.values_mut() {
             answers.info.current_epoch = epoch;
         }
         let info = &mut self.answers(node).info;
-        (info.own_epoch, info.has_stood) = (epoch, true);
-        let facts = self.facts(node);
+        (info.own_epoch, info.has_requested_votes) = (epoch, true);
+        let facts = self.info(node);
         (facts.role, facts.primary) = (Role::Primary, None);
         let lineage = facts.lineage.as_mut().unwrap();
         lineage.replid2 = Some(std::mem::replace(&mut lineage.replid, format!("id{epoch}").into()));
-        self.follow(former, node);
+        self.make_replica(former, node);
     }
 }
 
-impl Sightings for Bench {
+impl Sightings for MockCluster {
     fn sighting(&self, _: GroupId, _: Address) -> Option<Sighting> {
         None
     }
 
-    fn redis_cluster(&self, _: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
+    fn redis_cluster(&self, _: &RedisClusterName) -> Option<Arc<RedisClusterSnapshot>> {
         Some(Arc::new(self.picture.clone()))
     }
 }

@@ -3,25 +3,25 @@
 mod requests;
 mod steps;
 
-use cfgserver_model::{Failing, Presence, ServerRelease, Slots};
+use cfgserver_model::{FailureFlag, NodeReachability, ServerRelease, Slots};
 
 use crate::choose_spare;
-use crate::testing::{Bench, Case, check, id};
+use crate::testing::{ClusterTestCase, MockCluster, check, id};
 
 fn slots(first: u16, last: u16) -> Slots {
     [(first, last)].into_iter().collect()
 }
 
 /// The shards with their primaries first, then what is amiss.
-fn picture(bench: &mut Bench) -> String {
+fn picture(bench: &mut MockCluster) -> String {
     let picture = &bench.picture;
     let node = |id| {
         let node = &picture.nodes[id];
         let mark = match node.presence {
-            Presence::Up => "",
-            Presence::Silent(_) => " silent",
-            Presence::Down(_) => " down",
-            Presence::Unknown(_) => " unknown",
+            NodeReachability::Up => "",
+            NodeReachability::Unreachable(_) => " silent",
+            NodeReachability::Down(_) => " down",
+            NodeReachability::Unknown(_) => " unknown",
         };
         format!("{}{mark}", node.address.port - 7_000)
     };
@@ -44,26 +44,26 @@ fn picture(bench: &mut Bench) -> String {
 }
 
 #[rustfmt::skip]
-const PICTURES: &[Case] = &[
+const PICTURES: &[ClusterTestCase] = &[
     ("all is well", |_| {}, "1, 4 | 2, 5 | 3, 6"),
     ("a shard keeps its number", |b| b.promote(4, 1), "4, 1 | 2, 5 | 3, 6"),
     ("only cfgserver misses a node", |b| b.cut(1), "1 silent, 4 | 2, 5 | 3, 6"),
-    ("one suspicion is no death", |b| { b.cut(1); b.belief(2, 1).failing = Failing::Suspected }, "1 silent, 4 |.."),
-    ("most suspect it", |b| { b.cut(1); b.tell_all(1, |line| line.failing = Failing::Suspected) }, "1 down, 4 |.."),
+    ("one suspicion is no death", |b| { b.cut(1); b.peer_line(2, 1).failing = FailureFlag::Suspected }, "1 silent, 4 |.."),
+    ("most suspect it", |b| { b.cut(1); b.update_all_views(1, |line| line.failing = FailureFlag::Suspected) }, "1 down, 4 |.."),
     ("a dead primary keeps its slots", |b| b.kill(1), "1 down, 4 | 2, 5 | 3, 6"),
     ("a node refuses", |b| b.refuse(5), "1, 4 | 2, 5 unknown | 3, 6"),
     ("no node answers", |b| (1..=6).for_each(|node| b.cut(node)), "1 silent, 4 silent | 2 silent, 5 silent | 3 silent, 6 silent"),
     ("a dead former primary stays in its shard",
-        |b| { b.promote(4, 1); b.kill(1); b.tell_all(1, |line| line.primary = None) }, "4, 1 down | 2, 5 | 3, 6"),
+        |b| { b.promote(4, 1); b.kill(1); b.update_all_views(1, |line| line.primary = None) }, "4, 1 down | 2, 5 | 3, 6"),
     ("a former primary is back, and claims its slots",
         |b| { b.promote(4, 1); let own = &mut b.answers(1).view.own; (own.primary, own.slots, own.epoch) = (None, slots(0, 4_999), 1) },
         "4, 1 | 2, 5 | 3, 6 | disputed 0-4999 |.."),
-    ("slots without an owner", |b| b.tell_all(1, |line| line.slots = slots(10, 4_999)), "1, 4 | 2, 5 | 3, 6 | uncovered 0-9"),
+    ("slots without an owner", |b| b.update_all_views(1, |line| line.slots = slots(10, 4_999)), "1, 4 | 2, 5 | 3, 6 | uncovered 0-9"),
     ("an open slot", |b| b.open(2, 7), "1, 4 | 2, 5 | 3, 6 | open 7"),
-    ("a node names other slots", |b| b.belief(5, 1).slots = slots(0, 9), "1, 4 | 2, 5 | 3, 6 | 5 disagrees"),
+    ("a node names other slots", |b| b.peer_line(5, 1).slots = slots(0, 9), "1, 4 | 2, 5 | 3, 6 | 5 disagrees"),
     ("a node lacks another one", |b| _ = b.answers(2).view.others.remove(&id(6)), "1, 4 | 2, 5 | 3, 6 | 2 disagrees"),
     ("a spare has met the others", |b| b.meet(8), "1, 4 | 2, 5 | 3, 6 | idle 8"),
-    ("a replica changes its shard", |b| b.follow(4, 2), "1 | 2, 4, 5 | 3, 6"),
+    ("a replica changes its shard", |b| b.make_replica(4, 2), "1 | 2, 4, 5 | 3, 6"),
     ("a node that all have forgotten is gone", |b| b.forget(4), "1 | 2, 5 | 3, 6"),
     ("a node is known by its id", |b| b.readdress(4), "1, 4 | 2, 5 | 3, 6"),
 ];
@@ -75,18 +75,18 @@ fn the_picture_goes_by_the_answers_of_all_nodes() {
 
 /// Node 4 is replaced. Its primary is on host 1.
 #[rustfmt::skip]
-const SPARES: &[Case] = &[
+const SPARES: &[ClusterTestCase] = &[
     ("the first one", |_| {}, "h3:7007"),
     ("a zone without a copy goes first", |b| b.zone(&[1, 3]), "h4:7008"),
     ("any zone if there is no other", |b| { b.zone(&[1, 3]); b.cut(8) }, "h3:7007"),
-    ("the next one", |b| b.facts(7).keys = 1, "h4:7008"),
-    ("keys, and silence", |b| { b.facts(7).keys = 2; b.cut(8) }, "no spare fits: h3:7007 has 2 keys; h4:7008 does not answer"),
+    ("the next one", |b| b.info(7).keys = 1, "h4:7008"),
+    ("keys, and silence", |b| { b.info(7).keys = 2; b.cut(8) }, "no spare fits: h3:7007 has 2 keys; h4:7008 does not answer"),
     ("slots", |b| { b.answers(7).view.own.slots = slots(0, 1); b.cut(8) }, "..h3:7007 has 2 slots;.."),
     ("other nodes", |b| { b.answers(7).view.others.insert(id(9), Default::default()); b.cut(8) }, "..h3:7007 knows 1 other node;.."),
-    ("an older release", |b| { b.facts(7).release = ServerRelease::redis("6.2.6"); b.cut(8) }, "..h3:7007 runs ..6.2.6, which is older.."),
-    ("too little memory", |b| { b.facts(7).memory.limit = 1_000; b.cut(8) }, "..h3:7007 has a maxmemory of.."),
+    ("an older release", |b| { b.info(7).release = ServerRelease::redis("6.2.6"); b.cut(8) }, "..h3:7007 runs ..6.2.6, which is older.."),
+    ("too little memory", |b| { b.info(7).memory.limit = 1_000; b.cut(8) }, "..h3:7007 has a maxmemory of.."),
     ("a drained host", |b| { b.drain(4); b.cut(7) }, "..h4:7008 stands on a drained host"),
-    ("the host of the primary", |b| { b.follow(4, 3); b.cut(8) }, "..h3:7007 stands on the host of the primary;.."),
+    ("the host of the primary", |b| { b.make_replica(4, 3); b.cut(8) }, "..h3:7007 stands on the host of the primary;.."),
     ("none", |b| b.configure(|config| config.spares.clear()), "there is no spare: add one to spares in [redis-clusters.carts]"),
 ];
 
@@ -100,7 +100,7 @@ fn a_spare_is_chosen_or_each_is_named_with_its_reason() {
 
 #[test]
 fn redis_clusters_count_their_keys_one_after_the_other() {
-    let mut known = super::KnownClusters::default();
+    let mut known = super::ObservedClusters::default();
     let at = |ms| cfgserver_model::Instant::default().plus(ms);
     let turns = [0, 0, 1_000, 60_000].map(|ms| known.turn_to_count(at(ms)));
     assert_eq!(turns, [0, 4_000, 8_000, 60_000].map(at));

@@ -12,12 +12,12 @@ use cfgserver_model::{InstanceInfo, Role};
 
 use crate::link::request;
 use crate::transport::{Pipeline, Transport};
-use crate::{Answer, LinkError};
+use crate::{LinkError, RedisReply};
 
 /// Interval between polls of `CLIENT LIST`. The number of polls is bounded, because clients wait
 /// meanwhile.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
-const LOOKS_MAX: usize = 20;
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const POLLS_MAX: usize = 20;
 
 /// Whether the order may disconnect replicas in mid-handshake. That can happen if the instance
 /// dropped its replicas when it became a replica itself: they reconnect immediately, and then every
@@ -25,20 +25,20 @@ const LOOKS_MAX: usize = 20;
 pub(super) fn may_hit_replicas(order: &Order, facts: &InstanceInfo) -> bool {
     let disconnects = matches!(
         order,
-        Order::Follow {
+        Order::ReplicaOf {
             disconnect_clients: true,
             ..
         }
     );
-    disconnects && facts.role == Role::Replica && facts.release.closes_replicas()
+    disconnects && facts.role == Role::Replica && facts.release.disconnects_replicas_on_demotion()
 }
 
 /// Waits until no replica is connecting, for a moment at most.
 pub(super) async fn wait_for_replicas<T: Transport>(transport: &T, link: &mut T::Connection) -> Result<(), LinkError> {
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         link.queue_list(&request(["CLIENT", "LIST"]), is_connecting);
         match link.next_reply().await? {
-            Answer::Bulk(connecting) if !connecting.is_empty() => transport.sleep(LOOK_EVERY).await,
+            RedisReply::Bulk(connecting) if !connecting.is_empty() => transport.sleep(POLL_INTERVAL).await,
             _ => return Ok(()),
         }
     }

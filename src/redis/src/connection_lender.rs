@@ -12,24 +12,24 @@ use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
 use crate::Link;
 
 /// Exclusive access to a connection. Dropping it returns the connection to its owner.
-pub type HeldLink = OwnedMutexGuard<Link>;
+pub type LinkGuard = OwnedMutexGuard<Link>;
 
 /// Wraps a connection that has no other user in a guard.
-pub async fn hold(link: Link) -> HeldLink {
+pub async fn exclusive_link(link: Link) -> LinkGuard {
     Arc::new(tokio::sync::Mutex::new(link)).lock_owned().await
 }
 
 /// Passes connections from the probe to orders that need one.
 #[derive(Default)]
 pub struct ConnectionLender {
-    wanted: Mutex<BTreeMap<Address, oneshot::Sender<HeldLink>>>,
+    wanted: Mutex<BTreeMap<Address, oneshot::Sender<LinkGuard>>>,
     asked: Notify,
 }
 
 impl ConnectionLender {
     /// Borrows the probe's connection to an instance. Returns `None` if none was lent within
     /// `limit`.
-    pub async fn borrow(&self, address: Address, limit: Duration) -> Option<HeldLink> {
+    pub async fn borrow(&self, address: Address, limit: Duration) -> Option<LinkGuard> {
         let (lender, lent) = oneshot::channel();
         self.wanted().insert(address, lender);
         self.asked.notify_one();
@@ -38,13 +38,13 @@ impl ConnectionLender {
 
     /// Waits until an order needs a connection, and returns the addresses of all instances for
     /// which one is needed.
-    pub async fn asked(&self) -> Vec<Address> {
+    pub async fn wait_for_borrowers(&self) -> Vec<Address> {
         self.asked.notified().await;
         self.wanted().keys().copied().collect()
     }
 
     /// Whether an order waits for a connection to this instance.
-    pub fn is_wanted(&self, address: Address) -> bool {
+    pub fn has_borrower(&self, address: Address) -> bool {
         let mut wanted = self.wanted();
         if wanted.get(&address).is_some_and(oneshot::Sender::is_closed) {
             wanted.remove(&address);
@@ -54,14 +54,14 @@ impl ConnectionLender {
 
     /// Lends a connection to the order waiting for this instance. If that order has stopped
     /// waiting, the guard is dropped, which returns the connection.
-    pub fn lend(&self, address: Address, link: HeldLink) {
+    pub fn lend(&self, address: Address, link: LinkGuard) {
         let borrower = self.wanted().remove(&address);
         if let Some(borrower) = borrower {
             _ = borrower.send(link);
         }
     }
 
-    fn wanted(&self) -> MutexGuard<'_, BTreeMap<Address, oneshot::Sender<HeldLink>>> {
+    fn wanted(&self) -> MutexGuard<'_, BTreeMap<Address, oneshot::Sender<LinkGuard>>> {
         lock(&self.wanted)
     }
 }

@@ -3,15 +3,15 @@
 use std::io;
 
 use cfgserver_io::net;
-use cfgserver_io::tls::{TlsFault, TlsFaultKind};
+use cfgserver_io::tls::{TlsError, TlsErrorKind};
 pub use cfgserver_leader::conversations::{LinkError, OrderError};
 
 pub(super) fn connecting(error: &io::Error) -> LinkError {
-    if let Some(fault) = TlsFault::of(error) {
+    if let Some(fault) = TlsError::from_io_error(error) {
         return securing(fault);
     }
     match error.kind() {
-        _ if net::is_local_shortage(error) => LinkError::OwnWant(error.to_string()),
+        _ if net::is_resource_exhaustion(error) => LinkError::OwnWant(error.to_string()),
         io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset => LinkError::Refused,
         io::ErrorKind::TimedOut => LinkError::TimedOut,
         _ => LinkError::Other(error.to_string()),
@@ -20,18 +20,18 @@ pub(super) fn connecting(error: &io::Error) -> LinkError {
 
 /// Converts a TLS error. If either side rejects the other's certificate, the instance is alive, and
 /// this node cannot know which side is misconfigured.
-fn securing(fault: &TlsFault) -> LinkError {
+fn securing(fault: &TlsError) -> LinkError {
     match fault.kind {
-        TlsFaultKind::Missing => LinkError::OwnWant(fault.to_string()),
-        TlsFaultKind::Refused | TlsFaultKind::Untrusted => LinkError::Certificate(fault.to_string()),
-        TlsFaultKind::Other => LinkError::Other(format!("no TLS connection: {fault}")),
+        TlsErrorKind::Missing => LinkError::OwnWant(fault.to_string()),
+        TlsErrorKind::Refused | TlsErrorKind::Untrusted => LinkError::Certificate(fault.to_string()),
+        TlsErrorKind::Other => LinkError::Other(format!("no TLS connection: {fault}")),
     }
 }
 
 /// Converts an error of an established connection.
 pub(super) fn connected(error: &io::Error) -> LinkError {
     // By TLS 1.3 a server refuses a certificate after the handshake.
-    if let Some(fault) = TlsFault::of(error) {
+    if let Some(fault) = TlsError::from_io_error(error) {
         return securing(fault);
     }
     match error.kind() {

@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{explained, parse_info, says_full};
+use cfgserver_failover::detection::{is_maxclients_error, parse_info, with_rename_hint};
 use cfgserver_model::InstanceInfo;
 use cfgserver_model::resp::{Reply, request};
 
 use crate::stale_connections::{may_be_a_leaders, others_in, stale_leader_connections};
 use crate::transport::{Pipeline, exchange};
-use crate::{LeaderName, LinkError, OrderError};
+use crate::{LeaderConnectionName, LinkError, OrderError};
 
 /// Whether a connection was opened by the leader, or borrowed from the probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(super) async fn handshake(
     link: &mut impl Pipeline,
     origin: Origin,
     connection_name: &str,
-    leader: &LeaderName,
+    leader: &LeaderConnectionName,
 ) -> Result<InstanceInfo, OrderError> {
     // A borrowed connection is older than those that this leader has abandoned. It gets its name after CLIENT LIST, so
     // that it is not taken for one of them.
@@ -64,8 +64,8 @@ pub(super) async fn handshake_without_list(
 }
 
 /// Fails if a later generation of this cluster has replaced this leader.
-fn check_generation(list: Option<&Reply>, own: &LeaderName) -> Result<(), OrderError> {
-    match others_in(list, &own.cluster).later() {
+fn check_generation(list: Option<&Reply>, own: &LeaderConnectionName) -> Result<(), OrderError> {
+    match others_in(list, &own.cluster).later_generation() {
         Some((others, generation)) if own.cluster.side.acts => Err(OrderError::Replaced { others, generation }),
         _ => Ok(()),
     }
@@ -95,13 +95,13 @@ fn is_full(first: Option<&Reply>, error: &LinkError) -> bool {
         (_, LinkError::Auth(text)) => text,
         _ => return false,
     };
-    says_full(text)
+    is_maxclients_error(text)
 }
 
 pub(super) fn info_from(reply: Option<Reply>) -> Result<InstanceInfo, OrderError> {
     match reply {
         Some(Reply::Bulk(text)) => Ok(parse_info(&text)?),
-        Some(Reply::Error(text)) => Err(OrderError::Refused(explained(&text).into_owned())),
+        Some(Reply::Error(text)) => Err(OrderError::Refused(with_rename_hint(&text).into_owned())),
         _ => Err(LinkError::Protocol("info is no text".to_owned()).into()),
     }
 }

@@ -32,23 +32,23 @@ mod subscription;
 mod transport;
 
 pub use cfgserver_failover::planner::Order;
-pub use connection_lender::{ConnectionLender, HeldLink, hold};
+pub use connection_lender::{ConnectionLender, LinkGuard, exclusive_link};
 pub use error::{LinkError, OrderError};
-pub use link::{Answer, Link, Target, auth, refused_login, request};
-pub use order::LeaderName;
-use order_form::{Form, Reading};
-pub use order_link::{OrderLink, find_others};
+pub use link::{InstanceTarget, Link, RedisReply, auth_error, auth_request, request};
+pub use order::LeaderConnectionName;
+use order_form::{OrderPipeline, OrderPipelineOutcome};
+pub use order_link::{OrderLink, find_other_clusters};
 use order_requests::OrderRequests;
-pub use permissions::reception;
-pub use question_link::QuestionLink;
+pub use permissions::check_access;
+pub use question_link::QueryLink;
 pub use replication::{
-    Answers, CommandReader, CopyEnd, CopyLink, DeletedKey, Deletion, HistoryLink, KeyLives, Leaver, OwnWritesError,
-    ResyncError, StreamCommand, StreamError, StreamLink, WriteTally, ask_about_deletions, last_selected,
-    read_own_writes,
+    BacklogLink, CommandReader, DeletedKey, DeletionCause, DeletionLookup, DivergedWritesError, DivergedWritesSource,
+    ExpiryTracker, FullSyncLink, RdbFraming, ResyncError, StreamCommand, StreamError, StreamLink, WriteTally,
+    classify_deletions, last_selected_database, read_diverged_writes,
 };
 pub use sent_secrets::SentSecrets;
 pub use sentinels::{find_sentinels, is_sentinel};
 pub use settings_link::SettingsLink;
 pub use stale_connections::stale_leader_connections;
-pub use subscription::{Pushed, Subscription};
+pub use subscription::{PubSubEvent, Subscription};
 pub use transport::{Pipeline, Transport, call, with_timeout};

@@ -4,9 +4,9 @@
 use std::io::BufRead as _;
 
 use bytes::{Buf, BytesMut};
-use cfgserver_model::resp::{AnswerDecoder, AnswerError};
+use cfgserver_model::resp::{ReplyDecodeError, ReplyDecoder};
 
-use crate::Answer;
+use crate::RedisReply;
 
 /// Length at which lines are truncated, since clients choose the length of their names. The fields
 /// that are needed come first in a line.
@@ -17,12 +17,12 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 const HEADER_BYTES_MAX: usize = 23;
 
 /// Selects the lines to keep.
-pub(super) type Keep = fn(&[u8]) -> bool;
+pub(super) type LinePredicate = fn(&[u8]) -> bool;
 
 /// Decodes one reply, keeping only the selected lines of a bulk string.
 #[derive(Debug)]
 pub(super) struct LineFilter {
-    keep: Keep,
+    keep: LinePredicate,
     /// Bytes of the text that have not arrived yet; `None` before the header was read.
     missing: Option<u64>,
     line: Vec<u8>,
@@ -30,7 +30,7 @@ pub(super) struct LineFilter {
 }
 
 impl LineFilter {
-    pub(super) fn new(keep: Keep) -> Self {
+    pub(super) fn new(keep: LinePredicate) -> Self {
         Self {
             keep,
             missing: None,
@@ -44,8 +44,8 @@ impl LineFilter {
     pub(super) fn decode(
         &mut self,
         input: &mut BytesMut,
-        decoder: &mut AnswerDecoder,
-    ) -> Result<Option<Answer>, AnswerError> {
+        decoder: &mut ReplyDecoder,
+    ) -> Result<Option<RedisReply>, ReplyDecodeError> {
         let missing = match self.missing {
             Some(missing) => missing,
             None if !input.starts_with(b"$") || input.starts_with(b"$-") => return decoder.decode(input),
@@ -63,11 +63,11 @@ impl LineFilter {
             return Ok(None);
         }
         if !input.starts_with(b"\r\n") {
-            return Err(AnswerError::BulkEnd);
+            return Err(ReplyDecodeError::BulkEnd);
         }
         input.advance(2);
         self.end_line();
-        Ok(Some(Answer::Bulk(std::mem::take(&mut self.kept).freeze())))
+        Ok(Some(RedisReply::Bulk(std::mem::take(&mut self.kept).freeze())))
     }
 
     fn take_lines(&mut self, mut text: &[u8]) {
@@ -106,16 +106,20 @@ impl LineFilter {
 }
 
 /// Takes the header of a bulk string and returns the length; `None` when the header is not complete.
-fn take_length(input: &mut BytesMut) -> Result<Option<u64>, AnswerError> {
+fn take_length(input: &mut BytesMut) -> Result<Option<u64>, ReplyDecodeError> {
     let head = &input[..input.len().min(HEADER_BYTES_MAX)];
     let Some(end) = head.windows(2).position(|pair| pair == b"\r\n") else {
         let unended = head.len() == HEADER_BYTES_MAX;
-        return if unended { Err(AnswerError::Length) } else { Ok(None) };
+        return if unended {
+            Err(ReplyDecodeError::Length)
+        } else {
+            Ok(None)
+        };
     };
     let digits = Some(&head[1..end]).filter(|digits| digits.iter().all(u8::is_ascii_digit));
     let digits = digits.and_then(|digits| std::str::from_utf8(digits).ok());
     let length = digits.and_then(|digits| digits.parse().ok());
-    let length = length.ok_or(AnswerError::Length)?;
+    let length = length.ok_or(ReplyDecodeError::Length)?;
     input.advance(end + 2);
     Ok(Some(length))
 }
@@ -123,7 +127,7 @@ fn take_length(input: &mut BytesMut) -> Result<Option<u64>, AnswerError> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_model::resp::AnswerLimits;
+    use cfgserver_model::resp::ReplyLimits;
 
     use super::*;
 
@@ -132,9 +136,9 @@ mod tests {
     }
 
     /// Decodes `input` in pieces of `size` bytes. Returns the result and the number of bytes that were not consumed.
-    fn read(input: &[u8], size: usize) -> (Result<Option<Answer>, AnswerError>, usize) {
+    fn read(input: &[u8], size: usize) -> (Result<Option<RedisReply>, ReplyDecodeError>, usize) {
         let mut filter = LineFilter::new(named);
-        let mut decoder = AnswerDecoder::new(AnswerLimits::INSTANCE);
+        let mut decoder = ReplyDecoder::new(ReplyLimits::INSTANCE);
         let mut buffer = BytesMut::new();
         for piece in input.chunks(size) {
             buffer.extend_from_slice(piece);
@@ -153,11 +157,11 @@ mod tests {
     #[test]
     fn only_selected_lines_are_kept_however_the_bytes_arrive() {
         let list = bulk("id=1 name=us\nid=2 name=them\nid=3 name=us age=1\nid=4 name=us");
-        let expected = Answer::bulk("id=1 name=us\nid=3 name=us age=1\nid=4 name=us\n");
+        let expected = RedisReply::bulk("id=1 name=us\nid=3 name=us age=1\nid=4 name=us\n");
         for size in [1, 2, 7, 1000] {
             assert_eq!(read(&list, size), (Ok(Some(expected.clone())), 0), "{size}");
         }
-        assert_eq!(read(&bulk(""), 1), (Ok(Some(Answer::bulk(""))), 0));
+        assert_eq!(read(&bulk(""), 1), (Ok(Some(RedisReply::bulk(""))), 0));
     }
 
     #[test]
@@ -165,9 +169,9 @@ mod tests {
         let long_name = "x".repeat(100_000);
         let crowd = format!("id=5 name={long_name} age=1\n").repeat(200);
         let list = format!("{crowd}id=6 name=us\n{crowd}");
-        assert!(list.len() > AnswerLimits::INSTANCE.answer_bytes_max);
+        assert!(list.len() > ReplyLimits::INSTANCE.reply_bytes_max);
         let (answer, left) = read(&bulk(&list), 16 << 10);
-        assert_eq!((answer, left), (Ok(Some(Answer::bulk("id=6 name=us\n"))), 0));
+        assert_eq!((answer, left), (Ok(Some(RedisReply::bulk("id=6 name=us\n"))), 0));
     }
 
     #[test]
@@ -176,26 +180,31 @@ mod tests {
         let cut = format!("id=1 {filler} name=used\n");
         assert_eq!(
             read(&bulk(&cut), 64).0,
-            Ok(Some(Answer::bulk(""))),
+            Ok(Some(RedisReply::bulk(""))),
             "a cut name must not match"
         );
         let behind = format!("id=1 {filler}{filler} name=us\n");
-        assert_eq!(read(&bulk(&behind), 64).0, Ok(Some(Answer::bulk(""))));
+        assert_eq!(read(&bulk(&behind), 64).0, Ok(Some(RedisReply::bulk(""))));
         let before = format!("id=1 name=us {filler}{filler}\n");
         let (answer, _) = read(&bulk(&before), 64);
-        assert!(matches!(answer, Ok(Some(Answer::Bulk(text))) if text.starts_with(b"id=1 name=us ")));
+        assert!(matches!(answer, Ok(Some(RedisReply::Bulk(text))) if text.starts_with(b"id=1 name=us ")));
     }
 
     #[test]
     fn kept_lines_are_limited() {
         let (answer, _) = read(&bulk(&"name=us\n".repeat(KEPT_BYTES_MAX / 4)), 16 << 10);
-        assert!(matches!(answer, Ok(Some(Answer::Bulk(text))) if text.len() <= KEPT_BYTES_MAX && text.len() > 1000));
+        assert!(
+            matches!(answer, Ok(Some(RedisReply::Bulk(text))) if text.len() <= KEPT_BYTES_MAX && text.len() > 1000)
+        );
     }
 
     #[test]
     fn other_replies_are_decoded_as_usual() {
-        assert_eq!(read(b"-NOPERM no\r\n:1\r\n", 3).0, Ok(Some(Answer::error("NOPERM no"))));
-        assert_eq!(read(b"$-1\r\n", 1), (Ok(Some(Answer::Null)), 0));
+        assert_eq!(
+            read(b"-NOPERM no\r\n:1\r\n", 3).0,
+            Ok(Some(RedisReply::error("NOPERM no")))
+        );
+        assert_eq!(read(b"$-1\r\n", 1), (Ok(Some(RedisReply::Null)), 0));
         for wrong in [
             &b"$x\r\n"[..],
             b"$+1\r\na\r\n",

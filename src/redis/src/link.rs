@@ -9,16 +9,16 @@ use bytes::{Buf, Bytes, BytesMut};
 use cfgserver_io::net::{self, Stream};
 use cfgserver_io::tls::{Tls, TlsClient};
 pub use cfgserver_model::resp::request;
-use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
-use cfgserver_model::{Address, GroupConfig, HostPort, InstanceLogin};
+use cfgserver_model::resp::{Reply, ReplyDecoder, ReplyLimits, encode_request};
+use cfgserver_model::{Address, GroupConfig, HostPort, InstanceConnectInfo};
 
 use crate::LinkError;
 use crate::error::{connected, connecting};
-use crate::line_filter::{Keep, LineFilter};
+use crate::line_filter::{LineFilter, LinePredicate};
 use crate::sent_secrets::SentSecrets;
 
 /// The reply to one request.
-pub type Answer = Reply;
+pub type RedisReply = Reply;
 
 /// Empty buffers larger than this are freed, because there may be thousands of connections. INFO is
 /// about 5 KB; other replies are a few bytes.
@@ -26,26 +26,29 @@ const KEEP_BYTES: usize = 128;
 
 /// An instance to connect to, with its credentials and TLS settings.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Target {
-    pub login: InstanceLogin,
+pub struct InstanceTarget {
+    pub connect_info: InstanceConnectInfo,
     /// The TLS client settings; `None` for a plaintext connection.
     pub tls: Option<TlsClient>,
 }
 
-impl Deref for Target {
-    type Target = InstanceLogin;
+impl Deref for InstanceTarget {
+    type Target = InstanceConnectInfo;
 
-    fn deref(&self) -> &InstanceLogin {
-        &self.login
+    fn deref(&self) -> &InstanceConnectInfo {
+        &self.connect_info
     }
 }
 
 /// A TLS target still needs its certificates from [`Target::with_tls`].
-impl From<InstanceLogin> for Target {
-    fn from(login: InstanceLogin) -> Self {
+impl From<InstanceConnectInfo> for InstanceTarget {
+    fn from(login: InstanceConnectInfo) -> Self {
         let tls = login.tls_name.as_deref();
         let tls = tls.map(|name| TlsClient::new(Tls::default(), name));
-        Self { login, tls }
+        Self {
+            connect_info: login,
+            tls,
+        }
     }
 }
 
@@ -55,15 +58,15 @@ impl From<InstanceLogin> for Target {
 #[derive(Debug)]
 pub struct Link {
     stream: Stream,
-    /// See [`InstanceLogin::renamed`].
+    /// See [`InstanceConnectInfo::renamed`].
     renamed: BTreeMap<String, String>,
     output: BytesMut,
     input: BytesMut,
-    decoder: AnswerDecoder,
+    decoder: ReplyDecoder,
     /// The next reply is the one to AUTH.
     auth_pending: bool,
     /// Fallback credentials, held until it is known whether the instance accepts the first ones.
-    second_login: Option<Box<SecondLogin>>,
+    second_login: Option<Box<FallbackAuth>>,
     /// Requests that were not answered yet, without AUTH.
     pending: usize,
     /// Filters for pending lists, each with the number of replies that come before the list.
@@ -78,23 +81,23 @@ pub struct Link {
 /// Before Redis 6 a rejected AUTH cancels an earlier successful one, so the two cannot be
 /// pipelined.
 #[derive(Debug)]
-struct SecondLogin {
+struct FallbackAuth {
     auth: Vec<Bytes>,
     /// Encoded requests.
     requests: BytesMut,
 }
 
-impl Target {
+impl InstanceTarget {
     /// Creates the target for an instance from its group's settings. A TLS target still needs its
     /// certificates from [`Target::with_tls`].
     pub fn new(address: Address, config: &GroupConfig) -> Self {
-        InstanceLogin::new(address, config).into()
+        InstanceConnectInfo::new(address, config).into()
     }
 
     /// Adds this node's certificates, which are needed if the group uses TLS.
     #[must_use]
     pub fn with_tls(mut self, tls: &Tls) -> Self {
-        self.tls = self.tls.map(|client| client.with(tls));
+        self.tls = self.tls.map(|client| client.with_certificates(tls));
         self
     }
 
@@ -103,13 +106,13 @@ impl Target {
         let other = Some(&self.other_password).filter(|other| **other != self.password);
         let passwords = std::iter::once(&self.password).chain(other);
         passwords
-            .filter_map(|password| auth(&self.user, password.as_bytes()))
+            .filter_map(|password| auth_request(&self.user, password.as_bytes()))
             .collect()
     }
 }
 
 /// Builds an AUTH request. Returns `None` if the password is empty.
-pub fn auth(user: &str, password: &[u8]) -> Option<Vec<Bytes>> {
+pub fn auth_request(user: &str, password: &[u8]) -> Option<Vec<Bytes>> {
     if password.is_empty() {
         return None;
     }
@@ -118,9 +121,9 @@ pub fn auth(user: &str, password: &[u8]) -> Option<Vec<Bytes>> {
     Some(parts.into_iter().flatten().map(Bytes::copy_from_slice).collect())
 }
 
-impl fmt::Debug for Target {
+impl fmt::Debug for InstanceTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.login.fmt(f)
+        self.connect_info.fmt(f)
     }
 }
 
@@ -128,9 +131,9 @@ impl Link {
     /// Connects to an instance with timeout `limit`. If there is a password, AUTH is pipelined with
     /// the first request. If there are two, the first request waits for the reply to the first
     /// AUTH. If the instance accepts neither, its error is returned in place of the first reply.
-    pub async fn connect(target: &Target, limit: Duration) -> Result<Self, LinkError> {
+    pub async fn connect(target: &InstanceTarget, limit: Duration) -> Result<Self, LinkError> {
         let address = target.address.to_string();
-        let mut link = Self::open(target.tls.as_ref(), &address, AnswerLimits::INSTANCE, limit).await?;
+        let mut link = Self::open(target.tls.as_ref(), &address, ReplyLimits::INSTANCE, limit).await?;
         link.renamed.clone_from(&target.renamed);
         link.authenticate(target.logins());
         Ok(link)
@@ -138,14 +141,14 @@ impl Link {
 
     /// Like [`Link::connect`], but for application data: replies may be large, and requests are not
     /// scanned for passwords to redact.
-    pub async fn connect_for_data(target: &Target, limit: Duration) -> Result<Self, LinkError> {
+    pub async fn connect_for_data(target: &InstanceTarget, limit: Duration) -> Result<Self, LinkError> {
         let mut link = Self::connect(target, limit).await?;
-        (link.decoder, link.has_data) = (AnswerDecoder::new(AnswerLimits::DATA), true);
+        (link.decoder, link.has_data) = (ReplyDecoder::new(ReplyLimits::DATA), true);
         Ok(link)
     }
 
     /// Uses the renamed commands of `target` from the next request on.
-    pub fn follow_names(&mut self, target: &Target) {
+    pub fn update_renamed_commands(&mut self, target: &InstanceTarget) {
         self.renamed.clone_from(&target.renamed);
     }
 
@@ -158,7 +161,7 @@ impl Link {
         login: Option<Vec<Bytes>>,
         limit: Duration,
     ) -> Result<Self, LinkError> {
-        let mut link = Self::open(tls, &place.to_string(), AnswerLimits::PEER, limit).await?;
+        let mut link = Self::open(tls, &place.to_string(), ReplyLimits::PEER, limit).await?;
         link.authenticate(login.into_iter().collect());
         Ok(link)
     }
@@ -166,10 +169,10 @@ impl Link {
     async fn open(
         tls: Option<&TlsClient>,
         place: &str,
-        limits: AnswerLimits,
+        limits: ReplyLimits,
         limit: Duration,
     ) -> Result<Self, LinkError> {
-        let stream = net::connect_by(tls, place, limit)
+        let stream = net::connect_with_tls(tls, place, limit)
             .await
             .map_err(|error| connecting(&error))?;
         Ok(Self {
@@ -177,7 +180,7 @@ impl Link {
             renamed: BTreeMap::new(),
             output: BytesMut::new(),
             input: BytesMut::new(),
-            decoder: AnswerDecoder::new(limits),
+            decoder: ReplyDecoder::new(limits),
             auth_pending: false,
             second_login: None,
             pending: 0,
@@ -189,19 +192,19 @@ impl Link {
     }
 
     /// Queues an AUTH request ([`auth`]) to be sent with the next request.
-    pub fn log_in(&mut self, login: Option<Vec<Bytes>>) {
+    pub fn queue_auth(&mut self, login: Option<Vec<Bytes>>) {
         self.authenticate(login.into_iter().collect());
     }
 
     /// Registers a password to redact from error replies, for a request that carries it inside a
     /// document.
-    pub fn hide(&mut self, secret: &[u8]) {
+    pub fn redact(&mut self, secret: &[u8]) {
         self.secrets.add(secret);
     }
 
     /// Queues the first AUTH. A second one is sent if the instance rejects the first password.
     fn authenticate(&mut self, logins: Vec<Vec<Bytes>>) {
-        logins.iter().for_each(|auth| self.secrets.note(auth));
+        logins.iter().for_each(|auth| self.secrets.record_request(auth));
         let mut logins = logins.into_iter();
         if let Some(auth) = logins.next() {
             encode(&auth, &self.renamed, &mut self.output);
@@ -209,17 +212,17 @@ impl Link {
         }
         self.second_login = logins.next().map(|auth| {
             let requests = BytesMut::new();
-            Box::new(SecondLogin { auth, requests })
+            Box::new(FallbackAuth { auth, requests })
         });
     }
 
     /// Handles the reply to AUTH, and releases the requests that were waiting for it.
-    fn take_login(&mut self, answer: &Answer) -> Result<(), LinkError> {
+    fn take_login(&mut self, answer: &RedisReply) -> Result<(), LinkError> {
         let second = self.second_login.take();
         self.auth_pending = false;
-        if let Some(text) = refused_login(answer) {
+        if let Some(text) = auth_error(answer) {
             let Some(second) = second.as_ref().filter(|_| is_wrong_password(&text)) else {
-                return Err(LinkError::Auth(self.secrets.hide_in(&text)));
+                return Err(LinkError::Auth(self.secrets.redact_text(&text)));
             };
             encode(&second.auth, &self.renamed, &mut self.output);
             self.auth_pending = true;
@@ -231,7 +234,7 @@ impl Link {
     }
 
     /// Sends requests in one write and waits up to `limit` for all replies.
-    pub async fn call(&mut self, commands: &[Vec<Bytes>], limit: Duration) -> Result<Vec<Answer>, LinkError> {
+    pub async fn call(&mut self, commands: &[Vec<Bytes>], limit: Duration) -> Result<Vec<RedisReply>, LinkError> {
         let mut answers = VecDeque::new();
         match tokio::time::timeout(limit, self.exchange(commands, &mut answers)).await {
             Ok(done) => done.map(|()| answers.into()),
@@ -244,21 +247,21 @@ impl Link {
     pub(super) async fn exchange(
         &mut self,
         commands: &[Vec<Bytes>],
-        answers: &mut VecDeque<Answer>,
+        answers: &mut VecDeque<RedisReply>,
     ) -> Result<(), LinkError> {
         for command in commands {
             self.queue(command);
         }
         for _ in commands {
-            answers.push_back(self.answer().await?);
+            answers.push_back(self.next_reply().await?);
         }
         Ok(())
     }
 
-    /// Queues a request, with the command renamed if necessary. It is sent by the next [`Link::answer`].
+    /// Queues a request, with the command renamed if necessary. It is sent by the next [`Link::next_reply`].
     pub fn queue(&mut self, command: &[Bytes]) {
         if !self.has_data {
-            self.secrets.note(command);
+            self.secrets.record_request(command);
         }
         let output = match &mut self.second_login {
             Some(second) => &mut second.requests,
@@ -270,7 +273,7 @@ impl Link {
 
     /// Queues a request whose reply is a list of any length, one entry per line. Only the lines
     /// selected by `keep` are returned.
-    pub fn queue_list(&mut self, command: &[Bytes], keep: Keep) {
+    pub fn queue_list(&mut self, command: &[Bytes], keep: LinePredicate) {
         self.filters.push_back((self.pending, LineFilter::new(keep)));
         self.queue(command);
     }
@@ -286,13 +289,13 @@ impl Link {
     }
 
     /// Whether the connection is healthy and has no pending replies, so that it can be lent.
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.pending == 0 && !self.auth_pending && self.broken.is_none()
     }
 
     /// Sends the queued requests and waits for the next reply. If none is pending, waits for the
     /// connection to close.
-    pub async fn answer(&mut self) -> Result<Answer, LinkError> {
+    pub async fn next_reply(&mut self) -> Result<RedisReply, LinkError> {
         if let Some(error) = &self.broken {
             return Err(error.clone());
         }
@@ -315,7 +318,7 @@ impl Link {
                 self.filters.pop_front();
             }
             self.filters.iter_mut().for_each(|(before, _)| *before -= 1);
-            return Ok(self.secrets.hide(answer));
+            return Ok(self.secrets.redact_reply(answer));
         }
     }
 
@@ -341,7 +344,7 @@ impl Link {
                 self.input.advance(2);
                 let mut line = String::from_utf8_lossy(&line).into_owned();
                 if line.starts_with('-') {
-                    line = self.secrets.hide_in(&line);
+                    line = self.secrets.redact_text(&line);
                 }
                 return Ok((line, self.stream, self.input));
             }
@@ -349,7 +352,7 @@ impl Link {
         }
     }
 
-    async fn next(&mut self) -> Result<Answer, LinkError> {
+    async fn next(&mut self) -> Result<RedisReply, LinkError> {
         loop {
             let answer = match self.filters.front_mut() {
                 Some((0, filter)) if !self.auth_pending => filter.decode(&mut self.input, &mut self.decoder)?,
@@ -366,12 +369,12 @@ impl Link {
     /// Reads and writes as much as possible without waiting, or waits. It reads first: an error reply before the end of
     /// the connection says more than the end itself.
     async fn advance(&mut self) -> io::Result<()> {
-        match self.stream.take_arrived(&mut self.input)? {
+        match self.stream.try_receive(&mut self.input)? {
             Some(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Some(_) => return Ok(()),
             None => {}
         }
-        self.stream.send_ready(&mut self.output)?;
+        self.stream.try_send(&mut self.output)?;
         if self.output.is_empty() {
             return self.stream.readable().await;
         }
@@ -399,8 +402,8 @@ impl Link {
 
 /// Returns the error text if `answer` rejects an AUTH. Errors that only say that no password is
 /// set, or that the instance is loading or its primary is down, do not count.
-pub fn refused_login(answer: &Answer) -> Option<String> {
-    let Answer::Error(text) = answer else { return None };
+pub fn auth_error(answer: &RedisReply) -> Option<String> {
+    let RedisReply::Error(text) = answer else { return None };
     let tolerated = ["without any password", "no password is set", "LOADING", "MASTERDOWN"];
     let refused = !tolerated.iter().any(|part| text.contains(part));
     refused.then(|| text.clone().into_owned())
@@ -432,9 +435,9 @@ fn encode(command: &[Bytes], renamed: &BTreeMap<String, String>, output: &mut By
 mod tests {
     use super::*;
 
-    fn target(user: &str, password: &str) -> Target {
-        let target = Target::new("10.0.0.1:6379".parse().unwrap(), &GroupConfig::default());
-        target.login.as_user(user, password).into()
+    fn target(user: &str, password: &str) -> InstanceTarget {
+        let target = InstanceTarget::new("10.0.0.1:6379".parse().unwrap(), &GroupConfig::default());
+        target.connect_info.as_user(user, password).into()
     }
 
     #[test]
@@ -461,17 +464,20 @@ mod tests {
 
     #[test]
     fn auth_is_sent_with_a_user_only_if_one_is_set() {
-        assert_eq!(auth("", b""), None);
-        assert_eq!(auth("some", b""), None);
-        assert_eq!(auth("", b"secret"), Some(request(["AUTH", "secret"])));
-        assert_eq!(auth("some", b"secret"), Some(request(["AUTH", "some", "secret"])));
+        assert_eq!(auth_request("", b""), None);
+        assert_eq!(auth_request("some", b""), None);
+        assert_eq!(auth_request("", b"secret"), Some(request(["AUTH", "secret"])));
+        assert_eq!(
+            auth_request("some", b"secret"),
+            Some(request(["AUTH", "some", "secret"]))
+        );
     }
 
     #[test]
     fn another_password_is_sent_only_if_there_is_one() {
         let sent = |password: &str, other: &str| {
             let mut target = target("", password);
-            other.clone_into(&mut target.login.other_password);
+            other.clone_into(&mut target.connect_info.other_password);
             let words = target.logins().into_iter().map(|auth| auth[1].clone());
             words
                 .map(|word| String::from_utf8_lossy(&word).into_owned())
@@ -486,7 +492,7 @@ mod tests {
 
     #[test]
     fn a_missing_password_or_a_loading_instance_is_no_refused_auth() {
-        let refused = |text: &'static str| refused_login(&Answer::error(text)).is_some();
+        let refused = |text: &'static str| auth_error(&RedisReply::error(text)).is_some();
         assert!(refused("WRONGPASS invalid username-password pair or user is disabled."));
         assert!(refused("ERR invalid password"));
         assert!(refused("DENIED protected mode"));
@@ -495,6 +501,6 @@ mod tests {
             "ERR AUTH <password> called without any password configured for the default user."
         ));
         assert!(!refused("LOADING Redis is loading the dataset in memory"));
-        assert_eq!(refused_login(&Answer::OK), None);
+        assert_eq!(auth_error(&RedisReply::OK), None);
     }
 }

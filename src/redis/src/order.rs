@@ -7,7 +7,7 @@ use cfgserver_model::{Address, MyId, NODE_CHARS, OwnCluster, Term};
 /// The client name of a leader's connection to an instance. A later leader finds the connection by
 /// this name in `CLIENT LIST`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LeaderName {
+pub struct LeaderConnectionName {
     /// `SENTINEL MYID` of the leader.
     pub node: MyId,
     /// The leader's Raft term.
@@ -18,13 +18,13 @@ pub struct LeaderName {
 }
 
 /// `cfgserver-<first 8 characters of the id>/<address>/<side>-leader-<term>`
-impl fmt::Display for LeaderName {
+impl fmt::Display for LeaderConnectionName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "cfgserver-{}-leader-{}", self.place_part(), self.term)
     }
 }
 
-impl LeaderName {
+impl LeaderConnectionName {
     /// Returns the name of the settings connection, which is open alongside the one for orders.
     pub(super) fn for_settings(&self) -> String {
         format!("cfgserver-{}/settings-leader-{}", self.place_part(), self.term)
@@ -51,7 +51,7 @@ mod tests {
     #[test]
     fn a_connection_is_named_after_leader_address_and_term() {
         let name = |node: &str| {
-            LeaderName {
+            LeaderConnectionName {
                 node: MyId(node.into()),
                 term: 12,
                 instance: "[fd00::1]:6380".parse().unwrap(),

@@ -2,30 +2,30 @@
 //! `order_requests` builds the pipeline for each order.
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{explained, says_out_of_memory};
+use cfgserver_failover::detection::{is_oom_error, with_rename_hint};
 
-use crate::Answer;
+use crate::RedisReply;
 use crate::link::request;
 
 /// Result of the requests of an order.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Reading {
+pub(super) enum OrderPipelineOutcome {
     /// The order was carried out.
     Done,
     /// The instance rejected the order, with this error text.
     Refused(String),
     /// Nothing was executed, because the instance rejects a non-essential part of the transaction.
-    Again {
+    Retry {
         /// The order without the rejected parts.
-        form: Form,
+        pipeline: OrderPipeline,
         /// The rejected parts, with their error texts.
-        without: String,
+        rejected: String,
     },
 }
 
 /// The requests that carry out one order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Form {
+pub(super) struct OrderPipeline {
     /// The requests; the last one is INFO.
     pub(super) requests: Vec<Vec<Bytes>>,
     /// Index of the request whose reply determines the outcome. `None` if errors are expected
@@ -35,7 +35,7 @@ pub(super) struct Form {
     is_transaction: bool,
 }
 
-impl Form {
+impl OrderPipeline {
     /// Builds the pipeline, wrapping the parts in a transaction if there is more than one.
     pub(super) fn new(mut parts: Vec<Vec<Bytes>>, decisive: usize) -> Self {
         if parts.len() == 1 {
@@ -60,19 +60,19 @@ impl Form {
     }
 
     /// The outcome, from the replies without that of INFO.
-    pub(super) fn read(&self, answers: &[Answer]) -> Reading {
+    pub(super) fn outcome(&self, answers: &[RedisReply]) -> OrderPipelineOutcome {
         let Some(decisive) = self.decisive else {
-            return Reading::Done;
+            return OrderPipelineOutcome::Done;
         };
         let Some(answer) = answers.get(decisive) else {
-            return Reading::Refused("reply missing".to_owned());
+            return OrderPipelineOutcome::Refused("reply missing".to_owned());
         };
         match answers {
             // MULTI was refused: the requests were executed one by one.
-            [Answer::Error(_), ..] if self.is_transaction => verdict(answer),
-            [.., Answer::Array(results)] if self.is_transaction => match results.get(decisive - 1) {
+            [RedisReply::Error(_), ..] if self.is_transaction => verdict(answer),
+            [.., RedisReply::Array(results)] if self.is_transaction => match results.get(decisive - 1) {
                 Some(result) => verdict(result),
-                None => Reading::Refused("transaction without results".to_owned()),
+                None => OrderPipelineOutcome::Refused("transaction without results".to_owned()),
             },
             // The command itself was refused: leaving the other parts out would not help.
             _ if is_refusal(answer) || !self.is_transaction => verdict(answer),
@@ -87,7 +87,7 @@ impl Form {
     /// An instance that is out of memory gets the order without a transaction. All parts arrive in
     /// one piece, so Redis executes them in order and serves no other client in between: writes
     /// released by `FAILOVER ABORT` wait until it is a replica.
-    fn retry(&self, decisive: usize, answers: &[Answer]) -> Reading {
+    fn retry(&self, decisive: usize, answers: &[RedisReply]) -> OrderPipelineOutcome {
         let last = self.requests.len() - 2;
         let (mut parts, mut refused, mut new_decisive) = (Vec::new(), Vec::new(), 0);
         for (at, (part, answer)) in self.requests.iter().zip(answers).enumerate().take(last).skip(1) {
@@ -95,19 +95,19 @@ impl Form {
                 new_decisive = parts.len();
             }
             match answer {
-                Answer::Error(text) if is_refusal(answer) => {
-                    refused.push(format!("{}: {}", shown(part), explained(text)));
+                RedisReply::Error(text) if is_refusal(answer) => {
+                    refused.push(format!("{}: {}", shown(part), with_rename_hint(text)));
                 }
                 _ => parts.push(part.clone()),
             }
         }
-        let requests = if answers.iter().any(says_out_of_memory) {
+        let requests = if answers.iter().any(is_oom_error) {
             refused.push("MULTI: out of memory".to_owned());
             Self::one_by_one(parts, Some(new_decisive))
         } else if refused.is_empty() {
             // EXEC itself was refused. The transaction may still be open.
-            if let Some(Answer::Error(text)) = answers.get(last) {
-                refused.push(format!("EXEC: {}", explained(text)));
+            if let Some(RedisReply::Error(text)) = answers.get(last) {
+                refused.push(format!("EXEC: {}", with_rename_hint(text)));
             }
             parts.insert(0, request(["DISCARD"]));
             Self::one_by_one(parts, Some(new_decisive + 1))
@@ -115,16 +115,16 @@ impl Form {
             Self::new(parts, new_decisive)
         };
         let refused = refused.join("; ");
-        Reading::Again {
-            form: requests,
-            without: refused,
+        OrderPipelineOutcome::Retry {
+            pipeline: requests,
+            rejected: refused,
         }
     }
 }
 
 /// Whether the instance rejected the command itself, rather than being out of memory.
-fn is_refusal(answer: &Answer) -> bool {
-    matches!(answer, Answer::Error(_)) && !says_out_of_memory(answer)
+fn is_refusal(answer: &RedisReply) -> bool {
+    matches!(answer, RedisReply::Error(_)) && !is_oom_error(answer)
 }
 
 pub(super) fn shown(request: &[Bytes]) -> String {
@@ -132,10 +132,12 @@ pub(super) fn shown(request: &[Bytes]) -> String {
     words.join(" ")
 }
 
-fn verdict(answer: &Answer) -> Reading {
+fn verdict(answer: &RedisReply) -> OrderPipelineOutcome {
     match answer {
-        Answer::Error(text) => Reading::Refused(explained(text).into_owned()),
-        Answer::Simple(text) if text == "QUEUED" => Reading::Refused("a transaction cannot be ended".to_owned()),
-        _ => Reading::Done,
+        RedisReply::Error(text) => OrderPipelineOutcome::Refused(with_rename_hint(text).into_owned()),
+        RedisReply::Simple(text) if text == "QUEUED" => {
+            OrderPipelineOutcome::Refused("a transaction cannot be ended".to_owned())
+        }
+        _ => OrderPipelineOutcome::Done,
     }
 }

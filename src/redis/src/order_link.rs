@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cfgserver_failover::planner::Order;
 use cfgserver_leader::conversations::{InstanceConnection, MayWrite, OrderConnection, Request};
-use cfgserver_leader::leadership::Others;
+use cfgserver_leader::leadership::OtherClusterNodes;
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{InstanceInfo, OwnCluster, Role, RunId};
 use futures_util::future::BoxFuture;
@@ -15,7 +15,7 @@ use crate::connecting_replicas::{may_hit_replicas, wait_for_replicas};
 use crate::handshake::{Origin, handshake, handshake_without_list, info_from, pending_replies};
 use crate::stale_connections::{may_be_a_leaders, others_in};
 use crate::transport::{Pipeline, Transport, call, exchange, with_timeout};
-use crate::{LeaderName, LinkError, OrderError, OrderRequests, Reading, Target};
+use crate::{InstanceTarget, LeaderConnectionName, LinkError, OrderError, OrderPipelineOutcome, OrderRequests};
 
 /// After this time the order is sent without a search for stale connections, if the instance has many clients.
 const CLIENT_LIST_TIMEOUT: Duration = Duration::from_millis(500);
@@ -25,9 +25,9 @@ const MANY_CLIENTS: u64 = 5_000;
 /// A connection for orders. It has the name of its leader, so that a later leader can find and close it: otherwise a
 /// delayed order could take effect after the later leader has sent its own.
 #[derive(Debug)]
-pub struct OrderLink<T: Transport = Target> {
+pub struct OrderLink<T: Transport = InstanceTarget> {
     transport: T,
-    name: LeaderName,
+    name: LeaderConnectionName,
     link: T::Connection,
     origin: Origin,
     /// When the instance was demoted, it had at most one replica: the candidate.
@@ -40,7 +40,7 @@ impl<T: Transport> OrderLink<T> {
     ///
     /// Stale connections stay open if CLIENT is renamed or forbidden, or if CLIENT LIST is too long to arrive in time:
     /// sending the order matters more than the small risk that an old one is still on its way.
-    pub async fn open(transport: &T, name: LeaderName, limit: Duration) -> Result<Self, OrderError> {
+    pub async fn open(transport: &T, name: LeaderConnectionName, limit: Duration) -> Result<Self, OrderError> {
         with_timeout(transport, limit, Self::establish(transport, &name)).await
     }
 
@@ -48,7 +48,7 @@ impl<T: Transport> OrderLink<T> {
     pub async fn open_on(
         link: T::Connection,
         transport: &T,
-        name: LeaderName,
+        name: LeaderConnectionName,
         limit: Duration,
     ) -> Result<Self, OrderError> {
         with_timeout(
@@ -59,7 +59,7 @@ impl<T: Transport> OrderLink<T> {
         .await
     }
 
-    async fn establish(transport: &T, name: &LeaderName) -> Result<Self, OrderError> {
+    async fn establish(transport: &T, name: &LeaderConnectionName) -> Result<Self, OrderError> {
         let connect = async || Self::introduce(transport.connect().await?, Origin::Opened, transport, name).await;
         let searched = tokio::select! {
             biased;
@@ -81,7 +81,7 @@ impl<T: Transport> OrderLink<T> {
 
     /// Connects without requesting CLIENT LIST. `None` if the instance has so few clients that the list cannot be the
     /// cause of the delay.
-    async fn without_search(transport: &T, name: &LeaderName) -> Result<Option<Self>, OrderError> {
+    async fn without_search(transport: &T, name: &LeaderConnectionName) -> Result<Option<Self>, OrderError> {
         let mut link = transport.connect().await?;
         link.queue(&request(["INFO"]));
         let clients = info_from(pending_replies(&mut link).await?.pop_front()).map_or(0, |info| info.clients);
@@ -102,13 +102,19 @@ impl<T: Transport> OrderLink<T> {
         mut link: T::Connection,
         origin: Origin,
         transport: &T,
-        name: &LeaderName,
+        name: &LeaderConnectionName,
     ) -> Result<Self, OrderError> {
         let info = handshake(&mut link, origin, &name.to_string(), name).await?;
         Ok(Self::new(link, origin, transport, name, info))
     }
 
-    fn new(link: T::Connection, origin: Origin, transport: &T, name: &LeaderName, facts: InstanceInfo) -> Self {
+    fn new(
+        link: T::Connection,
+        origin: Origin,
+        transport: &T,
+        name: &LeaderConnectionName,
+        facts: InstanceInfo,
+    ) -> Self {
         Self {
             transport: transport.clone(),
             name: name.clone(),
@@ -142,12 +148,12 @@ impl<T: Transport> OrderLink<T> {
                 }
                 self.facts = facts.clone();
             }
-            match requests.read(answers.make_contiguous()) {
-                Reading::Done => return Ok(facts),
-                Reading::Refused(text) => return Err(OrderError::Refused(text)),
-                Reading::Again {
-                    form: next,
-                    without: refused,
+            match requests.outcome(answers.make_contiguous()) {
+                OrderPipelineOutcome::Done => return Ok(facts),
+                OrderPipelineOutcome::Refused(text) => return Err(OrderError::Refused(text)),
+                OrderPipelineOutcome::Retry {
+                    pipeline: next,
+                    rejected: refused,
                 } => {
                     warn!(
                         target: "cfgserver::order", address = %self.name.instance, %order, refused,
@@ -168,7 +174,7 @@ impl<T: Transport> OrderLink<T> {
         let expected = self.facts.run_id.clone();
         *self = Self::establish(&self.transport, &self.name).await?;
         // The INFO of another process is returned as it is: the caller checks the run id.
-        if self.facts.run_id == expected && !order.shows_in(&self.facts) {
+        if self.facts.run_id == expected && !order.is_confirmed_by(&self.facts) {
             return Err(error.into());
         }
         Ok(Some(self.facts.clone()))
@@ -233,7 +239,11 @@ impl<T: Transport> OrderConnection for OrderLink<T> {
 }
 
 /// Lists the nodes of other cfgserver clusters that are connected to an instance.
-pub async fn find_others(transport: &impl Transport, own: &OwnCluster, limit: Duration) -> Result<Others, OrderError> {
+pub async fn find_other_clusters(
+    transport: &impl Transport,
+    own: &OwnCluster,
+    limit: Duration,
+) -> Result<OtherClusterNodes, OrderError> {
     with_timeout(transport, limit, async {
         let mut link = transport.connect().await?;
         link.queue_list(&request(["CLIENT", "LIST"]), may_be_a_leaders);

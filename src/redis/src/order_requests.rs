@@ -4,23 +4,23 @@ use bytes::Bytes;
 use cfgserver_failover::planner::Order;
 use cfgserver_model::{Address, HostName, InstanceInfo};
 
-use crate::Form;
+use crate::OrderPipeline;
 use crate::link::request;
 
 /// How Redis is told an order.
 pub(super) trait OrderRequests {
     /// Builds the requests for the order, as one transaction where possible. `failing_over` comes
     /// from the instance's INFO and says whether its own `FAILOVER` is in progress.
-    fn form(&self, failing_over: Option<bool>) -> Form;
+    fn form(&self, failing_over: Option<bool>) -> OrderPipeline;
 }
 
 impl OrderRequests for Order {
-    fn form(&self, failing_over: Option<bool>) -> Form {
+    fn form(&self, failing_over: Option<bool>) -> OrderPipeline {
         let mut parts = Vec::new();
         // Redis refuses SLAVEOF during its own FAILOVER and pauses writes, and a FAILOVER whose target is gone never
         // ends. ABORT is in the same transaction, because otherwise a primary that becomes a replica would accept the
         // paused writes for a moment, and lose them.
-        if matches!(self, Self::Promote | Self::Follow { .. }) && failing_over == Some(true) {
+        if matches!(self, Self::Promote | Self::ReplicaOf { .. }) && failing_over == Some(true) {
             parts.push(request(["FAILOVER", "ABORT"]));
         }
         if let Self::Yield { ms, .. } = self {
@@ -28,7 +28,7 @@ impl OrderRequests for Order {
             // pause of its own has to hold their writes back for longer.
             parts.push(request(["CLIENT", "PAUSE", &ms.to_string(), "WRITE"]));
         }
-        if let Self::Follow { primary, .. } = self
+        if let Self::ReplicaOf { primary, .. } = self
             && InstanceInfo::is_detached_from_reads(*primary)
         {
             // What it follows then says what it had before. In one transaction, a leader that dies leaves either both or neither.
@@ -41,13 +41,13 @@ impl OrderRequests for Order {
                 command(self),
                 request(["CLIENT", "UNPAUSE"]),
             ]);
-            return Form::one_by_one(parts, None);
+            return OrderPipeline::one_by_one(parts, None);
         }
         let decisive = parts.len();
         parts.push(command(self));
         let (changes_role, disconnects) = match self {
             Self::Promote => (true, true),
-            Self::Follow { disconnect_clients, .. } => (true, *disconnect_clients),
+            Self::ReplicaOf { disconnect_clients, .. } => (true, *disconnect_clients),
             _ => (false, false),
         };
         if changes_role {
@@ -57,7 +57,7 @@ impl OrderRequests for Order {
             parts.push(request(["CLIENT", "KILL", "TYPE", "normal"]));
             parts.push(request(["CLIENT", "KILL", "TYPE", "pubsub"]));
         }
-        Form::new(parts, decisive)
+        OrderPipeline::new(parts, decisive)
     }
 }
 
@@ -65,7 +65,7 @@ impl OrderRequests for Order {
 fn command(order: &Order) -> Vec<Bytes> {
     match order {
         Order::Promote => request(["SLAVEOF", "NO", "ONE"]),
-        Order::Follow { primary, host, .. } => {
+        Order::ReplicaOf { primary, host, .. } => {
             let host = told_as(*primary, host.as_ref());
             request(["SLAVEOF", &host, &primary.port.to_string()])
         }
@@ -95,9 +95,9 @@ mod tests {
 
     use super::*;
     use crate::order_form::shown;
-    use crate::{Answer, Reading};
+    use crate::{OrderPipelineOutcome, RedisReply};
 
-    fn lines(requests: &Form) -> Vec<String> {
+    fn lines(requests: &OrderPipeline) -> Vec<String> {
         requests.requests.iter().map(|request| shown(request)).collect()
     }
 
@@ -105,35 +105,35 @@ mod tests {
         lines(&order.form(None))
     }
 
-    fn outcome(order: &Order, answers: &[Answer]) -> Reading {
-        order.form(Some(false)).read(answers)
+    fn outcome(order: &Order, answers: &[RedisReply]) -> OrderPipelineOutcome {
+        order.form(Some(false)).outcome(answers)
     }
 
     /// The next requests after these replies, and the parts that were refused.
-    fn retry(requests: &Form, answers: &[Answer]) -> (Form, String) {
-        match requests.read(answers) {
-            Reading::Again {
-                form: requests,
-                without: refused,
+    fn retry(requests: &OrderPipeline, answers: &[RedisReply]) -> (OrderPipeline, String) {
+        match requests.outcome(answers) {
+            OrderPipelineOutcome::Retry {
+                pipeline: requests,
+                rejected: refused,
             } => (requests, refused),
             other => panic!("{other:?}"),
         }
     }
 
     fn follow(disconnect_clients: bool) -> Order {
-        Order::Follow {
+        Order::ReplicaOf {
             host: None,
             primary: "[fd00::1]:6380".parse().unwrap(),
             disconnect_clients,
         }
     }
 
-    fn error(text: &'static str) -> Answer {
-        Answer::error(text)
+    fn error(text: &'static str) -> RedisReply {
+        RedisReply::error(text)
     }
 
-    fn queued() -> Answer {
-        Answer::Simple("QUEUED".into())
+    fn queued() -> RedisReply {
+        RedisReply::Simple("QUEUED".into())
     }
 
     #[test]
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn an_instance_stops_to_serve_reads_in_the_transaction_that_detaches_it() {
-        let detach = |host| Order::Follow {
+        let detach = |host| Order::ReplicaOf {
             host: None,
             primary: Address {
                 ip: IpAddr::V4(host),
@@ -175,7 +175,7 @@ mod tests {
             "INFO",
         ];
         assert_eq!(sent(&served), expected);
-        let refused = [Answer::OK, error("NOPERM"), queued(), queued(), error("EXECABORT")];
+        let refused = [RedisReply::OK, error("NOPERM"), queued(), queued(), error("EXECABORT")];
         let (without, _) = retry(&served.form(None), &refused);
         assert_eq!(lines(&without)[1..3], ["SLAVEOF 127.0.0.1 0", "CONFIG REWRITE"]);
         assert_eq!(
@@ -187,26 +187,32 @@ mod tests {
 
     #[test]
     fn the_reply_to_the_command_itself_decides() {
-        let exec = |first: Answer| Answer::Array(vec![first, error("ERR no config file")]);
-        let exec_outcome = |exec: Answer| outcome(&follow(false), &[Answer::OK, queued(), queued(), exec]);
-        assert_eq!(exec_outcome(exec(Answer::OK)), Reading::Done);
+        let exec = |first: RedisReply| RedisReply::Array(vec![first, error("ERR no config file")]);
+        let exec_outcome = |exec: RedisReply| outcome(&follow(false), &[RedisReply::OK, queued(), queued(), exec]);
+        assert_eq!(exec_outcome(exec(RedisReply::OK)), OrderPipelineOutcome::Done);
         assert_eq!(
             exec_outcome(exec(error("ERR no"))),
-            Reading::Refused("ERR no".to_owned())
+            OrderPipelineOutcome::Refused("ERR no".to_owned())
         );
-        assert!(matches!(exec_outcome(Answer::Array(Vec::new())), Reading::Refused(_)));
-        assert!(matches!(outcome(&follow(false), &[Answer::OK]), Reading::Refused(_)));
-        assert_eq!(outcome(&Order::Unpause, &[Answer::OK]), Reading::Done);
+        assert!(matches!(
+            exec_outcome(RedisReply::Array(Vec::new())),
+            OrderPipelineOutcome::Refused(_)
+        ));
+        assert!(matches!(
+            outcome(&follow(false), &[RedisReply::OK]),
+            OrderPipelineOutcome::Refused(_)
+        ));
+        assert_eq!(outcome(&Order::Unpause, &[RedisReply::OK]), OrderPipelineOutcome::Done);
         assert_eq!(
             outcome(&Order::Unpause, &[error("ERR no")]),
-            Reading::Refused("ERR no".to_owned())
+            OrderPipelineOutcome::Refused("ERR no".to_owned())
         );
     }
 
     #[test]
     fn a_refused_part_is_left_out_and_the_others_are_sent_again() {
         let no_config = [
-            Answer::OK,
+            RedisReply::OK,
             queued(),
             error("ERR unknown command 'CONFIG'"),
             queued(),
@@ -224,12 +230,12 @@ mod tests {
         ];
         assert_eq!(lines(&requests), expected);
         assert!(without.starts_with("CONFIG REWRITE: ERR unknown command"), "{without}");
-        let results = Answer::Array(vec![Answer::OK, Answer::Integer(1), Answer::Integer(0)]);
-        let answers = [Answer::OK, queued(), queued(), queued(), results];
-        assert_eq!(requests.read(&answers), Reading::Done);
+        let results = RedisReply::Array(vec![RedisReply::OK, RedisReply::Integer(1), RedisReply::Integer(0)]);
+        let answers = [RedisReply::OK, queued(), queued(), queued(), results];
+        assert_eq!(requests.outcome(&answers), OrderPipelineOutcome::Done);
 
         let no_kill = [
-            Answer::OK,
+            RedisReply::OK,
             queued(),
             queued(),
             error("NOPERM"),
@@ -241,47 +247,53 @@ mod tests {
             lines(&requests),
             ["MULTI", "SLAVEOF NO ONE", "CONFIG REWRITE", "EXEC", "INFO"]
         );
-        let answers = [Answer::OK, queued(), error("NOPERM"), error("EXECABORT")];
+        let answers = [RedisReply::OK, queued(), error("NOPERM"), error("EXECABORT")];
         let (requests, _) = retry(&requests, &answers);
         assert_eq!(lines(&requests), ["SLAVEOF NO ONE", "INFO"]);
-        assert_eq!(requests.read(&[Answer::OK]), Reading::Done);
+        assert_eq!(requests.outcome(&[RedisReply::OK]), OrderPipelineOutcome::Done);
     }
 
     #[test]
     fn a_refused_order_is_not_sent_again() {
-        let answers = [Answer::OK, error("NOPERM"), error("NOPERM"), error("EXECABORT")];
-        assert_eq!(outcome(&follow(false), &answers), Reading::Refused("NOPERM".to_owned()));
+        let answers = [RedisReply::OK, error("NOPERM"), error("NOPERM"), error("EXECABORT")];
+        assert_eq!(
+            outcome(&follow(false), &answers),
+            OrderPipelineOutcome::Refused("NOPERM".to_owned())
+        );
     }
 
     #[test]
     fn without_exec_the_parts_are_sent_one_by_one() {
-        let answers = [Answer::OK, queued(), queued(), error("ERR unknown command 'EXEC'")];
+        let answers = [RedisReply::OK, queued(), queued(), error("ERR unknown command 'EXEC'")];
         let (requests, without) = retry(&follow(false).form(None), &answers);
         let expected = ["DISCARD", "SLAVEOF fd00::1 6380", "CONFIG REWRITE", "INFO"];
         assert_eq!(lines(&requests), expected);
         assert!(without.starts_with("EXEC: ERR"), "{without}");
-        assert_eq!(requests.read(&[Answer::OK, Answer::OK, error("ERR")]), Reading::Done);
-        let still_open = requests.read(&[error("NOPERM"), queued(), queued()]);
-        assert!(matches!(still_open, Reading::Refused(_)), "{still_open:?}");
+        assert_eq!(
+            requests.outcome(&[RedisReply::OK, RedisReply::OK, error("ERR")]),
+            OrderPipelineOutcome::Done
+        );
+        let still_open = requests.outcome(&[error("NOPERM"), queued(), queued()]);
+        assert!(matches!(still_open, OrderPipelineOutcome::Refused(_)), "{still_open:?}");
     }
 
     #[test]
     fn a_full_instance_gets_the_order_without_a_transaction() {
         let full = || error("OOM command not allowed when used memory > 'maxmemory'.");
-        let after = |order: &Order, answers: &[Answer]| retry(&order.form(Some(true)), answers).0;
-        let answers = [Answer::OK, full(), full(), full(), error("EXECABORT")];
+        let after = |order: &Order, answers: &[RedisReply]| retry(&order.form(Some(true)), answers).0;
+        let answers = [RedisReply::OK, full(), full(), full(), error("EXECABORT")];
         let requests = after(&follow(false), &answers);
         let expected = ["FAILOVER ABORT", "SLAVEOF fd00::1 6380", "CONFIG REWRITE", "INFO"];
         assert_eq!(lines(&requests), expected);
         assert_eq!(
-            requests.read(&[error("ERR none"), Answer::OK, error("ERR no file")]),
-            Reading::Done
+            requests.outcome(&[error("ERR none"), RedisReply::OK, error("ERR no file")]),
+            OrderPipelineOutcome::Done
         );
-        let refused = requests.read(&[error("ERR none"), error("ERR x")]);
-        assert_eq!(refused, Reading::Refused("ERR x".to_owned()));
+        let refused = requests.outcome(&[error("ERR none"), error("ERR x")]);
+        assert_eq!(refused, OrderPipelineOutcome::Refused("ERR x".to_owned()));
         // It became full while the transaction was queued, and one part is forbidden.
         let answers = [
-            Answer::OK,
+            RedisReply::OK,
             queued(),
             full(),
             error("NOPERM"),
@@ -297,15 +309,15 @@ mod tests {
     fn without_multi_the_commands_have_taken_effect_one_by_one() {
         let answers = [
             error("ERR unknown command"),
-            Answer::OK,
+            RedisReply::OK,
             error("ERR x"),
             error("ERR EXEC without MULTI"),
         ];
-        assert_eq!(outcome(&follow(false), &answers), Reading::Done);
+        assert_eq!(outcome(&follow(false), &answers), OrderPipelineOutcome::Done);
         let answers = [error("LOADING"), error("LOADING"), error("LOADING"), error("LOADING")];
         assert_eq!(
             outcome(&follow(false), &answers),
-            Reading::Refused("LOADING".to_owned())
+            OrderPipelineOutcome::Refused("LOADING".to_owned())
         );
     }
 
@@ -324,16 +336,22 @@ mod tests {
             "INFO",
         ];
         assert_eq!(sent(&order), expected);
-        let exec = |second: Answer| Answer::Array(vec![Answer::OK, second]);
-        let exec_outcome = |exec: Answer| outcome(&order, &[Answer::OK, queued(), queued(), exec]);
-        assert_eq!(exec_outcome(exec(Answer::OK)), Reading::Done);
-        assert_eq!(exec_outcome(exec(error("ERR x"))), Reading::Refused("ERR x".to_owned()));
+        let exec = |second: RedisReply| RedisReply::Array(vec![RedisReply::OK, second]);
+        let exec_outcome = |exec: RedisReply| outcome(&order, &[RedisReply::OK, queued(), queued(), exec]);
+        assert_eq!(exec_outcome(exec(RedisReply::OK)), OrderPipelineOutcome::Done);
+        assert_eq!(
+            exec_outcome(exec(error("ERR x"))),
+            OrderPipelineOutcome::Refused("ERR x".to_owned())
+        );
         // Only CLIENT PAUSE was refused: FAILOVER pauses writes as well.
-        let answers = [Answer::OK, error("NOPERM"), queued(), error("EXECABORT")];
+        let answers = [RedisReply::OK, error("NOPERM"), queued(), error("EXECABORT")];
         let (requests, _) = retry(&order.form(None), &answers);
         assert_eq!(lines(&requests), ["FAILOVER TO 10.0.0.2 6379 TIMEOUT 70", "INFO"]);
-        let answers = [Answer::OK, queued(), error("NOPERM"), error("EXECABORT")];
-        assert_eq!(outcome(&order, &answers), Reading::Refused("NOPERM".to_owned()));
+        let answers = [RedisReply::OK, queued(), error("NOPERM"), error("EXECABORT")];
+        assert_eq!(
+            outcome(&order, &answers),
+            OrderPipelineOutcome::Refused("NOPERM".to_owned())
+        );
     }
 
     #[test]
@@ -352,8 +370,8 @@ mod tests {
         for failing_over in [None, Some(true)] {
             assert_eq!(lines(&Order::TakeBack.form(failing_over)), expected);
         }
-        let nothing_to_abort = [error("ERR No failover in progress."), Answer::OK, Answer::OK];
-        assert_eq!(outcome(&Order::TakeBack, &nothing_to_abort), Reading::Done);
+        let nothing_to_abort = [error("ERR No failover in progress."), RedisReply::OK, RedisReply::OK];
+        assert_eq!(outcome(&Order::TakeBack, &nothing_to_abort), OrderPipelineOutcome::Done);
         let to = "10.0.0.2:6379".parse().unwrap();
         let step_down = Order::StepDown { to };
         assert_eq!(sent(&step_down), ["SLAVEOF 0.0.0.0 0", "INFO"]);
@@ -382,11 +400,15 @@ mod tests {
             "no failover refuses that"
         );
         let requests = follow(false).form(Some(true));
-        let exec = |turned: Answer| Answer::Array(vec![error("ERR No failover in progress."), turned, Answer::OK]);
-        let whole = |exec: Answer| requests.read(&[Answer::OK, queued(), queued(), queued(), exec]);
-        assert_eq!(whole(exec(Answer::OK)), Reading::Done);
-        assert_eq!(whole(exec(error("ERR x"))), Reading::Refused("ERR x".to_owned()));
-        let no_failover = [Answer::OK, error("NOPERM"), queued(), queued(), error("EXECABORT")];
+        let exec =
+            |turned: RedisReply| RedisReply::Array(vec![error("ERR No failover in progress."), turned, RedisReply::OK]);
+        let whole = |exec: RedisReply| requests.outcome(&[RedisReply::OK, queued(), queued(), queued(), exec]);
+        assert_eq!(whole(exec(RedisReply::OK)), OrderPipelineOutcome::Done);
+        assert_eq!(
+            whole(exec(error("ERR x"))),
+            OrderPipelineOutcome::Refused("ERR x".to_owned())
+        );
+        let no_failover = [RedisReply::OK, error("NOPERM"), queued(), queued(), error("EXECABORT")];
         let (requests, _) = retry(&requests, &no_failover);
         assert_eq!(lines(&requests)[..2], ["MULTI", "SLAVEOF fd00::1 6380"]);
     }

@@ -7,15 +7,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_failover::detection::says_out_of_memory;
-use cfgserver_model::{Logins, Permission, Reception};
+use cfgserver_failover::detection::is_oom_error;
+use cfgserver_model::{InstanceAccess, InstanceUsers, RequiredCommand};
 
-use crate::{Answer, Link, LinkError, Target, request};
+use crate::{InstanceTarget, Link, LinkError, RedisReply, request};
 
 /// Returns the required commands that an instance denies and, if `with_logins`, its ACL users.
 /// Returns `None` if the instance replies with other errors, for example because it is loading or
 /// busy.
-pub async fn reception(target: &Target, with_logins: bool, limit: Duration) -> Result<Option<Reception>, LinkError> {
+pub async fn check_access(
+    target: &InstanceTarget,
+    with_logins: bool,
+    limit: Duration,
+) -> Result<Option<InstanceAccess>, LinkError> {
     let mut link = Link::connect(target, limit).await?;
     let logins = match with_logins {
         true => link
@@ -26,41 +30,41 @@ pub async fn reception(target: &Target, with_logins: bool, limit: Duration) -> R
         false => None,
     };
     let refused = refused_commands(&mut link, limit).await?;
-    Ok(refused.map(|refused| Reception { refused, logins }))
+    Ok(refused.map(|refused| InstanceAccess { refused, users: logins }))
 }
 
-async fn refused_commands(link: &mut Link, limit: Duration) -> Result<Option<Vec<Permission>>, LinkError> {
+async fn refused_commands(link: &mut Link, limit: Duration) -> Result<Option<Vec<RequiredCommand>>, LinkError> {
     // The other commands are sent after this reply: without a transaction they would be executed.
-    let opened = link.call(&[words(Permission::MULTI)], limit).await?;
+    let opened = link.call(&[words(RequiredCommand::MULTI)], limit).await?;
     match opened.first() {
-        Some(Answer::Simple(text)) if text == "OK" => {}
-        Some(Answer::Error(text)) if is_refusal(text) => return Ok(Some(vec![Permission::MULTI])),
+        Some(RedisReply::Simple(text)) if text == "OK" => {}
+        Some(RedisReply::Error(text)) if is_refusal(text) => return Ok(Some(vec![RequiredCommand::MULTI])),
         _ => return Ok(None),
     }
-    let trials = Permission::TRIED.map(words);
+    let trials = RequiredCommand::PROBED.map(words);
     let answers = link.call(&trials, limit).await?;
-    let judged = Permission::TRIED.into_iter().zip(&answers);
+    let judged = RequiredCommand::PROBED.into_iter().zip(&answers);
     let mut refused = Vec::new();
     for (permission, answer) in judged {
         match answer {
-            Answer::Error(text) if permission == Permission::FAILOVER && is_unknown(text) => {}
-            Answer::Error(text) if is_refusal(text) => refused.push(permission),
+            RedisReply::Error(text) if permission == RequiredCommand::FAILOVER && is_unknown(text) => {}
+            RedisReply::Error(text) if is_refusal(text) => refused.push(permission),
             // A full instance says so of commands that the user may use.
-            _ if says_out_of_memory(answer) => {}
-            Answer::Error(_) => return Ok(None),
+            _ if is_oom_error(answer) => {}
+            RedisReply::Error(_) => return Ok(None),
             _ => {}
         }
     }
     Ok(Some(refused))
 }
 
-fn read_logins(reply: &Answer) -> Option<Logins> {
-    let Answer::Array(lines) = reply else { return None };
-    Some(Logins::read(lines.iter().filter_map(Answer::as_text)))
+fn read_logins(reply: &RedisReply) -> Option<InstanceUsers> {
+    let RedisReply::Array(lines) = reply else { return None };
+    Some(InstanceUsers::parse(lines.iter().filter_map(RedisReply::as_text)))
 }
 
-fn words(permission: Permission) -> Vec<Bytes> {
-    let words = permission.trial.split(' ');
+fn words(permission: RequiredCommand) -> Vec<Bytes> {
+    let words = permission.probe.split(' ');
     words.map(|word| Bytes::from_static(word.as_bytes())).collect()
 }
 

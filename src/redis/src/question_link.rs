@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use cfgserver_leader::conversations::{OrderError, QuestionConnection, Request};
+use cfgserver_leader::conversations::{OrderError, QueryConnection, Request};
 use cfgserver_model::resp::{Reply, request};
 use futures_util::future::BoxFuture;
 
-use super::link::{Link, Target};
+use super::link::{InstanceTarget, Link};
 
 /// A named connection for repeated queries to one instance.
 #[derive(Debug)]
-pub struct QuestionLink(Link);
+pub struct QueryLink(Link);
 
-impl QuestionLink {
+impl QueryLink {
     /// Connects and sets the client name, from which a restored cluster can tell that this cluster
     /// monitors the instance.
-    pub async fn open(target: &Target, name: &str, limit: Duration) -> Result<Self, OrderError> {
+    pub async fn open(target: &InstanceTarget, name: &str, limit: Duration) -> Result<Self, OrderError> {
         let mut link = Link::connect(target, limit).await?;
         // The instance may refuse that.
         link.call(&[request(["CLIENT", "SETNAME", name])], limit).await?;
@@ -23,7 +23,7 @@ impl QuestionLink {
     }
 }
 
-impl QuestionConnection for QuestionLink {
+impl QueryConnection for QueryLink {
     fn ask<'a>(
         &'a mut self,
         requests: &'a [Request],

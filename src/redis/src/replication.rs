@@ -20,9 +20,9 @@ mod stream_link;
 mod tally;
 
 pub use command_reader::{CommandReader, StreamCommand, StreamError};
-pub use deletions::ask_about_deletions;
-pub use history_link::{HistoryLink, ResyncError};
-pub use key_lives::{Answers, DeletedKey, Deletion, KeyLives};
-pub use own_writes::{Leaver, OwnWritesError, read_own_writes};
-pub use stream_link::{CopyEnd, CopyLink, StreamLink};
-pub use tally::{WriteTally, last_selected};
+pub use deletions::classify_deletions;
+pub use history_link::{BacklogLink, ResyncError};
+pub use key_lives::{DeletedKey, DeletionCause, DeletionLookup, ExpiryTracker};
+pub use own_writes::{DivergedWritesError, DivergedWritesSource, read_diverged_writes};
+pub use stream_link::{FullSyncLink, RdbFraming, StreamLink};
+pub use tally::{WriteTally, last_selected_database};

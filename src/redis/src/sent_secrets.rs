@@ -45,7 +45,7 @@ pub struct SentSecrets(BTreeSet<Box<str>>);
 
 impl SentSecrets {
     /// Records the passwords that appear in a request.
-    pub fn note(&mut self, request: &[Bytes]) {
+    pub fn record_request(&mut self, request: &[Bytes]) {
         if request.len() < 2 {
             return;
         }
@@ -75,17 +75,17 @@ impl SentSecrets {
     }
 
     /// Returns the reply with passwords redacted from its error texts.
-    pub fn hide(&self, reply: Reply) -> Reply {
+    pub fn redact_reply(&self, reply: Reply) -> Reply {
         match reply {
             reply if self.0.is_empty() => reply,
-            Reply::Error(text) => Reply::Error(self.hide_in(&text).into()),
-            Reply::Array(items) => Reply::Array(items.into_iter().map(|item| self.hide(item)).collect()),
+            Reply::Error(text) => Reply::Error(self.redact_text(&text).into()),
+            Reply::Array(items) => Reply::Array(items.into_iter().map(|item| self.redact_reply(item)).collect()),
             other => other,
         }
     }
 
     /// Returns an error text with passwords redacted.
-    pub fn hide_in(&self, text: &str) -> String {
+    pub fn redact_text(&self, text: &str) -> String {
         if self.0.is_empty() {
             return text.to_owned();
         }
@@ -139,14 +139,14 @@ mod tests {
     fn after(requests: &[&[&str]], text: &str) -> String {
         let mut secrets = SentSecrets::default();
         for words in requests {
-            secrets.note(
+            secrets.record_request(
                 &words
                     .iter()
                     .map(|word| Bytes::copy_from_slice(word.as_bytes()))
                     .collect::<Vec<_>>(),
             );
         }
-        secrets.hide_in(text)
+        secrets.redact_text(text)
     }
 
     #[test]
@@ -193,13 +193,13 @@ mod tests {
     #[test]
     fn errors_within_a_transaction_have_none_either() {
         let mut secrets = SentSecrets::default();
-        secrets.note(&request(["CONFIG", "SET", "requirepass", "TopSecret77"]));
+        secrets.record_request(&request(["CONFIG", "SET", "requirepass", "TopSecret77"]));
         let reply = Reply::Array(vec![
             Reply::OK,
             Reply::error("ERR TopSecret77"),
             Reply::bulk("TopSecret77"),
         ]);
         let shown = Reply::Array(vec![Reply::OK, Reply::error("ERR ***"), Reply::bulk("TopSecret77")]);
-        assert_eq!(secrets.hide(reply), shown);
+        assert_eq!(secrets.redact_reply(reply), shown);
     }
 }

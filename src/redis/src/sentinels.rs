@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use cfgserver_leader::fleet::SeenSentinels;
-use cfgserver_state::foreign_sentinels::SENTINELS_CHANNEL;
+use cfgserver_leader::fleet::ObservedSentinels;
+use cfgserver_state::foreign_sentinels::HELLO_CHANNEL;
 
-use crate::{Link, LinkError, Target, request};
+use crate::{InstanceTarget, Link, LinkError, request};
 
 /// Returns the Sentinels that are currently monitoring an instance.
-pub async fn find_sentinels(target: &Target, limit: Duration) -> Result<SeenSentinels, LinkError> {
+pub async fn find_sentinels(target: &InstanceTarget, limit: Duration) -> Result<ObservedSentinels, LinkError> {
     let asked = async {
         let mut link = Link::connect(target, limit).await?;
-        link.queue(&request(["PUBSUB", "NUMSUB", SENTINELS_CHANNEL]));
+        link.queue(&request(["PUBSUB", "NUMSUB", HELLO_CHANNEL]));
         link.queue_list(&request(["CLIENT", "LIST"]), is_sentinel);
-        let subscribers = link.answer().await?;
-        let clients = link.answer().await?;
-        Ok(SeenSentinels::read(Some(&subscribers), Some(&clients)))
+        let subscribers = link.next_reply().await?;
+        let clients = link.next_reply().await?;
+        Ok(ObservedSentinels::read(Some(&subscribers), Some(&clients)))
     };
     tokio::time::timeout(limit, asked)
         .await

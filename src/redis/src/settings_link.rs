@@ -9,11 +9,11 @@ use futures_util::future::BoxFuture;
 
 use crate::handshake::{Origin, handshake, handshake_without_list};
 use crate::transport::{Transport, call, with_timeout};
-use crate::{LeaderName, LinkError, OrderError, Target};
+use crate::{InstanceTarget, LeaderConnectionName, LinkError, OrderError};
 
 /// A connection on which a leader changes settings or keys. It has a name by which later leaders find and close it: a delayed change
 /// could otherwise take effect after theirs.
-pub struct SettingsLink<T: Transport = Target> {
+pub struct SettingsLink<T: Transport = InstanceTarget> {
     transport: T,
     link: T::Connection,
     facts: InstanceInfo,
@@ -21,7 +21,7 @@ pub struct SettingsLink<T: Transport = Target> {
 
 impl<T: Transport> SettingsLink<T> {
     /// Connects, closes connections of earlier leaders, and reads INFO. This leader's newest order connection stays open.
-    pub async fn open(transport: &T, leader: &LeaderName, limit: Duration) -> Result<Self, OrderError> {
+    pub async fn open(transport: &T, leader: &LeaderConnectionName, limit: Duration) -> Result<Self, OrderError> {
         let (name, half) = (leader.for_settings(), limit / 2);
         let with_list = async {
             let mut link = transport.connect().await?;

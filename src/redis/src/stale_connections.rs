@@ -1,9 +1,9 @@
 //! Finds connections in CLIENT LIST over which an old order could still arrive.
 
-use cfgserver_leader::leadership::{NodeConnection, Others, Whose};
+use cfgserver_leader::leadership::{ConnectionOrigin, NodeConnection, OtherClusterNodes};
 use cfgserver_model::OwnCluster;
 
-use crate::{Answer, LeaderName};
+use crate::{LeaderConnectionName, RedisReply};
 
 /// Returns the ids of the connections that must be closed before an order is sent, because a
 /// delayed order on them could undo it:
@@ -18,10 +18,12 @@ use crate::{Answer, LeaderName};
 ///
 /// `has_name` says whether the connection that requested the list is already named `own`. If so, it
 /// is the newest one with that name, because ids increase.
-pub fn stale_leader_connections(list: &Answer, own: &LeaderName, has_name: bool) -> Vec<u64> {
-    let Answer::Bulk(text) = list else { return Vec::new() };
+pub fn stale_leader_connections(list: &RedisReply, own: &LeaderConnectionName, has_name: bool) -> Vec<u64> {
+    let RedisReply::Bulk(text) = list else {
+        return Vec::new();
+    };
     // Until the first order, the nodes of others are not disturbed.
-    let leaves_others = !own.cluster.side.acts && !Others::in_list(text, &own.cluster).is_empty();
+    let leaves_others = !own.cluster.side.acts && !OtherClusterNodes::from_client_list(text, &own.cluster).is_empty();
     if !own.cluster.may_close || leaves_others {
         return Vec::new();
     }
@@ -39,10 +41,10 @@ pub fn stale_leader_connections(list: &Answer, own: &LeaderName, has_name: bool)
         if is_own(*term, link) {
             return asking.is_none_or(|asking| link.id < asking);
         }
-        match link.whose(&own.cluster) {
-            Whose::Earlier => return true,
-            Whose::Later => return false,
-            Whose::Own | Whose::Other => {}
+        match link.origin(&own.cluster) {
+            ConnectionOrigin::Earlier => return true,
+            ConnectionOrigin::Later => return false,
+            ConnectionOrigin::Own | ConnectionOrigin::Other => {}
         }
         // This leader has two connections to an instance that it knows by two addresses.
         let of_this_leader = link.node() == own.node_part();
@@ -53,10 +55,10 @@ pub fn stale_leader_connections(list: &Answer, own: &LeaderName, has_name: bool)
 
 /// Returns the nodes of other clusters that manage the instance, according to a `CLIENT LIST`
 /// reply.
-pub(super) fn others_in(list: Option<&Answer>, own: &OwnCluster) -> Others {
+pub(super) fn others_in(list: Option<&RedisReply>, own: &OwnCluster) -> OtherClusterNodes {
     match list {
-        Some(Answer::Bulk(text)) => Others::in_list(text, own),
-        _ => Others::default(),
+        Some(RedisReply::Bulk(text)) => OtherClusterNodes::from_client_list(text, own),
+        _ => OtherClusterNodes::default(),
     }
 }
 
@@ -69,12 +71,12 @@ pub(super) fn may_be_a_leaders(line: &[u8]) -> bool {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use cfgserver_model::{MyId, OwnCluster, Side};
+    use cfgserver_model::{ClusterTag, MyId, OwnCluster};
 
     use super::*;
 
-    fn own() -> LeaderName {
-        LeaderName {
+    fn own() -> LeaderConnectionName {
+        LeaderConnectionName {
             node: MyId("bbbbbbbbbb".into()),
             term: 7,
             instance: "10.0.0.1:6379".parse().unwrap(),
@@ -83,7 +85,7 @@ mod tests {
     }
 
     fn stale(text: &str) -> Vec<u64> {
-        stale_leader_connections(&Answer::bulk(text), &own(), true)
+        stale_leader_connections(&RedisReply::bulk(text), &own(), true)
     }
 
     #[test]
@@ -110,7 +112,7 @@ mod tests {
         let name = "name=cfgserver-bbbbbbbb/10.0.0.1:6379-leader-7";
         let list = format!("id=3 {name}\nid=10 {name}\nid=9 {name}\n");
         assert_eq!(stale(&list), [3, 9]);
-        let nameless = stale_leader_connections(&Answer::bulk(list), &own(), false);
+        let nameless = stale_leader_connections(&RedisReply::bulk(list), &own(), false);
         assert_eq!(nameless, [3, 10, 9], "a borrowed connection has no name yet");
     }
 
@@ -132,11 +134,11 @@ mod tests {
 
     #[test]
     fn a_refused_list_has_no_stale_connections() {
-        assert!(stale_leader_connections(&Answer::error("ERR unknown command"), &own(), true).is_empty());
+        assert!(stale_leader_connections(&RedisReply::error("ERR unknown command"), &own(), true).is_empty());
     }
 
-    fn of(generation: u64, acts: bool, may_close: bool) -> LeaderName {
-        let side = Side {
+    fn of(generation: u64, acts: bool, may_close: bool) -> LeaderConnectionName {
+        let side = ClusterTag {
             cluster: "c1".into(),
             generation,
             acts,
@@ -146,7 +148,7 @@ mod tests {
             may_close,
             ..OwnCluster::default()
         };
-        LeaderName { cluster, ..own() }
+        LeaderConnectionName { cluster, ..own() }
     }
 
     #[test]
@@ -154,7 +156,7 @@ mod tests {
         let list = "id=3 addr=10.0.0.9:1 name=cfgserver-aaaaaaaa/10.0.0.1:6379/c1.4-leader-99 idle=0\n\
                     id=4 addr=10.0.0.9:1 name=cfgserver-aaaaaaaa/10.0.0.1:6379/c1.6-leader-1 idle=0\n\
                     id=5 addr=10.0.0.9:1 name=cfgserver-aaaaaaaa/10.0.0.1:6379-leader-99 idle=0\n";
-        let stale = |own: &LeaderName| stale_leader_connections(&Answer::bulk(list), own, true);
+        let stale = |own: &LeaderConnectionName| stale_leader_connections(&RedisReply::bulk(list), own, true);
         assert_eq!(stale(&of(5, true, true)), [3, 5]);
         assert_eq!(
             stale(&of(5, false, true)),

@@ -7,7 +7,7 @@ use crate::{Link, LinkError, request};
 
 /// A message or reply received on a subscribed connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Pushed {
+pub enum PubSubEvent {
     Message {
         channel: Bytes,
         text: Bytes,
@@ -38,16 +38,16 @@ impl Subscription {
     }
 
     /// Sends any queued requests and waits for the next message or reply. Cancel safe.
-    pub async fn next(&mut self) -> Result<Pushed, LinkError> {
+    pub async fn next(&mut self) -> Result<PubSubEvent, LinkError> {
         self.0.expect_any();
-        match self.0.answer().await? {
+        match self.0.next_reply().await? {
             Reply::Array(parts) => Ok(match parts.as_slice() {
-                [_, Reply::Bulk(channel), Reply::Bulk(text)] => Pushed::Message {
+                [_, Reply::Bulk(channel), Reply::Bulk(text)] => PubSubEvent::Message {
                     channel: channel.clone(),
                     text: text.clone(),
                 },
-                [_, _] => Pushed::Pong,
-                _ => Pushed::Confirmation,
+                [_, _] => PubSubEvent::Pong,
+                _ => PubSubEvent::Confirmation,
             }),
             Reply::Error(why) => Err(LinkError::Protocol(why.into_owned())),
             _ => Err(LinkError::Protocol("no message of a channel".to_owned())),

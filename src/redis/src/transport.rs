@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cfgserver_model::resp::Reply;
 use futures_util::future::{Either, select};
 
-use crate::{HeldLink, Link, LinkError, OrderError, Target, hold};
+use crate::{InstanceTarget, Link, LinkError, LinkGuard, OrderError, exclusive_link};
 
 /// Callers have shorter timeouts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,11 +39,11 @@ pub trait Pipeline: Send {
     fn poison(&mut self, error: LinkError);
 }
 
-impl Transport for Target {
-    type Connection = HeldLink;
+impl Transport for InstanceTarget {
+    type Connection = LinkGuard;
 
-    async fn connect(&self) -> Result<HeldLink, LinkError> {
-        Ok(hold(Link::connect(self, CONNECT_TIMEOUT).await?).await)
+    async fn connect(&self) -> Result<LinkGuard, LinkError> {
+        Ok(exclusive_link(Link::connect(self, CONNECT_TIMEOUT).await?).await)
     }
 
     async fn sleep(&self, time: Duration) {
@@ -51,7 +51,7 @@ impl Transport for Target {
     }
 }
 
-impl Pipeline for HeldLink {
+impl Pipeline for LinkGuard {
     fn queue(&mut self, request: &[Bytes]) {
         Link::queue(self, request);
     }
@@ -65,7 +65,7 @@ impl Pipeline for HeldLink {
     }
 
     async fn next_reply(&mut self) -> Result<Reply, LinkError> {
-        self.answer().await
+        Link::next_reply(self).await
     }
 
     fn poison(&mut self, error: LinkError) {

@@ -5,22 +5,22 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cfgserver_model::resp::request;
-use cfgserver_model::writes::is_float_field;
+use cfgserver_model::writes::is_replicated_hincrbyfloat;
 
-use super::mark::{Mark, Stamp};
+use super::mark::{BatchStamp, RelayMark};
 
 /// Runs the steps of a [`Batch`].
 pub const APPLY_SCRIPT: &str = include_str!("scripts/apply.lua");
 /// Lua script that either claims a side for a relay, or writes the relay's first mark.
 pub const CLAIM_SCRIPT: &str = include_str!("scripts/claim.lua");
-/// Lua script that reads the values of the keys in a [`Question`].
+/// Lua script that reads the values of the keys in a [`CopyRequest`].
 pub const COPY_SCRIPT: &str = concat!(
     "#!lua flags=allow-oom\n",
     include_str!("scripts/size.lua"),
     include_str!("scripts/copy.lua")
 );
 /// Lua script that counts big keys.
-pub const BIG_SCRIPT: &str = concat!(
+pub const COUNT_BIG_KEYS_SCRIPT: &str = concat!(
     "#!lua flags=no-writes\n",
     include_str!("scripts/size.lua"),
     include_str!("scripts/big.lua")
@@ -45,12 +45,12 @@ pub fn script_with_limits(script: &str) -> Vec<Bytes> {
 
 /// One operation of a batch, executed by the apply script.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum BatchStep {
     /// Runs a command. If it fails, its key is reported as diverged.
     Run(Vec<Bytes>),
     /// Like `Run`, for a command that sets an expiry time. If that time has passed, the key is
     /// reported as gone.
-    RunTimed(Vec<Bytes>),
+    RunWithExpiry(Vec<Bytes>),
     /// Checks a key that has expired on the other side. If it still exists here, it is reported as
     /// diverged.
     Probe(Bytes),
@@ -59,31 +59,31 @@ pub enum Step {
     Expire(Bytes, u64),
     /// Like `Expire`, for a key that clients have written meanwhile: it is sent back as it is, even
     /// if it no longer exists.
-    GiveBack(Bytes, u64),
+    SendBack(Bytes, u64),
 }
 
 /// Steps that run in one transaction with their mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     /// The batch is applied only if the side's current mark has this stamp.
-    pub behind: Stamp,
-    pub mark: Mark,
-    pub steps: Vec<Step>,
+    pub expected_stamp: BatchStamp,
+    pub mark: RelayMark,
+    pub steps: Vec<BatchStep>,
 }
 
 /// A request to read keys on the decider, so that their values can be copied to the follower.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Question {
+pub struct CopyRequest {
     pub relay: u64,
     pub number: u64,
     pub keys: Vec<Bytes>,
     /// Whether big keys are copied too.
-    pub takes_big: bool,
+    pub includes_big: bool,
 }
 
 /// The value of a key on the decider, read at a fence in its stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Value {
+pub enum KeyDump {
     Absent,
     /// The `DUMP` payload. `expires_ms` is 0 for a key without an expiry time.
     Dump {
@@ -96,7 +96,7 @@ pub enum Value {
     },
 }
 
-impl Value {
+impl KeyDump {
     /// Returns the `DEL` or `RESTORE` command that gives `key` this value. `None` for a big key.
     pub fn command(&self, key: &Bytes) -> Option<Vec<Bytes>> {
         let word = |text: &'static str| Bytes::from_static(text.as_bytes());
@@ -118,39 +118,39 @@ impl Value {
     }
 }
 
-impl Step {
+impl BatchStep {
     /// Returns the approximate size of the step on the wire.
     pub fn bytes(&self) -> usize {
         const EACH_WORD: usize = 8;
         match self {
-            Self::Run(words) | Self::RunTimed(words) => words.iter().map(|word| word.len() + EACH_WORD).sum(),
-            Self::Probe(key) | Self::Expire(key, _) | Self::GiveBack(key, _) => key.len() + 3 * EACH_WORD,
+            Self::Run(words) | Self::RunWithExpiry(words) => words.iter().map(|word| word.len() + EACH_WORD).sum(),
+            Self::Probe(key) | Self::Expire(key, _) | Self::SendBack(key, _) => key.len() + 3 * EACH_WORD,
         }
     }
 
     /// Appends the step's args, except the command name, to the script arguments.
-    fn put(self, arguments: &mut Vec<Bytes>) -> Form {
+    fn put(self, arguments: &mut Vec<Bytes>) -> StepShape {
         let with_basis = |key, basis: u64| vec![Bytes::new(), key, basis.to_string().into()];
         let (way, words) = match self {
-            Self::Run(words) if is_float_field(&words) => ("field", words),
+            Self::Run(words) if is_replicated_hincrbyfloat(&words) => ("field", words),
             Self::Run(words) => ("run", words),
-            Self::RunTimed(words) => ("timed", words),
+            Self::RunWithExpiry(words) => ("timed", words),
             Self::Probe(key) => ("probe", vec![Bytes::new(), key]),
             Self::Expire(key, basis) => ("expire", with_basis(key, basis)),
-            Self::GiveBack(key, basis) => ("give back", with_basis(key, basis)),
+            Self::SendBack(key, basis) => ("give back", with_basis(key, basis)),
         };
         let mut rest = words.into_iter();
         let (name, words) = (rest.next().unwrap_or_default(), rest.len());
         arguments.extend(rest);
-        Form { words, name, way }
+        StepShape { words, name, way }
     }
 }
 
 impl Batch {
     /// Returns how long the batch may be in transit before it is refused: a late batch would
     /// overwrite much newer writes. `None` for an empty batch.
-    pub fn limit_ms(&self) -> Option<u64> {
-        let bytes: usize = self.steps.iter().map(Step::bytes).sum();
+    pub fn timeout_ms(&self) -> Option<u64> {
+        let bytes: usize = self.steps.iter().map(BatchStep::bytes).sum();
         // A megabyte takes a second on the slowest link.
         (bytes > 0).then_some(1_000 + bytes as u64 / 1_000)
     }
@@ -163,7 +163,7 @@ impl Batch {
     /// number of each step.
     pub fn arguments(self, deadline_ms: u64) -> Vec<Bytes> {
         let mut all = vec![
-            self.behind.to_string().into(),
+            self.expected_stamp.to_string().into(),
             self.mark.text(),
             deadline_ms.to_string().into(),
             Bytes::new(),
@@ -172,7 +172,7 @@ impl Batch {
         for step in self.steps {
             let place = all.len() + 1;
             let form = step.put(&mut all);
-            steps.push(*numbers.entry(form).or_insert_with_key(|form: &Form| {
+            steps.push(*numbers.entry(form).or_insert_with_key(|form: &StepShape| {
                 forms.push((
                     form.way,
                     String::from_utf8_lossy(&form.name).into_owned(),
@@ -189,7 +189,7 @@ impl Batch {
 
 /// The shape of a step: command name, argument count, and how the script executes it.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Form {
+struct StepShape {
     /// Number of args after the command name.
     words: usize,
     name: Bytes,
@@ -204,14 +204,19 @@ mod tests {
     fn steps_of_one_form_name_it_once() {
         let words = |text: &'static str| Vec::from_iter(text.split(' ').map(Bytes::from));
         let steps = vec![
-            Step::Run(words("SET a 1")),
-            Step::RunTimed(words("SET b 2 PXAT 5")),
-            Step::Expire("c".into(), 70),
-            Step::Run(words("SET d 3")),
-            Step::Run(words("HSETEX e KEEPTTL FIELDS 1 f 1.5")),
+            BatchStep::Run(words("SET a 1")),
+            BatchStep::RunWithExpiry(words("SET b 2 PXAT 5")),
+            BatchStep::Expire("c".into(), 70),
+            BatchStep::Run(words("SET d 3")),
+            BatchStep::Run(words("HSETEX e KEEPTTL FIELDS 1 f 1.5")),
         ];
         let (behind, mark) = Default::default();
-        let arguments = Batch { behind, mark, steps }.arguments(0);
+        let arguments = Batch {
+            expected_stamp: behind,
+            mark,
+            steps,
+        }
+        .arguments(0);
         let forms = r#"["run","SET",2,5],["timed","SET",4,7],["expire","",2,11],["field","HSETEX",6,15]"#;
         assert_eq!(arguments[3], format!("[[{forms}],[1,2,3,1,4]]"));
         assert_eq!(

@@ -31,14 +31,14 @@ mod unfit;
 mod units;
 
 pub use batch::{
-    APPLY_SCRIPT, BIG_BYTES, BIG_ELEMENTS, BIG_SCRIPT, Batch, CLAIM_SCRIPT, COPY_SCRIPT, DIGEST_SCRIPT,
-    PERMISSIONS_SCRIPT, Question, Step, Value, script_with_limits,
+    APPLY_SCRIPT, BIG_BYTES, BIG_ELEMENTS, Batch, BatchStep, CLAIM_SCRIPT, COPY_SCRIPT, COUNT_BIG_KEYS_SCRIPT,
+    CopyRequest, DIGEST_SCRIPT, KeyDump, PERMISSIONS_SCRIPT, script_with_limits,
 };
-pub use mark::{Filling, MARK_PREFIX, Mark, Stamp, UNSETTLED, is_own_key};
-pub use noter::{NOTE_EVERY_MS, Noter, has_expired_events};
-pub use relay::{BigKey, Conflict, Counts, End, Limits, Order, Relay, Side};
+pub use mark::{BatchStamp, FillMode, MARK_PREFIX, RelayMark, UNSETTLED_SET_KEY, is_relay_key};
+pub use noter::{NOTE_INTERVAL_MS, StreamAnnotator, has_expired_events};
+pub use relay::{BigKey, Conflict, Relay, RelayCounters, RelayExit, RelayLimits, RelayOrder, RelaySide};
 pub use row::{JoinedAction, JoinedRequest, JoinedRow, JoinedStatus};
-pub use signal::{CHANNEL, Note, Signal};
-pub use start::{Found, Start, Undecided, Wish};
-pub use unfit::{BIG_KEYS, unfit};
-pub use units::{Item, Unit, Units};
+pub use signal::{RelaySignal, SIGNAL_CHANNEL, StreamNote};
+pub use start::{DesiredRoles, ObservedSide, StartPlan, UndecidedError};
+pub use unfit::{BIG_KEYS_REASON, incompatibility};
+pub use units::{StreamItem, StreamUnit, UnitAssembler};

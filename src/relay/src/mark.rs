@@ -11,19 +11,19 @@ use bytes::Bytes;
 pub const MARK_PREFIX: &str = "cfgserver:from:";
 /// Key of the set on the follower that lists the unsettled keys (those that may differ between the
 /// sides).
-pub const UNSETTLED: &str = "cfgserver:unsettled";
+pub const UNSETTLED_SET_KEY: &str = "cfgserver:unsettled";
 
 const FORMAT: &str = "1";
 
 /// Whether a key holds the relay's own state, and so is never forwarded to the other side.
-pub fn is_own_key(key: &[u8]) -> bool {
-    key.starts_with(MARK_PREFIX.as_bytes()) || key == UNSETTLED.as_bytes()
+pub fn is_relay_key(key: &[u8]) -> bool {
+    key.starts_with(MARK_PREFIX.as_bytes()) || key == UNSETTLED_SET_KEY.as_bytes()
 }
 
 /// Identifies a batch; the first field of a mark. A batch is applied only directly after the
 /// previous batch of the same relay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Stamp {
+pub struct BatchStamp {
     /// Random id, chosen each time a relay starts.
     pub relay: u64,
     /// Batch number: 0 when the relay has only claimed the side, 1 for its first mark.
@@ -33,7 +33,7 @@ pub struct Stamp {
 /// Whether the follower is being filled, that is, receives a copy of every key of the decider
 /// (initial sync).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Filling {
+pub enum FillMode {
     #[default]
     No,
     /// All keys are being copied. The decider has every write that the follower still has.
@@ -45,52 +45,52 @@ pub enum Filling {
 
 /// A relay's progress on one side, stored in a Redis key and updated atomically with each batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Mark {
-    pub stamp: Stamp,
+pub struct RelayMark {
+    pub stamp: BatchStamp,
     /// Identifies the join, or the latest fill request, that this mark belongs to. Marks of earlier
     /// epochs are ignored.
     pub epoch: u64,
     /// Incremented when the decider changes. The mark with the higher term determines which side
     /// decides.
     pub term: u64,
-    pub decides: bool,
+    pub is_decider: bool,
     /// Raised when a fill starts, at least to the current time in milliseconds. A follower with a
     /// lower value than its decider has missed the start of that fill.
-    pub fills: u64,
-    pub filling: Filling,
+    pub fill_generation: u64,
+    pub filling: FillMode,
     /// The replication id of the other side.
     pub id: String,
     /// Offset in the other side's stream up to which its writes are applied.
     pub applied: u64,
     /// Offset in the other side's stream up to which conflicts have been detected and their keys
-    /// listed in [`UNSETTLED`].
-    pub judged: u64,
+    /// listed in [`UNSETTLED_SET_KEY`].
+    pub conflicts_checked: u64,
     /// Offset in this side's stream up to which the other side is known to have its writes.
     pub confirmed: u64,
 }
 
-impl fmt::Display for Stamp {
+impl fmt::Display for BatchStamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}:{}", self.relay, self.batch)
     }
 }
 
-impl fmt::Display for Mark {
+impl fmt::Display for RelayMark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let role = match (self.decides, self.filling) {
+        let role = match (self.is_decider, self.filling) {
             (true, _) => "decides",
-            (false, Filling::No) => "follows",
-            (false, Filling::Yes) => "fills",
-            (false, Filling::Saving) => "saves",
+            (false, FillMode::No) => "follows",
+            (false, FillMode::Yes) => "fills",
+            (false, FillMode::Saving) => "saves",
         };
         let Self {
             stamp,
             epoch,
             term,
-            fills,
+            fill_generation: fills,
             id,
             applied,
-            judged,
+            conflicts_checked: judged,
             confirmed,
             ..
         } = self;
@@ -101,32 +101,32 @@ impl fmt::Display for Mark {
     }
 }
 
-impl Mark {
+impl RelayMark {
     pub fn parse(text: &[u8]) -> Option<Self> {
         let mut words = std::str::from_utf8(text).ok()?.split(' ');
         let (relay, batch) = words.next()?.split_once(':')?;
-        let stamp = Stamp {
+        let stamp = BatchStamp {
             relay: u64::from_str_radix(relay, 16).ok()?,
             batch: batch.parse().ok()?,
         };
         let (decides, filling) = match (words.next()?, words.next()?) {
-            (FORMAT, "decides") => (true, Filling::No),
-            (FORMAT, "follows") => (false, Filling::No),
-            (FORMAT, "fills") => (false, Filling::Yes),
-            (FORMAT, "saves") => (false, Filling::Saving),
+            (FORMAT, "decides") => (true, FillMode::No),
+            (FORMAT, "follows") => (false, FillMode::No),
+            (FORMAT, "fills") => (false, FillMode::Yes),
+            (FORMAT, "saves") => (false, FillMode::Saving),
             _ => return None,
         };
         let number = |word: Option<&str>| word?.parse().ok();
         Some(Self {
             stamp,
-            decides,
+            is_decider: decides,
             filling,
             epoch: number(words.next())?,
             term: number(words.next())?,
-            fills: number(words.next())?,
+            fill_generation: number(words.next())?,
             id: words.next()?.to_owned(),
             applied: number(words.next())?,
-            judged: number(words.next())?,
+            conflicts_checked: number(words.next())?,
             confirmed: number(words.next())?,
         })
     }
@@ -145,16 +145,16 @@ mod tests {
     #[test]
     fn the_text_of_a_mark_is_fixed() {
         let text = "1f:7 1 saves 40 2 3 a09f52 900 800 70";
-        let mark = Mark::parse(text.as_bytes()).unwrap();
+        let mark = RelayMark::parse(text.as_bytes()).unwrap();
         assert_eq!(
             (mark.stamp, mark.filling),
-            (Stamp { relay: 31, batch: 7 }, Filling::Saving)
+            (BatchStamp { relay: 31, batch: 7 }, FillMode::Saving)
         );
-        assert_eq!([mark.epoch, mark.term, mark.fills], [40, 2, 3]);
-        assert_eq!([mark.applied, mark.judged, mark.confirmed], [900, 800, 70]);
+        assert_eq!([mark.epoch, mark.term, mark.fill_generation], [40, 2, 3]);
+        assert_eq!([mark.applied, mark.conflicts_checked, mark.confirmed], [900, 800, 70]);
         assert_eq!(mark.text(), text);
         for other in ["", "1f:7", &text.replace(" 1 ", " 2 "), &text.replace(" 70", "")] {
-            assert_eq!(Mark::parse(other.as_bytes()), None, "{other}");
+            assert_eq!(RelayMark::parse(other.as_bytes()), None, "{other}");
         }
     }
 }

@@ -5,21 +5,21 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cfgserver_model::writes::Effect;
+use cfgserver_model::writes::CommandEffect;
 
-use super::signal::Note;
+use super::signal::StreamNote;
 
 /// Maximum delay between a write and the note that timestamps it.
-pub const NOTE_EVERY_MS: u64 = 50;
+pub const NOTE_INTERVAL_MS: u64 = 50;
 /// Maximum number of keys whose `expired` event awaits its deletion. Beyond that the stream is not
 /// arriving, and the noter restarts.
 const EVENTS_MAX: usize = 1 << 20;
 
 /// Builds notes from the commands of a replication stream and the primary's `expired` events.
 #[derive(Debug)]
-pub struct Noter {
+pub struct StreamAnnotator {
     /// The next note, without its expiries.
-    note: Note,
+    note: StreamNote,
     has_writes: bool,
     deletions: Vec<(u64, Bytes)>,
     /// Per key, the number of `expired` events not yet matched by a deletion in the stream.
@@ -37,14 +37,14 @@ pub(super) fn deleted_key(words: &[Bytes]) -> Option<&Bytes> {
     (name.eq_ignore_ascii_case(b"DEL") || name.eq_ignore_ascii_case(b"UNLINK")).then_some(key)
 }
 
-impl Noter {
+impl StreamAnnotator {
     /// Creates an annotator that must be fed all commands and events after stream offset `from`.
     pub fn new(from: u64) -> Self {
         Self {
-            note: Note {
+            note: StreamNote {
                 from,
                 to: from,
-                ..Note::default()
+                ..StreamNote::default()
             },
             has_writes: false,
             deletions: Vec::new(),
@@ -53,9 +53,9 @@ impl Noter {
     }
 
     /// Records a command of database 0 that ends at stream offset `end`.
-    pub fn take(&mut self, words: &[Bytes], end: u64, now_ms: u64) {
+    pub fn on_command(&mut self, words: &[Bytes], end: u64, now_ms: u64) {
         self.note.to = end;
-        if !matches!(Effect::of(words), Effect::Write(_)) {
+        if !matches!(CommandEffect::of(words), CommandEffect::Write(_)) {
             return;
         }
         if !std::mem::replace(&mut self.has_writes, true) {
@@ -66,7 +66,7 @@ impl Noter {
     }
 
     /// Records an `expired` event. Returns `false` if too many events are pending.
-    pub fn take_expired(&mut self, key: &[u8]) -> bool {
+    pub fn on_expired(&mut self, key: &[u8]) -> bool {
         *self.expired.entry(Bytes::copy_from_slice(key)).or_default() += 1;
         self.expired.len() <= EVENTS_MAX
     }
@@ -76,7 +76,7 @@ impl Noter {
     pub fn due_in_ms(&self, now_ms: u64) -> Option<u64> {
         let waited_ms = now_ms.abs_diff(self.note.first_ms);
         match self.deletions.is_empty() {
-            true => self.has_writes.then(|| NOTE_EVERY_MS.saturating_sub(waited_ms)),
+            true => self.has_writes.then(|| NOTE_INTERVAL_MS.saturating_sub(waited_ms)),
             false => Some(0),
         }
     }
@@ -87,7 +87,7 @@ impl Noter {
     }
 
     /// Returns the note for the commands since the previous one, and starts the next.
-    pub fn note(&mut self) -> Note {
+    pub fn take_note(&mut self) -> StreamNote {
         let mut expiries = Vec::new();
         for (end, key) in self.deletions.drain(..) {
             if let Some(count) = self.expired.get_mut(&key) {
@@ -98,7 +98,7 @@ impl Noter {
                 }
             }
         }
-        let note = Note {
+        let note = StreamNote {
             expiries,
             ..self.note.clone()
         };

@@ -21,20 +21,20 @@ mod unsettled;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use cfgserver_state::keepers::Ids;
-use flights::Flights;
+use cfgserver_state::keepers::ReplicationIds;
+use flights::InFlightQueue;
 use outbox::Outbox;
-use scout::{Classifier, Straddled};
-use unsettled::Unsettled;
+use scout::{PartlyLostBatch, UnitClassifier};
+use unsettled::UnsettledKeys;
 pub use unsettled::{BigKey, Conflict};
 
-use super::batch::{Batch, Question, Value};
-use super::mark::{Filling, Mark};
-use super::signal::Signal;
-use super::start::Start;
+use super::batch::{Batch, CopyRequest, KeyDump};
+use super::mark::{FillMode, RelayMark};
+use super::signal::RelaySignal;
+use super::start::StartPlan;
 use super::timeline::Timeline;
-use super::touched::Touched;
-use super::units::{Item, Unit};
+use super::touched::WriteIndex;
+use super::units::{StreamItem, StreamUnit};
 
 /// Maximum interval between marks on a side. The next relay resumes from the last mark.
 const HEARTBEAT_MS: u64 = 5_000;
@@ -46,27 +46,27 @@ const WAITING_MAX: usize = 4_096;
 
 /// One of the two primaries that a relay connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub enum RelaySide {
     Decider,
     Follower,
 }
 
 /// An I/O action that the relay asks its caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Order {
-    Apply(Side, Batch),
+pub enum RelayOrder {
+    Apply(RelaySide, Batch),
     /// Reads key values on the decider.
-    Ask(Question),
+    RequestCopies(CopyRequest),
     /// Saves a write that lost against a newer one or failed on the decider. Must finish before
     /// later orders are executed.
-    Save(Side, Vec<Bytes>),
+    Save(RelaySide, Vec<Bytes>),
 }
 
 /// The reason why a relay stops. The next relay starts from the state it finds in Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum RelayExit {
     /// This side has lost all its keys, or its mark.
-    Emptied(Side),
+    Emptied(RelaySide),
     /// Another relay has claimed a side.
     Replaced,
     /// The last batch makes the follower the decider.
@@ -75,102 +75,102 @@ pub enum End {
 
 /// Size limits of a relay's batches and buffers. The simulator uses small values.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct RelayLimits {
     pub batch_bytes: usize,
     /// Maximum bytes sent to one side and not yet observed in its stream.
     pub window_bytes: usize,
     /// Maximum bytes of the follower's in-flight writes kept in memory.
     pub flight_bytes: usize,
     /// Maximum number of keys in one copy request.
-    pub question_keys: usize,
+    pub keys_per_request: usize,
 }
 
-impl Default for Limits {
+impl Default for RelayLimits {
     fn default() -> Self {
         Self {
             // A script blocks its instance: this is about half a millisecond.
             batch_bytes: 16 << 10,
             window_bytes: 4 << 20,
             flight_bytes: 32 << 20,
-            question_keys: 256,
+            keys_per_request: 256,
         }
     }
 }
 
 /// A relay's statistics since they were last collected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct RelayCounters {
     /// Number of writes forwarded to the decider and to the follower, in that order.
-    pub passed: [u64; 2],
+    pub forwarded: [u64; 2],
     /// Number of keys that became unsettled through concurrent writes, by conflicting command.
     pub conflicts: BTreeMap<String, u64>,
     /// The most recent conflicts, newest first.
     pub recent: VecDeque<Conflict>,
     pub copied: u64,
     /// Number of commands that were not forwarded, by command name.
-    pub unfit: BTreeMap<String, u64>,
+    pub unsupported: BTreeMap<String, u64>,
 }
 
 /// State machine that forwards writes between the primaries of two joined groups and resolves
 /// conflicts. It does no I/O.
 #[derive(Debug)]
 pub struct Relay {
-    limits: Limits,
+    limits: RelayLimits,
     now_ms: u64,
     /// Replication ids of the decider and the follower. `first` has their initial marks, in the
     /// same order.
-    ids: [Ids; 2],
-    first: [Mark; 2],
+    ids: [ReplicationIds; 2],
+    first: [RelayMark; 2],
     to_decider: Outbox,
     to_follower: Outbox,
-    orders: Vec<Order>,
-    end: Option<End>,
-    counts: Counts,
+    orders: Vec<RelayOrder>,
+    end: Option<RelayExit>,
+    counts: RelayCounters,
 
     /// Offset up to which the follower's stream has been read. `began_at` is the offset of this
     /// relay's first mark there.
     scouted: u64,
     began_at: Option<u64>,
-    scout: Classifier,
+    scout: UnitClassifier,
     /// Age of the last note when it was read, and the time of that read.
     scout_lag: (u64, u64),
-    flights: Flights,
+    flights: InFlightQueue,
     follower_times: Timeline,
     /// The batch that the decider has partly lost in a failover, if any.
-    straddled: Option<Straddled>,
+    straddled: Option<PartlyLostBatch>,
 
     /// Follower offset up to which writes were sent. Up to `echoed` they have reappeared in the
     /// decider's stream.
     sent: u64,
     echoed: u64,
     /// Classifies the writes that were evicted from memory and are read again.
-    backlog: Classifier,
+    backlog: UnitClassifier,
     /// Delayed overwriting writes that are now in flight.
-    sent_old: Touched,
+    sent_old: WriteIndex,
     /// Writes that an earlier relay has sent or dropped.
-    sent_before: Touched,
+    sent_before: WriteIndex,
 
     /// Offset after which reading of the decider's stream started.
     read_behind: u64,
-    waiting: VecDeque<Unit>,
+    waiting: VecDeque<StreamUnit>,
     /// Offset up to which the decider's stream is processed. Up to `judged` the resulting batches
     /// were observed in the follower's stream.
     handled: u64,
     judged: u64,
     /// The decider's writes in flight to the follower.
-    applied: Touched,
+    applied: WriteIndex,
     applied_links: VecDeque<(u64, Vec<Bytes>)>,
     /// The decider's writes that may be newer than in-flight writes of the follower.
-    rivals: Touched,
+    rivals: WriteIndex,
     decider_times: Timeline,
     /// Send time and stream offset of the last batch observed in the decider's stream. Anything
     /// after it was written later.
     last_echo: Option<(u64, u64)>,
     round_trip_ms: u64,
 
-    unsettled: Unsettled,
+    unsettled: UnsettledKeys,
     /// Open copy requests by number, with their values once these have arrived.
-    questions: BTreeMap<u64, (Vec<Bytes>, Option<Vec<Value>>)>,
+    questions: BTreeMap<u64, (Vec<Bytes>, Option<Vec<KeyDump>>)>,
     /// Number and time of the last copy request.
     asked: (u64, u64),
     /// Number of the last copy request for a big key. `big_answered_ms` is when it was answered.
@@ -188,7 +188,7 @@ pub struct Relay {
 impl Relay {
     /// Creates a relay whose first marks are already written. `names` are the follower's unsettled
     /// keys.
-    pub fn new(start: Start, names: Vec<Bytes>, limits: Limits, now_ms: u64) -> Self {
+    pub fn new(start: StartPlan, names: Vec<Bytes>, limits: RelayLimits, now_ms: u64) -> Self {
         let [decider, follower] = [start.decider, 1 - start.decider].map(|at| start.marks[at].clone());
         Self {
             limits,
@@ -197,30 +197,30 @@ impl Relay {
             to_follower: Outbox::new(follower.clone(), start.planned_ms),
             orders: Vec::new(),
             end: None,
-            counts: Counts::default(),
+            counts: RelayCounters::default(),
             scouted: follower.confirmed,
             began_at: None,
-            scout: Classifier::new(decider.confirmed),
+            scout: UnitClassifier::new(decider.confirmed),
             scout_lag: (0, 0),
-            flights: Flights::default(),
+            flights: InFlightQueue::default(),
             follower_times: Timeline::default(),
             straddled: None,
             sent: decider.applied,
             echoed: follower.confirmed,
-            backlog: Classifier::new(decider.confirmed),
-            sent_old: Touched::default(),
-            sent_before: Touched::default(),
-            read_behind: start.behind[start.decider],
+            backlog: UnitClassifier::new(decider.confirmed),
+            sent_old: WriteIndex::default(),
+            sent_before: WriteIndex::default(),
+            read_behind: start.read_after[start.decider],
             waiting: VecDeque::new(),
-            handled: start.behind[start.decider],
-            judged: follower.judged,
-            applied: Touched::default(),
+            handled: start.read_after[start.decider],
+            judged: follower.conflicts_checked,
+            applied: WriteIndex::default(),
             applied_links: VecDeque::new(),
-            rivals: Touched::default(),
+            rivals: WriteIndex::default(),
             decider_times: Timeline::default(),
             last_echo: None,
             round_trip_ms: 0,
-            unsettled: Unsettled::new(names),
+            unsettled: UnsettledKeys::new(names),
             questions: BTreeMap::new(),
             asked: (0, 0),
             big_question: 0,
@@ -236,7 +236,7 @@ impl Relay {
     }
 
     /// Whether the relay has room for more units of the decider's stream.
-    pub fn wants_decider(&self) -> bool {
+    pub fn wants_decider_units(&self) -> bool {
         self.waiting.len() < WAITING_MAX
             && self
                 .waiting
@@ -245,9 +245,9 @@ impl Relay {
     }
 
     /// Queues the next unit of the decider's stream.
-    pub fn take_decider(&mut self, unit: Unit) {
+    pub fn on_decider_unit(&mut self, unit: StreamUnit) {
         for item in &unit.items {
-            if let Item::Signal(Signal::Note(note)) = item {
+            if let StreamItem::Signal(RelaySignal::Note(note)) = item {
                 self.decider_times.take(note);
             }
         }
@@ -256,15 +256,15 @@ impl Relay {
 
     /// Accepts the reply to copy request `number`: values in the order of its keys. Trailing values
     /// may be missing.
-    pub fn take_values(&mut self, number: u64, values: Vec<Value>) {
+    pub fn on_values(&mut self, number: u64, values: Vec<KeyDump>) {
         if let Some((_, answer)) = self.questions.get_mut(&number) {
             *answer = Some(values);
         }
     }
 
     /// Processes pending work and returns the orders to execute. Call it after each input, and
-    /// after [`Relay::pause_ms`].
-    pub fn advance(&mut self, now_ms: u64) -> Vec<Order> {
+    /// after [`Relay::idle_ms`].
+    pub fn advance(&mut self, now_ms: u64) -> Vec<RelayOrder> {
         self.now_ms = now_ms;
         if self.end.is_none() && self.began_at.is_some() {
             self.handle_waiting();
@@ -281,23 +281,23 @@ impl Relay {
     }
 
     /// Returns how long the caller may wait before advancing the relay if no input arrives.
-    pub fn pause_ms(&self) -> u64 {
+    pub fn idle_ms(&self) -> u64 {
         let is_busy =
             self.stale_since_ms.is_some() || self.unsettled.has_work() && self.may_copy || self.needs_echoes();
         let next_ms = self.to_decider.sent_ms.min(self.to_follower.sent_ms) + HEARTBEAT_MS;
         match is_busy {
-            true => copies::ASK_APART_MS,
+            true => copies::COPY_REQUEST_INTERVAL_MS,
             false => next_ms.saturating_sub(self.now_ms).clamp(PROGRESS_MS, HEARTBEAT_MS),
         }
     }
 
     /// Returns why the relay has stopped, or `None` while it runs.
-    pub fn end(&self) -> Option<End> {
+    pub fn exit_reason(&self) -> Option<RelayExit> {
         self.end
     }
 
     /// Sets whether the relay makes the follower the decider as soon as no key is unsettled.
-    pub fn set_hands_over(&mut self, hands_over: bool) {
+    pub fn set_handover(&mut self, hands_over: bool) {
         self.hands_over = hands_over;
     }
 
@@ -308,17 +308,17 @@ impl Relay {
     }
 
     /// Returns the statistics and resets them.
-    pub fn take_counts(&mut self) -> Counts {
+    pub fn take_counts(&mut self) -> RelayCounters {
         std::mem::take(&mut self.counts)
     }
 
-    pub fn filling(&self) -> Filling {
+    pub fn filling(&self) -> FillMode {
         self.to_follower.mark.filling
     }
 
     /// Returns the replication lag: the age of the oldest unconfirmed follower write or batch, and
     /// at least half a round trip to the decider.
-    pub fn behind_ms(&self) -> u64 {
+    pub fn lag_ms(&self) -> u64 {
         let oldest = self
             .follower_times
             .latest_ms(self.echoed + 1)
@@ -333,7 +333,7 @@ impl Relay {
 
     /// Returns how many bytes of the follower's stream have not yet reappeared in the decider's
     /// stream.
-    pub fn behind_bytes(&self) -> u64 {
+    pub fn lag_bytes(&self) -> u64 {
         if self.flights.has_any(self.echoed) {
             self.scouted - self.echoed
         } else {
@@ -350,7 +350,7 @@ impl Relay {
             .is_some_and(|since_ms| is_due(since_ms, PROGRESS_MS));
         let has_room = self.to_follower.has_room(self.limits.window_bytes);
         let is_wanted = is_stale
-            || self.unsettled.has_news() && self.filling() == Filling::No
+            || self.unsettled.has_set_updates() && self.filling() == FillMode::No
             || is_due(self.to_follower.sent_ms, HEARTBEAT_MS);
         if self.to_follower.has_steps() || is_wanted && has_room {
             self.flush_to_follower();
@@ -360,28 +360,28 @@ impl Relay {
     fn flush_to_follower(&mut self) {
         // A filling begins anew after a restart, so that names need not be stored before its end.
         let names = match self.filling() {
-            Filling::No => self.unsettled.take_news(),
+            FillMode::No => self.unsettled.take_set_updates(),
             _ => Vec::new(),
         };
         let mark = &mut self.to_follower.mark;
         mark.applied = mark.applied.max(self.handled);
-        mark.judged = mark.judged.max(self.judged.min(self.handled));
+        mark.conflicts_checked = mark.conflicts_checked.max(self.judged.min(self.handled));
         mark.confirmed = self.echoed;
         self.stale_since_ms = None;
         let batch = self.to_follower.close(names, self.now_ms);
-        self.orders.push(Order::Apply(Side::Follower, batch));
+        self.orders.push(RelayOrder::Apply(RelaySide::Follower, batch));
     }
 
     /// Makes the follower the decider, if requested and nothing is unsettled: an unsettled key
     /// would be copied in the wrong direction. The next relay handles in-flight writes as after any
     /// restart.
     fn hand_over(&mut self) {
-        let is_settled = self.unsettled.is_empty() && self.filling() == Filling::No;
+        let is_settled = self.unsettled.is_empty() && self.filling() == FillMode::No;
         if self.hands_over && is_settled && self.is_current() && !self.has_unsent() && !self.flights.is_spilled() {
             let mark = &mut self.to_follower.mark;
-            (mark.term, mark.decides) = (mark.term + 1, true);
+            (mark.term, mark.is_decider) = (mark.term + 1, true);
             self.flush_to_follower();
-            self.end = Some(End::HandedOver);
+            self.end = Some(RelayExit::HandedOver);
         }
     }
 

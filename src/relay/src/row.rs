@@ -7,7 +7,7 @@ use cfgserver_model::is_default;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::text::count;
 use cfgserver_state::State;
-use cfgserver_state::keepers::{CheckReport, JoinedReport, KeeperRow};
+use cfgserver_state::keepers::{JoinedReport, KeeperRow, StreamCheckReport};
 use serde::{Deserialize, Serialize};
 
 /// The request of `CFG JOINED`.
@@ -41,7 +41,7 @@ pub struct JoinedStatus {
     pub joined: Vec<JoinedRow>,
     /// The compatibility check that is running or has just finished.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub check: Option<CheckReport>,
+    pub check: Option<StreamCheckReport>,
 }
 
 /// Status of one pair of joined pools.
@@ -81,12 +81,12 @@ impl JoinedRow {
     }
 
     /// Merges the reports of all reachable keepers into this row.
-    pub fn add(&mut self, keepers: &[KeeperRow]) {
+    pub fn add_reports(&mut self, keepers: &[KeeperRow]) {
         for keeper in keepers.iter().filter(|keeper| keeper.silent_ms.is_none()) {
             if let Some(report) = keeper.report.joined.get(&self.name) {
                 self.keepers
                     .extend((report.assigned() > 0).then(|| keeper.report.address.to_string()));
-                self.report.add(report);
+                self.report.merge(report);
             }
         }
     }
@@ -106,7 +106,7 @@ impl JoinedRow {
 
     /// Returns the message that asks an operator which pool to overwrite, if that decision is
     /// needed.
-    pub fn decision(&self) -> Option<String> {
+    pub fn pending_decision(&self) -> Option<String> {
         let (name, undecided) = (&self.name, &self.report.undecided);
         let (first, servers) = (undecided.first()?, count(undecided.len() as u64, "server"));
         Some(format!(
@@ -120,7 +120,7 @@ impl JoinedRow {
     }
 
     /// Whether both regions have the same data, apart from in-flight writes.
-    pub fn is_level(&self) -> bool {
+    pub fn is_in_sync(&self) -> bool {
         self.is_running() && self.report.filling + self.report.unsettled + self.report.turned == 0
     }
 }
@@ -129,7 +129,7 @@ impl JoinedStatus {
     pub fn new(state: &State, keepers: &[KeeperRow], name: Option<&PoolName>) -> Self {
         let mut joined = JoinedRow::all(state);
         joined.retain(|row| name.is_none_or(|name| row.name == name.as_str()));
-        joined.iter_mut().for_each(|row| row.add(keepers));
+        joined.iter_mut().for_each(|row| row.add_reports(keepers));
         let check = state.joins().check.as_ref().map(|wanted| {
             // All keepers of a region read the same streams.
             let mut groups = BTreeMap::new();
@@ -141,7 +141,7 @@ impl JoinedStatus {
             for server in all.flat_map(|pool| &pool.config.servers) {
                 groups.entry(server.group.clone()).or_default();
             }
-            CheckReport {
+            StreamCheckReport {
                 until: wanted.until,
                 groups,
             }

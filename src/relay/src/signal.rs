@@ -6,12 +6,12 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 
 /// The Pub/Sub channel on which signals are published.
-pub const CHANNEL: &str = "cfgserver:joined";
+pub const SIGNAL_CHANNEL: &str = "cfgserver:joined";
 
 /// A keeper's metadata for a range of the stream: when its writes arrived, and which deletions were
 /// expiries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Note {
+pub struct StreamNote {
     /// The note covers the offsets after `from`, up to and including `to`.
     pub from: u64,
     pub to: u64,
@@ -26,8 +26,8 @@ pub struct Note {
 /// An in-band message in a replication stream. Its first letter encodes the variant; the Lua
 /// scripts publish some variants themselves.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Signal {
-    Note(Note),
+pub enum RelaySignal {
+    Note(StreamNote),
     /// The values of copy request `number` were read at this point of the stream.
     Fence {
         relay: u64,
@@ -38,10 +38,10 @@ pub enum Signal {
     /// A write of the follower failed on the decider, so a copy will undo it.
     Failed(Vec<Bytes>),
     /// The command with this name is not allowed in scripts.
-    Unfit(Bytes),
+    Unsupported(Bytes),
     /// The expiry time that a command set on this key had already passed.
     Gone(Bytes),
-    /// The writes up to [`Signal::End`] count as client writes. They lose against decider writes
+    /// The writes up to [`RelaySignal::End`] count as client writes. They lose against decider writes
     /// after offset `basis` that are newer than `at_ms`.
     Own {
         basis: u64,
@@ -54,7 +54,7 @@ pub enum Signal {
     Copies,
 }
 
-impl Signal {
+impl RelaySignal {
     pub fn parse(text: &Bytes) -> Option<Self> {
         let key = || text.slice(1..);
         let numbers = || -> Option<Vec<u64>> {
@@ -64,7 +64,7 @@ impl Signal {
         Some(match text.first()? {
             b'x' => Self::Differs(key()),
             b'r' => Self::Failed(counted_words(key())?),
-            b'u' => Self::Unfit(key()),
+            b'u' => Self::Unsupported(key()),
             b'g' => Self::Gone(key()),
             b'd' => Self::Deleted(key()),
             b'e' => Self::End,
@@ -72,7 +72,7 @@ impl Signal {
             letter => match (letter, numbers()?.as_slice()) {
                 (b'f', &[relay, number]) => Self::Fence { relay, number },
                 (b'o', &[basis, at_ms]) => Self::Own { basis, at_ms },
-                (b'n', &[from, to, first_ms, last_ms, ref behind @ ..]) => Self::Note(Note {
+                (b'n', &[from, to, first_ms, last_ms, ref behind @ ..]) => Self::Note(StreamNote {
                     from,
                     to,
                     first_ms,
@@ -92,7 +92,7 @@ impl Signal {
                 let counted = |word: &Bytes| [format!("{} ", word.len()).as_bytes(), word].concat();
                 with_key(b"r", &Vec::from_iter(words.iter().flat_map(counted)))
             }
-            Self::Unfit(name) => with_key(b"u", name),
+            Self::Unsupported(name) => with_key(b"u", name),
             Self::Gone(key) => with_key(b"g", key),
             Self::Deleted(key) => with_key(b"d", key),
             Self::End => Bytes::from_static(b"e"),
@@ -113,7 +113,7 @@ impl Signal {
     pub fn command(&self) -> Vec<Bytes> {
         vec![
             Bytes::from_static(b"PUBLISH"),
-            Bytes::from_static(CHANNEL.as_bytes()),
+            Bytes::from_static(SIGNAL_CHANNEL.as_bytes()),
             self.text(),
         ]
     }
@@ -136,11 +136,11 @@ mod tests {
 
     #[test]
     fn a_failed_write_keeps_its_words() {
-        let failed = Signal::Failed(["HSET", "3 k", "", "v"].map(Bytes::from).into());
+        let failed = RelaySignal::Failed(["HSET", "3 k", "", "v"].map(Bytes::from).into());
         assert_eq!(failed.text(), "r4 HSET3 3 k0 1 v");
-        assert_eq!(Signal::parse(&failed.text()), Some(failed));
+        assert_eq!(RelaySignal::parse(&failed.text()), Some(failed));
         for other in ["r", "r4 HSE", "r4 HSET3", "rx y"] {
-            assert_eq!(Signal::parse(&other.into()), None, "{other}");
+            assert_eq!(RelaySignal::parse(&other.into()), None, "{other}");
         }
     }
 }

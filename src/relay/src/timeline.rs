@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::signal::Note;
+use super::signal::StreamNote;
 
 /// Consecutive notes within this time are merged into one span.
 const JOINED_MS: u64 = 100;
@@ -19,8 +19,8 @@ struct Span {
 pub(super) struct Timeline(VecDeque<Span>);
 
 impl Timeline {
-    pub(super) fn take(&mut self, note: &Note) {
-        let Note {
+    pub(super) fn take(&mut self, note: &StreamNote) {
+        let StreamNote {
             from,
             to,
             first_ms,

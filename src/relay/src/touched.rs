@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::writes::{Part, Reach, Touch, Way, Write};
+use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, WriteCommand, WriteDependency};
 use smallvec::SmallVec;
 
 /// Minimum number of additions before a sweep.
@@ -11,7 +11,7 @@ const SWEEP_AFTER: usize = 1_024;
 
 /// An owned key or member name; a slice of the stream would keep the whole receive buffer alive.
 /// Typical names are stored inline in the map's nodes, so a lookup reads no other memory.
-pub(super) type Name = SmallVec<[u8; 32]>;
+pub(super) type InlineName = SmallVec<[u8; 32]>;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Member {
@@ -45,14 +45,14 @@ pub(super) struct KeyWrites {
     /// A write that commutes with no other write.
     ordered: u64,
     kinds: [u64; 4],
-    members: BTreeMap<Name, Member>,
+    members: BTreeMap<InlineName, Member>,
 }
 
 /// How a write relates to the in-flight writes on the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Meeting {
+pub(super) enum WriteOverlap {
     /// No write is in flight, or the order does not matter.
-    Free,
+    Independent,
     /// The in-flight writes overwrite everything that this write changes.
     Covered,
     Conflict,
@@ -60,21 +60,21 @@ pub(super) enum Meeting {
 
 impl KeyWrites {
     /// Classifies how `touch` overlaps the writes after offset `since`.
-    pub(super) fn meet(&self, touch: &Touch, since: u64) -> Meeting {
+    pub(super) fn overlap(&self, touch: &KeyTouch, since: u64) -> WriteOverlap {
         let is = |byte: u64| byte > since;
         let is_any = is(self.written) || is(self.ordered);
         let is_ordered = is(self.ordered) || is(self.expired);
         if is(self.replaced) && !is(self.linked) && !is(self.doubtful) {
-            return Meeting::Covered;
+            return WriteOverlap::Covered;
         }
         let (is_conflict, is_covered) = match (&touch.part, touch.way) {
-            (Part::Whole, Way::Replaces) => (is_any, false),
-            (Part::Time, Way::Replaces) => (is_ordered || is(self.replaced), is(self.time_replaced)),
-            (Part::Member(kind, name), Way::Replaces | Way::Adds) => {
+            (KeyPart::Whole, AccessKind::Replaces) => (is_any, false),
+            (KeyPart::Time, AccessKind::Replaces) => (is_ordered || is(self.replaced), is(self.time_replaced)),
+            (KeyPart::Member(kind, name), AccessKind::Replaces | AccessKind::Adds) => {
                 let member = self.members.get(&name[..]).copied().unwrap_or_default();
                 let mut kinds = self.kinds.iter().enumerate();
                 let has_other_kind = kinds.any(|(other, last)| other != *kind as usize && is(*last));
-                let meets_sum = touch.way == Way::Replaces && is(member.added) && !is(member.replaced);
+                let meets_sum = touch.way == AccessKind::Replaces && is(member.added) && !is(member.replaced);
                 (
                     is_ordered || is(self.replaced) || has_other_kind || meets_sum,
                     is(member.replaced),
@@ -83,19 +83,19 @@ impl KeyWrites {
             _ => (is_any || is(self.expired), false),
         };
         match (is_conflict, is_covered) {
-            (true, _) => Meeting::Conflict,
-            (false, true) => Meeting::Covered,
-            (false, false) => Meeting::Free,
+            (true, _) => WriteOverlap::Conflict,
+            (false, true) => WriteOverlap::Covered,
+            (false, false) => WriteOverlap::Independent,
         }
     }
 
     /// Returns the offset of the last write to the part that `touch` would replace. Changing only
     /// the expiry time does not count as a write to the value.
-    pub(super) fn last_to(&self, touch: &Touch) -> u64 {
+    pub(super) fn last_to(&self, touch: &KeyTouch) -> u64 {
         match &touch.part {
-            Part::Whole => self.value,
-            Part::Time => self.time.max(self.replaced),
-            Part::Member(_, name) => {
+            KeyPart::Whole => self.value,
+            KeyPart::Time => self.time.max(self.replaced),
+            KeyPart::Member(_, name) => {
                 let member = self.members.get(&name[..]).map_or(0, |member| member.last);
                 member.max(self.replaced).max(self.changed)
             }
@@ -103,31 +103,31 @@ impl KeyWrites {
     }
 
     /// Whether the writes after offset `since` overwrite part of what `touch` writes.
-    pub(super) fn overwrites(&self, touch: &Touch, since: u64) -> bool {
+    pub(super) fn overwrites(&self, touch: &KeyTouch, since: u64) -> bool {
         match touch.way {
-            Way::Reads => false,
-            Way::Replaces | Way::Edits if touch.part == Part::Whole => self.written > since,
-            _ => self.last_to(touch) > since && (touch.part != Part::Whole || self.replaced > since),
+            AccessKind::Reads => false,
+            AccessKind::Replaces | AccessKind::Edits if touch.part == KeyPart::Whole => self.written > since,
+            _ => self.last_to(touch) > since && (touch.part != KeyPart::Whole || self.replaced > since),
         }
     }
 
-    fn add(&mut self, touch: &Touch, end: u64) {
-        if !matches!(touch.way, Way::Replaces | Way::Adds) {
+    fn add(&mut self, touch: &KeyTouch, end: u64) {
+        if !matches!(touch.way, AccessKind::Replaces | AccessKind::Adds) {
             self.ordered = end;
         }
         match (&touch.part, touch.way) {
-            (_, Way::Reads) => return,
-            (Part::Time, Way::Replaces) => (self.time, self.time_replaced) = (end, end),
-            (Part::Time, _) => self.time = end,
-            (Part::Whole, Way::Replaces) => (self.value, self.replaced) = (end, end),
-            (Part::Whole, _) => (self.value, self.changed) = (end, end),
-            (Part::Member(kind, name), way) => {
+            (_, AccessKind::Reads) => return,
+            (KeyPart::Time, AccessKind::Replaces) => (self.time, self.time_replaced) = (end, end),
+            (KeyPart::Time, _) => self.time = end,
+            (KeyPart::Whole, AccessKind::Replaces) => (self.value, self.replaced) = (end, end),
+            (KeyPart::Whole, _) => (self.value, self.changed) = (end, end),
+            (KeyPart::Member(kind, name), way) => {
                 (self.value, self.kinds[*kind as usize]) = (end, end);
-                let member = self.members.entry(Name::from_slice(name)).or_default();
+                let member = self.members.entry(InlineName::from_slice(name)).or_default();
                 member.last = end;
                 match way {
-                    Way::Replaces => member.replaced = end,
-                    Way::Adds => member.added = end,
+                    AccessKind::Replaces => member.replaced = end,
+                    AccessKind::Adds => member.added = end,
                     _ => {}
                 }
             }
@@ -142,8 +142,8 @@ impl KeyWrites {
 
 /// The offsets of recent writes in a stream, by key.
 #[derive(Debug, Default)]
-pub(super) struct Touched {
-    keys: BTreeMap<Name, Box<KeyWrites>>,
+pub(super) struct WriteIndex {
+    keys: BTreeMap<InlineName, Box<KeyWrites>>,
     /// Highest offset of any write.
     last: u64,
     /// Number of entries that survived the last sweep. `added` counts the additions since.
@@ -151,7 +151,7 @@ pub(super) struct Touched {
     added: usize,
 }
 
-impl Touched {
+impl WriteIndex {
     /// Returns the writes to `key`, if any is after offset `since`.
     pub(super) fn get(&self, key: &[u8], since: u64) -> Option<&KeyWrites> {
         let writes = self.keys.get(key).filter(|writes| writes.last() > since)?;
@@ -162,29 +162,29 @@ impl Touched {
         self.last > since
     }
 
-    pub(super) fn meet(&self, touch: &Touch, since: u64) -> Meeting {
+    pub(super) fn overlap(&self, touch: &KeyTouch, since: u64) -> WriteOverlap {
         let writes = self.get(&touch.key, since);
-        writes.map_or(Meeting::Free, |writes| writes.meet(touch, since))
+        writes.map_or(WriteOverlap::Independent, |writes| writes.overlap(touch, since))
     }
 
     /// Returns the entry of `key`, for recording a write that ends at offset `end`.
     pub(super) fn entry(&mut self, key: &[u8], end: u64) -> &mut KeyWrites {
         (self.last, self.added) = (self.last.max(end), self.added + 1);
-        self.keys.entry(Name::from_slice(key)).or_default()
+        self.keys.entry(InlineName::from_slice(key)).or_default()
     }
 
-    pub(super) fn add_touch(&mut self, touch: &Touch, end: u64) {
+    pub(super) fn add_touch(&mut self, touch: &KeyTouch, end: u64) {
         self.entry(&touch.key, end).add(touch, end);
     }
 
-    pub(super) fn add(&mut self, write: &Write, end: u64) {
+    pub(super) fn add(&mut self, write: &WriteCommand, end: u64) {
         let is_deletion = write.is_deletion();
         for touch in &write.touches {
             let writes = self.entry(&touch.key, end);
             writes.add(touch, end);
             // Within one unit the last write counts.
             writes.deleted = if is_deletion { end } else { 0 };
-            if write.reach != Reach::Own {
+            if write.reach != WriteDependency::Own {
                 writes.linked = end;
             }
         }

@@ -1,35 +1,36 @@
 //! Detects commands that are unsafe in joined pools, because their callers rely on being the only
 //! writer.
 
-use cfgserver_model::writes::{Reach, WORDS_MAX};
+use cfgserver_model::writes::{ARGS_MAX, WriteDependency};
 
-use super::units::Item;
+use super::units::StreamItem;
 
 /// A command with more interdependent keys is reported, because each conflict copies all of them.
 const LINKED_KEYS_MAX: usize = 16;
 
 /// Explains to operators why big keys are unsuitable for joined pools.
-pub const BIG_KEYS: &str = "keys above 10,000 elements or 1 MiB, each counted once: they are copied only by --big";
+pub const BIG_KEYS_REASON: &str =
+    "keys above 10,000 elements or 1 MiB, each counted once: they are copied only by --big";
 
 const POPS: [&str; 7] = ["LPOP", "RPOP", "LMOVE", "RPOPLPUSH", "ZPOPMIN", "ZPOPMAX", "XCLAIM"];
 
 /// Returns the command name and the reason if `item` is unsafe in joined pools.
-pub fn unfit(item: &Item) -> Option<String> {
+pub fn incompatibility(item: &StreamItem) -> Option<String> {
     let write = match item {
-        Item::Write(write) => write,
-        Item::Unfit(name) if name == "SELECT" => {
+        StreamItem::Write(write) => write,
+        StreamItem::Unsupported(name) if name == "SELECT" => {
             return Some("other databases than 0: they are not passed on".to_owned());
         }
-        Item::Unfit(_) => return Some("FUNCTION: it is not passed on".to_owned()),
-        Item::Emptied => return Some("FLUSHALL: the region is filled again from the other one".to_owned()),
+        StreamItem::Unsupported(_) => return Some("FUNCTION: it is not passed on".to_owned()),
+        StreamItem::Emptied => return Some("FLUSHALL: the region is filled again from the other one".to_owned()),
         _ => return None,
     };
-    let has_nx = || write.words.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"NX"));
-    let name = || String::from_utf8_lossy(&write.words[0]).to_uppercase();
+    let has_nx = || write.args.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"NX"));
+    let name = || String::from_utf8_lossy(&write.args[0]).to_uppercase();
     Some(match write.reach {
-        _ if write.words.len() > WORDS_MAX && write.pieces().is_none() => {
+        _ if write.args.len() > ARGS_MAX && write.split_by_arg_limit().is_none() => {
             format!(
-                "{} with more than {WORDS_MAX} words: only the region that decides keeps it",
+                "{} with more than {ARGS_MAX} words: only the region that decides keeps it",
                 name()
             )
         }
@@ -39,8 +40,8 @@ pub fn unfit(item: &Item) -> Option<String> {
         }
         _ if POPS.iter().any(|name| write.is(name)) => format!("{}: an element can be lost, or taken twice", name()),
         _ if write.is("XADD") => "XADD: an entry is lost if the other region has a later id".to_owned(),
-        Reach::Unknown => format!("{}: its keys are copied each time", name()),
-        Reach::Linked if write.touches.len() > LINKED_KEYS_MAX => {
+        WriteDependency::Unknown => format!("{}: its keys are copied each time", name()),
+        WriteDependency::Linked if write.touches.len() > LINKED_KEYS_MAX => {
             format!("{} with many keys: a conflict copies all", name())
         }
         _ => return None,
@@ -50,15 +51,15 @@ pub fn unfit(item: &Item) -> Option<String> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_model::writes::Write;
+    use cfgserver_model::writes::WriteCommand;
 
     use super::*;
 
     #[test]
     fn locks_and_queues_do_not_fit() {
         let why = |command: &str| {
-            let write = Write::of(command.split(' ').map(|word| word.to_owned().into()).collect());
-            unfit(&Item::Write(write.unwrap())).map(|why| why.split(':').next().unwrap().to_owned())
+            let write = WriteCommand::of(command.split(' ').map(|word| word.to_owned().into()).collect());
+            incompatibility(&StreamItem::Write(write.unwrap())).map(|why| why.split(':').next().unwrap().to_owned())
         };
         assert_eq!(why("set lock 1 nx").unwrap(), "SET NX");
         assert_eq!(why("lpop queue").unwrap(), "LPOP");
@@ -66,7 +67,7 @@ mod tests {
             why(&format!("SUNIONSTORE to{}", " a".repeat(16))).unwrap(),
             "SUNIONSTORE with many keys"
         );
-        let long = format!("MSETNX{}", " k v".repeat(WORDS_MAX));
+        let long = format!("MSETNX{}", " k v".repeat(ARGS_MAX));
         assert_eq!(why(&long).unwrap(), "MSETNX with more than 7000 words");
         for fits in ["SET k NX", "RPUSH k a", "RENAME a b", "INCR k"] {
             assert_eq!(why(fits), None, "{fits}");

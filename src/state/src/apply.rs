@@ -7,30 +7,30 @@ use cfgserver_model::access::{User, UserName};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::pools::{Pool, PoolName};
 use cfgserver_model::{
-    Address, By, Drain, Epoch, Event, EventKind, Failover, FailoverKind, Group, GroupId, HostName, InstanceRef,
-    Membership, Monitored, RedisClusterName, Revision, Timestamp,
+    Address, Drain, Epoch, Event, EventKind, Failover, FailoverKind, Group, GroupId, HostName, InstanceRef, Membership,
+    OriginalMonitorArgs, RedisClusterName, RequestedBy, Revision, Timestamp,
 };
 
 use super::{joined, redis_clusters};
-use crate::diff::pool_news;
+use crate::diff::pool_events;
 use crate::halves::HALVES_LEVEL;
-use crate::inherit::Heirs;
+use crate::inherit::AffectedGroups;
 use crate::{
-    Applied, AppliedGroup, Command, Entry, HISTORIES_LEVEL, HISTORY_LEVEL, Outcome, Rejection, Rollout, State, Touched,
-    bridges, failover, fleet, groups, halves, history, hosts, inherit, invariants, lost_writes, nodes, other_addresses,
-    planned, reads, relocate, restored, rollout, standing, users,
+    AppliedGroup, ApplyOutput, Command, CommandOutcome, DirtyRecords, Entry, HISTORIES_LEVEL, HISTORY_LEVEL, Rejection,
+    Rollout, State, bridges, failover, fleet, groups, halves, history, hosts, inherit, invariants, lost_writes, nodes,
+    other_addresses, planned, reads, relocate, restored, rollout, standing, users,
 };
 
 /// Applies one committed entry to `state`. Never panics: an invalid entry yields a rejection and
 /// changes nothing but the state's clock.
-pub fn apply(state: &mut State, entry: &Entry) -> Applied {
+pub fn apply(state: &mut State, entry: &Entry) -> ApplyOutput {
     let header = state.header_mut();
     header.now = header.now.max(entry.at);
     let before = state.clone();
-    let mut change = Change::new(state, entry.by.clone());
+    let mut change = ApplyContext::new(state, entry.by.clone());
     let result = run(&mut change, &entry.command);
     inherit::refresh(&mut change);
-    let Change {
+    let ApplyContext {
         mut events,
         mut touched,
         changed,
@@ -46,35 +46,35 @@ pub fn apply(state: &mut State, entry: &Entry) -> Applied {
     });
     // Last: whoever fetches the document after its event finds the switches that are behind it.
     let pools = touched.pools.iter().filter_map(|name| state.pool(name.as_str()));
-    events.extend(pools.flat_map(|pool| pool_news(&before, pool)));
+    events.extend(pools.flat_map(|pool| pool_events(&before, pool)));
     if changed && result.is_ok() {
-        history::note(&before, state, &events, entry, &mut touched);
+        history::record(&before, state, &events, entry, &mut touched);
     }
     match result {
-        Ok(Outcome::Done { .. }) => Applied {
-            outcome: Outcome::Done {
+        Ok(CommandOutcome::Done { .. }) => ApplyOutput {
+            outcome: CommandOutcome::Done {
                 revision: state.revision(),
             },
             events,
             touched,
         },
-        Ok(outcome) => Applied {
+        Ok(outcome) => ApplyOutput {
             outcome,
             events,
             touched,
         },
         Err(rejection) => {
             *state = before;
-            Applied {
-                outcome: Outcome::Rejected(rejection),
+            ApplyOutput {
+                outcome: CommandOutcome::Rejected(rejection),
                 events: Vec::new(),
-                touched: Touched::default(),
+                touched: DirtyRecords::default(),
             }
         }
     }
 }
 
-fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection> {
+fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcome, Rejection> {
     match command {
         Command::Noop => {}
         Command::Monitor {
@@ -84,11 +84,11 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
             quorum,
             settings,
         } => groups::monitor(change, name, &monitored(*primary, host, *quorum), settings)?,
-        Command::Share { settings } => nodes::share(change, settings)?,
+        Command::Share { settings } => nodes::set_shared(change, settings)?,
         Command::Remove { name } => groups::remove(change, name)?,
         Command::Set { name, settings } => groups::set(change, name, settings)?,
         Command::Reset { groups } => return groups::reset(change, groups),
-        Command::Learn { group, on, members } => groups::learn(change.planned(*group, *on)?, change, members),
+        Command::Learn { group, on, members } => groups::learn(change.group_at_version(*group, *on)?, change, members),
         Command::Outage {
             group,
             on,
@@ -100,9 +100,9 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
                 votes: *votes,
                 silent_ms: *silent_ms,
             };
-            failover::outage(change.idle(*group, *on)?, change, outage, replicas);
+            failover::outage(change.idle_group(*group, *on)?, change, outage, replicas);
         }
-        Command::OutageOver { group, on } => failover::outage_over(change.idle(*group, *on)?, change),
+        Command::OutageOver { group, on } => failover::outage_over(change.idle_group(*group, *on)?, change),
         Command::OpenFailover {
             group,
             on,
@@ -112,7 +112,7 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
             candidate,
             run_id,
         } => {
-            let opening = failover::Opening {
+            let opening = failover::FailoverOpening {
                 kind: *kind,
                 outage: failover::NewOutage {
                     votes: *votes,
@@ -122,7 +122,7 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
                 run_id,
                 twin: None,
             };
-            failover::open(change.idle(*group, *on)?, change, &opening)?;
+            failover::open(change.idle_group(*group, *on)?, change, &opening)?;
         }
         Command::OpenSplit {
             group,
@@ -131,14 +131,14 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
             run_id,
             twin,
         } => {
-            let opening = failover::Opening {
+            let opening = failover::FailoverOpening {
                 kind: FailoverKind::Coordinated,
                 outage: failover::NewOutage::default(),
                 candidate: *candidate,
                 run_id,
                 twin: Some(twin),
             };
-            failover::open(change.idle(*group, *on)?, change, &opening)?;
+            failover::open(change.idle_group(*group, *on)?, change, &opening)?;
         }
         Command::CompleteSplit {
             group,
@@ -182,15 +182,15 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
             on,
             primary,
             proof,
-        } => failover::adopt(change.idle(*group, *on)?, change, *primary, proof)?,
+        } => failover::adopt(change.idle_group(*group, *on)?, change, *primary, proof)?,
         Command::Repaired {
             group,
             on,
             member,
             was_primary,
-        } => failover::repaired(&change.planned(*group, *on)?, change, *member, *was_primary),
-        Command::Bridge { group, on, bridges } => bridges::put(change.idle(*group, *on)?, change, bridges),
-        Command::Keep { keepers } => bridges::keep(change, keepers),
+        } => failover::repaired(&change.group_at_version(*group, *on)?, change, *member, *was_primary),
+        Command::Bridge { group, on, bridges } => bridges::put(change.idle_group(*group, *on)?, change, bridges),
+        Command::Keep { keepers } => bridges::assign_keepers(change, keepers),
         Command::LoseWrites { group, lost } => lost_writes::lose(change, *group, lost)?,
         Command::ApplyFleet { change: wanted } => fleet::apply(change, wanted)?,
         Command::SetReadable { pools } => reads::set(change, pools),
@@ -200,8 +200,8 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
         Command::Joined(wanted) => joined::apply(change, wanted)?,
         Command::RollOut(news) => rollout::report(change, news)?,
         Command::Nodes { nodes: all } => nodes::set(change, all),
-        Command::Found { cluster, level } => nodes::found(change, cluster, *level),
-        Command::Raise { level } => nodes::raise(change, *level),
+        Command::Found { cluster, level } => nodes::bootstrap(change, cluster, *level),
+        Command::Raise { level } => nodes::raise_level(change, *level),
         Command::Configure {
             name,
             primary,
@@ -209,54 +209,56 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
             quorum,
             settings,
         } => groups::configure(change, name, &monitored(*primary, host, *quorum), settings)?,
-        Command::Name { group, on, hosts } => hosts::name(change.planned(*group, *on)?, change, hosts),
-        Command::Prove { group, on } => restored::prove(change.planned(*group, *on)?, change),
+        Command::Name { group, on, hosts } => hosts::name(change.group_at_version(*group, *on)?, change, hosts),
+        Command::Prove { group, on } => restored::confirm_primary(change.group_at_version(*group, *on)?, change),
         Command::Stand { on, next } => standing::stand(change, on, next)?,
         Command::CountOnce {
             group,
             on,
             address,
             others,
-        } => other_addresses::count_once(change.planned(*group, *on)?, change, *address, others)?,
-        Command::Readdress { group, on, from, to } => hosts::readdress(change.idle(*group, *on)?, change, *from, *to)?,
+        } => other_addresses::merge_addresses(change.group_at_version(*group, *on)?, change, *address, others)?,
+        Command::Readdress { group, on, from, to } => {
+            hosts::readdress(change.idle_group(*group, *on)?, change, *from, *to)?
+        }
         Command::Relocate { groups } => relocate::apply(change, groups)?,
         Command::SetUser { name, rules } => users::set(change, name, rules)?,
         Command::DeleteUsers { names } => return users::delete(change, names),
     }
-    Ok(Outcome::Done {
+    Ok(CommandOutcome::Done {
         revision: change.revision,
     })
 }
 
 /// Bundles the arguments of `MONITOR`.
-fn monitored(address: Address, host: &Option<HostName>, quorum: u32) -> Monitored {
+fn monitored(address: Address, host: &Option<HostName>, quorum: u32) -> OriginalMonitorArgs {
     let host = host.clone();
-    Monitored { address, host, quorum }
+    OriginalMonitorArgs { address, host, quorum }
 }
 
 /// Context for applying one entry: the state, and the events and modified records so far.
-pub(super) struct Change<'a> {
+pub(super) struct ApplyContext<'a> {
     pub(super) state: &'a mut State,
     /// The revision that this entry creates if it changes anything.
     pub(super) revision: Revision,
     /// The groups whose inherited settings must be recomputed.
-    pub(super) heirs: Heirs,
-    by: By,
+    pub(super) heirs: AffectedGroups,
+    by: RequestedBy,
     events: Vec<Event>,
-    touched: Touched,
+    touched: DirtyRecords,
     changed: bool,
 }
 
-impl<'a> Change<'a> {
-    fn new(state: &'a mut State, by: By) -> Self {
+impl<'a> ApplyContext<'a> {
+    fn new(state: &'a mut State, by: RequestedBy) -> Self {
         let revision = state.revision() + 1;
         Self {
             state,
             revision,
-            heirs: Heirs::default(),
+            heirs: AffectedGroups::default(),
             by,
             events: Vec::new(),
-            touched: Touched::default(),
+            touched: DirtyRecords::default(),
             changed: false,
         }
     }
@@ -272,13 +274,13 @@ impl<'a> Change<'a> {
 
     /// Returns who requested the entry. `None` below the feature level at which every node records
     /// authors.
-    pub(super) fn author(&self) -> By {
+    pub(super) fn author(&self) -> RequestedBy {
         let keeps = self.level() >= HISTORY_LEVEL;
         self.by.clone().filter(|_| keeps)
     }
 
     /// Returns a copy of the group, or rejects the entry if its version is no longer `on`.
-    pub(super) fn planned(&self, id: GroupId, on: Revision) -> Result<Group, Rejection> {
+    pub(super) fn group_at_version(&self, id: GroupId, on: Revision) -> Result<Group, Rejection> {
         let group = self.state.group(id).ok_or(Rejection::NoSuchGroup)?;
         if group.version != on && !defects::is_on(Mutation::MovedIsApplied) {
             return Err(Rejection::Moved);
@@ -287,8 +289,8 @@ impl<'a> Change<'a> {
     }
 
     /// Returns a copy of the group if its version is still `on` and it has no open failover.
-    pub(super) fn idle(&self, id: GroupId, on: Revision) -> Result<Group, Rejection> {
-        let group = self.planned(id, on)?;
+    pub(super) fn idle_group(&self, id: GroupId, on: Revision) -> Result<Group, Rejection> {
+        let group = self.group_at_version(id, on)?;
         if group.failover.is_some() {
             Err(Rejection::InProgress)
         } else {
@@ -299,7 +301,7 @@ impl<'a> Change<'a> {
     /// Returns the group and its open failover, if the version is still `on` and the failover has
     /// this epoch.
     fn in_failover(&self, id: GroupId, on: Revision, epoch: Epoch) -> Result<(Group, Failover), Rejection> {
-        let group = self.planned(id, on)?;
+        let group = self.group_at_version(id, on)?;
         let failover = group.failover.clone().filter(|failover| failover.epoch == epoch);
         let failover = failover.ok_or(Rejection::NoSuchFailover)?;
         Ok((group, failover))
@@ -323,19 +325,19 @@ impl<'a> Change<'a> {
         self.changed = true;
         let before = self.state.group(group.id);
         if let Some(before) = before.filter(|_| self.level() >= HISTORIES_LEVEL) {
-            group.keep_histories(before);
+            group.carry_over_histories(before);
         }
         if before.is_some_and(|before| before.primary != group.primary) {
             for name in self.state.pools_of(&group.name).to_vec() {
                 if let Some(pool) = self.state.pool(name.as_str()) {
-                    let pool = pool.after_move(&group.name, group.primary, self.revision);
+                    let pool = pool.after_primary_change(&group.name, group.primary, self.revision);
                     self.state.replace_pool(pool);
                 }
                 self.touched.pools.insert(name);
             }
         }
         self.forget_leaving(&group);
-        halves::follow(self, &group);
+        halves::track_history(self, &group);
         self.state.put(group);
     }
 
@@ -459,7 +461,7 @@ impl<'a> Change<'a> {
 
     pub(super) fn take_user(&mut self, name: &UserName) {
         self.mark_user(name);
-        self.state.users_mut().take(name);
+        self.state.users_mut().remove(name);
     }
 
     fn mark_user(&mut self, name: &UserName) {
@@ -470,12 +472,12 @@ impl<'a> Change<'a> {
 
     /// Marks the entry as changing the header or other visible state, so that it creates a
     /// revision.
-    pub(super) fn mark(&mut self) {
+    pub(super) fn mark_changed(&mut self) {
         self.changed = true;
     }
 
     /// Emits an event about a group.
-    pub(super) fn tell(&mut self, group: GroupId, kind: EventKind) {
+    pub(super) fn emit(&mut self, group: GroupId, kind: EventKind) {
         self.events.push(Event {
             revision: Some(self.revision),
             group: Some(group),

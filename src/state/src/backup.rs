@@ -11,7 +11,7 @@ use cfgserver_model::{ClusterId, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::{LEVEL, State, read_whole};
+use crate::{LEVEL, State, decode_exact};
 
 /// First line of the file. Its number is raised when older versions cannot read the rest.
 const MAGIC: &[u8] = b"cfgserver backup 1\n";
@@ -59,7 +59,7 @@ impl Backup {
             level: state.header().level,
             taken,
             cluster: state.header().cluster.clone()?,
-            records: state.pairs(),
+            records: state.key_values(),
         };
         let mut file = MAGIC.to_vec();
         // Nothing in it can fail to be written.
@@ -84,7 +84,7 @@ impl Backup {
         if Sha256::digest(whole).as_slice() != digest {
             return Err(BackupError::Damaged);
         }
-        let contents: Contents = read_whole(&whole[MAGIC.len()..]).map_err(BackupError::Contradiction)?;
+        let contents: Contents = decode_exact(&whole[MAGIC.len()..]).map_err(BackupError::Contradiction)?;
         if contents.level > LEVEL {
             return Err(BackupError::Later);
         }

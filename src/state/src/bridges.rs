@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_model::{Address, Group, GroupId};
 
 use crate::Regions;
-use crate::apply::Change;
+use crate::apply::ApplyContext;
 
-pub(super) fn put(mut group: Group, change: &mut Change<'_>, bridges: &BTreeSet<Address>) {
+pub(super) fn put(mut group: Group, change: &mut ApplyContext<'_>, bridges: &BTreeSet<Address>) {
     group.bridges.clone_from(bridges);
     change.put(group);
 }
 
 /// Sets or clears the keeper of each group. Skips groups that were removed meanwhile.
-pub(super) fn keep(change: &mut Change<'_>, keepers: &BTreeMap<GroupId, Option<Address>>) {
+pub(super) fn assign_keepers(change: &mut ApplyContext<'_>, keepers: &BTreeMap<GroupId, Option<Address>>) {
     for (id, keeper) in keepers {
         let Some(group) = change.state.group(*id).filter(|group| group.keeper != *keeper) else {
             continue;
@@ -27,7 +27,7 @@ pub(super) fn keep(change: &mut Change<'_>, keepers: &BTreeMap<GroupId, Option<A
 
 /// Updates the bridges after a switchover. If the primary left a region, the old primary becomes
 /// its bridge, since the replicas there already replicate from it.
-pub(super) fn turn(change: &Change<'_>, group: &mut Group, from: Address) {
+pub(super) fn update_after_switchover(change: &ApplyContext<'_>, group: &mut Group, from: Address) {
     let Some(regions) = Regions::of(change.state) else {
         return;
     };

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use cfgserver_model::access::{Rule, UserName};
+use cfgserver_model::access::{AclRule, UserName};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{
-    Address, Age, By, ClusterId, Epoch, FailoverKind, Fault, Fork, GroupId, GroupName, HostName, InstanceInfo, Lineage,
-    LostWrites, Member, Node, NodeId, ReadOverride, ReconfStep, RedisClusterName, Revision, RunId, Setting, Standing,
-    Times, Timestamp, Twin, is_default, settings,
+    Address, ClockReading, ClusterId, DurationMs, Epoch, FailoverAbortReason, FailoverKind, Fork, GroupId, GroupName,
+    HostName, InstanceInfo, Lineage, LostWrites, Member, Node, NodeId, OrderAuthority, ReadOverride, ReconfStep,
+    RedisClusterName, RequestedBy, Revision, RunId, Setting, SplitCandidate, Timestamp, is_default, settings,
 };
 use serde::{Deserialize, Serialize};
 
@@ -17,10 +17,10 @@ use super::redis_clusters::{REDIS_CLUSTERS_LEVEL, RedisClusterChange};
 use crate::fleet::REGIONS_LEVEL;
 use crate::relocate::{NAMES_LEVEL, Relocation};
 use crate::splits::SPLITS_LEVEL;
-use crate::{FleetChange, JOINED_LEVEL, JoinedChange, PlannedWorkChange, RolloutNews, SharedSetting};
+use crate::{FleetChange, JOINED_LEVEL, JoinedChange, PlannedWorkChange, RolloutUpdate, SharedSetting};
 
 /// Clock skew between nodes that is still considered normal.
-pub(crate) const CLOCKS_DIFFER_MS: Age = 60_000;
+pub(crate) const CLOCK_SKEW_MS_MAX: DurationMs = 60_000;
 
 /// One entry of the Raft log: a command, with its time and author.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub struct Entry {
     pub date: Option<Timestamp>,
     /// Who requested the command. Older nodes drop this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub by: By,
+    pub by: RequestedBy,
 }
 
 /// Omits the entry's content, because Raft prints entries in its log messages.
@@ -57,8 +57,8 @@ impl Entry {
 
     /// Creates an entry that is proposed now. Records the wall-clock time too if cluster time is
     /// far ahead of it.
-    pub fn proposed(command: Command, times: Times, by: By) -> Self {
-        let is_ahead = times.log.0.saturating_sub(times.wall.0) > CLOCKS_DIFFER_MS;
+    pub fn proposed(command: Command, times: ClockReading, by: RequestedBy) -> Self {
+        let is_ahead = times.log.0.saturating_sub(times.wall.0) > CLOCK_SKEW_MS_MAX;
         Self {
             command,
             at: times.log,
@@ -100,7 +100,7 @@ pub const FORKS_LEVEL: u32 = 4;
 /// Feature level from which nodes record each group's former replication ids.
 pub(super) const HISTORIES_LEVEL: u32 = 5;
 /// Feature level from which a process that is reachable at several addresses counts as one member.
-pub const OTHER_ADDRESSES: u32 = 4;
+pub const OTHER_ADDRESSES_LEVEL: u32 = 4;
 
 /// An input of the replicated state machine.
 ///
@@ -149,7 +149,7 @@ pub enum Command {
         /// Group version that this was planned on.
         on: Revision,
         /// The new member records. Unknown addresses are added as members.
-        members: BTreeMap<Address, MemberFacts>,
+        members: BTreeMap<Address, ReplicatedMember>,
     },
     /// Records an outage for which no failover can be opened, and why each replica is ineligible.
     Outage {
@@ -160,10 +160,10 @@ pub enum Command {
         votes: u32,
         /// How long the primary has been unreachable from the leader.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        silent_ms: Option<Age>,
+        silent_ms: Option<DurationMs>,
         /// Per replica, why it may not be promoted. Empty if the failover is only delayed by the
         /// brake or by mode `observe`.
-        replicas: BTreeMap<Address, ReplicaFault>,
+        replicas: BTreeMap<Address, IneligibleReason>,
     },
     /// The primary is Up again and no failover is open.
     OutageOver {
@@ -181,7 +181,7 @@ pub enum Command {
         votes: u32,
         /// How long the primary has been unreachable from the leader, if it is down.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        silent_ms: Option<Age>,
+        silent_ms: Option<DurationMs>,
         /// The replica to promote.
         candidate: Address,
         run_id: RunId,
@@ -205,7 +205,7 @@ pub enum Command {
         candidate: Address,
         run_id: RunId,
         /// The replica that becomes the primary of the new group.
-        twin: Twin,
+        twin: SplitCandidate,
     },
     /// Second commit of a split: both candidates were observed as masters, with the committed run
     /// ids.
@@ -223,7 +223,7 @@ pub enum Command {
         /// Group version that this was planned on.
         on: Revision,
         epoch: Epoch,
-        fault: Fault,
+        fault: FailoverAbortReason,
     },
     /// Starts rolling back a coordinated failover. The old primary is restored before the abort, so
     /// that a leader crash in between cannot leave writes paused.
@@ -232,7 +232,7 @@ pub enum Command {
         /// Group version that this was planned on.
         on: Revision,
         epoch: Epoch,
-        fault: Fault,
+        fault: FailoverAbortReason,
     },
     /// Records the progress of repointing replicas to the new primary.
     Reconfigured {
@@ -241,7 +241,7 @@ pub enum Command {
         on: Revision,
         epoch: Epoch,
         /// The step that each replica has reached.
-        steps: BTreeMap<Address, Progress>,
+        steps: BTreeMap<Address, ReconfProgress>,
     },
     /// Closes a failover after its switch.
     EndFailover {
@@ -362,7 +362,7 @@ pub enum Command {
     /// Records an operator's request about joined pools, or the keepers that run their relays.
     Joined(JoinedChange),
     /// Records the progress of the rollout of Redis settings.
-    RollOut(RolloutNews),
+    RollOut(RolloutUpdate),
     /// Raises the cluster's feature level, once every node supports it.
     Raise {
         /// The new level of the cluster.
@@ -371,9 +371,9 @@ pub enum Command {
     /// Changes whether the cluster sends orders to instances or only observes them.
     Stand {
         /// The value that this change was planned on.
-        on: Standing,
+        on: OrderAuthority,
         /// The new value.
-        next: Standing,
+        next: OrderAuthority,
     },
     /// Confirms that the recorded primary of a group restored from a backup was observed as
     /// primary.
@@ -387,7 +387,7 @@ pub enum Command {
         /// Name of the user, who is created if unknown.
         name: UserName,
         /// The ACL rules, applied in this order.
-        rules: Vec<Rule>,
+        rules: Vec<AclRule>,
     },
     /// `ACL DELUSER`
     DeleteUsers {
@@ -407,7 +407,7 @@ impl Command {
             | Self::SetReadable { .. }
             | Self::OverrideReads { .. }
             | Self::RollOut(_) => 3,
-            Self::CountOnce { .. } | Self::Stand { .. } | Self::Prove { .. } => OTHER_ADDRESSES,
+            Self::CountOnce { .. } | Self::Stand { .. } | Self::Prove { .. } => OTHER_ADDRESSES_LEVEL,
             Self::LoseWrites { .. } => FORKS_LEVEL,
             Self::Bridge { .. } | Self::Keep { .. } => REGIONS_LEVEL,
             Self::OpenSplit { .. } | Self::CompleteSplit { .. } => SPLITS_LEVEL,
@@ -444,10 +444,10 @@ impl Command {
 }
 
 /// The committed reconfiguration step of a replica during a failover.
-pub type Progress = ReconfStep;
+pub type ReconfProgress = ReconfStep;
 
 /// Human-readable reason why a replica may not be promoted.
-pub type ReplicaFault = Arc<str>;
+pub type IneligibleReason = Arc<str>;
 
 /// The observed identity and replication history of an instance that has become a primary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -481,7 +481,7 @@ pub struct ResetGroup {
 }
 
 /// The replicated record of a member.
-pub type MemberFacts = Member;
+pub type ReplicatedMember = Member;
 
 #[cfg(test)]
 mod tests {

@@ -13,14 +13,14 @@ use crate::apply::primary_of;
 /// Each group name with a different primary yields one `+switch-master`, even if the group was
 /// removed and monitored again, because clients know groups by name. New names are reported too,
 /// since a client may know them from an earlier group. Removed names are not reported.
-pub fn differences(before: &State, after: &State) -> Vec<Event> {
+pub fn catch_up_events(before: &State, after: &State) -> Vec<Event> {
     let switches = after.groups().filter_map(|group| switch_between(before, group));
-    let pools = after.pools().flat_map(|pool| pool_news(before, pool));
+    let pools = after.pools().flat_map(|pool| pool_events(before, pool));
     switches.chain(pools).collect()
 }
 
 /// Returns the events for a pool whose version or set of read replicas has changed.
-pub(super) fn pool_news(before: &State, pool: &Pool) -> Vec<Event> {
+pub(super) fn pool_events(before: &State, pool: &Pool) -> Vec<Event> {
     let (pool_before, name) = (before.pool(pool.name.as_str()), &pool.name);
     let (version, reads) = (pool.version, pool.readable.version);
     let event = |revision: Revision, kind| Event {
@@ -54,7 +54,7 @@ fn switch_between(before: &State, group: &Group) -> Option<Event> {
         },
     };
     Some(Event {
-        revision: Some(group.moved_at()),
+        revision: Some(group.primary_changed_at()),
         group: Some(group.id),
         kind,
     })

@@ -5,50 +5,51 @@ use std::collections::BTreeMap;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::pools::Split;
 use cfgserver_model::{
-    Abort, Address, Age, EventKind, Failover, FailoverKind, Fault, Group, HostName, LeftAlone, OldCopy, Outage,
-    ReconfStep, RunId, Stage, Switch, Twin,
+    AbortedFailover, Address, DurationMs, EventKind, Failover, FailoverAbortReason, FailoverKind, FailoverStage, Group,
+    HostName, Outage, ReconfStep, RunId, SplitCandidate, StaleReason, Switch, UnmanagedReason,
 };
 
-use crate::apply::{Change, primary_of, replica_of};
-use crate::groups::OLD_COPIES_LEVEL;
+use crate::apply::{ApplyContext, primary_of, replica_of};
+use crate::groups::STALE_DATA_LEVEL;
 use crate::halves::HALVES_LEVEL;
 use crate::{
-    EVIDENCE_LEVEL, FORKS_LEVEL, Progress, Regions, Rejection, ReplicaFault, SwitchProof, bridges, planned, splits,
+    EVIDENCE_LEVEL, FORKS_LEVEL, IneligibleReason, ReconfProgress, Regions, Rejection, SwitchProof, bridges, planned,
+    splits,
 };
 
 /// A group and its open failover.
-type Open = (Group, Failover);
+type GroupInFailover = (Group, Failover);
 
 /// The leader's evidence that a primary is down.
 #[derive(Clone, Copy, Default)]
 pub(super) struct NewOutage {
     pub(super) votes: u32,
-    pub(super) silent_ms: Option<Age>,
+    pub(super) silent_ms: Option<DurationMs>,
 }
 
 pub(super) fn outage(
     mut group: Group,
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     outage: NewOutage,
-    replicas: &BTreeMap<Address, ReplicaFault>,
+    replicas: &BTreeMap<Address, IneligibleReason>,
 ) {
     begin_outage(change, &mut group, outage);
     if !replicas.is_empty() {
         let at = change.now();
-        group.abort = Some(Abort {
+        group.abort = Some(AbortedFailover {
             epoch: group.epoch,
             at,
-            fault: Fault::NoGoodReplica,
+            fault: FailoverAbortReason::NoGoodReplica,
             replicas: replicas.clone(),
         });
-        change.tell(group.id, EventKind::TryFailover(primary_of(&group)));
-        change.tell(group.id, EventKind::SelectReplica(primary_of(&group)));
-        change.tell(group.id, EventKind::AbortNoGoodReplica(primary_of(&group)));
+        change.emit(group.id, EventKind::TryFailover(primary_of(&group)));
+        change.emit(group.id, EventKind::SelectReplica(primary_of(&group)));
+        change.emit(group.id, EventKind::AbortNoGoodReplica(primary_of(&group)));
     }
     change.put(group);
 }
 
-fn begin_outage(change: &mut Change<'_>, group: &mut Group, new: NewOutage) {
+fn begin_outage(change: &mut ApplyContext<'_>, group: &mut Group, new: NewOutage) {
     if group.outage.is_some() {
         return;
     }
@@ -63,29 +64,33 @@ fn begin_outage(change: &mut Change<'_>, group: &mut Group, new: NewOutage) {
         votes,
         quorum: group.config.quorum,
     };
-    change.tell(group.id, kind);
+    change.emit(group.id, kind);
 }
 
-pub(super) fn outage_over(mut group: Group, change: &mut Change<'_>) {
+pub(super) fn outage_over(mut group: Group, change: &mut ApplyContext<'_>) {
     if group.outage.take().is_some() {
-        change.tell(group.id, EventKind::OutageOver(primary_of(&group)));
+        change.emit(group.id, EventKind::OutageOver(primary_of(&group)));
         change.put(group);
     }
 }
 
 /// The parameters of a failover's first commit.
-pub(super) struct Opening<'a> {
+pub(super) struct FailoverOpening<'a> {
     pub(super) kind: FailoverKind,
     pub(super) outage: NewOutage,
     pub(super) candidate: Address,
     pub(super) run_id: &'a RunId,
-    pub(super) twin: Option<&'a Twin>,
+    pub(super) twin: Option<&'a SplitCandidate>,
 }
 
-pub(super) fn open(mut group: Group, change: &mut Change<'_>, opening: &Opening<'_>) -> Result<(), Rejection> {
-    let may_open = match group.config.left_alone(change.now()) {
-        Some(LeftAlone::Observed) => false,
-        Some(LeftAlone::FailoverOff(_)) => opening.kind.is_planned(),
+pub(super) fn open(
+    mut group: Group,
+    change: &mut ApplyContext<'_>,
+    opening: &FailoverOpening<'_>,
+) -> Result<(), Rejection> {
+    let may_open = match group.config.unmanaged_reason(change.now()) {
+        Some(UnmanagedReason::Observed) => false,
+        Some(UnmanagedReason::FailoverOff(_)) => opening.kind.is_planned(),
         None => true,
     };
     if !may_open {
@@ -100,7 +105,7 @@ pub(super) fn open(mut group: Group, change: &mut Change<'_>, opening: &Opening<
     check_candidate(&group, may_reinstate, opening.candidate, opening.run_id)?;
     if let Some(twin) = opening.twin {
         check_candidate(&group, false, twin.address, &twin.run_id)?;
-        if !splits::is_wanted(change.state, &group, opening.candidate, twin) {
+        if !splits::is_still_desired(change.state, &group, opening.candidate, twin) {
             return Err(Rejection::Moved);
         }
     }
@@ -119,18 +124,18 @@ pub(super) fn open(mut group: Group, change: &mut Change<'_>, opening: &Opening<
         old_run_id: group.primary_member().and_then(|member| member.run_id.clone()),
         opened_at: change.now(),
         twin: opening.twin.cloned(),
-        stage: Stage::Promote,
+        stage: FailoverStage::Promote,
     });
-    change.tell(group.id, EventKind::NewEpoch(group.epoch));
-    change.tell(group.id, EventKind::TryFailover(primary_of(&group)));
+    change.emit(group.id, EventKind::NewEpoch(group.epoch));
+    change.emit(group.id, EventKind::TryFailover(primary_of(&group)));
     if opening.kind == FailoverKind::Coordinated {
-        change.tell(group.id, EventKind::CoordinatedFailover(primary_of(&group)));
+        change.emit(group.id, EventKind::CoordinatedFailover(primary_of(&group)));
     }
-    change.tell(group.id, EventKind::ElectedLeader(primary_of(&group)));
-    change.tell(group.id, EventKind::SelectReplica(primary_of(&group)));
-    change.tell(group.id, EventKind::SelectedReplica(replica_of(&group, candidate)));
-    change.tell(group.id, EventKind::SendPromote(replica_of(&group, candidate)));
-    change.tell(group.id, EventKind::WaitPromotion(replica_of(&group, candidate)));
+    change.emit(group.id, EventKind::ElectedLeader(primary_of(&group)));
+    change.emit(group.id, EventKind::SelectReplica(primary_of(&group)));
+    change.emit(group.id, EventKind::SelectedReplica(replica_of(&group, candidate)));
+    change.emit(group.id, EventKind::SendPromote(replica_of(&group, candidate)));
+    change.emit(group.id, EventKind::WaitPromotion(replica_of(&group, candidate)));
     change.put(group);
     Ok(())
 }
@@ -147,28 +152,28 @@ fn check_candidate(group: &Group, may_reinstate: bool, candidate: Address, run_i
 }
 
 pub(super) fn complete(
-    (mut group, mut failover): Open,
-    change: &mut Change<'_>,
+    (mut group, mut failover): GroupInFailover,
+    change: &mut ApplyContext<'_>,
     proof: &SwitchProof,
     twin: Option<&SwitchProof>,
 ) -> Result<(), Rejection> {
     let other_process = failover.candidate_run_id != proof.run_id && !defects::is_on(Mutation::AnyProcessCompletes);
     let other_twin = failover.twin.as_ref().map(|twin| &twin.run_id) != twin.map(|proof| &proof.run_id);
-    if failover.stage != Stage::Promote || other_process || other_twin {
+    if failover.stage != FailoverStage::Promote || other_process || other_twin {
         return Err(Rejection::NoSuchFailover);
     }
     if let Some(twin) = &failover.twin
-        && !splits::is_wanted(change.state, &group, failover.candidate, twin)
+        && !splits::is_still_desired(change.state, &group, failover.candidate, twin)
     {
         // An operator has called the split off meanwhile.
         return undo(
             (group, failover),
             change,
-            &Fault::Candidate("the group stays one".into()),
+            &FailoverAbortReason::Candidate("the group stays one".into()),
         );
     }
-    change.tell(group.id, EventKind::Promoted(replica_of(&group, failover.candidate)));
-    change.tell(group.id, EventKind::ReconfReplicas(primary_of(&group)));
+    change.emit(group.id, EventKind::Promoted(replica_of(&group, failover.candidate)));
+    change.emit(group.id, EventKind::ReconfReplicas(primary_of(&group)));
     let automatic = !failover.kind.is_planned();
     // In a coordinated failover it follows already.
     if failover.kind != FailoverKind::Coordinated {
@@ -183,10 +188,10 @@ pub(super) fn complete(
     switch(change, &mut group, (failover.candidate, from_host), automatic);
     leave_history(change, &mut group, proof, failover.kind);
     if failover.kind == FailoverKind::Coordinated {
-        bridges::turn(change, &mut group, failover.old_primary);
+        bridges::update_after_switchover(change, &mut group, failover.old_primary);
     }
     if let Some(twin) = twin {
-        splits::part(change, &mut group, &failover, twin)?;
+        splits::cut_over(change, &mut group, &failover, twin)?;
     }
     let step = |quarantined: bool| {
         if quarantined {
@@ -199,14 +204,14 @@ pub(super) fn complete(
         .replicas()
         .map(|(address, member)| (*address, step(member.quarantine.is_some())))
         .collect();
-    failover.stage = Stage::Reconfigure { steps };
+    failover.stage = FailoverStage::Reconfigure { steps };
     group.failover = Some(failover);
     change.put(group);
     Ok(())
 }
 
 /// Stores the observed run id and replication history of a newly promoted primary.
-pub(super) fn record(group: &mut Group, primary: Address, proof: &SwitchProof, old: Option<OldCopy>) {
+pub(super) fn record(group: &mut Group, primary: Address, proof: &SwitchProof, old: Option<StaleReason>) {
     if let Some(member) = group.members.get_mut(&primary) {
         member.run_id = Some(proof.run_id.clone());
         member.lineage.clone_from(&proof.lineage);
@@ -217,17 +222,17 @@ pub(super) fn record(group: &mut Group, primary: Address, proof: &SwitchProof, o
 
 /// Marks the outgoing primary's data as stale: it lacks the new primary's writes until it has
 /// resynchronised.
-fn primary_becomes_old(change: &Change<'_>, group: &mut Group) {
+fn primary_becomes_old(change: &ApplyContext<'_>, group: &mut Group) {
     let since = group.outage.as_ref().map_or(change.now(), |outage| outage.since);
-    let marks = change.level() >= OLD_COPIES_LEVEL;
+    let marks = change.level() >= STALE_DATA_LEVEL;
     if let Some(member) = group.members.get_mut(&group.primary).filter(|_| marks) {
-        member.old.get_or_insert(OldCopy::Since(since));
+        member.old.get_or_insert(StaleReason::Since(since));
     }
 }
 
 /// Records where the new primary diverged from the old one's replication history, because Redis
 /// overwrites that at the next switch.
-fn leave_history(change: &Change<'_>, group: &mut Group, proof: &SwitchProof, kind: FailoverKind) {
+fn leave_history(change: &ApplyContext<'_>, group: &mut Group, proof: &SwitchProof, kind: FailoverKind) {
     if change.level() >= FORKS_LEVEL
         && let Some(switch) = group.switches.last_mut()
     {
@@ -245,7 +250,7 @@ fn leave_history(change: &Change<'_>, group: &mut Group, proof: &SwitchProof, ki
 /// Makes `to` the group's primary, and records and publishes the switch. No other function changes
 /// a group's address.
 pub(super) fn switch(
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     group: &mut Group,
     (to, from_host): (Address, Option<HostName>),
     automatic: bool,
@@ -286,7 +291,7 @@ pub(super) fn switch(
         group.keeper = None;
     }
     planned::primary_moved(change, group.id, from, to, automatic);
-    change.tell(
+    change.emit(
         group.id,
         EventKind::Switch {
             group: group.name.clone(),
@@ -301,17 +306,21 @@ pub(super) fn switch(
     let parting: Vec<Address> = parting.map_or_else(Vec::new, |(_, _, split)| split.instances.clone());
     let stays = |address: &Address| twin.is_none() || *address != from && !parting.contains(address);
     for (address, _) in group.replicas().filter(|(address, _)| stays(address)) {
-        change.tell(group.id, EventKind::Replica(replica_of(group, *address)));
+        change.emit(group.id, EventKind::Replica(replica_of(group, *address)));
     }
     // Clients may know the group by the name of a part that has yet to leave it.
     let is_still_part = |split: &Split| split.is_pending() && split.from == group.name && !leaves(split);
     let parts = change.state.splits().filter(|(_, _, split)| is_still_part(split));
     for name in parts.map(|(_, name, _)| name.clone()).collect::<Vec<_>>() {
-        change.tell(group.id, EventKind::Switch { group: name, from, to });
+        change.emit(group.id, EventKind::Switch { group: name, from, to });
     }
 }
 
-pub(super) fn abort((mut group, failover): Open, change: &mut Change<'_>, fault: &Fault) -> Result<(), Rejection> {
+pub(super) fn abort(
+    (mut group, failover): GroupInFailover,
+    change: &mut ApplyContext<'_>,
+    fault: &FailoverAbortReason,
+) -> Result<(), Rejection> {
     if !failover.is_undecided() {
         return Err(Rejection::NoSuchFailover);
     }
@@ -319,47 +328,51 @@ pub(super) fn abort((mut group, failover): Open, change: &mut Change<'_>, fault:
     // Regions may be declared before the candidate answers again.
     if Regions::of(change.state).is_some() || change.level() >= super::EVIDENCE_LEVEL {
         group.given_up.insert(failover.candidate, change.now());
-        if matches!(failover.stage, Stage::Undo { .. }) && change.level() >= HALVES_LEVEL {
+        if matches!(failover.stage, FailoverStage::Undo { .. }) && change.level() >= HALVES_LEVEL {
             group.given_up.insert(failover.old_primary, change.now());
         }
     }
-    group.abort = Some(Abort {
+    group.abort = Some(AbortedFailover {
         epoch: failover.epoch,
         at: change.now(),
         fault: fault.clone(),
         replicas: BTreeMap::new(),
     });
     match fault {
-        Fault::PrimaryBack => {
+        FailoverAbortReason::PrimaryBack => {
             group.outage = None;
-            change.tell(group.id, EventKind::OutageOver(primary_of(&group)));
+            change.emit(group.id, EventKind::OutageOver(primary_of(&group)));
         }
-        Fault::NoGoodReplica => change.tell(group.id, EventKind::AbortNoGoodReplica(primary_of(&group))),
-        Fault::Candidate(_) | Fault::Timeout => {
-            change.tell(group.id, EventKind::AbortReplicaTimeout(primary_of(&group)))
+        FailoverAbortReason::NoGoodReplica => change.emit(group.id, EventKind::AbortNoGoodReplica(primary_of(&group))),
+        FailoverAbortReason::Candidate(_) | FailoverAbortReason::Timeout => {
+            change.emit(group.id, EventKind::AbortReplicaTimeout(primary_of(&group)))
         }
-        Fault::Primary(_) => change.tell(group.id, EventKind::AbortPrimaryTimeout(primary_of(&group))),
+        FailoverAbortReason::Primary(_) => change.emit(group.id, EventKind::AbortPrimaryTimeout(primary_of(&group))),
     }
     change.put(group);
     Ok(())
 }
 
-pub(super) fn undo((mut group, mut failover): Open, change: &mut Change<'_>, fault: &Fault) -> Result<(), Rejection> {
-    if failover.stage != Stage::Promote || failover.kind != FailoverKind::Coordinated {
+pub(super) fn undo(
+    (mut group, mut failover): GroupInFailover,
+    change: &mut ApplyContext<'_>,
+    fault: &FailoverAbortReason,
+) -> Result<(), Rejection> {
+    if failover.stage != FailoverStage::Promote || failover.kind != FailoverKind::Coordinated {
         return Err(Rejection::NoSuchFailover);
     }
-    failover.stage = Stage::Undo { fault: fault.clone() };
+    failover.stage = FailoverStage::Undo { fault: fault.clone() };
     group.failover = Some(failover);
     change.put(group);
     Ok(())
 }
 
 pub(super) fn reconfigured(
-    (mut group, mut failover): Open,
-    change: &mut Change<'_>,
-    reached: &BTreeMap<Address, Progress>,
+    (mut group, mut failover): GroupInFailover,
+    change: &mut ApplyContext<'_>,
+    reached: &BTreeMap<Address, ReconfProgress>,
 ) -> Result<(), Rejection> {
-    let Stage::Reconfigure { steps } = &mut failover.stage else {
+    let FailoverStage::Reconfigure { steps } = &mut failover.stage else {
         return Err(Rejection::NoSuchFailover);
     };
     for (address, step) in reached {
@@ -376,11 +389,11 @@ pub(super) fn reconfigured(
 
 /// Emits an event for every step after `from` up to `to`, so that subscribers never see a replica
 /// finish without having started.
-fn tell_steps(change: &mut Change<'_>, group: &Group, address: Address, from: ReconfStep, to: ReconfStep) {
+fn tell_steps(change: &mut ApplyContext<'_>, group: &Group, address: Address, from: ReconfStep, to: ReconfStep) {
     let replica = || replica_of(group, address);
     if to == ReconfStep::GivenUp {
         if from != to {
-            change.tell(group.id, EventKind::ReconfTimeout(replica()));
+            change.emit(group.id, EventKind::ReconfTimeout(replica()));
         }
         return;
     }
@@ -393,26 +406,30 @@ fn tell_steps(change: &mut Change<'_>, group: &Group, address: Address, from: Re
             ReconfStep::InProgress => EventKind::ReconfInProgress(replica()),
             _ => EventKind::ReconfDone(replica()),
         };
-        change.tell(group.id, kind);
+        change.emit(group.id, kind);
     }
 }
 
-pub(super) fn end((mut group, failover): Open, change: &mut Change<'_>, timed_out: bool) -> Result<(), Rejection> {
+pub(super) fn end(
+    (mut group, failover): GroupInFailover,
+    change: &mut ApplyContext<'_>,
+    timed_out: bool,
+) -> Result<(), Rejection> {
     if failover.is_undecided() {
         return Err(Rejection::NoSuchFailover);
     }
     group.failover = None;
     if timed_out {
-        change.tell(group.id, EventKind::FailoverEndForTimeout(primary_of(&group)));
+        change.emit(group.id, EventKind::FailoverEndForTimeout(primary_of(&group)));
     }
-    change.tell(group.id, EventKind::FailoverEnd(primary_of(&group)));
+    change.emit(group.id, EventKind::FailoverEnd(primary_of(&group)));
     change.put(group);
     Ok(())
 }
 
 pub(super) fn adopt(
     mut group: Group,
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     primary: Address,
     proof: &SwitchProof,
 ) -> Result<(), Rejection> {
@@ -420,7 +437,7 @@ pub(super) fn adopt(
         return Err(Rejection::NotACandidate);
     }
     group.epoch += 1;
-    change.tell(group.id, EventKind::NewEpoch(group.epoch));
+    change.emit(group.id, EventKind::NewEpoch(group.epoch));
     primary_becomes_old(change, &mut group);
     record(&mut group, primary, proof, None);
     let from_host = group.hosts.get(&group.primary).cloned();
@@ -430,13 +447,13 @@ pub(super) fn adopt(
     Ok(())
 }
 
-pub(super) fn repaired(group: &Group, change: &mut Change<'_>, member: Address, was_primary: bool) {
+pub(super) fn repaired(group: &Group, change: &mut ApplyContext<'_>, member: Address, was_primary: bool) {
     let replica = replica_of(group, member);
     let kind = if was_primary {
         EventKind::ConvertToReplica(replica)
     } else {
         EventKind::FixReplica(replica)
     };
-    change.tell(group.id, kind);
-    change.mark();
+    change.emit(group.id, kind);
+    change.mark_changed();
 }

@@ -5,17 +5,18 @@ use std::sync::Arc;
 
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName, Split};
 use cfgserver_model::{
-    Address, By, GroupName, HostName, OwnSettings, RedisClusterName, Revision, RunId, Setting, Timestamp, settings,
+    Address, GroupName, HostName, RedisClusterName, RequestedBy, Revision, RunId, Setting, SettingOverrides, Timestamp,
+    settings,
 };
 use serde::{Deserialize, Serialize};
 
 use super::joined::{self, AppliedJoined, JOINED_LEVEL};
 use super::redis_clusters::{self, AppliedRedisCluster, REDIS_CLUSTERS_LEVEL};
-use crate::apply::Change;
-use crate::inherit::{Heirs, INHERITS};
+use crate::apply::ApplyContext;
+use crate::inherit::{AffectedGroups, INHERITANCE_LEVEL};
 use crate::splits::SPLITS_LEVEL;
 use crate::{
-    NAMES_LEVEL, NewMembers, NewRollout, ReadZones, Rejection, groups, hosts, members, reads, rollout, splits,
+    DesiredMembers, NAMES_LEVEL, Rejection, RolloutOptions, ZoneCache, groups, hosts, members, reads, rollout, splits,
 };
 
 /// All changes of one `apply`. Each object carries the revision it was planned on, so that
@@ -33,10 +34,10 @@ pub struct FleetChange {
     pub splits: BTreeMap<PoolName, BTreeMap<GroupName, Split>>,
     /// Settings that the groups of pools inherit from now on.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub pool_settings: BTreeMap<PoolName, OwnSettings>,
+    pub pool_settings: BTreeMap<PoolName, SettingOverrides>,
     /// Changes to the own (not inherited) settings of existing groups.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub settings: BTreeMap<GroupName, OwnChange>,
+    pub settings: BTreeMap<GroupName, OwnSettingsChange>,
     /// Groups to remove, with the revision that created each.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub removed: BTreeMap<GroupName, Revision>,
@@ -46,7 +47,7 @@ pub struct FleetChange {
     pub applied: BTreeMap<GroupName, AppliedGroup>,
     /// Desired instance changes, by group.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub members: BTreeMap<GroupName, NewMembers>,
+    pub members: BTreeMap<GroupName, DesiredMembers>,
     /// New, changed and removed Redis Clusters.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub redis_clusters: BTreeMap<RedisClusterName, AppliedRedisCluster>,
@@ -58,7 +59,7 @@ pub struct FleetChange {
     pub file: Option<AppliedFile>,
     /// A rollout that gives instances their desired Redis settings.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub rollout: Option<NewRollout>,
+    pub rollout: Option<RolloutOptions>,
 }
 
 impl FleetChange {
@@ -82,7 +83,7 @@ impl FleetChange {
             (true, ..) => POOL_LIMITS_LEVEL,
             (_, true, _) => SPLITS_LEVEL,
             (.., true) => REGIONS_LEVEL,
-            _ => INHERITS,
+            _ => INHERITANCE_LEVEL,
         };
         settings.map(settings::level).fold(least, u32::max)
     }
@@ -99,13 +100,13 @@ pub struct NewGroup {
     /// Number of Down votes required for a failover, at least 1.
     pub quorum: u32,
     /// Settings of the group itself, which override inherited ones.
-    #[serde(default, skip_serializing_if = "OwnSettings::is_empty")]
-    pub own: OwnSettings,
+    #[serde(default, skip_serializing_if = "SettingOverrides::is_empty")]
+    pub own: SettingOverrides,
 }
 
 /// A change to a group's own (not inherited) settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OwnChange {
+pub struct OwnSettingsChange {
     /// The revision of the last change by an operator.
     pub on: Revision,
     /// Settings to change, or to inherit again.
@@ -145,8 +146,8 @@ pub struct AppliedGroup {
     /// members move.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts: BTreeMap<Address, HostName>,
-    #[serde(skip_serializing_if = "OwnSettings::is_empty")]
-    pub own: OwnSettings,
+    #[serde(skip_serializing_if = "SettingOverrides::is_empty")]
+    pub own: SettingOverrides,
     /// Whether the group is in mode `observe` because Sentinels were monitoring it, not because a
     /// file says so. Older nodes drop this field and attribute the mode to an operator.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -164,8 +165,8 @@ pub struct AppliedFile {
     /// Digests of the applied files, oldest first.
     pub digests: Vec<String>,
     /// Settings that all groups inherit.
-    #[serde(skip_serializing_if = "OwnSettings::is_empty")]
-    pub defaults: OwnSettings,
+    #[serde(skip_serializing_if = "SettingOverrides::is_empty")]
+    pub defaults: SettingOverrides,
     /// Splits that were started, by new group name, each with its instances. If such a group does
     /// not exist, an operator chose to keep it part of another group.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -176,10 +177,10 @@ pub struct AppliedFile {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub by: By,
+    pub by: RequestedBy,
     /// Cache of the parsed zones, filled on first use.
     #[serde(skip)]
-    pub read_zones: ReadZones,
+    pub read_zones: ZoneCache,
 }
 
 impl AppliedFile {
@@ -187,7 +188,7 @@ impl AppliedFile {
     pub const DIGESTS_MAX: usize = 32;
 }
 
-pub(super) fn apply(change: &mut Change<'_>, wanted: &FleetChange) -> Result<(), Rejection> {
+pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &FleetChange) -> Result<(), Rejection> {
     // Taken apart: a new part does not compile until it is applied.
     let FleetChange {
         groups,
@@ -204,7 +205,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &FleetChange) -> Result<(),
         rollout,
     } = wanted;
     for (name, group) in groups {
-        groups::form(change, name, group)?;
+        groups::create_from_instances(change, name, group)?;
     }
     for (name, pool) in pools {
         put_pool(change, name, pool)?;
@@ -243,7 +244,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &FleetChange) -> Result<(),
         joined::configure(change, name, wanted)?;
     }
     for name in pools.keys() {
-        splits::end_unwanted(change, name)?;
+        splits::end_obsolete(change, name)?;
     }
     for (name, applied) in applied {
         let id = change.state.group_named(name.as_str()).ok_or(Rejection::Moved)?.id;
@@ -260,7 +261,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &FleetChange) -> Result<(),
             .defaults()
             .is_none_or(|defaults| *defaults != file.defaults)
         {
-            change.heirs = Heirs::All;
+            change.heirs = AffectedGroups::All;
         }
         let file = AppliedFile {
             at: Some(change.now()),
@@ -268,8 +269,8 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &FleetChange) -> Result<(),
             ..file.clone()
         };
         let before = change.state.header_mut().fleet.replace(Arc::new(file));
-        change.mark();
-        reads::locate(change, before.as_deref());
+        change.mark_changed();
+        reads::refresh_regions(change, before.as_deref());
     }
     if let Some(wanted) = rollout {
         rollout::begin(change, wanted);
@@ -277,7 +278,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &FleetChange) -> Result<(),
     Ok(())
 }
 
-fn put_pool(change: &mut Change<'_>, name: &PoolName, wanted: &PoolChange) -> Result<(), Rejection> {
+fn put_pool(change: &mut ApplyContext<'_>, name: &PoolName, wanted: &PoolChange) -> Result<(), Rejection> {
     let present = change.state.pool(name.as_str()).cloned();
     if present.as_ref().map_or(0, |pool| pool.changed) != wanted.on {
         return Err(Rejection::Moved);
@@ -305,7 +306,7 @@ fn put_pool(change: &mut Change<'_>, name: &PoolName, wanted: &PoolChange) -> Re
             // After a restore, the version shows that a file was applied.
             let limited = pool.with_same_document(&config);
             let limited = limited.filter(|_| !change.state.is_from_backup(&pool));
-            limited.unwrap_or_else(|| pool.configured(config, revision))
+            limited.unwrap_or_else(|| pool.with_config(config, revision))
         }
         None => Pool::new(name.clone(), config, revision),
     });

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::runtime_settings::{Period, RuntimeSettings};
-use cfgserver_model::{Address, Age, GroupId, Instant};
+use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSettings};
+use cfgserver_model::{Address, DurationMs, GroupId, Instant};
 
 use crate::State;
 
@@ -16,14 +16,14 @@ const HELLO_BYTES_MAX: usize = 1024;
 const ID_BYTES_MAX: usize = 64;
 /// Maximum number of foreign Sentinels tracked per group.
 const FOREIGN_MAX: usize = 16;
-/// A Sentinel is forgotten after this many missed hellos, and `LOOKS_MISSED_MAX` polls.
-const HELLOS_MISSED_MAX: Age = 30;
+/// A Sentinel is forgotten after this many missed hellos, and `POLLS_MISSED_MAX` polls.
+const HELLOS_MISSED_MAX: DurationMs = 30;
 /// Number of polls of the primary that must not show a Sentinel before it is forgotten.
-const LOOKS_MISSED_MAX: Age = 3;
+const POLLS_MISSED_MAX: DurationMs = 3;
 
 /// A foreign Sentinel's hello message about one of our groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hello {
+pub struct SentinelHello {
     pub group: GroupId,
     /// The Sentinel's id, or a prefix of it.
     pub id: String,
@@ -33,11 +33,11 @@ pub struct Hello {
 }
 
 /// The channel on which Sentinels publish hellos, both to each other and on instances.
-pub const SENTINELS_CHANNEL: &str = "__sentinel__:hello";
+pub const HELLO_CHANNEL: &str = "__sentinel__:hello";
 
 /// Parses `ip,port,id,current-epoch,group,primary-ip,primary-port,config-epoch`. Returns `None` if
 /// the hello is malformed, comes from one of our nodes, or concerns none of our groups.
-pub fn parse_hello(state: &State, text: &[u8]) -> Option<Hello> {
+pub fn parse_hello(state: &State, text: &[u8]) -> Option<SentinelHello> {
     if text.len() > HELLO_BYTES_MAX {
         return None;
     }
@@ -64,7 +64,7 @@ pub fn parse_hello(state: &State, text: &[u8]) -> Option<Hello> {
     }
     let primary = Address::parse(primary_ip, primary_port).ok()?;
     let group = state.group_named(name).or_else(|| state.group_at(primary))?;
-    Some(Hello {
+    Some(SentinelHello {
         group: group.id,
         id: (*id).to_owned(),
         address: Address::parse(ip, port).ok()?,
@@ -73,17 +73,23 @@ pub fn parse_hello(state: &State, text: &[u8]) -> Option<Hello> {
 
 /// The foreign Sentinels that this node has observed monitoring our groups.
 #[derive(Debug, Default)]
-pub struct Foreigners(BTreeMap<GroupId, BTreeMap<String, Foreigner>>);
+pub struct ForeignSentinels(BTreeMap<GroupId, BTreeMap<String, ForeignSentinel>>);
 
 #[derive(Debug)]
-struct Foreigner {
+struct ForeignSentinel {
     address: Address,
     heard_at: Instant,
 }
 
-impl Foreigners {
+impl ForeignSentinels {
     /// Records a hello. Returns whether this added a Sentinel that was unknown or had expired.
-    pub fn note(&mut self, hello: Hello, state: &State, runtime_settings: &RuntimeSettings, now: Instant) -> bool {
+    pub fn record(
+        &mut self,
+        hello: SentinelHello,
+        state: &State,
+        runtime_settings: &RuntimeSettings,
+        now: Instant,
+    ) -> bool {
         self.0.retain(|group, _| state.group(*group).is_some());
         let known = self.0.entry(hello.group).or_default();
         let since = forgotten_before(runtime_settings, now);
@@ -106,12 +112,12 @@ impl Foreigners {
             None => {}
         }
         let address = hello.address;
-        known.insert(hello.id, Foreigner { address, heard_at: now });
+        known.insert(hello.id, ForeignSentinel { address, heard_at: now });
         is_new
     }
 
     /// Returns the addresses of the foreign Sentinels that monitor this group.
-    pub fn of(&self, group: GroupId, runtime_settings: &RuntimeSettings, now: Instant) -> Vec<Address> {
+    pub fn addresses(&self, group: GroupId, runtime_settings: &RuntimeSettings, now: Instant) -> Vec<Address> {
         let Some(known) = self.0.get(&group) else {
             return Vec::new();
         };
@@ -126,11 +132,11 @@ impl Foreigners {
 
 fn forgotten_before(runtime_settings: &RuntimeSettings, now: Instant) -> Instant {
     let hellos_ms = runtime_settings
-        .period_ms(Period::Publish)
+        .period_ms(DebugPeriod::Publish)
         .saturating_mul(HELLOS_MISSED_MAX);
     let looks_ms = runtime_settings
-        .period_ms(Period::Info)
-        .saturating_mul(LOOKS_MISSED_MAX);
+        .period_ms(DebugPeriod::Info)
+        .saturating_mul(POLLS_MISSED_MAX);
     let patience_ms = hellos_ms.max(looks_ms);
     now.minus(patience_ms)
 }
@@ -157,7 +163,7 @@ mod tests {
         state
     }
 
-    fn hello(state: &State, text: &str) -> Option<Hello> {
+    fn hello(state: &State, text: &str) -> Option<SentinelHello> {
         parse_hello(state, text.as_bytes())
     }
 
@@ -190,9 +196,9 @@ mod tests {
     #[test]
     fn a_sentinel_that_is_found_on_an_instance_is_the_one_that_says_hello() {
         let (state, runtime_settings) = (state(), RuntimeSettings::default());
-        let mut foreigners = Foreigners::default();
+        let mut foreigners = ForeignSentinels::default();
         let said = hello(&state, "10.0.9.9,26379,abcdef0123,0,g,10.0.0.1,6379,0").unwrap();
-        let found = |id: &str| Hello {
+        let found = |id: &str| SentinelHello {
             id: id.to_owned(),
             address: Address {
                 port: 0,
@@ -200,18 +206,19 @@ mod tests {
             },
             ..said.clone()
         };
-        let shown = |foreigners: &Foreigners, now| foreigners.of(said.group, &runtime_settings, Instant(now));
-        assert!(foreigners.note(found("abcdef01"), &state, &runtime_settings, Instant(1)));
+        let shown =
+            |foreigners: &ForeignSentinels, now| foreigners.addresses(said.group, &runtime_settings, Instant(now));
+        assert!(foreigners.record(found("abcdef01"), &state, &runtime_settings, Instant(1)));
         assert_eq!(shown(&foreigners, 1), [found("").address]);
         assert!(
-            !foreigners.note(said.clone(), &state, &runtime_settings, Instant(2)),
+            !foreigners.record(said.clone(), &state, &runtime_settings, Instant(2)),
             "the same"
         );
         assert_eq!(shown(&foreigners, 2), [said.address]);
-        assert!(!foreigners.note(found("abcdef01"), &state, &runtime_settings, Instant(60_000)));
+        assert!(!foreigners.record(found("abcdef01"), &state, &runtime_settings, Instant(60_000)));
         assert_eq!(shown(&foreigners, 100_000), [said.address], "it was seen since");
         assert!(
-            foreigners.note(found("abcdef99"), &state, &runtime_settings, Instant(100_000)),
+            foreigners.record(found("abcdef99"), &state, &runtime_settings, Instant(100_000)),
             "another one"
         );
     }
@@ -219,29 +226,29 @@ mod tests {
     #[test]
     fn foreign_sentinels_are_bounded_and_forgotten() {
         let (state, runtime_settings) = (state(), RuntimeSettings::default());
-        let mut foreigners = Foreigners::default();
+        let mut foreigners = ForeignSentinels::default();
         let text = |id: usize| format!("10.0.9.9,{},id{id:02},0,g,10.0.0.1,6379,0", id + 1);
         for id in 0..FOREIGN_MAX {
             let hello = hello(&state, &text(id)).unwrap();
             assert!(
-                foreigners.note(hello.clone(), &state, &runtime_settings, Instant(1_000)),
+                foreigners.record(hello.clone(), &state, &runtime_settings, Instant(1_000)),
                 "new"
             );
             assert!(
-                !foreigners.note(hello, &state, &runtime_settings, Instant(1_000)),
+                !foreigners.record(hello, &state, &runtime_settings, Instant(1_000)),
                 "known"
             );
         }
         let one_more = hello(&state, &text(99)).unwrap();
-        assert!(!foreigners.note(one_more.clone(), &state, &runtime_settings, Instant(1_000)));
+        assert!(!foreigners.record(one_more.clone(), &state, &runtime_settings, Instant(1_000)));
         let group = one_more.group;
         assert_eq!(
-            foreigners.of(group, &runtime_settings, Instant(61_000)).len(),
+            foreigners.addresses(group, &runtime_settings, Instant(61_000)).len(),
             FOREIGN_MAX
         );
-        assert_eq!(foreigners.of(group, &runtime_settings, Instant(61_001)).len(), 0);
+        assert_eq!(foreigners.addresses(group, &runtime_settings, Instant(61_001)).len(), 0);
         assert!(
-            foreigners.note(one_more, &state, &runtime_settings, Instant(61_001)),
+            foreigners.record(one_more, &state, &runtime_settings, Instant(61_001)),
             "there is room"
         );
     }

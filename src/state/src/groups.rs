@@ -4,30 +4,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, EventKind, Failover, FailoverKind, Group, GroupConfig, GroupId, GroupName, GroupOwn, Member, Membership,
-    Monitored, OwnSettings, RunId, Setting, settings,
+    Address, EventKind, Failover, FailoverKind, Group, GroupConfig, GroupId, GroupName, GroupOverrides, Member,
+    Membership, OriginalMonitorArgs, RunId, Setting, SettingOverrides, settings,
 };
 
-use crate::apply::{Change, primary_of, replica_of};
+use crate::apply::{ApplyContext, primary_of, replica_of};
 use crate::failover::switch;
-use crate::inherit::INHERITS;
+use crate::inherit::INHERITANCE_LEVEL;
 use crate::relocate::release_quarantined;
-use crate::{AppliedGroup, EVIDENCE_LEVEL, MemberFacts, NewGroup, Outcome, OwnChange, Rejection, ResetGroup};
+use crate::{
+    AppliedGroup, CommandOutcome, EVIDENCE_LEVEL, NewGroup, OwnSettingsChange, Rejection, ReplicatedMember, ResetGroup,
+};
 
 /// Feature level from which every node stores [`Member::old`].
-pub const OLD_COPIES_LEVEL: u32 = 4;
+pub const STALE_DATA_LEVEL: u32 = 4;
 
 pub(super) fn monitor(
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     name: &GroupName,
-    wanted: &Monitored,
+    wanted: &OriginalMonitorArgs,
     settings: &[Setting],
 ) -> Result<(), Rejection> {
     if wanted.quorum == 0 {
         return Err(Rejection::Invalid);
     }
     if let Some(group) = change.state.group_named(name.as_str()) {
-        let current = Monitored {
+        let current = OriginalMonitorArgs {
             address: group.primary,
             host: group.hosts.get(&group.primary).cloned(),
             quorum: group.config.quorum,
@@ -40,7 +42,7 @@ pub(super) fn monitor(
     }
     release_quarantined(change, wanted.address)?;
     let members = BTreeMap::from([(wanted.address, Member::default())]);
-    let mut own = OwnSettings::default();
+    let mut own = SettingOverrides::default();
     own.settings.push(Setting::Quorum(wanted.quorum));
     own.settings.extend_from_slice(settings);
     create(change, name, wanted, &own, members)?;
@@ -49,7 +51,11 @@ pub(super) fn monitor(
 
 /// Creates a group from a list of instances. Those with a run id were found empty, and are made
 /// replicas of the primary like any other misconfigured member.
-pub(super) fn form(change: &mut Change<'_>, name: &GroupName, wanted: &NewGroup) -> Result<(), Rejection> {
+pub(super) fn create_from_instances(
+    change: &mut ApplyContext<'_>,
+    name: &GroupName,
+    wanted: &NewGroup,
+) -> Result<(), Rejection> {
     let known = change.state.group_named(name.as_str()).cloned();
     if known.as_ref().is_some_and(|known| !known.unproven) || change.state.group_before_split(name.as_str()).is_some() {
         return Err(Rejection::Moved);
@@ -69,7 +75,7 @@ pub(super) fn form(change: &mut Change<'_>, name: &GroupName, wanted: &NewGroup)
     if let Some(known) = known {
         return form_anew(change, &known, wanted, members);
     }
-    let monitored = Monitored {
+    let monitored = OriginalMonitorArgs {
         address: wanted.primary,
         host: None,
         quorum: wanted.quorum,
@@ -86,7 +92,7 @@ pub(super) fn form(change: &mut Change<'_>, name: &GroupName, wanted: &NewGroup)
 
 /// Replaces the instances of a group restored from a backup whose primary was not found.
 fn form_anew(
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     known: &Group,
     wanted: &NewGroup,
     members: BTreeMap<Address, Member>,
@@ -96,7 +102,11 @@ fn form_anew(
         if let Some(other) = change.state.group_at(*address).filter(|other| other.id != id) {
             return Err(Rejection::AddressTaken(other.name.clone()));
         }
-        if let Some(other) = change.state.outsider(*address).filter(|other| *other != id) {
+        if let Some(other) = change
+            .state
+            .joining_or_left_group(*address)
+            .filter(|other| *other != id)
+        {
             let name = change.state.group(other).map(|group| group.name.clone());
             return Err(name.map_or(Rejection::Moved, Rejection::Outsider));
         }
@@ -110,10 +120,10 @@ fn form_anew(
     group.other_addresses.clear();
     (group.members, group.failover, group.unproven) = (members, None, false);
     group.epoch += 1;
-    change.tell(id, EventKind::NewEpoch(group.epoch));
+    change.emit(id, EventKind::NewEpoch(group.epoch));
     switch(change, &mut group, (wanted.primary, from_host), false);
     for (address, _) in group.replicas() {
-        change.tell(id, EventKind::Replica(replica_of(&group, *address)));
+        change.emit(id, EventKind::Replica(replica_of(&group, *address)));
     }
     change.put(group);
     let mut applied = change
@@ -128,10 +138,10 @@ fn form_anew(
 }
 
 pub(super) fn create(
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     name: &GroupName,
-    wanted: &Monitored,
-    own: &OwnSettings,
+    wanted: &OriginalMonitorArgs,
+    own: &SettingOverrides,
     members: BTreeMap<Address, Member>,
 ) -> Result<GroupId, Rejection> {
     let (primary, quorum) = (wanted.address, wanted.quorum);
@@ -147,7 +157,9 @@ pub(super) fn create(
     {
         return Err(Rejection::ClusterNode(*node));
     }
-    let outside = members.keys().find_map(|address| change.state.outsider(*address));
+    let outside = members
+        .keys()
+        .find_map(|address| change.state.joining_or_left_group(*address));
     if let Some(other) = outside.and_then(|id| change.state.group(id)) {
         return Err(Rejection::Outsider(other.name.clone()));
     }
@@ -156,12 +168,12 @@ pub(super) fn create(
         ..GroupConfig::default()
     };
     for setting in &own.settings {
-        settings::put(&mut config, setting).ok_or(Rejection::Invalid)?;
+        settings::apply(&mut config, setting).ok_or(Rejection::Invalid)?;
     }
     let name_of = |setting: &Setting| settings::row(setting).name.into();
-    let own = match change.level() >= INHERITS {
-        false => GroupOwn::default(),
-        true => GroupOwn {
+    let own = match change.level() >= INHERITANCE_LEVEL {
+        false => GroupOverrides::default(),
+        true => GroupOverrides {
             names: Some(own.settings.iter().map(name_of).collect()),
             redis: own.redis.clone(),
             changed: change.revision,
@@ -196,7 +208,7 @@ pub(super) fn create(
         version: change.revision,
         created: change.revision,
     };
-    change.tell(
+    change.emit(
         group.id,
         EventKind::Monitor {
             primary: primary_of(&group),
@@ -205,7 +217,7 @@ pub(super) fn create(
     );
     let id = group.id;
     for (address, _) in group.replicas() {
-        change.tell(id, EventKind::Replica(replica_of(&group, *address)));
+        change.emit(id, EventKind::Replica(replica_of(&group, *address)));
     }
     change.put(group);
     Ok(id)
@@ -214,9 +226,9 @@ pub(super) fn create(
 /// Applies `MONITOR` and `SET` in one entry. For an existing group, the quorum is treated like any
 /// other setting.
 pub(super) fn configure(
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     name: &GroupName,
-    wanted: &Monitored,
+    wanted: &OriginalMonitorArgs,
     settings: &[Setting],
 ) -> Result<(), Rejection> {
     let Some(group) = change.state.group_named(name.as_str()).cloned() else {
@@ -232,7 +244,7 @@ pub(super) fn configure(
     let mut differing = Vec::new();
     for setting in [Setting::Quorum(wanted.quorum)].iter().chain(settings) {
         let before = config.clone();
-        settings::put(&mut config, setting).ok_or(Rejection::Invalid)?;
+        settings::apply(&mut config, setting).ok_or(Rejection::Invalid)?;
         // The same value may be inherited, and an own one may be inherited from now on.
         let takes_back = matches!(setting, Setting::Inherit(_));
         if config != before || group.own.has(settings::row(setting).name) == takes_back {
@@ -245,7 +257,7 @@ pub(super) fn configure(
     set(change, name, &differing)
 }
 
-pub(super) fn remove(change: &mut Change<'_>, name: &GroupName) -> Result<(), Rejection> {
+pub(super) fn remove(change: &mut ApplyContext<'_>, name: &GroupName) -> Result<(), Rejection> {
     let id = change
         .state
         .group_named(name.as_str())
@@ -261,12 +273,12 @@ pub(super) fn remove(change: &mut Change<'_>, name: &GroupName) -> Result<(), Re
         return Err(Rejection::InProgress);
     }
     if let Some(group) = change.take(id) {
-        change.tell(id, EventKind::Unmonitor(primary_of(&group)));
+        change.emit(id, EventKind::Unmonitor(primary_of(&group)));
     }
     Ok(())
 }
 
-pub(super) fn set(change: &mut Change<'_>, name: &GroupName, settings: &[Setting]) -> Result<(), Rejection> {
+pub(super) fn set(change: &mut ApplyContext<'_>, name: &GroupName, settings: &[Setting]) -> Result<(), Rejection> {
     let group = change.state.group_named(name.as_str()).ok_or(Rejection::NoSuchGroup)?;
     let mut group = group.as_ref().clone();
     let level = change.level();
@@ -277,7 +289,7 @@ pub(super) fn set(change: &mut Change<'_>, name: &GroupName, settings: &[Setting
             option: Arc::from(settings::row(setting).name),
             value: Arc::from(value.as_str()),
         };
-        change.tell(group.id, kind);
+        change.emit(group.id, kind);
     }
     put_set(change, group);
     Ok(())
@@ -285,7 +297,11 @@ pub(super) fn set(change: &mut Change<'_>, name: &GroupName, settings: &[Setting
 
 /// Applies a fleet file's changes to a group's own settings. Emits no event per setting, because
 /// there may be thousands.
-pub(super) fn set_own(change: &mut Change<'_>, name: &GroupName, wanted: &OwnChange) -> Result<(), Rejection> {
+pub(super) fn set_own(
+    change: &mut ApplyContext<'_>,
+    name: &GroupName,
+    wanted: &OwnSettingsChange,
+) -> Result<(), Rejection> {
     let group = change.state.group_named(name.as_str()).ok_or(Rejection::Moved)?;
     if group.own.changed != wanted.on {
         return Err(Rejection::Moved);
@@ -307,10 +323,12 @@ pub(super) fn set_own(change: &mut Change<'_>, name: &GroupName, wanted: &OwnCha
 /// A group that inherited nothing so far owns all settings of the cluster's feature level. It does
 /// not own the whole table, because a newer node has more rows and must compute the same state.
 fn put_own(group: &mut Group, setting: &Setting, level: u32) -> Option<String> {
-    let value = settings::put(&mut group.config, setting)?;
+    let value = settings::apply(&mut group.config, setting)?;
     let name = settings::row(setting).name;
     if matches!(setting, Setting::Inherit(_)) {
-        let known = settings::TABLE.iter().filter(|row| row.level <= level.max(INHERITS));
+        let known = settings::TABLE
+            .iter()
+            .filter(|row| row.level <= level.max(INHERITANCE_LEVEL));
         let all = || known.map(|row| row.name.into()).collect();
         group.own.names.get_or_insert_with(all).remove(name);
     } else if let Some(names) = &mut group.own.names {
@@ -320,22 +338,22 @@ fn put_own(group: &mut Group, setting: &Setting, level: u32) -> Option<String> {
 }
 
 /// Stores a group if its own settings have changed.
-fn put_set(change: &mut Change<'_>, mut group: Group) {
+fn put_set(change: &mut ApplyContext<'_>, mut group: Group) {
     let before = change.state.group(group.id);
     if before.is_some_and(|before| before.config == group.config && before.own == group.own) {
-        return change.mark();
+        return change.mark_changed();
     }
-    if change.level() >= INHERITS {
+    if change.level() >= INHERITANCE_LEVEL {
         group.own.changed = change.revision;
     }
     change.heirs.add([&group.name]);
     change.put(group);
 }
 
-pub(super) fn reset(change: &mut Change<'_>, resets: &[ResetGroup]) -> Result<Outcome, Rejection> {
+pub(super) fn reset(change: &mut ApplyContext<'_>, resets: &[ResetGroup]) -> Result<CommandOutcome, Rejection> {
     let mut groups = Vec::with_capacity(resets.len());
     for reset in resets {
-        let group = change.planned(reset.group, reset.on)?;
+        let group = change.group_at_version(reset.group, reset.on)?;
         if group.failover.as_ref().is_some_and(Failover::is_undecided) {
             return Err(Rejection::InProgress);
         }
@@ -354,13 +372,13 @@ pub(super) fn reset(change: &mut Change<'_>, resets: &[ResetGroup]) -> Result<Ou
         group.failover = None;
         group.outage = None;
         group.abort = None;
-        change.tell(group.id, EventKind::Reset(primary_of(&group)));
+        change.emit(group.id, EventKind::Reset(primary_of(&group)));
         change.put(group);
     }
-    Ok(Outcome::Count(resets.len() as u64))
+    Ok(CommandOutcome::Count(resets.len() as u64))
 }
 
-pub(super) fn learn(mut group: Group, change: &mut Change<'_>, members: &BTreeMap<Address, MemberFacts>) {
+pub(super) fn learn(mut group: Group, change: &mut ApplyContext<'_>, members: &BTreeMap<Address, ReplicatedMember>) {
     let before = group.members.clone();
     for (address, facts) in members {
         let elsewhere = change
@@ -368,7 +386,7 @@ pub(super) fn learn(mut group: Group, change: &mut Change<'_>, members: &BTreeMa
             .group_at(*address)
             .is_some_and(|other| other.id != group.id);
         let is_counted = group.other_addresses.contains_key(address);
-        if elsewhere || is_counted || change.state.outsider(*address).is_some() {
+        if elsewhere || is_counted || change.state.joining_or_left_group(*address).is_some() {
             continue;
         }
         let known = before.get(address);
@@ -378,13 +396,13 @@ pub(super) fn learn(mut group: Group, change: &mut Change<'_>, members: &BTreeMa
             priority,
             // The leader may have planned this before an operator decided otherwise.
             reads: known.and_then(|known| known.reads.clone()),
-            old: facts.old.filter(|_| change.level() >= OLD_COPIES_LEVEL),
+            old: facts.old.filter(|_| change.level() >= STALE_DATA_LEVEL),
             ephemeral: facts.ephemeral && change.level() >= EVIDENCE_LEVEL,
             ..facts.clone()
         };
         group.members.insert(*address, learnt);
         if known.is_none() {
-            change.tell(group.id, EventKind::Replica(replica_of(&group, *address)));
+            change.emit(group.id, EventKind::Replica(replica_of(&group, *address)));
         }
     }
     if without_settings(&group.members) != without_settings(&before) {

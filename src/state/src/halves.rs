@@ -10,7 +10,7 @@ use std::sync::Arc;
 use cfgserver_model::pools::{Pool, Split, SplitStage};
 use cfgserver_model::{Address, FailoverKind, Group, GroupName, Lineage, Member, Membership};
 
-use crate::apply::Change;
+use crate::apply::ApplyContext;
 use crate::{Rejection, State, failover};
 
 /// Feature level from which nodes record the replication ids of split halves, and can promote the
@@ -51,12 +51,12 @@ impl State {
                 joining.find(|(_, joining)| joining.copies).map(|(address, _)| *address)
             }
         });
-        former.filter(|address| self.outsider(*address).is_some())
+        former.filter(|address| self.joining_or_left_group(*address).is_some())
     }
 
     /// Whether the only work in progress on a group is a split past its cutover, which cannot be
     /// cancelled.
-    pub fn is_only_parted(&self, group: &Group) -> bool {
+    pub fn is_only_finishing_split(&self, group: &Group) -> bool {
         let mut splits = self.splits_of(group).peekable();
         let has_parted = splits.peek().is_some() && !splits.any(Split::is_pending);
         let former = self.former_primary(group);
@@ -78,7 +78,7 @@ impl State {
 }
 
 /// Returns the replication ids of both halves at the cutover.
-pub(super) fn begin(change: &Change<'_>, halves: [&GroupName; 2]) -> BTreeMap<GroupName, Arc<str>> {
+pub(super) fn begin(change: &ApplyContext<'_>, halves: [&GroupName; 2]) -> BTreeMap<GroupName, Arc<str>> {
     if change.level() < HALVES_LEVEL {
         return BTreeMap::new();
     }
@@ -95,7 +95,7 @@ fn present(group: &Group) -> Option<&Lineage> {
 
 /// Updates a half's recorded replication id when its group changes, if the primary's history
 /// descends from the recorded one.
-pub(super) fn follow(change: &mut Change<'_>, group: &Group) {
+pub(super) fn track_history(change: &mut ApplyContext<'_>, group: &Group) {
     let Some(next) = present(group) else { return };
     let known = change.state.group(group.id).and_then(|before| before.primary_member());
     // A primary without replicas draws a new id after an hour.
@@ -115,14 +115,14 @@ pub(super) fn follow(change: &mut Change<'_>, group: &Group) {
 /// cutover. It becomes a member only together with this failover; otherwise it would resync from a
 /// primary that has lost its data.
 pub(super) fn take_back(
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     group: &Group,
     address: Address,
     member: &Member,
 ) -> Result<(), Rejection> {
     let outside = change
         .state
-        .outsider(address)
+        .joining_or_left_group(address)
         .and_then(|id| Some((id, change.state.membership(id)?)));
     let is_former = change.state.former_primary(group) == Some(address);
     let (Some((whole, membership)), Some(run_id), true) = (outside, &member.run_id, is_former) else {
@@ -136,30 +136,30 @@ pub(super) fn take_back(
     group.members.insert(address, member.clone());
     change.put(group.clone());
     forget(change, &group);
-    let opening = failover::Opening {
+    let opening = failover::FailoverOpening {
         kind: FailoverKind::Operator,
         outage: failover::NewOutage::default(),
         candidate: address,
         run_id,
         twin: None,
     };
-    failover::open(change.idle(group.id, change.revision)?, change, &opening)
+    failover::open(change.idle_group(group.id, change.revision)?, change, &opening)
 }
 
 /// Drops a half's recorded replication id, so that the data of its next primary is accepted.
-fn forget(change: &mut Change<'_>, group: &Group) {
+fn forget(change: &mut ApplyContext<'_>, group: &Group) {
     edit(change, group, |split| _ = split.histories.remove(&group.name));
 }
 
 /// Accepts the current data of a half's primary, at an operator's request.
-pub(super) fn accept(change: &mut Change<'_>, group: &Group) {
+pub(super) fn accept(change: &mut ApplyContext<'_>, group: &Group) {
     if let Some(next) = present(group) {
         set(change, group, &next.replid, |_| true);
     }
 }
 
 /// Replaces a group's recorded replication id if `is_meant` accepts the old one.
-fn set(change: &mut Change<'_>, group: &Group, next: &Arc<str>, is_meant: impl Fn(&Arc<str>) -> bool) {
+fn set(change: &mut ApplyContext<'_>, group: &Group, next: &Arc<str>, is_meant: impl Fn(&Arc<str>) -> bool) {
     edit(change, group, |split| {
         if let Some(known) = split.histories.get_mut(&group.name).filter(|known| is_meant(known)) {
             known.clone_from(next);
@@ -168,7 +168,7 @@ fn set(change: &mut Change<'_>, group: &Group, next: &Arc<str>, is_meant: impl F
 }
 
 /// Applies `one` to the split records of the pool in which the group is being split.
-fn edit(change: &mut Change<'_>, group: &Group, one: impl Fn(&mut Split)) {
+fn edit(change: &mut ApplyContext<'_>, group: &Group, one: impl Fn(&mut Split)) {
     let is_known = |split: &Split| split.histories.contains_key(&group.name);
     let pools = change.state.splits().filter(|(_, _, split)| is_known(split));
     // A group has keys of one pool while it is split.

@@ -1,6 +1,6 @@
 //! The audit log: who changed what, when and why, and how long each switch took.
 //!
-//! [`note`] compares the state before and after each entry, so no command can be missed. The
+//! [`record`] compares the state before and after each entry, so no command can be missed. The
 //! leader's own discoveries are not recorded. Nothing is recorded below [`HISTORY_LEVEL`], because
 //! older nodes cannot read the records.
 
@@ -16,12 +16,12 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use cfgserver_model::{Age, DAY_MS, Event, GroupName, Revision, Timestamp};
+use cfgserver_model::{DAY_MS, DurationMs, Event, GroupName, Revision, Timestamp};
 use imbl::OrdMap;
-pub use record::{Changed, ChangedValue, Happened, HistoryRecord, ObjectKind, SwitchKind, Switched};
+pub use record::{ChangedValue, HistoryEvent, HistoryRecord, ObjectKind, OperatorChange, SwitchKind, SwitchRecord};
 pub use stored_text::{ChangeKind, TimedValue};
 
-use crate::{CLOCKS_DIFFER_MS, Entry, State, Touched};
+use crate::{CLOCK_SKEW_MS_MAX, DirtyRecords, Entry, State};
 
 /// Feature level from which the cluster keeps an audit log.
 pub const HISTORY_LEVEL: u32 = 3;
@@ -35,20 +35,20 @@ const DATES_LEVEL: u32 = 5;
 /// limits, so that a dead host with thousands of primaries cannot evict what operators did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    changes: Shelf,
-    switches: Shelf,
+    changes: BoundedRecords,
+    switches: BoundedRecords,
 }
 
 /// The records of one category, by revision, with their total size.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Shelf {
+struct BoundedRecords {
     records: OrdMap<Revision, Arc<HistoryRecord>>,
     bytes: u64,
 }
 
 impl History {
     /// Maximum age of a record. Applies only below `DATES_LEVEL`.
-    pub const AGE_MS_MAX: Age = 90 * DAY_MS;
+    pub const AGE_MS_MAX: DurationMs = 90 * DAY_MS;
     /// Maximum number of records per category.
     pub const RECORDS_MAX: usize = 10_000;
     /// Approximate maximum size of the records per category.
@@ -88,8 +88,8 @@ impl History {
     /// Options are named as in the fleet file and `SENTINEL SET`.
     pub fn latest(&self, kind: ObjectKind, name: &str, option: &str) -> Option<(Revision, &Arc<HistoryRecord>)> {
         let sets = |record: &HistoryRecord| match &record.what {
-            Happened::Changed(changed) => changed.values.iter().any(|value| value.sets(kind, name, option)),
-            Happened::Switched(_) => false,
+            HistoryEvent::Changed(changed) => changed.values.iter().any(|value| value.sets(kind, name, option)),
+            HistoryEvent::Switched(_) => false,
         };
         let mut records = self.changes.records.iter().rev();
         let (revision, record) = records.find(|(_, record)| sets(record))?;
@@ -102,23 +102,23 @@ impl History {
         let later = (Bound::Excluded(revision), Bound::Unbounded);
         let mut records = self.changes.records.range(later);
         records.any(|(_, record)| match &record.what {
-            Happened::Changed(changed) => {
+            HistoryEvent::Changed(changed) => {
                 changed.left_out > 0 || changed.values.iter().any(|value| value.is_about(kind, name))
             }
-            Happened::Switched(_) => false,
+            HistoryEvent::Switched(_) => false,
         })
     }
 
     /// Counts a group's consecutive aborted switchovers after `since` and after its last switch,
     /// with at most `pause_ms` between them.
-    pub fn moves_given_up(&self, group: &GroupName, since: Timestamp, pause_ms: Age) -> u32 {
+    pub fn aborted_switchovers(&self, group: &GroupName, since: Timestamp, pause_ms: DurationMs) -> u32 {
         let (mut number, mut last) = (0, None);
         for record in self.switches.records.values().rev() {
             let last_at = *last.get_or_insert(record.at);
             if record.at <= since || last_at.0.saturating_sub(record.at.0) > pause_ms {
                 break;
             }
-            let Happened::Switched(switched) = &record.what else {
+            let HistoryEvent::Switched(switched) = &record.what else {
                 continue;
             };
             if switched.group != *group {
@@ -134,13 +134,13 @@ impl History {
         number
     }
 
-    fn shelf(&mut self, record: &HistoryRecord) -> &mut Shelf {
+    fn shelf(&mut self, record: &HistoryRecord) -> &mut BoundedRecords {
         let is_seen = |value: &ChangedValue| {
             value.kind == ObjectKind::Keeper || value.kind == ObjectKind::RedisCluster && record.by.is_none()
         };
         match &record.what {
             // A faulty link can change them again and again.
-            Happened::Changed(changed) if !changed.values.iter().all(is_seen) => &mut self.changes,
+            HistoryEvent::Changed(changed) if !changed.values.iter().all(is_seen) => &mut self.changes,
             _ => &mut self.switches,
         }
     }
@@ -175,7 +175,7 @@ impl History {
     }
 }
 
-impl Shelf {
+impl BoundedRecords {
     fn remove(&mut self, revision: Revision) {
         if let Some(record) = self.records.remove(&revision) {
             self.bytes -= record.size();
@@ -185,14 +185,14 @@ impl Shelf {
 
 /// Records in the audit log what an entry has changed. Called for each entry that creates a
 /// revision.
-pub(super) fn note(before: &State, state: &mut State, events: &[Event], entry: &Entry, touched: &mut Touched) {
+pub(super) fn record(before: &State, state: &mut State, events: &[Event], entry: &Entry, touched: &mut DirtyRecords) {
     let level = state.header().level;
     if level < HISTORY_LEVEL {
         return;
     }
     let (at, revision, by) = (state.header().now, state.revision(), &entry.by);
     let date = entry.date.unwrap_or(entry.at);
-    let is_other = level >= DATES_LEVEL && at.0.saturating_sub(date.0) > CLOCKS_DIFFER_MS;
+    let is_other = level >= DATES_LEVEL && at.0.saturating_sub(date.0) > CLOCK_SKEW_MS_MAX;
     let date = is_other.then_some(date);
     let changed = switches::completed(before, state, events).or_else(|| switches::lost(before, state, events, touched));
     if let Some((switched_at, mut record)) = changed {
@@ -202,9 +202,11 @@ pub(super) fn note(before: &State, state: &mut State, events: &[Event], entry: &
         state.history_mut().put(switched_at, record);
         touched.history.insert(switched_at);
     }
-    let found = match switches::happened(before, state, touched) {
-        Some((switched, operator)) => Some((Happened::Switched(switched), operator.or_else(|| by.clone()))),
-        None => changes::found(before, state, touched, events).map(|changed| (Happened::Changed(changed), by.clone())),
+    let found = match switches::detect(before, state, touched) {
+        Some((switched, operator)) => Some((HistoryEvent::Switched(switched), operator.or_else(|| by.clone()))),
+        None => {
+            changes::collect(before, state, touched, events).map(|changed| (HistoryEvent::Changed(changed), by.clone()))
+        }
     };
     let Some((what, by)) = found else { return };
     let history = state.history_mut();

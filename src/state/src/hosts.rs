@@ -5,27 +5,27 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::{Address, Endpoint, EventKind, Group, GroupId, HostName};
 
-use crate::apply::{Change, replica_of};
+use crate::apply::{ApplyContext, replica_of};
 use crate::failover::switch;
 use crate::{Rejection, State};
 
 /// Assigns host names to the members at these addresses. Skips addresses of other groups, and names
 /// of other members, which only [`readdress`] and [`relocate`](super::relocate) move.
-pub(super) fn name(mut group: Group, change: &mut Change<'_>, hosts: &BTreeMap<Address, HostName>) {
+pub(super) fn name(mut group: Group, change: &mut ApplyContext<'_>, hosts: &BTreeMap<Address, HostName>) {
     let before = group.clone();
     for (address, host) in hosts {
         let elsewhere = change
             .state
             .group_at(*address)
             .is_some_and(|other| other.id != group.id);
-        let is_outside = change.state.outsider(*address).is_some();
+        let is_outside = change.state.joining_or_left_group(*address).is_some();
         let is_counted = group.other_addresses.contains_key(address);
         if elsewhere || is_outside || is_counted || group.member_named(host, address.port).is_some() {
             continue;
         }
         if !group.members.contains_key(address) {
             group.members.entry(*address).or_default();
-            change.tell(group.id, EventKind::Replica(replica_of(&group, *address)));
+            change.emit(group.id, EventKind::Replica(replica_of(&group, *address)));
         }
         group.hosts.insert(*address, host.clone());
     }
@@ -35,7 +35,7 @@ pub(super) fn name(mut group: Group, change: &mut Change<'_>, hosts: &BTreeMap<A
 }
 
 /// Records the host names that an operator used for members and joining instances.
-pub(super) fn name_given(change: &mut Change<'_>, id: GroupId, hosts: &BTreeMap<Address, HostName>) {
+pub(super) fn name_given(change: &mut ApplyContext<'_>, id: GroupId, hosts: &BTreeMap<Address, HostName>) {
     let Some(before) = change.state.group(id).filter(|_| !hosts.is_empty()).cloned() else {
         return;
     };
@@ -82,14 +82,14 @@ impl State {
 /// of addresses.
 pub(super) fn readdress(
     mut group: Group,
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     from: Address,
     to: Address,
 ) -> Result<(), Rejection> {
     if let Some(other) = change.state.group_at(to).filter(|other| other.id != group.id) {
         return Err(Rejection::AddressTaken(other.name.clone()));
     }
-    if change.state.outsider(to).is_some() {
+    if change.state.joining_or_left_group(to).is_some() {
         return Err(Rejection::Moved);
     }
     let known = group.members.contains_key(&to);
@@ -113,10 +113,10 @@ pub(super) fn readdress(
     }
     if from == group.primary {
         group.epoch += 1;
-        change.tell(group.id, EventKind::NewEpoch(group.epoch));
+        change.emit(group.id, EventKind::NewEpoch(group.epoch));
         switch(change, &mut group, (to, Some(host)), false);
     } else {
-        change.tell(group.id, EventKind::Replica(replica_of(&group, to)));
+        change.emit(group.id, EventKind::Replica(replica_of(&group, to)));
     }
     change.put(group);
     Ok(())

@@ -6,19 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::settings::{self, Row};
-use cfgserver_model::{Group, GroupConfig, GroupName, OwnSettings};
+use cfgserver_model::settings::{self, SettingSpec};
+use cfgserver_model::{Group, GroupConfig, GroupName, SettingOverrides};
 
 use crate::State;
-use crate::apply::Change;
+use crate::apply::ApplyContext;
 
 /// Feature level from which groups inherit settings. Older nodes do not know which settings are
 /// inherited, and would keep their old values.
-pub(super) const INHERITS: u32 = 3;
+pub(super) const INHERITANCE_LEVEL: u32 = 3;
 
 /// The origin of a setting's effective value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Source {
+pub enum SettingSource {
     /// The built-in default; the setting is not configured anywhere.
     BuiltIn,
     /// The fleet-wide defaults.
@@ -28,7 +28,7 @@ pub enum Source {
     Own,
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for SettingSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BuiltIn => f.write_str("built-in"),
@@ -41,17 +41,17 @@ impl fmt::Display for Source {
 
 impl State {
     /// Returns the fleet-wide default settings, if a fleet file was applied.
-    pub fn defaults(&self) -> Option<&OwnSettings> {
+    pub fn defaults(&self) -> Option<&SettingOverrides> {
         self.header().fleet.as_ref().map(|file| &file.defaults)
     }
 
     /// Returns the settings that a group inherits, lowest precedence first. Pools are ordered by
     /// name.
-    fn levels<'a>(&'a self, group: &'a GroupName) -> impl Iterator<Item = (Source, &'a OwnSettings)> {
-        let defaults = self.defaults().map(|defaults| (Source::Defaults, defaults));
+    fn levels<'a>(&'a self, group: &'a GroupName) -> impl Iterator<Item = (SettingSource, &'a SettingOverrides)> {
+        let defaults = self.defaults().map(|defaults| (SettingSource::Defaults, defaults));
         let pools = self.pools_of(group).iter().filter_map(|name| {
             let pool = self.pool(name.as_str())?;
-            Some((Source::Pool(name.clone()), pool.own.as_ref()))
+            Some((SettingSource::Pool(name.clone()), pool.own.as_ref()))
         });
         defaults.into_iter().chain(pools)
     }
@@ -63,26 +63,30 @@ impl State {
     }
 
     /// Returns the origin of a group's effective value for a setting.
-    pub fn source(&self, group: &Group, row: &Row) -> Source {
+    pub fn source(&self, group: &Group, row: &SettingSpec) -> SettingSource {
         if group.own.has(row.name) {
-            return Source::Own;
+            return SettingSource::Own;
         }
-        self.passed_on(group, row)
+        self.inherited_source(group, row)
     }
 
     /// Returns where a setting's value would come from if the group did not override it.
-    pub fn passed_on(&self, group: &Group, row: &Row) -> Source {
-        let has = |own: &OwnSettings| own.settings.iter().any(|setting| settings::is_of(row, setting));
+    pub fn inherited_source(&self, group: &Group, row: &SettingSpec) -> SettingSource {
+        let has = |own: &SettingOverrides| {
+            own.settings
+                .iter()
+                .any(|setting| settings::belongs_to_row(row, setting))
+        };
         let found = self.levels(&group.name).filter(|(_, own)| has(own)).last();
-        found.map_or(Source::BuiltIn, |(source, _)| source)
+        found.map_or(SettingSource::BuiltIn, |(source, _)| source)
     }
 
     /// Returns the desired Redis settings of a group's instances by name, each with its value and
     /// source.
-    pub fn wanted_redis<'a>(&'a self, group: &'a Group) -> BTreeMap<&'a str, (&'a str, Source)> {
+    pub fn desired_redis_settings<'a>(&'a self, group: &'a Group) -> BTreeMap<&'a str, (&'a str, SettingSource)> {
         let mut wanted = BTreeMap::new();
         let inherited = self.levels(&group.name).map(|(source, own)| (source, &own.redis));
-        for (source, redis) in inherited.chain([(Source::Own, &group.own.redis)]) {
+        for (source, redis) in inherited.chain([(SettingSource::Own, &group.own.redis)]) {
             let values = redis
                 .iter()
                 .map(|(name, value)| (name.as_str(), (value.as_str(), source.clone())));
@@ -94,14 +98,14 @@ impl State {
 
 /// The groups whose inherited settings an entry may have changed.
 #[derive(Default)]
-pub(super) enum Heirs {
+pub(super) enum AffectedGroups {
     #[default]
     None,
     Some(BTreeSet<GroupName>),
     All,
 }
 
-impl Heirs {
+impl AffectedGroups {
     pub(super) fn add<'a>(&mut self, groups: impl IntoIterator<Item = &'a GroupName>) {
         let groups = groups.into_iter().cloned();
         match self {
@@ -113,14 +117,14 @@ impl Heirs {
 }
 
 /// Recomputes the inherited settings of the groups that the entry affects.
-pub(super) fn refresh(change: &mut Change<'_>) {
+pub(super) fn refresh(change: &mut ApplyContext<'_>) {
     let groups = match std::mem::take(&mut change.heirs) {
-        Heirs::None => return,
-        Heirs::Some(names) => {
+        AffectedGroups::None => return,
+        AffectedGroups::Some(names) => {
             let named = names.iter().filter_map(|name| change.state.group_named(name.as_str()));
             named.cloned().collect::<Vec<_>>()
         }
-        Heirs::All => change.state.groups().cloned().collect(),
+        AffectedGroups::All => change.state.groups().cloned().collect(),
     };
     for group in groups.iter().filter(|group| group.own.names.is_some()) {
         let levels = change.state.levels(&group.name).map(|(_, own)| own.settings.as_slice());

@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 
 use cfgserver_model::pools::{Pool, PoolName};
-use cfgserver_model::{Address, Group, GroupId, Stage};
+use cfgserver_model::{Address, FailoverStage, Group, GroupId};
 
-use crate::{State, Touched};
+use crate::{DirtyRecords, State};
 
 /// Checks the records that an entry changed; the error names the broken rule.
-pub fn check(state: &State, touched: &Touched) -> Result<(), String> {
+pub fn check(state: &State, touched: &DirtyRecords) -> Result<(), String> {
     // Taken apart: a new kind of record does not compile until it has its rules here.
-    let Touched {
+    let DirtyRecords {
         groups,
         users,
         pools,
@@ -77,7 +77,7 @@ fn check_membership(state: &State, id: GroupId) -> Result<(), String> {
         return broken("it has outlived its group");
     };
     let mut outside = membership.joining.keys().chain(membership.left.keys());
-    if !outside.all(|address| state.outsider(*address) == Some(id)) {
+    if !outside.all(|address| state.joining_or_left_group(*address) == Some(id)) {
         return broken("an instance joins or has left two groups");
     }
     if membership
@@ -148,7 +148,10 @@ fn check_group(state: &State, group: &Group) -> Result<(), String> {
     if !group.addresses().all(|address| own(*address)) {
         return broken("a member belongs to another group");
     }
-    if group.addresses().any(|address| state.outsider(*address).is_some()) {
+    if group
+        .addresses()
+        .any(|address| state.joining_or_left_group(*address).is_some())
+    {
         return broken("a member joins or has left by plan");
     }
     let is_member = |address: &Address| group.members.contains_key(address);
@@ -189,11 +192,11 @@ fn check_group(state: &State, group: &Group) -> Result<(), String> {
         return broken("the open failover is not of the last epoch");
     }
     let (expected, rule) = match failover.stage {
-        Stage::Promote | Stage::Undo { .. } => (
+        FailoverStage::Promote | FailoverStage::Undo { .. } => (
             failover.old_primary,
             "the address changed before the promotion was complete",
         ),
-        Stage::Reconfigure { .. } => (failover.candidate, "the address is not the promoted candidate's"),
+        FailoverStage::Reconfigure { .. } => (failover.candidate, "the address is not the promoted candidate's"),
     };
     if group.primary == expected {
         Ok(())

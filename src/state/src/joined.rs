@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::pools::{Joined, Joins, PoolName, PoolServer, ServerName, StreamCheck};
+use cfgserver_model::pools::{JoinedPair, JoinedPoolsRecord, PoolName, PoolServer, ServerName, StreamCheck};
 use cfgserver_model::{Address, Group, GroupName, Revision};
 use serde::{Deserialize, Serialize};
 
-use super::apply::Change;
+use super::apply::ApplyContext;
 use super::{Rejection, State};
 
 /// Feature level from which all nodes store joined pools.
@@ -31,34 +31,17 @@ pub struct AppliedJoined {
 #[serde(rename_all = "snake_case")]
 pub enum JoinedChange {
     /// Makes `region` the deciding region of these joined pools.
-    Decide {
-        names: BTreeSet<PoolName>,
-        region: String,
-    },
+    Decide { names: BTreeSet<PoolName>, region: String },
     /// Requests that `pool` be overwritten where neither side is known to have all data.
-    Fill {
-        name: PoolName,
-        pool: PoolName,
-    },
+    Fill { name: PoolName, pool: PoolName },
     /// Clears the fill request with this epoch, which no relay needs any more.
-    Filled {
-        name: PoolName,
-        epoch: u64,
-    },
+    Filled { name: PoolName, epoch: u64 },
     /// Requests a comparison of all keys.
-    Compare {
-        name: PoolName,
-    },
+    Compare { name: PoolName },
     /// Requests a copy of the unsettled big keys.
-    Big {
-        name: PoolName,
-    },
+    Big { name: PoolName },
     /// Clears the `Compare` and `Big` requests made up to these times.
-    Served {
-        name: PoolName,
-        compare: u64,
-        big: u64,
-    },
+    Served { name: PoolName, compare: u64, big: u64 },
     /// Starts or clears a check of streams for commands that are unsafe in joined pools.
     Check(Option<StreamCheck>),
     /// Sets the live keepers, over which relays are distributed.
@@ -66,23 +49,23 @@ pub enum JoinedChange {
 }
 
 impl State {
-    pub fn joins(&self) -> &Joins {
+    pub fn joins(&self) -> &JoinedPoolsRecord {
         &self.header().joins
     }
 
     /// Returns the name and record of the joined pair that contains `pool`.
-    pub fn joined_with(&self, pool: &PoolName) -> Option<(&PoolName, &Joined)> {
+    pub fn joined_with(&self, pool: &PoolName) -> Option<(&PoolName, &JoinedPair)> {
         let mut all = self.joins().pools.iter();
         all.find(|(_, joined)| joined.side_of(pool).is_some())
     }
 
     /// Returns the name and record of the joined pair with a pool that uses `group`.
-    pub fn joined_of(&self, group: &GroupName) -> Option<(&PoolName, &Joined)> {
+    pub fn joined_of(&self, group: &GroupName) -> Option<(&PoolName, &JoinedPair)> {
         self.pools_of(group).iter().find_map(|pool| self.joined_with(pool))
     }
 
     /// Returns the pairs of groups that hold the same keys, each with the name of its first server.
-    pub fn pairs_of(&self, joined: &Joined) -> Vec<(&ServerName, [&Arc<Group>; 2])> {
+    pub fn pairs_of(&self, joined: &JoinedPair) -> Vec<(&ServerName, [&Arc<Group>; 2])> {
         let [Some(one), Some(other)] = joined.pools.each_ref().map(|pool| self.pool(pool.as_str())) else {
             return Vec::new();
         };
@@ -99,7 +82,10 @@ impl State {
     }
 }
 
-fn edit(change: &mut Change<'_>, edit: impl FnOnce(&mut Joins) -> Option<()>) -> Result<(), Rejection> {
+fn edit(
+    change: &mut ApplyContext<'_>,
+    edit: impl FnOnce(&mut JoinedPoolsRecord) -> Option<()>,
+) -> Result<(), Rejection> {
     let mut joins = change.state.joins().clone();
     edit(&mut joins).ok_or(Rejection::Moved)?;
     if joins.pools.is_empty() {
@@ -107,12 +93,16 @@ fn edit(change: &mut Change<'_>, edit: impl FnOnce(&mut Joins) -> Option<()>) ->
     }
     if joins != *change.state.joins() {
         change.state.header_mut().joins = Arc::new(joins);
-        change.mark();
+        change.mark_changed();
     }
     Ok(())
 }
 
-pub(super) fn configure(change: &mut Change<'_>, name: &PoolName, wanted: &AppliedJoined) -> Result<(), Rejection> {
+pub(super) fn configure(
+    change: &mut ApplyContext<'_>,
+    name: &PoolName,
+    wanted: &AppliedJoined,
+) -> Result<(), Rejection> {
     let (revision, now) = (change.revision, change.now().0);
     if wanted.fill.is_some_and(|side| side > 1) {
         return Err(Rejection::Invalid);
@@ -122,7 +112,7 @@ pub(super) fn configure(change: &mut Change<'_>, name: &PoolName, wanted: &Appli
         (before.as_ref().map_or(0, |joined| joined.changed) == wanted.on).then_some(())?;
         let Some(sides) = &wanted.sides else { return Some(()) };
         let pools = sides.each_ref().map(|(pool, _)| pool.clone());
-        let mut joined = Joined {
+        let mut joined = JoinedPair {
             regions: sides.each_ref().map(|(_, region)| region.clone()),
             changed: revision,
             decider: 0,
@@ -132,7 +122,7 @@ pub(super) fn configure(change: &mut Change<'_>, name: &PoolName, wanted: &Appli
             big: 0,
             pools,
         };
-        let is_same = |before: &Joined| before.pools.iter().all(|pool| joined.side_of(pool).is_some());
+        let is_same = |before: &JoinedPair| before.pools.iter().all(|pool| joined.side_of(pool).is_some());
         if let Some(before) = before.filter(is_same) {
             let is_turned = before.pools != joined.pools;
             (joined.epoch, joined.compare, joined.big) = (before.epoch, before.compare, before.big);
@@ -144,7 +134,7 @@ pub(super) fn configure(change: &mut Change<'_>, name: &PoolName, wanted: &Appli
     })
 }
 
-pub(super) fn apply(change: &mut Change<'_>, wanted: &JoinedChange) -> Result<(), Rejection> {
+pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &JoinedChange) -> Result<(), Rejection> {
     let now = change.now().0;
     edit(change, |joins| {
         match wanted {

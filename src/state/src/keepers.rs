@@ -12,47 +12,48 @@ mod wanted_replicas;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use backlog::{Backlog, StreamRequest};
+pub use backlog::{Backlog, PsyncRequest};
 use cfgserver_model::{
-    Address, Age, Fork, Group, GroupConfig, GroupId, GroupName, Instant, Loss, LossCount, Revision, Switch, Timestamp,
+    Address, DurationMs, Fork, Group, GroupConfig, GroupId, GroupName, Instant, LossCount, Revision, Switch, Timestamp,
+    WriteLoss,
 };
-pub use data_file::data_file_version;
-pub use extent::{Extent, Ids, Offer};
-pub use followed_primary::{FollowedPrimary, counts_keepers};
+pub use data_file::rdb_version;
+pub use extent::{PsyncOffer, ReplicationIds, StreamExtent};
+pub use followed_primary::{SourcePrimaryInfo, counts_keepers};
 pub use relays::{
-    CLOCK_MS_MAX, CheckReport, CheckedGroup, EXAMPLES_MAX, JoinedReport, KeyExample, OutdatedWrites, Pair, PairSide,
-    add_counts, add_examples,
+    CheckedGroup, EXAMPLES_MAX, JOINED_CLOCK_SKEW_MS_MAX, JoinedReport, KeyExample, PairSide, RelayPair,
+    StreamCheckReport, SupersededWrites, add_counts, add_examples,
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-pub use wanted_replicas::Counting;
+pub use wanted_replicas::MinReplicasStatus;
 
 use crate::{Regions, State};
 
 /// A keeper that has not reported for this long counts as unreachable, and loses its groups.
-const SILENT_MS: Age = 3_000;
+const REPORT_TIMEOUT_MS: DurationMs = 3_000;
 /// A keeper that has not reported for this long is no longer listed.
-const FORGOTTEN_MS: Age = 3_600_000;
+const FORGET_AFTER_MS: DurationMs = 3_600_000;
 
 /// The work assigned to one keeper: the groups to replicate, with their credentials, and the relays
 /// to run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptGroups {
+pub struct KeeperAssignment {
     /// Id of the cluster.
     pub cluster: String,
-    pub groups: BTreeMap<GroupName, KeptGroup>,
+    pub groups: BTreeMap<GroupName, KeeperGroupConfig>,
     /// Switches whose lost writes may survive only on a keeper, by group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub left: BTreeMap<GroupName, LeftBehind>,
+    pub left: BTreeMap<GroupName, DivergedPrimary>,
     /// The group pairs of joined pools whose relays this keeper runs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub pairs: BTreeMap<GroupName, Pair>,
+    pub pairs: BTreeMap<GroupName, RelayPair>,
 }
 
 /// The point at which a group's history diverged from that of a former primary in the keeper's
 /// region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeftBehind {
+pub struct DivergedPrimary {
     pub switch: Revision,
     pub fork: Fork,
     /// Address and credentials of the current primary, which shows which keys have merely expired.
@@ -61,7 +62,7 @@ pub struct LeftBehind {
     pub successor: Option<(Address, GroupConfig)>,
 }
 
-impl LeftBehind {
+impl DivergedPrimary {
     fn of(group: &Group, is_at_home: impl Fn(&Address) -> bool) -> Option<Self> {
         let crosses = |switch: &&Switch| is_at_home(&switch.from) && !group.members.keys().all(&is_at_home);
         let switch = uncounted(group).filter(crosses)?;
@@ -78,13 +79,13 @@ fn uncounted(group: &Group) -> Option<&Switch> {
     // A coordinated one, which has no process, loses nothing.
     let switch = group.switches.last().filter(|switch| switch.from_run_id.is_some())?;
     let lost = group.lost.as_ref().filter(|lost| lost.switch == Some(switch.revision));
-    let is_counted = lost.is_some_and(|lost| matches!(lost.loss, Loss::Counted(_)));
+    let is_counted = lost.is_some_and(|lost| matches!(lost.loss, WriteLoss::Counted(_)));
     (!is_counted).then_some(switch)
 }
 
 /// Describes how a keeper replicates one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptGroup {
+pub struct KeeperGroupConfig {
     /// The instances to replicate from, in order of preference. The last one is the primary.
     pub sources: Vec<Address>,
     /// All addresses of the group's instances. The keeper serves the stream to no others.
@@ -101,7 +102,7 @@ pub struct KeptGroup {
     pub checked_until: Option<Timestamp>,
 }
 
-impl KeptGroups {
+impl KeeperAssignment {
     /// Computes the assignment of the keeper at this address: the groups whose primary is in its
     /// region, and that have remote replicas, are in a joined pool or are being checked.
     pub fn of(state: &State, keeper: Address) -> Self {
@@ -120,9 +121,9 @@ impl KeptGroups {
             |group: &Group| may_have_keeper(group, regions) || is_joined(group) || checked_until(group).is_some();
         let is_its = |group: &&Arc<Group>| is_at_home(&group.primary) && is_needed(group);
         let kept = state.groups().filter(is_its).map(|group| {
-            let good = group
-                .replicas()
-                .filter(|(address, member)| is_at_home(address) && member.has_copy() && member.quarantine.is_none());
+            let good = group.replicas().filter(|(address, member)| {
+                is_at_home(address) && member.has_current_data() && member.quarantine.is_none()
+            });
             let mut sources: Vec<Address> = good.map(|(address, _)| *address).collect();
             // The other region would wait for a replica that hangs.
             if is_joined(group) && !sources.is_empty() {
@@ -130,7 +131,7 @@ impl KeptGroups {
             }
             // The primary would count a keeper as a replica.
             sources.push(group.primary);
-            let kept = KeptGroup {
+            let kept = KeeperGroupConfig {
                 sources,
                 instances: group.addresses().copied().collect(),
                 login: login(&group.config),
@@ -140,7 +141,7 @@ impl KeptGroups {
             (group.name.clone(), kept)
         });
         let left = state.groups().filter_map(|group| {
-            let left = LeftBehind::of(group, is_at_home)?;
+            let left = DivergedPrimary::of(group, is_at_home)?;
             Some((group.name.clone(), left))
         });
         let cluster = state.header().cluster.as_ref();
@@ -216,12 +217,12 @@ pub struct KeeperReport {
     pub strays: BTreeMap<GroupName, BTreeSet<Address>>,
     /// Writes lost in switches, as far as the keeper had them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub lost: BTreeMap<GroupName, KeptLoss>,
+    pub lost: BTreeMap<GroupName, KeeperLossReport>,
     /// Reports of the keeper's relays, by name of the joined pools.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub joined: BTreeMap<String, JoinedReport>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub check: Option<CheckReport>,
+    pub check: Option<StreamCheckReport>,
     /// The keeper's wall-clock time, if it has joined groups, whose writes it timestamps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Timestamp>,
@@ -229,7 +230,7 @@ pub struct KeeperReport {
 
 /// The writes lost in a switch that a keeper has found and saved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptLoss {
+pub struct KeeperLossReport {
     pub switch: Revision,
     pub count: LossCount,
     /// Path of the saved writes on the keeper's host.
@@ -272,29 +273,29 @@ pub struct KeeperRow {
     pub report: KeeperReport,
     /// Time since the last report, if the keeper counts as unreachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub silent_ms: Option<Age>,
+    pub silent_ms: Option<DurationMs>,
 }
 
 /// The leader's in-memory registry of keepers and their last reports.
 #[derive(Clone, Debug, Default)]
-pub struct Keepers {
+pub struct KeeperRegistry {
     reports: BTreeMap<Address, (KeeperReport, Instant)>,
     /// Groups whose replicas must replicate directly from the primary, so that it counts them for
-    /// `min-replicas-to-write` ([`Counting`]).
+    /// `min-replicas-to-write` ([`MinReplicasStatus`]).
     counted: BTreeSet<GroupName>,
     /// Replicas known only to keepers, with the time when each was first reported.
     strays: BTreeMap<Address, Instant>,
 }
 
-impl Keepers {
+impl KeeperRegistry {
     /// Stores a keeper's report.
-    pub fn take(&mut self, report: KeeperReport, now: Instant) {
+    pub fn record(&mut self, report: KeeperReport, now: Instant) {
         self.reports.insert(report.address, (report, now));
     }
 
     /// Sets the groups whose replicas must replicate directly from the primary, not through a
     /// keeper.
-    pub fn count(&mut self, groups: BTreeSet<GroupName>) {
+    pub fn set_direct_groups(&mut self, groups: BTreeSet<GroupName>) {
         self.counted = groups;
     }
 
@@ -306,28 +307,28 @@ impl Keepers {
             report.left_out.extend(self.counted.iter().cloned());
             KeeperRow {
                 report,
-                silent_ms: Some(now.since(*at)).filter(|ms| *ms >= SILENT_MS),
+                silent_ms: Some(now.since(*at)).filter(|ms| *ms >= REPORT_TIMEOUT_MS),
             }
         };
         let rows = self.reports.values().map(row);
-        rows.filter(|row| row.silent_ms.is_none_or(|ms| ms < FORGOTTEN_MS))
+        rows.filter(|row| row.silent_ms.is_none_or(|ms| ms < FORGET_AFTER_MS))
             .collect()
     }
 
     /// Returns the last reports of the keepers that have reported within the timeout.
-    pub fn present(&self, now: Instant) -> impl Iterator<Item = &KeeperReport> {
-        let is_present = move |(_, at): &&(KeeperReport, Instant)| now.since(*at) < SILENT_MS;
+    pub fn live_keepers(&self, now: Instant) -> impl Iterator<Item = &KeeperReport> {
+        let is_present = move |(_, at): &&(KeeperReport, Instant)| now.since(*at) < REPORT_TIMEOUT_MS;
         self.reports.values().filter(is_present).map(|(report, _)| report)
     }
 
     /// Returns the groups whose keeper should change, each with its new keeper or `None`.
-    pub fn changes(&self, state: &State, now: Instant) -> BTreeMap<GroupId, Option<Address>> {
+    pub fn assignment_changes(&self, state: &State, now: Instant) -> BTreeMap<GroupId, Option<Address>> {
         let mut changes = BTreeMap::new();
         let Some(regions) = Regions::of(state) else {
             let kept = state.groups().filter(|group| group.keeper.is_some());
             return kept.map(|group| (group.id, None)).collect();
         };
-        let reporting: Vec<&KeeperReport> = self.present(now).collect();
+        let reporting: Vec<&KeeperReport> = self.live_keepers(now).collect();
         // Without keepers, the groups of a large fleet are not looked at.
         let may_change = |group: &&Arc<Group>| !reporting.is_empty() || group.keeper.is_some();
         let groups = state.groups().filter(|group| group.failover.is_none());
@@ -350,7 +351,7 @@ impl Keepers {
                 // Spread over all of them.
                 _ => fit
                     .into_iter()
-                    .min_by_key(|keeper| KeptGroups::rank(*keeper, &group.name)),
+                    .min_by_key(|keeper| KeeperAssignment::rank(*keeper, &group.name)),
             };
             if wanted != group.keeper {
                 changes.insert(group.id, wanted);

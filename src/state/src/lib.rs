@@ -59,32 +59,32 @@ mod users;
 mod zones;
 
 pub use apply::apply;
-use command::{CLOCKS_DIFFER_MS, HISTORIES_LEVEL};
+use command::{CLOCK_SKEW_MS_MAX, HISTORIES_LEVEL};
 pub use command::{
-    Command, EVIDENCE_LEVEL, Entry, FORKS_LEVEL, LEVEL, MemberFacts, OTHER_ADDRESSES, Progress, ReplicaFault,
-    ResetGroup, SwitchProof,
+    Command, EVIDENCE_LEVEL, Entry, FORKS_LEVEL, IneligibleReason, LEVEL, OTHER_ADDRESSES_LEVEL, ReconfProgress,
+    ReplicatedMember, ResetGroup, SwitchProof,
 };
-pub use diff::differences;
-pub use fleet::{AppliedFile, AppliedGroup, BEGUN_SPLITS_LEVEL, FleetChange, NewGroup, OwnChange, PoolChange};
-pub use groups::OLD_COPIES_LEVEL;
+pub use diff::catch_up_events;
+pub use fleet::{AppliedFile, AppliedGroup, BEGUN_SPLITS_LEVEL, FleetChange, NewGroup, OwnSettingsChange, PoolChange};
+pub use groups::STALE_DATA_LEVEL;
 pub use halves::HalfData;
 pub use history::{
-    ChangeKind, Changed, ChangedValue, HISTORY_LEVEL, Happened, History, HistoryRecord, ObjectKind, SwitchKind,
-    Switched, TimedValue,
+    ChangeKind, ChangedValue, HISTORY_LEVEL, History, HistoryEvent, HistoryRecord, ObjectKind, OperatorChange,
+    SwitchKind, SwitchRecord, TimedValue,
 };
-pub use inherit::Source;
+pub use inherit::SettingSource;
 pub use invariants::check;
 pub use joined::{AppliedJoined, JOINED_LEVEL, JoinedChange};
-pub use members::{MembersChange, NewMembers};
-pub use outcome::{Applied, Outcome, Rejection, Touched};
+pub use members::{DesiredMembers, MembersChange};
+pub use outcome::{ApplyOutput, CommandOutcome, DirtyRecords, Rejection};
 pub use planned::{NewDrain, PlannedWorkChange};
-pub use record::{Record, RecordError, read_whole};
-pub use redis_clusters::{AppliedRedisCluster, REDIS_CLUSTERS_LEVEL, RedisClusterChange, ShardWishes};
+pub use record::{RecordError, StateRecord, decode_exact};
+pub use redis_clusters::{AppliedRedisCluster, REDIS_CLUSTERS_LEVEL, RedisClusterChange, ShardGoalUpdates};
 pub use regions::Regions;
 pub use relocate::{NAMES_LEVEL, Relocation};
-pub use replicated::{Header, State};
-pub use restored::Forgotten;
-pub use rollout::{FirstGroup, NewRollout, Rollout, RolloutNews, RolloutStage};
-pub use shared_settings::{Announced, SharedSetting, SharedSettings};
+pub use replicated::{State, StateHeader};
+pub use restored::LostRevisions;
+pub use rollout::{CanaryGroup, Rollout, RolloutOptions, RolloutStage, RolloutUpdate};
+pub use shared_settings::{AnnouncedAddress, SharedSetting, SharedSettings};
 pub use splits::SplitChange;
-pub use zones::{ReadZones, Zones};
+pub use zones::{ZoneCache, Zones};

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{EventKind, GroupId, Loss, LostWrites};
+use cfgserver_model::{EventKind, GroupId, LostWrites, WriteLoss};
 
 use crate::Rejection;
-use crate::apply::{Change, replica_of};
+use crate::apply::{ApplyContext, replica_of};
 
-pub(super) fn lose(change: &mut Change<'_>, id: GroupId, lost: &LostWrites) -> Result<(), Rejection> {
+pub(super) fn lose(change: &mut ApplyContext<'_>, id: GroupId, lost: &LostWrites) -> Result<(), Rejection> {
     let group = change.state.group(id).ok_or(Rejection::NoSuchGroup)?;
     let is_known = |known: &Arc<LostWrites>| {
         known.run_id == lost.run_id
@@ -16,7 +16,7 @@ pub(super) fn lose(change: &mut Change<'_>, id: GroupId, lost: &LostWrites) -> R
     // What was saved stays within reach.
     let has_file = |known: &Arc<LostWrites>| {
         let is_same = known.switch == lost.switch && known.instance == lost.instance;
-        let has_count = known.kept.is_some() && matches!(lost.loss, Loss::Unknown { .. });
+        let has_count = known.kept.is_some() && matches!(lost.loss, WriteLoss::Unknown { .. });
         is_same && (has_count || known.saved.is_some() && lost.saved.is_none())
     };
     if group
@@ -37,7 +37,7 @@ pub(super) fn lose(change: &mut Change<'_>, id: GroupId, lost: &LostWrites) -> R
             instance: replica_of(&group, lost.instance),
             loss: lost.loss.clone(),
         };
-        change.tell(id, kind);
+        change.emit(id, kind);
     }
     change.put(group);
     Ok(())

@@ -8,25 +8,25 @@ use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, EventKind, FormerMember, Group, GroupId, HostName, Joining, Member, Membership, Revision, RunId,
+    Address, EventKind, FormerMember, Group, GroupId, HostName, JoiningInstance, Member, Membership, Revision, RunId,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{Change, replica_of};
+use crate::apply::{ApplyContext, replica_of};
 use crate::splits::SPLITS_LEVEL;
 use crate::{NAMES_LEVEL, Rejection, halves, hosts, splits};
 
 /// A group with at least this many instances may not shrink below it.
-const COPIES_MIN: usize = 2;
+const INSTANCES_MIN: usize = 2;
 
 /// The desired instances of a group, as the difference from its current members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NewMembers {
+pub struct DesiredMembers {
     /// Version of the membership that this was planned on; 0 if there was none.
     pub on: Revision,
     /// All instances that should join.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub joining: BTreeMap<Address, Joining>,
+    pub joining: BTreeMap<Address, JoiningInstance>,
     /// All members that should leave.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub leaving: BTreeSet<Address>,
@@ -41,7 +41,7 @@ pub struct NewMembers {
 #[serde(rename_all = "snake_case")]
 pub enum MembersChange {
     /// `CFG REPLICA ADD` and `REMOVE`: sets the group's desired instances.
-    Want(NewMembers),
+    Want(DesiredMembers),
     /// A joining instance has restarted, and the new process passed the same checks as the first.
     Restarted {
         /// Membership version that this was planned on.
@@ -96,7 +96,7 @@ impl MembersChange {
     }
 }
 
-pub(super) fn apply(change: &mut Change<'_>, id: GroupId, wanted: &MembersChange) -> Result<(), Rejection> {
+pub(super) fn apply(change: &mut ApplyContext<'_>, id: GroupId, wanted: &MembersChange) -> Result<(), Rejection> {
     let group = change.state.group(id).cloned().ok_or(Rejection::NoSuchGroup)?;
     let mut membership = of(change, id);
     let version = membership.version;
@@ -106,7 +106,7 @@ pub(super) fn apply(change: &mut Change<'_>, id: GroupId, wanted: &MembersChange
         MembersChange::Restarted { on, address, run_id } => {
             planned_on(on)?;
             let known = membership.joining.get(address).ok_or(Rejection::Moved)?;
-            let joining = Joining {
+            let joining = JoiningInstance {
                 run_id: run_id.clone(),
                 may_discard: false,
                 // Nodes of earlier versions forget it.
@@ -125,7 +125,7 @@ pub(super) fn apply(change: &mut Change<'_>, id: GroupId, wanted: &MembersChange
             if let Some(host) = membership.hosts.get(address) {
                 hosts::name_member(&mut group, *address, host);
             }
-            change.tell(id, EventKind::Replica(replica_of(&group, *address)));
+            change.emit(id, EventKind::Replica(replica_of(&group, *address)));
             change.put(group);
         }
         MembersChange::Left { on, address } => {
@@ -186,22 +186,22 @@ fn is_failing_over(group: &Group) -> bool {
     group.failover.is_some() && !defects::is_on(Mutation::JoinsInAFailover)
 }
 
-fn of(change: &Change<'_>, id: GroupId) -> Membership {
+fn of(change: &ApplyContext<'_>, id: GroupId) -> Membership {
     let known = change.state.membership(id);
     known.map(|known| known.as_ref().clone()).unwrap_or_default()
 }
 
-pub(super) fn want(change: &mut Change<'_>, group: &Group, new: &NewMembers) -> Result<(), Rejection> {
+pub(super) fn want(change: &mut ApplyContext<'_>, group: &Group, new: &DesiredMembers) -> Result<(), Rejection> {
     let id = group.id;
     let mut membership = of(change, id);
     let kept = group.members.keys().filter(|address| !new.leaving.contains(address));
     let copies = kept.count() + new.joining.len();
     let is_known = |address: &Address| group.members.contains_key(address);
-    let is_possible = new.leaving.iter().all(is_known) && copies >= group.members.len().min(COPIES_MIN);
+    let is_possible = new.leaving.iter().all(is_known) && copies >= group.members.len().min(INSTANCES_MIN);
     if membership.version != new.on || !is_possible {
         return Err(Rejection::Moved);
     }
-    let gives_up = |(address, joining): (&Address, &Joining)| {
+    let gives_up = |(address, joining): (&Address, &JoiningInstance)| {
         joining.may_discard && change.state.former_primary(group) == Some(*address)
     };
     if new.joining.iter().any(gives_up) {
@@ -214,7 +214,10 @@ pub(super) fn want(change: &mut Change<'_>, group: &Group, new: &NewMembers) -> 
                 false => Rejection::AddressTaken(other.name.clone()),
             });
         }
-        let other = change.state.outsider(*address).filter(|other| *other != id);
+        let other = change
+            .state
+            .joining_or_left_group(*address)
+            .filter(|other| *other != id);
         if let Some(other) = other {
             let mut former = of(change, other);
             if former.left.remove(address).is_none() {
@@ -240,7 +243,7 @@ pub(super) fn want(change: &mut Change<'_>, group: &Group, new: &NewMembers) -> 
 
 /// Records cancelled joins as former members, so that an instance that is already replicating is
 /// not discovered as a replica.
-fn drop_joining(change: &Change<'_>, membership: &mut Membership, dropped: BTreeMap<Address, Joining>) {
+fn drop_joining(change: &ApplyContext<'_>, membership: &mut Membership, dropped: BTreeMap<Address, JoiningInstance>) {
     for (address, joining) in dropped {
         let former = FormerMember {
             run_id: Some(joining.run_id),
@@ -255,7 +258,7 @@ fn drop_joining(change: &Change<'_>, membership: &mut Membership, dropped: BTree
 /// Removes a replica from its group, provided that a synced replica remains or the group should
 /// have only one instance.
 fn leave(
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     group: &Group,
     membership: &Membership,
     address: Address,
@@ -269,8 +272,8 @@ fn leave(
     let member = group.members.remove(&address).ok_or(Rejection::Moved)?;
     let stays = |address: &Address| !membership.leaving.contains(address);
     let is_copy = |(address, member): (&Address, &Member)| {
-        let is_there = stays(address) && !change.state.has_drained(&group, *address);
-        is_there && member.has_copy() && member.quarantine.is_none()
+        let is_there = stays(address) && !change.state.is_on_drained_host(&group, *address);
+        is_there && member.has_current_data() && member.quarantine.is_none()
     };
     let has_copy = group.replicas().any(is_copy);
     // A group that is to have a single instance has it as its primary.

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use cfgserver_model::{ClusterId, EventKind, Group, InstanceRef, Node, NodeId};
 
-use crate::apply::{Change, primary_of};
+use crate::apply::{ApplyContext, primary_of};
 use crate::{Rejection, SharedSetting};
 
-pub(super) fn set(change: &mut Change<'_>, nodes: &BTreeMap<NodeId, Node>) {
+pub(super) fn set(change: &mut ApplyContext<'_>, nodes: &BTreeMap<NodeId, Node>) {
     if change.state.nodes() == nodes {
         return;
     }
@@ -18,12 +18,12 @@ pub(super) fn set(change: &mut Change<'_>, nodes: &BTreeMap<NodeId, Node>) {
     let header = change.state.header_mut();
     header.removed.extend(gone);
     header.shared.announced.retain(|id, _| nodes.contains_key(id));
-    change.mark();
+    change.mark_changed();
     let new = nodes.iter().filter(|(id, _)| !before.contains_key(id));
     let groups: Vec<_> = change.state.groups().cloned().collect();
     for (_, node) in new {
         for group in &groups {
-            change.tell(group.id, EventKind::NodeAdded(node_of(group, node)));
+            change.emit(group.id, EventKind::NodeAdded(node_of(group, node)));
         }
     }
     tell_moved(change, &places);
@@ -40,14 +40,16 @@ fn node_of(group: &Group, node: &Node) -> InstanceRef {
 }
 
 /// Returns the announced address of each node.
-fn told(change: &Change<'_>) -> BTreeMap<NodeId, (String, String)> {
+fn told(change: &ApplyContext<'_>) -> BTreeMap<NodeId, (String, String)> {
     let header = change.state.header();
     let places = header.nodes.iter();
-    places.map(|(id, node)| (*id, header.shared.told(*id, node))).collect()
+    places
+        .map(|(id, node)| (*id, header.shared.announced_address(*id, node)))
+        .collect()
 }
 
 /// Publishes the new address of each node whose announced address changed.
-fn tell_moved(change: &mut Change<'_>, before: &BTreeMap<NodeId, (String, String)>) {
+fn tell_moved(change: &mut ApplyContext<'_>, before: &BTreeMap<NodeId, (String, String)>) {
     let groups: Vec<_> = change.state.groups().cloned().collect();
     for (id, (host, port)) in told(change) {
         let was_elsewhere = before
@@ -64,13 +66,13 @@ fn tell_moved(change: &mut Change<'_>, before: &BTreeMap<NodeId, (String, String
                 host: Arc::from(host.as_str()),
                 port: Arc::from(port.as_str()),
             };
-            change.tell(group.id, kind);
+            change.emit(group.id, kind);
         }
     }
 }
 
 /// Applies cluster-wide settings atomically. Rejects announce settings for unknown nodes.
-pub(super) fn share(change: &mut Change<'_>, settings: &[SharedSetting]) -> Result<(), Rejection> {
+pub(super) fn set_shared(change: &mut ApplyContext<'_>, settings: &[SharedSetting]) -> Result<(), Rejection> {
     let mut shared = change.state.header().shared.clone();
     for setting in settings {
         match setting {
@@ -85,30 +87,30 @@ pub(super) fn share(change: &mut Change<'_>, settings: &[SharedSetting]) -> Resu
     if change.state.header().shared != shared {
         let places = told(change);
         change.state.header_mut().shared = shared;
-        change.mark();
+        change.mark_changed();
         tell_moved(change, &places);
     }
     Ok(())
 }
 
 /// Raises the feature level. Does not create a revision, because no node shows the level.
-pub(super) fn raise(change: &mut Change<'_>, level: u32) {
+pub(super) fn raise_level(change: &mut ApplyContext<'_>, level: u32) {
     let header = change.state.header_mut();
     header.level = header.level.max(level);
 }
 
-pub(super) fn found(change: &mut Change<'_>, cluster: &ClusterId, level: u32) {
+pub(super) fn bootstrap(change: &mut ApplyContext<'_>, cluster: &ClusterId, level: u32) {
     if change.state.header().cluster.is_none() {
         let header = change.state.header_mut();
         header.cluster = Some(cluster.clone());
         // A client may have sent a command of a higher level before.
         header.level = header.level.max(1);
         header.founded = level;
-        change.mark();
+        change.mark_changed();
         // Their documents name the cluster.
         let pools: Vec<_> = change.state.pools().cloned().collect();
         for pool in pools {
-            change.replace_pool(pool.renewed(change.revision));
+            change.replace_pool(pool.with_version(change.revision));
         }
     }
 }

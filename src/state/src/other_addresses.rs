@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::{Address, EventKind, Failover, Group, GroupId, Member, Stage};
+use cfgserver_model::{Address, EventKind, Failover, FailoverStage, Group, GroupId, Member};
 
 use crate::Rejection;
-use crate::apply::{Change, replica_of};
+use crate::apply::{ApplyContext, replica_of};
 use crate::failover::switch;
 
 /// Records the process at `address` and `others` as the single member at `address`. Its previous
 /// addresses that are in neither are forgotten.
-pub(super) fn count_once(
+pub(super) fn merge_addresses(
     mut group: Group,
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     address: Address,
     others: &BTreeSet<Address>,
 ) -> Result<(), Rejection> {
@@ -48,10 +48,10 @@ pub(super) fn count_once(
     keep_leaving(change, group.id, address, others);
     if moves {
         group.epoch += 1;
-        change.tell(group.id, EventKind::NewEpoch(group.epoch));
+        change.emit(group.id, EventKind::NewEpoch(group.epoch));
         switch(change, &mut group, (address, before), false);
     } else if !was_member {
-        change.tell(group.id, EventKind::Replica(replica_of(&group, address)));
+        change.emit(group.id, EventKind::Replica(replica_of(&group, address)));
     }
     change.put(group);
     Ok(())
@@ -70,13 +70,13 @@ fn is_in_failover(group: &Group, addresses: &BTreeSet<Address>) -> bool {
     };
     let takes_part = [candidate, old_primary].iter().any(|known| addresses.contains(known));
     match stage {
-        Stage::Promote | Stage::Undo { .. } => true,
-        Stage::Reconfigure { steps } => takes_part || steps.keys().any(|known| addresses.contains(known)),
+        FailoverStage::Promote | FailoverStage::Undo { .. } => true,
+        FailoverStage::Reconfigure { steps } => takes_part || steps.keys().any(|known| addresses.contains(known)),
     }
 }
 
 /// Carries a member's pending removal over to its new address.
-fn keep_leaving(change: &mut Change<'_>, id: GroupId, address: Address, others: &BTreeSet<Address>) {
+fn keep_leaving(change: &mut ApplyContext<'_>, id: GroupId, address: Address, others: &BTreeSet<Address>) {
     let known = change.state.membership(id).cloned();
     if let Some(known) = known.filter(|known| !known.leaving.is_disjoint(others)) {
         let mut membership = known.as_ref().clone();

@@ -11,19 +11,19 @@ use serde::{Deserialize, Serialize};
 
 /// The result of applying one log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Applied {
+pub struct ApplyOutput {
     /// The result for the proposer.
-    pub outcome: Outcome,
+    pub outcome: CommandOutcome,
     /// The events for subscribers, in order.
     pub events: Vec<Event>,
     /// The records that must be persisted.
-    pub touched: Touched,
+    pub touched: DirtyRecords,
 }
 
 /// The result of a command, returned to its proposer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum CommandOutcome {
     /// The command was applied, or was already in effect.
     Done {
         /// The state's revision after the command.
@@ -83,7 +83,7 @@ pub enum Rejection {
 
 /// The keys of the records that were changed and must be persisted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Touched {
+pub struct DirtyRecords {
     pub groups: BTreeSet<GroupId>,
     pub users: BTreeSet<UserName>,
     pub pools: BTreeSet<PoolName>,
@@ -99,7 +99,7 @@ pub struct Touched {
     pub rollout: bool,
 }
 
-impl Touched {
+impl DirtyRecords {
     /// Adds the records changed by a later entry.
     pub fn merge(&mut self, later: Self) {
         // Taken apart: a new kind of record does not compile until it is merged.

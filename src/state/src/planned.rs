@@ -11,25 +11,25 @@ use std::sync::Arc;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{
-    Address, Drain, DrainStage, Group, GroupId, GroupName, PlannedWork, PrimaryWish, Revision, TakenPrimary, Takeover,
-    Timestamp,
+    Address, DesiredPrimary, Drain, DrainStage, DrainedPrimary, Group, GroupId, GroupName, PlannedWorkMode,
+    RegionTakeover, Revision, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
-use super::redis_clusters::{self, REDIS_CLUSTERS_LEVEL, ShardWishes};
-use crate::apply::Change;
+use super::redis_clusters::{self, REDIS_CLUSTERS_LEVEL, ShardGoalUpdates};
+use crate::apply::ApplyContext;
 use crate::fleet::REGIONS_LEVEL;
 use crate::{MembersChange, Regions, Rejection, SplitChange, members, splits};
 
 /// Feature level from which groups have placement goals for their primary.
-const WISHES: u32 = 4;
+const PLACEMENT_GOALS_LEVEL: u32 = 4;
 
 /// A change to the replicated record of planned work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PlannedWorkChange {
     /// `CFG CHANGES PAUSE` and `RESUME`
-    Switch(PlannedWork),
+    Switch(PlannedWorkMode),
     /// Starts draining hosts, all or none. For a host that is already drained, these parameters
     /// replace the old ones.
     Drain(Box<NewDrain>),
@@ -56,18 +56,18 @@ pub enum PlannedWorkChange {
     Members { group: GroupId, change: MembersChange },
     /// Sets the placement goal of each group's primary; `None` clears it.
     Wish {
-        groups: BTreeMap<GroupId, Option<PrimaryWish>>,
+        groups: BTreeMap<GroupId, Option<DesiredPrimary>>,
     },
     /// Sets placement goals for both groups and Redis Cluster shards.
     WishWithShards {
-        groups: BTreeMap<GroupId, Option<PrimaryWish>>,
-        shards: ShardWishes,
+        groups: BTreeMap<GroupId, Option<DesiredPrimary>>,
+        shards: ShardGoalUpdates,
     },
     /// Declares a region lost, so that another region takes over its groups.
     TakeOver {
         lost: String,
         /// The region that takes over, and until when.
-        takeover: Takeover,
+        takeover: RegionTakeover,
     },
     /// Advances a split, which moves some servers of a pool to a new group.
     Split {
@@ -88,7 +88,7 @@ impl PlannedWorkChange {
     /// Returns the feature level that this change requires.
     pub(super) fn level(&self) -> u32 {
         match self {
-            Self::Wish { .. } => WISHES,
+            Self::Wish { .. } => PLACEMENT_GOALS_LEVEL,
             Self::WishWithShards { .. } => REDIS_CLUSTERS_LEVEL,
             Self::TakeOver { .. } => REGIONS_LEVEL,
             Self::Split { .. } => splits::SPLITS_LEVEL,
@@ -104,7 +104,7 @@ impl PlannedWorkChange {
 
     /// Builds the change that sets a rebalance's placement goals, using the variant with the lowest
     /// feature level.
-    pub fn wishes(groups: BTreeMap<GroupId, Option<PrimaryWish>>, shards: ShardWishes) -> Self {
+    pub fn placement_goals(groups: BTreeMap<GroupId, Option<DesiredPrimary>>, shards: ShardGoalUpdates) -> Self {
         match shards.is_empty() {
             true => Self::Wish { groups },
             false => Self::WishWithShards { groups, shards },
@@ -145,14 +145,14 @@ pub struct NewDrain {
     pub copies: BTreeMap<GroupId, BTreeSet<Address>>,
 }
 
-pub(super) fn apply(change: &mut Change<'_>, wanted: &PlannedWorkChange) -> Result<(), Rejection> {
+pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &PlannedWorkChange) -> Result<(), Rejection> {
     match wanted {
         PlannedWorkChange::Switch(planned_work) => {
             if change.state.header().planned_work != *planned_work {
                 change.state.header_mut().planned_work = *planned_work;
-                change.mark();
+                change.mark_changed();
             }
-            if *planned_work == PlannedWork::On {
+            if *planned_work == PlannedWorkMode::On {
                 crate::standing::resume(change);
             }
         }
@@ -166,7 +166,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &PlannedWorkChange) -> Resu
             let groups = groups.iter().filter_map(|id| change.state.group(*id));
             let members = groups.flat_map(|group| {
                 let members = group.members.iter();
-                members.filter(|(address, _)| group.is_on(**address, |ip| ip == *host))
+                members.filter(|(address, _)| group.is_on_host(**address, |ip| ip == *host))
             });
             let members = members.map(|(address, member)| (*address, member.run_id.clone()));
             let nodes = change
@@ -181,13 +181,13 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &PlannedWorkChange) -> Resu
         }
         PlannedWorkChange::EndDrain { host, on } => {
             let mut drain = drain(change, *host, *on)?;
-            if !drain.is_in_force() {
+            if !drain.is_active() {
                 return Ok(());
             }
             drain.stage = DrainStage::Returning;
             // Those that never moved are there, unless they are about to move.
             let state = &change.state;
-            let is_away = |id: &GroupId, taken: &TakenPrimary| {
+            let is_away = |id: &GroupId, taken: &DrainedPrimary| {
                 let group = state.group(*id);
                 group.is_some_and(|group| group.primary != taken.address || group.failover.is_some())
             };
@@ -196,7 +196,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &PlannedWorkChange) -> Resu
         }
         PlannedWorkChange::KeepPrimaries { host, groups } => {
             let mut drain = drain(change, *host, None)?;
-            if drain.is_in_force() {
+            if drain.is_active() {
                 // The host is drained anew: what was decided for its return is void.
                 return Err(Rejection::Moved);
             }
@@ -208,7 +208,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &PlannedWorkChange) -> Resu
             if !groups.is_empty() {
                 wish(change, groups)?;
             }
-            redis_clusters::wish(change, shards);
+            redis_clusters::set_goals(change, shards);
         }
         PlannedWorkChange::TakeOver { lost, takeover } => {
             let now = change.now();
@@ -217,7 +217,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &PlannedWorkChange) -> Resu
             // A region that takes over is not lost itself.
             takeovers.remove(&takeover.to);
             takeovers.insert(lost.clone(), takeover.clone());
-            change.mark();
+            change.mark_changed();
         }
         PlannedWorkChange::Split {
             pool,
@@ -235,7 +235,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &PlannedWorkChange) -> Resu
 }
 
 /// Stores the placement goals that are still achievable. Rejects the change if none is.
-fn wish(change: &mut Change<'_>, groups: &BTreeMap<GroupId, Option<PrimaryWish>>) -> Result<(), Rejection> {
+fn wish(change: &mut ApplyContext<'_>, groups: &BTreeMap<GroupId, Option<DesiredPrimary>>) -> Result<(), Rejection> {
     let is_possible = |group: &Group, to: Address| group.primary != to && group.members.contains_key(&to);
     let known = groups
         .iter()
@@ -262,7 +262,7 @@ fn wish(change: &mut Change<'_>, groups: &BTreeMap<GroupId, Option<PrimaryWish>>
     Ok(())
 }
 
-fn drain(change: &Change<'_>, host: IpAddr, on: Option<Revision>) -> Result<Drain, Rejection> {
+fn drain(change: &ApplyContext<'_>, host: IpAddr, on: Option<Revision>) -> Result<Drain, Rejection> {
     let drain = change.state.drain(host).ok_or(Rejection::Moved)?;
     if on.is_some_and(|on| on != drain.version) {
         return Err(Rejection::Moved);
@@ -270,7 +270,7 @@ fn drain(change: &Change<'_>, host: IpAddr, on: Option<Revision>) -> Result<Drai
     Ok(drain.as_ref().clone())
 }
 
-fn begin(change: &mut Change<'_>, new: &NewDrain) -> Result<(), Rejection> {
+fn begin(change: &mut ApplyContext<'_>, new: &NewDrain) -> Result<(), Rejection> {
     let is_away = |host: IpAddr| new.hosts.contains(&host) || change.state.is_drained(host);
     if new.hosts.is_empty() || !change.state.keeps_majority(is_away) {
         return Err(Rejection::Moved);
@@ -283,7 +283,8 @@ fn begin(change: &mut Change<'_>, new: &NewDrain) -> Result<(), Rejection> {
         let group = change.state.group(id).ok_or(Rejection::Moved)?;
         let is_left = |copy: &Address| {
             let member = group.members.get(copy).filter(|member| member.quarantine.is_none());
-            member.is_some_and(|member| member.has_copy() || *copy == group.primary) && !group.is_on(*copy, is_away)
+            member.is_some_and(|member| member.has_current_data() || *copy == group.primary)
+                && !group.is_on_host(*copy, is_away)
         };
         let is_safe = copies.iter().any(is_left) || defects::is_on(Mutation::LastCopyDrained);
         if !is_safe && !new.partly {
@@ -291,14 +292,14 @@ fn begin(change: &mut Change<'_>, new: &NewDrain) -> Result<(), Rejection> {
         }
     }
     for host in new.hosts.iter().copied() {
-        let known = change.state.drain(host).filter(|drain| drain.is_in_force()).cloned();
+        let known = change.state.drain(host).filter(|drain| drain.is_active()).cloned();
         // One that was on its way back begins anew, with what it has not got back yet.
         let before = change.state.drain(host).map(|drain| drain.primaries.clone());
         let mut primaries = before.unwrap_or_default();
         if known.is_none() {
             for group in change.state.primaries_on(host) {
                 let (address, at) = (group.primary, change.revision);
-                primaries.entry(group.id).or_insert(TakenPrimary { address, at });
+                primaries.entry(group.id).or_insert(DrainedPrimary { address, at });
             }
         }
         let mut ignored_proxies = new.ignored_proxies.clone();
@@ -320,9 +321,9 @@ fn begin(change: &mut Change<'_>, new: &NewDrain) -> Result<(), Rejection> {
 }
 
 /// Updates which drained hosts should get a group's primary back, after that primary has moved.
-pub(super) fn primary_moved(change: &mut Change<'_>, id: GroupId, from: Address, to: Address, automatic: bool) {
-    let taken = |(host, drain): (&IpAddr, &Arc<Drain>)| Some((*host, drain.is_in_force(), *drain.primaries.get(&id)?));
-    let taken: Vec<(IpAddr, bool, TakenPrimary)> = change.state.drains().filter_map(taken).collect();
+pub(super) fn primary_moved(change: &mut ApplyContext<'_>, id: GroupId, from: Address, to: Address, automatic: bool) {
+    let taken = |(host, drain): (&IpAddr, &Arc<Drain>)| Some((*host, drain.is_active(), *drain.primaries.get(&id)?));
+    let taken: Vec<(IpAddr, bool, DrainedPrimary)> = change.state.drains().filter_map(taken).collect();
     let returned = taken
         .iter()
         .find(|(_, in_force, taken)| !in_force && taken.address == to);

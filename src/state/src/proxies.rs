@@ -19,17 +19,17 @@ mod ring_id;
 #[allow(clippy::unwrap_used)]
 mod tests;
 
-use cfgserver_model::{Age, DAY_MS};
+use cfgserver_model::{DAY_MS, DurationMs};
 pub use known::KnownProxies;
-pub use registry::{ClientLists, ProxyRow, Registry, RunningPool};
+pub use registry::{AllowlistSupport, ProxyRegistry, ProxyRow, RunningPool};
 pub use report::{
-    HANGS, NAMED, ProxyNews, ProxyReport, ProxyRequest, ProxyState, REST_MS_MAX, RESTS, SeenProxy, char_word,
-    is_localhost,
+    COOLDOWN_MS_MAX, COOLDOWN_PREFIX, HANGS_FLAG, NAMED_FLAG, ObservedProxy, ProxyReport, ProxyRequest, ProxyState,
+    ProxyUpdate, char_sign_flag, is_localhost,
 };
 pub use ring_id::{ring_id, ring_id_of_document};
 
 /// An agent counts as unreachable after this long without a report (they report every minute). Its
 /// proxy keeps running with its current addresses, and misses any switch.
-pub const SILENT_MS: Age = 120_000;
+pub const AGENT_TIMEOUT_MS: DurationMs = 120_000;
 /// An agent that has not reported for this long is forgotten.
-const FORGOTTEN_MS: Age = DAY_MS;
+const FORGET_AFTER_MS: DurationMs = DAY_MS;

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_model::pools::{Pool, PoolName};
 use cfgserver_model::{Address, GroupName, ReadOverride};
 
-use crate::apply::Change;
+use crate::apply::ApplyContext;
 use crate::{AppliedFile, Rejection};
 
 /// Stores the read replicas that the leader has chosen. Skips pools and replicas that were removed
 /// meanwhile.
-pub(super) fn set(change: &mut Change<'_>, pools: &BTreeMap<PoolName, BTreeMap<GroupName, BTreeSet<Address>>>) {
+pub(super) fn set(change: &mut ApplyContext<'_>, pools: &BTreeMap<PoolName, BTreeMap<GroupName, BTreeSet<Address>>>) {
     for (name, groups) in pools {
         let known = change.state.pool(name.as_str());
         let Some(known) = known.filter(|pool| pool.config.reads.read_replicas).cloned() else {
@@ -34,7 +34,7 @@ pub(super) fn set(change: &mut Change<'_>, pools: &BTreeMap<PoolName, BTreeMap<G
 
 /// Gives the pools' read replica lists a new version if the regions differ from those of the file
 /// `before`.
-pub(super) fn locate(change: &mut Change<'_>, before: Option<&AppliedFile>) {
+pub(super) fn refresh_regions(change: &mut ApplyContext<'_>, before: Option<&AppliedFile>) {
     let places = |file: &AppliedFile| (!file.regions.is_empty()).then(|| (file.zones.clone(), file.regions.clone()));
     let after = change.state.header().fleet.as_deref();
     if before.and_then(places) == after.and_then(places) {
@@ -55,7 +55,7 @@ pub(super) fn locate(change: &mut Change<'_>, before: Option<&AppliedFile>) {
 
 /// Sets or clears an operator's override of whether one replica serves reads.
 pub(super) fn override_reads(
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     name: &GroupName,
     address: Address,
     reads: &Option<ReadOverride>,

@@ -13,7 +13,7 @@ const DEPTH_MAX: usize = 64;
 
 /// One stored key-value record of the state. A value of `None` deletes the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub struct StateRecord {
     pub key: Vec<u8>,
     /// MessagePack with field names.
     pub value: Option<Vec<u8>>,
@@ -110,14 +110,14 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 pub(super) fn decode<T: for<'de> Deserialize<'de>>(key: &[u8], value: &[u8]) -> Result<T, RecordError> {
-    read_whole(value).map_err(|reason| RecordError::Value {
+    decode_exact(value).map_err(|reason| RecordError::Value {
         key: key.to_vec(),
         reason,
     })
 }
 
 /// Decodes one MessagePack value, and rejects trailing data. The error is a human-readable message.
-pub fn read_whole<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, String> {
+pub fn decode_exact<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, String> {
     let mut reader = rmp_serde::Deserializer::from_read_ref(bytes);
     reader.set_max_depth(DEPTH_MAX);
     let value = T::deserialize(&mut reader).map_err(|error| error.to_string())?;

@@ -5,19 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_model::{
-    Address, ClusterWork, KnownNodes, RedisCluster, RedisClusterConfig, RedisClusterName, Revision, ShardNumber,
-    ShardWish, SlotGoal, SlotWork,
+    Address, ClusterWork, DesiredShardPrimary, KnownNodes, RedisCluster, RedisClusterConfig, RedisClusterName,
+    Revision, ShardNumber, SlotGoal, SlotWork,
 };
 use serde::{Deserialize, Serialize};
 
-use super::apply::Change;
+use super::apply::ApplyContext;
 use super::outcome::Rejection;
 
 /// Feature level from which all nodes store Redis Clusters.
 pub const REDIS_CLUSTERS_LEVEL: u32 = 5;
 
 /// Placement goals for shard primaries, by Redis Cluster and shard. `None` clears a goal.
-pub type ShardWishes = BTreeMap<RedisClusterName, BTreeMap<ShardNumber, Option<ShardWish>>>;
+pub type ShardGoalUpdates = BTreeMap<RedisClusterName, BTreeMap<ShardNumber, Option<DesiredShardPrimary>>>;
 
 /// A change to the replicated record of one Redis Cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ pub struct AppliedRedisCluster {
 }
 
 pub(super) fn apply(
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     name: &RedisClusterName,
     wanted: &RedisClusterChange,
 ) -> Result<(), Rejection> {
@@ -83,7 +83,7 @@ pub(super) fn apply(
         RedisClusterChange::Resume => {
             cluster.work.given_up = None;
             if let Some(halted) = cluster.work.halted.take_if(|halted| halted.goal != SlotGoal::Close) {
-                cluster.work.begin(SlotWork::new(halted.goal, change.now()));
+                cluster.work.begin_slot_work(SlotWork::new(halted.goal, change.now()));
             }
         }
         RedisClusterChange::Cancel => {
@@ -98,7 +98,7 @@ pub(super) fn apply(
 }
 
 pub(super) fn configure(
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     name: &RedisClusterName,
     wanted: &AppliedRedisCluster,
 ) -> Result<(), Rejection> {
@@ -126,7 +126,7 @@ pub(super) fn configure(
     };
     work.halted.take_if(|_| is_reshaped);
     if let Some((goal, spares)) = &wanted.begins {
-        work.begin(SlotWork::new(*goal, change.now()));
+        work.begin_slot_work(SlotWork::new(*goal, change.now()));
         work.freed.extend(spares);
     }
     change.put_redis_cluster(RedisCluster {
@@ -141,7 +141,7 @@ pub(super) fn configure(
 }
 
 /// Stores the placement goals of a rebalance.
-pub(super) fn wish(change: &mut Change<'_>, wishes: &ShardWishes) {
+pub(super) fn set_goals(change: &mut ApplyContext<'_>, wishes: &ShardGoalUpdates) {
     for (name, shards) in wishes {
         let Some(known) = change.state.redis_cluster(name.as_str()) else {
             continue;
@@ -158,12 +158,15 @@ pub(super) fn wish(change: &mut Change<'_>, wishes: &ShardWishes) {
 }
 
 /// Forgets the shard primaries that a drain moved off `host`, so that they are not moved back.
-pub(super) fn forget_drain(change: &mut Change<'_>, host: IpAddr) {
+pub(super) fn forget_drain(change: &mut ApplyContext<'_>, host: IpAddr) {
     let clusters: Vec<_> = change.state.redis_clusters_on(host).cloned().collect();
-    for known in clusters.iter().filter(|known| known.taken_from(host).next().is_some()) {
+    for known in clusters
+        .iter()
+        .filter(|known| known.shards_drained_from(host).next().is_some())
+    {
         let mut cluster = RedisCluster::clone(known);
         known
-            .taken_from(host)
+            .shards_drained_from(host)
             .for_each(|shard| _ = cluster.work.taken.remove(&shard));
         change.put_redis_cluster(cluster);
     }
@@ -171,7 +174,7 @@ pub(super) fn forget_drain(change: &mut Change<'_>, host: IpAddr) {
 
 /// Whether each shard with a node on one of `hosts` also has a node on an available host.
 pub(super) fn keeps_copies(
-    change: &Change<'_>,
+    change: &ApplyContext<'_>,
     hosts: impl Fn(IpAddr) -> bool,
     is_away: impl Fn(IpAddr) -> bool,
 ) -> bool {
@@ -184,7 +187,7 @@ pub(super) fn keeps_copies(
     })
 }
 
-impl Change<'_> {
+impl ApplyContext<'_> {
     /// Stores a Redis Cluster under a new version.
     fn put_redis_cluster(&mut self, mut cluster: RedisCluster) {
         cluster.version = self.revision;

@@ -26,7 +26,7 @@ impl<'a> Regions<'a> {
 
     /// Returns the fleet's regions if `wanted` is one of them, and otherwise an error message for
     /// the operator.
-    pub fn with(state: &'a State, wanted: &str) -> Result<Self, String> {
+    pub fn containing(state: &'a State, wanted: &str) -> Result<Self, String> {
         let Some(regions) = Self::of(state) else {
             return Err("the fleet has no regions: name them in the fleet file, under [regions]".to_owned());
         };

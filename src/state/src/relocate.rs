@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Address, EventKind, Failover, Group, GroupId, ReconfStep, Revision, Stage};
+use cfgserver_model::{Address, EventKind, Failover, FailoverStage, Group, GroupId, ReconfStep, Revision};
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{Change, replica_of};
+use crate::apply::{ApplyContext, replica_of};
 use crate::failover::switch;
 use crate::{Rejection, State};
 
@@ -27,9 +27,9 @@ pub struct Relocation {
 }
 
 /// Maps each moved member to its new address, or to `None` if the member is forgotten.
-struct Places(BTreeMap<Address, Option<Address>>);
+struct AddressRemap(BTreeMap<Address, Option<Address>>);
 
-impl Places {
+impl AddressRemap {
     fn of(&self, address: Address) -> Option<Address> {
         self.0.get(&address).copied().unwrap_or(Some(address))
     }
@@ -44,8 +44,8 @@ impl Places {
     }
 }
 
-pub(super) fn apply(change: &mut Change<'_>, relocations: &[Relocation]) -> Result<(), Rejection> {
-    let planned = relocations.iter().map(|one| change.planned(one.group, one.on));
+pub(super) fn apply(change: &mut ApplyContext<'_>, relocations: &[Relocation]) -> Result<(), Rejection> {
+    let planned = relocations.iter().map(|one| change.group_at_version(one.group, one.on));
     let groups = planned.collect::<Result<Vec<Group>, Rejection>>()?;
     let ids: BTreeSet<GroupId> = groups.iter().map(|group| group.id).collect();
     if ids.len() != groups.len() {
@@ -81,7 +81,7 @@ impl State {
 }
 
 /// Releases an address for the primary of a new group, if only a quarantined replica has it.
-pub(super) fn release_quarantined(change: &mut Change<'_>, address: Address) -> Result<(), Rejection> {
+pub(super) fn release_quarantined(change: &mut ApplyContext<'_>, address: Address) -> Result<(), Rejection> {
     let Some(group) = change.state.quarantined_at(address).cloned() else {
         return Ok(());
     };
@@ -91,8 +91,8 @@ pub(super) fn release_quarantined(change: &mut Change<'_>, address: Address) -> 
 }
 
 /// Releases the address of an instance that has left a group. Fails for a joining instance.
-fn forget_former_member(change: &mut Change<'_>, address: Address) -> Result<(), Rejection> {
-    let Some(id) = change.state.outsider(address) else {
+fn forget_former_member(change: &mut ApplyContext<'_>, address: Address) -> Result<(), Rejection> {
+    let Some(id) = change.state.joining_or_left_group(address) else {
         return Ok(());
     };
     let mut membership = change.state.membership(id).ok_or(Rejection::Moved)?.as_ref().clone();
@@ -101,7 +101,11 @@ fn forget_former_member(change: &mut Change<'_>, address: Address) -> Result<(),
     Ok(())
 }
 
-fn places(change: &Change<'_>, group: &Group, moves: &BTreeMap<Address, Option<Address>>) -> Result<Places, Rejection> {
+fn places(
+    change: &ApplyContext<'_>,
+    group: &Group,
+    moves: &BTreeMap<Address, Option<Address>>,
+) -> Result<AddressRemap, Rejection> {
     let mut places = BTreeMap::new();
     for (from, to) in moves {
         let is_named = group.hosts.contains_key(from);
@@ -112,7 +116,8 @@ fn places(change: &Change<'_>, group: &Group, moves: &BTreeMap<Address, Option<A
         let mut candidates = group.failover.iter().flat_map(Failover::candidates);
         let stays_member = is_named || *from == group.primary || candidates.any(|(candidate, _)| candidate == *from);
         let is_free = |place: &Address| {
-            let is_recorded = change.state.group_at(*place).is_some() || change.state.outsider(*place).is_some();
+            let is_recorded =
+                change.state.group_at(*place).is_some() || change.state.joining_or_left_group(*place).is_some();
             !is_recorded && !places.values().any(|taken| *taken == Some(*place))
         };
         let place = match to {
@@ -125,10 +130,10 @@ fn places(change: &Change<'_>, group: &Group, moves: &BTreeMap<Address, Option<A
         };
         places.insert(*from, place);
     }
-    Ok(Places(places))
+    Ok(AddressRemap(places))
 }
 
-fn move_members(change: &mut Change<'_>, mut group: Group, places: &Places) {
+fn move_members(change: &mut ApplyContext<'_>, mut group: Group, places: &AddressRemap) {
     let from_host = group.hosts.get(&group.primary).cloned();
     places.rekey(&mut group.members);
     places.rekey(&mut group.hosts);
@@ -164,7 +169,7 @@ fn move_members(change: &mut Change<'_>, mut group: Group, places: &Places) {
         }
         None => {
             for to in places.0.values().flatten().filter(|to| !to.is_placeholder()) {
-                change.tell(group.id, EventKind::Replica(replica_of(&group, *to)));
+                change.emit(group.id, EventKind::Replica(replica_of(&group, *to)));
             }
         }
     }
@@ -172,7 +177,7 @@ fn move_members(change: &mut Change<'_>, mut group: Group, places: &Places) {
 }
 
 /// Updates the last `apply`'s record of instances given by host name to their new addresses.
-fn move_in_applied(change: &mut Change<'_>, id: GroupId, places: &Places) {
+fn move_in_applied(change: &mut ApplyContext<'_>, id: GroupId, places: &AddressRemap) {
     let Some(before) = change.state.applied(id).cloned() else {
         return;
     };
@@ -192,22 +197,22 @@ fn move_in_applied(change: &mut Change<'_>, id: GroupId, places: &Places) {
 
 /// Starts a new epoch. An open failover continues in it, as it would under a new leader (*the log
 /// is enough*).
-fn next_epoch(change: &mut Change<'_>, group: &mut Group) {
+fn next_epoch(change: &mut ApplyContext<'_>, group: &mut Group) {
     group.epoch += 1;
     if let Some(failover) = &mut group.failover {
         failover.epoch = group.epoch;
     }
-    change.tell(group.id, EventKind::NewEpoch(group.epoch));
+    change.emit(group.id, EventKind::NewEpoch(group.epoch));
 }
 
 /// Updates the addresses in an open failover. Run ids are kept, so a different process at the new
 /// address is treated as a restart.
-fn move_in_failover(failover: &mut Failover, places: &Places) {
+fn move_in_failover(failover: &mut Failover, places: &AddressRemap) {
     let twin = failover.twin.iter_mut().map(|twin| &mut twin.address);
     for address in twin.chain([&mut failover.candidate, &mut failover.old_primary]) {
         *address = places.of(*address).unwrap_or(*address);
     }
-    if let Stage::Reconfigure { steps } = &mut failover.stage {
+    if let FailoverStage::Reconfigure { steps } = &mut failover.stage {
         places.rekey(steps);
         for (_, step) in steps.iter_mut().filter(|(address, _)| address.is_placeholder()) {
             *step = ReconfStep::GivenUp;

@@ -13,12 +13,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_model::access::{User, Users};
-use cfgserver_model::pools::{Joins, Pool, PoolName};
+use cfgserver_model::pools::{JoinedPoolsRecord, Pool, PoolName};
 use cfgserver_model::{
-    Address, ClusterId, Drain, Group, GroupId, GroupName, Membership, Node, NodeId, PlannedWork, RedisCluster,
-    RedisClusterName, Revision, RunId, Standing, Takeover, Times, Timestamp, is_default,
+    Address, ClockReading, ClusterId, Drain, Group, GroupId, GroupName, Membership, Node, NodeId, OrderAuthority,
+    PlannedWorkMode, RedisCluster, RedisClusterName, RegionTakeover, Revision, RunId, Timestamp, is_default,
 };
-use identifiers::Identifiers;
+use identifiers::GroupsById;
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,8 @@ use serde::{Deserialize, Serialize};
 use crate::invariants::check_pools;
 use crate::record::{RecordKey, decode, encode};
 use crate::{
-    AppliedFile, AppliedGroup, Forgotten, History, Record, RecordError, Rollout, SharedSettings, Touched, check,
+    AppliedFile, AppliedGroup, DirtyRecords, History, LostRevisions, RecordError, Rollout, SharedSettings, StateRecord,
+    check,
 };
 
 /// Upper bound for stored counters. A higher value cannot come from counting, and a lower one
@@ -37,7 +38,7 @@ const COUNT_MAX: u64 = 1 << 62;
 /// only a few pointers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    header: Header,
+    header: StateHeader,
     groups: OrdMap<GroupId, Arc<Group>>,
     // One pointer: a connection sees at once whether any user has changed.
     users: Arc<Users>,
@@ -60,8 +61,8 @@ pub struct State {
     names: OrdMap<GroupName, GroupId>,
     addresses: OrdMap<Address, GroupId>,
     // Several groups may have seen the same process or data: *known identity* looks for that.
-    run_ids: Identifiers,
-    replids: Identifiers,
+    run_ids: GroupsById,
+    replids: GroupsById,
     moves: OrdSet<(Revision, GroupId)>,
     wishes: OrdSet<GroupId>,
     // An index, derived from `pools`.
@@ -70,7 +71,7 @@ pub struct State {
 
 /// The cluster-wide part of the replicated state, stored as one record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Header {
+pub struct StateHeader {
     /// The cluster id, once the cluster is bootstrapped.
     pub cluster: Option<ClusterId>,
     /// The feature level that every node supports.
@@ -97,37 +98,37 @@ pub struct Header {
     pub fleet: Option<Arc<AppliedFile>>,
     /// Whether planned work is running, paused or off.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub planned_work: PlannedWork,
+    pub planned_work: PlannedWorkMode,
     /// Raised by each restore or recovery, to its Unix time in milliseconds; 0 before the first.
     #[serde(default, skip_serializing_if = "is_default")]
     pub generation: u64,
     /// Whether this cluster sends orders or only observes, because another cluster may manage the
     /// same instances.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub standing: Standing,
+    pub standing: OrderAuthority,
     /// The revisions lost in the last restore; `None` if there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub forgotten: Option<Forgotten>,
+    pub forgotten: Option<LostRevisions>,
     /// Regions that operators have declared lost, each with the region that takes over.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub takeovers: BTreeMap<String, Takeover>,
+    pub takeovers: BTreeMap<String, RegionTakeover>,
     /// The revision of the last change of any user; 0 when there was none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub users_changed: Revision,
     /// The joined (active-active) pools.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub joins: Arc<Joins>,
+    pub joins: Arc<JoinedPoolsRecord>,
 }
 
 impl State {
-    pub fn header(&self) -> &Header {
+    pub fn header(&self) -> &StateHeader {
         &self.header
     }
 
     /// Returns `now` with its log time raised to the state's clock, so that a new entry is never
     /// older than the last one.
-    pub fn times(&self, now: Times) -> Times {
-        Times {
+    pub fn times(&self, now: ClockReading) -> ClockReading {
+        ClockReading {
             log: self.header.now.max(now.log),
             ..now
         }
@@ -235,7 +236,7 @@ impl State {
         &mut self.history
     }
 
-    pub(super) fn header_mut(&mut self) -> &mut Header {
+    pub(super) fn header_mut(&mut self) -> &mut StateHeader {
         &mut self.header
     }
 
@@ -244,7 +245,7 @@ impl State {
         let id = group.id;
         self.take(id);
         self.names.insert(group.name.clone(), id);
-        self.moves.insert((group.moved_at(), id));
+        self.moves.insert((group.primary_changed_at(), id));
         if group.wish.is_some() {
             self.wishes.insert(id);
         }
@@ -265,7 +266,7 @@ impl State {
     pub(super) fn take(&mut self, id: GroupId) -> Option<Arc<Group>> {
         let group = self.groups.remove(&id)?;
         self.names.remove(&group.name);
-        self.moves.remove(&(group.moved_at(), id));
+        self.moves.remove(&(group.primary_changed_at(), id));
         self.wishes.remove(&id);
         for address in group.addresses() {
             if self.addresses.get(address) == Some(&id) {
@@ -284,9 +285,9 @@ impl State {
     }
 
     /// Encodes the header and the records in `touched` for storage.
-    pub fn records(&self, touched: &Touched) -> Vec<Record> {
+    pub fn records(&self, touched: &DirtyRecords) -> Vec<StateRecord> {
         // Taken apart: a new kind of record does not compile until it is written.
-        let Touched {
+        let DirtyRecords {
             groups,
             users,
             pools,
@@ -311,18 +312,18 @@ impl State {
     }
 
     /// Encodes all records, for a snapshot.
-    pub fn all_records(&self) -> Vec<Record> {
+    pub fn all_records(&self) -> Vec<StateRecord> {
         self.records(&self.everything())
     }
 
     /// Returns the keys and values of all records, as stored in snapshots and backups.
-    pub fn pairs(&self) -> Vec<(Bytes, Bytes)> {
-        let pair = |record: Record| Some((record.key.into(), record.value?.into()));
+    pub fn key_values(&self) -> Vec<(Bytes, Bytes)> {
+        let pair = |record: StateRecord| Some((record.key.into(), record.value?.into()));
         self.all_records().into_iter().filter_map(pair).collect()
     }
 
     /// Returns the keys of all stored records.
-    fn everything(&self) -> Touched {
+    fn everything(&self) -> DirtyRecords {
         // Taken apart: a new field does not compile until it is stored, or known as an index.
         let Self {
             header: _,
@@ -345,7 +346,7 @@ impl State {
             wishes: _,
             splitting: _,
         } = self;
-        Touched {
+        DirtyRecords {
             groups: groups.keys().copied().collect(),
             users: users.records().map(|(name, _)| name.clone()).collect(),
             pools: pools.keys().cloned().collect(),
@@ -358,7 +359,7 @@ impl State {
         }
     }
 
-    fn record(&self, key: &RecordKey) -> Record {
+    fn record(&self, key: &RecordKey) -> StateRecord {
         let value = match key {
             RecordKey::Header => Some(encode(&self.header)),
             RecordKey::Group(id) => self.groups.get(id).map(|group| encode(group.as_ref())),
@@ -371,7 +372,7 @@ impl State {
             RecordKey::History(revision) => self.history.get(*revision).map(|record| encode(record.as_ref())),
             RecordKey::Rollout => self.rollout.as_ref().map(|rollout| encode(rollout.as_ref())),
         };
-        Record {
+        StateRecord {
             key: key.to_bytes(),
             value,
         }

@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cfgserver_model::pools::Pool;
-use cfgserver_model::{Address, By, Group, Member, Membership, NodeId, OldCopy, PlannedWork, Revision, Timestamp};
+use cfgserver_model::{
+    Address, Group, Member, Membership, NodeId, PlannedWorkMode, RequestedBy, Revision, StaleReason, Timestamp,
+};
 use serde::{Deserialize, Serialize};
 
-use crate::apply::Change;
-use crate::{Changed, ChangedValue, Happened, HistoryRecord, LEVEL, ObjectKind, State};
+use crate::apply::ApplyContext;
+use crate::{ChangedValue, HistoryEvent, HistoryRecord, LEVEL, ObjectKind, OperatorChange, State};
 
 /// Converts a time to a revision. No cluster makes a change every microsecond, so the result
 /// exceeds all revisions that the former cluster made after the backup, and those of an earlier
@@ -21,7 +23,7 @@ const MS_MAX: u64 = 1 << 50;
 /// The range of revisions unknown to a restored cluster: the former cluster may have made them
 /// after the backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Forgotten {
+pub struct LostRevisions {
     /// The revision of the backup.
     pub after: Revision,
     /// The first revision of the restored cluster.
@@ -38,7 +40,7 @@ impl State {
 
     /// Whether this pool version was made after the backup, so that a proxy running it may have a
     /// newer ring than the cluster.
-    pub fn has_forgotten(&self, pool: &Pool, version: Revision) -> bool {
+    pub fn is_version_lost(&self, pool: &Pool, version: Revision) -> bool {
         let forgotten = self.header().forgotten.filter(|_| self.is_from_backup(pool));
         forgotten.is_some_and(|forgotten| forgotten.after < version && version < forgotten.until)
     }
@@ -46,16 +48,16 @@ impl State {
     /// Converts a backup's state into the initial state of a cluster whose only node is `node`.
     /// Pauses planned work, and records the restore in the audit log.
     #[must_use]
-    pub fn restored(self, node: NodeId, taken: Timestamp, now: Timestamp, by: By) -> Self {
-        let mut state = self.founded_again(node, now);
+    pub fn restored(self, node: NodeId, taken: Timestamp, now: Timestamp, by: RequestedBy) -> Self {
+        let mut state = self.rebootstrapped(node, now);
         let header = state.header_mut();
         header.founded = LEVEL;
         header.nodes.clear();
         header.shared.announced.clear();
         // The new data directory has another id: the former node of this number is refused all the same.
         header.removed.remove(&node);
-        if header.planned_work != PlannedWork::Off {
-            header.planned_work = PlannedWork::Paused;
+        if header.planned_work != PlannedWorkMode::Off {
+            header.planned_work = PlannedWorkMode::Paused;
         }
         let (date, time) = taken.date_and_time();
         let value = ChangedValue {
@@ -65,11 +67,11 @@ impl State {
             after: Some(format!("{date} {time} UTC").into()),
             names: vec![ObjectKind::CLUSTER.into()],
         };
-        let changed = Changed {
+        let changed = OperatorChange {
             values: vec![value],
             left_out: 0,
         };
-        let (revision, what) = (state.revision(), Happened::Changed(changed));
+        let (revision, what) = (state.revision(), HistoryEvent::Changed(changed));
         state.history_mut().put(
             revision,
             HistoryRecord {
@@ -90,7 +92,7 @@ impl State {
     /// versions are higher than before. Work in progress is aborted, because the fleet may have
     /// changed.
     #[must_use]
-    pub fn founded_again(mut self, node: NodeId, now: Timestamp) -> Self {
+    pub fn rebootstrapped(mut self, node: NodeId, now: Timestamp) -> Self {
         let known = self.revision();
         let revision = known.max(now.0.min(MS_MAX) * REVISIONS_PER_MS) + 1;
         self.forget_other_nodes(node);
@@ -101,7 +103,7 @@ impl State {
             _ => known,
         };
         let header = self.header_mut();
-        header.forgotten = Some(Forgotten { after, until: revision });
+        header.forgotten = Some(LostRevisions { after, until: revision });
         header.revision = revision;
         header.now = header.now.max(now);
         for group in self.groups().cloned().collect::<Vec<_>>() {
@@ -183,7 +185,7 @@ impl State {
                 lineage,
                 synced: true,
                 non_empty: true,
-                old: Some(OldCopy::Since(since)),
+                old: Some(StaleReason::Since(since)),
                 ..Member::default()
             };
             self.put_membership(group.id, membership);
@@ -239,20 +241,20 @@ impl State {
 fn forget_since_when(group: &mut Group) {
     for address in Vec::from_iter(group.members.keys().copied()) {
         let replaced_at = group.switches_from(address).next_back().map(|switch| switch.at);
-        let is_of_switch = |old: &OldCopy| match old {
-            OldCopy::Since(since) => replaced_at.is_some_and(|at| *since <= at),
-            OldCopy::Restarted => false,
+        let is_of_switch = |old: &StaleReason| match old {
+            StaleReason::Since(since) => replaced_at.is_some_and(|at| *since <= at),
+            StaleReason::Restarted => false,
         };
         if let Some(member) = group.members.get_mut(&address)
             && member.old.as_ref().is_some_and(is_of_switch)
         {
-            member.old = Some(OldCopy::Restarted);
+            member.old = Some(StaleReason::Restarted);
         }
     }
 }
 
 /// Marks the primary of a restored group as confirmed by observation, so that lookups return it.
-pub(super) fn prove(mut group: Group, change: &mut Change<'_>) {
+pub(super) fn confirm_primary(mut group: Group, change: &mut ApplyContext<'_>) {
     if !group.unproven {
         return;
     }
@@ -260,7 +262,7 @@ pub(super) fn prove(mut group: Group, change: &mut Change<'_>) {
     // Whoever was refused their documents gets a new version.
     for name in change.state.pools_of(&group.name).to_vec() {
         if let Some(pool) = change.state.pool(name.as_str()).cloned() {
-            change.replace_pool(pool.renewed(change.revision));
+            change.replace_pool(pool.with_version(change.revision));
         }
     }
     change.put(group);
@@ -272,18 +274,18 @@ mod tests {
     use std::collections::BTreeMap;
 
     use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
-    use cfgserver_model::ring::Rules;
+    use cfgserver_model::ring::RingConfig;
     use cfgserver_model::testing::{ADDRESSES, group, member};
-    use cfgserver_model::{Address, OwnSettings, Switch};
+    use cfgserver_model::{Address, SettingOverrides, Switch};
 
     use super::*;
-    use crate::{Command, Entry, FleetChange, NewGroup, Outcome, PoolChange, apply};
+    use crate::{Command, CommandOutcome, Entry, FleetChange, NewGroup, PoolChange, apply};
 
     const NEW: Address = ADDRESSES[2];
 
     fn done(state: &mut State, command: Command) -> bool {
         let applied = apply(state, &Entry::new(command, Timestamp(9)));
-        !matches!(applied.outcome, Outcome::Rejected(_))
+        !matches!(applied.outcome, CommandOutcome::Rejected(_))
     }
 
     /// A group whose primary was seen, from a backup.
@@ -326,15 +328,15 @@ mod tests {
             to_run_id: None,
         });
         let mut mark = |at| {
-            let old = Some(OldCopy::Since(Timestamp(at)));
+            let old = Some(StaleReason::Since(Timestamp(at)));
             group.members.insert(NEW, Member { old, ..member("b") });
             forget_since_when(&mut group);
             group.members[&NEW].old
         };
-        assert_eq!(mark(5), Some(OldCopy::Restarted));
+        assert_eq!(mark(5), Some(StaleReason::Restarted));
         assert_eq!(
             mark(6),
-            Some(OldCopy::Since(Timestamp(6))),
+            Some(StaleReason::Since(Timestamp(6))),
             "it had followed, and was cut off"
         );
     }
@@ -344,7 +346,7 @@ mod tests {
             primary: NEW,
             instances: vec![(NEW, None)],
             quorum: 1,
-            own: OwnSettings::default(),
+            own: SettingOverrides::default(),
         };
         let change = FleetChange {
             groups: BTreeMap::from([(group().name, new)]),
@@ -384,7 +386,7 @@ mod tests {
         };
         let change = PoolChange {
             on: state.pool("p").map_or(0, |pool| pool.changed),
-            config: Some(PoolConfig::new(Rules::default(), vec![server]).into()),
+            config: Some(PoolConfig::new(RingConfig::default(), vec![server]).into()),
         };
         let change = FleetChange {
             pools: BTreeMap::from([(PoolName::new("p").unwrap(), change)]),
@@ -400,7 +402,7 @@ mod tests {
         put_pool(&mut state, 1);
         let known = state.revision();
         let restore = |state: State, now| state.restored(1, Timestamp(5), Timestamp(now), None);
-        let forgets = |state: &State, version| state.has_forgotten(state.pool("p").unwrap(), version);
+        let forgets = |state: &State, version| state.is_version_lost(state.pool("p").unwrap(), version);
         let mut state = restore(state, 1_000);
         let first = state.revision();
         let versions = [known, known + 1, first - 1, first];

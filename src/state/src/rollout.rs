@@ -7,18 +7,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Age, GroupName, Revision, Timestamp};
+use cfgserver_model::{Address, DurationMs, GroupName, Revision, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::Rejection;
-use crate::apply::Change;
+use crate::apply::ApplyContext;
 
 /// The options with which `apply` starts a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NewRollout {
+pub struct RolloutOptions {
     /// How long the first group runs with the new settings before the others get them.
-    pub soak_ms: Age,
+    pub soak_ms: DurationMs,
     /// Restricts the rollout to these pools and groups; empty means all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub only: Vec<String>,
@@ -36,7 +36,7 @@ pub struct Rollout {
     pub begun: Revision,
     pub at: Timestamp,
     /// The options that the rollout was started with.
-    pub wanted: NewRollout,
+    pub wanted: RolloutOptions,
     /// The stage that the rollout has reached.
     pub stage: RolloutStage,
     /// Instances that have the new settings but would lose them on restart, because `CONFIG
@@ -52,10 +52,10 @@ pub enum RolloutStage {
     /// No instance has been changed yet.
     Begun,
     /// The first (canary) group is being changed.
-    First(FirstGroup),
+    First(CanaryGroup),
     /// The first group has the new settings; the others wait for the soak time to pass.
     Soaking {
-        first: FirstGroup,
+        first: CanaryGroup,
         /// End of the soak time, in cluster time.
         until: Timestamp,
     },
@@ -75,7 +75,7 @@ pub enum RolloutStage {
 
 /// The group that a rollout changes before all others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FirstGroup {
+pub struct CanaryGroup {
     pub group: GroupName,
     /// Instances that were already down or out of sync, and so do not stop the rollout.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -84,7 +84,7 @@ pub struct FirstGroup {
 
 /// The leader's progress update for a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RolloutNews {
+pub struct RolloutUpdate {
     /// The revision that started the rollout, which identifies it.
     pub begun: Revision,
     /// The stage that the rollout has reached.
@@ -105,7 +105,7 @@ impl Rollout {
 }
 
 /// Starts a rollout. Carries over the list of instances that could not save their settings.
-pub(super) fn begin(change: &mut Change<'_>, wanted: &NewRollout) {
+pub(super) fn begin(change: &mut ApplyContext<'_>, wanted: &RolloutOptions) {
     let unsaved = change.state.rollout().map(|last| last.unsaved.clone());
     change.put_rollout(Rollout {
         begun: change.revision,
@@ -117,7 +117,7 @@ pub(super) fn begin(change: &mut Change<'_>, wanted: &NewRollout) {
 }
 
 /// Records a rollout's progress. Rejects the update if the rollout has ended or been replaced.
-pub(super) fn report(change: &mut Change<'_>, news: &RolloutNews) -> Result<(), Rejection> {
+pub(super) fn report(change: &mut ApplyContext<'_>, news: &RolloutUpdate) -> Result<(), Rejection> {
     let open = change
         .state
         .rollout()

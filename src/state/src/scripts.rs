@@ -10,9 +10,9 @@
 mod queue;
 
 use cfgserver_model::{Endpoint, Group};
-pub use queue::{End, JobId, JobResult, JobState, Pending, Queue};
+pub use queue::{JobId, JobResult, JobState, PendingScript, ScriptExitStatus, ScriptQueue};
 
-use crate::sentinel::{Level, Published};
+use crate::sentinel::{EventLevel, RenderedEvent};
 
 /// A script's path, followed by its arguments.
 pub type CommandLine = Vec<String>;
@@ -30,7 +30,7 @@ impl ReconfigRole {
     /// Returns a node's role in a group's switches: `Leader` only if it leads and the group is in
     /// mode `manage`.
     pub fn of(group: &Group, leads: bool) -> Self {
-        if leads && group.config.mode == cfgserver_model::Mode::Manage {
+        if leads && group.config.mode == cfgserver_model::GroupMode::Manage {
             Self::Leader
         } else {
             Self::Observer
@@ -40,10 +40,10 @@ impl ReconfigRole {
 
 /// Returns the scripts to run for a group's event: the `notification-script` for warning-level
 /// events, and the `client-reconfig-script` for a switch. Events without a group run no scripts.
-pub fn scripts_for(event: &Published, group: &Group, role: ReconfigRole) -> Vec<CommandLine> {
+pub fn scripts_for(event: &RenderedEvent, group: &Group, role: ReconfigRole) -> Vec<CommandLine> {
     let config = &group.config;
     let mut jobs = Vec::new();
-    if event.level == Level::Warning && !config.notification_script.is_empty() {
+    if event.level == EventLevel::Warning && !config.notification_script.is_empty() {
         let payload = String::from_utf8_lossy(&event.payload).into_owned();
         jobs.push(vec![
             config.notification_script.clone(),

@@ -13,11 +13,14 @@ mod instance;
 mod warnings;
 
 pub use events::{
-    Around, Level, Published, READS_CHANNEL, SWITCH_CHANNEL, TOPOLOGY_CHANNEL, is_own_channel, publish, publish_around,
+    EventLevel, READS_CHANNEL, RenderedEvent, SWITCH_CHANNEL, StateTransition, TOPOLOGY_CHANNEL, is_extension_channel,
+    render_event, render_event_with_hosts,
 };
 pub use flags::{node_flags, primary_flags, replica_flags};
-pub use info::{GroupLines, InfoText, Layout, SentinelSection, is_safe_for_old_proxies};
-pub use instance::{ENTRY_BYTES, Extent, Held, Moment, NodeEntry, PrimaryEntry, ReplicaEntry, node_role_name};
+pub use info::{GroupLines, InfoLayout, InfoText, SentinelSection, is_safe_for_sentinel_aware_proxies};
+pub use instance::{
+    ENTRY_BYTES, FailoverHold, FieldSelection, NodeEntry, PrimaryEntry, RenderTime, ReplicaEntry, node_role_name,
+};
 pub use warnings::warnings;
 
 /// The Redis version whose Sentinel is emulated.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Naming, Node, NodeId};
+use cfgserver_model::{AnnounceMode, Node, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// The settings that all nodes share, and each node's announced address.
@@ -14,12 +14,12 @@ pub struct SharedSettings {
     /// Replies use host names for instances that have one.
     pub announce_hostnames: bool,
     /// The announced address of a node, if it is not the one at which the other nodes reach it.
-    pub announced: BTreeMap<NodeId, Announced>,
+    pub announced: BTreeMap<NodeId, AnnouncedAddress>,
 }
 
 /// The announced address of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Announced {
+pub struct AnnouncedAddress {
     /// The announced host; if empty, the host that other nodes use.
     pub host: String,
     /// The announced port; if 0, the port that other nodes use.
@@ -50,16 +50,16 @@ pub enum SharedSetting {
 
 impl SharedSettings {
     /// Returns whether clients are given host names or IP addresses of instances.
-    pub fn naming(&self) -> Naming {
+    pub fn naming(&self) -> AnnounceMode {
         if self.announce_hostnames {
-            Naming::Names
+            AnnounceMode::Names
         } else {
-            Naming::Addresses
+            AnnounceMode::Addresses
         }
     }
 
     /// Returns the host and port that a node announces to clients.
-    pub fn told(&self, id: NodeId, node: &Node) -> (String, String) {
+    pub fn announced_address(&self, id: NodeId, node: &Node) -> (String, String) {
         let announced = self.announced.get(&id);
         let host = announced.map(|announced| announced.host.as_str());
         let host = host.filter(|host| !host.is_empty()).unwrap_or(node.host());
@@ -77,6 +77,7 @@ impl SharedSettings {
             }
             SharedSetting::AnnouncePort { node, port } => self.announced.entry(*node).or_default().port = *port,
         }
-        self.announced.retain(|_, announced| *announced != Announced::default());
+        self.announced
+            .retain(|_, announced| *announced != AnnouncedAddress::default());
     }
 }

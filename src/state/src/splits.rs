@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage};
 use cfgserver_model::{
-    Address, EventKind, Failover, FormerMember, Group, GroupName, Joining, Membership, Monitored, OwnSettings,
-    ReconfStep, Revision, Stage, Twin, settings,
+    Address, EventKind, Failover, FailoverStage, FormerMember, Group, GroupName, JoiningInstance, Membership,
+    OriginalMonitorArgs, ReconfStep, Revision, SettingOverrides, SplitCandidate, settings,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::apply::Change;
+use crate::apply::ApplyContext;
 use crate::{
-    AppliedGroup, BEGUN_SPLITS_LEVEL, NewMembers, Rejection, State, SwitchProof, failover, groups, halves, members,
+    AppliedGroup, BEGUN_SPLITS_LEVEL, DesiredMembers, Rejection, State, SwitchProof, failover, groups, halves, members,
 };
 
 /// Feature level from which all nodes support splits.
@@ -50,13 +50,13 @@ impl State {
 
 /// Records new splits. The pool's configuration must already contain all their servers.
 pub(super) fn begin(
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     pool: &PoolName,
     new: &BTreeMap<GroupName, Split>,
 ) -> Result<(), Rejection> {
     let known = change.state.pool(pool.as_str()).ok_or(Rejection::Moved)?;
     // Proxies get the names of the groups that the servers are to have: that is news also where the ring stays.
-    let mut pool = known.renewed(change.revision);
+    let mut pool = known.with_version(change.revision);
     let mut splits = BTreeMap::clone(&pool.splits);
     for (name, split) in new {
         if let Some(known) = splits.get_mut(name) {
@@ -86,7 +86,7 @@ pub(super) fn begin(
 
 /// Checks that a split can start alongside the other splits of its pool.
 fn check_new(
-    change: &Change<'_>,
+    change: &ApplyContext<'_>,
     pool: &Pool,
     others: &BTreeMap<GroupName, Split>,
     (name, split): (&GroupName, &Split),
@@ -112,7 +112,11 @@ fn check_new(
 }
 
 /// Returns the pending split whose new group `twin` is to lead.
-fn of_twin<'a>(state: &'a State, group: &Group, twin: &Twin) -> Option<(&'a Arc<Pool>, &'a GroupName, &'a Split)> {
+fn of_twin<'a>(
+    state: &'a State,
+    group: &Group,
+    twin: &SplitCandidate,
+) -> Option<(&'a Arc<Pool>, &'a GroupName, &'a Split)> {
     let has_it = |split: &Split| split.from == group.name && split.instances.contains(&twin.address);
     let mut pending = state.splits().filter(|(_, _, split)| split.is_pending());
     pending.find(|(_, _, split)| has_it(split))
@@ -121,7 +125,7 @@ fn of_twin<'a>(state: &'a State, group: &Group, twin: &Twin) -> Option<(&'a Arc<
 /// Whether a split with `twin` as the new group's primary is still desired. Neither the other
 /// candidate nor the current primary may be among the departing instances: that primary must serve
 /// no clients for a while.
-pub(super) fn is_wanted(state: &State, group: &Group, candidate: Address, twin: &Twin) -> bool {
+pub(super) fn is_still_desired(state: &State, group: &Group, candidate: Address, twin: &SplitCandidate) -> bool {
     let stay = |split: &Split| {
         [candidate, group.primary]
             .iter()
@@ -133,8 +137,8 @@ pub(super) fn is_wanted(state: &State, group: &Group, candidate: Address, twin: 
 /// Completes a split's cutover, after a failover has promoted two instances and made the first the
 /// group's primary. The second and the other departing instances become the new group. The former
 /// primary is removed, so that it cannot serve proxies that have not picked up the split.
-pub(super) fn part(
-    change: &mut Change<'_>,
+pub(super) fn cut_over(
+    change: &mut ApplyContext<'_>,
     group: &mut Group,
     failover: &Failover,
     proof: &SwitchProof,
@@ -166,7 +170,7 @@ pub(super) fn part(
     membership.left.insert(former, left);
     change.put_membership(group.id, membership);
 
-    let monitored = Monitored {
+    let monitored = OriginalMonitorArgs {
         address: twin.address,
         host: hosts.get(&twin.address).cloned(),
         quorum: split.quorum,
@@ -183,7 +187,7 @@ pub(super) fn part(
     new.failover = Some(Failover {
         candidate: twin.address,
         candidate_run_id: twin.run_id.clone(),
-        stage: Stage::Reconfigure { steps },
+        stage: FailoverStage::Reconfigure { steps },
         twin: None,
         ..failover.clone()
     });
@@ -193,7 +197,7 @@ pub(super) fn part(
         from: former,
         to: twin.address,
     };
-    change.tell(id, switch);
+    change.emit(id, switch);
     change.put(new);
     let applied = AppliedGroup {
         instances: split.instances.clone(),
@@ -206,9 +210,10 @@ pub(super) fn part(
     let pool = change.state.pool(pool.as_str()).ok_or(Rejection::Moved)?;
     let mut config = pool.config.as_ref().clone();
     config.regroup(&split.servers, &name);
-    let mut pool = pool.configured(Arc::new(config), change.revision);
+    let mut pool = pool.with_config(Arc::new(config), change.revision);
     pool.moved = change.revision;
-    pool.readable.parted(&split.from, &split.instances, change.revision);
+    pool.readable
+        .remove_instances(&split.from, &split.instances, change.revision);
     put_stage(change, &mut pool, &name, SplitStage::Following { former });
     let histories = halves::begin(change, [&split.from, &name]);
     if let Some(split) = Arc::make_mut(&mut pool.splits).get_mut(&name) {
@@ -220,7 +225,7 @@ pub(super) fn part(
 
 /// Returns `own` plus the source group's credentials and connection settings, unless the fleet file
 /// sets others for the new group.
-fn with_login(group: &Group, own: &OwnSettings) -> OwnSettings {
+fn with_login(group: &Group, own: &SettingOverrides) -> SettingOverrides {
     const LOGIN: [&str; 6] = [
         "auth-user",
         "auth-pass",
@@ -231,22 +236,25 @@ fn with_login(group: &Group, own: &OwnSettings) -> OwnSettings {
     ];
     let mut all = own.clone();
     for row in settings::TABLE.iter().copied().filter(|row| LOGIN.contains(&row.name)) {
-        let is_set = own.settings.iter().any(|setting| settings::is_of(row, setting));
+        let is_set = own
+            .settings
+            .iter()
+            .any(|setting| settings::belongs_to_row(row, setting));
         if !is_set && group.own.has(row.name) {
-            all.settings.extend(settings::of_row(&group.config, row));
+            all.settings.extend(settings::settings_of_row(&group.config, row));
         }
     }
     all
 }
 
-fn put_stage(change: &Change<'_>, pool: &mut Pool, name: &GroupName, stage: SplitStage) {
+fn put_stage(change: &ApplyContext<'_>, pool: &mut Pool, name: &GroupName, stage: SplitStage) {
     if let Some(split) = Arc::make_mut(&mut pool.splits).get_mut(name) {
         (split.stage, split.version) = (stage, change.revision);
     }
 }
 
 pub(super) fn apply(
-    change: &mut Change<'_>,
+    change: &mut ApplyContext<'_>,
     pool: &PoolName,
     name: &GroupName,
     wanted: &SplitChange,
@@ -285,20 +293,20 @@ pub(super) fn apply(
 
 /// Makes the former primary join its group again as a replica, unless an operator has reassigned
 /// it.
-fn join_again(change: &mut Change<'_>, group: &Group, former: Address) -> Result<(), Rejection> {
+fn join_again(change: &mut ApplyContext<'_>, group: &Group, former: Address) -> Result<(), Rejection> {
     let Some(membership) = change.state.membership(group.id).cloned() else {
         return Ok(());
     };
     let Some(run_id) = membership.left.get(&former).and_then(|left| left.run_id.clone()) else {
         return Ok(());
     };
-    let mut new = NewMembers {
+    let mut new = DesiredMembers {
         on: membership.version,
         joining: membership.joining.clone(),
         leaving: membership.leaving.clone(),
-        ..NewMembers::default()
+        ..DesiredMembers::default()
     };
-    let joining = Joining {
+    let joining = JoiningInstance {
         run_id,
         may_discard: false,
         // What it holds is the data of the group.
@@ -319,7 +327,7 @@ fn is_still_wanted(config: &PoolConfig, name: &GroupName, split: &Split) -> bool
 }
 
 /// Ends the splits of a pool whose servers an operator has since reassigned or removed.
-pub(super) fn end_unwanted(change: &mut Change<'_>, pool: &PoolName) -> Result<(), Rejection> {
+pub(super) fn end_obsolete(change: &mut ApplyContext<'_>, pool: &PoolName) -> Result<(), Rejection> {
     let Some(pool) = change.state.pool(pool.as_str()).filter(|pool| !pool.splits.is_empty()) else {
         return Ok(());
     };
@@ -338,11 +346,11 @@ pub(super) fn end_unwanted(change: &mut Change<'_>, pool: &PoolName) -> Result<(
             continue;
         };
         let known = change.state.membership(group.id).cloned().unwrap_or_default();
-        let mut new = NewMembers {
+        let mut new = DesiredMembers {
             on: known.version,
             joining: known.joining.clone(),
             leaving: known.leaving.clone(),
-            ..NewMembers::default()
+            ..DesiredMembers::default()
         };
         new.joining.retain(|address, _| !split.instances.contains(address));
         let instances = split
@@ -357,14 +365,14 @@ pub(super) fn end_unwanted(change: &mut Change<'_>, pool: &PoolName) -> Result<(
 
 /// Cancels the pending splits of a group, at an operator's request. Returns the instances that were
 /// to move to the new groups.
-pub(super) fn cancel(change: &mut Change<'_>, group: &Group) -> BTreeSet<Address> {
+pub(super) fn cancel(change: &mut ApplyContext<'_>, group: &Group) -> BTreeSet<Address> {
     let is_meant = |split: &Split| split.from == group.name && split.is_pending();
     let pools = change.state.pools().filter(|pool| pool.splits.values().any(is_meant));
     let pools: Vec<Arc<Pool>> = pools.cloned().collect();
     let mut instances = BTreeSet::new();
     for pool in pools {
         // Proxies get the old name of the group again.
-        let mut pool = pool.renewed(change.revision);
+        let mut pool = pool.with_version(change.revision);
         let splits = Arc::make_mut(&mut pool.splits);
         splits.retain(|_, split| {
             if is_meant(split) {

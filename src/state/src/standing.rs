@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Group, Mode, NODE_CHARS, OwnCluster, Side, Standing, Timestamp};
+use cfgserver_model::{ClusterTag, Group, GroupMode, NODE_CHARS, OrderAuthority, OwnCluster, Timestamp};
 
-use crate::apply::Change;
+use crate::apply::ApplyContext;
 use crate::{LEVEL, Rejection, State};
 
 impl State {
@@ -14,19 +14,19 @@ impl State {
     pub fn begin_generation(&mut self, now: Timestamp) {
         let header = self.header_mut();
         header.generation = now.0.max(header.generation + 1);
-        header.standing = Standing::Watches { others: "".into() };
+        header.standing = OrderAuthority::Watches { others: "".into() };
         // Its only node understands all commands.
         header.level = header.level.max(LEVEL);
     }
 
     /// Whether the cluster may send orders to instances now.
-    pub fn gives_orders(&self) -> bool {
-        self.header().standing == Standing::Acts
+    pub fn may_send_orders(&self) -> bool {
+        self.header().standing == OrderAuthority::Acts
     }
 
     /// Whether the cluster only observes, and leaves the instances to another cluster.
-    pub fn only_watches(&self) -> bool {
-        self.header().standing.only_watches()
+    pub fn is_observe_only(&self) -> bool {
+        self.header().standing.is_observe_only()
     }
 
     /// Returns the identifiers by which this cluster's nodes are recognised.
@@ -37,71 +37,75 @@ impl State {
             id.get(..NODE_CHARS).unwrap_or(id).into()
         });
         OwnCluster {
-            side: Side::new(header.cluster.as_ref(), header.generation, &header.standing),
+            side: ClusterTag::new(header.cluster.as_ref(), header.generation, &header.standing),
             nodes: nodes.collect(),
-            may_close: !header.standing.only_watches(),
+            may_close: !header.standing.is_observe_only(),
         }
     }
 
     /// Returns the group as the planner should see it. An observe-only cluster forces mode
     /// `observe`: it adopts external switches and sends no orders.
     pub fn as_managed(&self, group: &Arc<Group>) -> Arc<Group> {
-        if !self.only_watches() || group.config.mode == Mode::Observe {
+        if !self.is_observe_only() || group.config.mode == GroupMode::Observe {
             return group.clone();
         }
         let mut watched = group.as_ref().clone();
-        watched.config.mode = Mode::Observe;
+        watched.config.mode = GroupMode::Observe;
         Arc::new(watched)
     }
 }
 
-pub(super) fn stand(change: &mut Change<'_>, on: &Standing, next: &Standing) -> Result<(), Rejection> {
+pub(super) fn stand(
+    change: &mut ApplyContext<'_>,
+    on: &OrderAuthority,
+    next: &OrderAuthority,
+) -> Result<(), Rejection> {
     let header = change.state.header_mut();
     if header.standing != *on {
         return Err(Rejection::Moved);
     }
     if on != next {
         header.standing = next.clone();
-        change.mark();
+        change.mark_changed();
     }
     Ok(())
 }
 
 /// Makes the cluster send orders, even if another one does, when an operator resumes planned work.
 /// Its generation becomes the newest, so that the other clusters' nodes stop.
-pub(super) fn resume(change: &mut Change<'_>) {
+pub(super) fn resume(change: &mut ApplyContext<'_>) {
     let now = change.now();
     let header = change.state.header_mut();
     let replaced_by = match &header.standing {
-        Standing::Acts => return,
-        Standing::Replaced { generation, .. } => *generation,
-        Standing::Watches { .. } | Standing::Ready => 0,
+        OrderAuthority::Acts => return,
+        OrderAuthority::Replaced { generation, .. } => *generation,
+        OrderAuthority::Watches { .. } | OrderAuthority::Ready => 0,
     };
     header.generation = now.0.max(header.generation + 1).max(replaced_by + 1);
-    header.standing = Standing::Acts;
-    change.mark();
+    header.standing = OrderAuthority::Acts;
+    change.mark_changed();
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_model::PlannedWork;
+    use cfgserver_model::PlannedWorkMode;
 
     use super::*;
-    use crate::{Command, Entry, Outcome, PlannedWorkChange, apply};
+    use crate::{Command, CommandOutcome, Entry, PlannedWorkChange, apply};
 
     fn done(state: &mut State, command: Command) -> bool {
         let applied = apply(state, &Entry::new(command, Timestamp(50)));
-        !matches!(applied.outcome, Outcome::Rejected(_))
+        !matches!(applied.outcome, CommandOutcome::Rejected(_))
     }
 
     #[test]
     fn a_recovered_cluster_acts_when_it_is_told_to_and_is_later_than_the_one_that_replaced_it() {
         let mut state = State::default();
-        assert!(state.gives_orders(), "one that was never restored");
+        assert!(state.may_send_orders(), "one that was never restored");
         state.begin_generation(Timestamp(40));
-        assert!(!state.gives_orders() && state.only_watches());
-        let replaced = Standing::Replaced {
+        assert!(!state.may_send_orders() && state.is_observe_only());
+        let replaced = OrderAuthority::Replaced {
             others: "10.0.0.9".into(),
             generation: 70,
         };
@@ -109,9 +113,9 @@ mod tests {
         let command = Command::Stand { on, next };
         assert!(done(&mut state, command.clone()));
         assert!(!done(&mut state, command), "planned on what held before");
-        let change = PlannedWorkChange::Switch(PlannedWork::On);
+        let change = PlannedWorkChange::Switch(PlannedWorkMode::On);
         assert!(done(&mut state, Command::Planned { change }));
-        assert!(state.gives_orders());
+        assert!(state.may_send_orders());
         assert_eq!(state.header().generation, 71);
     }
 }

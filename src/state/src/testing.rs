@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::access::{Rule, UserName};
+use cfgserver_model::access::{AclRule, UserName};
 use cfgserver_model::{MyId, Node, NodeRole};
 
 use crate::Command;
 
 /// Returns a command that sets the user named `text`, with these space-separated ACL rules.
 pub fn set(text: &str, rules: &str) -> Command {
-    let rules = rules.split(' ').map(|rule| Rule::new(rule.as_bytes()).unwrap());
+    let rules = rules.split(' ').map(|rule| AclRule::new(rule.as_bytes()).unwrap());
     Command::SetUser {
         name: UserName::new(text.as_bytes()).unwrap(),
         rules: rules.collect(),

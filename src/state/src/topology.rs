@@ -11,7 +11,7 @@ impl State {
     pub fn topology(&self, pool: &Pool) -> Topology {
         // A server that is to get a group of its own has the name of that one from the beginning: at the moment of the split its
         // proxies follow the right one of two primaries.
-        let config = pool.wanted();
+        let config = pool.desired_config();
         let server = |server: &PoolServer| {
             let name = server.group.as_str();
             let group = self.group_named(name).or_else(|| self.group_before_split(name));

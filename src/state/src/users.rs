@@ -1,15 +1,15 @@
 //! Applies `ACL SETUSER` and `ACL DELUSER`.
 
-use cfgserver_model::access::{AnyVersion, Rule, UserName};
+use cfgserver_model::access::{AclRule, PermissiveVocabulary, UserName};
 
-use crate::apply::Change;
-use crate::{Outcome, Rejection};
+use crate::apply::ApplyContext;
+use crate::{CommandOutcome, Rejection};
 
 /// Creates or updates a user. Command names are not validated here: the receiving node did that,
 /// and other versions know different commands.
-pub(super) fn set(change: &mut Change<'_>, name: &UserName, rules: &[Rule]) -> Result<(), Rejection> {
+pub(super) fn set(change: &mut ApplyContext<'_>, name: &UserName, rules: &[AclRule]) -> Result<(), Rejection> {
     let users = change.state.users();
-    let after = users.after(name, rules, &AnyVersion);
+    let after = users.preview_rules(name, rules, &PermissiveVocabulary);
     let mut user = after.map_err(|refusal| Rejection::User(refusal.to_string().into()))?;
     match users.get(name.as_str()) {
         Some(known) if **known == user => return Ok(()),
@@ -21,7 +21,7 @@ pub(super) fn set(change: &mut Change<'_>, name: &UserName, rules: &[Rule]) -> R
 }
 
 /// Deletes users, and returns how many existed. The default user cannot be deleted.
-pub(super) fn delete(change: &mut Change<'_>, names: &[UserName]) -> Result<Outcome, Rejection> {
+pub(super) fn delete(change: &mut ApplyContext<'_>, names: &[UserName]) -> Result<CommandOutcome, Rejection> {
     if names.iter().any(|name| name.as_str() == UserName::DEFAULT) {
         return Err(Rejection::Invalid);
     }
@@ -32,5 +32,5 @@ pub(super) fn delete(change: &mut Change<'_>, names: &[UserName]) -> Result<Outc
             count += 1;
         }
     }
-    Ok(Outcome::Count(count))
+    Ok(CommandOutcome::Count(count))
 }

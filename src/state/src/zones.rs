@@ -10,23 +10,23 @@ use crate::State;
 /// Lazily parsed zones and their networks. They are parsed once per fleet file, because every
 /// decision about a group needs them.
 #[derive(Debug, Default)]
-pub struct ReadZones(OnceLock<Vec<(String, Vec<Network>)>>);
+pub struct ZoneCache(OnceLock<Vec<(String, Vec<Network>)>>);
 
 /// A clone starts empty, because a modified copy of the file may have different zones.
-impl Clone for ReadZones {
+impl Clone for ZoneCache {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
 /// Always equal, because the cache is derived from the file.
-impl PartialEq for ReadZones {
+impl PartialEq for ZoneCache {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for ReadZones {}
+impl Eq for ZoneCache {}
 
 /// Maps IP addresses to the zones of the fleet file.
 #[derive(Clone, Copy)]

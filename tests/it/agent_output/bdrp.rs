@@ -1,6 +1,6 @@
 //! BDRP follows its primaries by itself and rewrites its file, but needs a restart to get back lost read replicas.
 
-use cfgserver_agent::{Config, Outcome};
+use cfgserver_agent::{ApplyOutcome, Config};
 
 use super::folder::{AgentFolder, moved, open, refused, table};
 
@@ -33,7 +33,7 @@ fn folder_with() -> (AgentFolder, Config) {
     (folder, config)
 }
 
-fn server1(primary: &str, replicas: &[&str]) -> cfgserver_agent::Table {
+fn server1(primary: &str, replicas: &[&str]) -> cfgserver_agent::RoutingTable {
     table(&[
         ("sigma-server1", primary, 2, replicas),
         ("sigma-server2", "10.0.0.4:6379", 1, &[]),
@@ -56,7 +56,10 @@ async fn a_failover_that_the_proxy_followed_by_itself_needs_no_restart() {
     // BDRP replaced the entry of the promoted replica: the new primary now serves the reads too.
     let switched = rewritten("     10.0.0.2:6379:1\n     10.0.0.2:6379:1\n");
     folder.write("out.yml", &switched);
-    assert_eq!(output.apply(&server1("10.0.0.2:6379", &[])).await, Outcome::Unchanged);
+    assert_eq!(
+        output.apply(&server1("10.0.0.2:6379", &[])).await,
+        ApplyOutcome::Unchanged
+    );
     assert_eq!((folder.read("out.yml"), folder.count("restarted")), (switched, 1));
 }
 
@@ -73,7 +76,7 @@ async fn lost_read_replicas_come_back_with_one_restart() {
         "10.0.0.2:6379:1\n     10.0.0.1:6379:1",
     );
     assert_eq!((folder.read("out.yml"), folder.count("restarted")), (expected, 2));
-    assert_eq!(output.apply(&whole).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&whole).await, ApplyOutcome::Unchanged);
 }
 
 #[tokio::test]
@@ -83,7 +86,7 @@ async fn an_edited_template_replaces_the_rewritten_file() {
     let mut output = open(&config).await;
     output.start(&table).await;
     folder.write("out.yml", &rewritten("     10.0.0.1:6379:1\n     10.0.0.2:6379:1\n"));
-    assert_eq!(output.apply(&table).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&table).await, ApplyOutcome::Unchanged);
     output.stop().await;
     let edited = format!("{TEMPLATE}  timeout: 400\n");
     folder.write("proxy.yml", &edited);
@@ -107,7 +110,7 @@ async fn a_proxy_that_overwrites_the_new_file_is_restarted_again() {
     folder.script("restart", "echo x >> restarted");
     moved(&output.apply(&table).await);
     assert!(folder.read("out.yml").contains("10.0.0.9:6379:1"));
-    assert_eq!(output.apply(&table).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&table).await, ApplyOutcome::Unchanged);
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use cfgserver_agent::{Config, Outcome, Table};
+use cfgserver_agent::{ApplyOutcome, Config, RoutingTable};
 
 use super::folder::{AgentFolder, TEMPLATE, eventually, moved, one_at, open, refused, unchanged};
 
@@ -32,12 +32,12 @@ fn is_running(pid: u32) -> bool {
 async fn the_proxy_starts_without_any_known_group_and_ends_with_the_agent() {
     let (folder, config) = folder_with(PROXY);
     let mut output = open(&config).await;
-    moved(&output.start(&Table::default()).await);
+    moved(&output.start(&RoutingTable::default()).await);
     let child = started(&folder, 1).await;
     assert!(is_running(child));
     assert_eq!(output.status().child.unwrap().pid, Some(child));
     assert_eq!(folder.read("ran_with"), TEMPLATE);
-    assert_eq!(output.apply(&unchanged()).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&unchanged()).await, ApplyOutcome::Unchanged);
     output.stop().await;
     assert!(!is_running(child));
     assert_eq!(folder.count("started"), 1);
@@ -101,7 +101,7 @@ async fn a_proxy_that_exits_after_a_change_is_restarted_with_growing_pauses() {
     eventually("three restarts", || folder.count("started") >= 4).await;
     assert!(folder.count("started") <= 6, "with growing pauses");
     // The supervisor restarts the proxy. Applying the same table again must not cause further restarts.
-    assert_eq!(output.apply(&one_at("10.0.0.9:7000", 2)).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&one_at("10.0.0.9:7000", 2)).await, ApplyOutcome::Unchanged);
     moved(&output.apply(&one_at("10.0.0.8:7000", 3)).await);
     let child = output.status().child.unwrap().pid;
     assert!(child.is_some_and(is_running));

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
-use cfgserver_agent::{Config, Outcome, PoolDocument, Table};
+use cfgserver_agent::{ApplyOutcome, Config, RoutingTable, TrackedTopology};
 use serde_json::json;
 
 use super::folder::{AgentFolder, moved, open, refused};
@@ -13,12 +13,12 @@ use super::followed::{THREE, TWO, document, known};
 const POOL: &str =
     "alpha:\n  listen: 127.0.0.1:33101\n  servers:\n   - one\n     10.0.0.1:6379:1\n   - two\n     10.0.0.2:6379:1\n";
 
-fn with_clients(mut document: PoolDocument, clients: serde_json::Value) -> PoolDocument {
+fn with_clients(mut document: TrackedTopology, clients: serde_json::Value) -> TrackedTopology {
     document.clients = serde_json::from_value(clients).unwrap();
     document
 }
 
-fn clients(version: u64, clients: serde_json::Value) -> Table {
+fn clients(version: u64, clients: serde_json::Value) -> RoutingTable {
     known(with_clients(document(version, "fnv1a_64", &TWO), clients))
 }
 
@@ -68,19 +68,19 @@ async fn bdrp_starts_with_its_clients_and_needs_no_restart_for_others() {
     let before = date();
     folder.write("bns", "service.of.the.operator r\n");
     let fewer = clients(6, json!({"10.9.0.7": "w"}));
-    assert_eq!(output.apply(&fewer).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&fewer).await, ApplyOutcome::Unchanged);
     assert_eq!(
         (list(&folder, "clients").as_str(), folder.count("restarted")),
         ("10.9.0.7 w", 1)
     );
     let after = date();
     assert!(after > before);
-    assert_eq!(output.apply(&fewer).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&fewer).await, ApplyOutcome::Unchanged);
     assert_eq!((date(), folder.count("bns")), (after, 1), "nothing new is written");
 
     // A new server waits for the permission of the cluster, and the clients do not.
     let planned = with_clients(document(7, "fnv1a_64", &THREE), json!({"10.9.0.8": "r"}));
-    assert_eq!(output.apply(&known(planned)).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&known(planned)).await, ApplyOutcome::Unchanged);
     assert!(output.status().pools["alpha"].waits);
     assert_eq!(list(&folder, "clients"), "10.9.0.8 r");
 }
@@ -122,7 +122,7 @@ async fn a_list_that_cannot_be_made_stays_as_it_is() {
     }
     assert_eq!(
         output.apply(&both(8, json!({"10.9.0.7": "r"}))).await,
-        Outcome::Unchanged
+        ApplyOutcome::Unchanged
     );
     assert_eq!((output.status().fault, folder.count("restarted")), (None, 1));
 }
@@ -138,7 +138,7 @@ async fn a_proxy_gets_its_new_addresses_also_without_its_clients() {
     assert!(output.template_changed().await, "the list is tried again soon");
     assert!(refused(&output.apply(&table).await).contains("missing/clients stays as it is"));
     fs::create_dir(folder.path("missing")).unwrap();
-    assert_eq!(output.apply(&table).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&table).await, ApplyOutcome::Unchanged);
     assert_eq!(
         (list(&folder, "missing/clients").as_str(), folder.count("restarted")),
         ("10.9.0.7 r", 1)

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::time::Duration;
 
-use cfgserver_agent::{Outcome, Table};
+use cfgserver_agent::{ApplyOutcome, RoutingTable};
 use cfgserver_test_support::bench_limit;
 
 use super::folder::{AgentFolder, TEMPLATE, eventually, moved, one_at, open, refused, table, unchanged};
@@ -14,7 +14,7 @@ async fn a_move_changes_one_address_and_restarts_the_proxy_once() {
     let folder = AgentFolder::new();
     let mut output = open(&folder.restarted("")).await;
     assert_eq!(output.needed().groups, ["one", "two"].map(str::to_owned).into());
-    assert_eq!(output.start(&unchanged()).await, Outcome::Unchanged);
+    assert_eq!(output.start(&unchanged()).await, ApplyOutcome::Unchanged);
     assert_eq!(
         (folder.read("proxy.yml").as_str(), folder.count("restarted")),
         (TEMPLATE, 0)
@@ -29,7 +29,7 @@ async fn a_move_changes_one_address_and_restarts_the_proxy_once() {
         folder.read("restarted").trim(),
         folder.path("proxy.yml").to_str().unwrap()
     );
-    assert_eq!(output.apply(&one_at("10.0.0.9:7000", 3)).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&one_at("10.0.0.9:7000", 3)).await, ApplyOutcome::Unchanged);
     assert_eq!((folder.count("checked"), folder.count("restarted")), (1, 1));
     let expected = [
         "agent.toml",
@@ -123,7 +123,7 @@ async fn a_failed_restart_is_repeated_also_by_the_next_agent() {
     folder.script("restart", "echo x >> restarted");
     let mut next = open(&config).await;
     assert_eq!(moved(&next.start(&one_at("10.0.0.9:7000", 2)).await), [""; 0]);
-    assert_eq!(next.apply(&one_at("10.0.0.9:7000", 2)).await, Outcome::Unchanged);
+    assert_eq!(next.apply(&one_at("10.0.0.9:7000", 2)).await, ApplyOutcome::Unchanged);
     assert_eq!(folder.count("restarted"), 3);
 }
 
@@ -133,7 +133,7 @@ async fn a_restart_command_may_leave_the_proxy_in_the_background_timed() {
     folder.script("restart", "sleep 30 & echo $! > pid");
     let mut output = open(&folder.restarted("")).await;
     let outcome = output.apply(&one_at("10.0.0.9:7000", 2)).await;
-    let Outcome::Applied { proxy_down_ms, .. } = outcome else {
+    let ApplyOutcome::Applied { proxy_down_ms, .. } = outcome else {
         panic!("{outcome:?}")
     };
     bench_limit(
@@ -184,7 +184,7 @@ async fn a_server_keeps_its_present_address_while_its_group_is_unknown() {
     let folder = AgentFolder::new();
     folder.write("out.yml", &TEMPLATE.replace("10.0.0.2:6379", "10.0.0.8:6379"));
     let mut output = open(&folder.restarted("output = \"out.yml\"")).await;
-    assert_eq!(output.start(&Table::default()).await, Outcome::Unchanged);
+    assert_eq!(output.start(&RoutingTable::default()).await, ApplyOutcome::Unchanged);
     let only_one = table(&[("one", "10.0.0.9:7000", 2, &[])]);
     assert_eq!(
         moved(&output.apply(&only_one).await),
@@ -202,11 +202,11 @@ async fn a_missing_or_damaged_output_is_written_from_the_template() {
     let folder = AgentFolder::new();
     let config = folder.restarted("output = \"out.yml\"");
     let mut output = open(&config).await;
-    moved(&output.start(&Table::default()).await);
+    moved(&output.start(&RoutingTable::default()).await);
     assert_eq!(folder.read("out.yml"), TEMPLATE);
     for damage in ["", "\0\0\0", "a: [", "alpha:\n  servers: x\n"] {
         folder.write("out.yml", damage);
-        moved(&output.apply(&Table::default()).await);
+        moved(&output.apply(&RoutingTable::default()).await);
         assert_eq!(folder.read("out.yml"), TEMPLATE);
     }
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use cfgserver_agent::{Config, Outcome, ProxyOutput, Route, Table};
+use cfgserver_agent::{ApplyOutcome, Config, ProxyOutput, Route, RoutingTable};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_model::Address;
@@ -106,7 +106,7 @@ pub(super) fn at(text: &str) -> Address {
 }
 
 /// Builds a table from `(group, primary, version, replicas)`.
-pub(super) fn table(routes: &[(&str, &str, u64, &[&str])]) -> Table {
+pub(super) fn table(routes: &[(&str, &str, u64, &[&str])]) -> RoutingTable {
     let routes = routes.iter().map(|(group, primary, version, replicas)| {
         let route = Route {
             primary: at(primary),
@@ -115,27 +115,27 @@ pub(super) fn table(routes: &[(&str, &str, u64, &[&str])]) -> Table {
         };
         ((*group).to_owned(), route)
     });
-    Table {
+    RoutingTable {
         cluster: Some("c".to_owned()),
         routes: routes.collect(),
-        ..Table::default()
+        ..RoutingTable::default()
     }
 }
 
 /// A table with the addresses of the template.
-pub(super) fn unchanged() -> Table {
+pub(super) fn unchanged() -> RoutingTable {
     table(&[("one", "10.0.0.1:6379", 1, &[]), ("two", "10.0.0.2:6379", 1, &[])])
 }
 
 /// The same with another address for group `one`.
-pub(super) fn one_at(address: &str, version: u64) -> Table {
+pub(super) fn one_at(address: &str, version: u64) -> RoutingTable {
     table(&[("one", address, version, &[]), ("two", "10.0.0.2:6379", 1, &[])])
 }
 
 /// The changed servers of a successful outcome, as `server from to`.
 #[track_caller]
-pub(super) fn moved(outcome: &Outcome) -> Vec<String> {
-    let Outcome::Applied { moved, .. } = outcome else {
+pub(super) fn moved(outcome: &ApplyOutcome) -> Vec<String> {
+    let ApplyOutcome::Applied { moved, .. } = outcome else {
         panic!("not applied: {outcome:?}");
     };
     let text = |name: &Option<String>| name.clone().unwrap_or_default();
@@ -147,9 +147,9 @@ pub(super) fn moved(outcome: &Outcome) -> Vec<String> {
 
 /// The reason of a refused outcome.
 #[track_caller]
-pub(super) fn refused(outcome: &Outcome) -> String {
+pub(super) fn refused(outcome: &ApplyOutcome) -> String {
     match outcome {
-        Outcome::Refused { reason } => reason.clone(),
+        ApplyOutcome::Refused { reason } => reason.clone(),
         other => panic!("not refused: {other:?}"),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_agent::{Config, Outcome, PoolDocument, ProxyOutput, Table};
+use cfgserver_agent::{ApplyOutcome, Config, ProxyOutput, RoutingTable, TrackedTopology};
 
 use super::folder::{AgentFolder, at, moved, open, table};
 
@@ -15,7 +15,7 @@ alpha:
    - 10.0.0.2:6379:1 two
 ";
 
-pub(super) fn document(version: u64, hash: &str, servers: &[(&str, &str)]) -> PoolDocument {
+pub(super) fn document(version: u64, hash: &str, servers: &[(&str, &str)]) -> TrackedTopology {
     let server = |(name, ip): &(&str, &str)| serde_json::json!({"name": name, "weight": 1, "group": format!("alpha-{name}"), "ip": ip, "port": 6379});
     let servers: Vec<_> = servers.iter().map(server).collect();
     let document = serde_json::json!({
@@ -25,7 +25,7 @@ pub(super) fn document(version: u64, hash: &str, servers: &[(&str, &str)]) -> Po
 }
 
 /// Where the groups are, with the topology of their pool.
-pub(super) fn known(document: PoolDocument) -> Table {
+pub(super) fn known(document: TrackedTopology) -> RoutingTable {
     let mut table = table(&[
         ("alpha-one", "10.0.0.1:6379", 1, &[]),
         ("alpha-two", "10.0.0.2:6379", 1, &[]),
@@ -47,7 +47,7 @@ fn folder() -> AgentFolder {
     folder
 }
 
-async fn started(config: &Config, table: &Table) -> ProxyOutput {
+async fn started(config: &Config, table: &RoutingTable) -> ProxyOutput {
     let mut output = open(config).await;
     output.start(table).await;
     output
@@ -67,7 +67,7 @@ async fn a_planned_change_waits_for_permission_and_a_failover_does_not() {
     );
     assert_eq!(version(&output), Some(5));
     let mut planned = known(document(6, "fnv1a_64", &THREE));
-    assert_eq!(output.apply(&planned).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&planned).await, ApplyOutcome::Unchanged);
     assert_eq!((folder.read("proxy.yml"), version(&output)), (POOL.to_owned(), Some(5)));
     assert!(output.status().pools["alpha"].waits);
 
@@ -96,7 +96,7 @@ async fn keys_move_only_if_the_operator_allows_it() {
     let other_hash = known(document(5, "md5", &TWO));
     let mut output = started(&folder.restarted(""), &other_hash).await;
     output.permit_restart(true);
-    assert_eq!(output.apply(&other_hash).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&other_hash).await, ApplyOutcome::Unchanged);
     let fault = output.status().pools["alpha"].fault.clone().unwrap();
     assert!(
         fault.contains(" % of its keys would go to another Redis") && fault.contains("allow-key-moves = [\"alpha\"]"),
@@ -157,10 +157,10 @@ async fn no_agent_goes_back_to_an_older_topology() {
     assert_eq!(shown, POOL.to_owned() + "   - 10.0.0.3:6379:1 new\n");
     drop(output);
     // The next agent asks a node that is behind, or none.
-    for table in [known(document(5, "fnv1a_64", &TWO)), Table::default()] {
+    for table in [known(document(5, "fnv1a_64", &TWO)), RoutingTable::default()] {
         let mut output = open(&config).await;
         output.permit_restart(true);
-        assert_eq!(output.start(&table).await, Outcome::Unchanged);
+        assert_eq!(output.start(&table).await, ApplyOutcome::Unchanged);
         assert_eq!((folder.read("out.yml"), version(&output)), (shown.clone(), Some(6)));
     }
     assert_eq!(folder.read("proxy.yml"), POOL, "the template belongs to the operator");
@@ -179,7 +179,7 @@ async fn an_agent_that_lost_its_state_leaves_the_ring_of_the_proxy_as_it_is() {
     assert_eq!((folder.read("out.yml"), version(&output)), (three.clone(), None));
     assert!(output.needed().members.contains("alpha-new"));
     table.members = members;
-    assert_eq!(output.apply(&table).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&table).await, ApplyOutcome::Unchanged);
     assert_eq!((folder.read("out.yml"), version(&output)), (three, Some(6)));
 }
 
@@ -191,11 +191,11 @@ async fn a_restart_that_a_killed_agent_owes_needs_a_new_permission() {
     folder.script("restart", "exit 1");
     let mut output = open(&config).await;
     output.permit_restart(true);
-    assert!(matches!(output.start(&three).await, Outcome::Refused { .. }));
+    assert!(matches!(output.start(&three).await, ApplyOutcome::Refused { .. }));
     assert_eq!(version(&output), None, "the proxy does not run it yet");
     drop(output);
     folder.script("restart", "echo \"$1\" >> restarted");
-    let mut output = started(&config, &Table::default()).await;
+    let mut output = started(&config, &RoutingTable::default()).await;
     assert_eq!((folder.count("restarted"), version(&output)), (0, None));
     output.permit_restart(true);
     moved(&output.apply(&three).await);
@@ -237,7 +237,7 @@ async fn bdrp_reads_from_the_replicas_that_the_cluster_names() {
     moved(&output.start(&with_reads(7, "10.0.1.1")).await);
     assert_eq!(folder.read("out.yml"), template.to_owned() + "     10.0.1.1:6379:1\n");
     output.permit_restart(false);
-    assert_eq!(output.apply(&with_reads(8, "10.0.1.2")).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&with_reads(8, "10.0.1.2")).await, ApplyOutcome::Unchanged);
     output.permit_restart(true);
     moved(&output.apply(&with_reads(8, "10.0.1.2")).await);
     assert_eq!(folder.read("out.yml"), template.to_owned() + "     10.0.1.2:6379:1\n");

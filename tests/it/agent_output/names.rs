@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::process::Command;
 use std::time::Duration;
 
-use cfgserver_agent::{Config, Outcome, ProxyOutput, Table};
+use cfgserver_agent::{ApplyOutcome, Config, ProxyOutput, RoutingTable};
 use cfgserver_model::Address;
 use cfgserver_test_support::{Client, Lab, Process, SOON, has_program, wait_until};
 
@@ -73,7 +73,7 @@ fn members(addresses: &[SocketAddr]) -> BTreeSet<Address> {
     addresses.iter().map(address).collect()
 }
 
-fn one(instance: &Instance, version: u64) -> Table {
+fn one(instance: &Instance, version: u64) -> RoutingTable {
     table(&[("one", &instance.address.to_string(), version, &[])])
 }
 
@@ -112,13 +112,16 @@ async fn a_client_keeps_its_connection_when_the_primary_moves() {
 
     // The former primary still answers: its connections have to be closed.
     for (version, to) in [(2, &second), (3, &first), (4, &second)] {
-        assert!(output.follow_names(&one(to, version)), "nothing else is to be done");
+        assert!(
+            output.update_host_names(&one(to, version)),
+            "nothing else is to be done"
+        );
         let name = to.address.ip().to_string();
         eventually("the same connection leads to the new primary", || {
             client.try_call(&["GET", "who"]).unwrap().text() == name
         })
         .await;
-        assert_eq!(output.apply(&one(to, version)).await, Outcome::Unchanged);
+        assert_eq!(output.apply(&one(to, version)).await, ApplyOutcome::Unchanged);
         assert!(
             folder
                 .read("proxy.yml")
@@ -129,7 +132,7 @@ async fn a_client_keeps_its_connection_when_the_primary_moves() {
     // It hangs, and the proxy leaves it after its timeout.
     let mut second = second;
     second.process.freeze();
-    assert!(output.follow_names(&one(&first, 5)));
+    assert!(output.update_host_names(&one(&first, 5)));
     eventually("the new primary answers", || {
         client.try_call(&["GET", "who"]).unwrap().text() == "127.0.0.21"
     })
@@ -167,7 +170,7 @@ async fn a_client_keeps_its_connection_when_the_primary_moves() {
     .await;
     assert_eq!(folder.count("restarted"), 0);
     next.stop().await;
-    assert!(output.follow_names(&one(&first, 7)));
+    assert!(output.update_host_names(&one(&first, 7)));
 
     // Another program writes the file anew.
     folder.write("hosts", "127.0.0.1 localhost other\n");
@@ -217,13 +220,13 @@ async fn a_former_primary_that_answers_late_costs_no_restart() {
     let ([mut first, second], mut output, port) = serving(&world, &folder).await;
     // No request is sent meanwhile, so the timeout of the pool closes nothing.
     first.process.freeze();
-    assert!(output.follow_names(&one(&second, 2)));
+    assert!(output.update_host_names(&one(&second, 2)));
     tokio::time::sleep(Duration::from_millis(3_500)).await;
     first.process.thaw();
     eventually("the connection is closed", || who(port) == "127.0.0.22").await;
     tokio::time::sleep(Duration::from_millis(300)).await;
     output.template_changed().await;
-    assert_eq!(output.apply(&one(&second, 2)).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&one(&second, 2)).await, ApplyOutcome::Unchanged);
     output.stop().await;
 }
 
@@ -237,7 +240,7 @@ async fn a_proxy_that_does_not_see_the_new_address_gets_addresses() {
     // The mount of the proxy keeps the file that was replaced.
     folder.write("hosts.new", &folder.read("hosts"));
     std::fs::rename(folder.path("hosts.new"), folder.path("hosts")).unwrap();
-    assert!(output.follow_names(&one(&second, 2)));
+    assert!(output.update_host_names(&one(&second, 2)));
     let deadline = cfgserver_test_support::now() + SOON;
     while output.status().names_fault.is_none() {
         assert!(cfgserver_test_support::now() < deadline, "the agent does not notice");
@@ -275,7 +278,7 @@ async fn a_hosts_file_that_cannot_be_written_leaves_addresses_and_restarts() {
             .is_some_and(|fault| fault.starts_with("cannot write "))
     );
     assert_eq!(status.named, 0);
-    assert!(!output.follow_names(&address));
+    assert!(!output.update_host_names(&address));
 }
 
 #[tokio::test]
@@ -307,7 +310,7 @@ async fn until_a_restart_a_name_leads_nowhere_with_the_port_of_another_primary()
     let at = |one: &str, version| table(&[("one", one, version, &[]), ("two", "10.0.0.2:6379", 1, &[])]);
     output.start(&at("10.0.0.7:6379", 1)).await;
     let restarts = folder.count("restarted");
-    assert!(!output.follow_names(&at("10.0.0.2:6380", 2)), "it needs a restart");
+    assert!(!output.update_host_names(&at("10.0.0.2:6380", 2)), "it needs a restart");
     let hosts = folder.read("hosts");
     let address_of = |port: &str| {
         let is_it = |line: &&str| line.contains(" one.") && line.contains(port);
@@ -321,7 +324,7 @@ async fn until_a_restart_a_name_leads_nowhere_with_the_port_of_another_primary()
         (Some("10.0.0.7"), Some("10.0.0.2"))
     );
     let outcome = output.apply(&at("10.0.0.2:6380", 2)).await;
-    assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
+    assert!(matches!(outcome, ApplyOutcome::Applied { .. }), "{outcome:?}");
     assert_eq!(folder.count("restarted"), restarts + 1);
     assert!(
         !folder.read("hosts").contains("10.0.0.7"),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cfgserver_agent::{Config, Outcome, Table};
+use cfgserver_agent::{ApplyOutcome, Config, RoutingTable};
 use cfgserver_test_support::{Client, Lab, Redis, bench_limit, has_program, now};
 
 use super::folder::{AgentFolder, eventually, moved, open, refused, table};
@@ -24,7 +24,7 @@ fn config(folder: &AgentFolder, stats: u16) -> Config {
     ))
 }
 
-fn one(port: u16, version: u64) -> Table {
+fn one(port: u16, version: u64) -> RoutingTable {
     table(&[("one", &format!("127.0.0.1:{port}"), version, &[])])
 }
 
@@ -46,7 +46,7 @@ async fn clients_reach_the_new_primary_after_a_gap_of_milliseconds_timed() {
     let folder = AgentFolder::new();
     folder.write("proxy.yml", &file(port, first.port));
     let mut output = open(&config(&folder, world.port())).await;
-    moved(&output.start(&Table::default()).await);
+    moved(&output.start(&RoutingTable::default()).await);
     eventually("clients are served", || get(port).as_deref() == Some("first")).await;
 
     let stop = Arc::new(AtomicBool::new(false));
@@ -69,7 +69,7 @@ async fn clients_reach_the_new_primary_after_a_gap_of_milliseconds_timed() {
         .enumerate()
     {
         let outcome = output.apply(&one(to.port, version as u64 + 1)).await;
-        let Outcome::Applied { proxy_down_ms, .. } = outcome else {
+        let ApplyOutcome::Applied { proxy_down_ms, .. } = outcome else {
             panic!("{outcome:?}")
         };
         gaps.push(proxy_down_ms);
@@ -119,7 +119,7 @@ async fn a_port_in_use_is_reported_until_the_proxy_can_listen() {
     let folder = AgentFolder::new();
     folder.write("proxy.yml", &file(port, 1));
     let mut output = open(&config(&folder, world.port())).await;
-    output.start(&Table::default()).await;
+    output.start(&RoutingTable::default()).await;
     eventually("the exit is reported", || {
         let fault = output.status().fault.unwrap_or_default();
         fault.contains("exited with code 1")

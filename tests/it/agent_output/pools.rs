@@ -1,6 +1,6 @@
 //! Several pools with a server of the same name, which may or may not belong to the group of that name.
 
-use cfgserver_agent::{Config, Outcome, Table};
+use cfgserver_agent::{ApplyOutcome, Config, RoutingTable};
 
 use super::folder::{AgentFolder, at, moved, open, table};
 
@@ -23,14 +23,14 @@ fn folder_with(text: &str) -> AgentFolder {
 }
 
 /// A table with the primary and all members of group `one`.
-fn listed(primary: &str, version: u64, members: &[&str]) -> Table {
+fn listed(primary: &str, version: u64, members: &[&str]) -> RoutingTable {
     let mut table = table(&[("one", primary, version, &[])]);
     let members = members.iter().map(|member| at(member)).collect();
     table.members.insert("one".to_owned(), members);
     table
 }
 
-async fn unfollowed(config: &Config, table: &Table) -> Vec<String> {
+async fn unfollowed(config: &Config, table: &RoutingTable) -> Vec<String> {
     let mut output = open(config).await;
     output.start(table).await;
     let status = output.status();
@@ -124,7 +124,7 @@ async fn a_server_stays_undecided_until_the_members_are_listed() {
         moved(&output.apply(&both).await),
         ["sessions/one 10.0.0.2:6379 10.0.0.1:6379"]
     );
-    assert_eq!(output.apply(&both).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&both).await, ApplyOutcome::Unchanged);
 }
 
 #[tokio::test]

@@ -36,7 +36,7 @@ async fn the_count_of_starts_is_cleared_before_each_restart() {
     }
     let one = "--no-ask-password reset-failed proxy\nrestart proxy\n";
     assert_eq!(folder.read("calls"), one.repeat(2));
-    assert_eq!(output.restart_pause(), Duration::ZERO);
+    assert_eq!(output.min_restart_interval(), Duration::ZERO);
 }
 
 #[tokio::test]
@@ -49,7 +49,7 @@ async fn restarts_stay_below_the_limit_if_the_count_cannot_be_cleared() {
     let mut output = open(&config).await;
     for turn in 1..=2 {
         moved(&output.apply(&one_at(&format!("10.0.0.9:700{turn}"), turn)).await);
-        assert_eq!(output.restart_pause(), Duration::from_millis(2_500));
+        assert_eq!(output.min_restart_interval(), Duration::from_millis(2_500));
     }
     let asked = folder.read("calls").matches("reset-failed").count();
     assert_eq!(asked, 1, "sudo reports each attempt to the administrator");
@@ -59,7 +59,7 @@ async fn restarts_stay_below_the_limit_if_the_count_cannot_be_cleared() {
     refused(&output.apply(&one_at("10.0.0.9:7003", 3)).await);
     folder.script("systemctl", "echo \"$*\" >> calls");
     moved(&output.apply(&one_at("10.0.0.9:7003", 3)).await);
-    assert_eq!(output.restart_pause(), Duration::ZERO);
+    assert_eq!(output.min_restart_interval(), Duration::ZERO);
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Edits of the template while the agent runs.
 
-use cfgserver_agent::{Outcome, ProxyOutput};
+use cfgserver_agent::{ApplyOutcome, ProxyOutput};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tasks::Tasks;
 
@@ -30,7 +30,7 @@ async fn an_edit_in_place_is_checked_and_restarts_the_proxy_once() {
     folder.write("proxy.yml", &edited);
     assert!(output.template_changed().await);
     moved(&output.apply(&unchanged()).await);
-    assert_eq!(output.apply(&unchanged()).await, Outcome::Unchanged);
+    assert_eq!(output.apply(&unchanged()).await, ApplyOutcome::Unchanged);
     assert_eq!((folder.count("checked"), folder.count("restarted")), (1, 1));
     assert_eq!(folder.read("proxy.yml"), edited);
     folder.script("check", "exit 1");
@@ -80,7 +80,7 @@ async fn an_invalid_template_does_not_stop_address_changes() {
     output.stop().await;
     // An agent that starts with the invalid template continues with the last file.
     let mut next = open(&config).await;
-    assert_eq!(next.start(&one_at("10.0.0.9:7000", 2)).await, Outcome::Unchanged);
+    assert_eq!(next.start(&one_at("10.0.0.9:7000", 2)).await, ApplyOutcome::Unchanged);
     moved(&next.apply(&one_at("10.0.0.7:7000", 3)).await);
     assert!(next.status().fault.is_some());
     folder.write("proxy.yml", TEMPLATE);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_model::GroupName;
-use cfgserver_redis::{Answer, Link, request};
+use cfgserver_redis::{Link, RedisReply, request};
 
 use super::harness::TestedLeader;
 use crate::servers::{SOON, Server, redis_is_missing};
@@ -17,7 +17,7 @@ async fn fill(server: &Server) -> Vec<Link> {
     loop {
         let mut client = Link::connect(&server.target(), SOON).await.unwrap();
         match client.call(&[request(["PING"])], SOON).await.as_deref() {
-            Ok([Answer::Simple(_)]) => clients.push(client),
+            Ok([RedisReply::Simple(_)]) => clients.push(client),
             _ => return clients,
         }
     }
@@ -97,7 +97,7 @@ async fn a_planned_switch_under_a_writer_loses_no_acknowledged_write() {
         // Until the switch disconnects it, or a read-only error says that it writes to a replica.
         while let Ok(answers) = link.call(&[request(["INCR", "counter"])], SOON).await {
             match answers.as_slice() {
-                [Answer::Integer(value)] => written.store(*value, Ordering::SeqCst),
+                [RedisReply::Integer(value)] => written.store(*value, Ordering::SeqCst),
                 _ => return,
             }
         }
@@ -113,7 +113,7 @@ async fn a_planned_switch_under_a_writer_loses_no_acknowledged_write() {
     leader.until_primary(replica.address).await;
     primary.wait_info("master_link_status:up").await;
     let kept = match replica.call(["GET", "counter"]).await {
-        Answer::Bulk(text) => String::from_utf8(text.to_vec()).unwrap().parse::<i64>().unwrap(),
+        RedisReply::Bulk(text) => String::from_utf8(text.to_vec()).unwrap().parse::<i64>().unwrap(),
         other => panic!("{other:?}"),
     };
     let acknowledged = acknowledged.load(Ordering::SeqCst);

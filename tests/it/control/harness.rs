@@ -13,10 +13,10 @@ use cfgserver_io::lock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
 use cfgserver_leader::messages::{NodeStatus, WriteError, WriteReply};
-use cfgserver_model::{Address, By, Event, Group, HostName, MyId, Node, NodeId, Setting, Term};
+use cfgserver_model::{Address, Event, Group, HostName, MyId, Node, NodeId, RequestedBy, Setting, Term};
 use cfgserver_node::board::Board;
-use cfgserver_node::leader::{LeaderParts, LeaderService, Names, Proposals, RedisLinks};
-use cfgserver_node::probe::{Announce, Probe, ProbeParts, ProbeSettings, Votes};
+use cfgserver_node::leader::{DnsResolver, LeaderParts, LeaderService, RaftProposer, RedisLinks};
+use cfgserver_node::probe::{LocalEventSink, Probe, ProbeParts, ProbeSettings, VoteTransport};
 use cfgserver_raft::consensus::{LeaderApi, Leadership};
 use cfgserver_redis::ConnectionLender;
 use cfgserver_state::{Command, Entry, State};
@@ -56,14 +56,14 @@ impl LocalCluster {
         self.leadership.send_replace(Leadership {
             leader: Some(leader),
             term,
-            me: leader == 1,
+            is_leader: leader == 1,
         });
     }
 }
 
-impl Proposals for LocalCluster {
-    fn propose(&self, command: Command, _: By) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
-        if !self.leadership.borrow().me {
+impl RaftProposer for LocalCluster {
+    fn propose(&self, command: Command, _: RequestedBy) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
+        if !self.leadership.borrow().is_leader {
             return Box::pin(async { Err(WriteError::NoLeader) });
         }
         let interference = lock(&self.interference).take_if(|(selects, _)| selects(&command));
@@ -75,7 +75,7 @@ impl Proposals for LocalCluster {
     }
 
     fn holds_lease(&self) -> bool {
-        let holds = self.lease.load(Ordering::SeqCst) && self.leadership.borrow().me;
+        let holds = self.lease.load(Ordering::SeqCst) && self.leadership.borrow().is_leader;
         self.lease_refusals.fetch_add(usize::from(!holds), Ordering::SeqCst);
         holds
     }
@@ -89,14 +89,14 @@ impl Proposals for LocalCluster {
     }
 }
 
-impl Names for LocalCluster {
+impl DnsResolver for LocalCluster {
     fn resolve(&self, host: &HostName, _: Duration) -> BoxFuture<'static, Result<Vec<IpAddr>, String>> {
         let found = lock(&self.hosts).get(host.as_str()).copied();
         Box::pin(async move { found.map(|ip| vec![ip]).ok_or("no such host".to_owned()) })
     }
 }
 
-impl Announce for LocalCluster {
+impl LocalEventSink for LocalCluster {
     fn announce(&self, _: Event) {}
 }
 
@@ -106,7 +106,7 @@ struct LocalVotes {
     leadership: watch::Sender<Option<(NodeId, Term)>>,
 }
 
-impl Votes for LocalVotes {
+impl VoteTransport for LocalVotes {
     fn report(&self, report: VoteReport) -> BoxFuture<'_, Result<VoteAck, WriteError>> {
         Box::pin(async move { Ok(self.api.votes(1, report)) })
     }
@@ -149,12 +149,12 @@ impl TestedLeader {
         let nodes = BTreeMap::from([(1, own), (2, Node::default()), (3, Node::default())]);
         cluster.apply(Command::Nodes { nodes });
         let (tasks, lender) = (Tasks::default(), Arc::new(ConnectionLender::default()));
-        let links = RedisLinks::new(my_id.clone(), lender.clone(), Tls::default()).of_cluster(cluster.board.clone());
+        let links = RedisLinks::new(my_id.clone(), lender.clone(), Tls::default()).with_board(cluster.board.clone());
         let api = LeaderService::start(LeaderParts {
             board: cluster.board.clone(),
             proposals: cluster.clone(),
             links: Arc::new(links),
-            names: cluster.clone(),
+            resolver: cluster.clone(),
             clock: cluster.clock,
             tasks: tasks.clone(),
             node: 1,

@@ -1,16 +1,16 @@
 //! `SENTINEL MONITOR` with a host name.
 
 use cfgserver_io::lock;
-use cfgserver_leader::messages::{Monitoring, WriteError, WriteReply};
+use cfgserver_leader::messages::{MonitorByHostName, WriteError, WriteReply};
 use cfgserver_model::{HostName, Setting};
-use cfgserver_state::{Command, Outcome, Rejection, SharedSetting};
+use cfgserver_state::{Command, CommandOutcome, Rejection, SharedSetting};
 
 use super::harness::TestedLeader;
 use super::name;
 use crate::servers::{Server, redis_is_missing};
 
-async fn monitor(leader: &TestedLeader, group: &str, host: &str, port: u16) -> Result<Outcome, WriteError> {
-    let request = Monitoring {
+async fn monitor(leader: &TestedLeader, group: &str, host: &str, port: u16) -> Result<CommandOutcome, WriteError> {
+    let request = MonitorByHostName {
         name: name(group),
         host: HostName::new(host).unwrap(),
         port,
@@ -35,7 +35,7 @@ async fn monitored() -> (TestedLeader, Server) {
     resolve_hostnames(&leader, true);
     lock(&leader.cluster.hosts).insert("redis-0".to_owned(), server.address.ip);
     let outcome = monitor(&leader, "g", "redis-0", server.address.port).await;
-    assert!(matches!(outcome, Ok(Outcome::Done { .. })), "{outcome:?}");
+    assert!(matches!(outcome, Ok(CommandOutcome::Done { .. })), "{outcome:?}");
     (leader, server)
 }
 
@@ -62,11 +62,11 @@ async fn a_name_that_does_not_resolve_is_refused_unless_the_group_knows_it() {
     // Automation that repeats its command while DNS is down.
     lock(&leader.cluster.hosts).clear();
     let repeated = monitor(&leader, "g", "redis-0", port).await;
-    assert!(matches!(repeated, Ok(Outcome::Done { .. })), "{repeated:?}");
+    assert!(matches!(repeated, Ok(CommandOutcome::Done { .. })), "{repeated:?}");
     let other = Server::start(&[]).await;
     lock(&leader.cluster.hosts).insert("other".to_owned(), other.address.ip);
     let duplicate = monitor(&leader, "g", "other", other.address.port).await;
-    assert_eq!(duplicate, Ok(Outcome::Rejected(Rejection::DuplicateName)));
+    assert_eq!(duplicate, Ok(CommandOutcome::Rejected(Rejection::DuplicateName)));
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! What a file does not begin by itself: splits that an operator has cancelled, and rings that are older than those of proxies.
 
-use cfgserver_cli::tools::fleet_file::{Detail, show_plan};
+use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan};
 use cfgserver_leader::fleet::{FleetPlanLine, FleetRequest};
 use cfgserver_model::pools::PoolName;
 use cfgserver_state::{Command, MembersChange, PlannedWorkChange};
@@ -50,7 +50,7 @@ fn a_cancelled_split_begins_again_only_with_overwrite() {
         for _ in 0..2 {
             let plan = cluster.apply_request(&file);
             assert_eq!(splits(&plan.changes), 0, "{plan:?}");
-            let shown = show_plan(&plan, "fleet.toml", Detail::Short);
+            let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
             assert!(shown.contains("p-b-s1   split from p-s1 -> cancelled"), "{shown}");
             assert_eq!(cluster.state.splits().count(), 0);
         }
@@ -82,7 +82,7 @@ fn the_command_that_begins_a_cancelled_split_again_lets_its_instances_join() {
         "cfgserver apply fleet.toml --overwrite --discard-data {}",
         plan.holding[0]
     );
-    let shown = show_plan(&plan, "fleet.toml", Detail::Short);
+    let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     assert!(shown.contains(&typed), "{shown}");
     (file.overwrite, file.discard_data) = (true, plan.holding);
     assert_eq!(splits(&cluster.apply_request(&file).changes), 1);

@@ -1,9 +1,9 @@
 //! The clients of a pool: in the file, in a plan, and in an exported file.
 
-use cfgserver_cli::tools::fleet_file::{Detail, parse, show_plan, to_toml, update};
+use cfgserver_cli::tools::fleet_file::{PlanDetail, parse, show_plan, to_toml, update};
 use cfgserver_model::pools::PoolName;
-use cfgserver_state::proxies::{ClientLists, ring_id};
-use cfgserver_state::{Happened, ObjectKind};
+use cfgserver_state::proxies::{AllowlistSupport, ring_id};
+use cfgserver_state::{HistoryEvent, ObjectKind};
 
 use super::plans::{Cluster, FLEET, request};
 use super::{good, lines, read, source};
@@ -74,7 +74,7 @@ fn other_clients_are_a_change_of_the_pool_and_not_of_its_ring() {
     let ring = |cluster: &Cluster| ring_id(&cluster.state.pool("sigma").unwrap().config);
     let before = ring(&cluster);
     let plan = cluster.apply(&with(CLIENTS));
-    let shown = show_plan(&plan, "fleet.toml", Detail::Short);
+    let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     for part in [
         "~ pool sigma: 2 values\n    clients 10.1.0.0/24 rw (new)\n    clients 10.9.0.7 r (new)\n",
         "keys       none change their server",
@@ -85,7 +85,7 @@ fn other_clients_are_a_change_of_the_pool_and_not_of_its_ring() {
     let (again, _) = cluster.plan(&request(&with(CLIENTS)));
     assert_eq!((again.changes.len(), again.mind.len()), (0, 0), "{again:?}");
     let fewer = cluster.apply(&with("clients = { \"10.9.0.7\" = \"rw\" }"));
-    let shown = show_plan(&fewer, "fleet.toml", Detail::Short);
+    let shown = show_plan(&fewer, "fleet.toml", PlanDetail::Short);
     let changes = "    clients 10.1.0.0/24 rw (removed)\n    clients 10.9.0.7 r -> rw\n";
     assert!(shown.contains(changes), "{shown}");
     assert_eq!(ring(&cluster), before);
@@ -96,11 +96,11 @@ fn other_clients_are_a_change_of_the_pool_and_not_of_its_ring() {
         .latest(ObjectKind::Pool, "sigma", "clients 10.9.0.7")
         .unwrap();
     assert!(
-        matches!(&last.what, Happened::Changed(changed) if changed.values.len() == 2),
+        matches!(&last.what, HistoryEvent::Changed(changed) if changed.values.len() == 2),
         "{last:?}"
     );
     let (none, _) = cluster.plan(&request(FLEET));
-    let shown = show_plan(&none, "fleet.toml", Detail::Short);
+    let shown = show_plan(&none, "fleet.toml", PlanDetail::Short);
     assert!(shown.contains("~ pool sigma: clients 10.9.0.7 rw (removed)"), "{shown}");
     assert_eq!(
         none.mind,
@@ -112,8 +112,8 @@ fn other_clients_are_a_change_of_the_pool_and_not_of_its_ring() {
 fn a_plan_names_proxies_that_cannot_refuse_clients() {
     let mut cluster = Cluster::new();
     cluster.apply(FLEET);
-    cluster.client_lists = ClientLists {
-        open: ["10.0.0.5:22121", "10.0.0.6:22121", "10.0.0.7:22121"]
+    cluster.client_lists = AllowlistSupport {
+        unenforced: ["10.0.0.5:22121", "10.0.0.6:22121", "10.0.0.7:22121"]
             .map(str::to_owned)
             .into(),
         shared: [(PoolName::new("tau").unwrap(), "10.0.0.8:22121".to_owned())].into(),

@@ -1,7 +1,7 @@
 //! The home of a pool: a key of the file that moves nothing by itself, and is no news for proxies.
 
-use cfgserver_cli::tools::fleet_file::{Detail, show_plan, to_toml};
-use cfgserver_leader::fleet::present;
+use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, to_toml};
+use cfgserver_leader::fleet::current_fleet;
 
 use super::good;
 use super::plans::{Cluster, FLEET, request};
@@ -28,12 +28,12 @@ fn a_home_is_planned_and_exported_and_proxies_stay_as_they_are() {
         ("sh", "2 groups have no instance in sh, its home"),
         ("nj", "cfgserver region home --pool sigma"),
     ] {
-        let shown = show_plan(&cluster.apply(&at_home(region)), "fleet.toml", Detail::Full);
+        let shown = show_plan(&cluster.apply(&at_home(region)), "fleet.toml", PlanDetail::Full);
         assert!(shown.contains(line), "{shown}");
     }
     assert_eq!(version(&cluster), before);
     assert_eq!(cluster.plan(&request(&at_home("nj"))).0.changes, []);
-    let exported = to_toml(&present(&cluster.state));
+    let exported = to_toml(&current_fleet(&cluster.state));
     assert_eq!(good(&exported).fleet.pools, good(&at_home("nj")).fleet.pools);
 }
 

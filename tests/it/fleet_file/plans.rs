@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_cli::tools::fleet_file::{Detail, show_plan, show_refusal};
-use cfgserver_failover::detection::AskError;
+use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, show_refusal};
+use cfgserver_failover::detection::QueryError;
 use cfgserver_leader::fleet::{
-    FleetPlan, FleetPlanLine, FleetRequest, GroupSample, InstanceFacts, SeenSentinels, Surroundings, plan,
+    FleetPlan, FleetPlanInput, FleetPlanLine, FleetRequest, GroupSample, InstancePlanInfo, ObservedSentinels, plan,
 };
-use cfgserver_leader::planned_work::{GroupData, NewcomerInfo};
+use cfgserver_leader::planned_work::{JoinRequirements, JoiningInstanceInfo};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{Address, ClusterId, GroupName, InstanceInfo, Member, RunId, ServerRelease, Setting, Timestamp};
-use cfgserver_state::proxies::ClientLists;
+use cfgserver_state::proxies::AllowlistSupport;
 use cfgserver_state::{
-    Command, Entry, FleetChange, LEVEL, MembersChange, NewMembers, Outcome, PlannedWorkChange, State, apply,
+    Command, CommandOutcome, DesiredMembers, Entry, FleetChange, LEVEL, MembersChange, PlannedWorkChange, State, apply,
 };
 
 use super::good;
@@ -29,17 +29,17 @@ servers = [
 pub(super) struct Cluster {
     pub(super) state: State,
     /// What is known of instances.
-    pub(super) instances: BTreeMap<Address, InstanceFacts>,
+    pub(super) instances: BTreeMap<Address, InstancePlanInfo>,
     /// Instances that hold keys, although they are new.
     pub(super) filled: BTreeSet<Address>,
     /// Sentinels among the clients of instances.
-    pub(super) sentinels: BTreeMap<Address, SeenSentinels>,
+    pub(super) sentinels: BTreeMap<Address, ObservedSentinels>,
     /// What groups that are to be split show.
     pub(super) samples: BTreeMap<GroupName, Result<GroupSample, String>>,
     pub(super) old_proxies: Vec<String>,
     pub(super) ejecting_proxies: Vec<String>,
     pub(super) outrunning_proxies: Vec<String>,
-    pub(super) client_lists: ClientLists,
+    pub(super) client_lists: AllowlistSupport,
     /// Of all primaries.
     pub(super) release: ServerRelease,
 }
@@ -65,7 +65,7 @@ impl Cluster {
             old_proxies: Vec::new(),
             ejecting_proxies: Vec::new(),
             outrunning_proxies: Vec::new(),
-            client_lists: ClientLists::default(),
+            client_lists: AllowlistSupport::default(),
             release: ServerRelease::redis("7.0.15"),
         };
         cluster.done(Command::Found {
@@ -80,7 +80,7 @@ impl Cluster {
         let at = Timestamp(1);
         let applied = apply(&mut self.state, &Entry::new(command, at));
         assert!(
-            !matches!(applied.outcome, Outcome::Rejected(_)),
+            !matches!(applied.outcome, CommandOutcome::Rejected(_)),
             "{:?}",
             applied.outcome
         );
@@ -88,32 +88,32 @@ impl Cluster {
 
     pub(super) fn plan(&self, request: &FleetRequest) -> (FleetPlan, FleetChange) {
         let instances = request.fleet.groups.values().flat_map(|group| &group.instances);
-        let seen: BTreeMap<Address, Result<InstanceInfo, AskError>> =
+        let seen: BTreeMap<Address, Result<InstanceInfo, QueryError>> =
             instances.map(|at| (*at, Ok(self.newcomer(*at)))).collect();
         let keys = |_: &_| Some(1_000);
-        let found = |(address, facts): (&Address, &Result<InstanceInfo, AskError>)| {
-            let found = facts.clone().map(NewcomerInfo::from);
+        let found = |(address, facts): (&Address, &Result<InstanceInfo, QueryError>)| {
+            let found = facts.clone().map(JoiningInstanceInfo::from);
             (*address, found)
         };
         let newcomers = seen.iter().map(found).collect();
         plan(
             &self.state,
             request,
-            &Surroundings {
+            &FleetPlanInput {
                 seeds: &BTreeMap::new(),
                 joined: &BTreeMap::new(),
                 keepers: &[],
-                seen: &seen,
+                new_instances: &seen,
                 keys: &keys,
-                newcomers: &newcomers,
-                data: &|_| GroupData {
+                joining_instances: &newcomers,
+                data: &|_| JoinRequirements {
                     release: self.release.clone(),
-                    ..GroupData::default()
+                    ..JoinRequirements::default()
                 },
                 samples: &self.samples,
-                old_proxies: &|_| self.old_proxies.clone(),
+                agentless_proxies: &|_| self.old_proxies.clone(),
                 ejecting_proxies: &|_| self.ejecting_proxies.clone(),
-                outrunning_proxies: &|_, _| self.outrunning_proxies.clone(),
+                proxies_with_newer_ring: &|_, _| self.outrunning_proxies.clone(),
                 client_lists: &|_| self.client_lists.clone(),
                 sentinels: &self.sentinels,
                 instance: &|_, address| self.instances.get(&address).cloned().unwrap_or_default(),
@@ -174,7 +174,7 @@ fn an_applied_file_leaves_nothing_to_do_and_the_next_one_its_difference() {
     let mut cluster = Cluster::new();
     let first = cluster.apply(FLEET);
     assert_eq!(first.changes.len(), 3, "two groups and the pool: {first:?}");
-    let shown = show_plan(&first, "fleet.toml", Detail::Short);
+    let shown = show_plan(&first, "fleet.toml", PlanDetail::Short);
     assert!(shown.contains("+ pool sigma: 2 servers (ketama, fnv1a_64)"), "{shown}");
     assert!(
         shown.contains("+ 2 groups\n    sigma-server001   10.1.0.1:6401 (primary)   10.2.0.1:6401\n"),
@@ -187,9 +187,9 @@ fn an_applied_file_leaves_nothing_to_do_and_the_next_one_its_difference() {
     let (again, change) = cluster.plan(&request(FLEET));
     assert_eq!((again.changes, change), (vec![], FleetChange::default()));
     assert_eq!(again.unfinished.len(), 2, "the empty instances have yet to follow");
-    let old = InstanceFacts {
+    let old = InstancePlanInfo {
         needs_upgrade: true,
-        ..InstanceFacts::default()
+        ..InstancePlanInfo::default()
     };
     cluster.instances.insert("10.2.0.1:6401".parse().unwrap(), old);
     let (again, _) = cluster.plan(&request(FLEET));
@@ -257,7 +257,7 @@ fn another_order_of_servers_moves_nothing() {
     lines.swap(3, 4);
     let plan = cluster.apply(&lines.join("\n"));
     assert!(
-        show_plan(&plan, "f", Detail::Short).contains("none change their server"),
+        show_plan(&plan, "f", PlanDetail::Short).contains("none change their server"),
         "{plan:?}"
     );
 }
@@ -299,7 +299,7 @@ fn a_group_moves_to_other_instances_and_the_next_plan_shows_what_is_left() {
     cluster.apply(FLEET);
     let text = FLEET.replace("10.1.0.1:6402", "10.1.0.9:6402");
     let plan = cluster.apply(&text);
-    let shown = show_plan(&plan, "fleet.toml", Detail::Short);
+    let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     assert!(
         shown.contains("~ 1 group: instances\n    sigma-server002   10.1.0.1:6402 -> 10.1.0.9:6402\n"),
         "{shown}"
@@ -343,7 +343,7 @@ fn what_others_changed_since_the_last_apply_is_left_alone() {
         (plan.refused.len(), plan.changes.len(), change),
         (0, 0, FleetChange::default())
     );
-    let shown = show_plan(&plan, "fleet.toml", Detail::Short);
+    let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     assert!(
         shown.contains("sigma-server001   down-after-milliseconds 3000 -> 60000"),
         "{shown}"
@@ -394,7 +394,7 @@ fn an_old_file_and_an_old_plan_are_refused() {
     assert!(code == "CONFLICT" && text.contains("applied before"), "{text}");
     assert!(text.contains("cfgserver apply fleet.toml --allow-revert"), "{text}");
     let (plan, _) = cluster.plan(&old);
-    let shown = show_plan(&plan, "fleet.toml", Detail::Short);
+    let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     assert!(shown.contains("~ pool sigma: read-replicas true -> false"), "{shown}");
     old.revision = Some(planned_on);
     let (code, text) = cluster.refusal(&old);
@@ -433,11 +433,11 @@ fn a_file_that_has_the_changes_of_others_is_no_conflict() {
     );
 
     // An operator has the second one leave, and the file does not know that.
-    let change = MembersChange::Want(NewMembers {
+    let change = MembersChange::Want(DesiredMembers {
         on: 0,
         joining: BTreeMap::new(),
         leaving: BTreeSet::from([second]),
-        ..NewMembers::default()
+        ..DesiredMembers::default()
     });
     let group = group.id;
     cluster.done(Command::Planned {

@@ -1,7 +1,7 @@
 //! The requests per second from which on a pool needs attention: a key of the file like others, but no news for proxies.
 
-use cfgserver_cli::tools::fleet_file::{Detail, show_plan, to_toml};
-use cfgserver_leader::fleet::{FleetRequest, present};
+use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, to_toml};
+use cfgserver_leader::fleet::{FleetRequest, current_fleet};
 use cfgserver_state::ObjectKind;
 
 use super::good;
@@ -16,7 +16,7 @@ fn another_number_of_requests_is_planned_exported_and_remembered_and_proxies_sta
     let version = |cluster: &Cluster| cluster.state.pool("sigma").unwrap().version;
     let before = version(&cluster);
     let limited = FLEET.replace("servers = [", &format!("{LINE}servers = ["));
-    let shown = show_plan(&cluster.apply(&limited), "fleet.toml", Detail::Full);
+    let shown = show_plan(&cluster.apply(&limited), "fleet.toml", PlanDetail::Full);
     assert!(
         shown.contains("requests-per-second") && shown.contains("50000"),
         "{shown}"
@@ -24,7 +24,7 @@ fn another_number_of_requests_is_planned_exported_and_remembered_and_proxies_sta
     assert_eq!(version(&cluster), before);
     assert_eq!(cluster.plan(&request(&limited)).0.changes, []);
 
-    let exported = to_toml(&present(&cluster.state));
+    let exported = to_toml(&current_fleet(&cluster.state));
     assert!(exported.contains(LINE), "{exported}");
     assert_eq!(good(&exported).fleet.pools, good(&limited).fleet.pools);
     let history = cluster.state.history();
@@ -38,6 +38,6 @@ fn another_number_of_requests_is_planned_exported_and_remembered_and_proxies_sta
         revision: Some(cluster.state.revision()),
         ..request(FLEET)
     });
-    assert!(!to_toml(&present(&cluster.state)).contains("requests-per-second"));
+    assert!(!to_toml(&current_fleet(&cluster.state)).contains("requests-per-second"));
     assert_eq!(version(&cluster), before);
 }

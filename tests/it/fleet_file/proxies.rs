@@ -1,7 +1,7 @@
 //! `import --format toml`: pools from the files of proxies.
 
 use cfgserver_agent::proxy_file::read_pools;
-use cfgserver_cli::tools::fleet_file::{Imported, Known, ProxyFile, import, to_toml};
+use cfgserver_cli::tools::fleet_file::{ImportContext, ProxyFile, ProxyImport, import, to_toml};
 use cfgserver_leader::fleet::{Fleet, FleetGroup};
 use cfgserver_model::GroupName;
 use cfgserver_model::pools::PoolName;
@@ -33,7 +33,7 @@ fn file(name: &str, text: &str) -> ProxyFile {
 }
 
 /// A cluster that knows the first server's group by a member that is no primary any more.
-fn known() -> Known {
+fn known() -> ImportContext {
     let instances = ["10.2.0.1:6401", "10.1.0.1:6401"].map(|text| text.parse().unwrap());
     let group = FleetGroup {
         instances: instances.to_vec(),
@@ -41,13 +41,13 @@ fn known() -> Known {
     };
     let mut cluster = Fleet::default();
     cluster.groups.insert(GroupName::new("shard-1").unwrap(), group);
-    Known {
+    ImportContext {
         cluster,
-        ..Known::default()
+        ..ImportContext::default()
     }
 }
 
-fn servers(imported: &Imported, pool: &str) -> Vec<String> {
+fn servers(imported: &ProxyImport, pool: &str) -> Vec<String> {
     let pool = &imported.fleet.pools[&PoolName::new(pool).unwrap()];
     let server =
         |server: &cfgserver_model::pools::PoolServer| format!("{} {} {}", server.name, server.weight, server.group);

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_cli::tools::fleet_file::{Detail, show_plan, to_toml};
-use cfgserver_leader::fleet::InstanceFacts;
-use cfgserver_leader::rollout::SeenSettings;
-use cfgserver_state::{Command, FleetChange, RolloutNews, RolloutStage};
+use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, to_toml};
+use cfgserver_leader::fleet::InstancePlanInfo;
+use cfgserver_leader::rollout::ObservedSettings;
+use cfgserver_state::{Command, FleetChange, RolloutStage, RolloutUpdate};
 
 use super::plans::{Cluster, request};
 use super::{good, lines, read};
@@ -28,17 +28,17 @@ fn fleet(policy: &str) -> String {
 fn answered(cluster: &mut Cluster, full: usize) {
     let gib = 1 << 30;
     for group in cluster.state.groups() {
-        let wanted = cluster.state.wanted_redis(group);
+        let wanted = cluster.state.desired_redis_settings(group);
         let value = |name: &'static str| (name, wanted.get(name).map(|(value, _)| (*value).to_owned()));
         for address in group.members.keys() {
             let is_full = cluster.instances.len() < full;
-            let facts = InstanceFacts {
-                settings: Some(SeenSettings::Values(BTreeMap::from([
+            let facts = InstancePlanInfo {
+                settings: Some(ObservedSettings::Values(BTreeMap::from([
                     value("maxmemory"),
                     value("maxmemory-policy"),
                 ]))),
                 memory: Some((if is_full { gib - 1 } else { gib / 2 }, gib)),
-                ..InstanceFacts::default()
+                ..InstancePlanInfo::default()
             };
             cluster.instances.insert(*address, facts);
         }
@@ -54,7 +54,7 @@ fn a_plan_says_which_instances_change_and_what_that_costs() {
     assert_eq!((plan.changes, change), (Vec::new(), FleetChange::default()));
 
     let (plan, change) = cluster.plan(&request(&fleet("allkeys-lru")));
-    let text = show_plan(&plan, "fleet.toml", Detail::Short);
+    let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     for line in [
         "~ defaults: redis.maxmemory-policy noeviction -> allkeys-lru\n    \
          396 instances change; 4 keep volatile-lru (set in orders-7, orders-8)\n",
@@ -73,7 +73,7 @@ fn instances_that_do_not_reply_get_new_settings_too() {
     let mut cluster = Cluster::new();
     cluster.apply(&fleet("noeviction"));
     let (plan, change) = cluster.plan(&request(&fleet("allkeys-lru")));
-    let text = show_plan(&plan, "fleet.toml", Detail::Short);
+    let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     let line = "~ defaults: redis.maxmemory-policy noeviction -> allkeys-lru\n    396 instances change";
     assert!(
         text.contains(line) && text.contains("400 instances do not answer CONFIG GET"),
@@ -92,7 +92,7 @@ fn an_instance_that_differs_is_shown_and_changed_by_the_same_file() {
     cluster.apply(&fleet("noeviction"));
     answered(&mut cluster, 0);
     let begun = cluster.state.rollout().unwrap().begun;
-    cluster.done(Command::RollOut(RolloutNews {
+    cluster.done(Command::RollOut(RolloutUpdate {
         begun,
         stage: RolloutStage::Done,
         unsaved: BTreeSet::new(),
@@ -101,9 +101,9 @@ fn an_instance_that_differs_is_shown_and_changed_by_the_same_file() {
     let address = "10.1.0.1:3".parse().unwrap();
     let settings = BTreeMap::from([("maxmemory-policy", Some("allkeys-lru".to_owned()))]);
     let facts = cluster.instances.get_mut(&address).unwrap();
-    facts.settings = Some(SeenSettings::Values(settings));
+    facts.settings = Some(ObservedSettings::Values(settings));
     let (plan, change) = cluster.plan(&request(&fleet("noeviction")));
-    let text = show_plan(&plan, "fleet.toml", Detail::Short);
+    let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     let line = "~ defaults: redis.maxmemory-policy allkeys-lru -> noeviction\n    1 instance changes";
     assert!(text.contains(line), "{text}");
     let change_of = |change: FleetChange| FleetChange {
@@ -128,13 +128,16 @@ fn a_part_of_a_value_that_redis_does_not_show_is_sent_once() {
     let mut cluster = Cluster::new();
     cluster.apply(group);
     let name = "notify-keyspace-events";
-    let facts = InstanceFacts {
-        settings: Some(SeenSettings::Values(BTreeMap::from([(name, Some("AKE".to_owned()))]))),
-        ..InstanceFacts::default()
+    let facts = InstancePlanInfo {
+        settings: Some(ObservedSettings::Values(BTreeMap::from([(
+            name,
+            Some("AKE".to_owned()),
+        )]))),
+        ..InstancePlanInfo::default()
     };
     cluster.instances.insert("10.1.0.1:1".parse().unwrap(), facts);
     let plan = cluster.apply(&file);
-    let text = show_plan(&plan, "fleet.toml", Detail::Short);
+    let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     assert!(text.contains("redis.notify-keyspace-events AKE -> AKEn"), "{text}");
     let rollout = cluster.state.rollout().unwrap();
     assert_eq!(rollout.wanted.unsure, BTreeSet::from([name.to_owned()]));

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use cfgserver_model::redis_settings::{Kind, TABLE, check};
+use cfgserver_model::redis_settings::{RedisValueKind, TABLE, check};
 use cfgserver_test_support::{Cluster, Group, Lab, Node, Redis, SOON, cfgserver, shown, wait_until};
 
 /// Applies a file, and gives the exit code and everything that was printed.
@@ -123,7 +123,7 @@ fn a_value_counts_as_set_however_redis_shows_it() {
     let redis = Redis::start(&lab, &[]);
     let mut client = redis.client().unwrap();
     for setting in TABLE {
-        let name = setting.first_name;
+        let name = setting.wire_name;
         let present = client.call(&["CONFIG", "GET", name]);
         let Some(before) = present.items().get(1).map(|value| value.text().to_owned()) else {
             // This version does not have it.
@@ -139,27 +139,27 @@ fn a_value_counts_as_set_however_redis_shows_it() {
                 continue;
             }
             let shown = client.call(&["CONFIG", "GET", name]).items()[1].text().to_owned();
-            assert!(setting.holds(&value, &shown), "{name} {spelling}: {value}, {shown}");
+            assert!(setting.matches(&value, &shown), "{name} {spelling}: {value}, {shown}");
         }
         client.call(&["CONFIG", "SET", name, &before]);
     }
 }
 
-fn spellings(kind: Kind) -> Vec<String> {
+fn spellings(kind: RedisValueKind) -> Vec<String> {
     let texts: &[&str] = match kind {
-        Kind::Switch => &["yes", "No", "true"],
-        Kind::Number { min, .. } => return vec![min.to_string(), format!("0{}", min.max(0) + 1)],
-        Kind::Size { .. } => &["2mb", "3M", "1 gb", "2097153"],
-        Kind::Memory => &["100mb", "1G", "0"],
-        Kind::SizeOrShare => &["64mb", "5 %", "0"],
-        Kind::Choice(words) => return words.iter().map(|word| word.to_uppercase()).collect(),
-        Kind::SavePoints => &["300 100  3600 1", "60 0 60 0", "", "\"\""],
-        Kind::BufferLimits => &[
+        RedisValueKind::Switch => &["yes", "No", "true"],
+        RedisValueKind::Number { min, .. } => return vec![min.to_string(), format!("0{}", min.max(0) + 1)],
+        RedisValueKind::Size { .. } => &["2mb", "3M", "1 gb", "2097153"],
+        RedisValueKind::Memory => &["100mb", "1G", "0"],
+        RedisValueKind::SizeOrShare => &["64mb", "5 %", "0"],
+        RedisValueKind::Choice(words) => return words.iter().map(|word| word.to_uppercase()).collect(),
+        RedisValueKind::SavePoints => &["300 100  3600 1", "60 0 60 0", "", "\"\""],
+        RedisValueKind::BufferLimits => &[
             "replica 1gb 256mb 60",
             "Normal 0 0 0 pubsub 32mb 8mb 60",
             "slave 1G 1G 05",
         ],
-        Kind::KeyspaceEvents => &["KEA", "KEAn", "AKEm", "Kg$lshzxetd", "Ex", "g$lshzxeK", "nK", ""],
+        RedisValueKind::KeyspaceEvents => &["KEA", "KEAn", "AKEm", "Kg$lshzxetd", "Ex", "g$lshzxeK", "nK", ""],
     };
     texts.iter().map(|text| (*text).to_owned()).collect()
 }

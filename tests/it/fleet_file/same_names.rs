@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_agent::proxy_file::read_pools;
-use cfgserver_cli::tools::fleet_file::{Asked, Imported, Known, ProxyFile, import};
+use cfgserver_cli::tools::fleet_file::{ImportContext, ProxyFile, ProxyImport, ServerInfoReply, import};
 use cfgserver_failover::detection::parse_info;
 use cfgserver_leader::fleet::{Fleet, FleetGroup};
 use cfgserver_model::pools::{PoolConfig, PoolName};
@@ -22,21 +22,21 @@ fn file(name: &str, pool: &str, address: &str) -> ProxyFile {
 }
 
 /// A server with the lines of INFO that say whom it follows, and its replication id.
-fn seen(address: &str, lines: &str) -> (Address, Asked) {
+fn seen(address: &str, lines: &str) -> (Address, ServerInfoReply) {
     let run_id = address.replace(['.', ':'], "a");
     let info = format!(
         "run_id:{run_id:0>40}\r\nredis_version:7.0.15\r\n{}",
         lines.replace('\n', "\r\n")
     );
     let facts = parse_info(info.as_bytes()).unwrap();
-    (address.parse().unwrap(), Asked::Seen(Box::new(facts)))
+    (address.parse().unwrap(), ServerInfoReply::Info(Box::new(facts)))
 }
 
-fn master(address: &str) -> (Address, Asked) {
+fn master(address: &str) -> (Address, ServerInfoReply) {
     seen(address, "role:master\n")
 }
 
-fn replica(address: &str, of: &str) -> (Address, Asked) {
+fn replica(address: &str, of: &str) -> (Address, ServerInfoReply) {
     let (host, port) = of.split_once(':').unwrap();
     seen(
         address,
@@ -44,22 +44,22 @@ fn replica(address: &str, of: &str) -> (Address, Asked) {
     )
 }
 
-fn both(known: &Known) -> Imported {
+fn both(known: &ImportContext) -> ProxyImport {
     import(
         &[file("north/a.yml", "shop", NORTH), file("south/a.yml", "shop", SOUTH)],
         known,
     )
 }
 
-fn asked<const N: usize>(servers: [(Address, Asked); N]) -> Known {
-    Known {
-        asked: BTreeMap::from(servers),
-        ..Known::default()
+fn asked<const N: usize>(servers: [(Address, ServerInfoReply); N]) -> ImportContext {
+    ImportContext {
+        info_replies: BTreeMap::from(servers),
+        ..ImportContext::default()
     }
 }
 
 /// The pools with the instances of their only group.
-fn pools(imported: &Imported) -> Vec<String> {
+fn pools(imported: &ProxyImport) -> Vec<String> {
     let pools = imported.fleet.pools.iter().map(|(name, pool)| {
         let group = imported.fleet.groups.get(&pool.servers[0].group);
         let instances = group.map(|group| group.instances.iter().map(ToString::to_string).collect::<Vec<_>>());
@@ -74,7 +74,7 @@ fn servers_with_data_of_their_own_make_two_pools_and_the_notes_say_why() {
     let (one, other) = ("a".repeat(40), "b".repeat(40));
     let closed = (
         SOUTH.parse().unwrap(),
-        Asked::Refused("NOAUTH Authentication required.".to_owned()),
+        ServerInfoReply::Failed("NOAUTH Authentication required.".to_owned()),
     );
     for known in [
         asked([master(NORTH), master(SOUTH)]),
@@ -112,7 +112,7 @@ fn an_old_address_in_one_file_is_no_server() {
 }
 
 /// A cluster with a pool whose only server has this group.
-fn cluster(pool: &str, group: &str, instances: &[&str]) -> Known {
+fn cluster(pool: &str, group: &str, instances: &[&str]) -> ImportContext {
     let mut cluster = Fleet::default();
     let name = GroupName::new(group).unwrap();
     let group = FleetGroup {
@@ -125,10 +125,10 @@ fn cluster(pool: &str, group: &str, instances: &[&str]) -> Known {
         name: "a.yml".to_owned(),
         pools: read_pools(text.as_bytes()).unwrap(),
     };
-    let known = Known {
+    let known = ImportContext {
         primaries: [instances[0].parse().unwrap()].into(),
         cluster,
-        ..Known::default()
+        ..ImportContext::default()
     };
     let config: PoolConfig = import(&[file], &known).fleet.pools[&PoolName::new(pool).unwrap()].clone();
     let mut known = known;
@@ -145,7 +145,7 @@ fn the_cluster_has_one_of_the_pools_already() {
         ["shop "],
         "an old address of a known group"
     );
-    known.asked = BTreeMap::from([master(SOUTH)]);
+    known.info_replies = BTreeMap::from([master(SOUTH)]);
     let imported = import(&south, &known);
     assert_eq!(
         pools(&imported),

@@ -1,8 +1,8 @@
 //! Groups that Sentinels of others watch when a file is applied.
 
-use cfgserver_cli::tools::fleet_file::{Detail, show_other_modes, show_plan};
-use cfgserver_leader::fleet::{FleetRequest, SeenSentinels, present};
-use cfgserver_model::{GroupName, Mode, Setting};
+use cfgserver_cli::tools::fleet_file::{PlanDetail, show_mode_differences, show_plan};
+use cfgserver_leader::fleet::{FleetRequest, ObservedSentinels, current_fleet};
+use cfgserver_model::{GroupMode, GroupName, Setting};
 use cfgserver_state::{Command, FleetChange};
 
 use super::plans::{Cluster, FLEET, request};
@@ -13,12 +13,12 @@ const WATCHED: &str = "sigma-server001";
 fn watched() -> Cluster {
     let mut cluster = Cluster::new();
     let hosts = ["10.9.0.1".parse().unwrap()].into();
-    let seen = SeenSentinels::From(hosts);
+    let seen = ObservedSentinels::From(hosts);
     cluster.sentinels.insert("10.2.0.1:6401".parse().unwrap(), seen);
     cluster
 }
 
-fn mode(cluster: &Cluster, group: &str) -> Mode {
+fn mode(cluster: &Cluster, group: &str) -> GroupMode {
     cluster.state.group_named(group).unwrap().config.mode
 }
 
@@ -37,7 +37,7 @@ fn insisting(text: &str) -> FleetRequest {
 fn shown(cluster: &Cluster, request: &FleetRequest) -> String {
     let (plan, _) = cluster.plan(request);
     assert_eq!(plan.refused, []);
-    show_plan(&plan, "fleet.toml", Detail::Short)
+    show_plan(&plan, "fleet.toml", PlanDetail::Short)
 }
 
 #[test]
@@ -51,8 +51,8 @@ fn a_new_group_that_a_sentinel_watches_begins_in_mode_observe() {
     assert!(text.contains("    sigma-server001   Sentinel at 10.9.0.1\n"), "{text}");
     assert!(text.contains("cfgserver import --mode manage --apply"), "{text}");
     cluster.apply(FLEET);
-    assert_eq!(mode(&cluster, WATCHED), Mode::Observe);
-    assert_eq!(mode(&cluster, "sigma-server002"), Mode::Manage);
+    assert_eq!(mode(&cluster, WATCHED), GroupMode::Observe);
+    assert_eq!(mode(&cluster, "sigma-server002"), GroupMode::Manage);
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn an_unchanged_file_does_not_end_mode_observe_and_one_with_a_mode_does() {
         (plan.changes.len(), plan.kept.len(), change),
         (0, 0, FleetChange::default())
     );
-    let text = show_plan(&plan, "fleet.toml", Detail::Short);
+    let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     assert!(
         text.contains(
             "\n    sigma-server001\n  When every Sentinel is stopped: cfgserver import --mode manage --apply\n"
@@ -73,7 +73,7 @@ fn an_unchanged_file_does_not_end_mode_observe_and_one_with_a_mode_does() {
         "{text}"
     );
     cluster.apply(&with("manage"));
-    assert_eq!(mode(&cluster, WATCHED), Mode::Manage);
+    assert_eq!(mode(&cluster, WATCHED), GroupMode::Manage);
     let (plan, _) = cluster.plan(&request(&with("manage")));
     assert!(plan.observed.is_empty() && plan.changes.is_empty());
 }
@@ -82,11 +82,11 @@ fn an_unchanged_file_does_not_end_mode_observe_and_one_with_a_mode_does() {
 fn what_an_operator_switched_to_manage_stays_so() {
     let mut cluster = watched();
     cluster.apply(FLEET);
-    let (name, settings) = (GroupName::new(WATCHED).unwrap(), vec![Setting::Mode(Mode::Manage)]);
+    let (name, settings) = (GroupName::new(WATCHED).unwrap(), vec![Setting::Mode(GroupMode::Manage)]);
     cluster.done(Command::Set { name, settings });
     let plan = cluster.apply(FLEET);
     assert!(plan.changes.is_empty() && plan.kept.is_empty() && plan.observed.is_empty());
-    assert_eq!(mode(&cluster, WATCHED), Mode::Manage);
+    assert_eq!(mode(&cluster, WATCHED), GroupMode::Manage);
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn a_mode_in_the_file_counts_and_the_sentinel_is_named() {
             "{refusal}"
         );
         let plan = cluster.apply_request(&insisting(text));
-        assert_eq!(mode(&cluster, WATCHED), Mode::Manage);
+        assert_eq!(mode(&cluster, WATCHED), GroupMode::Manage);
         assert!(
             plan.mind.iter().any(|line| line.starts_with(manages)),
             "{:?}",
@@ -136,7 +136,7 @@ fn the_first_file_leaves_an_imported_group_to_its_sentinels() {
             primary: "10.1.0.1:6401".parse().unwrap(),
             host: None,
             quorum: 1,
-            settings: vec![Setting::Mode(Mode::Observe)],
+            settings: vec![Setting::Mode(GroupMode::Observe)],
         });
         fresh
     };
@@ -146,13 +146,13 @@ fn the_first_file_leaves_an_imported_group_to_its_sentinels() {
     let seen = cluster.sentinels.values().next().unwrap().clone();
     cluster.sentinels.insert(at, seen);
     let plan = cluster.apply(&file);
-    assert_eq!(mode(&cluster, WATCHED), Mode::Observe);
+    assert_eq!(mode(&cluster, WATCHED), GroupMode::Observe);
     assert_eq!(plan.observed.len(), 1);
     cluster.sentinels.clear();
     cluster.apply(&file);
     assert_eq!(
         mode(&cluster, WATCHED),
-        Mode::Observe,
+        GroupMode::Observe,
         "nobody has said that they are gone"
     );
     let overwrite = FleetRequest {
@@ -160,7 +160,7 @@ fn the_first_file_leaves_an_imported_group_to_its_sentinels() {
         ..request(&file)
     };
     cluster.apply_request(&overwrite);
-    assert_eq!(mode(&cluster, WATCHED), Mode::Manage);
+    assert_eq!(mode(&cluster, WATCHED), GroupMode::Manage);
 }
 
 #[test]
@@ -168,14 +168,14 @@ fn an_exported_file_has_the_mode() {
     let mut cluster = watched();
     cluster.apply(FLEET);
     let exported = FleetRequest {
-        fleet: present(&cluster.state),
+        fleet: current_fleet(&cluster.state),
         ..FleetRequest::default()
     };
     let plan = cluster.apply_request(&exported);
     assert!(plan.changes.is_empty() && plan.observed.is_empty(), "{plan:?}");
-    assert_eq!(mode(&cluster, WATCHED), Mode::Observe);
+    assert_eq!(mode(&cluster, WATCHED), GroupMode::Observe);
     cluster.apply_request(&insisting(&with("manage")));
-    assert_eq!(mode(&cluster, WATCHED), Mode::Manage);
+    assert_eq!(mode(&cluster, WATCHED), GroupMode::Manage);
 }
 
 #[test]
@@ -185,10 +185,10 @@ fn sentinels_that_are_stopped_or_started_during_an_apply_are_noticed() {
     cluster.sentinels.clear();
     let (applied, _) = cluster.plan(&request(FLEET));
     let stopped = "No Sentinel watches sigma-server001 any longer";
-    assert!(show_other_modes(&shown, &applied).starts_with(stopped));
+    assert!(show_mode_differences(&shown, &applied).starts_with(stopped));
     let started = "A Sentinel at 10.9.0.1 watches sigma-server001: mode observe";
-    assert!(show_other_modes(&applied, &shown).starts_with(started));
-    assert_eq!(show_other_modes(&shown, &shown), "");
+    assert!(show_mode_differences(&applied, &shown).starts_with(started));
+    assert_eq!(show_mode_differences(&shown, &shown), "");
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn a_group_whose_instances_hide_their_clients_is_named() {
     cluster
         .sentinels
         .values_mut()
-        .for_each(|seen| *seen = SeenSentinels::Hidden);
+        .for_each(|seen| *seen = ObservedSentinels::Hidden);
     let text = shown(&cluster, &request(FLEET));
     assert!(
         text.contains("Whether a Sentinel watches sigma-server001 cannot be seen"),

@@ -1,11 +1,11 @@
 //! Settings that groups inherit, and own ones: what a plan shows, and what becomes of changes by hand.
 
-use cfgserver_cli::tools::fleet_file::{Detail, show_plan, to_toml};
-use cfgserver_leader::fleet::{Fleet, FleetRequest, present};
+use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan, to_toml};
+use cfgserver_leader::fleet::{Fleet, FleetRequest, current_fleet};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{GroupName, Setting};
 use cfgserver_state::testing::nodes;
-use cfgserver_state::{Command, FleetChange, Source};
+use cfgserver_state::{Command, FleetChange, SettingSource};
 
 use super::good;
 use super::plans::{Cluster, FLEET, request};
@@ -13,7 +13,7 @@ use super::plans::{Cluster, FLEET, request};
 fn shown(cluster: &Cluster, request: &FleetRequest) -> String {
     let (plan, _) = cluster.plan(request);
     assert_eq!(plan.refused, [], "{plan:?}");
-    show_plan(&plan, "fleet.toml", Detail::Short)
+    show_plan(&plan, "fleet.toml", PlanDetail::Short)
 }
 
 fn set(cluster: &mut Cluster, group: &str, setting: Setting) {
@@ -83,7 +83,7 @@ fn a_pool_passes_its_settings_on_and_a_group_has_the_last_word() {
     };
     assert_eq!(source("down-after-milliseconds"), "own");
     assert_eq!(source("parallel-syncs"), "pool sigma");
-    assert_eq!(source("failover-timeout"), Source::BuiltIn.to_string());
+    assert_eq!(source("failover-timeout"), SettingSource::BuiltIn.to_string());
     // Without them in the file, the value of the next level counts again.
     let text = shown(&cluster, &request(&with_defaults(3_000)));
     assert!(
@@ -237,7 +237,7 @@ fn groups_from_before_keep_their_values_until_a_file_has_them() {
     cluster.done(monitor("new", 2));
     cluster.apply(&with_defaults(3_000));
     assert_eq!(["old", "new"].map(|group| down_after(&cluster, group)), [7_000, 3_000]);
-    let exported = present(&cluster.state);
+    let exported = current_fleet(&cluster.state);
     let (plan, _) = cluster.plan(&FleetRequest {
         fleet: exported.clone(),
         ..FleetRequest::default()
@@ -261,7 +261,7 @@ fn a_value_that_only_earlier_versions_took_is_exported_as_the_least_of_today() {
         settings: vec![Setting::DownAfterMs(ms)],
     };
     let exported = |cluster: &Cluster| {
-        let text = to_toml(&present(&cluster.state));
+        let text = to_toml(&current_fleet(&cluster.state));
         assert!(text.contains("down-after-milliseconds = 10\n"), "{text}");
         assert_eq!(cluster.plan(&request(&text)).0.changes, [], "{text}");
     };
@@ -329,7 +329,7 @@ fn an_exported_file_that_takes_passwords_back_says_so() {
     let mut with_password = request(FLEET);
     with_password.fleet.defaults = vec![Setting::AuthPass("hush".to_owned().into())].into();
     cluster.apply_request(&with_password);
-    let fleet = present(&cluster.state);
+    let fleet = current_fleet(&cluster.state);
     let text = shown(
         &cluster,
         &FleetRequest {
@@ -410,7 +410,7 @@ fn a_plan_without_changes_names_groups_that_cannot_fail_over() {
     cluster.apply(&text);
     let (plan, _) = cluster.plan(&request(&text));
     assert_eq!(plan.changes, []);
-    let shown = show_plan(&plan, "fleet.toml", Detail::Short);
+    let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     assert!(
         shown.contains("2 groups ask for more votes (quorum) than there are: 3 nodes"),
         "{shown}"

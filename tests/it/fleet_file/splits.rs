@@ -1,7 +1,7 @@
 //! Plans in which servers get groups of their own, with their keys; and what speaks against that.
 
 use bytes::Bytes;
-use cfgserver_cli::tools::fleet_file::{Detail, show_plan};
+use cfgserver_cli::tools::fleet_file::{PlanDetail, show_plan};
 use cfgserver_leader::fleet::{FleetPlanLine, FleetRequest, GroupSample};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{Address, GroupName, Member, RunId, ServerRelease};
@@ -42,7 +42,7 @@ fn new_servers_take_the_keys_of_one_server_each_along() {
     let plan = cluster.apply(&text);
     let pair = |one: &str, other: &str| (one.to_owned(), other.to_owned());
     assert_eq!(parted(&plan.changes), [pair("p-s1", "p-b-s1"), pair("p-s2", "p-b-s2")]);
-    let shown = show_plan(&plan, "fleet.toml", Detail::Short);
+    let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     for part in [
         "p-b-s1   from p-s1   10.1.0.3:1   10.2.0.3:1",
         "copies     4 full copies",
@@ -71,7 +71,7 @@ fn servers_that_are_given_to_a_group_on_its_way_part_with_it() {
     let file = request(&fleet("modula", &servers));
     cluster.apply_request(&file);
     let pool = cluster.state.pool("p").unwrap();
-    assert_eq!(pool.wanted().servers, file.fleet.pools[&pool.name].servers);
+    assert_eq!(pool.desired_config().servers, file.fleet.pools[&pool.name].servers);
     assert!(pool.splits.values().all(|split| split.servers.len() == 2));
     assert_eq!(cluster.plan(&file).0.changes, []);
 }

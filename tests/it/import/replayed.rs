@@ -1,9 +1,11 @@
 //! Plans carried out on the real state machine: what was done is not done again.
 
 use bytes::{Bytes, BytesMut};
-use cfgserver_cli::tools::import::{ClusterState, ImportChange, ImportOptions, ImportPlan, Source, export, parse_conf};
-use cfgserver_model::Mode;
-use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply, Request};
+use cfgserver_cli::tools::import::{
+    ClusterState, ImportChange, ImportOptions, ImportPlan, ImportSource, export, parse_conf,
+};
+use cfgserver_model::GroupMode;
+use cfgserver_model::resp::{Reply, ReplyDecoder, ReplyLimits, Request};
 use proptest::prelude::*;
 
 use crate::transcripts::world::TranscriptNode;
@@ -12,7 +14,7 @@ fn ask(world: &mut TranscriptNode, words: &[&str]) -> Reply {
     let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes()));
     world.request(&Request(words.collect()));
     let mut bytes: BytesMut = world.take_output();
-    AnswerDecoder::new(AnswerLimits::PEER)
+    ReplyDecoder::new(ReplyLimits::PEER)
         .decode(&mut bytes)
         .unwrap()
         .unwrap()
@@ -27,7 +29,7 @@ fn present(world: &mut TranscriptNode) -> ClusterState {
     ClusterState::read(&Reply::bulk(info), &groups).unwrap()
 }
 
-fn plan(world: &mut TranscriptNode, source: &Source, wish: &ImportOptions) -> ImportPlan {
+fn plan(world: &mut TranscriptNode, source: &ImportSource, wish: &ImportOptions) -> ImportPlan {
     ImportPlan::new(source, &present(world), wish)
 }
 
@@ -60,7 +62,7 @@ sentinel known-replica sessions 10.0.2.2 6380
 fn a_plan_that_was_carried_out_plans_nothing_in_either_mode() {
     let source = parse_conf(FILE.as_bytes()).unwrap();
     let mut world = world();
-    for mode in [None, Some(Mode::Manage), Some(Mode::Observe)] {
+    for mode in [None, Some(GroupMode::Manage), Some(GroupMode::Observe)] {
         let wish = ImportOptions {
             mode,
             ..ImportOptions::default()
@@ -71,9 +73,9 @@ fn a_plan_that_was_carried_out_plans_nothing_in_either_mode() {
         let second = plan(&mut world, &source, &wish);
         assert!(second.is_done(), "{}", second.to_text());
     }
-    let of_modes = ImportPlan::of_modes(&present(&mut world), Mode::Manage, &ImportOptions::default());
+    let of_modes = ImportPlan::mode_only(&present(&mut world), GroupMode::Manage, &ImportOptions::default());
     carry_out(&mut world, &of_modes);
-    assert!(ImportPlan::of_modes(&present(&mut world), Mode::Manage, &ImportOptions::default()).is_done());
+    assert!(ImportPlan::mode_only(&present(&mut world), GroupMode::Manage, &ImportOptions::default()).is_done());
 }
 
 #[test]
@@ -85,7 +87,7 @@ fn what_was_interrupted_is_completed_by_the_next_run() {
     carry_out(&mut world, &first);
     let second = plan(&mut world, &source, &ImportOptions::default());
     assert_eq!(second.groups[0].change, ImportChange::Nothing);
-    assert!(matches!(&second.groups[1].change, ImportChange::Monitor(new) if new.instead_of.is_none()));
+    assert!(matches!(&second.groups[1].change, ImportChange::Monitor(new) if new.replaces.is_none()));
     carry_out(&mut world, &second);
     // A request whose answer was lost is sent again.
     carry_out(&mut world, &second);
@@ -97,7 +99,7 @@ fn a_group_that_moved_in_the_cluster_is_refused_and_replaced_when_asked() {
     let source = parse_conf(FILE.as_bytes()).unwrap();
     let mut world = world();
     let managing = ImportOptions {
-        mode: Some(Mode::Manage),
+        mode: Some(GroupMode::Manage),
         ..ImportOptions::default()
     };
     let first = plan(&mut world, &source, &managing);
@@ -111,7 +113,7 @@ fn a_group_that_moved_in_the_cluster_is_refused_and_replaced_when_asked() {
         ..ImportOptions::default()
     };
     let replacing = plan(&mut world, &source, &wish);
-    assert!(matches!(&replacing.groups[1].change, ImportChange::Monitor(new) if new.instead_of.is_some()));
+    assert!(matches!(&replacing.groups[1].change, ImportChange::Monitor(new) if new.replaces.is_some()));
     carry_out(&mut world, &replacing);
     assert!(plan(&mut world, &source, &wish).is_done());
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use cfgserver_failover::detection::Judgement;
+use cfgserver_failover::detection::VoteVerdict;
 use cfgserver_leader::messages::{NodeStatus, RaftRole};
 use cfgserver_model::{EventKind, Role, RunId, Setting, Sighting, Verdict};
 use cfgserver_redis::{Link, request};
@@ -38,9 +38,9 @@ async fn a_restarted_primary_that_only_loads_is_down_after_its_own_period() {
         .wait_sighting("it is rebooting", fake.address, |seen| seen.rebooting)
         .await;
     let seen = world.wait_down(fake.address).await;
-    assert!(seen.rebooting && !seen.locked);
+    assert!(seen.rebooting && !seen.locked_out);
     assert!(world.events().iter().any(|kind| matches!(kind, EventKind::Reboot(_))));
-    world.wait_vote(Judgement::Down).await;
+    world.wait_vote(VoteVerdict::Down).await;
     stage.store(BACK, Ordering::SeqCst);
     assert!(!world.wait_up(fake.address).await.rebooting);
 }
@@ -97,8 +97,8 @@ async fn a_password_that_is_missing_or_not_enough_is_told_from_silence() {
         });
         let world = ProbedGroup::watching_address(fake.address, &[Setting::DownAfterMs(300)]);
         let seen = world.wait_down(fake.address).await;
-        assert!(seen.locked && seen.last_error() == refusal, "{seen:?}");
-        world.wait_vote(Judgement::Unknown).await;
+        assert!(seen.locked_out && seen.last_error() == refusal, "{seen:?}");
+        world.wait_vote(VoteVerdict::Unknown).await;
     }
 }
 
@@ -118,16 +118,16 @@ async fn an_instance_that_takes_no_more_clients_is_told_from_silence() {
     let world = ProbedGroup::watching(&server, &[Setting::DownAfterMs(300), Setting::RefusedAfterMs(100)]);
     let seen = world.wait_down(server.address).await;
     assert!(
-        seen.locked && seen.last_error().starts_with("ERR max number of clients"),
+        seen.locked_out && seen.last_error().starts_with("ERR max number of clients"),
         "{seen:?}"
     );
-    world.wait_vote(Judgement::Unknown).await;
+    world.wait_vote(VoteVerdict::Unknown).await;
     server.freeze();
-    world.wait_vote(Judgement::Down).await;
+    world.wait_vote(VoteVerdict::Down).await;
     server.thaw();
-    world.wait_vote(Judgement::Unknown).await;
+    world.wait_vote(VoteVerdict::Unknown).await;
     server.kill();
-    world.wait_vote(Judgement::Down).await;
+    world.wait_vote(VoteVerdict::Down).await;
 }
 
 /// PING is answered well, so nothing else would ever say why no replica is known.
@@ -148,7 +148,7 @@ async fn that_info_cannot_be_used_is_shown_until_it_can() {
     let seen = world.wait_sighting("PING is answered again", fake.address, later).await;
     assert_eq!(seen.last_error(), why);
     well.store(true, Ordering::SeqCst);
-    let is_well = |seen: &Sighting| seen.error.is_none() && seen.facts.is_some();
+    let is_well = |seen: &Sighting| seen.error.is_none() && seen.last_info.is_some();
     world.wait_sighting("it is well", fake.address, is_well).await;
 }
 
@@ -161,7 +161,7 @@ async fn a_primary_that_is_an_active_replica_is_seen_as_a_master() {
     });
     let world = ProbedGroup::watching_address(fake.address, &[]);
     let facts = world.wait_facts(fake.address, |_| true).await;
-    assert_eq!((facts.role, facts.takes_writes), (Role::Primary, true));
+    assert_eq!((facts.role, facts.is_active_replica), (Role::Primary, true));
     let told = world.events();
     assert!(
         !told.iter().any(|kind| matches!(kind, EventKind::RoleChange { .. })),

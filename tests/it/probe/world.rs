@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cfgserver_failover::detection::{Judgement, Vote, VoteAck, VoteReport};
+use cfgserver_failover::detection::{Vote, VoteAck, VoteReport, VoteVerdict};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
@@ -14,8 +14,8 @@ use cfgserver_model::{
     Term, Verdict,
 };
 use cfgserver_node::board::Board;
-use cfgserver_node::probe::{Announce, Probe, ProbeParts, ProbeSettings, Votes};
-use cfgserver_state::{Command, Entry, MemberFacts, Outcome, State, apply};
+use cfgserver_node::probe::{LocalEventSink, Probe, ProbeParts, ProbeSettings, VoteTransport};
+use cfgserver_state::{Command, CommandOutcome, Entry, ReplicatedMember, State, apply};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
@@ -42,7 +42,7 @@ struct Leader {
     stall: Mutex<Duration>,
 }
 
-impl Votes for Leader {
+impl VoteTransport for Leader {
     fn report(&self, report: VoteReport) -> BoxFuture<'_, Result<VoteAck, WriteError>> {
         std::thread::sleep(std::mem::take(&mut *self.stall.lock().unwrap()));
         let ack = *self.ack.lock().unwrap();
@@ -62,7 +62,7 @@ impl Votes for Leader {
     }
 }
 
-impl Announce for Leader {
+impl LocalEventSink for Leader {
     fn announce(&self, event: Event) {
         assert_eq!(event.revision, None, "own sightings are not from the log");
         self.events.lock().unwrap().push(event.kind);
@@ -144,7 +144,7 @@ impl ProbedGroup {
         let entry = Entry::new(command, self.clock.wall());
         let applied = apply(&mut state, &entry);
         assert!(
-            !matches!(applied.outcome, Outcome::Rejected(_)),
+            !matches!(applied.outcome, CommandOutcome::Rejected(_)),
             "{:?}",
             applied.outcome
         );
@@ -163,10 +163,10 @@ impl ProbedGroup {
 
     /// Makes an instance a member.
     pub(super) fn learn(&self, address: Address) {
-        self.learn_facts(address, MemberFacts::default());
+        self.learn_facts(address, ReplicatedMember::default());
     }
 
-    pub(super) fn learn_facts(&self, address: Address, facts: MemberFacts) {
+    pub(super) fn learn_facts(&self, address: Address, facts: ReplicatedMember) {
         let group = self.board.state().group(self.group).unwrap().clone();
         self.apply(Command::Learn {
             group: group.id,
@@ -210,10 +210,10 @@ impl ProbedGroup {
     }
 
     pub(super) async fn wait_facts(&self, address: Address, good: impl Fn(&InstanceInfo) -> bool) -> Arc<InstanceInfo> {
-        let has = |seen: &Sighting| seen.facts.as_ref().is_some_and(|facts| good(facts));
+        let has = |seen: &Sighting| seen.last_info.as_ref().is_some_and(|facts| good(facts));
         self.wait_sighting("the facts are there", address, has)
             .await
-            .facts
+            .last_info
             .unwrap()
     }
 
@@ -238,7 +238,7 @@ impl ProbedGroup {
         self.leader.votes.lock().unwrap().get(&self.group).cloned()
     }
 
-    pub(super) async fn wait_vote(&self, verdict: Judgement) {
+    pub(super) async fn wait_vote(&self, verdict: VoteVerdict) {
         self.wait("the vote arrives", || (self.vote()?.verdict == verdict).then_some(()))
             .await;
     }

@@ -9,15 +9,15 @@ use cfgserver_io::clock::Clock;
 use cfgserver_io::net::{self, Listener, Stream};
 use cfgserver_io::tasks::Tasks;
 use cfgserver_leader::messages::{AdminRequest, NodeStatus, Write, WriteError, WriteReply};
-use cfgserver_model::resp::{Decoder, Limits};
+use cfgserver_model::resp::{RequestDecoder, RequestLimits};
 use cfgserver_model::{Address, Event, GroupName, NodeId};
 use cfgserver_raft::consensus::{
-    self, ApplySink, Failure, Formation, Handle, Leadership, StartError, StartOptions, Tuning,
+    self, ApplySink, Leadership, NodeFailure, RaftBootstrap, RaftHandle, StartError, StartOptions, Tuning,
 };
 use cfgserver_raft::peers::{Acceptor, Secret};
 use cfgserver_raft::storage::Store;
 use cfgserver_raft::storage::memory::MemoryStore;
-use cfgserver_state::{Command, Outcome, State};
+use cfgserver_state::{Command, CommandOutcome, State};
 use tokio::io::AsyncReadExt;
 
 /// Nothing here takes this long on the slowest machine.
@@ -79,14 +79,14 @@ impl ApplySink for Recorder {
 #[derive(Clone)]
 pub(super) struct Plan {
     pub(super) id: NodeId,
-    pub(super) formation: Formation,
+    pub(super) formation: RaftBootstrap,
     pub(super) store: Arc<dyn Store>,
     pub(super) secret: Option<&'static str>,
     pub(super) tuning: Tuning,
 }
 
 impl Plan {
-    pub(super) fn new(id: NodeId, formation: Formation) -> Self {
+    pub(super) fn new(id: NodeId, formation: RaftBootstrap) -> Self {
         Self {
             id,
             formation,
@@ -101,7 +101,7 @@ impl Plan {
 pub(super) struct TestNode {
     pub(super) plan: Plan,
     pub(super) address: String,
-    pub(super) handle: Handle,
+    pub(super) handle: RaftHandle,
     pub(super) sink: Arc<Recorder>,
     tasks: Tasks,
 }
@@ -122,7 +122,7 @@ impl TestNode {
         let options = StartOptions {
             node_id: plan.id,
             advertise: address.clone(),
-            formation: plan.formation.clone(),
+            bootstrap: plan.formation.clone(),
             store: plan.store.clone(),
             incarnation: None,
             clock: Clock::start(),
@@ -172,7 +172,7 @@ impl TestNode {
     pub(super) async fn monitor(&self, name: &str, port: u16) -> u64 {
         match self.write(Write::Command(monitor(name, port))).await {
             Ok(WriteReply::Outcome {
-                outcome: Outcome::Done { .. },
+                outcome: CommandOutcome::Done { .. },
                 revision,
             }) => revision,
             other => panic!("monitor {name}: {other:?}"),
@@ -199,7 +199,7 @@ impl TestNode {
         self.handle.state().electorate().collect()
     }
 
-    pub(super) async fn failure(&self) -> Failure {
+    pub(super) async fn failure(&self) -> NodeFailure {
         tokio::time::timeout(PATIENCE, self.handle.failed())
             .await
             .expect("the node should fail")
@@ -225,7 +225,7 @@ async fn accept(listener: Listener, acceptor: Acceptor, tasks: Tasks) {
 }
 
 async fn serve(mut stream: Stream, acceptor: Acceptor) {
-    let (mut buffer, mut requests) = (BytesMut::new(), Decoder::new(Limits::CLIENT));
+    let (mut buffer, mut requests) = (BytesMut::new(), RequestDecoder::new(RequestLimits::CLIENT));
     loop {
         if let Some(first) = requests.decode(&mut buffer).unwrap() {
             return acceptor.serve(stream, buffer, first).await;
@@ -249,7 +249,7 @@ pub(super) async fn three(change: impl Fn(&mut Plan)) -> Vec<TestNode> {
     let peers: BTreeMap<_, _> = ports.iter().map(|(id, (_, address))| (*id, address.clone())).collect();
     let mut nodes = Vec::new();
     for (id, (listener, _)) in ports {
-        let mut plan = Plan::new(id, Formation::Peers(peers.clone()));
+        let mut plan = Plan::new(id, RaftBootstrap::Peers(peers.clone()));
         change(&mut plan);
         nodes.push(TestNode::start(plan, listener).await.unwrap());
     }
@@ -271,7 +271,7 @@ pub(super) async fn formed(nodes: &[TestNode]) {
 /// The position of the leader among `nodes`.
 pub(super) async fn leader(nodes: &[TestNode]) -> usize {
     until("there is a leader", || {
-        nodes.iter().position(|node| node.leadership().me)
+        nodes.iter().position(|node| node.leadership().is_leader)
     })
     .await
 }

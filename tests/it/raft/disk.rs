@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cfgserver_leader::messages::AdminRequest;
-use cfgserver_raft::consensus::{Failure, Formation};
-use cfgserver_raft::storage::{Meta, RocksStore, Store};
+use cfgserver_raft::consensus::{NodeFailure, RaftBootstrap};
+use cfgserver_raft::storage::{MetaKey, RocksStore, Store};
 use cfgserver_state::State;
 use cfgserver_test_support::golden::{Book, updates_expected};
 use cfgserver_test_support::{FAILOVER, Lab, Node, NodeOptions, SOON, wait_until};
@@ -17,7 +17,7 @@ use super::cluster::{Plan, TestNode, listen_again, reserve, until_true};
 use crate::archives;
 
 fn plan(dir: &Path) -> Plan {
-    let mut plan = Plan::new(1, Formation::Alone);
+    let mut plan = Plan::new(1, RaftBootstrap::Alone);
     plan.store = Arc::new(RocksStore::open(dir, "fresh").unwrap());
     plan
 }
@@ -44,7 +44,7 @@ async fn damage_that_comes_after_the_start_ends_the_node() {
     let dir = tempfile::tempdir().unwrap();
     let (listener, address) = reserve();
     let node = TestNode::start(plan(dir.path()), listener).await.unwrap();
-    until_true("it leads", || node.leadership().me && node.status().ready).await;
+    until_true("it leads", || node.leadership().is_leader && node.status().ready).await;
     for round in 0..300 {
         node.monitor(&format!("group-{round}"), 7000 + round).await;
     }
@@ -52,7 +52,7 @@ async fn damage_that_comes_after_the_start_ends_the_node() {
     let node = TestNode::start(plan(dir.path()), listen_again(&address).await)
         .await
         .unwrap();
-    until_true("it leads again", || node.leadership().me && node.status().ready).await;
+    until_true("it leads again", || node.leadership().is_leader && node.status().ready).await;
     // Starting has read, and kept, the blocks at some places of the log only.
     for text in ["group-61", "group-112", "group-223"] {
         let spoiled = spoil(dir.path(), text.as_bytes());
@@ -60,7 +60,7 @@ async fn damage_that_comes_after_the_start_ends_the_node() {
     }
     // A new node needs the log from its beginning.
     let (listener, second) = reserve();
-    let joining = Plan::new(2, Formation::Join(address));
+    let joining = Plan::new(2, RaftBootstrap::Join(address));
     let joining = TestNode::start(joining, listener).await.unwrap();
     let request = AdminRequest::AddNode { id: 2, address: second };
     let adding = node.admin(request);
@@ -72,7 +72,7 @@ async fn damage_that_comes_after_the_start_ends_the_node() {
             node.failure().await
         }
     };
-    let Failure::Fatal(text) = &failure else {
+    let NodeFailure::Fatal(text) = &failure else {
         panic!("{failure:?}")
     };
     assert!(text.contains("checksum") && text.contains(".sst"), "{text}");
@@ -169,7 +169,7 @@ async fn write_archive(name: &str) {
     };
     for round in 0..2 {
         let node = TestNode::start(begin(), reserve().0).await.unwrap();
-        until_true("it leads", || node.leadership().me && node.status().ready).await;
+        until_true("it leads", || node.leadership().is_leader && node.status().ready).await;
         for group in 0..12 {
             let number = round * 12 + group;
             node.monitor(&format!("group-{number}"), 7000 + number).await;
@@ -186,7 +186,7 @@ fn content(file: &str, store: &RocksStore) -> Book {
     for (index, entry) in store.read(0, u64::MAX, usize::MAX).unwrap() {
         book.bytes(&format!("log {index}"), &entry);
     }
-    for key in Meta::ALL {
+    for key in MetaKey::ALL {
         book.bytes(&format!("{key:?}"), &store.get(key).unwrap().unwrap_or_default());
     }
     for (key, value) in store.state().unwrap() {
@@ -207,7 +207,7 @@ async fn a_directory_of_every_format_opens_with_what_it_holds() {
         content(&format!("{name}.txt"), &store).close();
         drop(store);
         let node = TestNode::start(plan(dir.path()), reserve().0).await.unwrap();
-        until_true("it leads", || node.leadership().me && node.status().ready).await;
+        until_true("it leads", || node.leadership().is_leader && node.status().ready).await;
         for group in 0..24 {
             assert!(node.knows(&format!("group-{group}")), "group-{group} of {name}");
         }

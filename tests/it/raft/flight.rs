@@ -8,7 +8,7 @@ use std::time::Duration;
 use cfgserver_io::net::{self, Listener, Stream};
 use cfgserver_leader::messages::AdminRequest;
 use cfgserver_model::NodeId;
-use cfgserver_raft::consensus::Formation;
+use cfgserver_raft::consensus::RaftBootstrap;
 use cfgserver_raft::storage::Store;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -111,7 +111,7 @@ async fn three_through(tamper: &Arc<Tamper>) -> Vec<TestNode> {
     let peers: BTreeMap<_, _> = ports.iter().map(|(id, (_, own))| (*id, address(*id, own))).collect();
     let mut nodes = Vec::new();
     for (id, (listener, _)) in ports {
-        let mut plan = Plan::new(id, Formation::Peers(peers.clone()));
+        let mut plan = Plan::new(id, RaftBootstrap::Peers(peers.clone()));
         plan.tuning.snapshot_every = 20;
         plan.tuning.keep_entries = 5;
         nodes.push(TestNode::start(plan, listener).await.unwrap());
@@ -120,7 +120,7 @@ async fn three_through(tamper: &Arc<Tamper>) -> Vec<TestNode> {
     if leader(&nodes).await == 2 {
         let transfer = AdminRequest::TransferLeader { to: Some(1) };
         nodes[2].admin(transfer).await.unwrap();
-        until_true("another one leads", || nodes[0].leadership().me).await;
+        until_true("another one leads", || nodes[0].leadership().is_leader).await;
     }
     nodes
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use cfgserver_leader::messages::{AdminRequest, WriteError};
 use cfgserver_model::NodeId;
-use cfgserver_raft::consensus::{Failure, Formation, StartError};
+use cfgserver_raft::consensus::{NodeFailure, RaftBootstrap, StartError};
 use cfgserver_raft::storage::memory::MemoryStore;
 
 use super::cluster::{Plan, TestNode, formed, leader, listen_again, reserve, three, until_true};
 
-fn peers(nodes: &[(NodeId, &str)]) -> Formation {
-    Formation::Peers(nodes.iter().map(|(id, address)| (*id, (*address).to_owned())).collect())
+fn peers(nodes: &[(NodeId, &str)]) -> RaftBootstrap {
+    RaftBootstrap::Peers(nodes.iter().map(|(id, address)| (*id, (*address).to_owned())).collect())
 }
 
 /// Why a node did not start.
@@ -77,8 +77,10 @@ async fn an_empty_node_under_a_known_id_is_refused() {
 #[tokio::test]
 async fn an_empty_node_that_meets_data_does_not_found() {
     let (listener, a) = reserve();
-    let one = TestNode::start(Plan::new(1, Formation::Alone), listener).await.unwrap();
-    until_true("it leads", || one.leadership().me).await;
+    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
+        .await
+        .unwrap();
+    until_true("it leads", || one.leadership().is_leader).await;
     let (listener, b) = reserve();
     let refused = reason(TestNode::start(Plan::new(2, peers(&[(1, &a), (2, &b)])), listener).await);
     assert!(refused.contains("already belongs to cluster"), "{refused}");
@@ -92,10 +94,12 @@ async fn an_empty_founder_that_meets_data_later_ends() {
     let two = TestNode::start(Plan::new(2, peers(&[(1, &a), (2, &b)])), second)
         .await
         .unwrap();
-    let one = TestNode::start(Plan::new(1, Formation::Alone), first).await.unwrap();
+    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), first)
+        .await
+        .unwrap();
     let failure = two.failure().await;
     assert!(
-        matches!(&failure, Failure::Refused(text) if text.contains("already belongs to cluster")),
+        matches!(&failure, NodeFailure::Refused(text) if text.contains("already belongs to cluster")),
         "{failure}"
     );
     one.kill().await;
@@ -105,8 +109,10 @@ async fn an_empty_founder_that_meets_data_later_ends() {
 #[tokio::test]
 async fn a_node_of_another_cluster_is_refused() {
     let (listener, _) = reserve();
-    let stray = TestNode::start(Plan::new(3, Formation::Alone), listener).await.unwrap();
-    until_true("it leads", || stray.leadership().me).await;
+    let stray = TestNode::start(Plan::new(3, RaftBootstrap::Alone), listener)
+        .await
+        .unwrap();
+    until_true("it leads", || stray.leadership().is_leader).await;
     let mut plan = stray.kill().await;
 
     let mut nodes = three(|_| {}).await;
@@ -171,8 +177,10 @@ async fn all_nodes_restart_with_their_data() {
 #[tokio::test]
 async fn only_a_node_that_waits_is_added() {
     let (listener, _) = reserve();
-    let one = TestNode::start(Plan::new(1, Formation::Alone), listener).await.unwrap();
-    until_true("it leads", || one.leadership().me).await;
+    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
+        .await
+        .unwrap();
+    until_true("it leads", || one.leadership().is_leader).await;
 
     let (_closed, nowhere) = reserve();
     drop(_closed);
@@ -187,8 +195,10 @@ async fn only_a_node_that_waits_is_added() {
     );
 
     let (listener, b) = reserve();
-    let other = TestNode::start(Plan::new(2, Formation::Alone), listener).await.unwrap();
-    until_true("it leads its own", || other.leadership().me).await;
+    let other = TestNode::start(Plan::new(2, RaftBootstrap::Alone), listener)
+        .await
+        .unwrap();
+    until_true("it leads its own", || other.leadership().is_leader).await;
     let refused = one.admin(request(2, &b)).await;
     assert!(
         matches!(&refused, Err(WriteError::Refused(text)) if text.contains("another cluster")),
@@ -203,7 +213,7 @@ async fn only_a_node_that_waits_is_added() {
 
     let (listener, c) = reserve();
     let founders = BTreeMap::from([(3, c.clone()), (4, nowhere)]);
-    let founder = TestNode::start(Plan::new(3, Formation::Peers(founders)), listener)
+    let founder = TestNode::start(Plan::new(3, RaftBootstrap::Peers(founders)), listener)
         .await
         .unwrap();
     let refused = one.admin(request(3, &c)).await;
@@ -220,8 +230,10 @@ async fn only_a_node_that_waits_is_added() {
 async fn a_client_that_says_a_peer_request_is_refused() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let (listener, a) = reserve();
-    let one = TestNode::start(Plan::new(1, Formation::Alone), listener).await.unwrap();
-    until_true("it leads", || one.leadership().me).await;
+    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
+        .await
+        .unwrap();
+    until_true("it leads", || one.leadership().is_leader).await;
     let mut client = tokio::net::TcpStream::connect(&a).await.unwrap();
     client
         .write_all(b"*3\r\n$11\r\nRAFT.APPEND\r\n$1\r\n1\r\n$1\r\nx\r\n")

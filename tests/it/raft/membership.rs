@@ -8,11 +8,11 @@ use std::time::Duration;
 use cfgserver_failover::detection::{VoteAck, VoteReport};
 use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_leader::fleet::FleetRequest;
-use cfgserver_leader::messages::{AdminRequest, Monitoring, WriteError, WriteReply};
+use cfgserver_leader::messages::{AdminRequest, MonitorByHostName, WriteError, WriteReply};
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_leader::rollout::SettingsQuery;
-use cfgserver_model::{By, GroupName, NodeId};
-use cfgserver_raft::consensus::{Failure, Formation, LeaderApi, Working};
+use cfgserver_model::{GroupName, NodeId, RequestedBy};
+use cfgserver_raft::consensus::{LeaderApi, NodeFailure, RaftBootstrap, WriteFuture};
 use cfgserver_raft::storage::memory::MemoryStore;
 use cfgserver_state::keepers::KeeperRequest;
 use cfgserver_state::proxies::ProxyRequest;
@@ -22,7 +22,7 @@ use super::cluster::{Plan, TestNode, leader, listen_again, reserve, three, until
 /// Starts a node that waits, and has `through` add it.
 async fn add(through: &TestNode, id: NodeId) -> TestNode {
     let (listener, address) = reserve();
-    let plan = Plan::new(id, Formation::Join(through.address.clone()));
+    let plan = Plan::new(id, RaftBootstrap::Join(through.address.clone()));
     let node = TestNode::start(plan, listener).await.unwrap();
     let request = AdminRequest::AddNode { id, address };
     let added = through.admin(request).await;
@@ -33,8 +33,10 @@ async fn add(through: &TestNode, id: NodeId) -> TestNode {
 #[tokio::test]
 async fn a_cluster_grows_from_one_to_three() {
     let (listener, _) = reserve();
-    let one = TestNode::start(Plan::new(1, Formation::Alone), listener).await.unwrap();
-    until_true("it leads", || one.leadership().me).await;
+    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
+        .await
+        .unwrap();
+    until_true("it leads", || one.leadership().is_leader).await;
     one.monitor("orders", 6379).await;
     let two = add(&one, 2).await;
     let three = add(&two, 3).await;
@@ -58,7 +60,7 @@ async fn an_addition_that_was_lost_with_its_leader_is_asked_for_again() {
     let lead = leader(&nodes).await;
     let lead = nodes.remove(lead);
     let (listener, address) = reserve();
-    let plan = Plan::new(4, Formation::Join(lead.address.clone()));
+    let plan = Plan::new(4, RaftBootstrap::Join(lead.address.clone()));
     let new = TestNode::start(plan, listener).await.unwrap();
     let request = || AdminRequest::AddNode {
         id: 4,
@@ -101,12 +103,14 @@ async fn an_addition_that_was_lost_with_its_leader_is_asked_for_again() {
 #[tokio::test]
 async fn an_addition_that_is_given_up_at_any_moment_is_asked_for_again() {
     let (listener, _) = reserve();
-    let one = TestNode::start(Plan::new(1, Formation::Alone), listener).await.unwrap();
-    until_true("it leads", || one.leadership().me).await;
+    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
+        .await
+        .unwrap();
+    until_true("it leads", || one.leadership().is_leader).await;
     let mut nodes = vec![one];
     for (id, given_up_after_ms) in (2..).zip([1, 2, 4, 6, 9, 13]) {
         let (listener, address) = reserve();
-        let plan = Plan::new(id, Formation::Join(nodes[0].address.clone()));
+        let plan = Plan::new(id, RaftBootstrap::Join(nodes[0].address.clone()));
         nodes.push(TestNode::start(plan, listener).await.unwrap());
         let request = || AdminRequest::AddNode {
             id,
@@ -156,7 +160,7 @@ async fn a_dead_node_is_replaced_under_a_new_id() {
     let (listener, _) = reserve();
     let mut empty = dead_plan;
     empty.store = Arc::new(MemoryStore::new());
-    empty.formation = Formation::Join(nodes[0].address.clone());
+    empty.formation = RaftBootstrap::Join(nodes[0].address.clone());
     let refused = TestNode::start(empty, listener)
         .await
         .err()
@@ -176,7 +180,7 @@ async fn a_removed_leader_hands_over_and_is_told() {
     let asked = nodes[(lead + 1) % 3].admin(AdminRequest::RemoveNode { id });
     let removed = asked.await;
     assert!(removed.is_ok(), "{removed:?}");
-    assert_eq!(nodes[lead].failure().await, Failure::Removed);
+    assert_eq!(nodes[lead].failure().await, NodeFailure::Removed);
     assert!(!nodes[lead].handle.holds_lease());
     nodes.remove(lead).kill().await;
     nodes[0].monitor("orders", 6379).await;
@@ -199,7 +203,7 @@ async fn leadership_is_handed_to_the_node_that_was_named() {
     let moved = nodes[(lead + 2) % 3].admin(AdminRequest::TransferLeader { to }).await;
     assert_eq!(moved, Ok(WriteReply::Accepted));
     until_true("the heir leads", || {
-        nodes[heir].leadership().me && nodes[heir].handle.holds_lease()
+        nodes[heir].leadership().is_leader && nodes[heir].handle.holds_lease()
     })
     .await;
     assert!(!nodes[lead].handle.holds_lease());
@@ -207,7 +211,7 @@ async fn leadership_is_handed_to_the_node_that_was_named() {
     let refused = nodes[heir].admin(AdminRequest::TransferLeader { to: Some(9) }).await;
     assert_eq!(refused, Err(WriteError::Refused("node 9 is not a voter".to_owned())));
     nodes[heir].handle.hand_over(None).await.unwrap();
-    until_true("somebody else leads", || !nodes[heir].leadership().me).await;
+    until_true("somebody else leads", || !nodes[heir].leadership().is_leader).await;
     for node in nodes {
         node.kill().await;
     }
@@ -235,7 +239,7 @@ async fn leadership_is_not_handed_to_a_dead_node() {
     assert_eq!(nodes[lead].status().term, term);
     // Whom to hand it to is this node's choice: the one that lives.
     nodes[lead].handle.hand_over(None).await.unwrap();
-    until_true("the other one leads", || nodes[1 - lead].leadership().me).await;
+    until_true("the other one leads", || nodes[1 - lead].leadership().is_leader).await;
     for node in nodes {
         node.kill().await;
     }
@@ -244,44 +248,44 @@ async fn leadership_is_not_handed_to_a_dead_node() {
 /// A desk with orders on their way.
 struct Busy(AtomicUsize);
 
-fn no_leader() -> Working {
+fn no_leader() -> WriteFuture {
     Box::pin(async { Err(WriteError::NoLeader) })
 }
 
 impl LeaderApi for Busy {
-    fn failover(&self, _: GroupName, _: FailoverOptions, _: By) -> Working {
+    fn failover(&self, _: GroupName, _: FailoverOptions, _: RequestedBy) -> WriteFuture {
         no_leader()
     }
 
-    fn explain(&self, _: GroupName) -> Working {
+    fn explain(&self, _: GroupName) -> WriteFuture {
         no_leader()
     }
 
-    fn reset(&self, _: Vec<u8>, _: By) -> Working {
+    fn reset(&self, _: Vec<u8>, _: RequestedBy) -> WriteFuture {
         no_leader()
     }
 
-    fn monitor(&self, _: Monitoring, _: By) -> Working {
+    fn monitor(&self, _: MonitorByHostName, _: RequestedBy) -> WriteFuture {
         no_leader()
     }
 
-    fn fleet(&self, _: FleetRequest, _: By) -> Working {
+    fn fleet(&self, _: FleetRequest, _: RequestedBy) -> WriteFuture {
         no_leader()
     }
 
-    fn proxies(&self, _: ProxyRequest) -> Working {
+    fn proxies(&self, _: ProxyRequest) -> WriteFuture {
         no_leader()
     }
 
-    fn keepers(&self, _: KeeperRequest) -> Working {
+    fn keepers(&self, _: KeeperRequest) -> WriteFuture {
         no_leader()
     }
 
-    fn planned(&self, _: PlannedRequest, _: By) -> Working {
+    fn planned(&self, _: PlannedRequest, _: RequestedBy) -> WriteFuture {
         no_leader()
     }
 
-    fn redis_settings(&self, _: SettingsQuery) -> Working {
+    fn redis_settings(&self, _: SettingsQuery) -> WriteFuture {
         no_leader()
     }
 
@@ -299,17 +303,17 @@ async fn leadership_is_handed_over_when_no_order_is_on_its_way() {
     let nodes = three(|_| {}).await;
     let lead = leader(&nodes).await;
     let busy = Arc::new(Busy(AtomicUsize::new(1)));
-    nodes[lead].handle.set_desk(busy.clone());
+    nodes[lead].handle.set_leader_api(busy.clone());
     let handing = nodes[lead].handle.hand_over(None);
     let answered = async {
         until_true("no new orders", || !nodes[lead].handle.holds_lease()).await;
         tokio::time::sleep(Duration::from_millis(200)).await;
-        assert!(nodes[lead].leadership().me, "handed over under an order");
+        assert!(nodes[lead].leadership().is_leader, "handed over under an order");
         busy.0.store(0, Ordering::SeqCst);
     };
     let (handed, ()) = tokio::join!(handing, answered);
     handed.unwrap();
-    until_true("another leads", || !nodes[lead].leadership().me).await;
+    until_true("another leads", || !nodes[lead].leadership().is_leader).await;
     for node in nodes {
         node.kill().await;
     }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use cfgserver_raft::consensus::Failure;
+use cfgserver_raft::consensus::NodeFailure;
 use cfgserver_raft::storage::memory::MemoryStore;
-use cfgserver_raft::storage::{Meta, Store};
+use cfgserver_raft::storage::{MetaKey, Store};
 
 use super::cluster::{TestNode, leader, listen_again, three, until_true};
 
@@ -13,12 +13,12 @@ fn copy(store: &dyn Store) -> Arc<dyn Store> {
     let copy = MemoryStore::new();
     let entries = store.read(0, u64::MAX, usize::MAX).unwrap();
     copy.append(entries, Box::new(|done| done.unwrap())).unwrap();
-    for key in Meta::ALL {
+    for key in MetaKey::ALL {
         if let Some(value) = store.get(key).unwrap() {
             copy.put(key, value).unwrap();
         }
     }
-    let record = |(key, value)| cfgserver_state::Record {
+    let record = |(key, value)| cfgserver_state::StateRecord {
         key,
         value: Some(value),
     };
@@ -44,7 +44,7 @@ async fn a_node_that_forgot_what_it_acknowledged_ends() {
     let node = TestNode::start(plan, listen_again(&address).await).await.unwrap();
     let failure = node.failure().await;
     assert!(
-        matches!(&failure, Failure::Refused(why) if why.contains("older copy")),
+        matches!(&failure, NodeFailure::Refused(why) if why.contains("older copy")),
         "{failure}"
     );
     assert!(!node.knows("after-4"), "it took nothing, and so promised nothing");

@@ -34,7 +34,7 @@ async fn a_living_voter_stays_until_the_dead_one_is_removed() {
     // It was heard a moment ago; it is dead all the same.
     is_kept(other, other.plan.id, dead).await;
     is_kept(first, first.plan.id, dead).await;
-    assert!(first.leadership().me && first.handle.holds_lease());
+    assert!(first.leadership().is_leader && first.handle.holds_lease());
     assert_eq!(first.leadership().term, term, "leadership was not given away in vain");
     assert_eq!(first.voters().len(), 3);
     other.monitor("users", 6380).await;
@@ -73,7 +73,7 @@ async fn a_new_leader_removes_a_living_one_at_once() {
     let lead = leader(&nodes).await;
     let heir = (lead + 1) % 3;
     nodes[lead].handle.hand_over(Some(nodes[heir].plan.id)).await.unwrap();
-    until_true("the heir leads", || nodes[heir].leadership().me).await;
+    until_true("the heir leads", || nodes[heir].leadership().is_leader).await;
     let removed = remove(&nodes[heir], nodes[lead].plan.id).await;
     assert!(removed.is_ok(), "{removed:?}");
     nodes[heir].monitor("orders", 6379).await;
@@ -103,7 +103,7 @@ async fn leadership_goes_to_a_living_node() {
     })
     .await;
     nodes[lead].handle.hand_over(None).await.unwrap();
-    until_true("the living one leads", || nodes[1 - lead].leadership().me).await;
+    until_true("the living one leads", || nodes[1 - lead].leadership().is_leader).await;
     for node in nodes {
         node.kill().await;
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cfgserver_leader::messages::{Write, WriteError};
-use cfgserver_raft::storage::Room;
+use cfgserver_raft::storage::DiskSpace;
 use cfgserver_raft::storage::memory::MemoryStore;
 
 use super::cluster::{Plan, TestNode, formed, leader, monitor, three, until_true};
@@ -26,11 +26,11 @@ async fn a_leader_that_is_short_of_room_gives_its_place_to_a_node_that_has_some(
     let (nodes, disks) = three_on_disks().await;
     let lead = leader(&nodes).await;
     let (short, other) = ((lead + 1) % 3, (lead + 2) % 3);
-    disks[short].set_room(Room::Short);
-    disks[lead].set_room(Room::Short);
+    disks[short].set_disk_space(DiskSpace::Low);
+    disks[lead].set_disk_space(DiskSpace::Low);
     // Taken all the same: by the leader until then, or by the next one.
     nodes[lead].monitor("orders", 6379).await;
-    until_true("the node with room leads", || nodes[other].leadership().me).await;
+    until_true("the node with room leads", || nodes[other].leadership().is_leader).await;
     nodes[lead].monitor("users", 6380).await;
     for node in &nodes {
         until_true("all follow", || node.knows("users")).await;
@@ -43,7 +43,7 @@ async fn without_room_anywhere_clients_change_nothing_and_the_leader_goes_on() {
     let (nodes, disks) = three_on_disks().await;
     let lead = leader(&nodes).await;
     for disk in &disks {
-        disk.set_room(Room::Short);
+        disk.set_disk_space(DiskSpace::Low);
     }
     let follower = (lead + 1) % 3;
     let refused = loop {
@@ -58,7 +58,7 @@ async fn without_room_anywhere_clients_change_nothing_and_the_leader_goes_on() {
     // What the leader itself decides, as in a failover, is committed.
     nodes[lead].handle.propose(monitor("its-own", 6381)).await.unwrap();
     for disk in &disks {
-        disk.set_room(Room::Enough);
+        disk.set_disk_space(DiskSpace::Enough);
     }
     nodes[follower].monitor("users", 6380).await;
     kill(nodes).await;
@@ -71,15 +71,15 @@ async fn a_follower_on_a_full_disk_answers_and_catches_up_when_there_is_room() {
     let (full, other) = ((lead + 1) % 3, (lead + 2) % 3);
     nodes[lead].monitor("before", 6378).await;
     until_true("all know it", || nodes[full].knows("before")).await;
-    disks[full].set_room(Room::Full);
+    disks[full].set_disk_space(DiskSpace::Full);
     for round in 0..20_u16 {
         nodes[lead].monitor(&format!("group-{round}"), 7000 + round).await;
     }
     until_true("the others go on", || nodes[other].knows("group-19")).await;
     assert!(!nodes[full].knows("group-0"), "it writes nothing");
     assert!(nodes[full].status().ready && nodes[full].knows("before"));
-    assert!(nodes[lead].leadership().me, "it still votes for the leader");
-    disks[full].set_room(Room::Enough);
+    assert!(nodes[lead].leadership().is_leader, "it still votes for the leader");
+    disks[full].set_disk_space(DiskSpace::Enough);
     until_true("it has caught up", || nodes[full].knows("group-19")).await;
     formed(&nodes).await;
     kill(nodes).await;
@@ -92,8 +92,8 @@ async fn a_disk_that_is_full_now_and_then_harms_no_leader() {
     let full = (lead + 1) % 3;
     let rooms = async {
         loop {
-            for room in [Room::Full, Room::Enough] {
-                disks[full].set_room(room);
+            for room in [DiskSpace::Full, DiskSpace::Enough] {
+                disks[full].set_disk_space(room);
                 tokio::time::sleep(std::time::Duration::from_millis(7)).await;
             }
         }
@@ -110,8 +110,8 @@ async fn a_disk_that_is_full_now_and_then_harms_no_leader() {
         _ = writes => {}
         failure = nodes[lead].handle.failed() => panic!("{failure}"),
     }
-    disks[full].set_room(Room::Enough);
+    disks[full].set_disk_space(DiskSpace::Enough);
     until_true("it has caught up", || nodes[full].knows("group-479")).await;
-    assert!(nodes[lead].leadership().me);
+    assert!(nodes[lead].leadership().is_leader);
     kill(nodes).await;
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use cfgserver_leader::messages::{Write, WriteReply};
 use cfgserver_model::{GroupName, Revision, Setting};
-use cfgserver_state::{Command, Outcome, Rejection};
+use cfgserver_state::{Command, CommandOutcome, Rejection};
 use cfgserver_test_support::bench_limit;
 
 use super::cluster::{TestNode, monitor, three, until_true};
@@ -29,7 +29,7 @@ fn set(setting: Setting) -> Write {
     Write::Command(Command::Set { name: name(), settings })
 }
 
-async fn outcome(node: &TestNode, write: Write) -> Outcome {
+async fn outcome(node: &TestNode, write: Write) -> CommandOutcome {
     match node.write(write.clone()).await {
         Ok(WriteReply::Outcome { outcome, .. }) => outcome,
         other => panic!("{write:?}: {other:?}"),
@@ -37,11 +37,11 @@ async fn outcome(node: &TestNode, write: Write) -> Outcome {
 }
 
 #[track_caller]
-fn is_done(outcome: &Outcome) {
-    assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
+fn is_done(outcome: &CommandOutcome) {
+    assert!(matches!(outcome, CommandOutcome::Done { .. }), "{outcome:?}");
 }
 
-const MISSING: Outcome = Outcome::Rejected(Rejection::NoSuchGroup);
+const MISSING: CommandOutcome = CommandOutcome::Rejected(Rejection::NoSuchGroup);
 
 fn revision(node: &TestNode) -> Revision {
     node.handle.state().revision()

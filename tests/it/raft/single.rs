@@ -1,15 +1,17 @@
 //! A cluster of one.
 
 use cfgserver_leader::messages::{AdminRequest, Write, WriteError, WriteReply};
-use cfgserver_raft::consensus::{Formation, StartError};
-use cfgserver_state::{Outcome, Rejection};
+use cfgserver_raft::consensus::{RaftBootstrap, StartError};
+use cfgserver_state::{CommandOutcome, Rejection};
 
 use super::cluster::{Plan, TestNode, Told, listen_again, monitor, reserve, until_true};
 
 async fn one() -> TestNode {
     let (listener, _) = reserve();
-    let node = TestNode::start(Plan::new(1, Formation::Alone), listener).await.unwrap();
-    until_true("it leads", || node.leadership().me && node.status().ready).await;
+    let node = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
+        .await
+        .unwrap();
+    until_true("it leads", || node.leadership().is_leader && node.status().ready).await;
     node
 }
 
@@ -41,7 +43,7 @@ async fn a_rejection_is_an_answer() {
     let WriteReply::Outcome { outcome, .. } = reply else {
         panic!("{reply:?}");
     };
-    assert_eq!(outcome, Outcome::Rejected(Rejection::DuplicateName));
+    assert_eq!(outcome, CommandOutcome::Rejected(Rejection::DuplicateName));
     node.kill().await;
 }
 
@@ -52,7 +54,7 @@ async fn a_restart_goes_on_where_it_was() {
     let before = node.handle.identity().await;
     let node = node.restart().await;
     assert_eq!(node.handle.identity().await, before);
-    until_true("it leads again", || node.leadership().me && node.status().ready).await;
+    until_true("it leads again", || node.leadership().is_leader && node.status().ready).await;
     assert!(node.knows("orders"));
     assert!(node.monitor("users", 6380).await > revision);
     node.kill().await;

@@ -102,7 +102,7 @@ async fn the_clients_of_a_former_primary_are_disconnected_when_no_replica_is_con
     let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON)
         .await
         .unwrap();
-    let order = Order::Follow {
+    let order = Order::ReplicaOf {
         host: None,
         primary: "127.0.0.1:7000".parse().unwrap(),
         disconnect_clients: true,

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use cfgserver_redis::{Answer, Link, LinkError, OrderError, OrderLink, Target, request};
+use cfgserver_redis::{InstanceTarget, Link, LinkError, OrderError, OrderLink, RedisReply, request};
 
 use super::{leader, target};
 use crate::fake_redis::{Deed, FakeRedis, healthy};
@@ -34,7 +34,7 @@ async fn passwords_are_sent_and_a_wrong_one_is_an_error_with_the_words_of_the_in
     );
     let answer = server.call(["PING"]).await;
     assert!(
-        matches!(&answer, Answer::Error(text) if text.starts_with("NOAUTH")),
+        matches!(&answer, RedisReply::Error(text) if text.starts_with("NOAUTH")),
         "{answer:?}"
     );
 }
@@ -67,9 +67,9 @@ fn before_redis_6(right: u8) -> FakeRedis {
     })
 }
 
-fn with_two_passwords(mut target: Target) -> Target {
-    target.login.password = "one".to_owned();
-    target.login.other_password = "other".to_owned();
+fn with_two_passwords(mut target: InstanceTarget) -> InstanceTarget {
+    target.connect_info.password = "one".to_owned();
+    target.connect_info.other_password = "other".to_owned();
     target
 }
 
@@ -83,10 +83,10 @@ async fn a_second_password_is_tried_only_after_the_first_was_refused() {
         let answers = link.call(&requests, SOON).await.unwrap();
         assert_eq!(answers.len(), 3);
         assert!(
-            !answers.iter().any(|answer| matches!(answer, Answer::Error(_))),
+            !answers.iter().any(|answer| matches!(answer, RedisReply::Error(_))),
             "{answers:?}"
         );
-        assert!(link.is_at_rest());
+        assert!(link.is_idle());
         assert!(link.call(&requests, SOON).await.is_ok());
     }
     let neither = before_redis_6(3);

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::Permission;
-use cfgserver_redis::{Link, Target, reception, request};
+use cfgserver_model::RequiredCommand;
+use cfgserver_redis::{InstanceTarget, Link, check_access, request};
 
 use super::target;
 use crate::fake_redis::{Deed, FakeRedis, healthy};
@@ -74,7 +74,7 @@ fn the_user_in_the_manual_may_do_all_that_the_nodes_do_and_no_more() {
     assert_eq!(needed, documented);
     // No transaction may have it, so it cannot be tried. Whoever looks at what a failover has lost reads that it is missing.
     let untried = ["+psync".to_owned()];
-    let tried = Permission::TRIED.map(|one| format!("+{}", one.command.replace(' ', "|").to_ascii_lowercase()));
+    let tried = RequiredCommand::PROBED.map(|one| format!("+{}", one.command.replace(' ', "|").to_ascii_lowercase()));
     let always = ["+ping", "+info", "+multi", "+exec"].map(str::to_owned);
     assert_eq!(
         BTreeSet::from_iter(tried.into_iter().chain(always).chain(untried)),
@@ -82,8 +82,8 @@ fn the_user_in_the_manual_may_do_all_that_the_nodes_do_and_no_more() {
     );
 }
 
-async fn refused(target: &cfgserver_redis::Target) -> Option<Vec<&'static str>> {
-    let reception = reception(target, false, SOON).await.unwrap()?;
+async fn refused(target: &cfgserver_redis::InstanceTarget) -> Option<Vec<&'static str>> {
+    let reception = check_access(target, false, SOON).await.unwrap()?;
     Some(reception.refused.into_iter().map(|one| one.command).collect())
 }
 
@@ -126,10 +126,13 @@ async fn users_are_read_where_that_is_allowed() {
     let watcher = format!("user watcher on >secret {DOCUMENTED}");
     let primary = Server::start(&["user app on >password ~* +@all", &watcher]).await;
     let replica = Server::start(&[]).await;
-    let logins = async |target: Target| reception(&target, true, SOON).await.unwrap().unwrap().logins;
+    let logins = async |target: InstanceTarget| check_access(&target, true, SOON).await.unwrap().unwrap().users;
     let of_primary = logins(primary.target()).await.unwrap();
     let of_replica = logins(replica.target()).await.unwrap();
-    assert_eq!(of_replica.lacks(&of_primary).collect::<Vec<_>>(), ["app", "watcher"]);
+    assert_eq!(
+        of_replica.missing_from(&of_primary).collect::<Vec<_>>(),
+        ["app", "watcher"]
+    );
     assert_eq!(logins(primary.target_with("watcher", "secret")).await, None);
 }
 

@@ -7,8 +7,8 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use cfgserver_model::Address;
-use cfgserver_relay::{Filling, Mark};
-use cfgserver_state::keepers::KeptGroups;
+use cfgserver_relay::{FillMode, RelayMark};
+use cfgserver_state::keepers::KeeperAssignment;
 use cfgserver_test_support::{Client, FAILOVER, Lab, Process, Redis, Value, cfgserver, wait_until};
 
 use super::unpack;
@@ -36,9 +36,9 @@ fn file_with_extension(folder: &Path, extension: &str) -> PathBuf {
 }
 
 /// The recorded assignment of a region's keeper, with the addresses of this test. The first instance is the primary.
-fn assignment(folder: &Path, region: &str, instances: &[&Redis]) -> KeptGroups {
+fn assignment(folder: &Path, region: &str, instances: &[&Redis]) -> KeeperAssignment {
     let recorded = fs::read(folder.join(format!("{region}.json"))).unwrap();
-    let mut assignment: KeptGroups = serde_json::from_slice(&recorded).unwrap();
+    let mut assignment: KeeperAssignment = serde_json::from_slice(&recorded).unwrap();
     for group in assignment.groups.values_mut() {
         group.sources = vec![local(instances[0].port)];
         group.instances = instances.iter().map(|redis| local(redis.port)).collect();
@@ -50,7 +50,7 @@ fn assignment(folder: &Path, region: &str, instances: &[&Redis]) -> KeptGroups {
 }
 
 /// Starts a fake node that serves a fixed assignment, and returns its address. A real node would reconfigure the instances.
-fn serve(lab: &Lab, assignment: &KeptGroups) -> String {
+fn serve(lab: &Lab, assignment: &KeeperAssignment) -> String {
     let address = local(lab.port()).to_string();
     let listener = TcpListener::bind(&address).unwrap();
     let json = serde_json::to_string(assignment).unwrap();
@@ -71,7 +71,7 @@ fn serve(lab: &Lab, assignment: &KeptGroups) -> String {
     address
 }
 
-fn start_keeper(lab: &Lab, dir: &Path, port: u16, assignment: &KeptGroups) -> Process {
+fn start_keeper(lab: &Lab, dir: &Path, port: u16, assignment: &KeeperAssignment) -> Process {
     let log = dir.with_extension("log");
     lab.watch_log(&log);
     let mut command = cfgserver();
@@ -106,12 +106,12 @@ fn a_keeper_continues_from_the_directory_of_0_4_0() {
     });
 }
 
-fn marks([bj, nj]: &[Redis; 2]) -> [Mark; 2] {
+fn marks([bj, nj]: &[Redis; 2]) -> [RelayMark; 2] {
     let texts = [
         get(bj, "cfgserver:from:carts-nj-s1"),
         get(nj, "cfgserver:from:carts-bj-s1"),
     ];
-    texts.map(|text| Mark::parse(text.as_bytes()).expect(&text))
+    texts.map(|text| RelayMark::parse(text.as_bytes()).expect(&text))
 }
 
 #[test]
@@ -150,12 +150,12 @@ fn joined_pools_continue_from_a_partition_under_0_4_0() {
 
     for (before, after) in recorded.iter().zip(marks(&primaries)) {
         assert_eq!(
-            (after.epoch, after.term, after.decides),
-            (before.epoch, before.term, before.decides)
+            (after.epoch, after.term, after.is_decider),
+            (before.epoch, before.term, before.is_decider)
         );
         assert_eq!(
-            (after.fills, after.filling),
-            (before.fills, Filling::No),
+            (after.fill_generation, after.filling),
+            (before.fill_generation, FillMode::No),
             "no new initial sync"
         );
     }

@@ -65,7 +65,7 @@ async fn nobody_is_closed_unread() {
 #[tokio::test]
 async fn who_stays_silent_beyond_the_limit_is_told_in_the_end() {
     let world = StandaloneServer::with(ServerOptions {
-        over_limit_ms: 100,
+        over_limit_timeout_ms: 100,
         ..crowded(0, 0)
     });
     let mut client = world.connect().await;

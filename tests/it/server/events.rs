@@ -85,7 +85,7 @@ impl Switching {
         });
         let extra = self.group.switches.len().saturating_sub(Group::SWITCHES_MAX);
         self.group.switches.drain(..extra);
-        let header = cfgserver_state::Header {
+        let header = cfgserver_state::StateHeader {
             revision,
             next_group: self.group.id.0 + 1,
             ..Default::default()

@@ -126,7 +126,7 @@ async fn a_large_request_is_scanned_once() {
 #[tokio::test]
 async fn a_request_that_stays_incomplete_is_told_so() {
     let world = StandaloneServer::with(ServerOptions {
-        half_frame_ms: 200,
+        partial_request_timeout_ms: 200,
         ..ServerOptions::default()
     });
     let mut idle = world.connect_seated().await;

@@ -241,8 +241,8 @@ async fn a_peer_gets_its_connection_with_every_byte() {
 #[tokio::test]
 async fn an_idle_connection_is_not_closed() {
     let world = StandaloneServer::with(ServerOptions {
-        half_frame_ms: 20,
-        over_limit_ms: 20,
+        partial_request_timeout_ms: 20,
+        over_limit_timeout_ms: 20,
         ..ServerOptions::default()
     });
     let mut client = world.connect().await;

@@ -94,7 +94,7 @@ async fn who_deletes_its_own_user_is_answered_before_the_connection_ends() {
     };
     publish(&world, vec![command]);
     let revision = world.board.state().revision();
-    let outcome = cfgserver_state::Outcome::Count(1);
+    let outcome = cfgserver_state::CommandOutcome::Count(1);
     answer
         .send(Ok(cfgserver_leader::messages::WriteReply::Outcome {
             outcome,

@@ -8,26 +8,26 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use cfgserver_api::metrics::{self};
-use cfgserver_api::status::{FleetStatus, GroupStatus, Sources};
+use cfgserver_api::status::{FleetStatus, GroupStatus, StatusInput};
 use cfgserver_api::view::{Clients, NoFiles, Stats, SwitchCounts, View};
 use cfgserver_failover::detection::parse_info;
 use cfgserver_leader::messages::{NodeStatus, PeerStatus};
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
-use cfgserver_model::ring::Rules;
+use cfgserver_model::ring::RingConfig;
 use cfgserver_model::{
-    Address, Age, ClusterId, FailoverKind, Fault, Group, GroupId, GroupName, Instant, Lineage, LinkState, Loss,
-    LossCount, LostWrites, Member, Node, NodeId, Role, RunId, Setting, Sighting, Sightings, Times, Timestamp, Verdict,
-    WriteRefusal,
+    Address, ClockReading, ClusterId, DurationMs, FailoverAbortReason, FailoverKind, Group, GroupId, GroupName,
+    Instant, Lineage, LinkState, LossCount, LostWrites, Member, Node, NodeId, Role, RunId, Setting, Sighting,
+    Sightings, Timestamp, Verdict, WriteLoss, WriteRefusal,
 };
 use cfgserver_state::{
-    AppliedFile, Command, Entry, FleetChange, HISTORY_LEVEL, LEVEL, NewDrain, NewGroup, Outcome, PlannedWorkChange,
-    PoolChange, State, SwitchProof, apply,
+    AppliedFile, Command, CommandOutcome, Entry, FleetChange, HISTORY_LEVEL, LEVEL, NewDrain, NewGroup,
+    PlannedWorkChange, PoolChange, State, SwitchProof, apply,
 };
 
 const GROUPS_PER_HOST: usize = 20;
 const GIB: u64 = 1 << 30;
 /// Silence after which an instance is down.
-const DOWN_AFTER_MS: Age = 3_000;
+const DOWN_AFTER_MS: DurationMs = 3_000;
 
 pub(super) struct ConstructedFleet {
     state: State,
@@ -148,11 +148,11 @@ impl ConstructedFleet {
     }
 
     /// Applies an entry from so many milliseconds ago.
-    fn done_before(&mut self, ago_ms: Age, command: Command) {
+    fn done_before(&mut self, ago_ms: DurationMs, command: Command) {
         // The fleet was made an hour ago.
         let at = Timestamp(self.wall.0 - if ago_ms == 0 { 3_600_000 } else { ago_ms });
         let outcome = apply(&mut self.state, &Entry::new(command, at)).outcome;
-        assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
+        assert!(!matches!(outcome, CommandOutcome::Rejected(_)), "{outcome:?}");
     }
 
     fn group(&self, name: &str) -> Arc<Group> {
@@ -177,9 +177,9 @@ impl ConstructedFleet {
                 link: LinkState::Connected,
                 ok_reply_at: self.now,
                 reply_at: self.now,
-                facts: Some(Arc::new(parse_info(text.as_bytes()).unwrap())),
-                facts_at: Some(self.now),
-                info: Some(text.as_bytes().into()),
+                last_info: Some(Arc::new(parse_info(text.as_bytes()).unwrap())),
+                last_info_at: Some(self.now),
+                raw_info: Some(text.as_bytes().into()),
                 ..Sighting::default()
             };
             self.seen.insert((id, *address), sighting);
@@ -187,7 +187,7 @@ impl ConstructedFleet {
     }
 
     /// Hosts died so many milliseconds ago, and their primaries were replaced.
-    pub(super) fn lose_hosts(&mut self, is_lost: impl Fn(IpAddr) -> bool, ago_ms: Age) {
+    pub(super) fn lose_hosts(&mut self, is_lost: impl Fn(IpAddr) -> bool, ago_ms: DurationMs) {
         let groups: Vec<Arc<Group>> = self.state.groups().cloned().collect();
         for group in groups {
             let Some(lost) = group.members.keys().find(|address| is_lost(address.ip)).copied() else {
@@ -207,20 +207,20 @@ impl ConstructedFleet {
     }
 
     /// The primary of a group died so many milliseconds ago, and nothing has replaced it.
-    pub(super) fn lose_primary(&mut self, name: &str, ago_ms: Age) {
+    pub(super) fn lose_primary(&mut self, name: &str, ago_ms: DurationMs) {
         let since = self.now.minus(ago_ms).plus(DOWN_AFTER_MS);
         self.seen(name, Role::Primary).verdict = Verdict::Down { since };
     }
 
     /// The primary of a group is up and refuses writes.
     pub(super) fn refuse_writes(&mut self, name: &str, refusal: WriteRefusal) {
-        self.seen(name, Role::Primary).refuses_writes = vec![refusal];
+        self.seen(name, Role::Primary).write_refusals = vec![refusal];
     }
 
     /// The primary of a group was made a replica of another instance.
     pub(super) fn make_replica(&mut self, name: &str) {
         let other = *self.group(name).replicas().next().unwrap().0;
-        let facts = Arc::make_mut(self.seen(name, Role::Primary).facts.as_mut().unwrap());
+        let facts = Arc::make_mut(self.seen(name, Role::Primary).last_info.as_mut().unwrap());
         (facts.role, facts.primary_host, facts.primary_port) = (Role::Replica, other.ip.to_string(), other.port);
     }
 
@@ -252,7 +252,7 @@ impl ConstructedFleet {
         }
     }
 
-    fn open(&mut self, group: &Group, candidate: Address, ago_ms: Age) {
+    fn open(&mut self, group: &Group, candidate: Address, ago_ms: DurationMs) {
         self.done_before(
             ago_ms,
             Command::OpenFailover {
@@ -267,7 +267,7 @@ impl ConstructedFleet {
         );
     }
 
-    fn replace(&mut self, group: &Group, successor: Address, ago_ms: Age) {
+    fn replace(&mut self, group: &Group, successor: Address, ago_ms: DurationMs) {
         let id = group.id;
         self.open(group, successor, ago_ms);
         let opened = self.state.group(id).unwrap().clone();
@@ -297,12 +297,12 @@ impl ConstructedFleet {
     }
 
     /// It was found so many milliseconds ago that a former primary had writes alone.
-    pub(super) fn lose_writes(&mut self, name: &str, ago_ms: Age) {
+    pub(super) fn lose_writes(&mut self, name: &str, ago_ms: DurationMs) {
         let group = self.group(name);
         let lost = LostWrites {
             instance: *group.replicas().next().unwrap().0,
             at: Timestamp(self.wall.0 - ago_ms),
-            loss: Loss::Counted(LossCount {
+            loss: WriteLoss::Counted(LossCount {
                 writes: 7,
                 keys: 5,
                 bytes: 924,
@@ -318,7 +318,7 @@ impl ConstructedFleet {
     }
 
     /// A failover was given up so many milliseconds ago, because the primary was back.
-    pub(super) fn give_up(&mut self, name: &str, ago_ms: Age) {
+    pub(super) fn give_up(&mut self, name: &str, ago_ms: DurationMs) {
         let group = self.group(name);
         self.open(&group, *group.replicas().next().unwrap().0, ago_ms);
         let Group { version: on, epoch, .. } = *self.group(name);
@@ -328,7 +328,7 @@ impl ConstructedFleet {
                 group: group.id,
                 on,
                 epoch,
-                fault: Fault::PrimaryBack,
+                fault: FailoverAbortReason::PrimaryBack,
             },
         );
     }
@@ -341,7 +341,7 @@ impl ConstructedFleet {
     }
 
     /// The primary of a group has not replied for so long, and counts as up.
-    pub(super) fn silence_primary(&mut self, name: &str, ms: Age) {
+    pub(super) fn silence_primary(&mut self, name: &str, ms: DurationMs) {
         let group = self.group(name);
         let sighting = self.seen.get_mut(&(group.id, group.primary)).unwrap();
         sighting.ok_reply_at = Instant(self.now.0 - ms);
@@ -363,14 +363,14 @@ impl ConstructedFleet {
         self.done(Command::Planned { change });
     }
 
-    fn sources(&self) -> Sources<'_> {
-        Sources {
+    fn sources(&self) -> StatusInput<'_> {
+        StatusInput {
             state: &self.state,
             sightings: self,
             node: &self.node,
             now: self.now,
-            times: Times::both(self.wall),
-            names_users: true,
+            times: ClockReading::both(self.wall),
+            shows_user_names: true,
         }
     }
 
@@ -414,7 +414,7 @@ impl ConstructedFleet {
             files: &NoFiles,
             stats: &Stats::default(),
             now: self.now,
-            times: Times::both(self.wall),
+            times: ClockReading::both(self.wall),
         };
         metrics::render(&view, &self.sources(), counts)
     }
@@ -432,7 +432,7 @@ fn fleet_of(pools: &[(String, usize)]) -> FleetChange {
         let mut servers = Vec::new();
         for server in 1..=*count {
             let name = ServerName::new(&format!("server{server:03}")).unwrap();
-            let group = pool.group_of(&name).unwrap();
+            let group = pool.group_name_for(&name).unwrap();
             // One half of the primaries is in each zone.
             let [one, other] = [1, 2].map(|zone| address(zone, number));
             let instances = vec![(one, None), (other, None)];
@@ -448,7 +448,7 @@ fn fleet_of(pools: &[(String, usize)]) -> FleetChange {
             servers.push(PoolServer { name, weight: 1, group });
             number += 1;
         }
-        let config = Some(Arc::new(PoolConfig::new(Rules::default(), servers)));
+        let config = Some(Arc::new(PoolConfig::new(RingConfig::default(), servers)));
         change.pools.insert(pool, PoolChange { on: 0, config });
     }
     let zone = |name: &str, network: &str| (name.to_owned(), vec![network.to_owned()]);

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use cfgserver_api::view::{Knowledge, LeaderView, SwitchCounts};
+use cfgserver_api::view::{LeaderView, LocalKnowledge, SwitchCounts};
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::{Instant, RedisClusterConfig, RedisClusterName, Times};
+use cfgserver_model::{ClockReading, Instant, RedisClusterConfig, RedisClusterName};
 use cfgserver_state::{AppliedJoined, AppliedRedisCluster, Command, FleetChange, State};
 use cfgserver_test_support::now;
 
@@ -15,8 +15,8 @@ use super::constructed::ConstructedFleet;
 /// What the manual promises for 5,000 groups.
 const BYTES_MAX: usize = 5 << 20;
 
-impl Knowledge for ConstructedFleet {
-    fn as_leader(&self, _: &State, _: Times, _: Instant) -> Option<LeaderView> {
+impl LocalKnowledge for ConstructedFleet {
+    fn as_leader(&self, _: &State, _: ClockReading, _: Instant) -> Option<LeaderView> {
         (self.node.leader == Some(self.node.id)).then(LeaderView::default)
     }
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use cfgserver_api::status::{FleetStatus, GroupHealth, Health};
 use cfgserver_api::view::SwitchCounts;
-use cfgserver_cli::tools::fleet_file::Detail;
-use cfgserver_cli::tools::status::{About, show, show_group};
+use cfgserver_cli::tools::fleet_file::PlanDetail;
+use cfgserver_cli::tools::status::{StatusView, show, show_group};
 use cfgserver_failover::detection::parse_info;
 use cfgserver_leader::messages::RaftRole;
 use cfgserver_model::release::Release;
-use cfgserver_model::{Automatic, Complaints, Mode, Role, Setting, Timestamp, WriteRefusal};
+use cfgserver_model::{AutoFailover, GroupMode, NodeWarnings, Role, Setting, Timestamp, WriteRefusal};
 use cfgserver_test_support::{bench_limit, now};
 
 use super::constructed::ConstructedFleet;
@@ -29,7 +29,7 @@ fn bad_night() -> ConstructedFleet {
     let mut fleet = fleet();
     fleet.lose_hosts(|ip| ip == LOST_HOST, 178_000);
     let until = Timestamp(fleet.wall.0 + 4 * 3_600_000);
-    fleet.set("orders-server017", Setting::Automatic(Automatic::OffUntil(until)));
+    fleet.set("orders-server017", Setting::Automatic(AutoFailover::OffUntil(until)));
     fleet
 }
 
@@ -39,13 +39,13 @@ fn the_tables_are_as_in_the_golden_file() {
     let mut text = String::new();
     let mut add = |title: &str, shown: String| text.push_str(&format!("==== {title}\n{shown}\n"));
     let status = fleet().status();
-    add("a good night", show(&status, &About::Everything, Detail::Short));
+    add("a good night", show(&status, &StatusView::Overview, PlanDetail::Short));
     let fleet = bad_night();
     let status = fleet.status();
-    add("a bad night", show(&status, &About::Everything, Detail::Short));
-    add("hosts", show(&status, &About::Hosts, Detail::Short));
-    add("pools", show(&status, &About::Pools, Detail::Short));
-    add("one-copy", show(&status, &About::OneCopy, Detail::Full));
+    add("a bad night", show(&status, &StatusView::Overview, PlanDetail::Short));
+    add("hosts", show(&status, &StatusView::Hosts, PlanDetail::Short));
+    add("pools", show(&status, &StatusView::Pools, PlanDetail::Short));
+    add("one-copy", show(&status, &StatusView::OneCopy, PlanDetail::Full));
     let explained = ["state: no failure seen".to_owned()];
     add(
         "a group",
@@ -81,7 +81,7 @@ fn a_host_that_died_is_one_problem_and_its_groups_are_another() {
 #[test]
 fn a_group_without_primary_is_the_worst_problem_and_says_why() {
     let mut fleet = bad_night();
-    fleet.set("orders-server001", Setting::Automatic(Automatic::Off));
+    fleet.set("orders-server001", Setting::Automatic(AutoFailover::Off));
     fleet.lose_primary("orders-server001", 15_000);
     let status = fleet.status();
     let worst = &status.problems[0];
@@ -138,7 +138,7 @@ fn a_node_without_contact_says_how_old_its_picture_is() {
     (fleet.node.leader, fleet.node.contact_ms) = (None, Some(12_000));
     let status = fleet.status();
     assert_eq!(status.health, Health::Unknown);
-    let text = show(&status, &About::Everything, Detail::Short);
+    let text = show(&status, &StatusView::Overview, PlanDetail::Short);
     let expected = "cluster 7f3a91c2 UNKNOWN: no leader for 12 s; node 1 shows what it knew at 02:10:21";
     assert!(text.starts_with(expected), "{text}");
     // A leader that has lost its majority is none either.
@@ -213,10 +213,10 @@ fn what_any_node_says_is_wrong_with_itself_is_a_problem() {
     let mut fleet = fleet();
     fleet.node.peers[0].complaints.slow_subscribers = true;
     fleet.node.peers[1].complaints.certificate = true;
-    fleet.node.complaints = Complaints {
+    fleet.node.complaints = NodeWarnings {
         slow_subscribers: true,
         certificate: true,
-        ..Complaints::default()
+        ..NodeWarnings::default()
     };
     let status = fleet.status();
     let shown: Vec<_> = status
@@ -248,14 +248,14 @@ fn an_upgrade_that_has_not_reached_every_node_is_shown_and_is_no_problem() {
         "node 1 made the picture, node 2 is older, and the others have not reported their versions"
     );
     for peer in &mut fleet.node.peers {
-        peer.release = Some(Release::THIS);
+        peer.release = Some(Release::CURRENT);
     }
     assert!(fleet.status().notes.is_empty());
     fleet.node.peers[2].release = Some(Release::FIRST);
     let status = fleet.status();
     let expected = format!(
         "the nodes run different versions: 0.1.0 on 4; {} on 1, 2, 3, 5",
-        Release::THIS
+        Release::CURRENT
     );
     assert_eq!(
         (status.health, status.notes[0].text.as_str()),
@@ -267,7 +267,7 @@ fn an_upgrade_that_has_not_reached_every_node_is_shown_and_is_no_problem() {
 fn settings_that_hold_failovers_back_are_shown_and_are_no_problem() {
     let mut fleet = fleet();
     for group in ["orders-server001", "orders-server002"] {
-        fleet.set(group, Setting::Mode(Mode::Observe));
+        fleet.set(group, Setting::Mode(GroupMode::Observe));
     }
     let status = fleet.status();
     assert_eq!(status.health, Health::Ok);
@@ -324,14 +324,14 @@ fn a_region_that_is_behind_names_the_replica_that_needs_an_upgrade() {
     let mut fleet = fleet();
     fleet.in_regions();
     let primary = fleet.seen("orders-server017", Role::Primary);
-    let facts = Arc::make_mut(primary.facts.as_mut().unwrap());
+    let facts = Arc::make_mut(primary.last_info.as_mut().unwrap());
     facts.release = parse_info(b"redis_version:8.8.0\r\nrun_id:a\r\nrole:master\r\n")
         .unwrap()
         .release;
     (facts.primary_offset, facts.replicas) = (9_000, Vec::new());
-    Arc::make_mut(&mut primary.written).note(facts, primary.facts_at.unwrap().minus(90_000));
+    Arc::make_mut(&mut primary.offset_history).record(facts, primary.last_info_at.unwrap().minus(90_000));
     let replica = fleet.seen("orders-server017", Role::Replica);
-    Arc::make_mut(replica.facts.as_mut().unwrap()).primary_link_up = false;
+    Arc::make_mut(replica.last_info.as_mut().unwrap()).primary_link_up = false;
     let problems = fleet.status().problems;
     let behind = problems.iter().find(|problem| problem.kind == "region-behind").unwrap();
     let cure = "runs Redis 7.0.15, which cannot load the data of 8.8.0: its upgrade cures that";

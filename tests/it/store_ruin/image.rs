@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use cfgserver_raft::storage::{Meta, RocksStore, Store};
-use cfgserver_state::Record;
+use cfgserver_raft::storage::{MetaKey, RocksStore, Store};
+use cfgserver_state::StateRecord;
 use tempfile::TempDir;
 
 use crate::store::durably;
@@ -25,7 +25,10 @@ impl Content {
         Ok(Self {
             incarnation: store.incarnation().to_owned(),
             log: store.read(0, u64::MAX, usize::MAX)?,
-            meta: Meta::ALL.iter().map(|key| store.get(*key)).collect::<io::Result<_>>()?,
+            meta: MetaKey::ALL
+                .iter()
+                .map(|key| store.get(*key))
+                .collect::<io::Result<_>>()?,
             state: store.state()?,
         })
     }
@@ -37,7 +40,7 @@ impl Content {
                 .map(|(first, _)| *first)
                 .zip(log.last().map(|(last, _)| *last))
         };
-        let metas = Meta::ALL.iter().zip(self.meta.iter().zip(&found.meta));
+        let metas = MetaKey::ALL.iter().zip(self.meta.iter().zip(&found.meta));
         let metas: Vec<_> = metas
             .filter(|(_, (ours, theirs))| ours != theirs)
             .map(|(key, _)| key)
@@ -81,19 +84,19 @@ impl Image {
         let mut rounds = 0;
         while files_below(dir).iter().filter(|file| file.ends_with(".log")).count() < 2 {
             assert!(rounds < 64, "RocksDB never began a second log");
-            durably(|done| store.put_durable(Meta::Snapshot, filled(name, rounds, 200 << 10), done));
+            durably(|done| store.put_durable(MetaKey::Snapshot, filled(name, rounds, 200 << 10), done));
             rounds += 1;
         }
         write_round(&store, name, 4);
-        store.put(Meta::Committed, filled(name, 99, 40)).unwrap();
-        durably(|done| store.put_durable(Meta::Vote, filled(name, 99, 40), done));
+        store.put(MetaKey::Committed, filled(name, 99, 40)).unwrap();
+        durably(|done| store.put_durable(MetaKey::Vote, filled(name, 99, 40), done));
         let killed = Self::killed(&store);
-        let record = Record {
+        let record = StateRecord {
             key: b"last".to_vec(),
             value: Some(filled(name, 7, 30)),
         };
         store
-            .write_state(&[record], vec![(Meta::Applied, filled(name, 100, 30))])
+            .write_state(&[record], vec![(MetaKey::Applied, filled(name, 100, 30))])
             .unwrap();
         let content = Content::of(&store).unwrap();
         drop(store);
@@ -166,21 +169,21 @@ fn write_round(store: &RocksStore, name: &str, round: u64) {
     }
     store.truncate(next + 55).unwrap();
     durably(|done| store.append(vec![(next + 55, filled(name, round, 77))], done));
-    durably(|done| store.put_durable(Meta::Identity, filled(name, round, 50), done));
-    durably(|done| store.put_durable(Meta::Vote, filled(name, round, 40), done));
-    let record = |key: u64| Record {
+    durably(|done| store.put_durable(MetaKey::Identity, filled(name, round, 50), done));
+    durably(|done| store.put_durable(MetaKey::Vote, filled(name, round, 40), done));
+    let record = |key: u64| StateRecord {
         key: key.to_be_bytes().to_vec(),
         value: (!key.is_multiple_of(7)).then(|| filled(name, key + round, 200)),
     };
-    let records: Vec<Record> = (0..40).map(|key| record(round * 10 + key)).collect();
-    let applied = vec![(Meta::Applied, filled(name, round, 60))];
+    let records: Vec<StateRecord> = (0..40).map(|key| record(round * 10 + key)).collect();
+    let applied = vec![(MetaKey::Applied, filled(name, round, 60))];
     if round == 2 {
         store.replace_state(&records, applied).unwrap();
     } else {
         store.write_state(&records, applied).unwrap();
     }
     store.purge(next + 20, filled(name, round, 20)).unwrap();
-    durably(|done| store.put_durable(Meta::Snapshot, filled(name, round, 3_000), done));
+    durably(|done| store.put_durable(MetaKey::Snapshot, filled(name, round, 3_000), done));
 }
 
 /// One call of any kind, small or large, waited for or not.
@@ -208,20 +211,20 @@ pub(super) fn anything(store: &RocksStore, chance: &mut Chance) {
             store.purge(index, index.to_be_bytes().to_vec()).unwrap();
         }
         4 => store
-            .put(Meta::ALL[chance.below(2) as usize], bytes(chance, 400 << 10))
+            .put(MetaKey::ALL[chance.below(2) as usize], bytes(chance, 400 << 10))
             .unwrap(),
         5 => {
             let value = bytes(chance, 400 << 10);
-            durably(|done| store.put_durable(Meta::Snapshot, value, done));
+            durably(|done| store.put_durable(MetaKey::Snapshot, value, done));
         }
         kind => {
-            let records: Vec<Record> = (0..chance.below(8))
-                .map(|_| Record {
+            let records: Vec<StateRecord> = (0..chance.below(8))
+                .map(|_| StateRecord {
                     key: vec![chance.below(12) as u8],
                     value: (chance.below(3) > 0).then(|| bytes(chance, 1 << 20)),
                 })
                 .collect();
-            let applied = vec![(Meta::Applied, bytes(chance, 100))];
+            let applied = vec![(MetaKey::Applied, bytes(chance, 100))];
             match kind {
                 6 => store.write_state(&records, applied).unwrap(),
                 _ => store.replace_state(&records, applied).unwrap(),
@@ -232,7 +235,7 @@ pub(super) fn anything(store: &RocksStore, chance: &mut Chance) {
 
 /// The index behind an empty log, which its last purge names.
 fn next_index(store: &RocksStore) -> u64 {
-    let purged = store.get(Meta::Purged).unwrap();
+    let purged = store.get(MetaKey::Purged).unwrap();
     purged.map_or(0, |bytes| u64::from_be_bytes(bytes.try_into().unwrap()) + 1)
 }
 

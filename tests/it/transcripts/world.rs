@@ -15,17 +15,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use cfgserver_api::commands::{Effect, Local, RANDOM_BYTES, Session, dispatch};
+use cfgserver_api::commands::{Effect, LocalAction, RANDOM_BYTES, Session, dispatch};
 use cfgserver_api::view::{Files, ListenerMode, Stats, View};
 use cfgserver_leader::messages::{NodeStatus, RaftRole, WriteError};
 use cfgserver_model::access::DenialLog;
 use cfgserver_model::resp::{Reply, Request, encode};
 use cfgserver_model::runtime_settings::RuntimeSettings;
 use cfgserver_model::{
-    Address, By, Fault, GroupId, GroupName, Instant, Lineage, Member, MyId, NodeId, RunId, Setting, Times, Timestamp,
+    Address, ClockReading, FailoverAbortReason, GroupId, GroupName, Instant, Lineage, Member, MyId, NodeId,
+    RequestedBy, RunId, Setting, Timestamp,
 };
-use cfgserver_state::sentinel::{Around, Published, publish_around};
-use cfgserver_state::{Command, Entry, Outcome, ReplicaFault, SharedSetting, State, apply};
+use cfgserver_state::sentinel::{RenderedEvent, StateTransition, render_event_with_hosts};
+use cfgserver_state::{Command, CommandOutcome, Entry, IneligibleReason, SharedSetting, State, apply};
 use clients::OneClient;
 use proxies::Proxies;
 use scripts::Scripts;
@@ -56,7 +57,7 @@ pub(crate) struct TranscriptNode {
     face: ListenerMode,
     denials: DenialLog,
     session: Session,
-    queue: VecDeque<Published>,
+    queue: VecDeque<RenderedEvent>,
     held: bool,
     next_write: Option<WriteError>,
     now: Instant,
@@ -143,7 +144,7 @@ impl TranscriptNode {
                 self.output.extend_from_slice(b"(closed)");
             }
             Effect::Random(render) => self.put(&render(&[0x5a; RANDOM_BYTES])),
-            Effect::Survey(survey) | Effect::Document { made: survey, .. } => {
+            Effect::Deferred(survey) | Effect::Document { made: survey, .. } => {
                 let reply = self.with_view(|_, view| survey(view));
                 self.put(&reply);
             }
@@ -160,39 +161,39 @@ impl TranscriptNode {
     }
 
     /// What cannot be seen in replies is written between them.
-    fn act(&mut self, act: Local) {
+    fn act(&mut self, act: LocalAction) {
         match act {
-            Local::Configure(runtime_settings) => runtime_settings
+            LocalAction::Configure(runtime_settings) => runtime_settings
                 .into_iter()
                 .for_each(|setting| self.runtime_settings.set(setting)),
-            Local::Hello(hello) => {
+            LocalAction::Hello(hello) => {
                 let is_new = self
                     .sightings
                     .foreigners
-                    .note(hello, &self.state, &self.runtime_settings, self.now);
+                    .record(hello, &self.state, &self.runtime_settings, self.now);
                 if is_new {
                     self.output.extend_from_slice(b"(warning)");
                 }
             }
-            Local::Disconnect(ids) => self.output.extend_from_slice(format!("(closes {ids:?})").as_bytes()),
-            Local::Pause { until, held } => {
+            LocalAction::Disconnect(ids) => self.output.extend_from_slice(format!("(closes {ids:?})").as_bytes()),
+            LocalAction::Pause { until, held } => {
                 let ms = until.since(self.now);
                 self.output
                     .extend_from_slice(format!("(holds {held:?} for {ms})").as_bytes());
             }
-            Local::Denied(denial) => self.denials.note(*denial, self.now),
-            Local::Proxy(report, rest_ms) => self.proxies.known.report_resting(*report, rest_ms, self.now),
-            Local::ForgetDenials => self.denials.clear(),
-            Local::Unpause => self.output.extend_from_slice(b"(holds nothing)"),
-            Local::ShutDown => self.output.extend_from_slice(b"(ends)"),
+            LocalAction::Denied(denial) => self.denials.record(*denial, self.now),
+            LocalAction::Proxy(report, rest_ms) => self.proxies.known.report_with_cooldown(*report, rest_ms, self.now),
+            LocalAction::ForgetDenials => self.denials.clear(),
+            LocalAction::Unpause => self.output.extend_from_slice(b"(holds nothing)"),
+            LocalAction::ShutDown => self.output.extend_from_slice(b"(ends)"),
         }
     }
 
-    fn apply(&mut self, command: Command) -> Outcome {
+    fn apply(&mut self, command: Command) -> CommandOutcome {
         self.apply_by(command, None)
     }
 
-    fn apply_by(&mut self, command: Command, by: By) -> Outcome {
+    fn apply_by(&mut self, command: Command, by: RequestedBy) -> CommandOutcome {
         let before = self.state.clone();
         let at = self.wall;
         let applied = apply(
@@ -202,18 +203,21 @@ impl TranscriptNode {
                 ..Entry::new(command, at)
             },
         );
-        let around = Around {
+        let around = StateTransition {
             before: &before,
             after: &self.state,
         };
-        let events = applied.events.iter().map(|event| publish_around(event, around));
+        let events = applied
+            .events
+            .iter()
+            .map(|event| render_event_with_hosts(event, around));
         self.queue.extend(events);
         applied.outcome
     }
 
     fn done(&mut self, command: Command) {
         let outcome = self.apply(command);
-        assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
+        assert!(!matches!(outcome, CommandOutcome::Rejected(_)), "{outcome:?}");
         self.deliver();
     }
 
@@ -233,7 +237,7 @@ impl TranscriptNode {
     }
 
     fn with_view<T>(&mut self, act: impl FnOnce(&mut Session, &View<'_>) -> T) -> T {
-        self.sightings.proxies = self.proxies.known.seen(self.now);
+        self.sightings.proxies = self.proxies.known.list(self.now);
         let clients = OneClient {
             lines: self.session.list_line(self.now) + &self.others,
             denials: &self.denials,
@@ -248,7 +252,7 @@ impl TranscriptNode {
             files: &BinOnly,
             stats: &Stats::default(),
             now: self.now,
-            times: Times::both(self.wall),
+            times: ClockReading::both(self.wall),
         };
         act(&mut self.session, &view)
     }
@@ -314,7 +318,7 @@ impl TranscriptNode {
             ["end", name] => self.end(name),
             ["abort", name] => {
                 let (group, on, epoch) = self.planned(name);
-                let fault = Fault::Candidate("it said READONLY".into());
+                let fault = FailoverAbortReason::Candidate("it said READONLY".into());
                 self.done(Command::AbortFailover {
                     group,
                     on,
@@ -324,7 +328,7 @@ impl TranscriptNode {
             }
             ["outage", name, votes] => self.outage(name, votes.parse().unwrap(), BTreeMap::new()),
             ["no-good-replica", name, address, reason @ ..] => {
-                let reason = ReplicaFault::from(reason.join(" "));
+                let reason = IneligibleReason::from(reason.join(" "));
                 self.outage(name, 1, BTreeMap::from([(address.parse().unwrap(), reason)]));
             }
             ["up" | "unannounced", name, address] => self.see_up(name, address, words[0] == "up"),
@@ -438,7 +442,7 @@ impl TranscriptNode {
         self.done(Command::Learn { group, on, members });
     }
 
-    fn outage(&mut self, name: &str, votes: u32, replicas: BTreeMap<Address, ReplicaFault>) {
+    fn outage(&mut self, name: &str, votes: u32, replicas: BTreeMap<Address, IneligibleReason>) {
         let (group, on, _) = self.planned(name);
         self.done(Command::Outage {
             group,

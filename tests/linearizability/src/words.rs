@@ -60,7 +60,7 @@ fn refused(call: &Call, text: &str) -> Said {
         errors::DUPLICATE_MASTER => Answer::Duplicate,
         errors::FAILOVER_IN_PROGRESS => Answer::InProgress,
         errors::OUTCOME_UNKNOWN => return Said::Unknown,
-        errors::NO_LEADER | errors::MOVED | errors::LOADING => return Said::NothingDone,
+        errors::NO_LEADER | errors::GROUP_CHANGED | errors::LOADING => return Said::NothingDone,
         _ if text.starts_with("ERR Address already belongs to group") => Answer::Taken,
         // Why FAILOVER is not possible now.
         _ if *call == Call::Failover => Answer::NotNow,

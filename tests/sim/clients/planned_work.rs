@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use cfgserver_model::{Address, PlannedWork};
+use cfgserver_model::{Address, PlannedWorkMode};
 use cfgserver_state::Regions;
 
 use crate::world::setup::{SPARES, SPARES_FROM};
@@ -59,7 +59,7 @@ impl Simulation {
         if !(drains || moves) || dice.below(3) == 0 {
             return None;
         }
-        if self.core.log.state().header().planned_work != PlannedWork::On {
+        if self.core.log.state().header().planned_work != PlannedWorkMode::On {
             return Some("CFG CHANGES RESUME".to_owned());
         }
         if dice.below(10) == 0 {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_api::commands::{Effect, Session, dispatch};
-use cfgserver_model::resp::{Decoder, Limits, encode};
+use cfgserver_model::resp::{RequestDecoder, RequestLimits, encode};
 use cfgserver_model::{Address, GroupName, NodeId};
-use cfgserver_state::sentinel::Published;
+use cfgserver_state::sentinel::RenderedEvent;
 use cfgserver_test_support::proxies::{Action, Bdrp, Double, Netease};
 
 use super::{session, with_view};
@@ -27,9 +27,9 @@ pub(crate) struct Proxy {
     pub(crate) node: Option<NodeId>,
     pub(crate) connection: u64,
     session: Session,
-    decoder: Decoder,
+    decoder: RequestDecoder,
     input: BytesMut,
-    queue: VecDeque<Arc<Published>>,
+    queue: VecDeque<Arc<RenderedEvent>>,
     planned: bool,
     /// Bytes arrive in the order in which they were sent: not before these.
     asks_until: u64,
@@ -94,7 +94,7 @@ impl Simulation {
                 node: None,
                 connection: 0,
                 session: session(&self.core, 0),
-                decoder: Decoder::new(Limits::CLIENT),
+                decoder: RequestDecoder::new(RequestLimits::CLIENT),
                 input: BytesMut::new(),
                 queue: VecDeque::new(),
                 planned: false,
@@ -181,7 +181,7 @@ impl Simulation {
         proxy.connection += 1;
         proxy.node = Some(id);
         proxy.session = session(&self.core, proxy.connection);
-        proxy.decoder = Decoder::new(Limits::CLIENT);
+        proxy.decoder = RequestDecoder::new(RequestLimits::CLIENT);
         proxy.input.clear();
         proxy.queue.clear();
         proxy.planned = false;
@@ -247,7 +247,7 @@ impl Simulation {
         let revision = node.state.revision();
         let mut output = BytesMut::new();
         with_view(&self.core, node, |view| {
-            let due = |event: &Arc<Published>| event.revision.is_none_or(|at| at <= revision);
+            let due = |event: &Arc<RenderedEvent>| event.revision.is_none_or(|at| at <= revision);
             while proxy.queue.front().is_some_and(due) {
                 let Some(event) = proxy.queue.pop_front() else { break };
                 if let Some(reply) = proxy.session.deliver(&event, view) {
@@ -270,7 +270,7 @@ impl Simulation {
     }
 
     /// Events that a node has told.
-    pub(super) fn proxy_is_told(&mut self, number: usize, events: &[Arc<Published>]) {
+    pub(super) fn proxy_is_told(&mut self, number: usize, events: &[Arc<RenderedEvent>]) {
         let proxy = &mut self.clients.proxies[number];
         proxy.queue.extend(events.iter().cloned());
         if !proxy.planned {

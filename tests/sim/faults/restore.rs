@@ -1,6 +1,6 @@
 //! All nodes are lost, and new ones start from a backup that may be older than the last switches.
 
-use cfgserver_model::{NodeId, NodeRole, Standing, Timestamp};
+use cfgserver_model::{NodeId, NodeRole, OrderAuthority, Timestamp};
 use cfgserver_state::Command;
 
 use crate::log::Members;
@@ -21,7 +21,7 @@ impl Simulation {
         let nodes: Members = ids.clone().map(|id| (id, peer(id, NodeRole::Voter))).collect();
         let wall = WALL + self.core.now;
         let state = backup.restored(former + 1, Timestamp(wall), Timestamp(wall), None);
-        let (on, next) = (state.header().standing.clone(), Standing::Acts);
+        let (on, next) = (state.header().standing.clone(), OrderAuthority::Acts);
         self.core.log.start_again(state, nodes.clone());
         self.core.found(Command::Nodes { nodes }, wall);
         self.core.found(Command::Stand { on, next }, wall);

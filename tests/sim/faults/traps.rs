@@ -2,7 +2,7 @@
 
 use cfgserver_failover::planner::Order;
 use cfgserver_model::{GroupId, NodeId};
-use cfgserver_state::{Command, Outcome};
+use cfgserver_state::{Command, CommandOutcome};
 
 use super::Fault;
 use crate::event::Event;
@@ -205,7 +205,7 @@ fn moment_of(fact: &Fact) -> Option<(GroupId, Moment)> {
     match fact {
         Fact::Committed {
             command,
-            outcome: Outcome::Done { .. },
+            outcome: CommandOutcome::Done { .. },
             ..
         } => match command.as_ref() {
             Command::OpenFailover { group, .. } => Some((*group, Moment::Opened)),

@@ -109,12 +109,12 @@ fn a_cut_holds_bytes_back_and_loses_none() {
     let (mut sim, heard) = (echo(), Heard::default());
     talker(&mut sim, &Host::new("client", CLIENT, 2), &heard);
     run(&mut sim, 25);
-    network_faults::cut((CLIENT, SERVER));
-    network_faults::cut((SERVER, CLIENT));
+    network_faults::partition((CLIENT, SERVER));
+    network_faults::partition((SERVER, CLIENT));
     run(&mut sim, 100);
     assert_eq!(letters(&heard), "abc", "what was under way");
-    network_faults::mend((CLIENT, SERVER));
-    network_faults::mend((SERVER, CLIENT));
+    network_faults::heal((CLIENT, SERVER));
+    network_faults::heal((SERVER, CLIENT));
     run(&mut sim, 20);
     assert_eq!(letters(&heard), "abcde");
 }
@@ -123,10 +123,10 @@ fn a_cut_one_way_leaves_the_other_open() {
     let (mut sim, heard) = (echo(), Heard::default());
     talker(&mut sim, &Host::new("client", CLIENT, 2), &heard);
     run(&mut sim, 12);
-    network_faults::cut((SERVER, CLIENT));
+    network_faults::partition((SERVER, CLIENT));
     run(&mut sim, 100);
     let before = letters(&heard);
-    network_faults::mend((SERVER, CLIENT));
+    network_faults::heal((SERVER, CLIENT));
     run(&mut sim, 20);
     assert!(before.len() < 3, "{before}");
     assert_eq!(letters(&heard), "abcde");
@@ -134,7 +134,7 @@ fn a_cut_one_way_leaves_the_other_open() {
 
 fn nobody_connects_across_a_cut() {
     let (mut sim, heard) = (echo(), Heard::default());
-    network_faults::cut((SERVER, CLIENT));
+    network_faults::partition((SERVER, CLIENT));
     talker(&mut sim, &Host::new("client", CLIENT, 2), &heard);
     run(&mut sim, 200);
     assert_eq!(letters(&heard), "timed out");
@@ -149,7 +149,7 @@ fn a_process_that_stands_still_goes_on_later() {
     machine.stop();
     run(&mut sim, 1_000);
     assert_eq!(letters(&heard), "");
-    machine.go_on();
+    machine.resume();
     run(&mut sim, 60);
     assert_eq!(letters(&heard), "abcde");
     assert!(heard.borrow()[0].0 > 1_000);
@@ -159,16 +159,16 @@ fn who_was_cut_off_when_a_process_ended_hears_of_it_later() {
     let (mut sim, heard) = (echo(), Heard::default());
     listener(&mut sim, &heard);
     run(&mut sim, 10);
-    network_faults::cut((SERVER, CLIENT));
+    network_faults::partition((SERVER, CLIENT));
     sim.partition_oneway(SERVER, CLIENT);
-    network_faults::dies(Some(SERVER));
+    network_faults::set_dying(Some(SERVER));
     sim.crash(SERVER);
-    network_faults::dies(None);
+    network_faults::set_dying(None);
     sim.repair_oneway(SERVER, CLIENT);
-    net::orphan(SERVER, &[CLIENT]);
+    net::orphan_connections(SERVER, &[CLIENT]);
     run(&mut sim, 100);
     assert_eq!(letters(&heard), "", "nothing is heard of its machine");
-    network_faults::mend((SERVER, CLIENT));
+    network_faults::heal((SERVER, CLIENT));
     run(&mut sim, 5);
     assert_eq!(letters(&heard), "ended");
 }

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cfgserver_io::testing::host::Host;
-use cfgserver_raft::storage::memory::{MemoryStore, Syncing};
-use cfgserver_raft::storage::{Meta, OnDurable, Store};
-use cfgserver_state::Record;
+use cfgserver_raft::storage::memory::{MemoryStore, MemorySyncMode};
+use cfgserver_raft::storage::{MetaKey, OnDurable, Store};
+use cfgserver_state::StateRecord;
 use tokio::sync::Notify;
 
 /// A disk as long as one process uses it.
@@ -45,7 +45,7 @@ impl Disk {
             most: usual_ms,
         };
         let pace = Arc::new(Mutex::new(usual));
-        let drive = Drive::new(MemoryStore::with_syncing(Syncing::ByHand), pace.clone());
+        let drive = Drive::new(MemoryStore::with_syncing(MemorySyncMode::Manual), pace.clone());
         Self {
             drive: Arc::new(Mutex::new(Arc::new(drive))),
             copy: Arc::default(),
@@ -72,7 +72,7 @@ impl Disk {
 
     /// An empty one in its place.
     pub(crate) fn wipe(&self) {
-        self.replace(MemoryStore::with_syncing(Syncing::ByHand));
+        self.replace(MemoryStore::with_syncing(MemorySyncMode::Manual));
     }
 
     /// Copies it, in place of an earlier copy.
@@ -122,7 +122,7 @@ impl Drive {
         loop {
             self.asked.notified().await;
             let Pace { least, most } = *self.pace.lock().unwrap();
-            let drawn = Host::current().map_or(0, |host| host.draw());
+            let drawn = Host::current().map_or(0, |host| host.next_random());
             let ms = least + drawn % (most - least + 1);
             if ms > 0 {
                 tokio::time::sleep(Duration::from_millis(ms)).await;
@@ -155,25 +155,25 @@ impl Store for Drive {
         self.memory.purge(index, marker)
     }
 
-    fn put(&self, key: Meta, value: Vec<u8>) -> io::Result<()> {
+    fn put(&self, key: MetaKey, value: Vec<u8>) -> io::Result<()> {
         self.memory.put(key, value)
     }
 
-    fn put_durable(&self, key: Meta, value: Vec<u8>, done: OnDurable) -> io::Result<()> {
+    fn put_durable(&self, key: MetaKey, value: Vec<u8>, done: OnDurable) -> io::Result<()> {
         let written = self.memory.put_durable(key, value, done);
         self.asked.notify_one();
         written
     }
 
-    fn get(&self, key: Meta) -> io::Result<Option<Vec<u8>>> {
+    fn get(&self, key: MetaKey) -> io::Result<Option<Vec<u8>>> {
         self.memory.get(key)
     }
 
-    fn write_state(&self, records: &[Record], meta: Vec<(Meta, Vec<u8>)>) -> io::Result<()> {
+    fn write_state(&self, records: &[StateRecord], meta: Vec<(MetaKey, Vec<u8>)>) -> io::Result<()> {
         self.memory.write_state(records, meta)
     }
 
-    fn replace_state(&self, records: &[Record], meta: Vec<(Meta, Vec<u8>)>) -> io::Result<()> {
+    fn replace_state(&self, records: &[StateRecord], meta: Vec<(MetaKey, Vec<u8>)>) -> io::Result<()> {
         self.memory.replace_state(records, meta)
     }
 

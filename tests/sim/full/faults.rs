@@ -143,14 +143,14 @@ impl Cuts {
     fn cut(&mut self, ways: &[Way]) {
         for way in ways {
             *self.0.entry(*way).or_default() += 1;
-            network_faults::cut(*way);
+            network_faults::partition(*way);
         }
     }
 
     /// A way is what it was before its machine lost its power.
     pub(super) fn restore(&self, way: Way) {
         if !self.0.contains_key(&way) {
-            network_faults::mend(way);
+            network_faults::heal(way);
         }
     }
 
@@ -160,7 +160,7 @@ impl Cuts {
             *count = count.saturating_sub(1);
             if *count == 0 {
                 self.0.remove(way);
-                network_faults::mend(*way);
+                network_faults::heal(*way);
             }
         }
     }

@@ -20,14 +20,15 @@ impl Leaderships {
         let (mut leaders, mut newest, mut agree) = (0, 0, true);
         let mut last = None;
         for (_, leadership) in believed {
-            leaders += usize::from(leadership.me);
+            leaders += usize::from(leadership.is_leader);
             newest = newest.max(leadership.term);
             let same = (leadership.leader, leadership.term);
             agree &= leadership.leader.is_some() && last.is_none_or(|last| last == same);
             last = Some(same);
         }
         if leaders > 1 {
-            let holds = |machine: &&Machine| machine.leadership().is_some_and(|it| it.me) && machine.holds_lease();
+            let holds =
+                |machine: &&Machine| machine.leadership().is_some_and(|it| it.is_leader) && machine.holds_lease();
             let leased: Vec<NodeId> = machines.iter().filter(holds).map(|machine| machine.id).collect();
             if leased.len() > 1 {
                 return Err(format!("one lease at a time: nodes {leased:?} hold one each"));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cfgserver_model::{Event, NodeId, Term};
-use cfgserver_raft::consensus::{Applied, ApplySink};
+use cfgserver_raft::consensus::{AppliedEntry, ApplySink};
 use cfgserver_state::{Entry, State};
 
 use crate::fact::Fact;
@@ -90,7 +90,7 @@ impl ApplySink for Witness {
     fn applied(&self, _: Arc<State>, _: Vec<Event>) {}
     fn replaced(&self, _: Arc<State>, _: Arc<State>) {}
 
-    fn entry(&self, entry: Applied<'_>) {
+    fn entry(&self, entry: AppliedEntry<'_>) {
         self.ledger.inner().entry(self.node, entry);
     }
 
@@ -100,7 +100,7 @@ impl ApplySink for Witness {
 }
 
 impl Inner {
-    fn entry(&mut self, node: NodeId, entry: Applied<'_>) {
+    fn entry(&mut self, node: NodeId, entry: AppliedEntry<'_>) {
         let next = self.places.len() as u64;
         if entry.index > next {
             return self.fail(format!(

@@ -12,8 +12,8 @@ use cfgserver_io::testing::host::Host;
 use cfgserver_leader::messages::{AdminRequest, NodeStatus, Write};
 use cfgserver_model::{HostPort, NodeId};
 use cfgserver_node::board::Board;
-use cfgserver_node::{Founding, Limits, Node, NodeParts, Ports, ReadPolicy, RunScripts, ServeConfig, TlsConfig};
-use cfgserver_raft::consensus::{ApplySink, Handle, Leadership, Tuning};
+use cfgserver_node::{BootstrapMode, Limits, Node, NodeParts, Ports, ReadPolicy, RunScripts, ServeConfig, TlsConfig};
+use cfgserver_raft::consensus::{ApplySink, Leadership, RaftHandle, Tuning};
 use cfgserver_state::Command;
 use tokio::sync::{Notify, mpsc};
 
@@ -62,7 +62,7 @@ pub(crate) struct Ended {
 
 /// How its processes are started.
 pub(crate) struct Parts {
-    pub(crate) founding: Founding,
+    pub(crate) founding: BootstrapMode,
     pub(crate) probed_by: Probing,
     pub(crate) tuning: Tuning,
     pub(crate) witness: Arc<dyn Fn(NodeId) -> Arc<dyn ApplySink> + Send + Sync>,
@@ -78,7 +78,7 @@ struct Process {
 
 #[derive(Clone)]
 pub(crate) struct Running {
-    pub(crate) handle: Handle,
+    pub(crate) handle: RaftHandle,
     pub(crate) board: Arc<Board>,
     stop: Arc<Notify>,
     asks: mpsc::UnboundedSender<Write>,
@@ -141,7 +141,7 @@ impl Machine {
                 incarnation: cfgserver_io::random::hex::<16>()?,
                 tuning: self.parts.tuning,
                 over_limit_max: 256,
-                witness: Some((self.parts.witness)(self.id)),
+                apply_observer: Some((self.parts.witness)(self.id)),
             })
             .await
         };
@@ -207,7 +207,7 @@ impl Machine {
     }
 
     pub(crate) fn go_on(&self, now: u64) {
-        self.host.go_on();
+        self.host.resume();
         if let Some((_, until @ None)) = self.life().stills.last_mut() {
             *until = Some(now);
         }
@@ -322,7 +322,7 @@ impl Machine {
             http_listen: None,
             data_dir: PathBuf::from("simulated"),
             lost_writes: None,
-            founding: self.parts.founding.clone(),
+            bootstrap: self.parts.founding.clone(),
             advertise: host_port(self.id),
             cluster_secret_file: None,
             secret: Some(Secret::new(b"simulated")),
@@ -331,7 +331,7 @@ impl Machine {
             log_level: LogLevel::Info,
             log_format: LogFormat::Text,
             strict_sentinel: false,
-            protected: cfgserver_node::Protection::Off,
+            protected: cfgserver_node::ProtectedMode::Off,
             read_policy: ReadPolicy::default(),
             probed_by: self.parts.probed_by,
             deny_scripts_reconfig: true,
@@ -361,10 +361,10 @@ pub(crate) fn host_port(id: NodeId) -> HostPort {
 }
 
 /// How the first nodes found their cluster.
-pub(crate) fn founders(count: u64) -> Founding {
+pub(crate) fn founders(count: u64) -> BootstrapMode {
     if count == 1 {
-        return Founding::Alone;
+        return BootstrapMode::SingleNode;
     }
     let peers: BTreeMap<NodeId, HostPort> = (1..=count).map(|id| (id, host_port(id))).collect();
-    Founding::Peers(peers)
+    BootstrapMode::Peers(peers)
 }

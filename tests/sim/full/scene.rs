@@ -74,7 +74,7 @@ impl Scene for Moment<'_> {
             just_paused_ms: machine.just_paused_ms(self.now),
             skewed: machine.is_skewed(),
             leads: leadership
-                .filter(|now| now.me && !machine.host.is_stopped())
+                .filter(|now| now.is_leader && !machine.host.is_stopped())
                 .map(|now| now.term),
             state: state.unwrap_or_default(),
             // Not known here: the rules that ask are as strict as they can be.

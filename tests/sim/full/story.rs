@@ -175,7 +175,7 @@ impl Left {
                 Some(primary) => (primary, true),
                 None => (rest, false),
             };
-            return Some(Order::Follow {
+            return Some(Order::ReplicaOf {
                 host: None,
                 primary: primary.parse().ok()?,
                 disconnect_clients: disconnects,

@@ -442,7 +442,7 @@ fn order_name(order: &cfgserver_failover::planner::Order) -> &'static str {
         Order::StepDown { .. } | Order::Yield { .. } | Order::TakeBack => "order: of a coordinated failover",
         Order::Promote => "order: promote",
         Order::Pause { .. } => "order: pause",
-        Order::Follow { .. } => "order: follow",
+        Order::ReplicaOf { .. } => "order: follow",
         _ => "order: other",
     }
 }

@@ -2,7 +2,7 @@
 
 use cfgserver_leader::messages::{AdminRequest, Write, WriteReply};
 use cfgserver_model::FailoverKind;
-use cfgserver_state::{Command, Outcome};
+use cfgserver_state::{Command, CommandOutcome};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -13,7 +13,7 @@ const REMEMBERED_MAX: usize = 256;
 #[derive(Default)]
 pub(super) struct Acknowledged {
     /// Committed writes of operators, and what came of them.
-    committed: Vec<(Command, Outcome)>,
+    committed: Vec<(Command, CommandOutcome)>,
 }
 
 impl Invariant for Acknowledged {
@@ -71,7 +71,7 @@ impl Invariant for Acknowledged {
                     _ => false,
                 };
                 // RESET of nothing needs no entry.
-                let nothing = *outcome == Outcome::Count(0);
+                let nothing = *outcome == CommandOutcome::Count(0);
                 let mut known = self.committed.iter().rev();
                 if nothing || stands || known.any(|(command, done)| is_it(command) && done == outcome) {
                     return Ok(());

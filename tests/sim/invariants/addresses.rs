@@ -31,7 +31,7 @@ impl Invariant for Addresses {
             Fact::OrderSent {
                 group,
                 address,
-                order: Order::Follow { primary, .. },
+                order: Order::ReplicaOf { primary, .. },
                 applied,
                 ..
             } => {

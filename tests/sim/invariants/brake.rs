@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::{Address, FailoverKind, Group, Switch};
-use cfgserver_state::{Command, Outcome};
+use cfgserver_state::{Command, CommandOutcome};
 
 use super::limits::KNOWN_MS;
 use super::{Invariant, Scene, nodes};
@@ -44,7 +44,7 @@ impl Invariant for Brake {
         }
         let Fact::Committed {
             command,
-            outcome: Outcome::Done { .. },
+            outcome: CommandOutcome::Done { .. },
             before,
             after,
             ..

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use cfgserver_failover::planner::Order;
-use cfgserver_model::{Epoch, Fault, GroupId};
-use cfgserver_state::{Command, Outcome, Rejection};
+use cfgserver_model::{Epoch, FailoverAbortReason, GroupId};
+use cfgserver_state::{Command, CommandOutcome, Rejection};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -35,25 +35,27 @@ impl Invariant for Cancel {
             Fact::Committed { command, outcome, .. } => match (command.as_ref(), outcome) {
                 (
                     Command::AbortFailover {
-                        fault: Fault::PrimaryBack,
+                        fault: FailoverAbortReason::PrimaryBack,
                         group,
                         epoch,
                         ..
                     },
-                    Outcome::Done { .. },
+                    CommandOutcome::Done { .. },
                 ) if !self.promoted.contains(&(*group, *epoch)) => {
                     scene.judges(self.name());
                     Ok(())
                 }
-                (_, Outcome::Rejected(Rejection::Broken(rule))) => Err(format!("broken rule of the state: {rule}")),
+                (_, CommandOutcome::Rejected(Rejection::Broken(rule))) => {
+                    Err(format!("broken rule of the state: {rule}"))
+                }
                 (
                     Command::AbortFailover {
                         group,
                         epoch,
-                        fault: Fault::PrimaryBack,
+                        fault: FailoverAbortReason::PrimaryBack,
                         ..
                     },
-                    Outcome::Done { .. },
+                    CommandOutcome::Done { .. },
                 ) if self.promoted.contains(&(*group, *epoch)) => {
                     Err(format!("group {group} epoch {epoch} was cancelled after its order"))
                 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::{Address, FailoverKind, Group, LinkState, NodeId, Verdict};
-use cfgserver_state::{Command, Outcome, Regions, State};
+use cfgserver_state::{Command, CommandOutcome, Regions, State};
 
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
@@ -54,7 +54,7 @@ impl Invariant for Chosen {
             }
             Fact::Committed {
                 command,
-                outcome: Outcome::Done { .. },
+                outcome: CommandOutcome::Done { .. },
                 before,
                 ..
             } if !self.tells_openings => match command.as_ref() {
@@ -103,7 +103,7 @@ impl Chosen {
         let chosen_has = chosen_has.map_or(chosen.offset, |who| scene.fleet().offset(who, scene.now()));
         // The chosen instance may have been restarted with less data a moment ago.
         let shown = scene.sighting(leader, group.id, chosen.address);
-        let shown = shown.and_then(|sighting| sighting.facts);
+        let shown = shown.and_then(|sighting| sighting.last_info);
         let chosen_has = shown.map_or(chosen_has, |facts| chosen_has.max(facts.replica_offset));
         let rivals = group.replicas().filter_map(|(address, _)| scene.server_at(*address));
         let has_failed = |rival: &&Server| {
@@ -169,9 +169,9 @@ fn in_good_standing(scene: &dyn Scene, leader: NodeId, group: &Group, server: &S
     let able = server.alive() && !server.hung(now) && !server.loading(now) && server.priority != 0;
     let cut_off = server.link_lost_at.is_some_and(|at| LOST_MS.contains(&(now - at)));
     let known = scene.sighting(leader, group.id, address).is_some_and(|sighting| {
-        let fresh = sighting.facts_at.zip(server.link_lost_at);
+        let fresh = sighting.last_info_at.zip(server.link_lost_at);
         let fresh = fresh.is_some_and(|(at, lost_at)| at.0 >= lost_at && at.0 + known_ms <= now);
-        let facts = sighting.facts.as_ref();
+        let facts = sighting.last_info.as_ref();
         let same = facts.is_some_and(|facts| facts.run_id == server.run_id() && facts.replica_offset == server.offset);
         sighting.verdict == Verdict::Up && sighting.link == LinkState::Connected && fresh && same
     });

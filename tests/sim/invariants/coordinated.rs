@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_failover::planner::Order;
 use cfgserver_model::{Address, Epoch, Failover, FailoverKind, Group, GroupId, Term};
-use cfgserver_state::{Command, Outcome};
+use cfgserver_state::{Command, CommandOutcome};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -93,7 +93,7 @@ impl Invariant for Coordinated {
             },
             Fact::Committed {
                 command,
-                outcome: Outcome::Done { .. },
+                outcome: CommandOutcome::Done { .. },
                 before,
                 after,
                 ..

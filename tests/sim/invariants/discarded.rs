@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use cfgserver_failover::planner::Order;
 use cfgserver_leader::messages::Write;
-use cfgserver_leader::planned_work::{MemberWish, PlannedRequest};
+use cfgserver_leader::planned_work::{MembershipAction, PlannedRequest};
 use cfgserver_model::pools::{Split, SplitStage};
 use cfgserver_model::{Address, RunId};
-use cfgserver_state::{Command, MembersChange, Outcome, PlannedWorkChange, State};
+use cfgserver_state::{Command, CommandOutcome, MembersChange, PlannedWorkChange, State};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -34,7 +34,7 @@ impl Invariant for Discarded {
         match fact {
             Fact::Asked(Write::Planned(request)) => {
                 if let PlannedRequest::Members(request) = request.as_ref()
-                    && request.wish == MemberWish::JoinAndDiscard
+                    && request.wish == MembershipAction::JoinAndDiscard
                 {
                     self.named.insert(request.address);
                 }
@@ -42,7 +42,7 @@ impl Invariant for Discarded {
             }
             Fact::Committed {
                 command,
-                outcome: Outcome::Done { .. },
+                outcome: CommandOutcome::Done { .. },
                 before,
                 after,
                 ..
@@ -69,7 +69,7 @@ impl Invariant for Discarded {
             Fact::VisitDone {
                 group,
                 server,
-                order: Order::Follow { primary, .. },
+                order: Order::ReplicaOf { primary, .. },
                 keys,
                 followed,
             } if !is_nowhere(*primary) => {

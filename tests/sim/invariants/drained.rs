@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use cfgserver_model::{Address, DrainStage, Group, PlannedWork};
-use cfgserver_state::{Command, Outcome, PlannedWorkChange, State};
+use cfgserver_model::{Address, DrainStage, Group, PlannedWorkMode};
+use cfgserver_state::{Command, CommandOutcome, PlannedWorkChange, State};
 
 use super::well::is_vouched_for;
 use super::{Invariant, Scene, nodes};
@@ -23,7 +23,7 @@ impl Invariant for Drained {
         match fact {
             Fact::Committed {
                 command,
-                outcome: Outcome::Done { .. },
+                outcome: CommandOutcome::Done { .. },
                 after,
                 ..
             } => match command.as_ref() {
@@ -44,7 +44,7 @@ impl Invariant for Drained {
                 scene.judges(self.name());
                 let name = applied.group(*group).map(|group| &group.name);
                 // The end of a pause is judged by the wall clock of the leader.
-                if applied.header().planned_work == PlannedWork::Paused {
+                if applied.header().planned_work == PlannedWorkMode::Paused {
                     return Err(format!("{name:?} is moved while planned work is paused"));
                 }
                 if !coordinated {

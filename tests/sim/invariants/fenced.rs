@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_failover::planner::Order;
 use cfgserver_model::{Epoch, FailoverKind, Group, GroupId, Term};
-use cfgserver_state::{Command, Outcome};
+use cfgserver_state::{Command, CommandOutcome};
 
 use super::{Invariant, NodeScene, Scene, nodes};
 use crate::fact::Fact;
@@ -42,7 +42,7 @@ impl Invariant for Fenced {
         match fact {
             Fact::Committed {
                 command,
-                outcome: Outcome::Done { .. },
+                outcome: CommandOutcome::Done { .. },
                 after,
                 ..
             } => {

@@ -33,7 +33,7 @@ impl Invariant for Foreign {
                 group,
                 applied,
                 address,
-                order: order @ (Order::Follow { .. } | Order::Promote),
+                order: order @ (Order::ReplicaOf { .. } | Order::Promote),
                 run_id,
                 ..
             } => {

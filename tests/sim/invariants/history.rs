@@ -1,7 +1,7 @@
 //! Every change of a primary stands in the history of the cluster, under the revision that made it.
 
 use cfgserver_model::EventKind;
-use cfgserver_state::{HISTORY_LEVEL, Happened};
+use cfgserver_state::{HISTORY_LEVEL, HistoryEvent};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -35,10 +35,10 @@ impl Invariant for Recorded {
             scene.judges(self.name());
             let record = after.history().get(after.revision());
             let is_it = record.is_some_and(|record| match &record.what {
-                Happened::Switched(switched) => {
+                HistoryEvent::Switched(switched) => {
                     (&switched.group, switched.from, switched.to) == (group, *from, Some(*to))
                 }
-                Happened::Changed(_) => false,
+                HistoryEvent::Changed(_) => false,
             });
             if !is_it {
                 return Err(format!(

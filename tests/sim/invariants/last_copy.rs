@@ -46,7 +46,7 @@ impl Invariant for LastCopy {
             Fact::OrderSent {
                 group,
                 address,
-                order: Order::Follow { .. },
+                order: Order::ReplicaOf { .. },
                 applied,
                 repeated: false,
                 ..
@@ -58,7 +58,7 @@ impl Invariant for LastCopy {
             Fact::OrderDone {
                 group,
                 server,
-                order: Order::Follow { primary, .. },
+                order: Order::ReplicaOf { primary, .. },
                 ..
             } => {
                 let sent_at = self.sent_at.get(&scene.fleet().servers[*server].address);

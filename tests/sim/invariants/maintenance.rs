@@ -2,8 +2,8 @@
 //! left behind. Where a wall clock jumped, nothing can be said about its end.
 
 use cfgserver_failover::planner::Order;
-use cfgserver_model::{Automatic, FailoverKind, Group, Timestamp};
-use cfgserver_state::{Command, Outcome};
+use cfgserver_model::{AutoFailover, FailoverKind, Group, Timestamp};
+use cfgserver_state::{Command, CommandOutcome};
 
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
@@ -20,7 +20,7 @@ impl Invariant for Maintenance {
         match fact {
             Fact::Committed {
                 command,
-                outcome: Outcome::Done { .. },
+                outcome: CommandOutcome::Done { .. },
                 before,
                 after,
                 ..
@@ -42,14 +42,14 @@ impl Invariant for Maintenance {
             Fact::OrderSent {
                 group,
                 address,
-                order: order @ Order::Follow { .. },
+                order: order @ Order::ReplicaOf { .. },
                 source,
                 applied,
                 ..
             } => {
                 let group = applied
                     .group(*group)
-                    .filter(|group| group.config.automatic == Automatic::Off);
+                    .filter(|group| group.config.automatic == AutoFailover::Off);
                 let Some(group) = group else { return Ok(()) };
                 scene.judges(self.name());
                 let leaves_keeper =
@@ -66,7 +66,7 @@ impl Invariant for Maintenance {
 
 impl Maintenance {
     fn is_off(&self, scene: &dyn Scene, group: &Group, now: Timestamp) -> bool {
-        let sure = group.config.automatic == Automatic::Off || !nodes(scene).any(|node| node.skewed);
+        let sure = group.config.automatic == AutoFailover::Off || !nodes(scene).any(|node| node.skewed);
         let off = sure && group.config.automatic.is_off(now);
         if off {
             scene.judges(self.name());

@@ -4,8 +4,8 @@
 
 use cfgserver_failover::planner::Order;
 use cfgserver_leader::planned_work::MembersPhase;
-use cfgserver_model::{Group, GroupId, Membership, PlannedWork};
-use cfgserver_state::{Command, MembersChange, Outcome, PlannedWorkChange, State};
+use cfgserver_model::{Group, GroupId, Membership, PlannedWorkMode};
+use cfgserver_state::{Command, CommandOutcome, MembersChange, PlannedWorkChange, State};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -28,7 +28,7 @@ impl Invariant for Members {
         match fact {
             Fact::Committed {
                 command,
-                outcome: Outcome::Done { .. },
+                outcome: CommandOutcome::Done { .. },
                 before,
                 took_ms,
                 ..
@@ -40,7 +40,7 @@ impl Invariant for Members {
             },
             Fact::VisitSent {
                 visit,
-                order: Order::Follow { primary, .. },
+                order: Order::ReplicaOf { primary, .. },
                 applied,
             } if !is_nowhere(*primary) => {
                 let group = applied.group(visit.group);
@@ -48,7 +48,10 @@ impl Invariant for Members {
                     return Err(format!("{} is sent to copy during a failover", visit.address));
                 }
                 // The end of a pause is judged by the wall clock of the leader.
-                let is_off = matches!(applied.header().planned_work, PlannedWork::Off | PlannedWork::Paused);
+                let is_off = matches!(
+                    applied.header().planned_work,
+                    PlannedWorkMode::Off | PlannedWorkMode::Paused
+                );
                 if is_off {
                     return Err(format!(
                         "{} is sent to copy while planned work is paused",

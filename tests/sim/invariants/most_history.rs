@@ -3,7 +3,7 @@
 //!
 //! Redis shows that from 7.0 on, and not of append-only files. Of a primary that was restarted twice, it shows the last stream only.
 
-use cfgserver_model::{Automatic, Group, LinkState, Mode, NodeId, Verdict};
+use cfgserver_model::{AutoFailover, Group, GroupMode, LinkState, NodeId, Verdict};
 use cfgserver_state::Command;
 
 use super::limits::Limit;
@@ -41,7 +41,7 @@ impl Invariant for MostHistory {
         };
         let process = |group: &Group| group.primary_member().and_then(|member| member.run_id.clone());
         let is_restarted = process(before).is_some() && process(before) != process(after);
-        let is_automatic = after.config.mode == Mode::Manage && after.config.automatic == Automatic::On;
+        let is_automatic = after.config.mode == GroupMode::Manage && after.config.automatic == AutoFailover::On;
         let decides = is_automatic && before.failover.is_none() && after.abort.is_none();
         let primary = scene.fleet().at(after.primary).filter(|_| is_restarted && decides);
         let leader = nodes(scene).find(|node| node.running && node.leads.is_some() && node.leads == scene.led_term());
@@ -116,10 +116,10 @@ fn is_seen(scene: &dyn Scene, leader: &Leader, group: &Group, who: Index, primar
     let seen = scene.sighting(leader.id, group.id, server.address);
     let is_known = seen.is_some_and(|seen| {
         let since = seen
-            .facts_at
+            .last_info_at
             .is_some_and(|at| at.0 > source.started_at && at.0 + FRESH_MS > scene.now() && at.0 < leader.decided_at);
         let same = seen
-            .facts
+            .last_info
             .is_some_and(|facts| facts.run_id == server.run_id() && facts.keys > 0);
         since && same && seen.verdict == Verdict::Up && seen.link == LinkState::Connected
     });

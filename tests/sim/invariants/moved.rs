@@ -2,7 +2,7 @@
 //! the committed process says so.
 
 use cfgserver_model::{GroupId, Revision};
-use cfgserver_state::{Command, Outcome};
+use cfgserver_state::{Command, CommandOutcome};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -18,7 +18,7 @@ impl Invariant for Moved {
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         let Fact::Committed {
             command,
-            outcome: Outcome::Done { .. },
+            outcome: CommandOutcome::Done { .. },
             before,
             ..
         } = fact

@@ -14,7 +14,7 @@ const LAG_MS: u64 = 20_000;
 
 /// Data that lacks the writes of more than this time is stale.
 pub(super) fn stale_after_ms(group: &Group) -> u64 {
-    let silence_ms = group.config.silence_ms();
+    let silence_ms = group.config.effective_down_after_ms();
     (AWAY_DOWN_AFTERS * silence_ms).max(LAG_MS) + silence_ms
 }
 

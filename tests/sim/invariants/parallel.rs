@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_failover::planner::Order;
-use cfgserver_model::{Address, Epoch, GroupId, NodeId, ReconfStep, Stage, Term};
+use cfgserver_model::{Address, Epoch, FailoverStage, GroupId, NodeId, ReconfStep, Term};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -34,7 +34,7 @@ impl Invariant for Parallel {
         if let Fact::OrderDone {
             group,
             server,
-            order: Order::Follow { primary, .. },
+            order: Order::ReplicaOf { primary, .. },
             ..
         } = fact
         {
@@ -49,7 +49,7 @@ impl Invariant for Parallel {
             term,
             group: id,
             address,
-            order: Order::Follow { .. },
+            order: Order::ReplicaOf { .. },
             applied,
             // The bare form was decided when the first one was.
             repeated: false,
@@ -93,7 +93,7 @@ impl Invariant for Parallel {
             busy && scene.now() - at < GIVEN_UP_MS && !seen_down(address) && !left_alone(address)
         };
         let counts = |other: &Address| other != address && *other != failover.old_primary;
-        if let Stage::Reconfigure { steps } = &failover.stage {
+        if let FailoverStage::Reconfigure { steps } = &failover.stage {
             let on_its_way = |step: &ReconfStep| matches!(step, ReconfStep::Sent | ReconfStep::InProgress);
             for (other, _) in steps.iter().filter(|(_, step)| on_its_way(step)) {
                 turned.entry(*other).or_insert(scene.now());

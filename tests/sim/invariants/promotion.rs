@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use cfgserver_failover::planner::Order;
-use cfgserver_model::{Address, GroupId, RunId, Stage};
+use cfgserver_model::{Address, FailoverStage, GroupId, RunId};
 use cfgserver_state::Command;
 
 use super::replaced::Replaced;
@@ -34,7 +34,7 @@ impl Invariant for Promotion {
                     if let Some(failover) = group
                         .failover
                         .as_ref()
-                        .filter(|failover| failover.stage == Stage::Promote)
+                        .filter(|failover| failover.stage == FailoverStage::Promote)
                     {
                         self.decided
                             .insert((group.id, failover.candidate, failover.candidate_run_id.clone()));
@@ -58,7 +58,7 @@ impl Invariant for Promotion {
                 let decided = open.is_some_and(|open| {
                     let twin = open.twin.as_ref().map(|twin| (twin.address, &twin.run_id));
                     let processes = [Some((open.candidate, &open.candidate_run_id)), twin];
-                    open.stage == Stage::Promote && processes.contains(&Some((*address, run_id)))
+                    open.stage == FailoverStage::Promote && processes.contains(&Some((*address, run_id)))
                 });
                 if decided && self.decided.contains(&(*group, *address, run_id.clone())) {
                     Ok(())

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use cfgserver_leader::messages::WriteReply;
 use cfgserver_model::{GroupId, Revision};
-use cfgserver_state::Outcome;
+use cfgserver_state::CommandOutcome;
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -63,7 +63,7 @@ impl Invariant for Removed {
                 }
                 let about = super::moved::planned(command).map(|(id, _)| id);
                 let gone = about.is_some_and(|id| before.group(id).is_none());
-                if gone && matches!(outcome, Outcome::Done { .. }) {
+                if gone && matches!(outcome, CommandOutcome::Done { .. }) {
                     return Err(format!("{command:?} was carried out"));
                 }
                 for id in events.iter().filter_map(|event| event.group) {

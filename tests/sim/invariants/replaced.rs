@@ -51,7 +51,7 @@ impl Replaced {
                 ..
             } => {
                 let at = scene.now();
-                let facts = scene.sighting(*node, *group, *address).and_then(|seen| seen.facts);
+                let facts = scene.sighting(*node, *group, *address).and_then(|seen| seen.last_info);
                 let ordered = Ordered {
                     at,
                     stood_still_ms: scene.node(*node).just_paused_ms,

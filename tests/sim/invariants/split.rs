@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use cfgserver_leader::planned_work::SplitRow;
 use cfgserver_model::pools::SplitStage;
 use cfgserver_model::{Address, GroupId};
-use cfgserver_state::{Command, Outcome, PlannedWorkChange, SplitChange, State};
+use cfgserver_state::{Command, CommandOutcome, PlannedWorkChange, SplitChange, State};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -50,7 +50,7 @@ impl Invariant for Split {
             Fact::KeyDeleted { group, server, key } => self.key_deleted(scene, *group, *server, *key),
             Fact::Committed {
                 command,
-                outcome: Outcome::Done { .. },
+                outcome: CommandOutcome::Done { .. },
                 before,
                 after,
                 ..

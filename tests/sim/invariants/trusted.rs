@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::{Address, Group, GroupId, Identity, Member, RunId};
+use cfgserver_model::{Address, Group, GroupId, IdentityPolicy, Member, RunId};
 use cfgserver_state::{Command, State};
 
 use super::{Invariant, Scene};
@@ -96,7 +96,7 @@ impl Trusted {
 }
 
 fn is_strict(group: &Group) -> bool {
-    group.config.identity == Identity::Strict
+    group.config.identity == IdentityPolicy::Strict
 }
 
 /// Whatever process is first at the address that MONITOR named.

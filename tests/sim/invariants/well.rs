@@ -1,7 +1,7 @@
 //! Liveness. When the faults are over and an instance with recent data runs, the group has one primary, all its replicas follow that one,
 //! and all nodes agree. `chain` and `paused` check that clients know it and may write.
 
-use cfgserver_model::{Address, Automatic, Group, Identity, Mode, Timestamp};
+use cfgserver_model::{Address, AutoFailover, Group, GroupMode, IdentityPolicy, Timestamp};
 use cfgserver_state::{Regions, State};
 
 use super::limits::{KNOWN_MS, Limit};
@@ -29,7 +29,7 @@ pub(super) fn all_is_well(scene: &dyn Scene) -> Result<(), String> {
 /// The longest that a group may be kept waiting by its own settings and by the brake on flapping. `wall` is the earliest clock of a node.
 pub(crate) fn lawful_wait_ms(scene: &dyn Scene, wall: Timestamp) -> u64 {
     let wait_ms = |group: &Group| {
-        let off_ms = group.config.automatic.left_ms(wall).unwrap_or_default();
+        let off_ms = group.config.automatic.remaining_ms(wall).unwrap_or_default();
         let primary = scene.server_at(group.primary);
         let is_dead = primary.is_some_and(|server| !server.running && server.host.is_none());
         let brake_ms = if is_dead { 0 } else { brake::longest_wait_ms(group) };
@@ -49,7 +49,7 @@ fn running_replicas<'a>(scene: &'a dyn Scene, group: &'a Group) -> impl Iterator
 }
 
 fn group_is_well(scene: &dyn Scene, group: &Group) -> Result<(), String> {
-    if group.config.mode == Mode::Observe || group.config.automatic == Automatic::Off {
+    if group.config.mode == GroupMode::Observe || group.config.automatic == AutoFailover::Off {
         return Ok(());
     }
     let primary = scene
@@ -146,7 +146,7 @@ fn successor(scene: &dyn Scene, group: &Group, primary: Index) -> Option<Index> 
 /// With `identity strict`, only the processes that an operator has accepted are members.
 pub(super) fn is_vouched_for(group: &Group, address: Address, instance: &Server) -> bool {
     let accepted = group.members.get(&address).and_then(|member| member.run_id.as_ref());
-    group.config.identity == Identity::Open || accepted == Some(&instance.run_id())
+    group.config.identity == IdentityPolicy::Open || accepted == Some(&instance.run_id())
 }
 
 /// Whether the manual leaves a member to an operator.

@@ -3,20 +3,23 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use cfgserver_relay::{Batch, End, Found, Order, Question, Relay, Side, Stamp, Start, UNSETTLED, Units, Value};
+use cfgserver_relay::{
+    Batch, BatchStamp, CopyRequest, KeyDump, ObservedSide, Relay, RelayExit, RelayOrder, RelaySide, StartPlan,
+    UNSETTLED_SET_KEY, UnitAssembler,
+};
 
 use super::server::{COMMAND_BYTES, Server};
 use super::world::World;
 
 pub(super) enum Request {
     Apply(Batch, Option<u64>),
-    Ask(Question),
+    Ask(CopyRequest),
 }
 
 #[derive(Default)]
 struct Reader {
     next: usize,
-    units: Units,
+    units: UnitAssembler,
 }
 
 impl Reader {
@@ -31,7 +34,7 @@ impl Reader {
     fn read(&mut self, server: &Server, commands: usize) {
         for words in server.stream.iter().skip(self.next).take(commands) {
             self.next += 1;
-            self.units.take(words.clone(), self.next as u64 * COMMAND_BYTES);
+            self.units.push(words.clone(), self.next as u64 * COMMAND_BYTES);
         }
     }
 }
@@ -41,8 +44,8 @@ pub(super) struct Process {
     pub(super) number: u64,
     /// What it has sent may still arrive.
     pub(super) is_dead: bool,
-    found: Vec<Found>,
-    start: Option<Start>,
+    found: Vec<ObservedSide>,
+    start: Option<StartPlan>,
     first_marks: usize,
     names: Vec<Bytes>,
     pub(super) relay: Option<Box<Relay>>,
@@ -50,7 +53,7 @@ pub(super) struct Process {
     readers: [Reader; 2],
     backlog: Option<Reader>,
     pub(super) requests: [VecDeque<Request>; 2],
-    replies: VecDeque<(u64, Vec<Value>)>,
+    replies: VecDeque<(u64, Vec<KeyDump>)>,
     /// How many sides a filling has listed.
     scans: usize,
 }
@@ -122,15 +125,15 @@ impl Process {
         if is_decider && (commands > 50 || world.chance.permille(700)) {
             self.replies
                 .drain(..)
-                .for_each(|(number, values)| relay.take_values(number, values));
+                .for_each(|(number, values)| relay.on_values(number, values));
         }
-        if !is_decider || relay.wants_decider() {
+        if !is_decider || relay.wants_decider_units() {
             reader.read(&world.servers[at], commands);
         }
         while let Some(unit) = reader.units.next(world.now) {
             match is_decider {
-                true => relay.take_decider(unit),
-                false => relay.take_follower(unit, world.now),
+                true => relay.on_decider_unit(unit),
+                false => relay.on_follower_unit(unit, world.now),
             }
         }
         self.advance(world, commands);
@@ -139,7 +142,7 @@ impl Process {
     fn advance(&mut self, world: &mut World, commands: usize) {
         let (decider, follower) = (self.decider, 1 - self.decider);
         let Some(relay) = &mut self.relay else { return };
-        match relay.backlog_behind() {
+        match relay.backlog_start() {
             Some(behind) => {
                 world
                     .coverage
@@ -147,34 +150,34 @@ impl Process {
                 let reader = self.backlog.get_or_insert_with(|| Reader::behind(behind));
                 reader.read(&world.servers[follower], commands);
                 while let Some(unit) = relay.wants_backlog().then(|| reader.units.next(world.now)).flatten() {
-                    relay.take_backlog(unit);
+                    relay.on_backlog_unit(unit);
                 }
             }
             None => self.backlog = None,
         }
         if relay.wants_keys() && world.chance.permille(500) {
             let scanned = [decider, follower][self.scans % 2];
-            relay.take_keys(&Vec::from_iter(world.servers[scanned].data.keys().cloned()));
+            relay.on_scanned_keys(&Vec::from_iter(world.servers[scanned].data.keys().cloned()));
             self.scans += 1;
             if self.scans.is_multiple_of(2) {
                 world.coverage.mark("filling: all keys listed");
-                relay.end_of_keys();
+                relay.finish_scan();
             }
         }
         if relay.big_count() > 0 && (world.is_calm || world.chance.permille(5)) {
             world.coverage.mark("big key: ordered");
-            relay.order_big();
+            relay.request_big_copies();
         }
-        relay.set_hands_over(world.wish.decider != decider);
+        relay.set_handover(world.wish.decider != decider);
         for order in relay.advance(world.now) {
             match order {
-                Order::Apply(side, batch) => {
-                    let at = if side == Side::Decider { decider } else { follower };
-                    let deadline = batch.limit_ms().map(|limit_ms| world.now + limit_ms);
+                RelayOrder::Apply(side, batch) => {
+                    let at = if side == RelaySide::Decider { decider } else { follower };
+                    let deadline = batch.timeout_ms().map(|limit_ms| world.now + limit_ms);
                     self.requests[at].push_back(Request::Apply(batch, deadline));
                 }
-                Order::Ask(question) => self.requests[decider].push_back(Request::Ask(question)),
-                Order::Save(_, words) => {
+                RelayOrder::RequestCopies(question) => self.requests[decider].push_back(Request::Ask(question)),
+                RelayOrder::Save(_, words) => {
                     world.coverage.mark("write: lost against a younger one");
                     world.tell(follower, || format!("saved {words:?}"));
                     world.ledger.saved.extend(words);
@@ -184,10 +187,10 @@ impl Process {
         let counts = relay.take_counts();
         world.coverage.add("key: conflict", counts.conflicts.values().sum());
         world.coverage.add("key: copied", counts.copied);
-        if let Some(end) = relay.end() {
+        if let Some(end) = relay.exit_reason() {
             world
                 .coverage
-                .add("decider: handed over", u64::from(end == End::HandedOver));
+                .add("decider: handed over", u64::from(end == RelayExit::HandedOver));
             world.tell(follower, || format!("relay {} ends: {end:?}", self.number));
             self.is_dead = true;
         }
@@ -203,13 +206,13 @@ impl Process {
             let (kept_behind, number) = (world.kept_behind[at], self.number);
             let server = world.server(at);
             let (mark, is_empty) = (server.claim(number), server.keys_of_clients().next().is_none());
-            let has_names = server.data.contains_key(UNSETTLED.as_bytes());
-            self.found.push(Found {
+            let has_names = server.data.contains_key(UNSETTLED_SET_KEY.as_bytes());
+            self.found.push(ObservedSide {
                 ids: server.ids.clone(),
                 head: server.head(),
-                kept_behind,
+                retained_after: kept_behind,
                 is_empty,
-                has_names,
+                has_unsettled_keys: has_names,
                 mark,
             });
             world.claimed[at] = if self.found[at].mark.is_some() {
@@ -222,7 +225,7 @@ impl Process {
         let Some(start) = &self.start else {
             let (server, claim) = (
                 &world.servers[0],
-                Stamp {
+                BatchStamp {
                     relay: self.number,
                     batch: 0,
                 },
@@ -233,14 +236,14 @@ impl Process {
             }
             (self.found[0].head, self.found[0].is_empty) = (server.head(), server.keys_of_clients().next().is_none());
             let found = [self.found[0].clone(), self.found[1].clone()];
-            self.start = Start::plan(&found, world.wish, self.number, world.now).ok();
+            self.start = StartPlan::plan(&found, world.wish, self.number, world.now).ok();
             world.tell(0, || {
                 format!("relay {} finds {found:?}, and plans {:?}", self.number, self.start)
             });
             match &self.start {
                 Some(start) => {
                     world.note_start(start, &found);
-                    let names = world.servers[1 - start.decider].data.get(UNSETTLED.as_bytes());
+                    let names = world.servers[1 - start.decider].data.get(UNSETTLED_SET_KEY.as_bytes());
                     self.names = names.map(|names| names.items.clone()).unwrap_or_default();
                 }
                 None => {
@@ -259,7 +262,7 @@ impl Process {
         }
         (world.claimed[at], self.first_marks) = (self.number, self.first_marks + 1);
         if self.first_marks == 2 {
-            (self.decider, self.readers) = (start.decider, start.behind.map(Reader::behind));
+            (self.decider, self.readers) = (start.decider, start.read_after.map(Reader::behind));
             let names = std::mem::take(&mut self.names);
             self.relay = Some(Box::new(Relay::new(
                 start.clone(),

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cfgserver_relay::is_own_key;
-use cfgserver_state::keepers::Ids;
+use cfgserver_relay::is_relay_key;
+use cfgserver_state::keepers::ReplicationIds;
 
 pub(super) type Words = Vec<Bytes>;
 
@@ -35,7 +35,7 @@ impl Entry {
 pub(super) struct Server {
     pub(super) data: BTreeMap<Bytes, Entry>,
     pub(super) stream: Vec<Words>,
-    pub(super) ids: Ids,
+    pub(super) ids: ReplicationIds,
     /// The moment by its own clock; 0 while it replays a stream, as a replica that expires nothing.
     pub(super) now: u64,
     /// Keyspace events that the noter has not taken.
@@ -66,7 +66,7 @@ pub(super) type Outcome = Result<bool, ()>;
 
 impl Server {
     pub(super) fn with_id(id: &str) -> Self {
-        let ids = Ids::new(id);
+        let ids = ReplicationIds::new(id);
         Self { ids, ..Self::default() }
     }
 
@@ -75,7 +75,7 @@ impl Server {
     }
 
     pub(super) fn keys_of_clients(&self) -> impl Iterator<Item = (&Bytes, &Entry)> {
-        self.data.iter().filter(|(key, _)| !is_own_key(key))
+        self.data.iter().filter(|(key, _)| !is_relay_key(key))
     }
 
     /// A key, unless it expires now.
@@ -246,6 +246,6 @@ impl Server {
         stream.iter().for_each(|words| _ = replica.change(words));
         (self.data, self.stream) = (replica.data, stream);
         let former = Some((std::mem::take(&mut self.ids.id), self.head() + 1));
-        self.ids = Ids { id, former };
+        self.ids = ReplicationIds { id, former };
     }
 }

@@ -1,7 +1,7 @@
 //! Two primaries, their noters, the link and the relays. The seed decides who takes the next step, and what fails.
 
-use cfgserver_relay::{Filling, Found, Limits, Noter, Signal, Start, Wish};
-use cfgserver_state::keepers::Ids;
+use cfgserver_relay::{DesiredRoles, FillMode, ObservedSide, RelayLimits, RelaySignal, StartPlan, StreamAnnotator};
+use cfgserver_state::keepers::ReplicationIds;
 use cfgserver_test_support::chance::Chance;
 
 use super::clients::Ledger;
@@ -42,7 +42,7 @@ const FAULTS: [Fault; 9] = [
 
 /// Each run has only some kinds of commands and faults: so rare meetings are frequent in some.
 pub(super) struct Setup {
-    pub(super) limits: Limits,
+    pub(super) limits: RelayLimits,
     pub(super) mix: Vec<u8>,
     pub(super) commands: Vec<u8>,
     pub(super) keys: usize,
@@ -56,13 +56,13 @@ impl Setup {
         let mut some =
             |of: u8, most| Vec::from_iter((0..chance.within(1, most)).map(|_| chance.index(of.into()) as u8));
         let (mix, commands, faults) = (some(9, 5), some(20, 8), some(14, 3));
-        let usual = Limits::default();
+        let usual = RelayLimits::default();
         Self {
-            limits: Limits {
+            limits: RelayLimits {
                 batch_bytes: *chance.pick(&[1, 100, usual.batch_bytes]),
                 window_bytes: *chance.pick(&[400, usual.window_bytes]),
                 flight_bytes: *chance.pick(&[3_000, usual.flight_bytes, usual.flight_bytes]),
-                question_keys: *chance.pick(&[2, usual.question_keys]),
+                keys_per_request: *chance.pick(&[2, usual.keys_per_request]),
             },
             mix,
             commands,
@@ -84,13 +84,13 @@ pub(super) struct World {
     pub(super) now: u64,
     pub(super) servers: [Server; 2],
     /// The noter of each side, and the next command for it.
-    noters: [Option<(Noter, usize)>; 2],
+    noters: [Option<(StreamAnnotator, usize)>; 2],
     pub(super) kept_behind: [u64; 2],
     /// The relay that has claimed each side last.
     pub(super) claimed: [u64; 2],
     pub(super) is_linked: bool,
     pub(super) is_calm: bool,
-    pub(super) wish: Wish,
+    pub(super) wish: DesiredRoles,
     pub(super) ledger: Ledger,
     processes: Vec<Process>,
     serial: u64,
@@ -108,7 +108,7 @@ impl World {
         let mut chance = Chance::new(seed);
         Self {
             setup: Setup::draw(&mut chance),
-            wish: Wish {
+            wish: DesiredRoles {
                 epoch: 1,
                 decider: chance.index(2),
                 fill: None,
@@ -162,17 +162,17 @@ impl World {
         self.note_loss(false);
     }
 
-    pub(super) fn note_start(&mut self, start: &Start, found: &[Found; 2]) {
+    pub(super) fn note_start(&mut self, start: &StartPlan, found: &[ObservedSide; 2]) {
         let (decider, filling) = (start.decider, start.marks[1 - start.decider].filling);
-        let has_names = found[decider].has_names;
-        self.has_saved |= has_names && filling == Filling::Saving;
-        if filling == Filling::Saving {
+        let has_names = found[decider].has_unsettled_keys;
+        self.has_saved |= has_names && filling == FillMode::Saving;
+        if filling == FillMode::Saving {
             if self.losses < 2 && !self.is_history_unknown && !self.has_saved {
                 self.fail("writes are given up after a single loss".to_owned());
             }
             self.coverage.mark("filling: values saved");
             self.note_loss(false);
-        } else if filling == Filling::Yes && found[decider].mark.as_ref().is_some_and(|mark| !mark.decides) {
+        } else if filling == FillMode::Yes && found[decider].mark.as_ref().is_some_and(|mark| !mark.is_decider) {
             self.forget_hidden(decider);
         }
     }
@@ -257,7 +257,7 @@ impl World {
     fn start_noter(&mut self, at: usize) {
         let server = &mut self.servers[at];
         server.expired.clear();
-        self.noters[at] = Some((Noter::new(server.head()), server.stream.len()));
+        self.noters[at] = Some((StreamAnnotator::new(server.head()), server.stream.len()));
     }
 
     fn take_notes(&mut self) {
@@ -266,11 +266,11 @@ impl World {
             let now = self.now + self.setup.skew_ms[at];
             for words in &server.stream[*next..] {
                 *next += 1;
-                noter.take(words, *next as u64 * COMMAND_BYTES, now);
+                noter.on_command(words, *next as u64 * COMMAND_BYTES, now);
             }
-            server.expired.drain(..).for_each(|key| _ = noter.take_expired(&key));
+            server.expired.drain(..).for_each(|key| _ = noter.on_expired(&key));
             if noter.due_in_ms(now) == Some(0) {
-                server.stream.push(Signal::Note(noter.note()).command());
+                server.stream.push(RelaySignal::Note(noter.take_note()).command());
             }
         }
     }
@@ -294,7 +294,7 @@ impl World {
         let (id, length) = (format!("id{}", self.serial), self.servers[at].stream.len());
         let is_filled = self.servers[1 - at]
             .mark()
-            .is_none_or(|mark| mark.filling != Filling::No);
+            .is_none_or(|mark| mark.filling != FillMode::No);
         if fault == Fault::Flush {
             _ = self.server(at).run(&words("FLUSHALL"));
             self.server(at).commit();
@@ -315,7 +315,7 @@ impl World {
             }
         }
         if fault == Fault::UnknownHistory {
-            (self.servers[at].ids, self.is_history_unknown) = (Ids::new(&id), true);
+            (self.servers[at].ids, self.is_history_unknown) = (ReplicationIds::new(&id), true);
         }
         self.losses += 1;
         self.coverage.mark(if self.losses == 1 {
@@ -345,9 +345,11 @@ impl World {
         let Some(relay) = process.relay.as_ref().filter(|_| process.is_idle(self)) else {
             return false;
         };
-        let decides = self.servers[self.wish.decider].mark().is_some_and(|mark| mark.decides);
-        let is_settled = relay.unsettled_keys() == 0 && relay.filling() == Filling::No;
-        decides && is_settled && relay.is_caught_up() && relay.behind_bytes() == 0
+        let decides = self.servers[self.wish.decider]
+            .mark()
+            .is_some_and(|mark| mark.is_decider);
+        let is_settled = relay.unsettled_keys() == 0 && relay.filling() == FillMode::No;
+        decides && is_settled && relay.is_caught_up() && relay.lag_bytes() == 0
     }
 
     /// Everything works, and no client writes, until a condition holds.

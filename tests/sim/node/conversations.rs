@@ -13,13 +13,13 @@ mod wires;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-use cfgserver_failover::detection::AskError;
-use cfgserver_failover::planner::{FoundHost, OrderFault};
-use cfgserver_leader::conversations::{self, JobDone, KeptScan};
+use cfgserver_failover::detection::QueryError;
+use cfgserver_failover::planner::{OrderFailure, ResolvedHost};
+use cfgserver_leader::conversations::{self, JobDone, ScanConnection};
 use cfgserver_leader::fleet::FleetRequest;
-use cfgserver_leader::leadership::{ConnectionId, Job, News};
+use cfgserver_leader::leadership::{ConnectionEvent, ConnectionId, ConnectionJob};
 use cfgserver_leader::messages::{WriteError, WriteReply};
-use cfgserver_leader::planned_work::{CleanOrder, Cleaned, PlannedRequest, Visit, VisitOrder};
+use cfgserver_leader::planned_work::{CleanupBatch, CleanupResult, PlannedRequest, Visit, VisitOrder};
 use cfgserver_model::{Address, Group, GroupId, Host, InstanceInfo, Instant, NodeId, Term};
 pub(super) use context::Waiting;
 use context::Wish;
@@ -56,9 +56,9 @@ pub(super) enum Purpose {
 enum Done {
     Replied(Result<WriteReply, WriteError>),
     Worked(JobDone),
-    Visited(Address, Result<InstanceInfo, AskError>),
-    Looked(GroupId, (Host, u16), Option<FoundHost>),
-    Cleaned(CleanOrder, Result<Cleaned, String>, KeptScan),
+    Visited(Address, Result<InstanceInfo, QueryError>),
+    Looked(GroupId, (Host, u16), Option<ResolvedHost>),
+    Cleaned(CleanupBatch, Result<CleanupResult, String>, ScanConnection),
     Over,
 }
 
@@ -89,12 +89,12 @@ impl Node {
     }
 
     /// Does a job on an order connection.
-    pub(super) fn do_job(&mut self, core: &mut Core, id: ConnectionId, job: Job) {
+    pub(super) fn do_job(&mut self, core: &mut Core, id: ConnectionId, job: ConnectionJob) {
         let term = self.view.term;
         let connection = self.leader.as_mut().and_then(|leader| leader.idle.remove(&id));
         let Some(connection) = connection else { return };
         self.converse(core, None, Purpose::Orders(id), |context| {
-            Box::pin(async move { Done::Worked(conversations::do_job(&*context, term, id, connection, job).await) })
+            Box::pin(async move { Done::Worked(conversations::run_job(&*context, term, id, connection, job).await) })
         });
     }
 
@@ -118,7 +118,9 @@ impl Node {
             PlannedRequest::RedisCluster(_) | PlannedRequest::Missing(_) => "operator: Redis Cluster",
         });
         self.converse(core, Some(operator), Purpose::Other, |context| {
-            Box::pin(async move { Done::Replied(conversations::plan_work(&*context, &request, None).await) })
+            Box::pin(
+                async move { Done::Replied(conversations::handle_planned_request(&*context, &request, None).await) },
+            )
         });
     }
 
@@ -146,20 +148,20 @@ impl Node {
     ) {
         self.converse(core, None, Purpose::Other, |context| {
             Box::pin(async move {
-                let found = conversations::look_for_host(&*context, &group, (&place.0, place.1), known).await;
+                let found = conversations::locate_host(&*context, &group, (&place.0, place.1), known).await;
                 Done::Looked(group.id, place, found.ok())
             })
         });
     }
 
     /// Looks through the keys of a group, and deletes those that another one has.
-    pub(super) fn clean(&mut self, core: &mut Core, order: CleanOrder) {
+    pub(super) fn clean(&mut self, core: &mut Core, order: CleanupBatch) {
         let term = self.view.term;
         let Some(leader) = &mut self.leader else { return };
         let mut kept = leader.cleaners.remove(&order.group).flatten();
         self.converse(core, None, Purpose::Cleaning(order.group), |context| {
             Box::pin(async move {
-                let result = conversations::clean(&*context, term, &order, &mut kept).await;
+                let result = conversations::clean_up_batch(&*context, term, &order, &mut kept).await;
                 Done::Cleaned(order, result, kept)
             })
         });
@@ -269,24 +271,30 @@ impl Node {
                 return;
             }
             Done::Worked(done) => {
-                match &done.news {
-                    News::Answered(Err(OrderFault::Refused(_))) => core.coverage.mark("order: refused"),
-                    News::Answered(Err(OrderFault::LeaseLost)) => core.coverage.mark("order: lease lost"),
+                match &done.event {
+                    ConnectionEvent::Answered(Err(OrderFailure::Refused(_))) => core.coverage.mark("order: refused"),
+                    ConnectionEvent::Answered(Err(OrderFailure::LeaseLost)) => core.coverage.mark("order: lease lost"),
                     _ => {}
                 }
                 let owner = done.owner();
-                let JobDone { id, connection, news } = done;
+                let JobDone {
+                    id,
+                    connection,
+                    event: news,
+                } = done;
                 leader.idle.extend(connection.map(|connection| (id, connection)));
-                leader.engine.done(id, news, owner, now);
+                leader.engine.on_job_done(id, news, owner, now);
                 self.leader_acts(core);
             }
-            Done::Looked(group, (host, port), found) => _ = leader.engine.looked(group, &host, port, found, now),
-            Done::Visited(address, result) => leader.engine.visited(address, result, now),
+            Done::Looked(group, (host, port), found) => {
+                _ = leader.engine.on_host_resolved(group, &host, port, found, now)
+            }
+            Done::Visited(address, result) => leader.engine.on_visit_result(address, result, now),
             Done::Cleaned(order, result, kept) => {
                 if matches!(&result, Ok(part) if part.next.is_some()) {
                     leader.cleaners.insert(order.group, kept);
                 }
-                leader.engine.cleaned(&order, result, now);
+                leader.engine.on_cleanup_result(&order, result, now);
             }
             Done::Over => return,
         }
@@ -297,7 +305,7 @@ impl Node {
     pub(super) fn show(&mut self, core: &Core) {
         let (holds_lease, times) = (self.holds_lease(core), self.times(core));
         if let Some(leader) = &self.leader {
-            let (state, term) = (self.state.clone(), self.view.me.then_some(self.view.term));
+            let (state, term) = (self.state.clone(), self.view.is_leader.then_some(self.view.term));
             leader.context.show(context::Moment {
                 term,
                 holds_lease,

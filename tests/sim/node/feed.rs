@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cfgserver_leader::messages::WriteReply;
-use cfgserver_state::{State, differences};
+use cfgserver_state::{State, catch_up_events};
 
 use super::Node;
 use crate::core::Core;
@@ -74,7 +74,7 @@ impl Node {
     fn feed_open(&mut self, core: &mut Core) {
         if let Some(collecting) = self.feed.collecting.take() {
             let after = core.log.state_at(self.applied);
-            let events = differences(&collecting.before, &after);
+            let events = catch_up_events(&collecting.before, &after);
             self.status.ready = true;
             self.publish(core, after, events);
             self.note_leadership(core);
@@ -100,7 +100,7 @@ impl Node {
             let after = core.log.state_at(goal);
             let events: Vec<cfgserver_model::Event> = if snapshot {
                 core.coverage.mark("node: snapshot");
-                differences(&self.state, &after)
+                catch_up_events(&self.state, &after)
             } else {
                 let new = core.log.entries[first..goal].iter();
                 new.flat_map(|entry| entry.events.iter().cloned()).collect()
@@ -147,7 +147,7 @@ impl Node {
         }
     }
 
-    /// `pubsub::Hub::publish`: events first, then the state, then whoever watches it.
+    /// `pubsub::EventHub::publish`: events first, then the state, then whoever watches it.
     fn publish(&mut self, core: &mut Core, state: Arc<State>, events: Vec<cfgserver_model::Event>) {
         core.publishing |= !events.is_empty();
         self.published.extend(events);

@@ -7,8 +7,8 @@ mod members;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_leader::conversations::{KeptScan, LeaderSees, OrderConnection};
-use cfgserver_leader::leadership::{ConnectionId, LeaderEngine, Reset};
+use cfgserver_leader::conversations::{LeaderObservations, OrderConnection, ScanConnection};
+use cfgserver_leader::leadership::{ConnectionId, LeaderEngine, ResetRequest};
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::{GroupId, Instant, NodeId, Term};
 
@@ -40,9 +40,9 @@ pub(crate) struct Leader {
     /// What they have proposed.
     pub(super) proposed: BTreeMap<u64, Waiting<Result<WriteReply, WriteError>>>,
     /// Connections on which keys are looked through.
-    pub(super) cleaners: BTreeMap<GroupId, KeptScan>,
+    pub(super) cleaners: BTreeMap<GroupId, ScanConnection>,
     scheduled: Option<u64>,
-    resets: BTreeMap<u64, Reset>,
+    resets: BTreeMap<u64, ResetRequest>,
     /// The membership is being changed.
     change: Option<members::Change>,
     /// The state is being told of the membership.
@@ -87,14 +87,14 @@ impl Node {
 
     pub(super) fn leader_dirty(&mut self, core: &mut Core, group: GroupId) {
         if let Some(leader) = &mut self.leader {
-            leader.engine.mark([group]);
+            leader.engine.mark_dirty([group]);
             self.leader_wake_now(core);
         }
     }
 
     pub(super) fn leader_log_moved(&mut self, core: &mut Core) {
         if let Some(leader) = &mut self.leader {
-            leader.engine.log_moved(self.state.revision());
+            leader.engine.on_log_applied(self.state.revision());
             self.leader_wake_now(core);
         }
     }
@@ -110,7 +110,7 @@ impl Node {
         let now = Instant(core.now);
         let Some(leader) = &mut self.leader else { return };
         leader.scheduled = None;
-        for id in leader.engine.due(&self.state, self.votes.of(term), now) {
+        for id in leader.engine.take_due(&self.state, self.votes.of(term), now) {
             self.plan(core, id);
         }
         let Some(leader) = &mut self.leader else { return };
@@ -128,7 +128,7 @@ impl Node {
         let state = self.state.clone();
         let times = state.times(self.times(core));
         let Some(leader) = &mut self.leader else { return };
-        let sees = LeaderSees::new(leader.context.as_ref(), leader.term, &state);
+        let sees = LeaderObservations::new(leader.context.as_ref(), leader.term, &state);
         leader.engine.plan_work(&state, &sees, times, sees.now);
         self.leader_acts(core);
     }

@@ -1,8 +1,9 @@
 //! Carries out what the real probe of an instance decides, in the world of a seed.
 
-use cfgserver_failover::detection::{Cause, PingAnswer, ProbeLevel};
+use cfgserver_failover::detection::{DownCause, PingReply, ProbeLevel};
 use cfgserver_failover::probing::{
-    Action, Change, Failure, FailureKind, Finding, Happening, InstanceProbe, Phase, Request, Slot, Turn,
+    ConnectionFailure, ConnectionFailureKind, ConnectionSlot, InstanceProbe, ProbeAction, ProbeEvent, ProbeLogEntry,
+    ProbePhase, ProbeRequest, ProbeTurn, SightingChange,
 };
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, EventKind, GroupId, Instant, Verdict};
@@ -39,11 +40,11 @@ struct Connection {
 impl Probe {
     /// Closes its connections.
     pub(super) fn end(mut self, core: &mut Core) {
-        self.close(core, Slot::A);
-        self.close(core, Slot::B);
+        self.close(core, ConnectionSlot::A);
+        self.close(core, ConnectionSlot::B);
     }
 
-    fn close(&mut self, core: &mut Core, slot: Slot) {
+    fn close(&mut self, core: &mut Core, slot: ConnectionSlot) {
         if let Some((server, conn)) = self.connections[slot as usize].take().and_then(|known| known.end) {
             core.fleet.servers[server].conns.remove(&conn);
         }
@@ -66,19 +67,22 @@ impl Probe {
     }
 
     /// Carries out what concerns its connections. Returns whether that was it.
-    fn carry_out(&mut self, core: &mut Core, action: &Action) -> bool {
+    fn carry_out(&mut self, core: &mut Core, action: &ProbeAction) -> bool {
         match *action {
-            Action::Connect { slot, limit_ms } => self.connect(core, slot, limit_ms),
-            Action::Close(slot) => self.close(core, slot),
-            Action::Send(slot, request) => self.send(core, slot, request),
+            ProbeAction::Connect {
+                slot,
+                timeout_ms: limit_ms,
+            } => self.connect(core, slot, limit_ms),
+            ProbeAction::Close(slot) => self.close(core, slot),
+            ProbeAction::Send(slot, request) => self.send(core, slot, request),
             // Every connection is let in here, and commands have their usual names.
-            Action::Lend(_) | Action::RenameCommands(_) => {}
+            ProbeAction::Lend(_) | ProbeAction::RenameCommands(_) => {}
             _ => return false,
         }
         true
     }
 
-    fn connect(&mut self, core: &mut Core, slot: Slot, limit_ms: u64) {
+    fn connect(&mut self, core: &mut Core, slot: ConnectionSlot, limit_ms: u64) {
         self.close(core, slot);
         let attempt = core.serial();
         self.connections[slot as usize] = Some(Connection {
@@ -99,7 +103,7 @@ impl Probe {
         core.after(ms, connected);
     }
 
-    fn send(&mut self, core: &mut Core, slot: Slot, request: Request) {
+    fn send(&mut self, core: &mut Core, slot: ConnectionSlot, request: ProbeRequest) {
         let (Owner { node, life }, (group, address)) = (self.owner, self.place);
         let Some(connection) = &mut self.connections[slot as usize] else {
             return;
@@ -120,16 +124,16 @@ impl Probe {
             conn,
         };
         match request {
-            Request::Ping => {
+            ProbeRequest::Ping => {
                 let ms = core.delay() + core.delay();
                 core.after(ms, Event::Pinged(link));
             }
-            Request::Info => {
+            ProbeRequest::Info => {
                 let at = (core.now + core.delay()).max(connection.info_free_at);
                 connection.info_free_at = at;
                 core.push(at, Event::InfoAsked(link));
             }
-            Request::SavePoints if !core.fleet.servers[server].no_config_command => {
+            ProbeRequest::SavePoints if !core.fleet.servers[server].no_config_command => {
                 let points = if core.fleet.servers[server].saves { "3600 1" } else { "" };
                 core.after(core.settings.delay_ms.1, link.answered(ProbeAnswer::SavePoints(points)));
             }
@@ -138,8 +142,8 @@ impl Probe {
         }
     }
 
-    fn find(&self, is_it: impl Fn(&Connection) -> bool) -> Option<Slot> {
-        let mut slots = [Slot::A, Slot::B].into_iter();
+    fn find(&self, is_it: impl Fn(&Connection) -> bool) -> Option<ConnectionSlot> {
+        let mut slots = [ConnectionSlot::A, ConnectionSlot::B].into_iter();
         slots.find(|slot| self.connections[*slot as usize].as_ref().is_some_and(&is_it))
     }
 }
@@ -175,7 +179,7 @@ impl Node {
         if probe.wake_at > core.now {
             return probe.plan_turn(core);
         }
-        self.probe_turn(core, place, Happening::Time);
+        self.probe_turn(core, place, ProbeEvent::Time);
     }
 
     pub(crate) fn probe_connected(
@@ -201,20 +205,20 @@ impl Node {
                 if let Some(known) = &mut probe.connections[slot as usize] {
                     known.end = Some((server, conn));
                 }
-                self.probe_turn(core, (id, address), Happening::Connected(slot));
+                self.probe_turn(core, (id, address), ProbeEvent::Connected(slot));
             }
             Reached::Open { .. } | Reached::Refused => {
-                self.probe_lost(core, (id, address), slot, FailureKind::Refused);
+                self.probe_lost(core, (id, address), slot, ConnectionFailureKind::Refused);
             }
-            Reached::TimedOut => self.probe_lost(core, (id, address), slot, FailureKind::Other),
+            Reached::TimedOut => self.probe_lost(core, (id, address), slot, ConnectionFailureKind::Other),
         }
     }
 
-    fn probe_lost(&mut self, core: &mut Core, place: Place, slot: Slot, kind: FailureKind) {
+    fn probe_lost(&mut self, core: &mut Core, place: Place, slot: ConnectionSlot, kind: ConnectionFailureKind) {
         if let Some(probe) = self.probes.get(place) {
             probe.close(core, slot);
             let text = "connection lost".to_owned();
-            self.probe_turn(core, place, Happening::Ended(slot, Failure { kind, text }));
+            self.probe_turn(core, place, ProbeEvent::Ended(slot, ConnectionFailure { kind, text }));
         }
     }
 
@@ -231,19 +235,23 @@ impl Node {
             return;
         };
         let reply = match answer {
-            ProbeAnswer::Info(facts) => return self.probe_turn(core, (id, address), Happening::Informed(slot, facts)),
+            ProbeAnswer::Info(facts) => return self.probe_turn(core, (id, address), ProbeEvent::Informed(slot, facts)),
             ProbeAnswer::SavePoints(points) => {
                 let reply = Reply::Array(vec![Reply::bulk("save"), Reply::bulk(points)]);
                 return self.probe_turn(
                     core,
                     (id, address),
-                    Happening::Answered(slot, Request::SavePoints, &reply),
+                    ProbeEvent::Answered(slot, ProbeRequest::SavePoints, &reply),
                 );
             }
-            ProbeAnswer::Ping(PingAnswer::Busy) => Reply::error("LOADING Redis is loading the dataset in memory"),
+            ProbeAnswer::Ping(PingReply::Busy) => Reply::error("LOADING Redis is loading the dataset in memory"),
             ProbeAnswer::Ping(_) => Reply::Simple("PONG".into()),
         };
-        self.probe_turn(core, (id, address), Happening::Answered(slot, Request::Ping, &reply));
+        self.probe_turn(
+            core,
+            (id, address),
+            ProbeEvent::Answered(slot, ProbeRequest::Ping, &reply),
+        );
     }
 
     /// An instance closed a connection of this node.
@@ -256,7 +264,7 @@ impl Node {
             })
         });
         match found {
-            Some((place, slot)) => self.probe_lost(core, place, slot, FailureKind::Closed),
+            Some((place, slot)) => self.probe_lost(core, place, slot, ConnectionFailureKind::Closed),
             None => self.socket_ended(core, server, conn),
         }
     }
@@ -265,7 +273,7 @@ impl Node {
 /// What a probe wants.
 impl Node {
     /// One turn of a probe. When it changes what the others of its group go by, they have theirs.
-    pub(super) fn probe_turn(&mut self, core: &mut Core, place: Place, happening: Happening<'_>) {
+    pub(super) fn probe_turn(&mut self, core: &mut Core, place: Place, happening: ProbeEvent<'_>) {
         let now = Instant(core.now);
         self.stalls.ran_until(core.now);
         let probes = &mut self.probes;
@@ -279,24 +287,24 @@ impl Node {
             return;
         }
         let mut actions = std::mem::take(&mut probes.actions);
-        let mut turn = Turn {
+        let mut turn = ProbeTurn {
             now,
             settings: &probes.settings,
             runtime_settings: &probes.runtime_settings,
             health: &mut self.stalls.health,
-            leads: self.view.me,
-            name: 0,
+            is_leader: self.view.is_leader,
+            name_version: 0,
             is_borrowing: false,
             actions: &mut actions,
         };
         let real = probe.real.get_or_insert_with(|| {
             // The clocks of the nodes are not in step, so neither are their turns.
-            let phase = Phase::of(GroupId(place.0.0 + (self.id << 32)), place.1);
+            let phase = ProbePhase::of(GroupId(place.0.0 + (self.id << 32)), place.1);
             InstanceProbe::new(place.1, phase, watched.context.clone(), &turn)
         });
-        let level = real.detector().rules().pace;
+        let level = real.detector().rules().level;
         probe.wake_at = real.handle(happening, &mut turn).0;
-        match real.detector().rules().pace {
+        match real.detector().rules().level {
             ProbeLevel::Distant if level != ProbeLevel::Distant => core.coverage.mark("probe: watched from a distance"),
             ProbeLevel::Remote if level != ProbeLevel::Remote => core.coverage.mark("probe: watched by others"),
             _ => {}
@@ -318,48 +326,48 @@ impl Node {
     }
 
     /// Returns whether the probes of the group go by something else now.
-    fn probe_wants(&mut self, core: &mut Core, place: Place, action: Action) -> bool {
+    fn probe_wants(&mut self, core: &mut Core, place: Place, action: ProbeAction) -> bool {
         match action {
-            Action::Publish(sighting, change) => {
+            ProbeAction::Publish(sighting, change) => {
                 self.seen.0.entry(place.0).or_default().insert(place.1, sighting);
-                if change == Change::News {
+                if change == SightingChange::Significant {
                     self.leader_dirty(core, place.0);
                 }
             }
-            Action::Vote => self.voter_mark(core, place.0),
-            Action::Suspect(suspicion) => {
+            ProbeAction::Vote => self.voter_mark(core, place.0),
+            ProbeAction::Suspect(suspicion) => {
                 let watched = self.probes.groups.get_mut(&place.0);
-                return watched.is_some_and(|watched| watched.context.take_suspicion(suspicion));
+                return watched.is_some_and(|watched| watched.context.apply_suspicion(suspicion));
             }
-            Action::Announce(event) => {
+            ProbeAction::Announce(event) => {
                 if matches!(event.kind, EventKind::Reboot(_)) {
                     core.coverage.mark("probe: reboot seen");
                 }
             }
-            Action::Log(finding) => self.probe_found(core, place, &finding),
+            ProbeAction::Log(finding) => self.probe_found(core, place, &finding),
             // What concerns connections is done, and there are no Sentinels of other clusters.
             _ => {}
         }
         false
     }
 
-    fn probe_found(&self, core: &mut Core, place: Place, finding: &Finding) {
+    fn probe_found(&self, core: &mut Core, place: Place, finding: &ProbeLogEntry) {
         let address = place.1;
         let (mark, told) = match finding {
-            Finding::Down(cause) => {
-                if *cause == Cause::Silence {
+            ProbeLogEntry::Down(cause) => {
+                if *cause == DownCause::Silence {
                     self.probe_silent(core, place);
                 }
                 let mark = match cause {
-                    Cause::Silence => "verdict: down, silence",
-                    Cause::Refused => "verdict: down, refused",
-                    Cause::Reboot => "verdict: down, reboot",
-                    Cause::Locked | Cause::WrongRole => "verdict: down, wrong role",
+                    DownCause::Silence => "verdict: down, silence",
+                    DownCause::Refused => "verdict: down, refused",
+                    DownCause::Reboot => "verdict: down, reboot",
+                    DownCause::Locked | DownCause::WrongRole => "verdict: down, wrong role",
                 };
                 (mark, format!("sees {address} down: {cause:?}"))
             }
-            Finding::Judged(Verdict::Up) => ("verdict: up", format!("sees {address} up")),
-            Finding::SecondAnswers => return core.coverage.mark("probe: second connection answers"),
+            ProbeLogEntry::Judged(Verdict::Up) => ("verdict: up", format!("sees {address} up")),
+            ProbeLogEntry::SecondAnswers => return core.coverage.mark("probe: second connection answers"),
             other => ("verdict: unknown", format!("finds {other:?} at {address}")),
         };
         core.coverage.mark(mark);

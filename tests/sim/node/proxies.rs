@@ -2,7 +2,7 @@
 
 use cfgserver_leader::conversations::LeaderContext;
 use cfgserver_model::{Instant, NodeId};
-use cfgserver_state::proxies::{ProxyNews, ProxyReport, SeenProxy};
+use cfgserver_state::proxies::{ObservedProxy, ProxyReport, ProxyUpdate};
 
 use super::Node;
 use crate::core::Core;
@@ -24,7 +24,7 @@ impl Node {
     }
 
     /// It has restarted.
-    pub(super) fn remember_proxies(&mut self, core: &mut Core, (proxies, at): (Vec<SeenProxy>, u64)) {
+    pub(super) fn remember_proxies(&mut self, core: &mut Core, (proxies, at): (Vec<ObservedProxy>, u64)) {
         if core.settings.splits_group() {
             self.begin_to_send(core);
         }
@@ -32,7 +32,7 @@ impl Node {
             return;
         }
         core.coverage.mark("agents: remembered");
-        self.known_proxies.remember(proxies, core.now - at, Instant(core.now));
+        self.known_proxies.restore(proxies, core.now - at, Instant(core.now));
         self.begin_to_send(core);
     }
 
@@ -52,13 +52,13 @@ impl Node {
         }
         if self.proxies_sent_to != self.view.leader {
             self.proxies_sent_to = self.view.leader;
-            self.known_proxies.send_again();
+            self.known_proxies.mark_unsent();
         }
         let Some(leader) = self.view.leader else { return };
-        let news = self.known_proxies.take_news(Instant(core.now));
+        let news = self.known_proxies.take_unsent(Instant(core.now));
         if !core.net.goes(self.id, leader) {
             if news.is_some() {
-                self.known_proxies.send_again();
+                self.known_proxies.mark_unsent();
             }
             return;
         }
@@ -79,7 +79,11 @@ impl Node {
         let (state, now) = (self.state.clone(), Instant(core.now));
         let Some(leader) = &mut self.leader else { return };
         let term = leader.term;
-        let news = leader.context.registry().of(term, now).news(from, &state, now);
+        let news = leader
+            .context
+            .registry()
+            .for_term(term, now)
+            .take_update(from, &state, now);
         let news = Box::new(news);
         if core.net.goes(self.id, from) {
             let ms = if from == self.id { 0 } else { core.delay() };
@@ -87,22 +91,22 @@ impl Node {
         }
     }
 
-    pub(crate) fn proxies_told(&mut self, core: &mut Core, news: ProxyNews) {
-        self.known_proxies.learn(news, Instant(core.now));
+    pub(crate) fn proxies_told(&mut self, core: &mut Core, news: ProxyUpdate) {
+        self.known_proxies.apply_update(news, Instant(core.now));
     }
 
     /// Another node sends what it knows. Returns whether this one leads, and takes it.
-    pub(crate) fn proxies_seen(&mut self, core: &Core, from: NodeId, proxies: Vec<SeenProxy>) -> bool {
+    pub(crate) fn proxies_seen(&mut self, core: &Core, from: NodeId, proxies: Vec<ObservedProxy>) -> bool {
         let state = self.state.clone();
         let Some(leader) = &mut self.leader else { return false };
         let now = Instant(core.now);
         let mut registry = leader.context.registry();
-        registry.of(leader.term, now).take(from, proxies, &state, now);
+        registry.for_term(leader.term, now).merge(from, proxies, &state, now);
         true
     }
 
     /// Nobody has taken what this node has sent.
     pub(crate) fn proxies_unseen(&mut self) {
-        self.known_proxies.send_again();
+        self.known_proxies.mark_unsent();
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_failover::detection::Probing;
-use cfgserver_failover::probing::{Action, GroupContext, Happening, ProbeSettings, Roster, RosterChange};
+use cfgserver_failover::probing::{GroupContext, ProbeAction, ProbeEvent, ProbeSettings, Roster, RosterChange};
 use cfgserver_model::runtime_settings::RuntimeSettings;
 use cfgserver_model::{Address, GroupId, Instant, NodeId};
 
@@ -18,7 +18,7 @@ pub(super) struct Probes {
     pub(super) runtime_settings: Arc<RuntimeSettings>,
     pub(super) groups: BTreeMap<GroupId, Watched>,
     /// Empty between two turns: its memory is kept.
-    pub(super) actions: Vec<Action>,
+    pub(super) actions: Vec<ProbeAction>,
 }
 
 pub(super) struct Watched {
@@ -49,11 +49,11 @@ impl Node {
     /// Probes fit the published state and the leader that this node knows.
     pub(super) fn follow_state(&mut self, core: &mut Core) {
         let (state, leader) = (self.state.clone(), self.view.leader);
-        for change in self.probes.wanted.follow(state, leader, Instant(core.now)) {
+        for change in self.probes.wanted.reconcile(state, leader, Instant(core.now)) {
             match change {
                 RosterChange::Move(id, moves) => {
                     if let Some((watched, seen)) = self.probes.groups.get_mut(&id).zip(self.seen.0.get(&id)) {
-                        watched.context.hand_over(&moves, seen);
+                        watched.context.transfer_sightings(&moves, seen);
                     }
                 }
                 RosterChange::Stop(id, address) => {
@@ -65,7 +65,7 @@ impl Node {
                         seen.remove(&address);
                     }
                 }
-                RosterChange::Follow(group, levels) => {
+                RosterChange::Update(group, levels) => {
                     let id = group.id;
                     let watched = self.probes.groups.entry(id).or_insert_with(|| Watched {
                         context: GroupContext::new(group.clone(), levels),
@@ -97,7 +97,7 @@ impl Node {
             // The probe of the primary may have changed it once more.
             if let Some(watched) = self.probes.groups.get(&id) {
                 let context = watched.context.clone();
-                self.probe_turn(core, (id, address), Happening::Context(context));
+                self.probe_turn(core, (id, address), ProbeEvent::Context(context));
             }
         }
     }

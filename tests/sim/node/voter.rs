@@ -121,7 +121,7 @@ impl Node {
             core.coverage.mark("votes: a report was not taken");
         }
         self.voter.awaited = None;
-        self.voter.real.answered(ack.as_ref(), Instant(core.now));
+        self.voter.real.on_ack(ack.as_ref(), Instant(core.now));
         self.voter_plan(core);
     }
 }
@@ -147,7 +147,7 @@ impl Node {
 
     /// As the leader's desk.
     fn receive(&mut self, core: &mut Core, from: NodeId, report: &VoteReport) -> VoteAck {
-        if !self.view.me {
+        if !self.view.is_leader {
             return VoteAck::NotLeader;
         }
         let votes = self.votes.of(self.view.term);

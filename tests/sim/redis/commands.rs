@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use cfgserver_model::Address;
-use cfgserver_redis::Answer;
+use cfgserver_redis::RedisReply;
 
 use super::{Fleet, Index, named_primary};
 use crate::pool::KEYS;
 
 impl Fleet {
     /// Carries out the requests of one write, and answers each.
-    pub(crate) fn execute(&mut self, who: Index, conn: u64, requests: &[Vec<Bytes>], now: u64) -> Vec<Answer> {
+    pub(crate) fn execute(&mut self, who: Index, conn: u64, requests: &[Vec<Bytes>], now: u64) -> Vec<RedisReply> {
         let mut answers = Vec::with_capacity(requests.len());
         let mut queued: Option<Vec<Vec<String>>> = None;
         let mut spoiled = false;
@@ -21,14 +21,14 @@ impl Fleet {
             match (words[0].as_str(), &mut queued) {
                 ("MULTI", _) => {
                     queued = Some(Vec::new());
-                    answers.push(Answer::OK);
+                    answers.push(RedisReply::OK);
                 }
                 ("EXEC", transaction) => {
                     let commands = transaction.take().unwrap_or_default();
                     answers.push(if spoiled {
-                        Answer::error("EXECABORT Transaction discarded because of previous errors.")
+                        RedisReply::error("EXECABORT Transaction discarded because of previous errors.")
                     } else {
-                        Answer::Array(
+                        RedisReply::Array(
                             commands
                                 .iter()
                                 .map(|words| self.carry_out(who, conn, words, now))
@@ -43,7 +43,7 @@ impl Fleet {
                     }
                     None => {
                         transaction.push(words);
-                        answers.push(Answer::Simple("QUEUED".into()));
+                        answers.push(RedisReply::Simple("QUEUED".into()));
                     }
                 },
                 (_, None) => {
@@ -55,127 +55,127 @@ impl Fleet {
         answers
     }
 
-    fn refusal(&self, who: Index, words: &[String], now: u64) -> Option<Answer> {
+    fn refusal(&self, who: Index, words: &[String], now: u64) -> Option<RedisReply> {
         let server = &self.servers[who];
         match words[0].as_str() {
-            "CONFIG" if server.no_config_command => Some(Answer::error("ERR unknown command 'CONFIG'")),
+            "CONFIG" if server.no_config_command => Some(RedisReply::error("ERR unknown command 'CONFIG'")),
             "SLAVEOF" | "PING" if server.loading(now) => {
-                Some(Answer::error("LOADING Redis is loading the dataset in memory"))
+                Some(RedisReply::error("LOADING Redis is loading the dataset in memory"))
             }
-            "FAILOVER" if !server.pauses_writes() => Some(Answer::error("ERR unknown command 'FAILOVER'")),
-            "CLIENT" if words[1] == "PAUSE" && server.no_pause_command => Some(Answer::error(
+            "FAILOVER" if !server.pauses_writes() => Some(RedisReply::error("ERR unknown command 'FAILOVER'")),
+            "CLIENT" if words[1] == "PAUSE" && server.no_pause_command => Some(RedisReply::error(
                 "NOPERM this user has no permissions to run the 'client|pause' command",
             )),
             _ => None,
         }
     }
 
-    fn carry_out(&mut self, who: Index, conn: u64, words: &[String], now: u64) -> Answer {
+    fn carry_out(&mut self, who: Index, conn: u64, words: &[String], now: u64) -> RedisReply {
         let parts: Vec<&str> = words.iter().map(String::as_str).collect();
         match parts.as_slice() {
             ["INFO", "commandstats"] => {
-                Answer::bulk(format!("cmdstat_set:calls={},usec=0\r\n", self.servers[who].changes))
+                RedisReply::bulk(format!("cmdstat_set:calls={},usec=0\r\n", self.servers[who].changes))
             }
-            ["INFO", ..] => Answer::bulk(self.info(who, now)),
-            ["PING"] => Answer::Simple("PONG".into()),
+            ["INFO", ..] => RedisReply::bulk(self.info(who, now)),
+            ["PING"] => RedisReply::Simple("PONG".into()),
             ["SLAVEOF", ..] if self.servers[who].failing_over.is_some() => {
-                Answer::error("ERR REPLICAOF not allowed while failing over.")
+                RedisReply::error("ERR REPLICAOF not allowed while failing over.")
             }
             ["SLAVEOF", "NO", "ONE"] => {
                 self.become_primary(who, now);
-                Answer::OK
+                RedisReply::OK
             }
             ["SLAVEOF", host, _] if self.named(host).is_some() => {
                 let primary = self.servers[self.named(host).unwrap()].address;
                 self.become_replica(who, primary, true, now);
-                Answer::OK
+                RedisReply::OK
             }
             ["SLAVEOF", ip, port] => match named_primary(ip, port) {
                 Ok(primary) => {
                     self.become_replica(who, primary, true, now);
-                    Answer::OK
+                    RedisReply::OK
                 }
-                Err(error) => Answer::error(error),
+                Err(error) => RedisReply::error(error),
             },
             ["CONFIG", "REWRITE"] => {
                 if self.servers[who].no_config_file {
-                    return Answer::error("ERR The server is running without a config file");
+                    return RedisReply::error("ERR The server is running without a config file");
                 }
                 let server = &mut self.servers[who];
                 server.saved_follows = server.follows;
-                Answer::OK
+                RedisReply::OK
             }
             ["CONFIG", "GET", name] => self.setting(who, name),
-            ["CONFIG", "SET", "cfgserver-trial", _] => Answer::error("ERR Unknown option or number of arguments"),
+            ["CONFIG", "SET", "cfgserver-trial", _] => RedisReply::error("ERR Unknown option or number of arguments"),
             ["CONFIG", "SET", name, value] => {
                 let settings = &mut self.servers[who].settings;
                 settings.insert((*name).to_owned(), (*value).to_owned());
                 self.marks.push("roll-out: a setting changes");
-                Answer::OK
+                RedisReply::OK
             }
-            ["ACL", ..] if !self.servers[who].has_users() => Answer::error("ERR unknown command 'ACL'"),
-            ["ACL", "LIST"] => Answer::Array(vec![Answer::bulk("user default on nopass ~* &* +@all")]),
-            ["ACL", "SETUSER", _, "cfgserver-trial"] => Answer::error("ERR Error in ACL SETUSER modifier"),
-            ["SELECT", _] => Answer::OK,
+            ["ACL", ..] if !self.servers[who].has_users() => RedisReply::error("ERR unknown command 'ACL'"),
+            ["ACL", "LIST"] => RedisReply::Array(vec![RedisReply::bulk("user default on nopass ~* &* +@all")]),
+            ["ACL", "SETUSER", _, "cfgserver-trial"] => RedisReply::error("ERR Error in ACL SETUSER modifier"),
+            ["SELECT", _] => RedisReply::OK,
             ["SCAN", _, "COUNT", _] => {
                 let keys = (0..KEYS.len()).filter(|key| self.value(who, *key).is_some());
-                let keys = keys.map(|key| Answer::bulk(KEYS[key])).collect();
-                Answer::Array(vec![Answer::bulk("0"), Answer::Array(keys)])
+                let keys = keys.map(|key| RedisReply::bulk(KEYS[key])).collect();
+                RedisReply::Array(vec![RedisReply::bulk("0"), RedisReply::Array(keys)])
             }
             ["UNLINK", keys @ ..] => {
                 let wanted = (0..KEYS.len()).filter(|key| keys.contains(&KEYS[*key]));
                 let wanted: Vec<usize> = wanted.filter(|key| self.value(who, *key).is_some()).collect();
                 for key in &wanted {
                     if !self.write_key(who, *key, None, now) {
-                        return Answer::error("READONLY You can't write against a read only replica.");
+                        return RedisReply::error("READONLY You can't write against a read only replica.");
                     }
                     self.deleted.push(*key);
                 }
-                Answer::Integer(wanted.len() as i64)
+                RedisReply::Integer(wanted.len() as i64)
             }
             ["CLIENT", "PAUSE", ms, "WRITE"] => {
                 let ms: u64 = ms.parse().unwrap();
                 let server = &mut self.servers[who];
                 server.paused_until = server.paused_until.max(now + ms);
-                Answer::OK
+                RedisReply::OK
             }
             ["CLIENT", "UNPAUSE"] => {
                 self.servers[who].paused_until = 0;
-                Answer::OK
+                RedisReply::OK
             }
             ["FAILOVER", "TO", ip, port, "TIMEOUT", ms] => match Address::parse(ip, port) {
                 Ok(target) => self.fail_over(who, target, ms.parse().unwrap(), now),
-                Err(_) => Answer::error("ERR FAILOVER target HOST and PORT is not a replica."),
+                Err(_) => RedisReply::error("ERR FAILOVER target HOST and PORT is not a replica."),
             },
             ["FAILOVER", "ABORT"] => match self.servers[who].failing_over.take() {
-                Some(_) => Answer::OK,
-                None => Answer::error("ERR No failover in progress."),
+                Some(_) => RedisReply::OK,
+                None => RedisReply::error("ERR No failover in progress."),
             },
-            ["CLIENT", "LIST"] => Answer::bulk(self.client_list(who)),
+            ["CLIENT", "LIST"] => RedisReply::bulk(self.client_list(who)),
             ["CLIENT", "SETNAME", name] => {
                 if let Some(conn) = self.servers[who].conns.get_mut(&conn) {
                     conn.name = Some((*name).to_owned());
                 }
-                Answer::OK
+                RedisReply::OK
             }
             ["CLIENT", "KILL", "ID", id] => {
                 let id: u64 = id.parse().unwrap();
                 self.close(who, |other| other == id);
                 self.marks.push("order link: closes those of the past");
-                Answer::Integer(1)
+                RedisReply::Integer(1)
             }
             ["CLIENT", "KILL", "TYPE", kind] => {
                 if *kind == "normal" {
                     self.close(who, |other| other != conn);
                 }
-                Answer::Integer(1)
+                RedisReply::Integer(1)
             }
             _ => panic!("the model does not know {parts:?}"),
         }
     }
 
     /// CONFIG GET of one name.
-    fn setting(&self, who: Index, name: &str) -> Answer {
+    fn setting(&self, who: Index, name: &str) -> RedisReply {
         let server = &self.servers[who];
         let appends = if server.appends { "yes" } else { "no" };
         let default = match name {
@@ -191,13 +191,13 @@ impl Fleet {
             "requirepass" | "masterauth" | "masteruser" | "aclfile" => "",
             // All speak both, whatever their group uses at the moment.
             "tls-port" | "tls-replication" => {
-                return Answer::error("NOPERM this user has no permissions to access this setting");
+                return RedisReply::error("NOPERM this user has no permissions to access this setting");
             }
             "slave-priority" => &server.priority.to_string(),
-            _ => return Answer::Array(Vec::new()),
+            _ => return RedisReply::Array(Vec::new()),
         };
         let value = server.settings.get(name).map_or(default, String::as_str);
-        Answer::Array(vec![Answer::bulk(name), Answer::bulk(value)])
+        RedisReply::Array(vec![RedisReply::bulk(name), RedisReply::bulk(value)])
     }
 
     fn close(&mut self, who: Index, which: impl Fn(u64) -> bool) {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use cfgserver_failover::detection::parse_info;
-use cfgserver_model::{InstanceInfo, Loaded};
+use cfgserver_model::{InstanceInfo, LoadedKeys};
 
 use super::{Fleet, Index, Replica};
 
@@ -87,7 +87,7 @@ impl Fleet {
         let (keys, volatile_keys) = (keys.count(), keys.volatile);
         let uptime_s = now.saturating_sub(server.started_at) / 1_000;
         let loaded = match facts.loaded {
-            Loaded::AtLeast(_) => Loaded::AtLeast(keys.saturating_sub(changes)),
+            LoadedKeys::AtLeast(_) => LoadedKeys::AtLeast(keys.saturating_sub(changes)),
             loaded => loaded,
         };
         let mut offsets = self.copies(who).map(|(other, ..)| self.offset(other, now));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::Address;
-use cfgserver_state::keepers::{Backlog, Extent, KeptGroup, Offer, StreamRequest};
+use cfgserver_state::keepers::{Backlog, KeeperGroupConfig, PsyncOffer, PsyncRequest, StreamExtent};
 
 use super::{Fleet, Index, NOWHERE, Replica, Server};
 
@@ -22,9 +22,9 @@ const COPY_AGAIN_MS: u64 = 30_000;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keeping {
     /// As the nodes want it.
-    pub(crate) wanted: Option<KeptGroup>,
+    pub(crate) wanted: Option<KeeperGroupConfig>,
     /// Without the bytes that have come over the present link: see [`Fleet::extent`].
-    extent: Extent,
+    extent: StreamExtent,
     /// The truth: from which offset on its bytes came from which stream.
     parts: Vec<(u64, u32)>,
     failures: u32,
@@ -66,7 +66,7 @@ impl Fleet {
     }
 
     /// What a keeper has now.
-    fn extent(&self, who: Index) -> Extent {
+    fn extent(&self, who: Index) -> StreamExtent {
         let extent = self.servers[who].keeps.as_ref().map(|keeps| keeps.extent.clone());
         let mut extent = extent.unwrap_or_default();
         if !extent.is_empty() {
@@ -76,9 +76,9 @@ impl Fleet {
     }
 
     /// The nodes want a keeper to follow its group, or not.
-    pub(crate) fn want(&mut self, who: Index, wanted: Option<KeptGroup>, now: u64) {
+    pub(crate) fn want(&mut self, who: Index, wanted: Option<KeeperGroupConfig>, now: u64) {
         let known = std::mem::replace(&mut self.keeping(who).wanted, wanted.clone());
-        let sources = |group: Option<KeptGroup>| group.map(|group| group.sources);
+        let sources = |group: Option<KeeperGroupConfig>| group.map(|group| group.sources);
         if wanted.is_none() {
             self.forget(who, now);
         } else if sources(known) != sources(wanted) {
@@ -121,10 +121,10 @@ impl Fleet {
         &mut self,
         who: Index,
         source: Address,
-        has: &Extent,
+        has: &StreamExtent,
         may_begin: bool,
         now: u64,
-    ) -> Option<(Index, StreamRequest)> {
+    ) -> Option<(Index, PsyncRequest)> {
         let from = self.at(source).filter(|from| self.serves(*from, who, now))?;
         if self.copies_from(from, who) {
             return None;
@@ -137,13 +137,13 @@ impl Fleet {
         Some((from, request.ok()?))
     }
 
-    fn receive(&mut self, who: Index, from: Index, mut has: Extent, request: &StreamRequest, now: u64) {
+    fn receive(&mut self, who: Index, from: Index, mut has: StreamExtent, request: &PsyncRequest, now: u64) {
         let (gets, last) = (self.servers[from].lineage, request.from - 1);
         let id = format!("{gets:040x}");
-        if request.begins_anew {
+        if request.starts_new_history {
             self.marks.push("keeper: begins");
             self.drop_replicas(who, now);
-            has = Extent::begin(&id, request.from);
+            has = StreamExtent::begin(&id, request.from);
             self.keeping(who).parts.clear();
         } else {
             if let Some(had) = self.keeping(who).part(last) {
@@ -155,7 +155,7 @@ impl Fleet {
                 });
             }
             let is_cut = request.from < has.next;
-            has.cut(request.from);
+            has.truncate(request.from);
             if has.rename(&id) || is_cut {
                 self.marks.push(if is_cut { "keeper: cut" } else { "keeper: renamed" });
                 self.drop_replicas(who, now);
@@ -185,23 +185,23 @@ impl Fleet {
         let (has, knows_place) = (replica.lineage, offset > 0 && !replica.place_lost);
         let offer = match knows_place {
             true => self.extent(keeper).offer(&format!("{has:040x}"), offset + 1),
-            false => Offer::Nothing,
+            false => PsyncOffer::Unavailable,
         };
         match offer {
-            Offer::Stream => {
+            PsyncOffer::Continue => {
                 self.marks.push("keeper: stream passed on");
                 let gets = self.keeping(keeper).part(offset).unwrap_or_default();
                 self.continued.push(Continued { who, offset, has, gets });
                 self.stream(who, keeper);
             }
-            Offer::Nothing if self.servers[keeper].link_up() && self.may_copy(who, keeper, now) => {
+            PsyncOffer::Unavailable if self.servers[keeper].link_up() && self.may_copy(who, keeper, now) => {
                 self.marks.push("keeper: copy passed on");
                 let server = &mut self.servers[who];
                 server.replica = Replica::Transfer { from: keeper };
                 let sync_ms = server.sync_ms;
                 self.plan(who, now + sync_ms);
             }
-            Offer::Nothing | Offer::Ahead => self.plan(who, now + REPLICA_RETRY_MS),
+            PsyncOffer::Unavailable | PsyncOffer::Ahead => self.plan(who, now + REPLICA_RETRY_MS),
         }
     }
 

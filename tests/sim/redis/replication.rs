@@ -1,6 +1,6 @@
 //! Replication: who copies what from whom, and what becomes of the data.
 
-use cfgserver_redis::Answer;
+use cfgserver_redis::RedisReply;
 
 use super::ledger::Content;
 use super::server::Copied;
@@ -386,21 +386,21 @@ impl Fleet {
     }
 
     /// FAILOVER: writes are held back until the replica has told that it has everything.
-    pub(crate) fn fail_over(&mut self, who: Index, target: cfgserver_model::Address, ms: u64, now: u64) -> Answer {
+    pub(crate) fn fail_over(&mut self, who: Index, target: cfgserver_model::Address, ms: u64, now: u64) -> RedisReply {
         let server = &self.servers[who];
         if !server.is_primary() {
-            return Answer::error("ERR FAILOVER is not valid when server is a replica.");
+            return RedisReply::error("ERR FAILOVER is not valid when server is a replica.");
         }
         if server.failing_over.is_some() {
-            return Answer::error("ERR FAILOVER already in progress.");
+            return RedisReply::error("ERR FAILOVER already in progress.");
         }
         if !self.at(target).is_some_and(|other| self.streams_to(who, other)) {
-            return Answer::error("ERR FAILOVER target HOST and PORT is not a replica.");
+            return RedisReply::error("ERR FAILOVER target HOST and PORT is not a replica.");
         }
         self.servers[who].failing_over = Some((target, now + ms));
         // A replica tells how far it is once a second.
         self.plan(who, now + 1 + now % 1_000);
-        Answer::OK
+        RedisReply::OK
     }
 
     fn streams_to(&self, from: Index, to: Index) -> bool {

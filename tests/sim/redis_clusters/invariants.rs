@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::{Mode, PlannedWork, PromotionKind, Setting};
+use cfgserver_model::{GroupMode, PlannedWorkMode, PromotionKind, Setting};
 
 use super::replies::node_id;
 use super::server::{Id, Index, Server, Write};
@@ -57,10 +57,15 @@ impl World {
 
     /// No order is given while planned work is paused, or in mode observe.
     pub(super) fn judge_order(&mut self, at: Index) {
-        if self.state.header().planned_work == PlannedWork::Paused {
+        if self.state.header().planned_work == PlannedWorkMode::Paused {
             self.fail("an order while planned work is paused", at);
         }
-        if self.record().config.settings.contains(&Setting::Mode(Mode::Observe)) {
+        if self
+            .record()
+            .config
+            .settings
+            .contains(&Setting::Mode(GroupMode::Observe))
+        {
             self.fail("an order in mode observe", at);
         }
     }
@@ -167,7 +172,7 @@ impl World {
     /// What is not as it should be when all nodes run and no work is wanted.
     pub(super) fn unfinished(&self) -> Option<String> {
         let work = &self.record().work;
-        if work.is_open() || work.moving.is_some() || !work.taken.is_empty() {
+        if work.is_pending() || work.moving.is_some() || !work.taken.is_empty() {
             return Some(format!("{work:?}"));
         }
         if let Some((host, drain)) = self.state.drains().next() {

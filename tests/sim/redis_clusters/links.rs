@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use cfgserver_failover::detection::parse_info;
 use cfgserver_leader::conversations::{
-    InstanceConnection, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks, QuestionConnection, Request,
+    InstanceConnection, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks, QueryConnection, Request,
 };
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{Address, InstanceInfo, InstanceLogin, NodeId, Term};
+use cfgserver_model::{Address, InstanceConnectInfo, InstanceInfo, NodeId, Term};
 use futures_util::future::BoxFuture;
 
 use super::server::{Index, Power};
@@ -74,7 +74,7 @@ impl Connection {
     }
 }
 
-impl QuestionConnection for Connection {
+impl QueryConnection for Connection {
     fn ask<'a>(&'a mut self, requests: &'a [Request], limit: Duration) -> Replies<'a> {
         Box::pin(async move {
             // Nodes answer at different moments, so that a picture can be torn.
@@ -105,11 +105,11 @@ impl InstanceConnection for Ordering {
 }
 
 impl OrderLinks for Links {
-    fn open(&self, _: InstanceLogin, _: Term, _: Duration) -> Opened<dyn OrderConnection> {
+    fn open(&self, _: InstanceConnectInfo, _: Term, _: Duration) -> Opened<dyn OrderConnection> {
         panic!("an order of groups is meant for a node of a Redis Cluster")
     }
 
-    fn open_beside(&self, to: InstanceLogin, _: Term, limit: Duration) -> Opened<dyn InstanceConnection> {
+    fn open_beside(&self, to: InstanceConnectInfo, _: Term, limit: Duration) -> Opened<dyn InstanceConnection> {
         let links = self.clone();
         Box::pin(async move {
             let mut connection = links.connect(to.address, limit).await?;
@@ -120,13 +120,13 @@ impl OrderLinks for Links {
         })
     }
 
-    fn ask(&self, to: InstanceLogin, requests: Vec<Request>, limit: Duration) -> Replies<'static> {
+    fn ask(&self, to: InstanceConnectInfo, requests: Vec<Request>, limit: Duration) -> Replies<'static> {
         let links = self.clone();
         Box::pin(async move { links.connect(to.address, limit).await?.ask(&requests, limit).await })
     }
 
-    fn open_for_questions(&self, to: InstanceLogin, limit: Duration) -> Opened<dyn QuestionConnection> {
+    fn open_for_questions(&self, to: InstanceConnectInfo, limit: Duration) -> Opened<dyn QueryConnection> {
         let links = self.clone();
-        Box::pin(async move { Ok(Box::new(links.connect(to.address, limit).await?) as Box<dyn QuestionConnection>) })
+        Box::pin(async move { Ok(Box::new(links.connect(to.address, limit).await?) as Box<dyn QueryConnection>) })
     }
 }

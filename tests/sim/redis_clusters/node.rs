@@ -6,16 +6,17 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use cfgserver_leader::conversations::{ClusterWatch, FormerClients, LeaderContext, LeaderSees, OrderLinks};
+use cfgserver_leader::conversations::{ClusterWatch, FormerClients, LeaderContext, LeaderObservations, OrderLinks};
 use cfgserver_leader::messages::{WriteError, WriteReply};
-use cfgserver_leader::planned_work::{PlannedStep, PlannedWatch};
-use cfgserver_leader::rollout::KnownSettings;
+use cfgserver_leader::planned_work::{PlannedStep, PlannedWorkReconciler};
+use cfgserver_leader::rollout::SettingsCache;
 use cfgserver_model::{
-    Address, By, GroupId, HostName, Instant, NodeId, RedisClusterName, Sighting, Sightings, Term, Times, Timestamp,
+    Address, ClockReading, GroupId, HostName, Instant, NodeId, RedisClusterName, RequestedBy, Sighting, Sightings,
+    Term, Timestamp,
 };
-use cfgserver_redis_cluster::KnownClusters;
-use cfgserver_state::keepers::Keepers;
-use cfgserver_state::proxies::Registry;
+use cfgserver_redis_cluster::ObservedClusters;
+use cfgserver_state::keepers::KeeperRegistry;
+use cfgserver_state::proxies::ProxyRegistry;
 use cfgserver_state::{Command, State};
 use futures_util::future::BoxFuture;
 
@@ -36,11 +37,11 @@ pub(super) fn name() -> RedisClusterName {
 pub(super) struct Context {
     links: Links,
     is_alive: AtomicBool,
-    registry: Mutex<Registry>,
-    settings: Mutex<KnownSettings>,
-    keepers: Mutex<Keepers>,
+    registry: Mutex<ProxyRegistry>,
+    settings: Mutex<SettingsCache>,
+    keepers: Mutex<KeeperRegistry>,
     former_clients: Mutex<FormerClients>,
-    redis_clusters: Mutex<KnownClusters>,
+    redis_clusters: Mutex<ObservedClusters>,
     orders: AtomicUsize,
 }
 
@@ -128,13 +129,13 @@ async fn watch(context: Arc<Context>) {
         .await;
     let (mut watch, mut told) = (ClusterWatch::new(name()), Vec::new());
     while let Some(pause) = watch.turn(&*context).await {
-        let picture = context.redis_clusters().picture(&name());
+        let picture = context.redis_clusters().snapshot(&name());
         if let Some(picture) = picture.filter(|picture| picture.waits != told) {
             told.clone_from(&picture.waits);
             sim.with(|world| world.tell(&format!("node {}", context.links.node), || format!("waits: {told:?}")));
         }
         let leader = sim.with(|world| world.leader);
-        let has_news = |world: &World| world.leader != leader || watch.is_concerned(&world.state);
+        let has_news = |world: &World| world.leader != leader || watch.has_relevant_change(&world.state);
         sim.sleep_unless(pause.as_millis() as u64, has_news).await;
     }
 }
@@ -144,10 +145,10 @@ async fn report(context: Arc<Context>) {
     let Links { sim, node } = &context.links;
     loop {
         sim.sleep(REPORT_EVERY_MS).await;
-        let (now, is_seen) = (context.now(), context.redis_clusters().picture(&name()).is_some());
+        let (now, is_seen) = (context.now(), context.redis_clusters().snapshot(&name()).is_some());
         if let Some(leader) = sim.with(|world| world.leading()).filter(|_| is_seen) {
             let missing = context.redis_clusters().missing_primaries(now);
-            leader.redis_clusters().witnesses.put(*node, missing, now);
+            leader.redis_clusters().reports.put(*node, missing, now);
         }
     }
 }
@@ -157,12 +158,12 @@ async fn look_at_drains(context: Arc<Context>) {
     loop {
         sim.sleep_unless(60_000, |world| world.leader == Some(*node)).await;
         let Some(term) = context.term() else { continue };
-        let mut planned = PlannedWatch::new(context.now());
+        let mut planned = PlannedWorkReconciler::new(context.now());
         while context.term() == Some(term) {
             let (state, now) = (context.state(), context.now());
             if planned.is_due(&state, now) {
-                let seen = LeaderSees::new(&*context, term, &state);
-                for step in planned.look(&state, &seen, &|_| false, state.times(context.times()), now) {
+                let seen = LeaderObservations::new(&*context, term, &state);
+                for step in planned.poll(&state, &seen, &|_| false, state.times(context.times()), now) {
                     let PlannedStep::Commit(command) = step else { continue };
                     _ = context.propose(command, None).await;
                 }
@@ -204,15 +205,15 @@ impl LeaderContext for Context {
         BTreeMap::new()
     }
 
-    fn registry(&self) -> MutexGuard<'_, Registry> {
+    fn registry(&self) -> MutexGuard<'_, ProxyRegistry> {
         self.registry.lock().unwrap()
     }
 
-    fn redis_settings(&self) -> MutexGuard<'_, KnownSettings> {
+    fn redis_settings(&self) -> MutexGuard<'_, SettingsCache> {
         self.settings.lock().unwrap()
     }
 
-    fn keepers(&self) -> MutexGuard<'_, Keepers> {
+    fn keepers(&self) -> MutexGuard<'_, KeeperRegistry> {
         self.keepers.lock().unwrap()
     }
 
@@ -220,7 +221,7 @@ impl LeaderContext for Context {
         self.former_clients.lock().unwrap()
     }
 
-    fn redis_clusters(&self) -> MutexGuard<'_, KnownClusters> {
+    fn redis_clusters(&self) -> MutexGuard<'_, ObservedClusters> {
         self.redis_clusters.lock().unwrap()
     }
 
@@ -232,8 +233,8 @@ impl LeaderContext for Context {
         Instant(self.links.sim.now())
     }
 
-    fn times(&self) -> Times {
-        Times::both(Timestamp(self.links.sim.now()))
+    fn times(&self) -> ClockReading {
+        ClockReading::both(Timestamp(self.links.sim.now()))
     }
 
     fn sleep(&self, time: Duration) -> BoxFuture<'static, ()> {
@@ -248,7 +249,7 @@ impl LeaderContext for Context {
         Box::pin(std::future::ready(Err("no host names here".to_owned())))
     }
 
-    fn propose(&self, command: Command, _: By) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
+    fn propose(&self, command: Command, _: RequestedBy) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
         let (Links { sim, node }, term) = (self.links.clone(), self.term());
         Box::pin(async move {
             sim.may_fall(node);

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use cfgserver_leader::conversations::{apply_fleet, plan_work};
+use cfgserver_leader::conversations::{apply_fleet, handle_planned_request};
 use cfgserver_leader::fleet::FleetRequest;
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::planned_work::{BalanceRequest, DrainRequest, PlannedRequest};
 use cfgserver_model::{
-    Address, DrainStage, Mode, PlannedWork, PromotionKind, RedisClusterConfig, ReplaceAfter, Setting,
+    Address, DrainStage, GroupMode, PlannedWorkMode, PromotionKind, RedisClusterConfig, ReplaceAfter, Setting,
 };
 use cfgserver_redis_cluster::{ClusterAction, ClusterRequest};
 use cfgserver_state::{Command, PlannedWorkChange, RedisClusterChange};
@@ -52,7 +52,7 @@ pub(super) fn begin(sim: &Sim) {
         config,
     });
     sim.spawn(None, async move {
-        while !operator.apply(Mode::Manage).await {
+        while !operator.apply(GroupMode::Manage).await {
             operator.sim.sleep(200).await;
         }
         let (pausing, storming) = (operator.clone(), operator.clone());
@@ -77,7 +77,7 @@ impl World {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        !self.record().work.is_open() && self.record().work.moving.is_none()
+        !self.record().work.is_pending() && self.record().work.moving.is_none()
     }
 
     /// Whether `CLUSTER FAILOVER` at a former primary is safe now.
@@ -118,7 +118,7 @@ impl Operator {
         sim.spawn(Some(leader.clone()), async move {
             _ = place.set(match &wanted {
                 Wanted::Fleet(request) => apply_fleet(&*context, request, None).await,
-                Wanted::Work(request) => plan_work(&*context, request, None).await,
+                Wanted::Work(request) => handle_planned_request(&*context, request, None).await,
             });
         });
         sim.until(WORK_MS, |_| reply.get().is_some() || !leader.is_alive())
@@ -131,7 +131,7 @@ impl Operator {
         reply.is_ok()
     }
 
-    async fn apply(&self, mode: Mode) -> bool {
+    async fn apply(&self, mode: GroupMode) -> bool {
         let (mut request, mut config) = (FleetRequest::default(), self.config.clone());
         config.settings.push(Setting::Mode(mode));
         request.fleet.redis_clusters.insert(name(), config);
@@ -400,13 +400,13 @@ impl Operator {
                 return;
             }
             if sim.permille(600) {
-                sim.with(|world| world.plan(PlannedWorkChange::Switch(PlannedWork::Paused)));
+                sim.with(|world| world.plan(PlannedWorkChange::Switch(PlannedWorkMode::Paused)));
                 sim.linger(100, 4_000).await;
-                sim.with(|world| world.plan(PlannedWorkChange::Switch(PlannedWork::On)));
+                sim.with(|world| world.plan(PlannedWorkChange::Switch(PlannedWorkMode::On)));
             } else {
-                self.apply(Mode::Observe).await;
+                self.apply(GroupMode::Observe).await;
                 sim.linger(100, 4_000).await;
-                while !self.apply(Mode::Manage).await {}
+                while !self.apply(GroupMode::Manage).await {}
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The episodes about slots: a resharding with a death in it, and slots that another program leaves open.
 
-use cfgserver_model::Measure;
+use cfgserver_model::BalanceMetric;
 use cfgserver_redis_cluster::ClusterAction;
 use cfgserver_state::{Command, RedisClusterChange};
 
@@ -28,7 +28,7 @@ impl Operator {
                 .map(|slot| (slot, 100 << world.chance.index(5)))
                 .collect();
         });
-        if !self.request(ClusterAction::Reshard(Measure::Memory)).await {
+        if !self.request(ClusterAction::Reshard(BalanceMetric::Memory)).await {
             return;
         }
         let (mut dead, mut waited_ms) = (None, 0);

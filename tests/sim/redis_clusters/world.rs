@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use cfgserver_leader::messages::WriteReply;
-use cfgserver_model::{Address, Node, NodeId, PlannedWork, RedisCluster, Term, Timestamp};
+use cfgserver_model::{Address, Node, NodeId, PlannedWorkMode, RedisCluster, Term, Timestamp};
 use cfgserver_state::{Command, Entry, LEVEL, PlannedWorkChange, RedisClusterChange, State};
 use cfgserver_test_support::chance::Chance;
 
@@ -194,7 +194,7 @@ impl World {
             ..Node::default()
         };
         let nodes = NODES.into_iter().map(|id| (id, node(id))).collect();
-        let change = PlannedWorkChange::Switch(PlannedWork::On);
+        let change = PlannedWorkChange::Switch(PlannedWorkMode::On);
         for command in [
             Command::Nodes { nodes },
             Command::Raise { level: LEVEL },

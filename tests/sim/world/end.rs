@@ -120,12 +120,15 @@ impl Simulation {
         }
         for node in &self.nodes {
             for group in state.groups() {
-                let memory = node.leader.as_ref().and_then(|leader| leader.engine.memory(group.id));
+                let memory = node
+                    .leader
+                    .as_ref()
+                    .and_then(|leader| leader.engine.planner_state(group.id));
                 let Some(memory) = memory else { continue };
                 let text = self.core.named(&format!("group {}: {memory:?}", group.id));
                 self.core.tell_node(node.id, || text);
                 for (address, seen) in node.seen.0.get(&group.id).into_iter().flatten() {
-                    let read_ms = seen.facts_at.map(|at| self.core.now - at.0);
+                    let read_ms = seen.last_info_at.map(|at| self.core.now - at.0);
                     let text = format!(
                         "{address}: {:?}, {:?}, INFO is {read_ms:?} ms old",
                         seen.verdict, seen.link

@@ -62,7 +62,7 @@ impl Scene for Stage<'_> {
             paused_ms: node.paused_ms(self.core.now),
             just_paused_ms: node.just_paused_ms(self.core.now),
             skewed: node.skew_ms != 0,
-            leads: (node.running && node.view.me).then_some(node.view.term),
+            leads: (node.running && node.view.is_leader).then_some(node.view.term),
             state: node.state.clone(),
             applying: self.core.log.applying.get(&id) == Some(&true),
             caught_up: node.applied >= self.core.log.entries.len(),
@@ -114,7 +114,7 @@ impl Scene for Stage<'_> {
     }
 
     fn planned_work(&self) -> Option<PlannedStatus> {
-        let leader = self.nodes.iter().find(|node| node.running && node.view.me)?;
+        let leader = self.nodes.iter().find(|node| node.running && node.view.is_leader)?;
         Some(leader.leader.as_ref()?.engine.planned_status(&leader.state))
     }
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_leader::fleet::{InstanceFacts, Surroundings, plan};
-use cfgserver_leader::planned_work::{GroupData, Newcomers};
+use cfgserver_leader::fleet::{FleetPlanInput, InstancePlanInfo, plan};
+use cfgserver_leader::planned_work::{JoinRequirements, JoiningInstances};
 use cfgserver_model::{
-    Address, ClusterId, FailoverRegion, GroupName, HostName, Identity, Lineage, Mode, NodeRole, Setting,
+    Address, ClusterId, FailoverRegion, GroupMode, GroupName, HostName, IdentityPolicy, Lineage, NodeRole, Setting,
 };
-use cfgserver_state::{AppliedFile, Command, FleetChange, LEVEL, MemberFacts, SharedSetting, State};
+use cfgserver_state::{AppliedFile, Command, FleetChange, LEVEL, ReplicatedMember, SharedSetting, State};
 
 use super::group_name;
 use crate::core::{Core, START};
@@ -106,21 +106,21 @@ pub(super) fn found(core: &mut Core) {
 
 /// The first `apply`, before any instance was seen.
 fn apply_first(state: &State, request: &str) -> Command {
-    let none = Surroundings {
+    let none = FleetPlanInput {
         seeds: &BTreeMap::new(),
         joined: &BTreeMap::new(),
         keepers: &[],
-        seen: &BTreeMap::new(),
+        new_instances: &BTreeMap::new(),
         keys: &|_| None,
-        newcomers: &Newcomers::new(),
-        data: &|_| GroupData::default(),
+        joining_instances: &JoiningInstances::new(),
+        data: &|_| JoinRequirements::default(),
         samples: &BTreeMap::new(),
-        old_proxies: &|_| Vec::new(),
+        agentless_proxies: &|_| Vec::new(),
         ejecting_proxies: &|_| Vec::new(),
-        outrunning_proxies: &|_, _| Vec::new(),
+        proxies_with_newer_ring: &|_, _| Vec::new(),
         client_lists: &|_| Default::default(),
         sentinels: &BTreeMap::new(),
-        instance: &|_, _| InstanceFacts::default(),
+        instance: &|_, _| InstancePlanInfo::default(),
     };
     let (plan, change) = plan(state, &serde_json::from_str(request).unwrap(), &none);
     assert_eq!(plan.refused, [], "the first apply");
@@ -200,9 +200,17 @@ fn found_groups(core: &mut Core) {
             Setting::ParallelSyncs(group.parallel_syncs),
             Setting::RefusedAfterMs(group.refused_after_ms),
             Setting::RebootDownAfterMs(group.reboot_down_after_ms),
-            Setting::Identity(if group.strict { Identity::Strict } else { Identity::Open }),
+            Setting::Identity(if group.strict {
+                IdentityPolicy::Strict
+            } else {
+                IdentityPolicy::Open
+            }),
             Setting::FailoverRegion(FailoverRegion::Any),
-            Setting::Mode(if group.observe { Mode::Observe } else { Mode::Manage }),
+            Setting::Mode(if group.observe {
+                GroupMode::Observe
+            } else {
+                GroupMode::Manage
+            }),
         ];
         let wait_ms = core.settings.workloads.map(|workloads| workloads.accept_loss_after_ms);
         settings.extend(wait_ms.map(|ms| Setting::AcceptLossAfterMs(Some(ms))));
@@ -268,9 +276,9 @@ pub(super) fn learn(core: &mut Core, name: &GroupName, ordinal: usize, wall: u64
     };
     let has_ids = !core.settings.version.starts_with('2');
     let own = core.fleet.servers.iter().filter(|server| server.home == Some(ordinal));
-    let members: BTreeMap<Address, MemberFacts> = own
+    let members: BTreeMap<Address, ReplicatedMember> = own
         .map(|server| {
-            let facts = MemberFacts {
+            let facts = ReplicatedMember {
                 run_id: Some(server.run_id()),
                 lineage: has_ids.then(|| lineage(server.lineage)),
                 synced: true,

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 /// Which pools in the proxy's config track which pools of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PoolNames {
+pub struct PoolMapping {
     /// Whether only the pools listed in `names` track a cluster pool. Otherwise, unlisted pools
     /// track the cluster pool of the same name.
     pub only_named: bool,
@@ -20,22 +20,22 @@ pub struct PoolNames {
     pub for_reads: BTreeSet<String>,
     /// Proxy pools for which the agent selects replicas, each with its fallback for when no replica
     /// is available.
-    pub reads: BTreeMap<String, WithoutReplica>,
+    pub reads: BTreeMap<String, ReadFallback>,
 }
 
 /// Where a read pool sends requests while a group has no usable replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WithoutReplica {
+pub enum ReadFallback {
     /// No fallback: requests fail.
     Unreachable,
     /// Fall back to the primary, which also accepts writes.
     Primary,
 }
 
-impl PoolNames {
+impl PoolMapping {
     /// Returns the name of the cluster pool that the proxy's `pool` is configured to track. The
     /// cluster may not have such a pool.
-    pub fn followed_by<'a>(&'a self, pool: &'a str) -> Option<&'a str> {
+    pub fn tracked_pool<'a>(&'a self, pool: &'a str) -> Option<&'a str> {
         match self.names.get(pool) {
             _ if self.for_reads.contains(pool) => None,
             Some(name) => name.as_deref(),
@@ -46,13 +46,13 @@ impl PoolNames {
 
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct PoolsSection {
-    follow: Option<Follow>,
+    follow: Option<PoolSetting>,
     #[serde(rename = "allow-key-moves", default)]
     allow_key_moves: BTreeSet<String>,
     #[serde(rename = "for-reads", default)]
     for_reads: BTreeSet<String>,
     #[serde(flatten)]
-    names: BTreeMap<String, Follow>,
+    names: BTreeMap<String, PoolSetting>,
 }
 
 /// A value in the `[pools]` section: a boolean, a cluster pool name, or a read pool table.
@@ -61,7 +61,7 @@ pub(super) struct PoolsSection {
     untagged,
     expecting = "the name of a pool of the cluster, false, or { pool = \"NAME\", reads = true }"
 )]
-enum Follow {
+enum PoolSetting {
     Switch(bool),
     Name(String),
     Reads(ReadsSection),
@@ -78,28 +78,28 @@ struct ReadsSection {
 }
 
 impl PoolsSection {
-    pub(super) fn checked(self) -> Result<PoolNames, String> {
+    pub(super) fn checked(self) -> Result<PoolMapping, String> {
         let only_named = match self.follow {
-            None | Some(Follow::Switch(true)) => false,
-            Some(Follow::Switch(false)) => true,
-            Some(Follow::Name(word)) => match word.trim().to_ascii_lowercase().as_str() {
+            None | Some(PoolSetting::Switch(true)) => false,
+            Some(PoolSetting::Switch(false)) => true,
+            Some(PoolSetting::Name(word)) => match word.trim().to_ascii_lowercase().as_str() {
                 "yes" => false,
                 "no" => true,
                 _ => return Err(format!("[pools] follow is yes or no, not '{word}'")),
             },
-            Some(Follow::Reads(_)) => return Err("[pools] follow is yes or no".to_owned()),
+            Some(PoolSetting::Reads(_)) => return Err("[pools] follow is yes or no".to_owned()),
         };
         let (mut names, mut reads) = (BTreeMap::new(), BTreeMap::new());
         for (pool, name) in self.names {
             let name = match name {
-                Follow::Switch(true) => Some(pool.clone()),
-                Follow::Switch(false) => None,
-                Follow::Name(name) => Some(checked_name(&pool, name)?),
-                Follow::Reads(section) => {
+                PoolSetting::Switch(true) => Some(pool.clone()),
+                PoolSetting::Switch(false) => None,
+                PoolSetting::Name(name) => Some(checked_name(&pool, name)?),
+                PoolSetting::Reads(section) => {
                     if section.reads {
                         let without_replica = match section.or_primary {
-                            true => WithoutReplica::Primary,
-                            false => WithoutReplica::Unreachable,
+                            true => ReadFallback::Primary,
+                            false => ReadFallback::Unreachable,
                         };
                         reads.insert(pool.clone(), without_replica);
                     } else if section.or_primary {
@@ -110,7 +110,7 @@ impl PoolsSection {
             };
             names.insert(pool, name);
         }
-        Ok(PoolNames {
+        Ok(PoolMapping {
             only_named,
             names,
             may_move_keys: self.allow_key_moves,

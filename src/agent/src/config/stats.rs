@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use cfgserver_model::HostPort;
 use serde::Deserialize;
 
-use crate::config::Process;
+use crate::config::RestartMethod;
 
 const DEFAULT_PORT: &str = "22222";
 /// Options of twemproxy and its forks that take no value.
@@ -22,7 +22,7 @@ pub(super) enum StatsKey {
 
 impl StatsKey {
     /// Resolves the setting to the stats address; `None` if stats are not read.
-    pub(super) fn checked(given: Option<Self>, process: &Process) -> Result<Option<HostPort>, String> {
+    pub(super) fn checked(given: Option<Self>, process: &RestartMethod) -> Result<Option<HostPort>, String> {
         match given {
             Some(Self::Switch(false)) => Ok(None),
             Some(Self::Address(text)) => {
@@ -30,8 +30,8 @@ impl StatsKey {
                 address.map(Some).map_err(|error| format!("[proxy] stats: {error}"))
             }
             Some(Self::Switch(true)) | None => Ok(match process {
-                Process::Run(words) => of_words(words),
-                Process::Restart(_) => of_words(&[]),
+                RestartMethod::Run(words) => of_words(words),
+                RestartMethod::Restart(_) => of_words(&[]),
             }),
         }
     }

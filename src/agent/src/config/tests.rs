@@ -25,10 +25,10 @@ fn most_settings_have_defaults() {
     assert_eq!(proxy.template, Path::new("/etc/agent/n.yml"));
     assert_eq!(proxy.output, proxy.template);
     assert_eq!(proxy.check, ["nutcracker", "-t", "-c", "{file}"]);
-    assert_eq!(proxy.process, Process::Restart(vec!["r".to_owned()]));
+    assert_eq!(proxy.process, RestartMethod::Restart(vec!["r".to_owned()]));
     assert_eq!(proxy.stats.unwrap().to_string(), "127.0.0.1:22222");
     assert_eq!(config.state_dir, Path::new("/etc/agent/cfgserver-agent"));
-    assert_eq!(config.pace, Pace::default());
+    assert_eq!(config.pace, PaceConfig::default());
     assert_eq!(config.nodes[1].to_string(), "control:26379");
     assert_eq!((config.cluster, config.hook), (None, None));
 }

@@ -10,8 +10,8 @@ use sha2::{Digest, Sha256};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Key, Table, Value};
 use toml_writer::{ToTomlValue, TomlStringBuilder};
 
-use crate::config::WithoutReplica;
-use crate::{Config, PoolNames, Process, Proxy};
+use crate::config::ReadFallback;
+use crate::{Config, PoolMapping, ProxyConfig, RestartMethod};
 
 impl Config {
     /// Returns a digest of all settings except logging. `agent status` compares it to detect a
@@ -59,7 +59,7 @@ impl Config {
                 .iter()
                 .map(|(server, group)| (quoted_key(server), text(group)));
             root["groups"] = groups.collect::<Table>().into();
-            if self.pools != PoolNames::default() {
+            if self.pools != PoolMapping::default() {
                 root["pools"] = pools_table(&self.pools).into();
             }
         }
@@ -83,10 +83,10 @@ impl Config {
     }
 }
 
-fn proxy_table(proxy: &Proxy) -> Table {
+fn proxy_table(proxy: &ProxyConfig) -> Table {
     let (process, command) = match &proxy.process {
-        Process::Restart(command) => ("restart", command),
-        Process::Run(command) => ("run", command),
+        RestartMethod::Restart(command) => ("restart", command),
+        RestartMethod::Run(command) => ("run", command),
     };
     table([
         ("kind", Some(text(proxy.kind.name()))),
@@ -101,7 +101,7 @@ fn proxy_table(proxy: &Proxy) -> Table {
     ])
 }
 
-fn pools_table(pools: &PoolNames) -> Table {
+fn pools_table(pools: &PoolMapping) -> Table {
     let mut table = table([
         ("follow", Some((!pools.only_named).into())),
         ("allow-key-moves", Some(list(&pools.may_move_keys))),
@@ -115,7 +115,7 @@ fn pools_table(pools: &PoolNames) -> Table {
             (Some(name), Some(fallback)) => Value::from(InlineTable::from_iter([
                 ("pool", text(name)),
                 ("reads", true.into()),
-                ("or-primary", (*fallback == WithoutReplica::Primary).into()),
+                ("or-primary", (*fallback == ReadFallback::Primary).into()),
             ])),
             (Some(name), None) => text(name),
             (None, _) => false.into(),

@@ -9,30 +9,30 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_client::ask::request;
-use cfgserver_client::login::Login;
-use cfgserver_client::replies::{OF_NODES, ReplyError, check_kind};
+use cfgserver_client::login::ClientCredentials;
+use cfgserver_client::replies::{NODE_PROBE_COMMAND, ReplyError, check_server_kind};
 use cfgserver_client::tls::TlsOptions;
 use cfgserver_io::lock;
 use cfgserver_io::net::{self, Stream};
 use cfgserver_io::secret::{Secret, SecretError};
 use cfgserver_io::tls::TlsClient;
-use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
-use cfgserver_redis::{SentSecrets, refused_login};
+use cfgserver_model::resp::{Reply, ReplyDecoder, ReplyLimits, encode_request};
+use cfgserver_redis::{SentSecrets, auth_error};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::pools::Home;
+use super::pools::ProxyLocation;
 use super::replies::NodeInfo;
 use crate::Config;
 
 const READ_BYTES: usize = 4 << 10;
 /// Reply size limits, large enough for SENTINEL REPLICAS with a thousand replicas. No node sends
 /// more.
-const LIMITS: AnswerLimits = AnswerLimits {
+const LIMITS: ReplyLimits = ReplyLimits {
     depth_max: 4,
     elements_max: 1 << 17,
     line_bytes_max: 4 << 10,
     bulk_bytes_max: 1 << 20,
-    answer_bytes_max: 4 << 20,
+    reply_bytes_max: 4 << 20,
 };
 
 /// A RESP connection to a node. Unusable after any error.
@@ -41,7 +41,7 @@ pub(super) struct Connection {
     user: String,
     stream: Stream,
     input: BytesMut,
-    decoder: AnswerDecoder,
+    decoder: ReplyDecoder,
     secrets: SentSecrets,
 }
 
@@ -54,18 +54,18 @@ impl Connection {
         host_port: &str,
         limit: Duration,
     ) -> Result<Self, String> {
-        let stream = net::connect_by(tls, host_port, limit)
+        let stream = net::connect_with_tls(tls, host_port, limit)
             .await
             .map_err(|error| error.to_string())?;
         let mut connection = Self {
             user: user.to_owned(),
             stream,
             input: BytesMut::new(),
-            decoder: AnswerDecoder::new(LIMITS),
+            decoder: ReplyDecoder::new(LIMITS),
             secrets: SentSecrets::default(),
         };
-        let reply = connection.ask(request(&[OF_NODES]), limit).await?;
-        check_kind(OF_NODES, &reply).map_err(|fault| fault.to_string())?;
+        let reply = connection.query(request(&[NODE_PROBE_COMMAND]), limit).await?;
+        check_server_kind(NODE_PROBE_COMMAND, &reply).map_err(|fault| fault.to_string())?;
         Ok(connection)
     }
 
@@ -83,7 +83,7 @@ impl Connection {
     pub(super) async fn send(&mut self, requests: &[Vec<Bytes>]) -> Result<(), String> {
         let mut output = BytesMut::new();
         for request in requests {
-            self.secrets.note(request);
+            self.secrets.record_request(request);
             encode_request(request, &mut output);
         }
         self.stream.write_all(&output).await.map_err(|error| error.to_string())
@@ -97,7 +97,7 @@ impl Connection {
                 if self.input.is_empty() {
                     self.input = BytesMut::new();
                 }
-                return Ok(self.secrets.hide(reply));
+                return Ok(self.secrets.redact_reply(reply));
             }
             self.input.reserve(READ_BYTES);
             let read = self.stream.read_buf(&mut self.input).await;
@@ -125,21 +125,21 @@ impl Connection {
     }
 
     /// Sends one request and waits up to `limit` for its reply.
-    pub(super) async fn ask(&mut self, request: Vec<Bytes>, limit: Duration) -> Result<Reply, String> {
+    pub(super) async fn query(&mut self, request: Vec<Bytes>, limit: Duration) -> Result<Reply, String> {
         let reply = self.call(&[request], limit).await?.pop();
         reply.ok_or_else(|| "a reply is missing".to_owned())
     }
 
     /// Queries the node's `INFO raft`.
     pub(super) async fn node_info(&mut self, limit: Duration) -> Result<NodeInfo, String> {
-        let reply = self.ask(request(&["INFO", "raft"]), limit).await?;
+        let reply = self.query(request(&["INFO", "raft"]), limit).await?;
         NodeInfo::read(&reply).map_err(|error| match error {
             ReplyError::Refused(text) => {
-                let login = Login {
+                let login = ClientCredentials {
                     user: self.user.clone(),
-                    ..Login::default()
+                    ..ClientCredentials::default()
                 };
-                let explained = login.explain(&text, PASSWORD_FILE);
+                let explained = login.explain_auth_error(&text, PASSWORD_FILE);
                 explained.unwrap_or_else(|| ReplyError::Refused(text).to_string())
             }
             error => error.to_string(),
@@ -150,9 +150,9 @@ impl Connection {
 /// Name of the configuration key for the password file.
 pub(super) const PASSWORD_FILE: &str = "password-file";
 /// Timeout for resolving a node's host name.
-const RESOLVE_LIMIT: Duration = Duration::from_millis(1_000);
+const RESOLVE_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Timeout for the reply to AUTH, which nodes delay after a wrong password.
-const LOGIN_LIMIT: Duration = Duration::from_millis(3_000);
+const AUTH_TIMEOUT: Duration = Duration::from_millis(3_000);
 
 /// Opens authenticated connections to nodes.
 pub struct Connector {
@@ -174,10 +174,10 @@ impl Connector {
 
     /// Returns this host's location: the configured region, or else its IP address. `connection` is
     /// any open connection to a node.
-    pub(super) async fn home(&self, connection: &Connection) -> Result<Home, String> {
+    pub(super) async fn location(&self, connection: &Connection) -> Result<ProxyLocation, String> {
         Ok(match &self.config.region {
-            Some(region) => Home::Region(region.clone()),
-            None => Home::Host(self.own_host(connection.local()?.ip()).await),
+            Some(region) => ProxyLocation::Region(region.clone()),
+            None => ProxyLocation::Host(self.own_host(connection.local()?.ip()).await),
         })
     }
 
@@ -191,7 +191,9 @@ impl Connector {
         for node in &self.config.nodes {
             let mut ips = match node.host.parse::<IpAddr>() {
                 Ok(ip) => vec![ip],
-                Err(_) => net::resolve(node.host.clone(), RESOLVE_LIMIT).await.unwrap_or_default(),
+                Err(_) => net::resolve(node.host.clone(), RESOLVE_TIMEOUT)
+                    .await
+                    .unwrap_or_default(),
             };
             ips.sort_unstable();
             let own = |ip| net::source_address(SocketAddr::new(ip, node.port)).ok();
@@ -213,7 +215,7 @@ impl Connector {
             return Ok(connection);
         };
         let known = lock(&self.password).clone();
-        let mut login = Login {
+        let mut login = ClientCredentials {
             user,
             tls,
             password: Some(known.map_or_else(|| self.read(file), Ok)?),
@@ -221,7 +223,7 @@ impl Connector {
         while let Some(refusal) = log_in(&mut connection, &login).await? {
             let newest = Some(self.read(file)?);
             if newest == login.password {
-                return Err(login.explain(&refusal, PASSWORD_FILE).unwrap_or(refusal));
+                return Err(login.explain_auth_error(&refusal, PASSWORD_FILE).unwrap_or(refusal));
             }
             login.password = newest;
         }
@@ -246,11 +248,11 @@ pub fn read_password(file: &Path) -> Result<Secret, SecretError> {
 }
 
 /// Sends AUTH. Returns the node's error message if it rejects the credentials.
-async fn log_in(connection: &mut Connection, login: &Login) -> Result<Option<String>, String> {
+async fn log_in(connection: &mut Connection, login: &ClientCredentials) -> Result<Option<String>, String> {
     let Some(request) = login.request() else {
         return Ok(None);
     };
-    Ok(refused_login(&connection.ask(request, LOGIN_LIMIT).await?))
+    Ok(auth_error(&connection.query(request, AUTH_TIMEOUT).await?))
 }
 
 #[cfg(test)]

@@ -8,19 +8,19 @@ use bytes::Bytes;
 use cfgserver_client::ask::request;
 use cfgserver_client::replies::{ReplyError, printable};
 use cfgserver_model::Address;
-use cfgserver_model::pools::{PoolName, RegionNetworks, Sides, TopologyReads};
+use cfgserver_model::pools::{JoinedPoolRouting, PoolName, RegionNetworks, TopologyReads};
 use cfgserver_model::resp::Reply;
-use cfgserver_state::sentinel::errors::ReplyKind;
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use serde::Deserialize;
 
 use super::replies::{read_group, read_members};
-use super::{Connection, Connector, HANDSHAKE_LIMIT};
-use crate::{Config, NeededGroups, PoolDocument, ReadReplicas, Table};
+use super::{Connection, Connector, HANDSHAKE_TIMEOUT};
+use crate::{Config, NeededGroups, ReadReplicas, RoutingTable, TrackedTopology};
 
 /// The reply to CFG TOPOLOGY.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PoolReply {
-    New(Box<PoolDocument>),
+    New(Box<TrackedTopology>),
     Unchanged,
     /// The cluster has no pool of this name, or runs a version without pools.
     Missing,
@@ -32,17 +32,17 @@ pub(super) enum PoolReply {
 #[derive(Deserialize)]
 struct SentTopology {
     #[serde(flatten)]
-    document: PoolDocument,
+    document: TrackedTopology,
     reads: Option<TopologyReads>,
 }
 
 /// Queries the topology of a pool. If the name refers to joined pools, queries the one in this
 /// host's region. The outer error is a connection error.
-pub(super) async fn ask_for_pool(
+pub(super) async fn query_pool(
     connection: &mut Connection,
     (cluster, pool): (&str, &str),
-    known: Option<&PoolDocument>,
-    home: &Home,
+    known: Option<&TrackedTopology>,
+    home: &ProxyLocation,
     limit: Duration,
 ) -> Result<Result<PoolReply, String>, String> {
     let read = |own: &str, reply: &Reply| {
@@ -52,23 +52,23 @@ pub(super) async fn ask_for_pool(
         }
         read
     };
-    let own = known.map_or(pool, PoolDocument::own_pool);
-    let reply = read(own, &connection.ask(topology_request(own, known, home), limit).await?);
+    let own = known.map_or(pool, TrackedTopology::effective_pool);
+    let reply = read(own, &connection.query(topology_request(own, known, home), limit).await?);
     if reply != Ok(PoolReply::Missing) {
         return Ok(reply);
     }
     let sides = connection
-        .ask(request(&["CFG", "TOPOLOGY", pool, "SIDES"]), limit)
+        .query(request(&["CFG", "TOPOLOGY", pool, "SIDES"]), limit)
         .await?;
     let Some(sides) = sides
         .as_text()
-        .and_then(|text| serde_json::from_str::<Sides>(text).ok())
+        .and_then(|text| serde_json::from_str::<JoinedPoolRouting>(text).ok())
     else {
         return Ok(reply);
     };
     let region = match home {
-        Home::Region(name) => name,
-        Home::Host(ip) => RegionNetworks::region_of(&sides.regions, *ip),
+        ProxyLocation::Region(name) => name,
+        ProxyLocation::Host(ip) => RegionNetworks::region_of(&sides.regions, *ip),
     };
     let Some(own) = sides.pools.get(region).map(PoolName::as_str) else {
         let regions = Vec::from_iter(sides.pools.into_keys()).join(" and ");
@@ -78,17 +78,17 @@ pub(super) async fn ask_for_pool(
     };
     Ok(read(
         own,
-        &connection.ask(topology_request(own, None, home), limit).await?,
+        &connection.query(topology_request(own, None, home), limit).await?,
     ))
 }
 
 /// Builds a CFG TOPOLOGY request that returns the topology only if it is newer than `known`.
-fn topology_request(pool: &str, known: Option<&PoolDocument>, home: &Home) -> Vec<Bytes> {
-    let (version, reads) = known.map_or((0, 0), PoolDocument::versions);
+fn topology_request(pool: &str, known: Option<&TrackedTopology>, home: &ProxyLocation) -> Vec<Bytes> {
+    let (version, reads) = known.map_or((0, 0), TrackedTopology::versions);
     // Chosen for another region, before the configuration changed.
     let is_chosen = known
         .and_then(|known| known.reads.as_ref())
-        .is_none_or(|reads| home.has_chosen(reads));
+        .is_none_or(|reads| home.matches_selection(reads));
     let reads = if is_chosen { reads } else { 0 };
     let (version, reads) = (version.to_string(), reads.to_string());
     request(&["CFG", "TOPOLOGY", pool, "SINCE", &version, "READS", &reads])
@@ -96,11 +96,11 @@ fn topology_request(pool: &str, known: Option<&PoolDocument>, home: &Home) -> Ve
 
 /// Parses a CFG TOPOLOGY reply for a proxy located at `home`. A topology from another cluster is an
 /// error, because its servers hold different data.
-fn read_topology(pool: &str, cluster: &str, home: &Home, reply: &Reply) -> Result<PoolReply, ReplyError> {
-    let is_missing = |kind: ReplyKind| kind == ReplyKind::NoSuchPool || kind.is_unknown_request();
+fn read_topology(pool: &str, cluster: &str, home: &ProxyLocation, reply: &Reply) -> Result<PoolReply, ReplyError> {
+    let is_missing = |kind: ErrorReplyKind| kind == ErrorReplyKind::NoSuchPool || kind.is_unknown_request();
     let sent: SentTopology = match reply {
         Reply::Simple(_) => return Ok(PoolReply::Unchanged),
-        Reply::Error(text) if is_missing(ReplyKind::of(text)) => {
+        Reply::Error(text) if is_missing(ErrorReplyKind::of(text)) => {
             return Ok(PoolReply::Missing);
         }
         Reply::Error(text) => return Ok(PoolReply::Refused(printable(text))),
@@ -109,8 +109,8 @@ fn read_topology(pool: &str, cluster: &str, home: &Home, reply: &Reply) -> Resul
         }
         _ => return Err(ReplyError::Malformed("the reply to CFG TOPOLOGY is not text")),
     };
-    let document = PoolDocument {
-        reads: sent.reads.map(|reads| home.choose(&reads)),
+    let document = TrackedTopology {
+        reads: sent.reads.map(|reads| home.select_replicas(&reads)),
         ..sent.document
     };
     if document.cluster != cluster {
@@ -126,18 +126,18 @@ fn read_topology(pool: &str, cluster: &str, home: &Home, reply: &Reply) -> Resul
 
 /// The information from which the proxy's region is determined.
 #[derive(Clone, Debug)]
-pub(super) enum Home {
+pub(super) enum ProxyLocation {
     /// A region name from the configuration.
     Region(String),
     /// This host's IP address, to be matched against the regions' networks.
     Host(IpAddr),
 }
 
-impl Home {
+impl ProxyLocation {
     /// Selects the replicas that serve this proxy's reads.
-    pub(super) fn choose(&self, reads: &TopologyReads) -> ReadReplicas {
+    pub(super) fn select_replicas(&self, reads: &TopologyReads) -> ReadReplicas {
         let region = (!reads.regions.is_empty()).then(|| self.region(reads));
-        let near = reads.near(region.unwrap_or_default());
+        let near = reads.nearest_replicas(region.unwrap_or_default());
         let replicas: BTreeMap<_, _> = near
             .into_iter()
             .map(|(server, replicas)| (server.to_string(), replicas))
@@ -150,7 +150,7 @@ impl Home {
     }
 
     /// Whether `reads` was selected for this location's region.
-    pub(super) fn has_chosen(&self, reads: &ReadReplicas) -> bool {
+    pub(super) fn matches_selection(&self, reads: &ReadReplicas) -> bool {
         match self {
             Self::Region(name) => reads.region.as_ref() == Some(name),
             Self::Host(_) => true,
@@ -174,7 +174,7 @@ const INSTANCES_AT_ONCE: usize = 256;
 ///
 /// Returns `None` if the node does not answer: nodes before 0.4.0 lack the command, and the user
 /// may lack `cfg|proxy`. Servers are then matched to groups by name.
-pub(super) async fn ask_for_owners(
+pub(super) async fn query_owners(
     connection: &mut Connection,
     instances: &BTreeSet<Address>,
     limit: Duration,
@@ -185,7 +185,7 @@ pub(super) async fn ask_for_owners(
         let words = ["CFG", "PROXY", "GROUPS"]
             .into_iter()
             .chain(addresses.iter().map(String::as_str));
-        let reply = connection.ask(request(&words.collect::<Vec<_>>()), limit).await?;
+        let reply = connection.query(request(&words.collect::<Vec<_>>()), limit).await?;
         let Reply::Array(groups) = reply else {
             return Ok(None);
         };
@@ -201,7 +201,7 @@ pub(super) async fn ask_for_owners(
 /// Builds a one-off routing table from the first node that replies: the needed pools' topologies,
 /// and all members of their groups and of the needed groups. Pools unknown to the cluster are
 /// omitted.
-pub async fn ask_for_pools(config: &Config, needed: &NeededGroups) -> Result<Table, String> {
+pub async fn query_pools(config: &Config, needed: &NeededGroups) -> Result<RoutingTable, String> {
     let connector = Connector::new(config);
     let mut faults = Vec::new();
     for node in &config.nodes {
@@ -214,35 +214,40 @@ pub async fn ask_for_pools(config: &Config, needed: &NeededGroups) -> Result<Tab
     Err(faults.join("; "))
 }
 
-async fn ask(connector: &Connector, node: &str, cluster: Option<&str>, needed: &NeededGroups) -> Result<Table, String> {
-    let mut connection = connector.open(node, HANDSHAKE_LIMIT).await?;
-    let info = connection.node_info(HANDSHAKE_LIMIT).await?;
-    let mut table = Table {
+async fn ask(
+    connector: &Connector,
+    node: &str,
+    cluster: Option<&str>,
+    needed: &NeededGroups,
+) -> Result<RoutingTable, String> {
+    let mut connection = connector.open(node, HANDSHAKE_TIMEOUT).await?;
+    let info = connection.node_info(HANDSHAKE_TIMEOUT).await?;
+    let mut table = RoutingTable {
         cluster: cluster.map(str::to_owned),
-        ..Table::default()
+        ..RoutingTable::default()
     };
     table
         .accept_cluster(&info.cluster)
         .map_err(|foreign| foreign.to_string())?;
-    let home = connector.home(&connection).await?;
+    let home = connector.location(&connection).await?;
     let mut groups = needed.groups.clone();
     for pool in &needed.pools {
-        match ask_for_pool(&mut connection, (&info.cluster, pool), None, &home, HANDSHAKE_LIMIT).await?? {
+        match query_pool(&mut connection, (&info.cluster, pool), None, &home, HANDSHAKE_TIMEOUT).await?? {
             PoolReply::New(document) => {
                 groups.extend(document.groups());
-                table.learn_pool(*document);
+                table.update_pool(*document);
             }
             PoolReply::Unchanged | PoolReply::Missing => {}
             PoolReply::Refused(fault) => return Err(fault),
         }
     }
-    if let Some(owners) = ask_for_owners(&mut connection, &needed.instances(), HANDSHAKE_LIMIT).await? {
+    if let Some(owners) = query_owners(&mut connection, &needed.instances(), HANDSHAKE_TIMEOUT).await? {
         groups.extend(owners.values().flatten().cloned());
         table.owners = owners;
     }
     for group in groups {
         let requests = ["MASTER", "REPLICAS"].map(|word| request(&["SENTINEL", word, &group]));
-        let replies = connection.call(&requests, HANDSHAKE_LIMIT).await?;
+        let replies = connection.call(&requests, HANDSHAKE_TIMEOUT).await?;
         let [primary, replicas] = replies.as_slice() else {
             return Err("a reply is missing".to_owned());
         };
@@ -250,7 +255,7 @@ async fn ask(connector: &Connector, node: &str, cluster: Option<&str>, needed: &
             table
                 .members
                 .insert(group.clone(), read_members(route.primary, replicas));
-            table.learn(&group, route);
+            table.update_route(&group, route);
         }
     }
     Ok(table)
@@ -268,13 +273,13 @@ mod home_tests {
             "regions":[{"region":"bj","networks":["10.1.0.0/16"]},{"region":"nj","networks":["10.9.0.0/16"]}]}"#,
         )
         .unwrap();
-        let chosen = |home: Home, reads: &TopologyReads| {
-            let chosen = home.choose(reads);
+        let chosen = |home: ProxyLocation, reads: &TopologyReads| {
+            let chosen = home.select_replicas(reads);
             let replicas = chosen.replicas["s1"].iter().map(|replica| replica.ip.to_string());
             (chosen.region, replicas.collect::<Vec<_>>().join(" "))
         };
-        let by_name = |name: &str| chosen(Home::Region(name.to_owned()), &reads);
-        let by_host = |ip: &str| chosen(Home::Host(ip.parse().unwrap()), &reads);
+        let by_name = |name: &str| chosen(ProxyLocation::Region(name.to_owned()), &reads);
+        let by_host = |ip: &str| chosen(ProxyLocation::Host(ip.parse().unwrap()), &reads);
         let in_nj = (Some("nj".to_owned()), "10.9.0.2".to_owned());
         let unknown = (Some(String::new()), "10.1.0.2 10.9.0.2".to_owned());
         assert_eq!((by_name("nj"), by_host("10.9.3.4")), (in_nj.clone(), in_nj));
@@ -284,7 +289,7 @@ mod home_tests {
             regions: Vec::new(),
             ..reads.clone()
         };
-        assert_eq!(chosen(Home::Region("sh".to_owned()), &without).0, None);
+        assert_eq!(chosen(ProxyLocation::Region("sh".to_owned()), &without).0, None);
     }
 }
 
@@ -299,8 +304,8 @@ mod tests {
         "hash-tag":"{}","servers":[{"name":"s1","weight":2,"group":"g1","ip":"10.0.0.1","port":6379}],
         "reads":{"version":7,"replicas":{"s1":[{"ip":"10.0.0.2","port":6379}]}}}"#;
 
-    fn home() -> Home {
-        Home::Region("bj".to_owned())
+    fn home() -> ProxyLocation {
+        ProxyLocation::Region("bj".to_owned())
     }
 
     #[test]
@@ -314,7 +319,7 @@ mod tests {
         assert_eq!(document.rules.hash_tag.as_ref().unwrap().as_str(), "{}");
         assert_eq!(document.reads.as_ref().unwrap().replicas["s1"].len(), 1);
         let saved = serde_json::to_string(&document).unwrap();
-        assert_eq!(serde_json::from_str::<PoolDocument>(&saved).unwrap(), *document);
+        assert_eq!(serde_json::from_str::<TrackedTopology>(&saved).unwrap(), *document);
         let foreign = read("d", DOCUMENT).unwrap_err().to_string();
         assert!(foreign.contains("another cluster"), "{foreign}");
         assert!(read("c", &DOCUMENT.replace("sigma", "tau")).is_err() && read("c", "{").is_err());
@@ -325,14 +330,14 @@ mod tests {
         let there = r#""region":"nj"},{"ip":"10.1.0.2","port":6379,"region":"bj"}]},
             "regions":[{"region":"bj","networks":["10.1.0.0/16"]},{"region":"nj","networks":["10.0.0.0/16"]}]}}"#;
         let text = DOCUMENT.replace(r#""port":6379}]}}}"#, &format!(r#""port":6379,{there}"#));
-        let replicas = |document: &PoolDocument| document.reads.as_ref().unwrap().replicas["s1"].clone();
+        let replicas = |document: &TrackedTopology| document.reads.as_ref().unwrap().replicas["s1"].clone();
         let PoolReply::New(document) = read_topology("sigma", "c", &home(), &Reply::bulk(text.as_str())).unwrap()
         else {
             panic!("no document")
         };
         assert_eq!(replicas(&document), ["10.1.0.2:6379".parse().unwrap()].into());
         // What an agent saves has the form that agents without regions read from nodes.
-        let by_older_agent: PoolDocument = serde_json::from_str(&text).unwrap();
+        let by_older_agent: TrackedTopology = serde_json::from_str(&text).unwrap();
         assert_eq!(replicas(&by_older_agent).len(), 2);
     }
 

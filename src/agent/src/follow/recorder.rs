@@ -11,11 +11,11 @@ use tracing::{error, info, warn};
 use crate::follow::pools::PoolReply;
 use crate::run::{Board, publish};
 use crate::state::{SavedState, StateDir};
-use crate::{ForeignCluster, Learned, NeededGroups, Route};
+use crate::{NeededGroups, Route, RouteUpdate, WrongClusterError};
 
 /// Status of group tracking: the current node, and any problems with nodes, groups and pools.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FollowStatus {
+pub struct TrackerStatus {
     /// The node currently tracked; `None` if no node is usable.
     pub node: Option<String>,
     #[serde(rename = "since")]
@@ -60,7 +60,7 @@ pub(super) struct Recorder {
     pub(super) saved: SavedState,
     /// Whether `saved` has changes that are not yet on disk.
     unsaved: bool,
-    status: FollowStatus,
+    status: TrackerStatus,
     no_node_logged: bool,
     board: Arc<Board>,
     clock: Clock,
@@ -68,9 +68,9 @@ pub(super) struct Recorder {
 
 impl Recorder {
     pub(super) fn new(dir: Arc<StateDir>, saved: SavedState, board: Arc<Board>, clock: Clock) -> Self {
-        let status = FollowStatus {
+        let status = TrackerStatus {
             moved: saved.moved.clone(),
-            ..FollowStatus::default()
+            ..TrackerStatus::default()
         };
         Self {
             dir,
@@ -84,7 +84,7 @@ impl Recorder {
     }
 
     /// Records that the agent now tracks `node`. Fails if the node belongs to another cluster.
-    pub(super) fn connected(&mut self, node: &str, cluster: &str, in_contact: bool) -> Result<(), ForeignCluster> {
+    pub(super) fn connected(&mut self, node: &str, cluster: &str, in_contact: bool) -> Result<(), WrongClusterError> {
         let first = self.saved.table.cluster.is_none();
         self.saved.table.accept_cluster(cluster)?;
         self.unsaved |= first;
@@ -160,31 +160,31 @@ impl Recorder {
     pub(super) fn group_found(&mut self, group: &str, route: Route) {
         let known = self.saved.table.routes.get(group).map(|known| known.version);
         let (to, version) = (route.primary, route.version);
-        let learned = self.saved.table.learn(group, route);
+        let learned = self.saved.table.update_route(group, route);
         if self.status.missing.remove(group) {
             info!(target: "cfgserver::agent", group, "the cluster has the group now");
         }
-        if !matches!(learned, Learned::Older { .. }) && self.status.behind.remove(group) {
+        if !matches!(learned, RouteUpdate::Older { .. }) && self.status.behind.remove(group) {
             info!(target: "cfgserver::agent", group, version, "the node caught up");
         }
-        if !matches!(learned, Learned::Contradicts { .. }) {
+        if !matches!(learned, RouteUpdate::Conflicting { .. }) {
             self.status.contradicting.remove(group);
         }
         match learned {
-            Learned::New => {
+            RouteUpdate::New => {
                 info!(target: "cfgserver::agent", group, at = %to, version, "group found");
                 self.unsaved = true;
             }
-            Learned::Moved { from } => {
+            RouteUpdate::Moved { from } => {
                 info!(target: "cfgserver::agent", group, %from, %to, version, "primary moved");
                 let now = self.clock.wall();
                 self.saved.moved.insert(group.to_owned(), now);
                 self.status.moved.insert(group.to_owned(), now);
                 self.unsaved = true;
             }
-            Learned::Replicas => self.unsaved = true,
-            Learned::Same => self.unsaved |= known != Some(version),
-            Learned::Older { known } => {
+            RouteUpdate::Replicas => self.unsaved = true,
+            RouteUpdate::Same => self.unsaved |= known != Some(version),
+            RouteUpdate::Older { known } => {
                 if self.status.behind.insert(group.to_owned()) {
                     warn!(
                         target: "cfgserver::agent", group, at = %to, version, known,
@@ -192,7 +192,7 @@ impl Recorder {
                     );
                 }
             }
-            Learned::Contradicts { known } => {
+            RouteUpdate::Conflicting { known } => {
                 if self.status.contradicting.insert(group.to_owned()) {
                     error!(
                         target: "cfgserver::agent", group, at = %to, version, %known,
@@ -216,7 +216,7 @@ impl Recorder {
                     known.is_none_or(|known| (known.ip, known.port) != (server.ip, server.port))
                 });
                 let moved: Vec<String> = moved.map(|server| server.group.to_string()).collect();
-                if self.saved.table.learn_pool(*document) {
+                if self.saved.table.update_pool(*document) {
                     info!(target: "cfgserver::agent", pool, version, "new topology");
                 }
                 return moved;
@@ -316,6 +316,6 @@ impl Recorder {
     }
 
     fn publish_status(&self) {
-        publish(&self.board.following, &self.status);
+        publish(&self.board.tracking, &self.status);
     }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use cfgserver_client::replies::{Fields, Info, ReplyError, list, refusal};
+use cfgserver_client::replies::{Fields, Info, ReplyError, classify_error, list};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, Age, NodeId, Revision};
-use cfgserver_state::sentinel::errors::ReplyKind;
+use cfgserver_model::{Address, DurationMs, NodeId, Revision};
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 
 use crate::Route;
 use crate::follow::SwitchKind;
@@ -19,7 +19,7 @@ pub(super) struct NodeInfo {
     pub(super) cluster: String,
     pub(super) id: NodeId,
     /// Time since the node's last contact with a leader; `None` if it never had any.
-    pub(super) contact_ms: Option<Age>,
+    pub(super) contact_ms: Option<DurationMs>,
     /// Whether the node answers lookups.
     pub(super) ready: bool,
 }
@@ -27,7 +27,7 @@ pub(super) struct NodeInfo {
 impl NodeInfo {
     /// Reads the reply to INFO raft.
     pub(super) fn read(reply: &Reply) -> Result<Self, ReplyError> {
-        let info = Info::of(reply)?;
+        let info = Info::parse(reply)?;
         let cluster = info.cluster_id()?;
         Ok(Self {
             // A node that waits to be added to a cluster has an empty id.
@@ -47,10 +47,10 @@ pub(super) fn read_group(name: &str, reply: &Reply) -> Result<Option<Route>, Rep
     if let Reply::Error(text) = reply {
         return match is_unknown_group(text) {
             true => Ok(None),
-            false => Err(refusal(text)),
+            false => Err(classify_error(text)),
         };
     }
-    let fields = Fields::of(reply)?;
+    let fields = Fields::parse(reply)?;
     if fields.get("name") != Some(name) {
         return Err(ReplyError::Malformed(
             "the reply to SENTINEL MASTER is about another group",
@@ -78,7 +78,7 @@ pub(super) fn read_healthy_replicas(primary: Address, reply: &Reply) -> Result<B
     }
     let mut healthy = BTreeSet::new();
     for entry in list(reply, "the reply to SENTINEL REPLICAS is not a list")? {
-        let fields = Fields::of(entry)?;
+        let fields = Fields::parse(entry)?;
         let address = address(&fields).ok_or(ReplyError::Malformed("a replica has no valid address"))?;
         if address != primary && is_healthy(primary, &fields) {
             healthy.insert(address);
@@ -95,14 +95,14 @@ pub(super) fn read_members(primary: Address, reply: &Reply) -> BTreeSet<Address>
         _ => &[],
     };
     let member = |entry: &Reply| {
-        let fields = Fields::of(entry).ok()?;
+        let fields = Fields::parse(entry).ok()?;
         address(&fields).filter(|_| !is_quarantined(&fields))
     };
     entries.iter().filter_map(member).chain([primary]).collect()
 }
 
 fn is_unknown_group(error: &str) -> bool {
-    ReplyKind::of(error) == ReplyKind::NoSuchGroup
+    ErrorReplyKind::of(error) == ErrorReplyKind::NoSuchGroup
 }
 
 /// The address of an instance, if clients can connect to it.
@@ -155,7 +155,7 @@ pub(super) const COORDINATED_CHANNEL: &str = "+coordinated-failover";
 
 /// A message on a subscribed connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Message {
+pub(super) enum SubscriptionMessage {
     Subscribed,
     GroupEvent(String),
     /// The primary of this group is about to be replaced.
@@ -166,12 +166,12 @@ pub(super) enum Message {
     Other,
 }
 
-pub(super) fn read_message(frame: &Reply) -> Result<Message, ReplyError> {
+pub(super) fn read_message(frame: &Reply) -> Result<SubscriptionMessage, ReplyError> {
     const MALFORMED: ReplyError = ReplyError::Malformed("the subscription sent something else than a message");
     let parts = match frame {
         Reply::Array(parts) => parts.as_slice(),
-        Reply::Error(text) => return Err(refusal(text)),
-        Reply::Simple(_) => return Ok(Message::Other),
+        Reply::Error(text) => return Err(classify_error(text)),
+        Reply::Simple(_) => return Ok(SubscriptionMessage::Other),
         _ => return Err(MALFORMED),
     };
     match parts {
@@ -180,18 +180,24 @@ pub(super) fn read_message(frame: &Reply) -> Result<Message, ReplyError> {
             let (channel, payload) = (text(channel), text(payload));
             if POOL_CHANNELS.contains(&channel.as_str()) {
                 let pool = payload.split(' ').next().unwrap_or_default();
-                return Ok(Message::PoolEvent(pool.to_owned()));
+                return Ok(SubscriptionMessage::PoolEvent(pool.to_owned()));
             }
             Ok(match group_of_event(&channel, &payload) {
-                Some(group) if channel == SWITCH_CHANNEL => Message::SwitchBegins(group, SwitchKind::Failover),
-                Some(group) if channel == COORDINATED_CHANNEL => Message::SwitchBegins(group, SwitchKind::Coordinated),
-                Some(group) => Message::GroupEvent(group),
-                None => Message::Other,
+                Some(group) if channel == SWITCH_CHANNEL => {
+                    SubscriptionMessage::SwitchBegins(group, SwitchKind::Failover)
+                }
+                Some(group) if channel == COORDINATED_CHANNEL => {
+                    SubscriptionMessage::SwitchBegins(group, SwitchKind::Coordinated)
+                }
+                Some(group) => SubscriptionMessage::GroupEvent(group),
+                None => SubscriptionMessage::Other,
             })
         }
-        [Reply::Bulk(kind), Reply::Bulk(_)] if kind == "pong" => Ok(Message::Other),
+        [Reply::Bulk(kind), Reply::Bulk(_)] if kind == "pong" => Ok(SubscriptionMessage::Other),
         // The confirmation ends with the number of channels.
-        [Reply::Bulk(kind), Reply::Bulk(_), Reply::Integer(_)] if kind == "subscribe" => Ok(Message::Subscribed),
+        [Reply::Bulk(kind), Reply::Bulk(_), Reply::Integer(_)] if kind == "subscribe" => {
+            Ok(SubscriptionMessage::Subscribed)
+        }
         _ => Err(MALFORMED),
     }
 }
@@ -389,7 +395,7 @@ mod tests {
             let parts = ["message", channel, payload].map(Reply::bulk);
             read_message(&Reply::Array(parts.into()))
         };
-        let about = |group: &str| Ok(Message::GroupEvent(group.to_owned()));
+        let about = |group: &str| Ok(SubscriptionMessage::GroupEvent(group.to_owned()));
         assert_eq!(event("+switch-master", "g 10.0.0.1 1 10.0.0.1 2"), about("g"));
         assert_eq!(event("+monitor", "master g 10.0.0.1 1 quorum 2"), about("g"));
         assert_eq!(
@@ -398,18 +404,18 @@ mod tests {
         );
         assert_eq!(
             event("+sdown", "sentinel abc 10.0.0.1 2 @ g 10.0.0.1 1"),
-            Ok(Message::Other)
+            Ok(SubscriptionMessage::Other)
         );
-        assert_eq!(event("+sdown", ""), Ok(Message::Other));
+        assert_eq!(event("+sdown", ""), Ok(SubscriptionMessage::Other));
     }
 
     #[test]
     fn a_frame_that_is_no_message_is_refused() {
         let confirmed = Reply::Array(vec![Reply::bulk("subscribe"), Reply::bulk("+x"), Reply::Integer(1)]);
-        assert_eq!(read_message(&confirmed), Ok(Message::Subscribed));
+        assert_eq!(read_message(&confirmed), Ok(SubscriptionMessage::Subscribed));
         assert_eq!(
             read_message(&Reply::Array(vec![Reply::bulk("pong"), Reply::bulk("")])),
-            Ok(Message::Other)
+            Ok(SubscriptionMessage::Other)
         );
         for frame in [
             Reply::Null,

@@ -16,22 +16,22 @@ use cfgserver_io::clock::Clock;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{Instant, Revision, Timestamp};
-use cfgserver_state::proxies::{HANGS, NAMED, RESTS, char_word, is_localhost};
-use cfgserver_state::sentinel::errors::ReplyKind;
+use cfgserver_state::proxies::{COOLDOWN_PREFIX, HANGS_FLAG, NAMED_FLAG, char_sign_flag, is_localhost};
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use tracing::{debug, info, warn};
 
-use super::{Connector, FollowStatus, HANDSHAKE_LIMIT};
+use super::{Connector, HANDSHAKE_TIMEOUT, TrackerStatus};
 use crate::run::{Board, publish};
 
 /// Interval between reports while nothing changes.
-const REPEAT: Duration = Duration::from_secs(60);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between requests for a restart permit, and between retries after a failure.
-const ASK_AGAIN: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Backoff after a node has rejected a report.
-const REFUSED_AGAIN: Duration = Duration::from_secs(10);
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
 /// Timeout for deregistering the proxy. Short, because the agent is shutting down.
-const SIGN_OFF_LIMIT: Duration = Duration::from_millis(500);
-const REPLY_LIMIT: Duration = Duration::from_secs(5);
+const DEREGISTER_TIMEOUT: Duration = Duration::from_millis(500);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a restart permit is valid. Shorter than on the cluster's side, where expiry lets other
 /// proxies restart.
 const PERMISSION_MS: u64 = 10_000;
@@ -58,7 +58,7 @@ pub struct ProxyReport {
     /// Requests per second that the proxy sends to each cluster pool, where known.
     pub requests: BTreeMap<String, u64>,
     /// End of the cooldown after a recent restart. The proxy may not restart again before then.
-    pub rests_until: Option<Instant>,
+    pub cooldown_until: Option<Instant>,
 }
 
 /// The proxy's run state in a report.
@@ -74,11 +74,11 @@ pub enum ProxyState {
 
 /// Expiry of the cluster's permit to restart the proxy for a planned change; `None` if there is no
 /// permit.
-pub type Permission = Option<Instant>;
+pub type RestartPermit = Option<Instant>;
 
 /// Returns the node to report to and the time of connecting to it. The time reveals a restarted
 /// node, which has forgotten the proxy.
-fn followed(following: &FollowStatus) -> Option<(String, Option<Timestamp>)> {
+fn followed(following: &TrackerStatus) -> Option<(String, Option<Timestamp>)> {
     let node = following.node.clone().filter(|_| following.in_contact);
     node.map(|node| (node, following.connected_at))
 }
@@ -86,25 +86,25 @@ fn followed(following: &FollowStatus) -> Option<(String, Option<Timestamp>)> {
 /// Sends each new report and periodically repeats the last one, until the future is dropped.
 /// Resends immediately when the tracked node changes.
 pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
-    let (mut reports, mut following) = (board.report.subscribe(), board.following.subscribe());
+    let (mut reports, mut following) = (board.report.subscribe(), board.tracking.subscribe());
     let (mut known_as, mut is_warned) = (None::<String>, false);
     loop {
         let report = reports.borrow_and_update().clone();
         let present = followed(&following.borrow_and_update());
-        let mut pause = ASK_AGAIN;
+        let mut pause = RETRY_INTERVAL;
         if let (Some(report), Some((node, _))) = (&report, &present) {
             // The permission began at the latest when it was asked for.
             let until = clock.now().plus(PERMISSION_MS);
             let (mut own_address, mut of_connection) = (String::new(), String::new());
-            let request = |hosts: Hosts| {
+            let request = |hosts: LocalAddresses| {
                 own_address = address(&report.listen, hosts.own);
                 of_connection = address(&report.listen, hosts.of_connection);
                 report.request(&own_address, clock.now())
             };
             let mut reply = send(&connector, node, request).await;
             let mut sent = report.clone();
-            let is_malformed = |kind: ReplyKind| kind == ReplyKind::Generic || kind.is_unknown_request();
-            while matches!(&reply, Ok(Reply::Error(text)) if is_malformed(ReplyKind::of(text)))
+            let is_malformed = |kind: ErrorReplyKind| kind == ErrorReplyKind::Generic || kind.is_unknown_request();
+            while matches!(&reply, Ok(Reply::Error(text)) if is_malformed(ErrorReplyKind::of(text)))
                 && let Some(earlier) = sent.for_earlier_nodes()
             {
                 reply = send(&connector, node, |hosts| {
@@ -116,8 +116,8 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
             pause = match &reply {
                 Ok(Reply::Error(fault)) => {
                     let fault = printable(fault);
-                    let kind = ReplyKind::of(&fault);
-                    let lacks_login = kind.asks_for_login() || kind == ReplyKind::NotPermitted;
+                    let kind = ErrorReplyKind::of(&fault);
+                    let lacks_login = kind.requires_auth() || kind == ErrorReplyKind::NotPermitted;
                     if lacks_login && !std::mem::replace(&mut is_warned, true) {
                         warn!(
                             target: "cfgserver::agent", node, fault,
@@ -125,13 +125,13 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
                         );
                     }
                     debug!(target: "cfgserver::agent", node, fault, "report refused");
-                    REFUSED_AGAIN
+                    REFUSAL_BACKOFF
                 }
-                Ok(_) if report.state != ProxyState::Waits => REPEAT,
-                Ok(_) => ASK_AGAIN,
+                Ok(_) if report.state != ProxyState::Waits => REPORT_INTERVAL,
+                Ok(_) => RETRY_INTERVAL,
                 Err(fault) => {
                     debug!(target: "cfgserver::agent", node, fault, "report not sent");
-                    ASK_AGAIN
+                    RETRY_INTERVAL
                 }
             };
             if matches!(reply, Ok(Reply::Simple(_))) {
@@ -141,18 +141,18 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
                     // Otherwise it would count as another proxy, whose agent is silent.
                     forget(&connector, node, |_| former).await;
                     // To a node on this host both may be the same.
-                    pause = ASK_AGAIN;
+                    pause = RETRY_INTERVAL;
                 }
             }
             let may_restart = matches!(&reply, Ok(Reply::Simple(word)) if word == "go");
             if may_restart {
                 info!(target: "cfgserver::agent", node, "the cluster permits a restart of the proxy");
             }
-            publish(&board.permission, &may_restart.then_some(until));
+            publish(&board.restart_permit, &may_restart.then_some(until));
         }
-        let known = report.as_ref().map(ProxyReport::news);
+        let known = report.as_ref().map(ProxyReport::significant_part);
         tokio::select! {
-            Ok(_) = reports.wait_for(|report| report.as_ref().map(ProxyReport::news) != known) => {}
+            Ok(_) = reports.wait_for(|report| report.as_ref().map(ProxyReport::significant_part) != known) => {}
             Ok(_) = following.wait_for(|following| followed(following) != present) => {}
             () = tokio::time::sleep(pause) => {}
         }
@@ -161,33 +161,37 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
 
 /// Deregisters a proxy that has stopped together with its agent. Otherwise the cluster would treat
 /// it as a proxy whose agent is unreachable.
-pub async fn sign_off(connector: &Connector, following: &FollowStatus, report: &ProxyReport) {
+pub async fn deregister(connector: &Connector, following: &TrackerStatus, report: &ProxyReport) {
     let Some((node, _)) = followed(following) else { return };
     forget(connector, &node, |hosts| address(&report.listen, hosts.own)).await;
 }
 
 /// The IP addresses of this host.
-struct Hosts {
+struct LocalAddresses {
     /// The address that identifies this host in reports.
     own: IpAddr,
     /// The source address of the connection to the node.
     of_connection: IpAddr,
 }
 
-async fn forget(connector: &Connector, node: &str, proxy: impl FnOnce(Hosts) -> String) {
+async fn forget(connector: &Connector, node: &str, proxy: impl FnOnce(LocalAddresses) -> String) {
     let request = |hosts| request(&["CFG", "PROXY", "FORGET", &proxy(hosts)]);
-    match tokio::time::timeout(SIGN_OFF_LIMIT, send(connector, node, request)).await {
+    match tokio::time::timeout(DEREGISTER_TIMEOUT, send(connector, node, request)).await {
         Ok(Ok(Reply::Simple(_))) => {}
         _ => debug!(target: "cfgserver::agent", node, "the cluster does not know that the proxy has ended"),
     }
 }
 
-async fn send(connector: &Connector, node: &str, request: impl FnOnce(Hosts) -> Vec<Bytes>) -> Result<Reply, String> {
-    let mut connection = connector.open(node, HANDSHAKE_LIMIT).await?;
+async fn send(
+    connector: &Connector,
+    node: &str,
+    request: impl FnOnce(LocalAddresses) -> Vec<Bytes>,
+) -> Result<Reply, String> {
+    let mut connection = connector.open(node, HANDSHAKE_TIMEOUT).await?;
     let of_connection = connection.local()?.ip();
     let own = connector.own_host(of_connection).await;
-    let request = request(Hosts { own, of_connection });
-    connection.ask(request, REPLY_LIMIT).await
+    let request = request(LocalAddresses { own, of_connection });
+    connection.query(request, REPLY_TIMEOUT).await
 }
 
 impl ProxyReport {
@@ -208,20 +212,22 @@ impl ProxyReport {
             .iter()
             .map(|(pool, version)| (pool.as_str(), runs(pool, version)));
         let versions: Vec<(&str, String)> = versions.collect();
-        let rests = self.rests_until.map(|until| format!("{RESTS}{}", until.since(now)));
+        let rests = self
+            .cooldown_until
+            .map(|until| format!("{COOLDOWN_PREFIX}{}", until.since(now)));
         let mut words = vec!["CFG", "PROXY", "REPORT", address, self.kind, state];
         words.extend(versions.iter().flat_map(|(pool, version)| [*pool, version.as_str()]));
         words.extend(self.ejects.then_some("EJECTS"));
-        words.extend(self.hangs.then_some(HANGS));
-        words.extend(self.named.then_some(NAMED));
+        words.extend(self.hangs.then_some(HANGS_FLAG));
+        words.extend(self.named.then_some(NAMED_FLAG));
         words.extend(rests.as_deref());
-        words.extend(self.chars.map(char_word));
+        words.extend(self.chars.map(char_sign_flag));
         request(&words)
     }
 
     /// Returns the report with request rates zeroed, for deciding whether it must be sent
     /// immediately. Rates change constantly, so they wait for the next report.
-    fn news(&self) -> Self {
+    fn significant_part(&self) -> Self {
         let mut news = self.clone();
         news.requests.values_mut().for_each(|number| *number = 0);
         news
@@ -234,7 +240,7 @@ impl ProxyReport {
     /// immediately, so they receive them only after the restart cooldown.
     fn for_earlier_nodes(&self) -> Option<Self> {
         let mut report = self.clone();
-        if report.rests_until.take().is_some() && report.state != ProxyState::Fails {
+        if report.cooldown_until.take().is_some() && report.state != ProxyState::Fails {
             return None;
         }
         (report.hangs, report.named) = (false, false);

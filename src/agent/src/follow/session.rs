@@ -12,19 +12,19 @@ use cfgserver_client::replies::ReplyError;
 use cfgserver_model::Instant;
 
 use crate::NeededGroups;
-use crate::follow::pools::{Home, ask_for_owners, ask_for_pool};
+use crate::follow::pools::{ProxyLocation, query_owners, query_pool};
 use crate::follow::replies::{
-    COORDINATED_CHANNEL, Message, NodeInfo, POOL_CHANNELS, PRIMARY_CHANNELS, REPLICA_CHANNELS, SWITCH_CHANNEL,
-    read_group, read_healthy_replicas, read_members, read_message,
+    COORDINATED_CHANNEL, NodeInfo, POOL_CHANNELS, PRIMARY_CHANNELS, REPLICA_CHANNELS, SWITCH_CHANNEL,
+    SubscriptionMessage, read_group, read_healthy_replicas, read_members, read_message,
 };
-use crate::follow::{Candidate, Connection, Connector, Follower, HANDSHAKE_LIMIT, OpenSwitch, in_contact};
+use crate::follow::{CandidateNode, Connection, Connector, GroupTracker, HANDSHAKE_TIMEOUT, OpenSwitch, in_contact};
 
 /// Interval at which both connections are checked.
 const TICK_MS: u64 = 500;
 /// The agent leaves a node that does not respond for this long. Shorter than a failover takes: the
 /// node may have failed together with a primary, in which case another node has the new address.
-const SILENCE_MS: u64 = 1_500;
-const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
+const NODE_TIMEOUT_MS: u64 = 1_500;
+const NODE_TIMEOUT: Duration = Duration::from_millis(NODE_TIMEOUT_MS);
 /// Maximum number of groups looked up in one pipeline. Bounds the memory used by the replies.
 const GROUPS_AT_ONCE: usize = 64;
 /// Ticks between searches for a node in contact with a leader, while the current node is not.
@@ -32,7 +32,7 @@ const COMPARE_TICKS: u64 = 4;
 
 /// The connections to the tracked node, and the lookups pending on it.
 pub(super) struct Session<'f> {
-    follower: &'f mut Follower,
+    follower: &'f mut GroupTracker,
     index: usize,
     requests: Connection,
     subscription: Connection,
@@ -44,7 +44,7 @@ pub(super) struct Session<'f> {
     is_owner_due: bool,
     /// Id of the node's cluster.
     cluster: String,
-    home: Home,
+    home: ProxyLocation,
     needed: NeededGroups,
     /// When the oldest unanswered PING was sent on the subscription.
     unanswered_ping: Option<Instant>,
@@ -57,7 +57,7 @@ pub(super) struct Session<'f> {
 impl<'f> Session<'f> {
     /// Tracks the node until it fails. Returns `Ok` with a better node if this one loses contact
     /// with its leader while another has contact.
-    pub(super) async fn run(follower: &'f mut Follower, candidate: Candidate) -> Result<Candidate, String> {
+    pub(super) async fn run(follower: &'f mut GroupTracker, candidate: CandidateNode) -> Result<CandidateNode, String> {
         let mut session = Self::start(follower, candidate).await?;
         loop {
             if let Some(better) = session.step().await? {
@@ -66,8 +66,8 @@ impl<'f> Session<'f> {
         }
     }
 
-    async fn start(follower: &'f mut Follower, candidate: Candidate) -> Result<Self, String> {
-        let Candidate {
+    async fn start(follower: &'f mut GroupTracker, candidate: CandidateNode) -> Result<Self, String> {
+        let CandidateNode {
             index,
             connection,
             info,
@@ -77,7 +77,7 @@ impl<'f> Session<'f> {
             channels.extend(REPLICA_CHANNELS);
         }
         let subscription = subscribe(&follower.connector, &connection, &info, &channels).await?;
-        let home = follower.connector.home(&connection).await?;
+        let home = follower.connector.location(&connection).await?;
         let node = follower.nodes[index].to_string();
         let connected = follower.recorder.connected(&node, &info.cluster, in_contact(&info));
         connected.map_err(|foreign| foreign.to_string())?;
@@ -102,7 +102,7 @@ impl<'f> Session<'f> {
     }
 
     /// Looks up the groups that are due, then waits for the next event. Returns a better node if there is one.
-    async fn step(&mut self) -> Result<Option<Candidate>, String> {
+    async fn step(&mut self) -> Result<Option<CandidateNode>, String> {
         self.look_up_due().await?;
         let clock = self.follower.clock;
         // A flood of events must not delay the tick.
@@ -121,9 +121,9 @@ impl<'f> Session<'f> {
                 self.look_up_all();
             }
             () = clock.sleep_until(self.tick) => {
-                let is_late = |pinged: Instant| clock.now().since(pinged) >= SILENCE_MS;
+                let is_late = |pinged: Instant| clock.now().since(pinged) >= NODE_TIMEOUT_MS;
                 if self.unanswered_ping.is_some_and(is_late) {
-                    return Err(format!("no message on the subscription for {SILENCE_MS} ms"));
+                    return Err(format!("no message on the subscription for {NODE_TIMEOUT_MS} ms"));
                 }
                 return self.on_tick().await;
             }
@@ -132,19 +132,20 @@ impl<'f> Session<'f> {
     }
 
     /// Handles a Pub/Sub message, ignoring groups and pools that the output does not need.
-    fn take(&mut self, message: Message) {
+    fn take(&mut self, message: SubscriptionMessage) {
         match message {
-            Message::GroupEvent(group) if self.needed.groups.contains(&group) => _ = self.due.insert(group),
-            Message::SwitchBegins(group, kind) if self.needed.groups.contains(&group) => {
+            SubscriptionMessage::GroupEvent(group) if self.needed.groups.contains(&group) => _ = self.due.insert(group),
+            SubscriptionMessage::SwitchBegins(group, kind) if self.needed.groups.contains(&group) => {
                 let began_at = self.follower.clock.now();
                 let begun = OpenSwitch { kind, began_at };
-                let switching = &self.follower.board.switching;
+                let switching = &self.follower.board.open_switches;
                 switching.send_modify(|switching| _ = switching.insert(group, begun));
             }
-            Message::PoolEvent(pool) => {
+            SubscriptionMessage::PoolEvent(pool) => {
                 let known = &self.follower.recorder.saved.table.pools;
-                let is_it =
-                    |name: &&String| **name == pool || known.get(*name).is_some_and(|known| known.own_pool() == pool);
+                let is_it = |name: &&String| {
+                    **name == pool || known.get(*name).is_some_and(|known| known.effective_pool() == pool)
+                };
                 self.due_pools.extend(self.needed.pools.iter().filter(is_it).cloned());
             }
             _ => {}
@@ -159,15 +160,15 @@ impl<'f> Session<'f> {
     }
 
     /// Checks both connections, and looks for a better node when this one has no leader.
-    async fn on_tick(&mut self) -> Result<Option<Candidate>, String> {
+    async fn on_tick(&mut self) -> Result<Option<CandidateNode>, String> {
         let now = self.follower.clock.now();
         self.tick = now.plus(TICK_MS);
         self.ticks += 1;
         self.unanswered_ping.get_or_insert(now);
         let ping = [request(&["PING"])];
-        let sent = tokio::time::timeout(SILENCE, self.subscription.send(&ping)).await;
+        let sent = tokio::time::timeout(NODE_TIMEOUT, self.subscription.send(&ping)).await;
         sent.map_err(|_| "cannot send PING on the subscription".to_owned())??;
-        let info = self.requests.node_info(SILENCE).await?;
+        let info = self.requests.node_info(NODE_TIMEOUT).await?;
         self.check(&info)?;
         self.follower.recorder.replied(in_contact(&info));
         if now >= self.refresh {
@@ -196,13 +197,13 @@ impl<'f> Session<'f> {
     async fn look_up_due(&mut self) -> Result<(), String> {
         if std::mem::take(&mut self.is_owner_due) {
             let instances = self.needed.instances();
-            if let Some(owners) = ask_for_owners(&mut self.requests, &instances, SILENCE).await? {
+            if let Some(owners) = query_owners(&mut self.requests, &instances, NODE_TIMEOUT).await? {
                 self.due.extend(owners.values().flatten().cloned());
                 self.follower.recorder.saved.table.owners = owners;
             }
         }
         let asks_for_pools = !self.due_pools.is_empty();
-        self.ask_for_pools().await?;
+        self.query_due_pools().await?;
         if self.due.is_empty() && !self.needed.groups.is_empty() {
             if asks_for_pools {
                 self.follower.recorder.commit();
@@ -216,7 +217,7 @@ impl<'f> Session<'f> {
         }
         self.follower.recorder.commit();
         // After the commit, so that the delivery never sees a switch ended without its new address.
-        self.follower.board.switching.send_if_modified(|switching| {
+        self.follower.board.open_switches.send_if_modified(|switching| {
             let before = switching.len();
             switching.retain(|group, _| due.binary_search(group).is_err());
             switching.len() != before
@@ -230,16 +231,16 @@ impl<'f> Session<'f> {
     /// Queries the topology of the pools that are due. Groups whose primary has moved since their
     /// last lookup become due as well, so that a topology is never published with addresses older
     /// than its own.
-    async fn ask_for_pools(&mut self) -> Result<(), String> {
+    async fn query_due_pools(&mut self) -> Result<(), String> {
         let due: Vec<String> = std::mem::take(&mut self.due_pools).into_iter().collect();
         for pool in due {
             let known = self.follower.recorder.saved.table.pools.get(&pool);
-            let reply = ask_for_pool(
+            let reply = query_pool(
                 &mut self.requests,
                 (&self.cluster, &pool),
                 known.map(AsRef::as_ref),
                 &self.home,
-                SILENCE,
+                NODE_TIMEOUT,
             )
             .await?;
             let moved = self.follower.recorder.pool_replied(&pool, reply);
@@ -257,7 +258,7 @@ impl<'f> Session<'f> {
             std::iter::once(request(&["SENTINEL", "MASTER", group])).chain(replicas)
         };
         let requests: Vec<Vec<Bytes>> = groups.iter().flat_map(requests_for).collect();
-        let mut replies = self.requests.call(&requests, SILENCE).await?.into_iter();
+        let mut replies = self.requests.call(&requests, NODE_TIMEOUT).await?.into_iter();
         for group in groups {
             let primary = replies.next().ok_or("a reply is missing")?;
             let replicas = if needs_replicas(group) { replies.next() } else { None };
@@ -298,7 +299,7 @@ async fn add_channels(subscription: &mut Connection, channels: &[&str]) -> Resul
     let mut confirmed = 0;
     while confirmed < channels.len() {
         match read_message(&subscription.next().await?) {
-            Ok(Message::Subscribed) => confirmed += 1,
+            Ok(SubscriptionMessage::Subscribed) => confirmed += 1,
             // An event between two confirmations can be skipped: everything is looked up afterwards.
             Ok(_) => {}
             Err(refusal @ (ReplyError::Refused(_) | ReplyError::NotReady(_))) => return Ok(Some(refusal)),
@@ -315,8 +316,8 @@ async fn subscribe(
     info: &NodeInfo,
     channels: &[&str],
 ) -> Result<Connection, String> {
-    let mut subscription = connector.open(&requests.peer()?.to_string(), HANDSHAKE_LIMIT).await?;
-    let second = subscription.node_info(HANDSHAKE_LIMIT).await?;
+    let mut subscription = connector.open(&requests.peer()?.to_string(), HANDSHAKE_TIMEOUT).await?;
+    let second = subscription.node_info(HANDSHAKE_TIMEOUT).await?;
     if (second.id, &second.cluster) != (info.id, &info.cluster) {
         return Err("the address leads to more than one node".to_owned());
     }
@@ -330,9 +331,9 @@ async fn subscribe(
         add_channels(&mut subscription, POOL_CHANNELS).await?;
         Ok(())
     };
-    match tokio::time::timeout(HANDSHAKE_LIMIT, subscribing).await {
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, subscribing).await {
         Ok(Ok(())) => Ok(subscription),
         Ok(Err(fault)) => Err(fault),
-        Err(_) => Err(format!("no subscription within {} ms", HANDSHAKE_LIMIT.as_millis())),
+        Err(_) => Err(format!("no subscription within {} ms", HANDSHAKE_TIMEOUT.as_millis())),
     }
 }

@@ -7,29 +7,29 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use cfgserver_io::tasks::Tasks;
-use names::Way;
+use names::SwitchMethod;
 
-use super::command::Commands;
-use super::found::{FoundGroups, owner_of, to_find};
+use super::command::CommandRunner;
+use super::found::{DiscoveredGroups, discovery_candidates, owner_of};
 use super::hosts::{ResolvedHosts, host_names};
-use super::members::{Members, advice, condition, pools_of_replicas};
-use super::plan::{PresentServers, ServerGroups, full_name};
-use super::pools::FollowedPools;
-use super::status::Unfollowed;
+use super::members::{MemberHistory, advice, condition, pools_of_replicas};
+use super::plan::{CurrentServers, ServerGroups, full_name};
+use super::pools::TrackedPools;
+use super::status::UntrackedServer;
 use super::{clients, read_template, reshaped};
-use crate::config::WithoutReplica;
-use crate::follow::ask_for_pools;
-use crate::proxy_file::{Server, Template};
+use crate::config::ReadFallback;
+use crate::follow::query_pools;
+use crate::proxy_file::{ProxyServer, Template};
 use crate::state::read_state;
-use crate::{Config, NeededGroups, Process, Proxy, Table};
+use crate::{Config, NeededGroups, ProxyConfig, RestartMethod, RoutingTable};
 
 /// Lists the configured commands whose program does not exist. They would otherwise fail only at
 /// the first failover.
 pub fn missing_programs(config: &Config) -> Vec<String> {
     let proxy = config.proxy.iter().flat_map(|proxy| {
         let process = match &proxy.process {
-            Process::Restart(words) => ("restart", words),
-            Process::Run(words) => ("run", words),
+            RestartMethod::Restart(words) => ("restart", words),
+            RestartMethod::Run(words) => ("run", words),
         };
         [("check", &proxy.check), process]
     });
@@ -57,14 +57,14 @@ fn is_program(program: &str, folder: &Path) -> bool {
 /// could.
 async fn followed_pools(
     config: &Config,
-    proxy: &Proxy,
+    proxy: &ProxyConfig,
     source: &Template,
     present: Option<&Template>,
     hosts: ResolvedHosts,
     lines: &mut Vec<String>,
-) -> FollowedPools {
+) -> TrackedPools {
     let path = proxy.template.display();
-    let mut pools = FollowedPools::open(proxy.kind, &config.pools, &config.state_dir);
+    let mut pools = TrackedPools::open(proxy.kind, &config.pools, &config.state_dir);
     pools.hosts = hosts;
     let mut needed = NeededGroups::default();
     pools.add_needed(source, &mut needed);
@@ -73,11 +73,11 @@ async fn followed_pools(
     if needed.pools.is_empty() && needed.groups.is_empty() {
         return pools;
     }
-    let table = ask_for_pools(config, &needed).await.unwrap_or_else(|fault| {
+    let table = query_pools(config, &needed).await.unwrap_or_else(|fault| {
         lines.push(format!(
             "{path}: its pools are not compared with the cluster's: {fault}"
         ));
-        Table::default()
+        RoutingTable::default()
     });
     let of_replicas = pools_of_replicas(source, &by_name, &table, &pools.hosts);
     lines.extend(of_replicas.keys().map(|pool| format!("{path}: {}", advice(pool))));
@@ -97,17 +97,17 @@ async fn followed_pools(
 
 /// The result of `agent check`: how the proxy's pools and servers map to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Followed {
+pub struct MappingReport {
     /// One line per pool that tracks a cluster pool, per server in the proxy's config (with its
     /// group, or why it has none), and per group of the hook.
     pub lines: Vec<String>,
     /// Number of servers mapped to a group that the cluster does not have; 0 if no node replies.
-    pub astray: usize,
+    pub unmatched: usize,
 }
 
 /// Resolves the group of each server in the same way as the running agent, and describes the
 /// result.
-pub async fn followed_groups(config: &Config) -> anyhow::Result<Followed> {
+pub async fn check_mapping(config: &Config) -> anyhow::Result<MappingReport> {
     let (mut lines, mut astray) = (Vec::new(), 0);
     if let Some(proxy) = &config.proxy {
         let path = proxy.template.display();
@@ -123,43 +123,43 @@ pub async fn followed_groups(config: &Config) -> anyhow::Result<Followed> {
                 .without(&config.pools.for_reads, &template)
                 .with_reads(&config.pools, &template)
         };
-        let mut found = FoundGroups::open(&config.state_dir);
+        let mut found = DiscoveredGroups::open(&config.state_dir);
         let named = groups_by(&names);
-        let all = [&named, &groups_by(&found.with(&names))];
-        let commands = Commands {
+        let all = [&named, &groups_by(&found.merged_with(&names))];
+        let commands = CommandRunner {
             folder: config.folder().to_owned(),
             tasks: Tasks::default(),
         };
-        let way = Way::of(config, proxy, &commands).await;
+        let way = SwitchMethod::of(config, proxy, &commands).await;
         let members = match &way {
-            Way::Names => named.groups.values().cloned().collect(),
+            SwitchMethod::Names => named.groups.values().cloned().collect(),
             _ => Default::default(),
         };
         let needed = NeededGroups {
             members,
             groups: all.iter().flat_map(|groups| groups.groups.values().cloned()).collect(),
-            servers: to_find(&template, &named, &hosts),
+            servers: discovery_candidates(&template, &named, &hosts),
             ..NeededGroups::default()
         };
         let known = match needed.groups.is_empty() {
             true => None,
             // Why no node replies is said above.
-            false => ask_for_pools(config, &needed).await.ok(),
+            false => query_pools(config, &needed).await.ok(),
         };
         if let Some(known) = &known {
             found.update(&template, &named, known, &hosts);
         }
-        let by_name = groups_by(&found.with(&names));
-        let line_of = |server: &Server| {
-            let is = |other: &&Server| other.pool == server.pool && other.ring_name() == server.ring_name();
+        let by_name = groups_by(&found.merged_with(&names));
+        let line_of = |server: &ProxyServer| {
+            let is = |other: &&ProxyServer| other.pool == server.pool && other.ring_name() == server.ring_name();
             let line = source.servers().iter().find(is).map(|server| server.line);
             line.map_or_else(String::new, |line| format!(" line {line}"))
         };
         // Without a readable state, the check has less to go by. The agent reports an unreadable one when it starts.
         let table = read_state(&config.state_dir).unwrap_or_default().table;
-        let mut members = Members::open(&config.state_dir);
+        let mut members = MemberHistory::open(&config.state_dir);
         members.hosts.clone_from(&hosts);
-        let present = PresentServers::new(present.as_ref());
+        let present = CurrentServers::new(present.as_ref());
         let resolved = members.resolve(&template, &by_name, &present, &table);
         for (index, server) in template.servers().iter().enumerate() {
             if let Some(group) = resolved.groups.get(&index) {
@@ -184,11 +184,11 @@ pub async fn followed_groups(config: &Config) -> anyhow::Result<Followed> {
                     true => format!(" if {}", condition(server)),
                     false => String::new(),
                 };
-                let way = way.of_server(&template, server, group, known.as_ref().unwrap_or(&table));
+                let way = way.server_remark(&template, server, group, known.as_ref().unwrap_or(&table));
                 let reads = match resolved.reads.get(&index) {
                     None => "",
-                    Some(WithoutReplica::Unreachable) => " for reads",
-                    Some(WithoutReplica::Primary) => " for reads, and for writes while it has no replica",
+                    Some(ReadFallback::Unreachable) => " for reads",
+                    Some(ReadFallback::Primary) => " for reads, and for writes while it has no replica",
                 };
                 lines.push(format!(
                     "{path}{line}: {name} follows group {group}{reads}{way}{condition}"
@@ -199,7 +199,7 @@ pub async fn followed_groups(config: &Config) -> anyhow::Result<Followed> {
         for (line, remark) in source.remarks().into_iter().chain(source.ejecting_pools()) {
             lines.push(format!("{path} line {line}: {remark}"));
         }
-        for Unfollowed { server, reason } in &resolved.unfollowed {
+        for UntrackedServer { server, reason } in &resolved.untracked {
             lines.push(format!("{path}: {server} is not followed: {reason}"));
         }
     }
@@ -209,5 +209,8 @@ pub async fn followed_groups(config: &Config) -> anyhow::Result<Followed> {
         None if hook.is_some() => lines.push("hook: runs for the groups of the proxy's file".to_owned()),
         None => {}
     }
-    Ok(Followed { lines, astray })
+    Ok(MappingReport {
+        lines,
+        unmatched: astray,
+    })
 }

@@ -21,25 +21,25 @@ use std::path::Path;
 use std::time::Duration;
 
 use cfgserver_client::pending_file::{self, PendingFile};
-use cfgserver_model::pools::Clients;
+use cfgserver_model::pools::PoolAllowlist;
 use cfgserver_model::text::count;
 use tracing::{info, warn};
 
 use crate::config::BDRP_SERVICES;
-use crate::{PoolDocument, Process, Proxy, ProxyKind};
+use crate::{ProxyConfig, ProxyKind, RestartMethod, TrackedTopology};
 
 const HEAD: &str = "# Written by cfgserver agent: change clients in the fleet file.\n";
 
 /// The client allowlist of one BDRP process.
 #[derive(Debug)]
-pub(super) struct ClientList {
-    proxy: Proxy,
+pub(super) struct BdrpAllowlist {
+    proxy: ProxyConfig,
     /// Why the proxy does not admit exactly the clients configured for its pools.
     fault: Option<String>,
 }
 
-impl ClientList {
-    pub(super) fn new(proxy: &Proxy) -> Self {
+impl BdrpAllowlist {
+    pub(super) fn new(proxy: &ProxyConfig) -> Self {
         Self {
             proxy: proxy.clone(),
             fault: None,
@@ -48,7 +48,7 @@ impl ClientList {
 
     /// Rewrites the allowlist if the pools' clients have changed. On error the old list stays in
     /// place.
-    pub(super) fn update(&mut self, pools: Result<Vec<&PoolDocument>, String>) {
+    pub(super) fn update(&mut self, pools: Result<Vec<&TrackedTopology>, String>) {
         let fault = match &self.proxy.clients_file {
             None => remarks(&self.proxy, pools).pop(),
             Some(file) => {
@@ -74,7 +74,7 @@ fn stays(file: &Path, fault: &str) -> String {
 
 /// Returns the clients shared by all pools of the process. Fails if a pool tracks no cluster pool,
 /// because it would lose its current clients.
-fn common(pools: Result<Vec<&PoolDocument>, String>) -> Result<&Clients, String> {
+fn common(pools: Result<Vec<&TrackedTopology>, String>) -> Result<&PoolAllowlist, String> {
     let pools = pools.map_err(|fault| format!("{fault}, and BDRP has one list for all pools of a process"))?;
     let first = *pools.first().ok_or("the proxy's file has no pool")?;
     if let Some(other) = pools.iter().find(|other| other.clients != first.clients) {
@@ -96,7 +96,7 @@ fn common(pools: Result<Vec<&PoolDocument>, String>) -> Result<&Clients, String>
     Ok(&first.clients)
 }
 
-fn text(clients: &Clients) -> String {
+fn text(clients: &PoolAllowlist) -> String {
     let mut text = HEAD.to_owned();
     for (address, rights) in clients.addresses() {
         // Writing to a String cannot fail.
@@ -106,7 +106,7 @@ fn text(clients: &Clients) -> String {
 }
 
 /// Replaces the allowlist if it differs. New files get the owner and mode of `model`.
-fn write(file: &Path, clients: &Clients, model: &Path) -> Result<(), String> {
+fn write(file: &Path, clients: &PoolAllowlist, model: &Path) -> Result<(), String> {
     let services = file.with_file_name(BDRP_SERVICES);
     if !services.exists() {
         let new = PendingFile::write(&services, b"", model);
@@ -139,7 +139,7 @@ fn set_later_date(new: &Path, old: &Path) -> io::Result<()> {
 }
 
 /// Returns the `agent check` findings about the clients of these pools.
-pub(super) fn remarks(proxy: &Proxy, pools: Result<Vec<&PoolDocument>, String>) -> Vec<String> {
+pub(super) fn remarks(proxy: &ProxyConfig, pools: Result<Vec<&TrackedTopology>, String>) -> Vec<String> {
     let Some(file) = &proxy.clients_file else {
         let mut known = pools.iter().flatten();
         let Some(pool) = known.find(|pool| !pool.clients.is_empty()) else {
@@ -157,7 +157,7 @@ pub(super) fn remarks(proxy: &Proxy, pools: Result<Vec<&PoolDocument>, String>) 
         Err(fault) => stays(file, &fault),
     }];
     let name = file.file_name().map(|name| name.to_string_lossy());
-    if let (Process::Run(words), Some(name)) = (&proxy.process, name)
+    if let (RestartMethod::Run(words), Some(name)) = (&proxy.process, name)
         && !words.iter().any(|word| word.contains(name.as_ref()))
     {
         remarks.push(format!(

@@ -20,11 +20,11 @@ use crate::config::FILE_PLACEHOLDER;
 /// Number of trailing output bytes to keep.
 const OUTPUT_BYTES_MAX: usize = 2_048;
 /// Timeout for reading the remaining output after the command has exited.
-const OUTPUT_LIMIT: Duration = Duration::from_millis(100);
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Runs external commands in a fixed working directory.
 #[derive(Clone)]
-pub(super) struct Commands {
+pub(super) struct CommandRunner {
     /// Working directory.
     pub(super) folder: PathBuf,
     pub(super) tasks: Tasks,
@@ -32,14 +32,14 @@ pub(super) struct Commands {
 
 /// One invocation of an external command.
 #[derive(Default)]
-pub(super) struct Job<'a> {
+pub(super) struct CommandInvocation<'a> {
     /// The program and its arguments.
-    pub(super) words: &'a [String],
+    pub(super) args: &'a [String],
     /// The path to substitute for `{file}`.
     pub(super) file: Option<&'a Path>,
     /// Standard input.
     pub(super) input: Vec<u8>,
-    pub(super) limit: Duration,
+    pub(super) timeout: Duration,
     /// On timeout, kill only the command rather than its whole process group.
     pub(super) spares_group: bool,
 }
@@ -65,11 +65,11 @@ pub(super) fn prepare(words: &[String], folder: &Path) -> Command {
     command
 }
 
-impl Commands {
+impl CommandRunner {
     /// Runs a command to completion and returns the tail of its output. An error is one line with
     /// the exit status and the same tail.
-    pub(super) async fn run(&self, job: Job<'_>) -> Result<String, String> {
-        let words = expand(job.words, job.file);
+    pub(super) async fn run(&self, job: CommandInvocation<'_>) -> Result<String, String> {
+        let words = expand(job.args, job.file);
         let name = words.join(" ");
         let mut child = prepare(&words, &self.folder)
             .stdin(Stdio::piped())
@@ -78,12 +78,12 @@ impl Commands {
             .kill_on_drop(!job.spares_group)
             .spawn()
             .map_err(|error| format!("cannot run '{name}': {error}"))?;
-        let output = Output::default();
+        let output = OutputTail::default();
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let (one, two) = (output.clone(), output.clone());
         let mut reading = Box::pin(async move { _ = tokio::join!(one.read(stdout), two.read(stderr)) });
         let mut writing = Box::pin(write(child.stdin.take(), job.input));
-        let mut deadline = Box::pin(tokio::time::sleep(job.limit));
+        let mut deadline = Box::pin(tokio::time::sleep(job.timeout));
         let (mut read, mut written) = (false, false);
         let status = loop {
             tokio::select! {
@@ -96,14 +96,14 @@ impl Commands {
         if status.is_none() {
             kill(&mut child, !job.spares_group).await;
         }
-        if !read && tokio::time::timeout(OUTPUT_LIMIT, &mut reading).await.is_err() {
+        if !read && tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, &mut reading).await.is_err() {
             self.tasks.spawn_until_stopped("output", reading);
         }
         let fault = match status {
             Some(Ok(status)) if status.success() => return Ok(output.text()),
             Some(Ok(status)) => describe(status),
             Some(Err(error)) => format!("was lost: {error}"),
-            None => format!("took longer than {} ms and was killed", job.limit.as_millis()),
+            None => format!("took longer than {} ms and was killed", job.timeout.as_millis()),
         };
         Err(match output.text() {
             text if text.is_empty() => format!("'{name}' {fault}"),
@@ -153,9 +153,9 @@ async fn write(stdin: Option<ChildStdin>, input: Vec<u8>) {
 
 /// The last bytes of a command's output.
 #[derive(Clone, Default)]
-struct Output(Arc<Mutex<Vec<u8>>>);
+struct OutputTail(Arc<Mutex<Vec<u8>>>);
 
-impl Output {
+impl OutputTail {
     async fn read(&self, from: Option<impl AsyncRead + Unpin>) {
         let Some(mut from) = from else { return };
         let mut piece = vec![0; OUTPUT_BYTES_MAX];

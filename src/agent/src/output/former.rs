@@ -25,49 +25,49 @@ use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, Age, HostPort, Instant};
-use cfgserver_redis::{Link, LinkError, auth, request};
+use cfgserver_model::{Address, DurationMs, HostPort, Instant};
+use cfgserver_redis::{Link, LinkError, auth_request, request};
 use futures_util::future::join_all;
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
-use super::sockets::Owner;
+use super::sockets::SocketOwner;
 
 /// How long to keep scanning for connections to a former primary, since one may be opened while the
 /// name changes.
-const LOOK_FOR_MS: Age = 2_000;
+const WATCH_WINDOW_MS: DurationMs = 2_000;
 /// Killing connections counts as ineffective if some still exist after this long.
-const FUTILE_MS: Age = 2_000;
+const FUTILE_MS: DurationMs = 2_000;
 /// Interval between scans, by time since the last change. Short at first, while clients are
 /// waiting.
-const PAUSES: [(Age, Duration); 4] = [
+const SCAN_INTERVALS: [(DurationMs, Duration); 4] = [
     (100, Duration::from_millis(10)),
     (500, Duration::from_millis(50)),
     (10_000, Duration::from_millis(250)),
-    (Age::MAX, Duration::from_secs(5)),
+    (DurationMs::MAX, Duration::from_secs(5)),
 ];
-const CALL_LIMIT: Duration = Duration::from_millis(500);
+const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A replaced primary, with the settings that the proxy used to connect to it.
 #[derive(Clone, Debug)]
-pub(super) struct Former {
+pub(super) struct FormerPrimary {
     pub(super) address: Address,
     /// The pool's `redis_auth`; empty if unset.
     pub(super) password: String,
     /// The pool's `timeout`; 0 if unset.
-    pub(super) timeout_ms: Age,
+    pub(super) timeout_ms: DurationMs,
     /// The connections to close, if other host names still resolve to this address; `None` closes
     /// all.
     pub(super) connections: Option<BTreeSet<SocketAddr>>,
 }
 
 /// For each former primary that responds, the time of the first CLIENT KILL.
-type Answering = BTreeMap<Address, Instant>;
+type FirstKillTimes = BTreeMap<Address, Instant>;
 
 /// Why the proxy must be restarted to leave a former primary. Variants are ordered by severity,
 /// most severe last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stay {
+pub(super) enum RestartReason {
     /// Connections to a former primary stay open.
     Open,
     /// The proxy keeps opening new connections: the name still resolves to the former address, and
@@ -84,11 +84,11 @@ pub(super) struct FormerConnections(Arc<FormerPrimaryState>);
 #[derive(Default)]
 struct FormerPrimaryState {
     /// The former primaries, each with the time at which it was replaced.
-    formers: Mutex<BTreeMap<Address, (Former, Instant)>>,
+    formers: Mutex<BTreeMap<Address, (FormerPrimary, Instant)>>,
     /// The proxy's listen address, as written in its config.
     listen: Mutex<String>,
     has_new: Notify,
-    must_restart: Mutex<Option<Stay>>,
+    must_restart: Mutex<Option<RestartReason>>,
 }
 
 impl FormerConnections {
@@ -100,7 +100,7 @@ impl FormerConnections {
     }
 
     /// Returns and clears the reason for a proxy restart, if one arose since the last call.
-    pub(super) fn take_must_restart(&self) -> Option<Stay> {
+    pub(super) fn take_must_restart(&self) -> Option<RestartReason> {
         lock(&self.0.must_restart).take()
     }
 
@@ -108,14 +108,20 @@ impl FormerConnections {
     /// during the restart is not an error.
     pub(super) fn forget(&self) {
         lock(&self.0.formers).clear();
-        lock(&self.0.must_restart).take_if(|stay| *stay != Stay::Reopened);
+        lock(&self.0.must_restart).take_if(|stay| *stay != RestartReason::Reopened);
         self.0.has_new.notify_one();
     }
 
     /// Schedules closing the connections to `new` of the proxy that listens on `listen`.
     /// Connections to `present`, the addresses that names currently resolve to, are kept: a primary
     /// may have just moved back.
-    pub(super) fn close(&self, new: Vec<Former>, present: &BTreeSet<Address>, listen: Option<&str>, now: Instant) {
+    pub(super) fn close(
+        &self,
+        new: Vec<FormerPrimary>,
+        present: &BTreeSet<Address>,
+        listen: Option<&str>,
+        now: Instant,
+    ) {
         listen.unwrap_or_default().clone_into(&mut lock(&self.0.listen));
         let mut formers = lock(&self.0.formers);
         formers.retain(|address, (former, _)| former.connections.is_some() || !present.contains(address));
@@ -132,14 +138,14 @@ impl FormerConnections {
 
 /// Returns the local endpoints of the proxy's connections to each of these addresses.
 pub(super) fn connections(listen: Option<&str>, to: &BTreeSet<Address>) -> BTreeMap<Address, BTreeSet<SocketAddr>> {
-    let owner = listen.and_then(Owner::of).filter(|_| !to.is_empty());
+    let owner = listen.and_then(SocketOwner::of).filter(|_| !to.is_empty());
     owner.map(|owner| owner.connections(to)).unwrap_or_default()
 }
 
 impl FormerPrimaryState {
     async fn run(self: Arc<Self>, clock: Clock, changed: Arc<Notify>) {
         let (mut proxy, mut was_seen) = (None, false);
-        let mut answering = Answering::new();
+        let mut answering = FirstKillTimes::new();
         loop {
             self.has_new.notified().await;
             // In advance: it takes a look at every process of the host.
@@ -155,17 +161,17 @@ impl FormerPrimaryState {
                     changed.notify_one();
                 }
                 let age = clock.now().since(last);
-                let pause = PAUSES.iter().find(|(until, _)| age < *until);
-                let pause = pause.map_or(CALL_LIMIT, |(_, pause)| *pause);
+                let pause = SCAN_INTERVALS.iter().find(|(until, _)| age < *until);
+                let pause = pause.map_or(CALL_TIMEOUT, |(_, pause)| *pause);
                 let _ = tokio::time::timeout(pause, self.has_new.notified()).await;
             }
         }
     }
 
-    fn find(&self, proxy: &mut Option<Owner>) {
-        if proxy.as_ref().is_none_or(Owner::has_ended) {
+    fn find(&self, proxy: &mut Option<SocketOwner>) {
+        if proxy.as_ref().is_none_or(SocketOwner::has_exited) {
             let listen = lock(&self.listen).clone();
-            *proxy = Owner::of(&listen);
+            *proxy = SocketOwner::of(&listen);
         }
     }
 
@@ -179,16 +185,16 @@ impl FormerPrimaryState {
     fn miss(&self, was_seen: bool, now: Instant) {
         let mut formers = lock(&self.formers);
         let before = formers.len();
-        formers.retain(|_, (_, since)| now.since(*since) < LOOK_FOR_MS);
+        formers.retain(|_, (_, since)| now.since(*since) < WATCH_WINDOW_MS);
         if formers.len() < before && !was_seen {
             warn!(target: "cfgserver::agent", "the connections of the proxy cannot be seen, restarting it");
-            *lock(&self.must_restart) = Some(Stay::Unseen);
+            *lock(&self.must_restart) = Some(RestartReason::Unseen);
         }
     }
 
     /// Kills the open connections, and eventually forgets addresses that have none.
-    async fn look(&self, proxy: &Owner, answering: &mut Answering, now: Instant) {
-        let formers: Vec<(Former, Instant)> = lock(&self.formers).values().cloned().collect();
+    async fn look(&self, proxy: &SocketOwner, answering: &mut FirstKillTimes, now: Instant) {
+        let formers: Vec<(FormerPrimary, Instant)> = lock(&self.formers).values().cloned().collect();
         let mut open = proxy.connections(&formers.iter().map(|(former, _)| former.address).collect());
         for (former, _) in &formers {
             if let (Some(own), Some(open)) = (&former.connections, open.get_mut(&former.address)) {
@@ -200,42 +206,42 @@ impl FormerPrimaryState {
             let open = open.get(&former.address)?;
             Some(async { (former.address, kill(former, open).await) })
         });
-        let killed: BTreeMap<Address, Killed> = join_all(kills).await.into_iter().collect();
+        let killed: BTreeMap<Address, KillOutcome> = join_all(kills).await.into_iter().collect();
         let mut known = lock(&self.formers);
         answering.retain(|address, first| {
             let is_same_change = known.get(address).is_some_and(|(_, since)| since <= first);
-            is_same_change && !matches!(killed.get(address), Some(Killed::Silent | Killed::Ended))
+            is_same_change && !matches!(killed.get(address), Some(KillOutcome::Unreachable | KillOutcome::Ended))
         });
         for (former, since) in formers {
             let (address, age) = (former.address, now.since(since));
-            let late = age >= former.timeout_ms + LOOK_FOR_MS;
+            let late = age >= former.timeout_ms + WATCH_WINDOW_MS;
             let why = match killed.get(&address) {
                 None => {
                     // The proxy opens a connection only for a request, so that many looks find none.
                     let may_reopen = answering
                         .get(&address)
-                        .is_some_and(|first| now.since(*first) < FUTILE_MS + LOOK_FOR_MS);
-                    if age >= LOOK_FOR_MS && !may_reopen {
+                        .is_some_and(|first| now.since(*first) < FUTILE_MS + WATCH_WINDOW_MS);
+                    if age >= WATCH_WINDOW_MS && !may_reopen {
                         known.remove(&address);
                     }
                     continue;
                 }
-                Some(Killed::Some(connections)) => {
+                Some(KillOutcome::Some(connections)) => {
                     if *connections > 0 {
                         info!(target: "cfgserver::agent", %address, connections, "connections to a former primary closed");
                     }
                     // A primary that hung may answer late, and has closed the connections all the same.
                     let is_futile = now.since(*answering.entry(address).or_insert(now)) >= FUTILE_MS;
                     is_futile.then(|| match connections {
-                        0 => (Stay::Open, "it does not know the connections".to_owned()),
-                        _ => (Stay::Reopened, "they are opened again and again".to_owned()),
+                        0 => (RestartReason::Open, "it does not know the connections".to_owned()),
+                        _ => (RestartReason::Reopened, "they are opened again and again".to_owned()),
                     })
                 }
-                Some(Killed::Refused(why)) => Some((Stay::Open, why.clone())),
-                Some(Killed::Ended) => None,
+                Some(KillOutcome::Refused(why)) => Some((RestartReason::Open, why.clone())),
+                Some(KillOutcome::Ended) => None,
                 // Its next request ends an idle connection.
-                Some(Killed::Silent) => (late && former.timeout_ms == 0)
-                    .then(|| (Stay::Open, "it hangs, and the pool has no timeout".to_owned())),
+                Some(KillOutcome::Unreachable) => (late && former.timeout_ms == 0)
+                    .then(|| (RestartReason::Open, "it hangs, and the pool has no timeout".to_owned())),
             };
             if let Some((stay, why)) = why.filter(|_| known.remove(&address).is_some()) {
                 warn!(target: "cfgserver::agent", %address, why, "the proxy stays connected to a former primary, restarting it");
@@ -247,28 +253,28 @@ impl FormerPrimaryState {
 }
 
 /// The result of sending CLIENT KILL to a former primary.
-enum Killed {
+enum KillOutcome {
     Some(usize),
     /// The instance has none of the connections, and no NAT gateway hides their addresses.
     Ended,
     Refused(String),
-    Silent,
+    Unreachable,
 }
 
 /// Sends CLIENT KILL to the former primary for each connection in `open`.
-async fn kill(former: &Former, open: &BTreeSet<SocketAddr>) -> Killed {
+async fn kill(former: &FormerPrimary, open: &BTreeSet<SocketAddr>) -> KillOutcome {
     let place = HostPort {
         host: former.address.ip.to_string(),
         port: former.address.port,
     };
-    let login = auth("", former.password.as_bytes());
+    let login = auth_request("", former.password.as_bytes());
     let requests: Vec<_> = open
         .iter()
         .map(|own| request(["CLIENT", "KILL", &own.to_string()]))
         .chain([request(["CLIENT", "INFO"])])
         .collect();
-    let answers = match Link::dial(&place, None, login, CALL_LIMIT).await {
-        Ok(mut link) => link.call(&requests, CALL_LIMIT).await,
+    let answers = match Link::dial(&place, None, login, CALL_TIMEOUT).await {
+        Ok(mut link) => link.call(&requests, CALL_TIMEOUT).await,
         Err(error) => Err(error),
     };
     match answers {
@@ -284,13 +290,13 @@ async fn kill(former: &Former, open: &BTreeSet<SocketAddr>) -> Killed {
                 .filter(|answer| !matches!(answer, Reply::Error(_)))
                 .count();
             match refusal {
-                Some(why) => Killed::Refused(why),
-                None if closed == 0 && is_direct => Killed::Ended,
-                None => Killed::Some(closed),
+                Some(why) => KillOutcome::Refused(why),
+                None if closed == 0 && is_direct => KillOutcome::Ended,
+                None => KillOutcome::Some(closed),
             }
         }
-        Err(error @ (LinkError::Auth(_) | LinkError::Certificate(_))) => Killed::Refused(error.to_string()),
-        Err(_) => Killed::Silent,
+        Err(error @ (LinkError::Auth(_) | LinkError::Certificate(_))) => KillOutcome::Refused(error.to_string()),
+        Err(_) => KillOutcome::Unreachable,
     }
 }
 

@@ -13,20 +13,20 @@ use tracing::info;
 
 use super::hosts::{ResolvedHosts, ServerEndpoint};
 use super::plan::{ServerGroups, full_name};
-use crate::Table;
-use crate::proxy_file::{Server, Template};
+use crate::RoutingTable;
+use crate::proxy_file::{ProxyServer, Template};
 use crate::state::SavedFile;
 
 /// Server-to-group mappings discovered by address, persisted on disk.
 #[derive(Debug)]
-pub(super) struct FoundGroups {
+pub(super) struct DiscoveredGroups {
     file: SavedFile,
     /// The discovered group of each `pool/server`.
-    known: BTreeMap<String, Found>,
+    known: BTreeMap<String, DiscoveredGroup>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Found {
+struct DiscoveredGroup {
     /// Name of the server.
     server: String,
     group: String,
@@ -34,7 +34,7 @@ struct Found {
     address: String,
 }
 
-impl FoundGroups {
+impl DiscoveredGroups {
     pub(super) fn open(state_dir: &Path) -> Self {
         let file = SavedFile::new(state_dir, "found.json");
         let known = file.load().unwrap_or_default();
@@ -47,9 +47,10 @@ impl FoundGroups {
 
     /// Returns the `pool/server` to group mapping `names`, extended with the discovered groups. A
     /// mapping from the operator or from a cluster pool takes precedence.
-    pub(super) fn with(&self, names: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-        let is_free =
-            |(full, found): &(&String, &Found)| !names.contains_key(*full) && !names.contains_key(&found.server);
+    pub(super) fn merged_with(&self, names: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+        let is_free = |(full, found): &(&String, &DiscoveredGroup)| {
+            !names.contains_key(*full) && !names.contains_key(&found.server)
+        };
         let found = self.known.iter().filter(is_free);
         let found = found.map(|(full, found)| (full.clone(), found.group.clone()));
         names.clone().into_iter().chain(found).collect()
@@ -61,7 +62,7 @@ impl FoundGroups {
         &mut self,
         template: &Template,
         by_name: &ServerGroups,
-        table: &Table,
+        table: &RoutingTable,
         hosts: &ResolvedHosts,
     ) -> bool {
         let mut known = BTreeMap::new();
@@ -85,7 +86,7 @@ impl FoundGroups {
             if before.is_none() {
                 info!(target: "cfgserver::agent", server = full, address = server.address, group, "group found by the address");
             }
-            let found = Found {
+            let found = DiscoveredGroup {
                 server: server.name.clone().unwrap_or_default(),
                 group,
                 address: server.address.clone(),
@@ -99,7 +100,7 @@ impl FoundGroups {
 }
 
 /// Returns the group that owns one of these instances.
-fn owner<'t>(addresses: &[Address], table: &'t Table) -> Option<&'t String> {
+fn owner<'t>(addresses: &[Address], table: &'t RoutingTable) -> Option<&'t String> {
     let mut owners = addresses
         .iter()
         .filter_map(|address| table.owners.get(address)?.as_ref());
@@ -107,18 +108,18 @@ fn owner<'t>(addresses: &[Address], table: &'t Table) -> Option<&'t String> {
 }
 
 /// Returns the group that has an instance at the server's address.
-pub(super) fn owner_of(server: &Server, table: &Table, hosts: &ResolvedHosts) -> Option<String> {
+pub(super) fn owner_of(server: &ProxyServer, table: &RoutingTable, hosts: &ResolvedHosts) -> Option<String> {
     owner(&addresses(server, hosts), table).cloned()
 }
 
 /// Returns the group that owns the server's address, unless the server is meant to track the group
 /// `named`.
 fn find(
-    server: &Server,
+    server: &ProxyServer,
     (named, is_shared): (&str, bool),
     addresses: &[Address],
     for_writes: &BTreeSet<&str>,
-    table: &Table,
+    table: &RoutingTable,
 ) -> Option<String> {
     let owner = owner(addresses, table).filter(|owner| *owner != named)?;
     let made = format!("{}-{}", server.pool, server.name.as_deref().unwrap_or_default());
@@ -133,10 +134,10 @@ fn find(
 fn pools_for_writes<'t>(
     template: &'t Template,
     by_name: &ServerGroups,
-    table: &Table,
+    table: &RoutingTable,
     hosts: &ResolvedHosts,
 ) -> BTreeSet<&'t str> {
-    let is_primary = |server: &&Server| {
+    let is_primary = |server: &&ProxyServer| {
         let addresses = addresses(server, hosts);
         let route = owner(&addresses, table).and_then(|owner| table.routes.get(owner));
         route.is_some_and(|route| addresses.contains(&route.primary))
@@ -145,16 +146,16 @@ fn pools_for_writes<'t>(
     servers.filter(is_primary).map(|server| server.pool.as_str()).collect()
 }
 
-fn addresses(server: &Server, hosts: &ResolvedHosts) -> Vec<Address> {
-    match hosts.place(server) {
-        ServerEndpoint::At(addresses) => addresses,
-        ServerEndpoint::Unresolved(_) | ServerEndpoint::LookedUp | ServerEndpoint::Nowhere => Vec::new(),
+fn addresses(server: &ProxyServer, hosts: &ResolvedHosts) -> Vec<Address> {
+    match hosts.endpoint(server) {
+        ServerEndpoint::Resolved(addresses) => addresses,
+        ServerEndpoint::Unresolved(_) | ServerEndpoint::Pending | ServerEndpoint::NoHost => Vec::new(),
     }
 }
 
 /// Returns the groups that servers are matched to by name alone, with those servers' addresses,
 /// which may belong to other groups.
-pub(super) fn to_find(
+pub(super) fn discovery_candidates(
     template: &Template,
     by_name: &ServerGroups,
     hosts: &ResolvedHosts,
@@ -177,10 +178,15 @@ mod tests {
     const TEXT: &str = "orders:\n  servers:\n   - 10.0.0.1:1:1 a\n";
 
     /// What is found for the server `orders/a`, with these groups and the groups of instances.
-    fn update(found: &mut FoundGroups, text: &str, groups: &[(&str, &str)], owners: &[(&str, &str)]) -> Option<String> {
+    fn update(
+        found: &mut DiscoveredGroups,
+        text: &str,
+        groups: &[(&str, &str)],
+        owners: &[(&str, &str)],
+    ) -> Option<String> {
         let template = Template::parse(text, ProxyKind::Nutcracker).unwrap();
         let by_name = ServerGroups::by_name(&template, ProxyKind::Nutcracker, &BTreeMap::new());
-        let mut table = Table::default();
+        let mut table = RoutingTable::default();
         for (group, primary) in groups {
             let route = Route {
                 primary: primary.parse().unwrap(),
@@ -194,11 +200,11 @@ mod tests {
             table.owners.insert(address.parse().unwrap(), group);
         }
         found.update(&template, &by_name, &table, &ResolvedHosts::default());
-        found.with(&BTreeMap::new()).remove("orders/a")
+        found.merged_with(&BTreeMap::new()).remove("orders/a")
     }
 
-    fn new() -> FoundGroups {
-        FoundGroups::open(Path::new("/nonexistent"))
+    fn new() -> DiscoveredGroups {
+        DiscoveredGroups::open(Path::new("/nonexistent"))
     }
 
     #[test]

@@ -13,18 +13,18 @@ use serde::Serialize;
 use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
-use super::command::{Commands, Job};
-use super::status::{HookStatus, Move};
+use super::command::{CommandInvocation, CommandRunner};
+use super::status::{AddressChange, HookStatus};
 use crate::state::SavedFile;
-use crate::{Config, Hook, Route, Table};
+use crate::{Config, HookConfig, Route, RoutingTable};
 
 /// Initial backoff after a failure. Doubles on each retry.
-const PAUSE_MS: u64 = 1_000;
-const PAUSE_MAX_MS: u64 = 30_000;
+const BACKOFF_MS: u64 = 1_000;
+const BACKOFF_MAX_MS: u64 = 30_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Input {
-    table: Table,
+struct HookInput {
+    table: RoutingTable,
     /// The servers of each group in the proxy's config.
     servers: BTreeMap<String, BTreeSet<String>>,
 }
@@ -33,19 +33,19 @@ struct Input {
 pub(super) struct HookRunner {
     /// Groups whose changes trigger the command; `None` for the groups in the proxy's config.
     pub(super) groups: Option<BTreeSet<String>>,
-    newest: watch::Sender<Input>,
+    newest: watch::Sender<HookInput>,
     status: Arc<Mutex<HookStatus>>,
 }
 
 impl HookRunner {
     pub(super) fn start(
         config: &Config,
-        hook: &Hook,
+        hook: &HookConfig,
         clock: Clock,
-        commands: &Commands,
+        commands: &CommandRunner,
         status_changed: &Arc<Notify>,
     ) -> Self {
-        let (newest, input) = watch::channel(Input::default());
+        let (newest, input) = watch::channel(HookInput::default());
         let status = Arc::new(Mutex::new(HookStatus::default()));
         let delivered_file = SavedFile::new(&config.state_dir, "hook.json");
         let task = HookTask {
@@ -67,17 +67,17 @@ impl HookRunner {
 
     /// Hands the latest routing table to the hook task. Groups that have not been looked up yet are
     /// omitted.
-    pub(super) fn update(&self, table: &Table, servers: BTreeMap<String, BTreeSet<String>>) {
+    pub(super) fn update(&self, table: &RoutingTable, servers: BTreeMap<String, BTreeSet<String>>) {
         let is_wanted = |group: &String| match &self.groups {
             Some(groups) => groups.contains(group),
             None => servers.contains_key(group),
         };
         let routes = table.routes.iter().filter(|(group, _)| is_wanted(group));
-        let input = Input {
-            table: Table {
+        let input = HookInput {
+            table: RoutingTable {
                 cluster: table.cluster.clone(),
                 routes: routes.map(|(group, route)| (group.clone(), route.clone())).collect(),
-                ..Table::default()
+                ..RoutingTable::default()
             },
             servers,
         };
@@ -98,18 +98,18 @@ impl HookRunner {
 }
 
 struct HookTask {
-    hook: Hook,
+    hook: HookConfig,
     /// The routing table of the last successful call.
-    delivered: Table,
+    delivered: RoutingTable,
     delivered_file: SavedFile,
     clock: Clock,
-    commands: Commands,
+    commands: CommandRunner,
     status: Arc<Mutex<HookStatus>>,
     status_changed: Arc<Notify>,
 }
 
 impl HookTask {
-    async fn run(mut self, mut input: watch::Receiver<Input>) {
+    async fn run(mut self, mut input: watch::Receiver<HookInput>) {
         let mut pause_ms = 0;
         let mut last_call = self.clock.now();
         loop {
@@ -146,16 +146,16 @@ impl HookTask {
                 Err(reason) => {
                     warn!(target: "cfgserver::agent", reason, "hook failed, will retry");
                     self.update_status(|status| status.fault = Some(reason));
-                    (pause_ms * 2).clamp(PAUSE_MS, PAUSE_MAX_MS)
+                    (pause_ms * 2).clamp(BACKOFF_MS, BACKOFF_MAX_MS)
                 }
             };
         }
     }
 
     /// Backs off after a failure; returns `false` if the agent is stopping. A new change may remove
-    /// the cause of the failure, so it shortens the backoff to [`PAUSE_MS`].
-    async fn pause(&self, input: &mut watch::Receiver<Input>, last_call: Instant, pause_ms: u64) -> bool {
-        self.clock.sleep_until(last_call.plus(PAUSE_MS)).await;
+    /// the cause of the failure, so it shortens the backoff to [`BACKOFF_MS`].
+    async fn pause(&self, input: &mut watch::Receiver<HookInput>, last_call: Instant, pause_ms: u64) -> bool {
+        self.clock.sleep_until(last_call.plus(BACKOFF_MS)).await;
         tokio::select! {
             () = self.clock.sleep_until(last_call.plus(pause_ms)) => true,
             changed = input.changed() => {
@@ -165,19 +165,19 @@ impl HookTask {
         }
     }
 
-    async fn call(&self, document: &Document) -> Result<(), String> {
+    async fn call(&self, document: &HookPayload) -> Result<(), String> {
         let mut input = serde_json::to_vec(document).map_err(|error| error.to_string())?;
         input.push(b'\n');
-        let job = Job {
-            words: &self.hook.command,
+        let job = CommandInvocation {
+            args: &self.hook.command,
             input,
-            limit: self.hook.timeout,
-            ..Job::default()
+            timeout: self.hook.timeout,
+            ..CommandInvocation::default()
         };
         self.commands.run(job).await.map(drop)
     }
 
-    fn succeeded(&mut self, table: Table) {
+    fn succeeded(&mut self, table: RoutingTable) {
         self.delivered_file.save(&table);
         info!(target: "cfgserver::agent", groups = table.routes.len(), "hook succeeded");
         self.delivered = table;
@@ -200,15 +200,15 @@ impl HookTask {
 
 /// The JSON document on the command's standard input.
 #[derive(Debug, Serialize)]
-struct Document {
+struct HookPayload {
     cluster: Option<String>,
     /// Changed primaries. Empty when only replicas have changed.
-    changes: Vec<Move>,
+    changes: Vec<AddressChange>,
     groups: BTreeMap<String, Route>,
 }
 
 /// Builds the payload for the next call; `None` if no address has changed.
-fn document(delivered: &Table, input: &Input) -> Option<Document> {
+fn document(delivered: &RoutingTable, input: &HookInput) -> Option<HookPayload> {
     let mut changes = Vec::new();
     let mut differs = false;
     for (group, route) in &input.table.routes {
@@ -218,7 +218,7 @@ fn document(delivered: &Table, input: &Input) -> Option<Document> {
         if from == Some(route.primary) {
             continue;
         }
-        let change = |server| Move {
+        let change = |server| AddressChange {
             group: group.clone(),
             server,
             from: from.map(|from| from.to_string()),
@@ -230,7 +230,7 @@ fn document(delivered: &Table, input: &Input) -> Option<Document> {
             None => changes.push(change(None)),
         }
     }
-    differs.then(|| Document {
+    differs.then(|| HookPayload {
         cluster: input.table.cluster.clone(),
         changes,
         groups: input.table.routes.clone(),

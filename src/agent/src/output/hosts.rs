@@ -14,15 +14,15 @@ use cfgserver_model::Address;
 use futures_util::future::join_all;
 use tokio::sync::watch;
 
-use crate::proxy_file::{Server, Template};
+use crate::proxy_file::{ProxyServer, Template};
 use crate::run::publish;
 
-const RESOLVE_LIMIT: Duration = Duration::from_secs(2);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which names are resolved again. Names that failed to resolve are retried sooner.
-const AGAIN: Duration = Duration::from_secs(60);
-const FAILED_AGAIN: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the first use of a config waits for its host names to resolve.
-const FIRST_LIMIT: Duration = Duration::from_millis(500);
+const FIRST_RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The IP addresses of each host name; empty if resolution failed. A name without an entry has not
 /// been looked up yet.
@@ -32,42 +32,42 @@ pub(super) struct ResolvedHosts(BTreeMap<String, BTreeSet<IpAddr>>);
 /// The result of resolving the address of a server in the proxy's config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ServerEndpoint {
-    At(Vec<Address>),
+    Resolved(Vec<Address>),
     /// The server's host name, which cannot be resolved.
     Unresolved(String),
     /// The lookup of the server's host name has not finished.
-    LookedUp,
+    Pending,
     /// The server has no host: it is a Unix socket, or a group whose address the proxy queries
     /// itself.
-    Nowhere,
+    NoHost,
 }
 
 impl ResolvedHosts {
     pub(super) async fn look_up(names: BTreeSet<String>) -> Self {
         let look_up = |name: String| async move {
-            let found = net::resolve(name.clone(), RESOLVE_LIMIT).await.unwrap_or_default();
+            let found = net::resolve(name.clone(), RESOLVE_TIMEOUT).await.unwrap_or_default();
             (name, found.into_iter().map(|ip| ip.to_canonical()).collect())
         };
         Self(join_all(names.into_iter().map(look_up)).await.into_iter().collect())
     }
 
-    pub(super) fn place(&self, server: &Server) -> ServerEndpoint {
+    pub(super) fn endpoint(&self, server: &ProxyServer) -> ServerEndpoint {
         if let Some(address) = server.primary() {
-            return ServerEndpoint::At(vec![address]);
+            return ServerEndpoint::Resolved(vec![address]);
         }
         let Some((name, port)) = host_name(server) else {
-            return ServerEndpoint::Nowhere;
+            return ServerEndpoint::NoHost;
         };
         match self.0.get(name) {
-            None => ServerEndpoint::LookedUp,
+            None => ServerEndpoint::Pending,
             Some(ips) if ips.is_empty() => ServerEndpoint::Unresolved(name.to_owned()),
-            Some(ips) => ServerEndpoint::At(ips.iter().map(|ip| Address { ip: *ip, port }).collect()),
+            Some(ips) => ServerEndpoint::Resolved(ips.iter().map(|ip| Address { ip: *ip, port }).collect()),
         }
     }
 }
 
 /// Returns the host name and port of a server that is not given by IP address.
-fn host_name(server: &Server) -> Option<(&str, u16)> {
+fn host_name(server: &ProxyServer) -> Option<(&str, u16)> {
     let (host, port) = server.address.rsplit_once(':')?;
     let is_name = server.primary().is_none() && !host.starts_with('/');
     is_name.then(|| Some((host, port.parse().ok()?)))?
@@ -81,12 +81,12 @@ pub(super) fn host_names<'t>(files: impl IntoIterator<Item = &'t Template>) -> B
 }
 
 /// Handle to the task that keeps the addresses of host names up to date.
-pub(super) struct HostNames {
+pub(super) struct BackgroundResolver {
     wanted: watch::Sender<BTreeSet<String>>,
     found: watch::Receiver<ResolvedHosts>,
 }
 
-impl HostNames {
+impl BackgroundResolver {
     pub(super) fn start(tasks: &Tasks) -> Self {
         let (wanted, names) = watch::channel(BTreeSet::new());
         let (known, found) = watch::channel(ResolvedHosts::default());
@@ -96,7 +96,7 @@ impl HostNames {
 
     /// Sets the names to resolve, and waits briefly for any new ones. Returns the addresses known
     /// so far.
-    pub(super) async fn want(&mut self, names: BTreeSet<String>) -> ResolvedHosts {
+    pub(super) async fn set_names(&mut self, names: BTreeSet<String>) -> ResolvedHosts {
         let is_new = self.wanted.send_if_modified(|wanted| {
             let is_new = !names.is_subset(wanted);
             *wanted = names.clone();
@@ -106,12 +106,12 @@ impl HostNames {
             let all = self
                 .found
                 .wait_for(|found| names.iter().all(|name| found.0.contains_key(name)));
-            let _ = tokio::time::timeout(FIRST_LIMIT, all).await;
+            let _ = tokio::time::timeout(FIRST_RESOLVE_TIMEOUT, all).await;
         }
         self.found.borrow_and_update().clone()
     }
 
-    /// Whether addresses have changed since the last call of [`HostNames::want`].
+    /// Whether addresses have changed since the last call of [`BackgroundResolver::set_names`].
     pub(super) fn have_changed(&self) -> bool {
         self.found.has_changed().unwrap_or(false)
     }
@@ -126,7 +126,7 @@ async fn resolve(mut names: watch::Receiver<BTreeSet<String>>, known: watch::Sen
             ips.extend(known.borrow().0.get(name).into_iter().flatten());
         }
         let has_failed = found.0.values().any(BTreeSet::is_empty);
-        let pause = if has_failed { FAILED_AGAIN } else { AGAIN };
+        let pause = if has_failed { RETRY_INTERVAL } else { REFRESH_INTERVAL };
         publish(&known, &found);
         tokio::select! {
             changed = names.changed() => if changed.is_err() { return },

@@ -17,8 +17,8 @@ use tracing::{info, warn};
 use super::sockets::is_listening;
 
 /// Interval between probes.
-const ASK_EVERY: Duration = Duration::from_secs(5);
-const REPLY_LIMIT: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Consecutive unanswered probes after which the proxy counts as hung. A single one may just have
 /// hit a busy moment.
 const UNANSWERED_MAX: u32 = 2;
@@ -67,9 +67,9 @@ impl Liveness {
     async fn run(self: Arc<Self>, changed: Arc<Notify>) {
         let mut unanswered = 0;
         loop {
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(PROBE_INTERVAL).await;
             let listen = lock(&self.listen).clone();
-            unanswered = match listen.is_empty() || listen.starts_with('/') || answers(&listen, REPLY_LIMIT).await {
+            unanswered = match listen.is_empty() || listen.starts_with('/') || answers(&listen, REPLY_TIMEOUT).await {
                 true => 0,
                 false => unanswered + 1,
             };

@@ -17,10 +17,10 @@ use std::path::Path;
 use cfgserver_model::Address;
 
 use super::hosts::{ResolvedHosts, ServerEndpoint};
-use super::plan::{PresentServers, ServerGroups, full_name};
-use super::status::Unfollowed;
-use crate::Table;
-use crate::proxy_file::{Server, Template};
+use super::plan::{CurrentServers, ServerGroups, full_name};
+use super::status::UntrackedServer;
+use crate::RoutingTable;
+use crate::proxy_file::{ProxyServer, Template};
 use crate::state::SavedFile;
 
 /// Maximum number of addresses saved per group. The oldest are dropped.
@@ -28,7 +28,7 @@ const ADDRESSES_MAX: usize = 256;
 
 /// All known current and former member addresses of each group, persisted on disk.
 #[derive(Debug)]
-pub(super) struct Members {
+pub(super) struct MemberHistory {
     file: SavedFile,
     /// Each group's addresses as `ip:port` or `host:port`, newest last.
     known: BTreeMap<String, Vec<String>>,
@@ -36,7 +36,7 @@ pub(super) struct Members {
     pub(super) hosts: ResolvedHosts,
 }
 
-impl Members {
+impl MemberHistory {
     pub(super) fn open(state_dir: &Path) -> Self {
         let file = SavedFile::new(state_dir, "members.json");
         let known: BTreeMap<_, _> = file.load().unwrap_or_default();
@@ -64,8 +64,8 @@ impl Members {
         &mut self,
         template: &Template,
         by_name: &ServerGroups,
-        present: &PresentServers<'_>,
-        table: &Table,
+        present: &CurrentServers<'_>,
+        table: &RoutingTable,
     ) -> ServerGroups {
         let mut resolved = by_name.clone();
         let before = self.known.clone();
@@ -82,11 +82,11 @@ impl Members {
             };
             if self.is_member(group, server, table) || (!before.contains_key(group) && was_moved()) {
                 self.add(group, normalised_address(server));
-            } else if by_name.is_said_to_follow(*index, template) {
+            } else if by_name.is_explicitly_mapped(*index, template) {
                 // The operator's mapping decides.
             } else if self.known.contains_key(group) {
                 resolved.groups.remove(index);
-                resolved.unfollowed.push(Unfollowed {
+                resolved.untracked.push(UntrackedServer {
                     server: full_name(server),
                     reason: not_a_member(server, group),
                 });
@@ -98,7 +98,7 @@ impl Members {
     }
 
     /// Adds the group's members from `table`, if a node has listed them.
-    fn add_listed(&mut self, group: &str, table: &Table) {
+    fn add_listed(&mut self, group: &str, table: &RoutingTable) {
         let Some(members) = table.members.get(group) else {
             return;
         };
@@ -120,12 +120,12 @@ impl Members {
         }
     }
 
-    fn is_member(&self, group: &str, server: &Server, table: &Table) -> bool {
+    fn is_member(&self, group: &str, server: &ProxyServer, table: &RoutingTable) -> bool {
         let known = self.known.get(group);
         let is_known = |address: String| known.is_some_and(|known| known.contains(&address));
-        let places = match self.hosts.place(server) {
-            ServerEndpoint::At(addresses) => addresses,
-            ServerEndpoint::Unresolved(_) | ServerEndpoint::LookedUp | ServerEndpoint::Nowhere => Vec::new(),
+        let places = match self.hosts.endpoint(server) {
+            ServerEndpoint::Resolved(addresses) => addresses,
+            ServerEndpoint::Unresolved(_) | ServerEndpoint::Pending | ServerEndpoint::NoHost => Vec::new(),
         };
         let mut places = places.into_iter();
         places.any(|address| table.has_member(group, address) || is_known(address.to_string()))
@@ -134,12 +134,12 @@ impl Members {
 }
 
 /// Returns the server's address in canonical form.
-fn normalised_address(server: &Server) -> String {
+fn normalised_address(server: &ProxyServer) -> String {
     let address = server.primary().map(|address| address.to_string());
     address.unwrap_or_else(|| server.address.to_ascii_lowercase())
 }
 
-fn not_a_member(server: &Server, group: &str) -> String {
+fn not_a_member(server: &ProxyServer, group: &str) -> String {
     format!(
         "{} was never a member of group {group}, and {}",
         server.address,
@@ -148,11 +148,11 @@ fn not_a_member(server: &Server, group: &str) -> String {
 }
 
 /// Describes the condition under which an undecided server tracks its group.
-pub(super) fn condition(server: &Server) -> String {
+pub(super) fn condition(server: &ProxyServer) -> String {
     format!("{} is or was a member, because {}", server.address, hint(server))
 }
 
-fn hint(server: &Server) -> String {
+fn hint(server: &ProxyServer) -> String {
     let name = server.name.as_deref().unwrap_or_default();
     let full_name = full_name(server);
     format!("other pools have a server {name} too (to set its group: \"{full_name}\" = \"GROUP\" in [groups])")
@@ -164,7 +164,7 @@ fn hint(server: &Server) -> String {
 pub(super) fn pools_of_replicas(
     template: &Template,
     groups: &ServerGroups,
-    table: &Table,
+    table: &RoutingTable,
     hosts: &ResolvedHosts,
 ) -> BTreeMap<String, bool> {
     let mut in_file: BTreeMap<&str, BTreeSet<Address>> = BTreeMap::new();
@@ -192,8 +192,8 @@ pub(super) fn pools_of_replicas(
 }
 
 /// Returns the group member that the server points to, and whether it is a replica.
-fn member(server: &Server, group: &str, table: &Table, hosts: &ResolvedHosts) -> Option<(Address, bool)> {
-    let ServerEndpoint::At(addresses) = hosts.place(server) else {
+fn member(server: &ProxyServer, group: &str, table: &RoutingTable, hosts: &ResolvedHosts) -> Option<(Address, bool)> {
+    let ServerEndpoint::Resolved(addresses) = hosts.endpoint(server) else {
         return None;
     };
     let primary = table.routes.get(group)?.primary;
@@ -221,7 +221,7 @@ mod tests {
         let template = Template::parse(text, ProxyKind::Nutcracker).unwrap();
         let groups = ServerGroups::by_name(&template, ProxyKind::Nutcracker, &BTreeMap::new());
         let at = |text: &str| text.parse::<Address>().unwrap();
-        let mut table = Table::default();
+        let mut table = RoutingTable::default();
         for (group, port) in [("x", 1), ("y", 2)] {
             let [primary, replica] = ["10.0.0.1", "10.0.0.2"].map(|ip| at(&format!("{ip}:{port}")));
             let route = Route {

@@ -32,17 +32,17 @@ const TRIES: usize = 3;
 /// Column width that fits any IPv4 address, so that a line never changes length.
 const ADDRESS_WIDTH: usize = 15;
 /// Timeout for a test lookup. A slower lookup was not answered from a file or a cache.
-const LOOKUP_LIMIT: Duration = Duration::from_millis(100);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The IP address of each host name.
-type Meanings = BTreeMap<String, IpAddr>;
+type HostEntries = BTreeMap<String, IpAddr>;
 
 /// The block of this agent in the hosts file.
 pub(super) struct HostsBlock {
     path: PathBuf,
     /// Distinguishes the blocks and names of several agents on one host.
     pub(super) id: String,
-    written: Option<Meanings>,
+    written: Option<HostEntries>,
     signature: Signature,
     /// Whether another program edited the block, so that names may have resolved to wrong
     /// addresses.
@@ -69,13 +69,13 @@ impl HostsBlock {
 
     /// Whether this is the system hosts file, which the agent's own lookups use just like the
     /// proxy's.
-    pub(super) fn is_of_this_host(&self) -> bool {
+    pub(super) fn is_system_hosts_file(&self) -> bool {
         self.path == Path::new(HOSTS_FILE)
     }
 
     /// Writes the block with these entries, unless it is already up to date. An error says what to
     /// fix.
-    pub(super) fn write(&mut self, wanted: &Meanings) -> Result<(), String> {
+    pub(super) fn write(&mut self, wanted: &HostEntries) -> Result<(), String> {
         if self.written.as_ref() == Some(wanted) && !self.has_changed() {
             return Ok(());
         }
@@ -90,7 +90,7 @@ impl HostsBlock {
     }
 
     /// Whether the file contains the block. If not, the next check notices the change.
-    fn is_written(&mut self, wanted: &Meanings) -> bool {
+    fn is_written(&mut self, wanted: &HostEntries) -> bool {
         let signature = signature(&self.path);
         let text = fs::read(&self.path).unwrap_or_default();
         let is_there = String::from_utf8_lossy(&text).contains(&self.block(wanted));
@@ -100,7 +100,7 @@ impl HostsBlock {
         is_there
     }
 
-    fn write_once(&mut self, wanted: &Meanings) -> Result<(), String> {
+    fn write_once(&mut self, wanted: &HostEntries) -> Result<(), String> {
         let path = self.path.display();
         let failed = |error: io::Error| format!("cannot write {path}: {error}");
         let file = OpenOptions::new()
@@ -159,7 +159,7 @@ impl HostsBlock {
         format!("# end of cfgserver agent {}", self.id)
     }
 
-    fn block(&self, wanted: &Meanings) -> String {
+    fn block(&self, wanted: &HostEntries) -> String {
         let lines = wanted
             .iter()
             .map(|(name, ip)| format!("{:ADDRESS_WIDTH$} {name}\n", ip.to_string()));
@@ -233,7 +233,7 @@ fn replace(file: &File, old: &[u8], new: &[u8]) -> io::Result<()> {
 }
 
 /// Returns one of the desired names that a line outside the block already defines.
-fn taken(lines: &[u8], wanted: &Meanings) -> Option<String> {
+fn taken(lines: &[u8], wanted: &HostEntries) -> Option<String> {
     let text = String::from_utf8_lossy(lines).to_ascii_lowercase();
     let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default());
     let known: BTreeSet<&str> = lines.flat_map(|line| line.split_whitespace().skip(1)).collect();
@@ -254,9 +254,9 @@ pub(super) fn lookup_fault(path: &Path) -> Option<String> {
 
 /// Returns an error message if a name does not resolve to its address in the hosts file. A cache
 /// that does not watch the file keeps serving the old address, even to a restarted proxy.
-pub(super) async fn cache_fault(meanings: Meanings) -> Option<String> {
+pub(super) async fn cache_fault(meanings: HostEntries) -> Option<String> {
     let look_up = |(name, ip): (String, IpAddr)| async move {
-        let found = net::resolve(name.clone(), LOOKUP_LIMIT).await.ok()?;
+        let found = net::resolve(name.clone(), LOOKUP_TIMEOUT).await.ok()?;
         let other = found.first().filter(|_| !found.contains(&ip))?;
         Some(format!(
             "a cache still has {other} for {name}: for nscd, set 'check-files hosts yes' or 'enable-cache hosts no'"
@@ -287,7 +287,7 @@ pub(super) fn host_name(pool: &str, server: &str, port: u16, id: &str) -> Option
 mod tests {
     use super::*;
 
-    fn meanings(last: u8) -> Meanings {
+    fn meanings(last: u8) -> HostEntries {
         let name = |server: &str| host_name("sigma", server, 6401, "3fa9").unwrap();
         [
             (name("s1"), IpAddr::from([10, 1, 0, last])),

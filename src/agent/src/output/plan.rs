@@ -8,10 +8,10 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use cfgserver_model::{Address, GroupName};
 
-use super::status::{Move, Unfollowed};
-use crate::config::WithoutReplica;
-use crate::proxy_file::{Placement, ProxyKind, Server, Template};
-use crate::{PoolNames, Route, Table};
+use super::status::{AddressChange, UntrackedServer};
+use crate::config::ReadFallback;
+use crate::proxy_file::{ProxyKind, ProxyServer, ServerAddresses, Template};
+use crate::{PoolMapping, Route, RoutingTable};
 
 /// The mapping from the template's servers, by index, to their groups.
 #[derive(Clone, Debug, Default)]
@@ -31,28 +31,28 @@ pub(super) struct ServerGroups {
     /// The replicas that may serve each server's reads, where the cluster decides that.
     pub(super) readable: BTreeMap<usize, BTreeSet<Address>>,
     /// Servers of read pools, which get a replica instead of the primary, each with its fallback.
-    pub(super) reads: BTreeMap<usize, WithoutReplica>,
+    pub(super) reads: BTreeMap<usize, ReadFallback>,
     /// Servers that track no group, with the reasons.
-    pub(super) unfollowed: Vec<Unfollowed>,
+    pub(super) untracked: Vec<UntrackedServer>,
 }
 
 /// The servers in the proxy's current config, indexed by pool and name.
 #[derive(Debug, Default)]
-pub(super) struct PresentServers<'t>(BTreeMap<(&'t str, Option<&'t str>), &'t Server>);
+pub(super) struct CurrentServers<'t>(BTreeMap<(&'t str, Option<&'t str>), &'t ProxyServer>);
 
-impl<'t> PresentServers<'t> {
+impl<'t> CurrentServers<'t> {
     pub(super) fn new(present: Option<&'t Template>) -> Self {
         let servers = present.into_iter().flat_map(Template::servers);
         Self(servers.map(|server| (key(server), server)).collect())
     }
 
     /// Returns the server with the same pool and name as `server`.
-    pub(super) fn get(&self, server: &Server) -> Option<&'t Server> {
+    pub(super) fn get(&self, server: &ProxyServer) -> Option<&'t ProxyServer> {
         self.0.get(&key(server)).copied()
     }
 }
 
-fn key(server: &Server) -> (&str, Option<&str>) {
+fn key(server: &ProxyServer) -> (&str, Option<&str>) {
     (&server.pool, server.name.as_deref())
 }
 
@@ -60,15 +60,15 @@ fn key(server: &Server) -> (&str, Option<&str>) {
 #[derive(Debug)]
 pub(super) struct OutputPlan {
     pub(super) text: String,
-    pub(super) moves: Vec<Move>,
+    pub(super) moves: Vec<AddressChange>,
     /// Whether any tracked server has different addresses in the current config.
     pub(super) differs: bool,
     /// Servers that keep their address, because the proxy cannot use the address of their group.
-    pub(super) stuck: Vec<Unfollowed>,
+    pub(super) stuck: Vec<UntrackedServer>,
 }
 
 /// Returns `pool/server`, or `pool/address` for an unnamed server.
-pub(super) fn full_name(server: &Server) -> String {
+pub(super) fn full_name(server: &ProxyServer) -> String {
     format!("{}/{}", server.pool, server.name.as_deref().unwrap_or(&server.address))
 }
 
@@ -111,13 +111,13 @@ impl ServerGroups {
                     continue;
                 }
             };
-            found.unfollowed.push(Unfollowed { server: full, reason });
+            found.untracked.push(UntrackedServer { server: full, reason });
         }
-        let unknown = unused.into_iter().map(|key| Unfollowed {
+        let unknown = unused.into_iter().map(|key| UntrackedServer {
             server: key.clone(),
             reason: "[groups] names it, but the file has no such server".to_owned(),
         });
-        found.unfollowed.extend(unknown);
+        found.untracked.extend(unknown);
         found
     }
 
@@ -131,7 +131,7 @@ impl ServerGroups {
     /// member's. That is so if several pools have the same server, or if the address is a
     /// placeholder. Any other address may be an unrelated Redis whose pool happens to use the same
     /// server name.
-    pub(super) fn is_said_to_follow(&self, index: usize, template: &Template) -> bool {
+    pub(super) fn is_explicitly_mapped(&self, index: usize, template: &Template) -> bool {
         let server = &template.servers()[index];
         let is_same = |other: &usize| *other != index && template.servers()[*other].address == server.address;
         let mut others = self
@@ -143,7 +143,7 @@ impl ServerGroups {
 
     /// Marks the servers of read pools, which get replicas instead of primaries.
     #[must_use]
-    pub(super) fn with_reads(mut self, pools: &PoolNames, template: &Template) -> Self {
+    pub(super) fn with_reads(mut self, pools: &PoolMapping, template: &Template) -> Self {
         let servers = template.servers().iter().enumerate();
         let reads = servers.filter_map(|(index, server)| Some((index, *pools.reads.get(&server.pool)?)));
         self.reads = reads.collect();
@@ -165,7 +165,7 @@ impl ServerGroups {
 
 /// Whether the server's address cannot be a real Redis, and is only there because the config format
 /// requires one.
-fn is_placeholder(server: &Server) -> bool {
+fn is_placeholder(server: &ProxyServer) -> bool {
     const SYSTEM_PORTS: u16 = 1_024;
     server.primary().is_some_and(|address| {
         let is_example = matches!(address.ip, IpAddr::V4(ip) if ip.is_documentation());
@@ -180,9 +180,9 @@ pub(super) fn plan(
     kind: ProxyKind,
     groups: &ServerGroups,
     present: Option<&Template>,
-    table: &Table,
+    table: &RoutingTable,
 ) -> Result<OutputPlan, String> {
-    let present = PresentServers::new(present);
+    let present = CurrentServers::new(present);
     let mut placements = BTreeMap::new();
     let mut stuck = Vec::new();
     for (index, group) in &groups.groups {
@@ -190,7 +190,7 @@ pub(super) fn plan(
         let new = match (groups.undecided.contains(index), groups.reads.get(index)) {
             (true, _) => Ok(None),
             (false, Some(without_replica)) => {
-                let present = present.get(server).and_then(Server::primary);
+                let present = present.get(server).and_then(ProxyServer::primary);
                 Ok(read_placement(
                     *without_replica,
                     table.routes.get(group),
@@ -202,7 +202,7 @@ pub(super) fn plan(
         };
         let new = new.map_err(|reason| {
             let server = full_name(server);
-            stuck.push(Unfollowed { server, reason });
+            stuck.push(UntrackedServer { server, reason });
         });
         let old = || present.get(server).and_then(|server| present_placement(kind, server));
         if let Some(placement) = new.ok().flatten().or_else(old) {
@@ -221,7 +221,7 @@ pub(super) fn plan(
         if let Some(route) = table.routes.get(group)
             && before.primary() != Some(placement.primary)
         {
-            moves.push(Move {
+            moves.push(AddressChange {
                 group: group.clone(),
                 server: Some(full_name(server)),
                 from: Some(before.address.clone()),
@@ -240,11 +240,11 @@ pub(super) fn plan(
 
 /// Selects the replica that serves a server's reads, keeping the current one while it is eligible.
 fn read_placement(
-    without_replica: WithoutReplica,
+    without_replica: ReadFallback,
     route: Option<&Route>,
     readable: Option<&BTreeSet<Address>>,
     present: Option<Address>,
-) -> Option<Placement> {
+) -> Option<ServerAddresses> {
     /// An address to which connecting fails without sending anything.
     const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
     let route = route?;
@@ -253,13 +253,13 @@ fn read_placement(
     let stays = present.filter(is_replica);
     let replica = stays.or_else(|| replicas.iter().copied().find(is_replica));
     let primary = replica.unwrap_or(match without_replica {
-        WithoutReplica::Primary => route.primary,
-        WithoutReplica::Unreachable => Address {
+        ReadFallback::Primary => route.primary,
+        ReadFallback::Unreachable => Address {
             ip: NOWHERE,
             port: route.primary.port,
         },
     });
-    Some(Placement {
+    Some(ServerAddresses {
         primary,
         replicas: None,
     })
@@ -269,9 +269,9 @@ fn read_placement(
 fn group_placement(
     kind: ProxyKind,
     group: &str,
-    table: &Table,
+    table: &RoutingTable,
     readable: Option<&BTreeSet<Address>>,
-) -> Result<Option<Placement>, String> {
+) -> Result<Option<ServerAddresses>, String> {
     let Some(route) = table.routes.get(group) else {
         return Ok(None);
     };
@@ -286,17 +286,17 @@ fn group_placement(
             Some(replicas.iter().filter(usable).copied().collect())
         }
     };
-    Ok(Some(Placement {
+    Ok(Some(ServerAddresses {
         primary: route.primary,
         replicas,
     }))
 }
 
 /// Returns a server's addresses in the current config; `None` if its primary is a host name.
-fn present_placement(kind: ProxyKind, server: &Server) -> Option<Placement> {
+fn present_placement(kind: ProxyKind, server: &ProxyServer) -> Option<ServerAddresses> {
     let addresses = server.replica_addresses();
     let complete = kind == ProxyKind::Bdrp && addresses.len() == server.replicas.len();
-    Some(Placement {
+    Some(ServerAddresses {
         primary: server.primary()?,
         replicas: complete.then_some(addresses),
     })
@@ -306,8 +306,8 @@ fn present_placement(kind: ProxyKind, server: &Server) -> Option<Placement> {
 /// dropped and added to `stuck`, so that it does not block the others.
 fn render(
     template: &Template,
-    placements: &mut BTreeMap<usize, Placement>,
-    stuck: &mut Vec<Unfollowed>,
+    placements: &mut BTreeMap<usize, ServerAddresses>,
+    stuck: &mut Vec<UntrackedServer>,
 ) -> Result<String, String> {
     if let Ok(text) = template.render(placements) {
         return Ok(text);
@@ -316,7 +316,7 @@ fn render(
         let alone = BTreeMap::from([(*index, placement.clone())]);
         let fault = template.render(&alone).err();
         if let Some(fault) = &fault {
-            stuck.push(Unfollowed {
+            stuck.push(UntrackedServer {
                 server: full_name(&template.servers()[*index]),
                 reason: fault.to_string(),
             });
@@ -328,7 +328,7 @@ fn render(
 
 /// Whether a server in the current config already has the planned addresses. BDRP lists a primary
 /// without replicas as its own replica, which counts as no replicas.
-fn is_placed(server: &Server, wanted: &Placement) -> bool {
+fn is_placed(server: &ProxyServer, wanted: &ServerAddresses) -> bool {
     let replicas = wanted.replicas.as_ref().is_none_or(|wanted_replicas| {
         let all_are_addresses = server.replica_addresses().len() == server.replicas.len();
         let mut now: BTreeSet<Address> = server.replica_addresses().into_iter().collect();

@@ -11,60 +11,60 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use cfgserver_model::pools::TopologyServer;
-use cfgserver_model::ring::moved;
+use cfgserver_model::ring::moved_fraction;
 use cfgserver_model::{Address, Revision};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use super::hosts::{ResolvedHosts, ServerEndpoint};
 use super::status::PoolStatus;
-use crate::proxy_file::{Shape, ShapeServer, Template, is_same_ring};
+use crate::proxy_file::{RingSpec, RingSpecServer, Template, is_same_ring};
 use crate::state::SavedFile;
-use crate::{NeededGroups, PoolDocument, PoolNames, ProxyKind, Table};
+use crate::{NeededGroups, PoolMapping, ProxyKind, RoutingTable, TrackedTopology};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct SavedPools {
     /// The topology that each proxy pool is generated from.
-    pools: BTreeMap<String, PoolDocument>,
+    pools: BTreeMap<String, TrackedTopology>,
     /// Whether a planned change is still waiting for the proxy to be restarted.
     restart_pending: bool,
 }
 
 /// The pools in the proxy's config that track pools of the cluster.
 #[derive(Debug)]
-pub(super) struct FollowedPools {
+pub(super) struct TrackedPools {
     kind: ProxyKind,
-    pub(super) names: PoolNames,
+    pub(super) names: PoolMapping,
     pub(super) hosts: ResolvedHosts,
     file: SavedFile,
     saved: SavedPools,
     /// The current hash rings of pools that are not tracked yet, where the proxy's config differs
     /// from the template. They are kept until tracking starts: an agent that has lost its state
     /// must not remap keys back.
-    held: BTreeMap<String, Shape>,
+    held: BTreeMap<String, RingSpec>,
     /// Whether a previous agent process exited before restarting the proxy for a planned change.
     /// Its permit is no longer valid.
-    pub(super) permission_is_over: bool,
+    pub(super) permit_expired: bool,
     /// Groups whose members must be known before a pool can start tracking.
     compared: BTreeSet<String>,
     /// Whether a pool is waiting for lookups before it can start tracking.
-    pub(super) lacks_lookups: bool,
+    pub(super) needs_more_lookups: bool,
     /// For each proxy pool, the topology version that the proxy runs and the ID of its hash ring.
     running: BTreeMap<String, (Revision, String)>,
     status: BTreeMap<String, PoolStatus>,
 }
 
 /// Why a pool cannot adopt the latest topology yet.
-pub(super) enum Hold {
+pub(super) enum TopologyBlocker {
     /// A planned change is waiting for the cluster's restart permit.
-    Waits,
+    AwaitingPermit,
     /// The members of the pool's groups, or a server's address, are not known yet.
-    Compares,
+    AwaitingLookups,
     Fault(String),
 }
 
-impl FollowedPools {
-    pub(super) fn open(kind: ProxyKind, names: &PoolNames, state_dir: &Path) -> Self {
+impl TrackedPools {
+    pub(super) fn open(kind: ProxyKind, names: &PoolMapping, state_dir: &Path) -> Self {
         let file = SavedFile::new(state_dir, "pools.json");
         let saved: SavedPools = file.load().unwrap_or_default();
         Self {
@@ -72,11 +72,11 @@ impl FollowedPools {
             names: names.clone(),
             hosts: ResolvedHosts::default(),
             file,
-            permission_is_over: saved.restart_pending,
+            permit_expired: saved.restart_pending,
             saved,
             held: BTreeMap::new(),
             compared: BTreeSet::new(),
-            lacks_lookups: false,
+            needs_more_lookups: false,
             running: BTreeMap::new(),
             status: BTreeMap::new(),
         }
@@ -84,32 +84,32 @@ impl FollowedPools {
 
     /// Adds the pools and groups that must be looked up for the pools in `source`.
     pub(super) fn add_needed(&self, source: &Template, needed: &mut NeededGroups) {
-        let pools = source.pools().filter_map(|pool| self.names.followed_by(pool));
+        let pools = source.pools().filter_map(|pool| self.names.tracked_pool(pool));
         needed.pools.extend(pools.map(str::to_owned));
         needed
             .groups
-            .extend(self.saved.pools.values().flat_map(PoolDocument::groups));
+            .extend(self.saved.pools.values().flat_map(TrackedTopology::groups));
         needed.groups.extend(self.compared.iter().cloned());
         needed.members.extend(self.compared.iter().cloned());
     }
 
     /// Adopts newer topologies where currently possible, and returns whether anything changed.
     /// `present` is the config that the proxy runs with. Nothing is persisted until
-    /// [`FollowedPools::save`].
+    /// [`TrackedPools::save`].
     pub(super) fn update(
         &mut self,
         source: &Template,
         present: Option<&Template>,
-        table: &Table,
+        table: &RoutingTable,
         permitted: bool,
     ) -> bool {
         let before = (self.saved.clone(), std::mem::take(&mut self.held));
         let present_file = present.unwrap_or(source);
         self.compared.clear();
-        self.lacks_lookups = false;
+        self.needs_more_lookups = false;
         let mut status = BTreeMap::new();
         for pool in source.pools() {
-            let Some(name) = self.names.followed_by(pool) else {
+            let Some(name) = self.names.tracked_pool(pool) else {
                 continue;
             };
             let name = name.to_owned();
@@ -118,7 +118,7 @@ impl FollowedPools {
                 self.take_over(pool, newest, source, present_file, table, permitted)
                     .err()
             });
-            self.lacks_lookups |= matches!(hold, Some(Hold::Compares));
+            self.needs_more_lookups |= matches!(hold, Some(TopologyBlocker::AwaitingLookups));
             if let (Some(_), Some(newest), Some(known)) = (&hold, newest, self.saved.pools.get_mut(pool)) {
                 known.take_clients(newest);
             }
@@ -126,7 +126,8 @@ impl FollowedPools {
             if newest.is_none() && known.is_none() {
                 continue;
             }
-            if let (true, Ok(shape), Ok(other)) = (known.is_none(), present_file.shape(pool), source.shape(pool))
+            if let (true, Ok(shape), Ok(other)) =
+                (known.is_none(), present_file.ring_spec(pool), source.ring_spec(pool))
                 && !is_same_ring(&shape, &other)
             {
                 self.held.insert(pool.to_owned(), shape);
@@ -135,10 +136,10 @@ impl FollowedPools {
             let mut entry = PoolStatus {
                 follows: name,
                 newest,
-                waits: matches!(hold, Some(Hold::Waits)),
+                waits: matches!(hold, Some(TopologyBlocker::AwaitingPermit)),
                 ..PoolStatus::default()
             };
-            if let Some(Hold::Fault(fault)) = hold {
+            if let Some(TopologyBlocker::Fault(fault)) = hold {
                 entry.fault = Some(fault);
                 if self.status.get(pool).is_none_or(|known| known.fault != entry.fault) {
                     warn!(target: "cfgserver::agent", pool, fault = entry.fault, "the pool does not follow the cluster's");
@@ -148,7 +149,7 @@ impl FollowedPools {
         }
         // A pool that left the file, or that the operator has switched off.
         let names = &self.names;
-        let is_followed = |pool: &str| source.pools().any(|other| other == pool) && names.followed_by(pool).is_some();
+        let is_followed = |pool: &str| source.pools().any(|other| other == pool) && names.tracked_pool(pool).is_some();
         self.saved.pools.retain(|pool, _| is_followed(pool));
         self.status = status;
         (&self.saved, &self.held) != (&before.0, &before.1)
@@ -163,44 +164,44 @@ impl FollowedPools {
     fn take_over(
         &mut self,
         pool: &str,
-        newest: &PoolDocument,
+        newest: &TrackedTopology,
         source: &Template,
         present: &Template,
-        table: &Table,
+        table: &RoutingTable,
         permitted: bool,
-    ) -> Result<(), Hold> {
+    ) -> Result<(), TopologyBlocker> {
         let has_pool = present.pools().any(|other| other == pool);
         let file = if has_pool { present } else { source };
         let known = self.saved.pools.get(pool);
         let followed = known.filter(|known| (&known.cluster, &known.pool) == (&newest.cluster, &newest.pool));
-        let fault = |error: &dyn std::fmt::Display| Hold::Fault(error.to_string());
+        let fault = |error: &dyn std::fmt::Display| TopologyBlocker::Fault(error.to_string());
         let is_same_file = match followed {
             Some(known) if !newest.is_newer(known) => return Ok(()),
             Some(known) => self.makes_same_file(known, newest),
             None => {
                 self.compared.extend(newest.groups());
-                let shape = file.shape(pool).map_err(|error| fault(&error))?;
+                let shape = file.ring_spec(pool).map_err(|error| fault(&error))?;
                 let places = self.places(file, pool);
                 match check_key_moves(self.kind, (pool, &shape, &places), newest, table) {
-                    Err(Hold::Fault(_)) if self.names.may_move_keys.contains(pool) => {}
+                    Err(TopologyBlocker::Fault(_)) if self.names.may_move_keys.contains(pool) => {}
                     checked => checked?,
                 }
                 known.is_none() && !self.has_reads(newest)
             }
         };
-        self.check_parts(newest).map_err(Hold::Fault)?;
+        self.check_parts(newest).map_err(TopologyBlocker::Fault)?;
         // A topology that cannot be written must not block the changes of addresses.
-        let shapes = BTreeMap::from([(pool.to_owned(), newest.shape())]);
-        source.reshaped(&shapes).map_err(|error| fault(&error))?;
+        let shapes = BTreeMap::from([(pool.to_owned(), newest.ring_spec())]);
+        source.with_rings(&shapes).map_err(|error| fault(&error))?;
         let stays = || {
-            file.reshaped(&shapes)
+            file.with_rings(&shapes)
                 .is_ok_and(|reshaped| reshaped.text() == file.text())
         };
         let is_same_file = is_same_file && (followed.is_some() || stays());
-        self.check_netease(newest).map_err(Hold::Fault)?;
+        self.check_netease(newest).map_err(TopologyBlocker::Fault)?;
         if !is_same_file {
             if !permitted {
-                return Err(Hold::Waits);
+                return Err(TopologyBlocker::AwaitingPermit);
             }
             self.saved.restart_pending = true;
         }
@@ -208,7 +209,7 @@ impl FollowedPools {
             info!(target: "cfgserver::agent", pool, follows = newest.pool, version = newest.version, "pool changes");
         }
         let former = self.saved.pools.insert(pool.to_owned(), newest.clone());
-        let region = |document: &PoolDocument| document.reads.as_ref().map(|reads| reads.region.clone());
+        let region = |document: &TrackedTopology| document.reads.as_ref().map(|reads| reads.region.clone());
         if former.as_ref().and_then(region) != region(newest)
             && let Some(remark) = self.reads_remark(pool)
         {
@@ -221,31 +222,31 @@ impl FollowedPools {
     fn places(&self, file: &Template, pool: &str) -> BTreeMap<String, ServerEndpoint> {
         let servers = file.servers().iter().filter(|server| server.pool == pool);
         servers
-            .map(|server| (server.ring_name(), self.hosts.place(server)))
+            .map(|server| (server.ring_name(), self.hosts.endpoint(server)))
             .collect()
     }
 
     /// Whether two topologies produce the same config, apart from primary addresses.
-    fn makes_same_file(&self, one: &PoolDocument, other: &PoolDocument) -> bool {
-        let groups = |document: &PoolDocument| -> BTreeMap<_, _> {
+    fn makes_same_file(&self, one: &TrackedTopology, other: &TrackedTopology) -> bool {
+        let groups = |document: &TrackedTopology| -> BTreeMap<_, _> {
             let servers = document.servers.iter();
             servers
                 .map(|server| (server.name.clone(), server.group.clone()))
                 .collect()
         };
-        let reads = |document: &PoolDocument| document.reads.as_ref().map(|reads| reads.replicas.clone());
-        is_same_ring(&one.shape(), &other.shape())
+        let reads = |document: &TrackedTopology| document.reads.as_ref().map(|reads| reads.replicas.clone());
+        is_same_ring(&one.ring_spec(), &other.ring_spec())
             && groups(one) == groups(other)
             && (self.kind != ProxyKind::Bdrp || reads(one) == reads(other))
     }
 
-    fn has_reads(&self, document: &PoolDocument) -> bool {
+    fn has_reads(&self, document: &TrackedTopology) -> bool {
         self.kind == ProxyKind::Bdrp && document.reads.is_some()
     }
 
     /// Rejects topologies that NetEase's proxy cannot represent: it shards by group name, with
     /// equal weights.
-    fn check_netease(&self, document: &PoolDocument) -> Result<(), String> {
+    fn check_netease(&self, document: &TrackedTopology) -> Result<(), String> {
         let mut servers = document.servers.iter();
         let odd = servers.find(|server| server.weight != 1 || server.name.as_str() != server.group.as_str());
         match odd.filter(|_| self.kind == ProxyKind::Netease) {
@@ -259,7 +260,7 @@ impl FollowedPools {
 
     /// Rejects `part-of` servers for forks: only stock twemproxy can route one server's keys
     /// through a second pool.
-    fn check_parts(&self, document: &PoolDocument) -> Result<(), String> {
+    fn check_parts(&self, document: &TrackedTopology) -> Result<(), String> {
         let part = document.servers.iter().find(|server| server.part_of.is_some());
         match part.filter(|_| self.kind != ProxyKind::Nutcracker) {
             None => Ok(()),
@@ -271,17 +272,21 @@ impl FollowedPools {
     }
 
     /// Returns the hash rings that override the template's, by pool.
-    pub(super) fn shapes(&self) -> BTreeMap<String, Shape> {
+    pub(super) fn shapes(&self) -> BTreeMap<String, RingSpec> {
         let followed = self.saved.pools.iter();
-        let followed = followed.map(|(pool, document)| (pool.clone(), document.shape()));
+        let followed = followed.map(|(pool, document)| (pool.clone(), document.ring_spec()));
         followed.chain(self.held.clone()).collect()
     }
 
     /// Returns the topology of every pool in `source`, including those not tracked yet. The error
     /// names the first pool that the cluster does not have.
-    pub(super) fn all<'a>(&'a self, source: &Template, table: &'a Table) -> Result<Vec<&'a PoolDocument>, String> {
+    pub(super) fn all<'a>(
+        &'a self,
+        source: &Template,
+        table: &'a RoutingTable,
+    ) -> Result<Vec<&'a TrackedTopology>, String> {
         let document = |pool: &str| {
-            let newest = || table.pools.get(self.names.followed_by(pool)?).map(AsRef::as_ref);
+            let newest = || table.pools.get(self.names.tracked_pool(pool)?).map(AsRef::as_ref);
             let known = self.saved.pools.get(pool).or_else(newest);
             known.ok_or_else(|| format!("pool {pool} does not follow the cluster's"))
         };
@@ -291,7 +296,7 @@ impl FollowedPools {
     /// Returns a fingerprint of everything that determines the config besides the template and the
     /// addresses.
     pub(super) fn fingerprint(&self) -> String {
-        let ring = |(pool, Shape { rules, servers }): (String, Shape)| {
+        let ring = |(pool, RingSpec { rules, servers }): (String, RingSpec)| {
             let servers: Vec<_> = servers
                 .into_iter()
                 .map(|server| (server.name, server.weight, server.part_of))
@@ -328,19 +333,19 @@ impl FollowedPools {
     }
 
     /// Records that the proxy now runs with the current config.
-    pub(super) fn runs(&mut self) {
-        self.permission_is_over = false;
+    pub(super) fn mark_running(&mut self) {
+        self.permit_expired = false;
         if std::mem::take(&mut self.saved.restart_pending) {
             self.save();
         }
         let pools = self.saved.pools.iter();
-        let runs = |document: &PoolDocument| (document.version, document.ring_id());
+        let runs = |document: &TrackedTopology| (document.version, document.ring_id());
         self.running = pools.map(|(pool, document)| (pool.clone(), runs(document))).collect();
     }
 
     /// Whether a planned change is waiting for the cluster's restart permit.
-    pub(super) fn waits(&self) -> bool {
-        self.permission_is_over || self.status.values().any(|pool| pool.waits)
+    pub(super) fn awaits_permit(&self) -> bool {
+        self.permit_expired || self.status.values().any(|pool| pool.waits)
     }
 
     /// Returns, for each cluster pool, the lowest topology version that the proxy runs and the ID
@@ -350,7 +355,7 @@ impl FollowedPools {
         for (pool, runs) in &self.running {
             if let Some(document) = self.saved.pools.get(pool) {
                 let lowest = versions
-                    .entry(document.own_pool().to_owned())
+                    .entry(document.effective_pool().to_owned())
                     .or_insert_with(|| runs.clone());
                 if runs.0 < lowest.0 {
                     lowest.clone_from(runs);
@@ -361,18 +366,18 @@ impl FollowedPools {
     }
 
     /// Sums per-proxy-pool counters by the cluster pool that each running pool tracks.
-    pub(super) fn of_cluster(&self, numbers: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
+    pub(super) fn sum_by_cluster_pool(&self, numbers: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
         let mut sums: BTreeMap<String, u64> = BTreeMap::new();
         for pool in self.running.keys() {
             if let (Some(document), Some(number)) = (self.saved.pools.get(pool), numbers.get(pool)) {
-                *sums.entry(document.own_pool().to_owned()).or_default() += number;
+                *sums.entry(document.effective_pool().to_owned()).or_default() += number;
             }
         }
         sums
     }
 
     /// Returns the topologies that the proxy's config is generated from.
-    pub(super) fn documents(&self) -> impl Iterator<Item = &PoolDocument> {
+    pub(super) fn topologies(&self) -> impl Iterator<Item = &TrackedTopology> {
         self.saved.pools.values()
     }
 
@@ -392,22 +397,22 @@ impl FollowedPools {
 /// members of the same group. `places` has the endpoints of the current ring's servers, by name.
 pub(super) fn check_key_moves(
     kind: ProxyKind,
-    (pool, present, places): (&str, &Shape, &BTreeMap<String, ServerEndpoint>),
-    document: &PoolDocument,
-    table: &Table,
-) -> Result<(), Hold> {
+    (pool, present, places): (&str, &RingSpec, &BTreeMap<String, ServerEndpoint>),
+    document: &TrackedTopology,
+    table: &RoutingTable,
+) -> Result<(), TopologyBlocker> {
     if present.servers.is_empty() {
         return Ok(());
     }
     let is_listed = |server: &TopologyServer| table.members.contains_key(server.group.as_str());
     if kind != ProxyKind::Netease && !document.servers.iter().all(is_listed) {
-        return Err(Hold::Compares);
+        return Err(TopologyBlocker::AwaitingLookups);
     }
-    let leads_to = |server: &ShapeServer, other: &TopologyServer| match kind {
+    let leads_to = |server: &RingSpecServer, other: &TopologyServer| match kind {
         ProxyKind::Netease => server.name == other.group.as_str(),
         ProxyKind::Nutcracker | ProxyKind::Bdrp => {
             match (places.get(&server.name), table.members.get(other.group.as_str())) {
-                (Some(ServerEndpoint::At(addresses)), Some(members)) => {
+                (Some(ServerEndpoint::Resolved(addresses)), Some(members)) => {
                     addresses.iter().any(|address| members.contains(address))
                 }
                 _ => false,
@@ -419,14 +424,14 @@ pub(super) fn check_key_moves(
             Some(ServerEndpoint::Unresolved(host)) => {
                 let name = &server.name;
                 let fault = format!("the host name {host} of server {name} cannot be resolved");
-                return Err(Hold::Fault(fault));
+                return Err(TopologyBlocker::Fault(fault));
             }
-            Some(ServerEndpoint::LookedUp) => return Err(Hold::Compares),
+            Some(ServerEndpoint::Pending) => return Err(TopologyBlocker::AwaitingLookups),
             _ => {}
         }
     }
-    let wanted = document.shape();
-    let share = moved(&present.ring(), &wanted.ring(), |one, other| {
+    let wanted = document.ring_spec();
+    let share = moved_fraction(&present.ring(), &wanted.ring(), |one, other| {
         leads_to(&present.servers[one], &document.servers[other])
     });
     let mut reasons = Vec::new();
@@ -439,23 +444,23 @@ pub(super) fn check_key_moves(
         .find(|server| !document.servers.iter().any(|other| leads_to(server, other)));
     if let Some(server) = stranger {
         let address = match places.get(&server.name) {
-            Some(ServerEndpoint::At(addresses)) => addresses.first().map(|address| format!(" ({address})")),
+            Some(ServerEndpoint::Resolved(addresses)) => addresses.first().map(|address| format!(" ({address})")),
             _ => None,
         };
         let address = address.unwrap_or_default();
         reasons.push(format!("server {}{address} is in none of its groups", server.name));
     }
-    if share.is_none() && present.rules.hash_tag == wanted.rules.hash_tag {
+    if share.is_zero() && present.rules.hash_tag == wanted.rules.hash_tag {
         return Ok(());
     }
     if reasons.is_empty() {
         reasons.push("its servers have other names, weights or groups".to_owned());
     }
-    let share = match share.is_none() {
+    let share = match share.is_zero() {
         true => "the keys with a hash tag".to_owned(),
         false => format!("{share} of its keys"),
     };
-    Err(Hold::Fault(format!(
+    Err(TopologyBlocker::Fault(format!(
         "{share} would go to another Redis: {} (allow-key-moves = [\"{pool}\"] in [pools] accepts that)",
         reasons.join(", and ")
     )))

@@ -23,25 +23,25 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
-use super::command::{Commands, Job, expand};
-use super::found::{FoundGroups, to_find};
-use super::hosts::HostNames;
+use super::command::{CommandInvocation, CommandRunner, expand};
+use super::found::{DiscoveredGroups, discovery_candidates};
+use super::hosts::BackgroundResolver;
 use super::liveness::Liveness;
-use super::members::Members;
-use super::plan::{OutputPlan, PresentServers, ServerGroups, full_name, plan};
-use super::pools::FollowedPools;
-use super::requests::Requests;
-use super::service::Service;
-use super::status::{Outcome, OutputStatus};
-use super::supervisor::{ChildParts, Supervisor};
-use crate::config::{Config, Process, Proxy, digest};
+use super::members::MemberHistory;
+use super::plan::{CurrentServers, OutputPlan, ServerGroups, full_name, plan};
+use super::pools::TrackedPools;
+use super::requests::RequestRates;
+use super::service::ServiceMonitor;
+use super::status::{ApplyOutcome, OutputStatus};
+use super::supervisor::{ChildSpec, Supervisor};
+use crate::config::{Config, ProxyConfig, RestartMethod, digest};
 use crate::follow::{ProxyReport, ProxyState};
 use crate::proxy_file::{ProxyKind, Template, sockets_with_mode};
 use crate::state::SavedFile;
-use crate::{NeededGroups, Table};
+use crate::{NeededGroups, RoutingTable};
 
 /// Timeout for the check command, which only reads one file.
-const CHECK_LIMIT: Duration = Duration::from_secs(5);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// An edit of the template counts as complete when the file has not changed for this long.
 const EDIT_QUIET: Duration = Duration::from_millis(250);
 /// How many times to poll for the end of an edit before deferring to the next call.
@@ -59,16 +59,16 @@ struct RunningConfig {
 }
 
 /// The proxy's config file and its process.
-pub(super) struct ProxyFile {
-    proxy: Proxy,
+pub(super) struct ManagedProxy {
+    proxy: ProxyConfig,
     /// The operator's mapping from servers to groups.
     names: BTreeMap<String, String>,
     /// The operator's template.
     source: Template,
     /// The template with the cluster's servers substituted into the tracked pools.
     template: Template,
-    pub(super) pools: FollowedPools,
-    hosts: HostNames,
+    pub(super) pools: TrackedPools,
+    hosts: BackgroundResolver,
     /// Servers that switch by host name; `None` if host-name mode is off.
     named: Option<NamedServers>,
     /// Whether the cluster permits a restart for a planned change.
@@ -81,39 +81,39 @@ pub(super) struct ProxyFile {
     /// Whether a pool in the template enables `auto_eject_hosts`. Cached, because every report
     /// needs it and the file can be large.
     ejects: bool,
-    /// Whether an edit was picked up while writing the file and [`ProxyFile::template_changed`] has
+    /// Whether an edit was picked up while writing the file and [`ManagedProxy::template_changed`] has
     /// not reported it yet.
     unreported_edit: bool,
     /// The server-to-group mapping before shared names are resolved.
     by_name: ServerGroups,
     /// The server-to-group mapping with shared names resolved.
     groups: ServerGroups,
-    members: Members,
-    found: FoundGroups,
+    members: MemberHistory,
+    found: DiscoveredGroups,
     /// Possible read pools that have already been logged.
     pools_of_replicas: BTreeSet<String>,
     running_file: SavedFile,
     running: Option<RunningConfig>,
     /// Runs the proxy; `None` if a service manager does.
     supervisor: Option<Supervisor>,
-    pub(super) service: Service,
+    pub(super) service: ServiceMonitor,
     liveness: Arc<Liveness>,
-    requests: Arc<Requests>,
+    requests: Arc<RequestRates>,
     clock: Clock,
-    commands: Commands,
+    commands: CommandRunner,
     status: OutputStatus,
 }
 
-impl ProxyFile {
+impl ManagedProxy {
     pub(super) fn open(
         config: &Config,
-        proxy: &Proxy,
+        proxy: &ProxyConfig,
         clock: Clock,
-        commands: &Commands,
+        commands: &CommandRunner,
         status_changed: &Arc<Notify>,
     ) -> anyhow::Result<Self> {
         let template_signature = pending_file::signature(&proxy.template);
-        let pools = FollowedPools::open(proxy.kind, &config.pools, &config.state_dir);
+        let pools = TrackedPools::open(proxy.kind, &config.pools, &config.state_dir);
         let ((source, template), template_fault) = match template::read(proxy, &proxy.template, &pools) {
             Ok(templates) => (templates, None),
             // With its last file, the proxy serves clients until the operator has corrected the template.
@@ -128,10 +128,10 @@ impl ProxyFile {
         let ejecting = source.ejecting_pools();
         let running_file = SavedFile::new(&config.state_dir, "running.json");
         let supervisor = match &proxy.process {
-            Process::Restart(_) => None,
-            Process::Run(words) => Some(Supervisor::start(
-                ChildParts {
-                    words: expand(words, Some(&proxy.output)),
+            RestartMethod::Restart(_) => None,
+            RestartMethod::Run(words) => Some(Supervisor::start(
+                ChildSpec {
+                    args: expand(words, Some(&proxy.output)),
                     folder: commands.folder.clone(),
                     identity_file: SavedFile::new(&config.state_dir, "child.json"),
                     mark: config
@@ -149,14 +149,14 @@ impl ProxyFile {
             names: config.groups.clone(),
             by_name: ServerGroups::default(),
             groups: ServerGroups::default(),
-            members: Members::open(&config.state_dir),
-            found: FoundGroups::open(&config.state_dir),
+            members: MemberHistory::open(&config.state_dir),
+            found: DiscoveredGroups::open(&config.state_dir),
             pools_of_replicas: BTreeSet::new(),
             ejects: !ejecting.is_empty(),
             source,
             template,
             pools,
-            hosts: HostNames::start(&commands.tasks),
+            hosts: BackgroundResolver::start(&commands.tasks),
             named: proxy
                 .names
                 .as_ref()
@@ -169,9 +169,9 @@ impl ProxyFile {
             running: running_file.load(),
             running_file,
             supervisor,
-            service: Service::new(&proxy.process, commands, clock),
+            service: ServiceMonitor::new(&proxy.process, commands, clock),
             liveness: Liveness::start(&commands.tasks, status_changed.clone()),
-            requests: Requests::start(proxy.stats.as_ref(), clock, &commands.tasks),
+            requests: RequestRates::start(proxy.stats.as_ref(), clock, &commands.tasks),
             clock,
             commands: commands.clone(),
             status: OutputStatus {
@@ -195,7 +195,7 @@ impl ProxyFile {
             groups: groups.values().cloned().collect(),
             members: members.map(|index| groups[index].clone()).collect(),
             pools: BTreeSet::new(),
-            servers: to_find(&self.template, &self.without_found(), &self.members.hosts),
+            servers: discovery_candidates(&self.template, &self.groups_without_discovery(), &self.members.hosts),
         };
         self.pools.add_needed(&self.source, &mut needed);
         needed
@@ -207,7 +207,7 @@ impl ProxyFile {
         let state = match child {
             Some(child) if child.pid.is_none() => ProxyState::Fails,
             _ if self.service.fault.is_some() => ProxyState::Fails,
-            _ if self.pools.waits() => ProxyState::Waits,
+            _ if self.pools.awaits_permit() => ProxyState::Waits,
             _ => ProxyState::Runs,
         };
         let listen = self.template.listen()?;
@@ -219,24 +219,24 @@ impl ProxyFile {
             state,
             pools: self.pools.versions(),
             ejects: self.ejects,
-            chars: Some(CharSign::OWN),
-            requests: self.pools.of_cluster(&self.requests.per_second()),
-            rests_until: None,
+            chars: Some(CharSign::NATIVE),
+            requests: self.pools.sum_by_cluster_pool(&self.requests.per_second()),
+            cooldown_until: None,
         })
     }
 
     /// Decides which servers with a shared name track the group of that name.
-    fn resolve_shared_names(&mut self, table: &Table) {
+    fn resolve_shared_names(&mut self, table: &RoutingTable) {
         if self.by_name.shared.is_empty() {
             return;
         }
         // An unreadable file is reported when the new one is written.
         let present = self.present().ok().flatten();
-        let present = PresentServers::new(present.as_ref());
+        let present = CurrentServers::new(present.as_ref());
         self.groups = self.members.resolve(&self.template, &self.by_name, &present, table);
         self.members.save();
         self.update_unfollowed();
-        self.name_pools_of_replicas(table);
+        self.warn_about_replica_pools(table);
     }
 
     /// Returns each group's servers in the proxy's config.
@@ -270,25 +270,25 @@ impl ProxyFile {
 
     /// Applies the first routing table. A supervised proxy is started even if the new config is
     /// rejected.
-    pub(super) async fn start(&mut self, table: &Table) -> Outcome {
+    pub(super) async fn start(&mut self, table: &RoutingTable) -> ApplyOutcome {
         self.check_names().await;
         let outcome = self.start_proxy(table).await;
-        self.forget_names();
+        self.remove_unused_names();
         outcome
     }
 
-    async fn start_proxy(&mut self, table: &Table) -> Outcome {
+    async fn start_proxy(&mut self, table: &RoutingTable) -> ApplyOutcome {
         let Some(supervisor) = &self.supervisor else {
             return self.apply(table).await;
         };
-        supervisor.end_orphans().await;
+        supervisor.terminate_orphans().await;
         let written = self.write(table).await;
         let started = match self.proxy.output.exists() {
             true => self.restart().await,
             false => Ok(0),
         };
         let outcome = written.and_then(|plan| {
-            Ok(Outcome::Applied {
+            Ok(ApplyOutcome::Applied {
                 moved: plan.moves,
                 proxy_down_ms: started?,
             })
@@ -296,14 +296,14 @@ impl ProxyFile {
         self.record(outcome)
     }
 
-    pub(super) async fn apply(&mut self, table: &Table) -> Outcome {
+    pub(super) async fn apply(&mut self, table: &RoutingTable) -> ApplyOutcome {
         let outcome = self.try_apply(table).await;
         self.record(outcome)
     }
 
-    fn record(&mut self, outcome: Result<Outcome, String>) -> Outcome {
+    fn record(&mut self, outcome: Result<ApplyOutcome, String>) -> ApplyOutcome {
         self.status.fault = outcome.as_ref().err().cloned();
-        outcome.unwrap_or_else(|reason| Outcome::Refused { reason })
+        outcome.unwrap_or_else(|reason| ApplyOutcome::Refused { reason })
     }
 
     /// Whether the proxy is supervised by the agent and has not been started yet.
@@ -312,15 +312,15 @@ impl ProxyFile {
         supervisor.is_some_and(|supervisor| supervisor.status().started.is_none())
     }
 
-    async fn try_apply(&mut self, table: &Table) -> Result<Outcome, String> {
+    async fn try_apply(&mut self, table: &RoutingTable) -> Result<ApplyOutcome, String> {
         let plan = self.write(table).await?;
         let never_started = self.is_to_be_started();
         if !never_started && !self.running.as_ref().is_some_and(|running| running.restart_pending) {
-            self.pools.runs();
-            return Ok(Outcome::Unchanged);
+            self.pools.mark_running();
+            return Ok(ApplyOutcome::Unchanged);
         }
-        if !never_started && self.pools.permission_is_over && !self.permitted && plan.moves.is_empty() {
-            return Ok(Outcome::Unchanged);
+        if !never_started && self.pools.permit_expired && !self.permitted && plan.moves.is_empty() {
+            return Ok(ApplyOutcome::Unchanged);
         }
         let proxy_down_ms = self.restart().await?;
         self.status.restarted = Some(self.clock.wall());
@@ -328,7 +328,7 @@ impl ProxyFile {
         if self.proxy.kind == ProxyKind::Bdrp {
             self.check_not_overwritten(table)?;
         }
-        Ok(Outcome::Applied {
+        Ok(ApplyOutcome::Applied {
             moved: plan.moves,
             proxy_down_ms,
         })
@@ -336,24 +336,24 @@ impl ProxyFile {
 
     /// Installs a new config if the current one differs from the plan. The caller must then restart
     /// the proxy.
-    async fn write(&mut self, table: &Table) -> Result<OutputPlan, String> {
+    async fn write(&mut self, table: &RoutingTable) -> Result<OutputPlan, String> {
         if self.is_in_place() {
             // The operator edits the same file. An edit that cannot be used must not be overwritten.
             self.unreported_edit |= self.read_edit().await;
             if let Some(fault) = self.template_fault.clone() {
-                self.give_last_names(table);
+                self.assign_last_names(table);
                 return Err(fault);
             }
-            self.follow_pools(table);
+            self.update_tracked_pools(table);
         }
         let present = self.present()?;
         let plan = self.plan(present.as_ref(), table)?;
         template::update(&mut self.status.stuck, &plan.stuck, "server keeps its address");
-        self.give_names(&plan, table);
+        self.assign_names(&plan, table);
         let digest = self.digest(&plan.text);
         if self.changes_no_more_than_comments(&digest) {
             // It has followed, whether the comments can be written or not.
-            self.pools.runs();
+            self.pools.mark_running();
         }
         let up_to_date = match (&present, self.proxy.kind) {
             (None, _) => false,
@@ -414,7 +414,7 @@ impl ProxyFile {
                 self.template_signature = now;
             }
             self.source = Template::read(&bytes, self.proxy.kind).map_err(|error| error.to_string())?;
-            let shaped = self.source.reshaped(&self.pools.shapes());
+            let shaped = self.source.with_rings(&self.pools.shapes());
             self.template = shaped.map_err(|error| error.to_string())?;
         }
         Ok(())
@@ -424,11 +424,11 @@ impl ProxyFile {
         if self.proxy.check.is_empty() {
             return Ok(());
         }
-        let job = Job {
-            words: &self.proxy.check,
+        let job = CommandInvocation {
+            args: &self.proxy.check,
             file: Some(file),
-            limit: CHECK_LIMIT,
-            ..Job::default()
+            timeout: CHECK_TIMEOUT,
+            ..CommandInvocation::default()
         };
         let checked = self.commands.run(job).await;
         checked.map(drop).map_err(|reason| {
@@ -442,7 +442,7 @@ impl ProxyFile {
 
     /// Checks that BDRP has not overwritten the new config. That happens if BDRP handles a failover
     /// itself between the install and the restart.
-    fn check_not_overwritten(&mut self, table: &Table) -> Result<(), String> {
+    fn check_not_overwritten(&mut self, table: &RoutingTable) -> Result<(), String> {
         let present = self.present()?;
         let plan = self.plan(present.as_ref(), table)?;
         if plan.differs {
@@ -451,7 +451,7 @@ impl ProxyFile {
         Ok(())
     }
 
-    fn plan(&self, present: Option<&Template>, table: &Table) -> Result<OutputPlan, String> {
+    fn plan(&self, present: Option<&Template>, table: &RoutingTable) -> Result<OutputPlan, String> {
         let planned = plan(&self.template, self.proxy.kind, &self.groups, present, table);
         planned.map_err(|error| format!("{}: {error}", self.proxy.template.display()))
     }

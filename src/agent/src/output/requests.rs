@@ -14,31 +14,31 @@ use std::time::Duration;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::{lock, net};
-use cfgserver_model::{Age, HostPort, Instant};
+use cfgserver_model::{DurationMs, HostPort, Instant};
 use serde_json::{Map, Value};
 use tokio::io::AsyncReadExt;
 use tracing::info;
 
-const READ_EVERY: Duration = Duration::from_secs(5);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay between the two queries, which gives a busy proxy time to aggregate its counters.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
-const READ_LIMIT: Duration = Duration::from_secs(1);
+const REQUERY_DELAY: Duration = Duration::from_millis(100);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum size of a stats document; enough for about 30,000 servers.
 const DOCUMENT_BYTES_MAX: u64 = 16 << 20;
 /// Window over which request rates are averaged.
-const AVERAGE_MS: Age = 60_000;
+const AVERAGE_MS: DurationMs = 60_000;
 /// Request rates that could not be refreshed for this long count as unknown.
-const EXPIRED_MS: Age = 30_000;
+const EXPIRED_MS: DurationMs = 30_000;
 
 /// The latest request rates, shared with the task that samples the proxy's stats.
 #[derive(Debug)]
-pub(super) struct Requests {
+pub(super) struct RequestRates {
     /// Requests per second by proxy pool, and when they were sampled.
     known: Mutex<(BTreeMap<String, u64>, Instant)>,
     clock: Clock,
 }
 
-impl Requests {
+impl RequestRates {
     /// Reads the statistics at this address until the tasks stop.
     pub(super) fn start(address: Option<&HostPort>, clock: Clock, tasks: &Tasks) -> Arc<Self> {
         let known = Mutex::default();
@@ -59,9 +59,9 @@ impl Requests {
     }
 
     async fn run(self: Arc<Self>, address: String) {
-        let (mut readings, mut is_missing) = (Readings::default(), false);
+        let (mut readings, mut is_missing) = (CounterSamples::default(), false);
         loop {
-            tokio::time::sleep(READ_EVERY).await;
+            tokio::time::sleep(SAMPLE_INTERVAL).await;
             let read = self.read(&address).await;
             let was_missing = std::mem::replace(&mut is_missing, read.is_err());
             match read {
@@ -79,11 +79,11 @@ impl Requests {
     }
 
     /// Returns the proxy's counters and the time that they reflect.
-    async fn read(&self, address: &str) -> io::Result<(Counted, Instant)> {
+    async fn read(&self, address: &str) -> io::Result<(ProxyCounters, Instant)> {
         ask(address).await?;
         let at = self.clock.now();
-        tokio::time::sleep(ASK_AGAIN).await;
-        let counted = Counted::read(&ask(address).await?);
+        tokio::time::sleep(REQUERY_DELAY).await;
+        let counted = ProxyCounters::read(&ask(address).await?);
         Ok((counted.ok_or(io::Error::other("no statistics of twemproxy"))?, at))
     }
 }
@@ -91,24 +91,24 @@ impl Requests {
 async fn ask(address: &str) -> io::Result<Vec<u8>> {
     let exchange = async {
         let mut document = Vec::new();
-        let stream = net::connect(address, READ_LIMIT).await?;
+        let stream = net::connect(address, READ_TIMEOUT).await?;
         stream.take(DOCUMENT_BYTES_MAX).read_to_end(&mut document).await?;
         Ok(document)
     };
-    let answer = tokio::time::timeout(READ_LIMIT, exchange).await;
+    let answer = tokio::time::timeout(READ_TIMEOUT, exchange).await;
     answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
 /// The counters from one stats document.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Counted {
+struct ProxyCounters {
     /// When the proxy started and its counters were zero, in Unix seconds.
     started: i64,
     /// Total requests sent to the servers of each pool.
     requests: BTreeMap<String, u64>,
 }
 
-impl Counted {
+impl ProxyCounters {
     fn read(document: &[u8]) -> Option<Self> {
         // twemproxy writes names as they are, in any encoding.
         let document: Map<String, Value> = serde_json::from_str(&String::from_utf8_lossy(document)).ok()?;
@@ -135,12 +135,12 @@ impl Counted {
 
 /// The samples in the averaging window, newest last.
 #[derive(Debug, Default)]
-struct Readings(VecDeque<(Counted, Instant)>);
+struct CounterSamples(VecDeque<(ProxyCounters, Instant)>);
 
-impl Readings {
+impl CounterSamples {
     /// Adds a sample and returns the requests per second since the oldest one. Returns `None` for
     /// the first sample and after a proxy restart.
-    fn add(&mut self, counted: Counted, at: Instant) -> Option<BTreeMap<String, u64>> {
+    fn add(&mut self, counted: ProxyCounters, at: Instant) -> Option<BTreeMap<String, u64>> {
         self.0
             .retain(|(earlier, then)| counted.continues(earlier) && at.since(*then) <= AVERAGE_MS);
         let first = self.0.front().map(|(first, since)| (first, at.since(*since)));
@@ -166,9 +166,9 @@ mod tests {
         \"one\": {\"server_eof\":0,\"requests\":700,\"request_bytes\":9}, \"two\": {\"requests\":300,\"responses\":299}}, \
         \"idle\": {\"client_eof\":0}}\n";
 
-    fn counted(started: i64, requests: &[(&str, u64)]) -> Counted {
+    fn counted(started: i64, requests: &[(&str, u64)]) -> ProxyCounters {
         let requests = requests.iter().map(|(pool, number)| ((*pool).to_owned(), *number));
-        Counted {
+        ProxyCounters {
             started,
             requests: requests.collect(),
         }
@@ -177,9 +177,9 @@ mod tests {
     #[test]
     fn the_requests_of_a_pool_are_those_of_its_servers() {
         let expected = counted(1_700_000_000, &[("idle", 0), ("shop", 1_000)]);
-        assert_eq!(Counted::read(DOCUMENT.as_bytes()), Some(expected));
+        assert_eq!(ProxyCounters::read(DOCUMENT.as_bytes()), Some(expected));
         let latin1 = b"{\"uptime\":1,\"timestamp\":8,\"caf\xe9\":{}}";
-        assert_eq!(Counted::read(latin1).unwrap().started, 7);
+        assert_eq!(ProxyCounters::read(latin1).unwrap().started, 7);
         for other in [
             "",
             "{",
@@ -189,13 +189,13 @@ mod tests {
             "{\"uptime\":\"1\"}",
             &DOCUMENT[..200],
         ] {
-            assert_eq!(Counted::read(other.as_bytes()), None, "{other}");
+            assert_eq!(ProxyCounters::read(other.as_bytes()), None, "{other}");
         }
     }
 
     #[test]
     fn the_average_goes_over_a_minute_and_begins_anew_with_a_restarted_proxy() {
-        let mut readings = Readings::default();
+        let mut readings = CounterSamples::default();
         let mut add = |started, number, seconds: u64| {
             let per_second = readings.add(counted(started, &[("shop", number)]), Instant(seconds * 1_000));
             per_second.map(|per_second| per_second["shop"])
@@ -218,7 +218,7 @@ mod tests {
         assert_eq!(ask(&address).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
 
         let clock = Clock::start();
-        let requests = Requests::start(None, clock, &Tasks::default());
+        let requests = RequestRates::start(None, clock, &Tasks::default());
         assert!(requests.per_second().is_empty());
         let known = BTreeMap::from([("shop".to_owned(), 7)]);
         *lock(&requests.known) = (known.clone(), clock.now());

@@ -8,28 +8,28 @@
 use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
-use cfgserver_model::{Age, Instant};
+use cfgserver_model::{DurationMs, Instant};
 use tracing::{info, warn};
 
-use super::command::Commands;
+use super::command::CommandRunner;
 use super::sockets::is_listening;
 use super::systemd::{StartLimit, SystemdCommand};
-use crate::config::Process;
+use crate::config::RestartMethod;
 
 /// How long a restarted proxy may take to start listening.
-const START_LIMIT_MS: Age = 1_000;
+const START_TIMEOUT_MS: DurationMs = 1_000;
 const START_STEP: Duration = Duration::from_millis(2);
 /// A proxy that has not listened for this long counts as down. Longer than an external restart
 /// takes.
-const MISSING_MS: Age = 2_000;
+const MISSING_MS: DurationMs = 2_000;
 /// Interval at which systemd is queried about a proxy that is not listening.
-const ASK_EVERY_MS: Age = 30_000;
+const QUERY_INTERVAL_MS: DurationMs = 30_000;
 
 /// Monitors a proxy that a service manager runs, rather than the agent.
-pub(super) struct Service {
+pub(super) struct ServiceMonitor {
     systemd: Option<SystemdCommand>,
     pub(super) start_limit: StartLimit,
-    commands: Commands,
+    commands: CommandRunner,
     clock: Clock,
     has_listened: bool,
     /// Whether the proxy is running but listens where the agent cannot see it.
@@ -40,11 +40,11 @@ pub(super) struct Service {
     pub(super) fault: Option<String>,
 }
 
-impl Service {
-    pub(super) fn new(process: &Process, commands: &Commands, clock: Clock) -> Self {
+impl ServiceMonitor {
+    pub(super) fn new(process: &RestartMethod, commands: &CommandRunner, clock: Clock) -> Self {
         let systemd = match process {
-            Process::Restart(words) => SystemdCommand::find(words),
-            Process::Run(_) => None,
+            RestartMethod::Restart(words) => SystemdCommand::find(words),
+            RestartMethod::Run(_) => None,
         };
         Self {
             systemd,
@@ -77,7 +77,7 @@ impl Service {
         };
         let started = self.clock.now();
         while !is_listening(listen) {
-            if self.clock.now().since(started) >= START_LIMIT_MS {
+            if self.clock.now().since(started) >= START_TIMEOUT_MS {
                 self.missing_since = Some(started);
                 self.asked_at = None;
                 self.miss(listen).await;
@@ -89,7 +89,7 @@ impl Service {
     }
 
     /// Checks between restarts that the proxy is listening. Returns whether it must be restarted.
-    pub(super) async fn look(&mut self, listen: &str) -> bool {
+    pub(super) async fn poll(&mut self, listen: &str) -> bool {
         if is_listening(listen) {
             self.listens();
             return false;
@@ -116,14 +116,14 @@ impl Service {
     /// systemd's start limit.
     async fn miss(&mut self, listen: &str) -> bool {
         let now = self.clock.now();
-        if self.asked_at.is_some_and(|at| now.since(at) < ASK_EVERY_MS) {
+        if self.asked_at.is_some_and(|at| now.since(at) < QUERY_INTERVAL_MS) {
             return false;
         }
         self.asked_at = Some(now);
         let mut fault = format!("the proxy does not run: nothing listens at {listen}");
         let mut must_restart = false;
         if let Some(systemd) = &self.systemd {
-            let shown = systemd.ask(&["show", "-p", "ActiveState", "-p", "Result"], &self.commands);
+            let shown = systemd.run_verb(&["show", "-p", "ActiveState", "-p", "Result"], &self.commands);
             let shown = shown.await.unwrap_or_default();
             if shown.contains("ActiveState=active") && !self.has_listened {
                 self.is_hidden = true;

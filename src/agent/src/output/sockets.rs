@@ -123,13 +123,13 @@ fn sockets(pid: u32) -> BTreeSet<u64> {
 
 /// The owner of the socket on a proxy's `listen` address.
 #[derive(Debug)]
-pub(super) enum Owner {
+pub(super) enum SocketOwner {
     Processes(Vec<u32>),
     /// Only the UID is known, because the agent may not inspect that user's processes.
     User(String),
 }
 
-impl Owner {
+impl SocketOwner {
     /// Finds the owner of `listen`; `None` if no listener is visible.
     pub(super) fn of(listen: &str) -> Option<Self> {
         let here = own_listeners("self", listen);
@@ -164,7 +164,7 @@ impl Owner {
     }
 
     /// Whether one of the owning processes has exited.
-    pub(super) fn has_ended(&self) -> bool {
+    pub(super) fn has_exited(&self) -> bool {
         match self {
             Self::Processes(processes) => processes
                 .iter()
@@ -192,7 +192,7 @@ impl Owner {
         }
         let mut open: BTreeMap<Address, BTreeSet<SocketAddr>> = BTreeMap::new();
         for (address, connection) in found {
-            open.entry(address).or_default().insert(connection.own);
+            open.entry(address).or_default().insert(connection.local);
         }
         open
     }
@@ -251,11 +251,11 @@ mod tests {
         let path = folder.path().join("s").display().to_string();
         assert!(is_listening(&format!("{path} 0666")));
         assert!(
-            matches!(Owner::of(&path), Some(Owner::Processes(own)) if own == [std::process::id()]),
+            matches!(SocketOwner::of(&path), Some(SocketOwner::Processes(own)) if own == [std::process::id()]),
             "a proxy may listen at a path"
         );
         drop(listener);
-        assert!(!is_listening(&path) && Owner::of(&path).is_none());
+        assert!(!is_listening(&path) && SocketOwner::of(&path).is_none());
         assert_eq!(count(), 0);
         assert_eq!(count_listeners(u32::MAX), 0);
     }
@@ -281,12 +281,12 @@ mod tests {
         let listener = net::listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let to = listener.local_addr().unwrap();
         let wanted = BTreeSet::from([Address::new(to.ip(), to.port()).unwrap()]);
-        let owner = Owner::of(&to.to_string()).unwrap();
+        let owner = SocketOwner::of(&to.to_string()).unwrap();
         assert!(
-            matches!(&owner, Owner::Processes(own) if own.contains(&std::process::id())),
+            matches!(&owner, SocketOwner::Processes(own) if own.contains(&std::process::id())),
             "{owner:?}"
         );
-        assert!(!owner.has_ended() && owner.connections(&wanted).is_empty());
+        assert!(!owner.has_exited() && owner.connections(&wanted).is_empty());
         let _client = net::connect(&to.to_string(), Duration::from_secs(1)).await.unwrap();
         let found = owner.connections(&wanted);
         assert_eq!(found.values().map(BTreeSet::len).collect::<Vec<_>>(), [1], "{found:?}");

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// A change of a server's address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Move {
+pub struct AddressChange {
     pub group: String,
     /// `pool/server` in the proxy's config; `None` without such a config.
     pub server: Option<String>,
@@ -22,13 +22,13 @@ pub struct Move {
 
 /// The result of applying a routing table to the proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ApplyOutcome {
     /// The proxy already ran with these addresses.
     Unchanged,
     /// The proxy was restarted with these addresses.
     Applied {
         /// Servers whose address changed in the file. Empty if the restart had another reason.
-        moved: Vec<Move>,
+        moved: Vec<AddressChange>,
         /// How long the proxy was not listening or, with a restart command, how long the command
         /// took.
         proxy_down_ms: u64,
@@ -62,9 +62,9 @@ pub struct OutputStatus {
     /// Why the newest addresses cannot be applied.
     pub fault: Option<String>,
     /// Servers that track no group.
-    pub unfollowed: Vec<Unfollowed>,
+    pub unfollowed: Vec<UntrackedServer>,
     /// Servers that track a group whose address the proxy cannot use.
-    pub stuck: Vec<Unfollowed>,
+    pub stuck: Vec<UntrackedServer>,
     /// Proxy pools that track a cluster pool, or could.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pools: BTreeMap<String, PoolStatus>,
@@ -102,7 +102,7 @@ pub struct PoolStatus {
 
 /// A server whose address the agent leaves unchanged, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unfollowed {
+pub struct UntrackedServer {
     /// `pool/server`, or `pool/address` for a server without a name.
     pub server: String,
     pub reason: String,

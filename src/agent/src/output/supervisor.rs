@@ -36,27 +36,27 @@ use super::status::ChildStatus;
 use crate::state::SavedFile;
 
 /// Grace period between SIGTERM and SIGKILL.
-const STOP_LIMIT: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the proxy may take to start listening. An exit within this time is reported as a failed
 /// restart.
-const START_LIMIT_MS: u64 = 500;
+const START_TIMEOUT_MS: u64 = 500;
 /// The proxy counts as started once its number of listeners has been stable for this long.
 /// nutcracker opens its stats port first, and exits later if a pool's port is taken.
 const STEADY_LISTENING_MS: u64 = 100;
 /// Interval at which the listeners are counted: the precision of the measured downtime.
 const START_STEP: Duration = Duration::from_millis(1);
 /// Initial backoff before restarting after an exit. Doubles on each retry.
-const PAUSE_MS: u64 = 200;
-const PAUSE_MAX_MS: u64 = 10_000;
+const BACKOFF_MS: u64 = 200;
+const BACKOFF_MAX_MS: u64 = 10_000;
 /// A proxy that ran for this long is restarted at once after an exit.
 const STEADY_MS: u64 = 10_000;
 /// Requests come from one task, one at a time.
 const REQUESTS_MAX: usize = 1;
 
 /// Everything that the supervisor needs to run the proxy.
-pub(super) struct ChildParts {
+pub(super) struct ChildSpec {
     /// Program and arguments.
-    pub(super) words: Vec<String>,
+    pub(super) args: Vec<String>,
     pub(super) folder: PathBuf,
     pub(super) identity_file: SavedFile,
     /// Value of [`MARK`] in the child's environment: the agent's state directory.
@@ -68,19 +68,19 @@ pub(super) struct ChildParts {
 /// Handle to the task that supervises the child. The child is terminated when the handle is dropped
 /// or the agent stops.
 pub(super) struct Supervisor {
-    requests: mpsc::Sender<Request>,
+    requests: mpsc::Sender<SupervisorRequest>,
     status: Arc<Mutex<ChildStatus>>,
-    parts: Arc<ChildParts>,
+    parts: Arc<ChildSpec>,
 }
 
-enum Request {
+enum SupervisorRequest {
     Restart(oneshot::Sender<Result<u64, String>>),
     Stop(oneshot::Sender<()>),
 }
 
 impl Supervisor {
     /// Starts the task. The child is started by the first [`Supervisor::restart`].
-    pub(super) fn start(parts: ChildParts, tasks: &Tasks) -> Self {
+    pub(super) fn start(parts: ChildSpec, tasks: &Tasks) -> Self {
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
         let status = Arc::new(Mutex::new(ChildStatus::default()));
         let parts = Arc::new(parts);
@@ -107,10 +107,10 @@ impl Supervisor {
     }
 
     /// Terminates proxies left running by a previous agent that was killed.
-    pub(super) async fn end_orphans(&self) {
+    pub(super) async fn terminate_orphans(&self) {
         let saved = self.parts.identity_file.load::<ProcessIdentity>();
         for process in saved.into_iter().chain(find_marked(&self.parts.mark)) {
-            end_process(&process, STOP_LIMIT).await;
+            terminate_process(&process, STOP_TIMEOUT).await;
         }
         self.parts.identity_file.remove();
     }
@@ -119,12 +119,12 @@ impl Supervisor {
     /// or an error if the new process exited immediately, in which case the supervisor keeps
     /// retrying.
     pub(super) async fn restart(&self) -> Result<u64, String> {
-        let restarted = self.ask(Request::Restart).await;
+        let restarted = self.ask(SupervisorRequest::Restart).await;
         restarted.unwrap_or_else(|| Err("the agent is stopping".to_owned()))
     }
 
     /// Sends a request to the task. `None`: the whole agent is stopping.
-    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
+    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> SupervisorRequest) -> Option<T> {
         let (reply, done) = oneshot::channel();
         self.requests.send(request(reply)).await.ok()?;
         done.await.ok()
@@ -136,12 +136,12 @@ impl Supervisor {
 
     pub(super) async fn stop(self) {
         // Without a reply, the whole agent is stopping, which ends the child as well.
-        let _ = self.ask(Request::Stop).await;
+        let _ = self.ask(SupervisorRequest::Stop).await;
     }
 }
 
 struct Supervision {
-    parts: Arc<ChildParts>,
+    parts: Arc<ChildSpec>,
     status: Arc<Mutex<ChildStatus>>,
     running: Option<RunningChild>,
     /// When to start the child again after an exit.
@@ -156,16 +156,16 @@ struct RunningChild {
 }
 
 impl Supervision {
-    async fn run(&mut self, mut inbox: mpsc::Receiver<Request>) {
+    async fn run(&mut self, mut inbox: mpsc::Receiver<SupervisorRequest>) {
         loop {
             let restart_at = self.restart_at.unwrap_or_default();
             tokio::select! {
                 request = inbox.recv() => match request {
-                    Some(Request::Restart(reply)) => {
+                    Some(SupervisorRequest::Restart(reply)) => {
                         // If the caller does not wait any more, the status has the result.
                         let _ = reply.send(self.restart().await);
                     }
-                    Some(Request::Stop(reply)) => {
+                    Some(SupervisorRequest::Stop(reply)) => {
                         self.end().await;
                         let _ = reply.send(());
                         return;
@@ -198,7 +198,7 @@ impl Supervision {
         }
         let started = self.parts.clock.now();
         let (mut listeners, mut since) = (0, started);
-        while self.parts.clock.now().since(started) < START_LIMIT_MS {
+        while self.parts.clock.now().since(started) < START_TIMEOUT_MS {
             if let Ok(status) = tokio::time::timeout(START_STEP, exited(&mut self.running)).await {
                 return Err(self.on_exit(&status));
             }
@@ -214,13 +214,13 @@ impl Supervision {
     }
 
     fn start(&mut self) -> Result<(), String> {
-        let mut command: Command = prepare(&self.parts.words, &self.parts.folder);
+        let mut command: Command = prepare(&self.parts.args, &self.parts.folder);
         let spawned = command
             .env(MARK, &self.parts.mark)
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .spawn();
-        let child = spawned.map_err(|error| format!("cannot run '{}': {error}", self.parts.words.join(" ")))?;
+        let child = spawned.map_err(|error| format!("cannot run '{}': {error}", self.parts.args.join(" ")))?;
         let pid = child.id().unwrap_or_default();
         if let Some(identity) = ProcessIdentity::of(pid) {
             self.parts.identity_file.save(&identity);
@@ -239,14 +239,14 @@ impl Supervision {
         Ok(())
     }
 
-    /// Terminates the child with SIGTERM, then with SIGKILL after [`STOP_LIMIT`].
+    /// Terminates the child with SIGTERM, then with SIGKILL after [`STOP_TIMEOUT`].
     async fn end(&mut self) {
         let Some(mut running) = self.running.take() else { return };
         signal(running.pid, Signal::TERM, true);
-        if tokio::time::timeout(STOP_LIMIT, running.child.wait()).await.is_err() {
+        if tokio::time::timeout(STOP_TIMEOUT, running.child.wait()).await.is_err() {
             warn!(target: "cfgserver::agent", pid = running.pid, "proxy ignored SIGTERM, killing it");
             signal(running.pid, Signal::KILL, true);
-            let _ = tokio::time::timeout(STOP_LIMIT, running.child.wait()).await;
+            let _ = tokio::time::timeout(STOP_TIMEOUT, running.child.wait()).await;
         }
         self.clean_up(running.pid);
     }
@@ -285,8 +285,8 @@ impl Supervision {
     /// Schedules the next start, and doubles the backoff.
     fn schedule_restart(&mut self, reason: &str) {
         let now = self.parts.clock.now();
-        let restart_at = *self.restart_at.get_or_insert(now.plus(self.pause_ms.max(PAUSE_MS)));
-        self.pause_ms = (self.pause_ms.max(PAUSE_MS / 2) * 2).min(PAUSE_MAX_MS);
+        let restart_at = *self.restart_at.get_or_insert(now.plus(self.pause_ms.max(BACKOFF_MS)));
+        self.pause_ms = (self.pause_ms.max(BACKOFF_MS / 2) * 2).min(BACKOFF_MAX_MS);
         let restart_in_ms = restart_at.since(now);
         warn!(target: "cfgserver::agent", reason, restart_in_ms, "proxy exited");
     }
@@ -385,7 +385,7 @@ fn start_of(stat: &str) -> Option<u64> {
 
 /// Terminates the process and its group with SIGTERM, then with SIGKILL after `limit`. Does nothing
 /// if the PID has been reused.
-pub(super) async fn end_process(process: &ProcessIdentity, limit: Duration) {
+pub(super) async fn terminate_process(process: &ProcessIdentity, limit: Duration) {
     if !process.is_running() {
         return;
     }

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use super::command::{Commands, Job};
+use super::command::{CommandInvocation, CommandRunner};
 
 /// Timeout for a `systemctl` call. The restart proceeds even without a reply.
-const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The `systemctl` verbs that start a service which may already be running.
 const RESTARTS: [&str; 7] = [
     "restart",
@@ -38,11 +38,11 @@ pub(super) struct SystemdCommand {
 
 impl SystemdCommand {
     /// Runs the command with a different verb, and returns its output.
-    pub(super) async fn ask(&self, verb: &[&str], commands: &Commands) -> Result<String, String> {
-        let job = Job {
-            words: &self.with(verb),
-            limit: REQUEST_LIMIT,
-            ..Job::default()
+    pub(super) async fn run_verb(&self, verb: &[&str], commands: &CommandRunner) -> Result<String, String> {
+        let job = CommandInvocation {
+            args: &self.with(verb),
+            timeout: REQUEST_TIMEOUT,
+            ..CommandInvocation::default()
         };
         commands.run(job).await
     }
@@ -121,17 +121,17 @@ pub(super) struct StartLimit {
     /// Whether the agent lacks permission to reset the start counter.
     is_denied: bool,
     /// Minimum interval between restarts that stays below the limit.
-    pub(super) pause: Duration,
+    pub(super) min_interval: Duration,
 }
 
 impl StartLimit {
     /// Resets systemd's start counter. Called right before a restart.
-    pub(super) async fn clear(&mut self, systemd: &SystemdCommand, commands: &Commands) {
+    pub(super) async fn clear(&mut self, systemd: &SystemdCommand, commands: &CommandRunner) {
         if self.is_denied {
             return;
         }
-        let Err(fault) = systemd.ask(&["reset-failed"], commands).await else {
-            self.pause = Duration::ZERO;
+        let Err(fault) = systemd.run_verb(&["reset-failed"], commands).await else {
+            self.min_interval = Duration::ZERO;
             return;
         };
         // A service that systemd has not loaded has no count.
@@ -140,12 +140,12 @@ impl StartLimit {
         }
         let limit = ["show", "-p", "StartLimitIntervalUSec", "-p", "StartLimitBurst"];
         // Without a reply there is no systemd, and no limit.
-        let Ok(limit) = systemd.ask(&limit, commands).await else {
+        let Ok(limit) = systemd.run_verb(&limit, commands).await else {
             return;
         };
         self.is_denied = true;
-        self.pause = pause(&limit);
-        let pause_ms = self.pause.as_millis() as u64;
+        self.min_interval = pause(&limit);
+        let pause_ms = self.min_interval.as_millis() as u64;
         warn!(
             target: "cfgserver::agent", fault, pause_ms,
             "cannot clear the count of starts of the proxy's service, making pauses between restarts"

@@ -30,21 +30,21 @@ const REPLY_BYTES: usize = 32 * 1024;
 
 /// A TCP connection in state ESTABLISHED or SYN_SENT.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Connection {
-    pub(super) own: SocketAddr,
-    other: SocketAddr,
+pub(super) struct TcpConnectionEntry {
+    pub(super) local: SocketAddr,
+    remote: SocketAddr,
     /// UID of the socket's owner.
     pub(super) user: String,
     pub(super) inode: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Family {
+enum IpFamily {
     V4,
     V6,
 }
 
-impl Family {
+impl IpFamily {
     fn of(ip: IpAddr) -> Self {
         if ip.is_ipv4() { Self::V4 } else { Self::V6 }
     }
@@ -52,15 +52,15 @@ impl Family {
 
 /// Returns all connections to these addresses. `elsewhere` is the PID of a process whose network
 /// namespace is inspected instead of the agent's.
-pub(super) fn connections_to(to: &BTreeSet<Address>, elsewhere: Option<u32>) -> Vec<(Address, Connection)> {
-    let families = BTreeSet::from_iter(to.iter().map(|address| Family::of(address.ip)));
+pub(super) fn connections_to(to: &BTreeSet<Address>, elsewhere: Option<u32>) -> Vec<(Address, TcpConnectionEntry)> {
+    let families = BTreeSet::from_iter(to.iter().map(|address| IpFamily::of(address.ip)));
     let ports = BTreeSet::from_iter(to.iter().map(|address| address.port));
     let of_family = |family| match elsewhere {
         Some(process) => read_table(&process.to_string(), family),
         None => ask_kernel(family, &ports).unwrap_or_else(|| read_table("self", family)),
     };
-    let with_place = |connection: Connection| {
-        let address = Address::new(connection.other.ip(), connection.other.port()).ok()?;
+    let with_place = |connection: TcpConnectionEntry| {
+        let address = Address::new(connection.remote.ip(), connection.remote.port()).ok()?;
         to.contains(&address).then_some((address, connection))
     };
     families
@@ -72,7 +72,7 @@ pub(super) fn connections_to(to: &BTreeSet<Address>, elsewhere: Option<u32>) -> 
 
 /// Queries netlink for connections to these ports; the result may include others. Returns `None` if
 /// the kernel refuses.
-fn ask_kernel(family: Family, ports: &BTreeSet<u16>) -> Option<Vec<Connection>> {
+fn ask_kernel(family: IpFamily, ports: &BTreeSet<u16>) -> Option<Vec<TcpConnectionEntry>> {
     let (kind, protocol) = (SocketType::DGRAM, Some(netlink::SOCK_DIAG));
     let socket = net::socket_with(AddressFamily::NETLINK, kind, SocketFlags::CLOEXEC, protocol).ok()?;
     let any_port = BTreeSet::from([0]);
@@ -87,7 +87,7 @@ fn ask_kernel(family: Family, ports: &BTreeSet<u16>) -> Option<Vec<Connection>> 
                 let length = usize::try_from(u32::from_ne_bytes(bytes_at(rest, 0)?)).ok()?;
                 let body = rest.get(HEADER_BYTES..length)?;
                 match u16::from_ne_bytes(bytes_at(rest, 4)?) {
-                    SOCK_DIAG_BY_FAMILY => found.push(Connection::of_reply(family, body)?),
+                    SOCK_DIAG_BY_FAMILY => found.push(TcpConnectionEntry::of_reply(family, body)?),
                     // A kernel without the module for TCP puts its error here.
                     NLMSG_DONE if bytes_at(body, 0)? == [0; 4] => break 'replies,
                     _ => return None,
@@ -100,10 +100,10 @@ fn ask_kernel(family: Family, ports: &BTreeSet<u16>) -> Option<Vec<Connection>> 
 }
 
 /// Builds the request: an `nlmsghdr` followed by an `inet_diag_req_v2`.
-fn question(family: Family, port: u16) -> Vec<u8> {
+fn question(family: IpFamily, port: u16) -> Vec<u8> {
     let family = match family {
-        Family::V4 => AddressFamily::INET,
-        Family::V6 => AddressFamily::INET6,
+        IpFamily::V4 => AddressFamily::INET,
+        IpFamily::V6 => AddressFamily::INET6,
     };
     let parts: [&[u8]; 9] = [
         &REQUEST_BYTES.to_ne_bytes(),
@@ -123,28 +123,28 @@ fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..at + N)?.try_into().ok()
 }
 
-fn read_table(process: &str, family: Family) -> Vec<Connection> {
+fn read_table(process: &str, family: IpFamily) -> Vec<TcpConnectionEntry> {
     let table = match family {
-        Family::V4 => "tcp",
-        Family::V6 => "tcp6",
+        IpFamily::V4 => "tcp",
+        IpFamily::V6 => "tcp6",
     };
     let table = fs::read_to_string(format!("/proc/{process}/net/{table}")).unwrap_or_default();
-    table.lines().skip(1).filter_map(Connection::of_line).collect()
+    table.lines().skip(1).filter_map(TcpConnectionEntry::of_line).collect()
 }
 
-impl Connection {
+impl TcpConnectionEntry {
     /// Reads an `inet_diag_msg`.
-    fn of_reply(family: Family, reply: &[u8]) -> Option<Self> {
+    fn of_reply(family: IpFamily, reply: &[u8]) -> Option<Self> {
         let end = |ip_at, port_at| {
             let ip = match family {
-                Family::V4 => IpAddr::from(bytes_at::<4>(reply, ip_at)?),
-                Family::V6 => IpAddr::from(bytes_at::<16>(reply, ip_at)?).to_canonical(),
+                IpFamily::V4 => IpAddr::from(bytes_at::<4>(reply, ip_at)?),
+                IpFamily::V6 => IpAddr::from(bytes_at::<16>(reply, ip_at)?).to_canonical(),
             };
             Some(SocketAddr::new(ip, u16::from_be_bytes(bytes_at(reply, port_at)?)))
         };
         Some(Self {
-            own: end(8, 4)?,
-            other: end(24, 6)?,
+            local: end(8, 4)?,
+            remote: end(24, 6)?,
             user: u32::from_ne_bytes(bytes_at(reply, 64)?).to_string(),
             inode: u32::from_ne_bytes(bytes_at(reply, 68)?).into(),
         })
@@ -159,8 +159,8 @@ impl Connection {
             return None;
         }
         Some(Self {
-            own: address(own)?,
-            other: address(other)?,
+            local: address(own)?,
+            remote: address(other)?,
             user: fields.nth(3)?.to_owned(),
             inode: fields.nth(1)?.parse().ok()?,
         })
@@ -195,9 +195,9 @@ mod tests {
     #[test]
     fn a_connection_is_read_from_its_line() {
         let line = "   3: 0100007F:A3C4 0200007F:18EB 01 00000000:00000000 00:00000000 00000000  1000        0 92837 1 0000 20 4 30 10 -1";
-        let connection = Connection::of_line(line).unwrap();
+        let connection = TcpConnectionEntry::of_line(line).unwrap();
         assert_eq!(
-            (connection.own.to_string(), connection.other.to_string()),
+            (connection.local.to_string(), connection.remote.to_string()),
             ("127.0.0.1:41924".into(), "127.0.0.2:6379".into())
         );
         assert_eq!((connection.user.as_str(), connection.inode), ("1000", 92837));
@@ -217,17 +217,17 @@ mod tests {
         for _ in 0..100 {
             clients.push(net::connect(&to.to_string(), Duration::from_secs(5)).await.unwrap());
         }
-        let ours = |mut found: Vec<Connection>| {
-            found.retain(|connection| connection.other == to);
-            found.sort_by_key(|connection| connection.own);
+        let ours = |mut found: Vec<TcpConnectionEntry>| {
+            found.retain(|connection| connection.remote == to);
+            found.sort_by_key(|connection| connection.local);
             found.dedup();
             found
         };
-        let asked = ours(ask_kernel(Family::V4, &[1, to.port()].into()).unwrap());
+        let asked = ours(ask_kernel(IpFamily::V4, &[1, to.port()].into()).unwrap());
         assert_eq!(asked.len(), clients.len());
-        assert_eq!(ours(ask_kernel(Family::V4, &(1..9).collect()).unwrap()), asked);
+        assert_eq!(ours(ask_kernel(IpFamily::V4, &(1..9).collect()).unwrap()), asked);
         // A table that changes while it is read may skip a line.
-        let read = (0..5).flat_map(|_| read_table("self", Family::V4));
+        let read = (0..5).flat_map(|_| read_table("self", IpFamily::V4));
         assert_eq!(ours(read.collect()), asked);
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::plan::{OutputPlan, ServerGroups, plan};
-use crate::config::WithoutReplica;
+use crate::config::ReadFallback;
 use crate::proxy_file::{ProxyKind, Template};
-use crate::{PoolNames, Route, Table};
+use crate::{PoolMapping, Route, RoutingTable};
 
 const TEXT: &str = "\
 a:
@@ -17,7 +17,7 @@ b:
    - 10.0.0.3:1:1 x
 ";
 
-fn table(routes: &[(&str, &str)]) -> Table {
+fn table(routes: &[(&str, &str)]) -> RoutingTable {
     let route = |(group, primary): &(&str, &str)| {
         let route = Route {
             primary: primary.parse().unwrap(),
@@ -26,10 +26,10 @@ fn table(routes: &[(&str, &str)]) -> Table {
         };
         ((*group).to_owned(), route)
     };
-    Table {
+    RoutingTable {
         cluster: None,
         routes: routes.iter().map(route).collect(),
-        ..Table::default()
+        ..RoutingTable::default()
     }
 }
 
@@ -42,7 +42,7 @@ fn groups(found: &ServerGroups) -> Vec<&str> {
     found.groups.values().map(String::as_str).collect()
 }
 
-fn make(text: &str, kind: ProxyKind, present: Option<&str>, table: &Table) -> OutputPlan {
+fn make(text: &str, kind: ProxyKind, present: Option<&str>, table: &RoutingTable) -> OutputPlan {
     let template = Template::parse(text, kind).unwrap();
     let present = present.map(|text| Template::parse(text, kind).unwrap());
     let groups = ServerGroups::by_name(&template, kind, &BTreeMap::new());
@@ -58,11 +58,11 @@ fn a_server_follows_the_group_of_its_name_or_of_the_mapping() {
     assert_eq!(groups(&by_name(&[("x", "g")])), ["g", "y", "g"]);
     let both = by_name(&[("b/x", "h"), ("x", "g")]);
     assert_eq!(groups(&both), ["g", "y", "h"]);
-    assert!(both.unfollowed.is_empty());
+    assert!(both.untracked.is_empty());
     assert_eq!(both.shared, [0].into(), "a name without the pool is ambiguous");
     let invalid = by_name(&[("y", "no good")]);
     assert_eq!(groups(&invalid), ["x", "x"]);
-    assert_eq!(invalid.unfollowed[0].server, "a/y");
+    assert_eq!(invalid.untracked[0].server, "a/y");
 }
 
 #[test]
@@ -88,9 +88,9 @@ fn a_pool_that_reads_gets_a_replica_and_never_the_primary_by_itself() {
         let mut table = table(&[("x", "10.9.9.9:1")]);
         let replicas = replicas.iter().map(|address| address.parse().unwrap());
         table.routes.get_mut("x").unwrap().replicas = replicas.collect();
-        let pools = PoolNames {
+        let pools = PoolMapping {
             reads: [("b".to_owned(), without_replica)].into(),
-            ..PoolNames::default()
+            ..PoolMapping::default()
         };
         let groups = ServerGroups::by_name(&template, ProxyKind::Nutcracker, &BTreeMap::new());
         let groups = groups.with_reads(&pools, &template);
@@ -101,18 +101,18 @@ fn a_pool_that_reads_gets_a_replica_and_never_the_primary_by_itself() {
         read.servers()[2].address.clone()
     };
     let two = ["10.1.1.1:1", "10.1.1.2:1"];
-    assert_eq!(placed(WithoutReplica::Unreachable, "10.0.0.3:1", &two), "10.1.1.1:1");
+    assert_eq!(placed(ReadFallback::Unreachable, "10.0.0.3:1", &two), "10.1.1.1:1");
     assert_eq!(
-        placed(WithoutReplica::Unreachable, "10.1.1.2:1", &two),
+        placed(ReadFallback::Unreachable, "10.1.1.2:1", &two),
         "10.1.1.2:1",
         "it stays"
     );
     assert_eq!(
-        placed(WithoutReplica::Unreachable, "10.1.1.2:1", &[]),
+        placed(ReadFallback::Unreachable, "10.1.1.2:1", &[]),
         "255.255.255.255:1"
     );
     assert_eq!(
-        placed(WithoutReplica::Primary, "10.1.1.2:1", &["10.9.9.9:1"]),
+        placed(ReadFallback::Primary, "10.1.1.2:1", &["10.9.9.9:1"]),
         "10.9.9.9:1"
     );
 }
@@ -145,7 +145,7 @@ fn an_edited_template_does_not_move_a_server_back() {
     // The template still has the first address, the proxy's file has the address after a failover.
     let present = TEXT.replace("10.0.0.2:1", "10.0.0.8:1");
     let edited = TEXT.replace("a:\n", "a:\n  timeout: 1\n");
-    let plan = make(&edited, ProxyKind::Nutcracker, Some(&present), &Table::default());
+    let plan = make(&edited, ProxyKind::Nutcracker, Some(&present), &RoutingTable::default());
     assert_eq!(plan.text, edited.replace("10.0.0.2:1", "10.0.0.8:1"));
     assert!(plan.moves.is_empty());
 }

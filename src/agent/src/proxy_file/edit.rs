@@ -5,18 +5,18 @@ use std::ops::Range;
 
 use cfgserver_model::Address;
 
-use super::scan::{Entry, Word};
+use super::scan::{ServerEntry, Word};
 use super::server::{parse_address, split_bdrp_address};
-use super::{Placement, ProxyKind, Server};
+use super::{ProxyKind, ProxyServer, ServerAddresses};
 
 /// A replacement of a byte range in the original text.
 #[derive(Debug)]
-pub(super) struct Edit {
+pub(super) struct TextEdit {
     pub(super) bytes: Range<usize>,
     pub(super) text: String,
 }
 
-impl Edit {
+impl TextEdit {
     pub(super) fn remove(bytes: Range<usize>) -> Self {
         let text = String::new();
         Self { bytes, text }
@@ -24,7 +24,7 @@ impl Edit {
 }
 
 /// Applies edits that do not overlap.
-pub(super) fn apply(original: &str, mut edits: Vec<Edit>) -> String {
+pub(super) fn apply(original: &str, mut edits: Vec<TextEdit>) -> String {
     edits.sort_by_key(|edit| (edit.bytes.start, edit.bytes.end));
     let mut text = String::with_capacity(original.len() + 64);
     let mut at = 0;
@@ -38,9 +38,9 @@ pub(super) fn apply(original: &str, mut edits: Vec<Edit>) -> String {
 }
 
 /// The edit for twemproxy: replaces `host:port` in the first word.
-pub(super) fn nutcracker(entry: &Entry, server: &Server, placement: &Placement) -> Option<Edit> {
+pub(super) fn nutcracker(entry: &ServerEntry, server: &ProxyServer, placement: &ServerAddresses) -> Option<TextEdit> {
     let start = entry.words.first()?.bytes.start;
-    (server.primary() != Some(placement.primary)).then(|| Edit {
+    (server.primary() != Some(placement.primary)).then(|| TextEdit {
         bytes: start..start + server.address.len(),
         text: nutcracker_address(placement.primary),
     })
@@ -57,7 +57,12 @@ pub(super) fn nutcracker_address(address: Address) -> String {
 }
 
 /// The edits for BDRP: the line of the primary, and one line for each replica.
-pub(super) fn bdrp(text: &str, entry: &Entry, server: &Server, placement: &Placement) -> Result<Vec<Edit>, String> {
+pub(super) fn bdrp(
+    text: &str,
+    entry: &ServerEntry,
+    server: &ProxyServer,
+    placement: &ServerAddresses,
+) -> Result<Vec<TextEdit>, String> {
     let mut edits = Vec::new();
     let [_, primary, replicas @ ..] = entry.words.as_slice() else {
         return Ok(edits);
@@ -71,9 +76,9 @@ pub(super) fn bdrp(text: &str, entry: &Entry, server: &Server, placement: &Place
     Ok(edits)
 }
 
-fn replace(word: &Word, address: Address) -> Result<Edit, String> {
+fn replace(word: &Word, address: Address) -> Result<TextEdit, String> {
     let (_, weight) = split_bdrp_address(&word.text)?;
-    Ok(Edit {
+    Ok(TextEdit {
         bytes: word.bytes.clone(),
         text: bdrp_text(address, weight)?,
     })
@@ -87,7 +92,12 @@ fn bdrp_text(address: Address, weight: &str) -> Result<String, String> {
 
 /// Keeps the lines of desired replicas, reuses the other lines for new replicas, then adds or
 /// removes lines at the end.
-fn replace_replicas(text: &str, entry: &Entry, lines: &[Word], wanted: &[Address]) -> Result<Vec<Edit>, String> {
+fn replace_replicas(
+    text: &str,
+    entry: &ServerEntry,
+    lines: &[Word],
+    wanted: &[Address],
+) -> Result<Vec<TextEdit>, String> {
     let mut missing: Vec<Address> = Vec::new();
     for address in wanted {
         if !missing.contains(address) {
@@ -120,7 +130,7 @@ fn replace_replicas(text: &str, entry: &Entry, lines: &[Word], wanted: &[Address
             added.push_str(&gap);
             added.push_str(&bdrp_text(address, weight)?);
         }
-        edits.push(Edit {
+        edits.push(TextEdit {
             bytes: last.bytes.end..last.bytes.end,
             text: added,
         });
@@ -129,18 +139,18 @@ fn replace_replicas(text: &str, entry: &Entry, lines: &[Word], wanted: &[Address
 }
 
 /// Removes a word and the space before it.
-fn remove(entry: &Entry, word: &Word) -> Edit {
+fn remove(entry: &ServerEntry, word: &Word) -> TextEdit {
     let before = entry
         .words
         .iter()
         .rev()
         .find(|other| other.bytes.end <= word.bytes.start)
         .map_or(word.bytes.start, |other| other.bytes.end);
-    Edit::remove(before..word.bytes.end)
+    TextEdit::remove(before..word.bytes.end)
 }
 
 /// The text between the last two words: a line end with the indentation, or a space.
-fn gap(text: &str, entry: &Entry) -> String {
+fn gap(text: &str, entry: &ServerEntry) -> String {
     let [.., before, last] = entry.words.as_slice() else {
         return " ".to_owned();
     };
@@ -155,7 +165,7 @@ fn gap(text: &str, entry: &Entry) -> String {
 }
 
 /// Whether a server has the desired addresses after the edit.
-pub(super) fn is_placed(before: &Server, after: &Server, wanted: &Placement, kind: ProxyKind) -> bool {
+pub(super) fn is_placed(before: &ProxyServer, after: &ProxyServer, wanted: &ServerAddresses, kind: ProxyKind) -> bool {
     let replicas = match (&wanted.replicas, kind) {
         (Some(wanted), ProxyKind::Bdrp) => {
             let sorted = |mut addresses: Vec<Address>| {

@@ -18,7 +18,7 @@ pub enum Encoding {
     Utf16 {
         big_endian: bool,
         /// Whether the file begins with a byte order mark.
-        marked: bool,
+        has_bom: bool,
     },
 }
 
@@ -28,7 +28,10 @@ pub fn decode(content: &[u8]) -> Result<(String, Encoding), TemplateError> {
         .map_err(|fault| TemplateError::new(fault.line, "a character is not in UTF-8: save the file as UTF-8"))?;
     if content.contains(&0) {
         for (big_endian, marked) in [(false, true), (true, true), (false, false), (true, false)] {
-            let encoding = Encoding::Utf16 { big_endian, marked };
+            let encoding = Encoding::Utf16 {
+                big_endian,
+                has_bom: marked,
+            };
             if encoding.encode(&text) == content {
                 return Ok((text, encoding));
             }
@@ -48,7 +51,11 @@ pub fn decode(content: &[u8]) -> Result<(String, Encoding), TemplateError> {
 
 impl Encoding {
     pub fn encode(self, text: &str) -> Vec<u8> {
-        let Self::Utf16 { big_endian, marked } = self else {
+        let Self::Utf16 {
+            big_endian,
+            has_bom: marked,
+        } = self
+        else {
             return utf8_bytes(text);
         };
         let to_bytes = if big_endian { u16::to_be_bytes } else { u16::to_le_bytes };

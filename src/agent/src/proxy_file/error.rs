@@ -34,15 +34,15 @@ impl TemplateError {
     pub(super) fn with_cause(mut self, text: &str) -> Self {
         let lines: Vec<&str> = text.lines().take(self.line + 1).collect();
         let mut near = [self.line, self.line - 1, self.line + 1].into_iter();
-        self.cause = near.find_map(|line| overlooked(lines.get(line.checked_sub(1)?)?));
+        self.cause = near.find_map(|line| hidden_problem(lines.get(line.checked_sub(1)?)?));
         self
     }
 }
 
 /// Describes a hard-to-see problem on a line, such as an invisible character or a placeholder.
 /// Ignores comments and the byte order mark.
-pub(super) fn overlooked(line: &str) -> Option<String> {
-    text::overlooked(before_comment(line.trim_start_matches('\u{feff}')))
+pub(super) fn hidden_problem(line: &str) -> Option<String> {
+    text::diagnose_line(before_comment(line.trim_start_matches('\u{feff}')))
 }
 
 fn before_comment(line: &str) -> &str {

@@ -13,7 +13,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use super::edit::{self, Edit};
+use super::edit::{self, TextEdit};
 use super::error::TemplateError;
 use super::{ProxyKind, Template};
 
@@ -62,7 +62,7 @@ pub(super) fn names_in(text: &str) -> Vec<String> {
 }
 
 /// Returns the address comment from the text after a server entry; empty if there is none.
-pub(super) fn mark_of(behind: &str) -> String {
+pub(super) fn address_comment(behind: &str) -> String {
     let line = behind.lines().next().unwrap_or_default();
     match line.split_once(AT) {
         Some((_, address)) => format!("{AT}{}", address.split_whitespace().next().unwrap_or_default()),
@@ -71,7 +71,7 @@ pub(super) fn mark_of(behind: &str) -> String {
 }
 
 /// Returns the text without the address comments after host names, which the proxy ignores.
-pub fn seen_by_proxy(text: &str) -> String {
+pub fn strip_address_comments(text: &str) -> String {
     let seen = |line| match str::split_once(line, AT) {
         Some((server, _)) => server,
         None => line,
@@ -82,7 +82,7 @@ pub fn seen_by_proxy(text: &str) -> String {
 impl Template {
     /// Whether a pool's servers can be given host names. Servers in a YAML flow sequence (in
     /// brackets) keep their addresses, because no comment can follow them.
-    pub fn takes_names(&self, pool: &str) -> bool {
+    pub fn supports_host_names(&self, pool: &str) -> bool {
         let mut pools = self.scan.pools.iter();
         pools.any(|place| place.name == pool && !place.in_brackets)
     }
@@ -102,16 +102,16 @@ impl Template {
                 continue;
             };
             let host = server.address.rsplit_once(':').map_or("", |(host, _)| host);
-            if !template.takes_names(&server.pool) {
+            if !template.supports_host_names(&server.pool) {
                 continue;
             }
-            edits.push(Edit {
+            edits.push(TextEdit {
                 bytes: first.bytes.start..first.bytes.start + host.len(),
                 text: name.clone(),
             });
             let quote = text[last.bytes.end..].starts_with(['\'', '"']);
             let end = last.bytes.end + usize::from(quote);
-            edits.push(Edit {
+            edits.push(TextEdit {
                 bytes: end..end,
                 text: format!("{AT}{host}"),
             });
@@ -184,7 +184,7 @@ beta: {listen: 127.0.0.1:1, servers: [10.0.0.1:6379:1 a]}
     #[test]
     fn the_proxy_reads_the_same_when_a_primary_moves() {
         let template = Template::parse(TEXT, ProxyKind::Nutcracker).unwrap();
-        let seen = |text: &str| seen_by_proxy(&template.with_names(text, &names()).unwrap());
+        let seen = |text: &str| strip_address_comments(&template.with_names(text, &names()).unwrap());
         assert_eq!(seen(TEXT), seen(&TEXT.replace("10.1.0.7", "10.1.0.17")));
         assert_ne!(
             seen(TEXT),

@@ -15,11 +15,11 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::ring::KeyHash;
 
-use super::edit::{self, Edit};
+use super::edit::{self, TextEdit};
 use super::error::TemplateError;
-use super::scan::{Entry, PoolPlace};
-use super::shape::Editor;
-use super::{Server, Template, named};
+use super::scan::{PoolLayout, ServerEntry};
+use super::shape::PoolEditor;
+use super::{ProxyServer, Template, named};
 
 const PART: &str = "# cfgserver: part of ";
 const POOL: &str = "# cfgserver: the keys of server ";
@@ -52,7 +52,7 @@ pub(super) fn part_of(behind: &str) -> Option<String> {
 impl Template {
     /// Returns `text` as it would be read back from the proxy's config, so that a changed line
     /// ending is not mistaken for a change of the pools.
-    pub(super) fn read_again(&self, text: String) -> Result<String, TemplateError> {
+    pub(super) fn round_trip(&self, text: String) -> Result<String, TemplateError> {
         let template = Self::parse(&text, self.kind)?;
         Ok(match template.nested()? {
             Cow::Borrowed(_) => text,
@@ -64,8 +64,8 @@ impl Template {
     pub(super) fn nested(&self) -> Result<Cow<'_, str>, TemplateError> {
         let (mut edits, mut pools) = (Vec::new(), Vec::new());
         for place in &self.scan.pools {
-            let editor = Editor::new(self, place);
-            let mut families: BTreeMap<&str, Vec<&(&Entry, &Server)>> = BTreeMap::new();
+            let editor = PoolEditor::new(self, place);
+            let mut families: BTreeMap<&str, Vec<&(&ServerEntry, &ProxyServer)>> = BTreeMap::new();
             for part in &editor.servers {
                 families.extend(part.1.part_of.as_deref().map(|whole| (whole, Vec::new())));
             }
@@ -96,11 +96,11 @@ impl Template {
 
 /// Replaces a server by a socket, removes its parts, and returns the lines of the pool behind the socket.
 fn nest(
-    editor: &Editor<'_>,
-    place: &PoolPlace,
+    editor: &PoolEditor<'_>,
+    place: &PoolLayout,
     whole: &str,
-    family: &[&(&Entry, &Server)],
-    edits: &mut Vec<Edit>,
+    family: &[&(&ServerEntry, &ProxyServer)],
+    edits: &mut Vec<TextEdit>,
 ) -> Result<Vec<String>, String> {
     let unusable = |why: &str| format!("pool '{}' {why}", place.name);
     if place
@@ -134,19 +134,19 @@ fn nest(
     let mut has_whole = false;
     for (entry, server) in family {
         let behind = entry.words.last().map_or("", |word| &editor.text[word.bytes.end..]);
-        let (name, mark) = (server.ring_name(), named::mark_of(behind));
+        let (name, mark) = (server.ring_name(), named::address_comment(behind));
         lines.push(format!("   - {}:1 {name}{mark}", server.address));
         if server.address.starts_with('/') {
             return Err(unusable(&format!(
                 "has a socket as its server '{whole}', which can have no parts"
             )));
         } else if server.part_of.is_some() {
-            edits.push(Edit::remove(editor.lines_of(entry)?.1));
+            edits.push(TextEdit::remove(editor.lines_of(entry)?.1));
         } else if let Some(word) = entry.words.first() {
             has_whole = true;
             let bytes = word.bytes.start..word.bytes.start + server.address.len();
             let text = socket.clone();
-            edits.push(Edit { bytes, text });
+            edits.push(TextEdit { bytes, text });
         }
     }
     match has_whole {
@@ -268,9 +268,9 @@ beta: {listen: 127.0.0.1:1, servers: [10.0.0.1:6379:1 a]}
                 ("fnv1a_64", "modula")
             );
             assert_eq!(flat(&nested), text);
-            assert_eq!(template.read_again(text.clone()).unwrap(), text);
+            assert_eq!(template.round_trip(text.clone()).unwrap(), text);
             let read = Template::read(nested.as_bytes(), ProxyKind::Nutcracker).unwrap();
-            assert_eq!(read.shape("sigma").unwrap(), template.shape("sigma").unwrap());
+            assert_eq!(read.ring_spec("sigma").unwrap(), template.ring_spec("sigma").unwrap());
         }
     }
 
@@ -305,13 +305,13 @@ beta: {listen: 127.0.0.1:1, servers: [10.0.0.1:6379:1 a]}
             assert_eq!(pools.last().unwrap().servers.len(), 3, "{nested}");
             let read = Template::read(nested.as_bytes(), ProxyKind::Nutcracker).unwrap();
             assert_eq!(
-                read.shape("sigma").unwrap(),
-                template.shape("sigma").unwrap(),
+                read.ring_spec("sigma").unwrap(),
+                template.ring_spec("sigma").unwrap(),
                 "{nested}"
             );
-            let again = template.read_again(text).unwrap();
+            let again = template.round_trip(text).unwrap();
             assert_eq!(again, read.text());
-            assert_eq!(template.read_again(again.clone()).unwrap(), again);
+            assert_eq!(template.round_trip(again.clone()).unwrap(), again);
         }
     }
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use saphyr_parser::{Event, Parser, StrInput};
 
 use super::error::{NO_POOLS, NOT_A_NAME, TemplateError, not_a_list, not_a_pool};
-use super::scan::{DEPTH_MAX, Entry, Word, check_size, next_event, not_yaml, too_deep};
+use super::scan::{DEPTH_MAX, ServerEntry, Word, check_size, next_event, not_yaml, too_deep};
 use super::server::{self, looks_like_an_address};
-use super::{ProxyKind, Server, encoding, named, nested};
+use super::{ProxyKind, ProxyServer, encoding, named, nested};
 
 /// Maximum number of YAML values in a file, counting those that aliases repeat.
 const VALUES_MAX: usize = 1 << 20;
@@ -21,7 +21,7 @@ pub struct FilePool {
     /// The pool's scalar options, such as `hash`.
     pub options: BTreeMap<String, String>,
     /// The pool's servers, in file order.
-    pub servers: Vec<Server>,
+    pub servers: Vec<ProxyServer>,
     /// For NetEase's proxy, the group names that it resolves through Sentinel.
     pub groups: Vec<String>,
     /// An error for which the proxy itself would reject this pool.
@@ -31,7 +31,7 @@ pub struct FilePool {
 impl FilePool {
     /// Returns a warning if the pool enables `auto_eject_hosts`, which makes the proxy remap keys
     /// on its own.
-    pub fn ejects(&self) -> Option<&'static str> {
+    pub fn auto_eject_warning(&self) -> Option<&'static str> {
         let ejects = self.options.get("auto_eject_hosts").map(String::as_str) == Some("true");
         ejects.then_some(
             "has auto_eject_hosts: when a server fails, this proxy moves its keys by itself. Set it to false",
@@ -41,10 +41,10 @@ impl FilePool {
 
 /// A YAML value. Scalars and mapping keys carry their line number.
 #[derive(Clone, Debug)]
-enum Node {
+enum YamlNode {
     Text(String, usize),
-    List(Vec<Node>),
-    Map(Vec<(String, usize, Node)>),
+    List(Vec<YamlNode>),
+    Map(Vec<(String, usize, YamlNode)>),
 }
 
 /// Reads the pools of a file in any encoding.
@@ -77,7 +77,7 @@ pub fn read_pools(content: &[u8]) -> Result<Vec<FilePool>, TemplateError> {
 
 struct Reader<'text> {
     parser: Parser<'text, StrInput<'text>>,
-    anchors: BTreeMap<usize, Node>,
+    anchors: BTreeMap<usize, YamlNode>,
     line: usize,
     values: usize,
 }
@@ -89,13 +89,13 @@ impl<'text> Reader<'text> {
         Ok(event)
     }
 
-    fn document(&mut self) -> Result<Vec<(String, usize, Node)>, TemplateError> {
+    fn document(&mut self) -> Result<Vec<(String, usize, YamlNode)>, TemplateError> {
         loop {
             match self.next()? {
                 Event::StreamEnd => return Err(TemplateError::new(1, NO_POOLS)),
                 event @ (Event::MappingStart(..) | Event::SequenceStart(..) | Event::Scalar(..)) => {
                     return match self.node(event, 0)? {
-                        Node::Map(pools) if !pools.is_empty() => Ok(pools),
+                        YamlNode::Map(pools) if !pools.is_empty() => Ok(pools),
                         _ => Err(TemplateError::new(1, NO_POOLS)),
                     };
                 }
@@ -104,13 +104,13 @@ impl<'text> Reader<'text> {
         }
     }
 
-    fn node(&mut self, event: Event<'text>, depth: usize) -> Result<Node, TemplateError> {
+    fn node(&mut self, event: Event<'text>, depth: usize) -> Result<YamlNode, TemplateError> {
         self.values += 1;
         if depth > DEPTH_MAX || self.values > VALUES_MAX {
             return Err(too_deep(self.line));
         }
         let (node, anchor) = match event {
-            Event::Scalar(text, _, anchor, _) => (Node::Text(text.into_owned(), self.line), anchor),
+            Event::Scalar(text, _, anchor, _) => (YamlNode::Text(text.into_owned(), self.line), anchor),
             Event::SequenceStart(anchor, _) => {
                 let mut items = Vec::new();
                 loop {
@@ -119,9 +119,9 @@ impl<'text> Reader<'text> {
                         event => items.push(self.node(event, depth + 1)?),
                     }
                 }
-                (Node::List(items), anchor)
+                (YamlNode::List(items), anchor)
             }
-            Event::MappingStart(anchor, _) => (Node::Map(self.map(depth)?), anchor),
+            Event::MappingStart(anchor, _) => (YamlNode::Map(self.map(depth)?), anchor),
             Event::Alias(anchor) => {
                 let node = self.anchors.get(&anchor).cloned();
                 let node = node.ok_or_else(|| not_yaml(self.line, "an unknown alias"))?;
@@ -136,8 +136,8 @@ impl<'text> Reader<'text> {
         Ok(node)
     }
 
-    fn map(&mut self, depth: usize) -> Result<Vec<(String, usize, Node)>, TemplateError> {
-        let mut entries: Vec<(String, usize, Node)> = Vec::new();
+    fn map(&mut self, depth: usize) -> Result<Vec<(String, usize, YamlNode)>, TemplateError> {
+        let mut entries: Vec<(String, usize, YamlNode)> = Vec::new();
         let mut merged = Vec::new();
         loop {
             let (key, line) = match self.next()? {
@@ -148,7 +148,7 @@ impl<'text> Reader<'text> {
             let event = self.next()?;
             match self.node(event, depth + 1)? {
                 // `<<: *defaults`
-                Node::Map(values) if key == "<<" => merged.extend(values),
+                YamlNode::Map(values) if key == "<<" => merged.extend(values),
                 value => entries.push((key, line, value)),
             }
         }
@@ -161,44 +161,44 @@ impl<'text> Reader<'text> {
     }
 }
 
-fn size(node: &Node) -> usize {
+fn size(node: &YamlNode) -> usize {
     match node {
-        Node::Text(..) => 1,
-        Node::List(items) => 1 + items.iter().map(size).sum::<usize>(),
-        Node::Map(entries) => 1 + entries.iter().map(|(_, _, value)| size(value)).sum::<usize>(),
+        YamlNode::Text(..) => 1,
+        YamlNode::List(items) => 1 + items.iter().map(size).sum::<usize>(),
+        YamlNode::Map(entries) => 1 + entries.iter().map(|(_, _, value)| size(value)).sum::<usize>(),
     }
 }
 
-fn fill(pool: &mut FilePool, node: Node) -> Result<(), TemplateError> {
-    let Node::Map(entries) = node else {
+fn fill(pool: &mut FilePool, node: YamlNode) -> Result<(), TemplateError> {
+    let YamlNode::Map(entries) = node else {
         return Err(TemplateError::new(pool.line, not_a_pool(&pool.name)));
     };
     for (key, line, value) in entries {
         match (key.as_str(), value) {
-            ("servers", Node::List(items)) => {
+            ("servers", YamlNode::List(items)) => {
                 for item in items {
-                    let Node::Text(text, line) = item else {
+                    let YamlNode::Text(text, line) = item else {
                         return Err(TemplateError::new(line, not_a_list(&pool.name)));
                     };
                     pool.servers.push(one_server(&pool.name, &text, line)?);
                 }
             }
             ("servers", _) => return Err(TemplateError::new(line, not_a_list(&pool.name))),
-            ("groups", Node::List(items)) => {
+            ("groups", YamlNode::List(items)) => {
                 let names = items.into_iter().filter_map(|item| match item {
-                    Node::Text(text, _) => Some(text),
+                    YamlNode::Text(text, _) => Some(text),
                     _ => None,
                 });
                 pool.groups.extend(names);
             }
-            (_, Node::Text(text, _)) => _ = pool.options.insert(key, text),
+            (_, YamlNode::Text(text, _)) => _ = pool.options.insert(key, text),
             _ => {}
         }
     }
     Ok(())
 }
 
-fn one_server(pool: &str, text: &str, line: usize) -> Result<Server, TemplateError> {
+fn one_server(pool: &str, text: &str, line: usize) -> Result<ProxyServer, TemplateError> {
     let words = text.split_whitespace().map(|word| Word {
         text: word.to_owned(),
         bytes: 0..0,
@@ -212,7 +212,7 @@ fn one_server(pool: &str, text: &str, line: usize) -> Result<Server, TemplateErr
         ProxyKind::Nutcracker
     };
     let pool = pool.to_owned();
-    server::read(&Entry { pool, line, words }, kind)
+    server::read(&ServerEntry { pool, line, words }, kind)
 }
 
 #[cfg(test)]

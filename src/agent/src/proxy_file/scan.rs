@@ -17,11 +17,11 @@ pub(super) const DEPTH_MAX: usize = 16;
 
 /// The pools and server entries of a config text, with their positions.
 #[derive(Debug, Default)]
-pub(super) struct Scan {
+pub(super) struct ConfigLayout {
     /// The servers, in the order of the file.
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<ServerEntry>,
     /// The pools, in the order of the file.
-    pub(super) pools: Vec<PoolPlace>,
+    pub(super) pools: Vec<PoolLayout>,
     /// Pools without servers: their line, and a remark.
     pub(super) empty_pools: Vec<(usize, String)>,
     /// All other YAML content, in file order. Compared after an edit, which must not change it.
@@ -30,11 +30,11 @@ pub(super) struct Scan {
 
 /// A pool and the positions of its settings in the text.
 #[derive(Debug)]
-pub(super) struct PoolPlace {
+pub(super) struct PoolLayout {
     pub(super) name: String,
     pub(super) line: usize,
     /// The pool's scalar settings, such as `hash`.
-    pub(super) settings: BTreeMap<String, Setting>,
+    pub(super) settings: BTreeMap<String, ScalarSetting>,
     pub(super) has_list: bool,
     /// Whether the pool or its server list uses YAML flow style, so that its items are not on lines
     /// of their own.
@@ -43,7 +43,7 @@ pub(super) struct PoolPlace {
 
 /// A scalar setting of a pool, with its position in the text.
 #[derive(Debug)]
-pub(super) struct Setting {
+pub(super) struct ScalarSetting {
     /// Byte offset of the key.
     pub(super) key: usize,
     /// Byte offset of the value, including its opening quote.
@@ -53,7 +53,7 @@ pub(super) struct Setting {
 
 /// The raw words of one server, on one or more lines.
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(super) struct ServerEntry {
     pub(super) pool: String,
     pub(super) line: usize,
     pub(super) words: Vec<Word>,
@@ -112,7 +112,7 @@ pub(super) fn list_key(kind: ProxyKind) -> &'static str {
 }
 
 /// Finds the pools and the words of their servers.
-pub(super) fn scan(text: &str, kind: ProxyKind) -> Result<Scan, TemplateError> {
+pub(super) fn scan(text: &str, kind: ProxyKind) -> Result<ConfigLayout, TemplateError> {
     check_size(text.len())?;
     let mut reader = Reader::new(text, list_key(kind));
     reader.document()?;
@@ -127,7 +127,7 @@ struct Reader<'text> {
     starts: Vec<usize>,
     depth: usize,
     line: usize,
-    found: Scan,
+    found: ConfigLayout,
 }
 
 impl<'text> Reader<'text> {
@@ -139,7 +139,7 @@ impl<'text> Reader<'text> {
             starts: text.char_indices().map(|(at, _)| at).collect(),
             depth: 0,
             line: 1,
-            found: Scan::default(),
+            found: ConfigLayout::default(),
         }
     }
 
@@ -222,7 +222,7 @@ impl<'text> Reader<'text> {
         if !matches!(event, Event::MappingStart(..)) {
             return Err(TemplateError::new(self.line, not_a_pool(pool)));
         }
-        let mut place = PoolPlace {
+        let mut place = PoolLayout {
             name: pool.to_owned(),
             line,
             settings: BTreeMap::new(),
@@ -238,7 +238,7 @@ impl<'text> Reader<'text> {
                 let fault = format!("the proxy does not know '{key}': write '{}'", self.list_key);
                 return Err(TemplateError::new(self.line, fault));
             } else if let Some((text, value)) = self.skip()? {
-                place.settings.insert(key, Setting { key: at, value, text });
+                place.settings.insert(key, ScalarSetting { key: at, value, text });
             }
         }
         self.found.pools.push(place);
@@ -267,7 +267,7 @@ impl<'text> Reader<'text> {
             match self.next()? {
                 (Event::Scalar(value, style, ..), span) => {
                     let words = self.words(&value, style, &span)?;
-                    self.found.entries.push(Entry {
+                    self.found.entries.push(ServerEntry {
                         pool: pool.to_owned(),
                         line: span.start.line(),
                         words,

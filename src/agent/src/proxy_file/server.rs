@@ -3,13 +3,13 @@
 use cfgserver_model::Address;
 
 use super::error::TemplateError;
-use super::scan::{Entry, Word};
-use super::{ProxyKind, Server};
+use super::scan::{ServerEntry, Word};
+use super::{ProxyKind, ProxyServer};
 
 /// Longest `ip:port:weight` that BDRP can store. It truncates a longer one, also when it rewrites its file.
 pub(super) const BDRP_TEXT_MAX: usize = 31;
 
-pub(super) fn read(entry: &Entry, kind: ProxyKind) -> Result<Server, TemplateError> {
+pub(super) fn read(entry: &ServerEntry, kind: ProxyKind) -> Result<ProxyServer, TemplateError> {
     let read = match kind {
         ProxyKind::Nutcracker => nutcracker(entry),
         ProxyKind::Bdrp => bdrp(entry),
@@ -18,8 +18,8 @@ pub(super) fn read(entry: &Entry, kind: ProxyKind) -> Result<Server, TemplateErr
     read.map_err(|fault| TemplateError::new(entry.line, fault))
 }
 
-fn server(entry: &Entry, name: Option<String>, address: &str, weight: &str) -> Server {
-    Server {
+fn server(entry: &ServerEntry, name: Option<String>, address: &str, weight: &str) -> ProxyServer {
+    ProxyServer {
         pool: entry.pool.clone(),
         name,
         address: address.to_owned(),
@@ -31,7 +31,7 @@ fn server(entry: &Entry, name: Option<String>, address: &str, weight: &str) -> S
 }
 
 /// Parses `host:port:weight` or `/socket:weight`, and an optional name. Split from the right, as twemproxy does.
-fn nutcracker(entry: &Entry) -> Result<Server, String> {
+fn nutcracker(entry: &ServerEntry) -> Result<ProxyServer, String> {
     let (word, name) = match entry.words.as_slice() {
         [word] => (word, None),
         [word, name] => (word, Some(name.text.clone())),
@@ -49,7 +49,7 @@ fn nutcracker(entry: &Entry) -> Result<Server, String> {
 }
 
 /// Parses a name, the address of the primary, and the addresses of replicas for reading.
-fn bdrp(entry: &Entry) -> Result<Server, String> {
+fn bdrp(entry: &ServerEntry) -> Result<ProxyServer, String> {
     let Some((name, addresses)) = entry.words.split_first() else {
         return Err(not_an_address(""));
     };
@@ -67,14 +67,14 @@ fn bdrp(entry: &Entry) -> Result<Server, String> {
         .iter()
         .map(|word| Ok(split_bdrp_address(&word.text)?.0.to_owned()))
         .collect();
-    Ok(Server {
+    Ok(ProxyServer {
         replicas: replicas?,
         ..server(entry, Some(name.text.clone()), address, weight)
     })
 }
 
 /// Parses the name of a group. All groups have the same weight.
-fn netease(entry: &Entry) -> Result<Server, String> {
+fn netease(entry: &ServerEntry) -> Result<ProxyServer, String> {
     let [name] = entry.words.as_slice() else {
         return Err(format!("'{}' is not the name of a group", joined(&entry.words)));
     };

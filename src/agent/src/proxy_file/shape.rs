@@ -7,25 +7,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use cfgserver_model::Address;
-use cfgserver_model::ring::{Distribution, HashTag, KeyHash, Ring, RingServer, Rules};
+use cfgserver_model::ring::{Distribution, HashTag, KeyHash, Ring, RingConfig, RingServer};
 
-use super::edit::{self, Edit, nutcracker_address};
+use super::edit::{self, TextEdit, nutcracker_address};
 use super::error::{NO_POOLS, TemplateError};
-use super::scan::{Entry, PoolPlace, Setting, list_key};
+use super::scan::{PoolLayout, ScalarSetting, ServerEntry, list_key};
 use super::server::{no_address, split_bdrp_address};
-use super::{ProxyKind, Server, Template, nested};
+use super::{ProxyKind, ProxyServer, Template, nested};
 
 /// The inputs from which a pool's hash ring is computed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shape {
+pub struct RingSpec {
     /// Hash, distribution and hash tag.
-    pub rules: Rules,
-    pub servers: Vec<ShapeServer>,
+    pub rules: RingConfig,
+    pub servers: Vec<RingSpecServer>,
 }
 
 /// A server in a hash ring specification.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShapeServer {
+pub struct RingSpecServer {
     pub name: String,
     pub weight: u32,
     /// The server whose share of the keys this server splits with it; see `nested`.
@@ -49,7 +49,7 @@ impl Template {
 
     /// Returns the inputs of a pool's hash ring, or an error if a setting has a value that no known
     /// proxy supports.
-    pub fn shape(&self, pool: &str) -> Result<Shape, TemplateError> {
+    pub fn ring_spec(&self, pool: &str) -> Result<RingSpec, TemplateError> {
         let Some(place) = self.scan.pools.iter().find(|place| place.name == pool) else {
             return Err(TemplateError::new(1, NO_POOLS));
         };
@@ -58,19 +58,19 @@ impl Template {
             let fault = format!("pool '{pool}' has the unknown {key} '{text}'");
             TemplateError::new(place.line, fault)
         };
-        let hash = text("hash").map(|name| KeyHash::named(name).ok_or_else(|| unknown("hash", name)));
+        let hash = text("hash").map(|name| KeyHash::from_name(name).ok_or_else(|| unknown("hash", name)));
         let distribution =
-            text("distribution").map(|name| Distribution::named(name).ok_or_else(|| unknown("distribution", name)));
+            text("distribution").map(|name| Distribution::from_name(name).ok_or_else(|| unknown("distribution", name)));
         let hash_tag = text("hash_tag").map(|tag| HashTag::new(tag).map_err(|_| unknown("hash_tag", tag)));
         let servers = self.servers.iter().filter(|server| server.pool == pool);
-        let server = |server: &Server| ShapeServer {
+        let server = |server: &ProxyServer| RingSpecServer {
             name: server.ring_name(),
             weight: server.weight.parse().unwrap_or(1),
             part_of: server.part_of.clone(),
             primary: server.primary(),
         };
-        Ok(Shape {
-            rules: Rules {
+        Ok(RingSpec {
+            rules: RingConfig {
                 hash: hash.transpose()?.unwrap_or_default(),
                 distribution: distribution.transpose()?.unwrap_or_default(),
                 hash_tag: hash_tag.transpose()?,
@@ -81,24 +81,24 @@ impl Template {
 
     /// Returns the config with new hash rings for some pools. The result is parsed again, and
     /// rejected if a ring is not the desired one or another pool has changed.
-    pub fn reshaped(&self, shapes: &BTreeMap<String, Shape>) -> Result<Self, TemplateError> {
+    pub fn with_rings(&self, shapes: &BTreeMap<String, RingSpec>) -> Result<Self, TemplateError> {
         let mut edits = Vec::new();
         for place in &self.scan.pools {
             let Some(shape) = shapes.get(&place.name) else { continue };
-            let editor = Editor::new(self, place);
+            let editor = PoolEditor::new(self, place);
             edits.extend(
                 editor
                     .edits(shape)
                     .map_err(|fault| TemplateError::new(place.line, fault))?,
             );
         }
-        let text = self.read_again(edit::apply(&self.text, edits))?;
+        let text = self.round_trip(edit::apply(&self.text, edits))?;
         let mut result = Self::parse(&text, self.kind)?;
         result.encoding = self.encoding;
         for place in &self.scan.pools {
             let pool = &place.name;
             let as_wanted = match shapes.get(pool) {
-                Some(wanted) => result.shape(pool).is_ok_and(|shape| is_same_ring(&shape, wanted)),
+                Some(wanted) => result.ring_spec(pool).is_ok_and(|shape| is_same_ring(&shape, wanted)),
                 None => result.lines_of_pool(pool) == self.lines_of_pool(pool),
             };
             if !as_wanted {
@@ -109,9 +109,9 @@ impl Template {
     }
 
     /// Returns a pool's servers with line numbers cleared, for comparison.
-    fn lines_of_pool(&self, pool: &str) -> Vec<Server> {
+    fn lines_of_pool(&self, pool: &str) -> Vec<ProxyServer> {
         let servers = self.servers.iter().filter(|server| server.pool == pool);
-        let without_line = |server: &Server| Server {
+        let without_line = |server: &ProxyServer| ProxyServer {
             line: 0,
             ..server.clone()
         };
@@ -119,12 +119,12 @@ impl Template {
     }
 }
 
-impl Shape {
+impl RingSpec {
     /// Returns the servers in file order: each followed by its parts.
-    fn in_file(&self) -> impl Iterator<Item = &ShapeServer> {
+    fn in_file(&self) -> impl Iterator<Item = &RingSpecServer> {
         let whole = self.servers.iter().filter(|server| server.part_of.is_none());
         whole.flat_map(|whole| {
-            let is_part = |server: &&ShapeServer| server.part_of.as_ref() == Some(&whole.name);
+            let is_part = |server: &&RingSpecServer| server.part_of.as_ref() == Some(&whole.name);
             [whole].into_iter().chain(self.servers.iter().filter(is_part))
         })
     }
@@ -140,8 +140,8 @@ impl Shape {
 }
 
 /// Whether two pools have the same servers by name, weight and parts, in any order, and the same rules.
-pub fn is_same_ring(one: &Shape, other: &Shape) -> bool {
-    let servers = |shape: &Shape| {
+pub fn is_same_ring(one: &RingSpec, other: &RingSpec) -> bool {
+    let servers = |shape: &RingSpec| {
         let servers = shape.servers.iter().cloned();
         let servers = servers.map(|server| (server.name, server.weight, server.part_of));
         servers.collect::<BTreeSet<_>>()
@@ -150,16 +150,16 @@ pub fn is_same_ring(one: &Shape, other: &Shape) -> bool {
 }
 
 /// Computes the text edits for one pool.
-pub(super) struct Editor<'t> {
+pub(super) struct PoolEditor<'t> {
     pub(super) text: &'t str,
     kind: ProxyKind,
-    place: &'t PoolPlace,
-    pub(super) servers: Vec<(&'t Entry, &'t Server)>,
+    place: &'t PoolLayout,
+    pub(super) servers: Vec<(&'t ServerEntry, &'t ProxyServer)>,
     line_end: &'static str,
 }
 
-impl<'t> Editor<'t> {
-    pub(super) fn new(template: &'t Template, place: &'t PoolPlace) -> Self {
+impl<'t> PoolEditor<'t> {
+    pub(super) fn new(template: &'t Template, place: &'t PoolLayout) -> Self {
         let servers = template.scan.entries.iter().zip(&template.servers);
         Self {
             text: &template.text,
@@ -170,18 +170,18 @@ impl<'t> Editor<'t> {
         }
     }
 
-    fn edits(&self, shape: &Shape) -> Result<Vec<Edit>, String> {
+    fn edits(&self, shape: &RingSpec) -> Result<Vec<TextEdit>, String> {
         let mut edits = Vec::new();
         let mut lines = self.settings(&shape.rules, &mut edits)?;
-        let mut missing: BTreeMap<&str, &ShapeServer> = BTreeMap::new();
+        let mut missing: BTreeMap<&str, &RingSpecServer> = BTreeMap::new();
         missing.extend(shape.servers.iter().map(|server| (server.name.as_str(), server)));
         for (entry, server) in &self.servers {
             let name = server.ring_name();
-            let is_same = |wanted: &&ShapeServer| wanted.part_of == server.part_of;
+            let is_same = |wanted: &&RingSpecServer| wanted.part_of == server.part_of;
             let known = missing.get(name.as_str()).copied().filter(is_same);
             match known.and_then(|_| missing.remove(name.as_str())) {
                 Some(wanted) => edits.extend(self.keep(entry, server, wanted)?),
-                None => edits.push(Edit::remove(self.lines_of(entry)?.1)),
+                None => edits.push(TextEdit::remove(self.lines_of(entry)?.1)),
             }
         }
         let mut new = Vec::new();
@@ -195,7 +195,7 @@ impl<'t> Editor<'t> {
                 .part_of
                 .as_ref()
                 .filter(|whole| !missing.contains_key(whole.as_str()));
-            let is_of = |known: &Server| {
+            let is_of = |known: &ProxyServer| {
                 let of = known.part_of.clone().unwrap_or_else(|| known.ring_name());
                 Some(&of) == whole
             };
@@ -231,13 +231,13 @@ impl<'t> Editor<'t> {
 
     /// Adds edits for the ring settings that exist, and returns the lines for those that are
     /// missing.
-    fn settings(&self, rules: &Rules, edits: &mut Vec<Edit>) -> Result<Vec<Vec<String>>, String> {
+    fn settings(&self, rules: &RingConfig, edits: &mut Vec<TextEdit>) -> Result<Vec<Vec<String>>, String> {
         let present = |key: &str| self.place.settings.get(key);
         let (hash, distribution, tag) = (present("hash"), present("distribution"), present("hash_tag"));
         let same_hash =
-            hash.map_or(Some(KeyHash::default()), |setting| KeyHash::named(&setting.text)) == Some(rules.hash);
+            hash.map_or(Some(KeyHash::default()), |setting| KeyHash::from_name(&setting.text)) == Some(rules.hash);
         let known = distribution.map_or(Some(Distribution::default()), |setting| {
-            Distribution::named(&setting.text)
+            Distribution::from_name(&setting.text)
         });
         let wanted_tag = rules.hash_tag.as_ref().map(HashTag::as_str);
         let settings = [
@@ -261,9 +261,9 @@ impl<'t> Editor<'t> {
                 _ if is_same => {}
                 (Some(setting), Some(text)) => {
                     let bytes = self.value(setting);
-                    edits.push(Edit { bytes, text });
+                    edits.push(TextEdit { bytes, text });
                 }
-                (Some(setting), None) => edits.push(Edit::remove(self.line_at(setting.key)?.1)),
+                (Some(setting), None) => edits.push(TextEdit::remove(self.line_at(setting.key)?.1)),
                 (None, Some(text)) => missing.push(vec![format!("{key}: {text}")]),
                 (None, None) => {}
             }
@@ -272,7 +272,7 @@ impl<'t> Editor<'t> {
     }
 
     /// Returns the byte range of a setting's value, including quotes.
-    pub(super) fn value(&self, setting: &Setting) -> Range<usize> {
+    pub(super) fn value(&self, setting: &ScalarSetting) -> Range<usize> {
         let rest = &self.text[setting.value..];
         let quote = rest.chars().next().filter(|letter| ['"', '\''].contains(letter));
         let end = quote.and_then(|quote| Some(rest[1..].find(quote)? + 2));
@@ -295,7 +295,7 @@ impl<'t> Editor<'t> {
     }
 
     /// The indentation of a server's dash, and the bytes of all its lines.
-    pub(super) fn lines_of(&self, entry: &Entry) -> Result<(&'t str, Range<usize>), String> {
+    pub(super) fn lines_of(&self, entry: &ServerEntry) -> Result<(&'t str, Range<usize>), String> {
         let (Some(first), Some(last)) = (entry.words.first(), entry.words.last()) else {
             return Err(self.in_brackets());
         };
@@ -319,7 +319,7 @@ impl<'t> Editor<'t> {
     }
 
     /// Inserts lines at the start of a line, or at the end of a text without a last line end.
-    fn insert(&self, at: usize, indent: &str, lines: &[String]) -> Edit {
+    fn insert(&self, at: usize, indent: &str, lines: &[String]) -> TextEdit {
         let lines: Vec<String> = lines
             .iter()
             .flat_map(|lines| lines.lines())
@@ -330,12 +330,17 @@ impl<'t> Editor<'t> {
             true => joined + self.line_end,
             false => format!("{}{joined}", self.line_end),
         };
-        Edit { bytes: at..at, text }
+        TextEdit { bytes: at..at, text }
     }
 
     /// Returns the edits for a server that remains: the desired weight and, if unnamed, the name
     /// under which it is already hashed.
-    fn keep(&self, entry: &Entry, server: &Server, wanted: &ShapeServer) -> Result<Vec<Edit>, String> {
+    fn keep(
+        &self,
+        entry: &ServerEntry,
+        server: &ProxyServer,
+        wanted: &RingSpecServer,
+    ) -> Result<Vec<TextEdit>, String> {
         let mut edits = Vec::new();
         let words = match self.kind {
             ProxyKind::Nutcracker => &entry.words[..1],
@@ -348,13 +353,13 @@ impl<'t> Editor<'t> {
                 ProxyKind::Nutcracker | ProxyKind::Netease => server.weight.as_str(),
             };
             if weight.parse() != Ok(wanted.weight) {
-                edits.push(Edit {
+                edits.push(TextEdit {
                     bytes: word.bytes.end - weight.len()..word.bytes.end,
                     text: wanted.weight.to_string(),
                 });
             }
             if server.name.is_none() {
-                edits.push(Edit {
+                edits.push(TextEdit {
                     bytes: word.bytes.end..word.bytes.end,
                     text: format!(" {}", wanted.name),
                 });
@@ -364,7 +369,7 @@ impl<'t> Editor<'t> {
     }
 
     /// The lines of a new server, without indentation.
-    fn new_server(&self, server: &ShapeServer) -> Result<String, String> {
+    fn new_server(&self, server: &RingSpecServer) -> Result<String, String> {
         let (name, weight) = (&server.name, server.weight);
         let mark = server.part_of.as_deref().map(nested::mark).unwrap_or_default();
         let address = || server.primary.ok_or_else(|| no_address(name));

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use cfgserver_model::Address;
 
 use super::named::ServerNames;
-use super::{Placement, ProxyKind, Server, Template};
+use super::{ProxyKind, ProxyServer, ServerAddresses, Template};
 
 const NUTCRACKER: &str = "\
 # the fleet of Grünwald ÄÖÜ
@@ -56,27 +56,27 @@ fn at(text: &str) -> Address {
     text.parse().unwrap()
 }
 
-fn to(primary: &str) -> Placement {
-    Placement {
+fn to(primary: &str) -> ServerAddresses {
+    ServerAddresses {
         primary: at(primary),
         replicas: None,
     }
 }
 
-fn with(primary: &str, replicas: &[&str]) -> Placement {
-    Placement {
+fn with(primary: &str, replicas: &[&str]) -> ServerAddresses {
+    ServerAddresses {
         primary: at(primary),
         replicas: Some(replicas.iter().map(|text| at(text)).collect()),
     }
 }
 
 fn index(template: &Template, pool: &str, name: &str) -> usize {
-    let is = |server: &Server| server.pool == pool && server.name.as_deref() == Some(name);
+    let is = |server: &ProxyServer| server.pool == pool && server.name.as_deref() == Some(name);
     template.servers().iter().position(is).unwrap()
 }
 
-fn render(template: &Template, placements: &[(&str, &str, Placement)]) -> String {
-    let placements: BTreeMap<usize, Placement> = placements
+fn render(template: &Template, placements: &[(&str, &str, ServerAddresses)]) -> String {
+    let placements: BTreeMap<usize, ServerAddresses> = placements
         .iter()
         .map(|(pool, name, placement)| (index(template, pool, name), placement.clone()))
         .collect();
@@ -84,9 +84,9 @@ fn render(template: &Template, placements: &[(&str, &str, Placement)]) -> String
 }
 
 /// The present addresses of a file, as placements.
-fn own(template: &Template) -> BTreeMap<usize, Placement> {
-    let placement = |server: &Server| {
-        Some(Placement {
+fn own(template: &Template) -> BTreeMap<usize, ServerAddresses> {
+    let placement = |server: &ProxyServer| {
+        Some(ServerAddresses {
             primary: server.primary().filter(|_| server.fixed_reason().is_none())?,
             replicas: Some(server.replica_addresses()),
         })
@@ -213,7 +213,11 @@ fn an_equal_address_keeps_its_spelling() {
 fn the_reason_has_the_name_that_keeps_the_keys_in_place() {
     let text = "a:\n  servers:\n   - 10.0.0.1:6379:2\n   - cache:11211:1\n   - ::1:06379:1\n   - /run/a.sock:1\n";
     let template = nutcracker(text);
-    let reasons: Vec<String> = template.servers().iter().filter_map(Server::fixed_reason).collect();
+    let reasons: Vec<String> = template
+        .servers()
+        .iter()
+        .filter_map(ProxyServer::fixed_reason)
+        .collect();
     // As twemproxy lists them in its statistics.
     let names = [
         "'10.0.0.1:6379:2 10.0.0.1:6379'",

@@ -3,11 +3,11 @@
 use super::*;
 use crate::OutputStatus;
 use crate::follow::NodeFault;
-use crate::output::{ChildStatus, HookStatus, Unfollowed};
+use crate::output::{ChildStatus, HookStatus, UntrackedServer};
 
 const NOW: Timestamp = Timestamp(1_000_000);
 
-fn good() -> Status {
+fn good() -> AgentStatus {
     let group = GroupStatus {
         primary: Some("10.0.0.1:1".to_owned()),
         version: 5,
@@ -15,7 +15,7 @@ fn good() -> Status {
         moved: Some(Timestamp(NOW.0 - 65_000)),
         missing: false,
     };
-    Status {
+    AgentStatus {
         written: Timestamp(NOW.0 - 900),
         started: Timestamp(NOW.0 - 500_000),
         process_id: 7,
@@ -24,13 +24,13 @@ fn good() -> Status {
         config_digest: "d".to_owned(),
         reconfigured: false,
         cluster: Some("c".to_owned()),
-        following: FollowStatus {
+        following: TrackerStatus {
             node: Some("n:1".to_owned()),
             connected_at: Some(Timestamp(NOW.0 - 4_000)),
             last_reply: Some(NOW),
             in_contact: true,
             complete: true,
-            ..FollowStatus::default()
+            ..TrackerStatus::default()
         },
         groups: [("alpha".to_owned(), group)].into(),
         delivering: DeliveryStatus {
@@ -41,7 +41,7 @@ fn good() -> Status {
 }
 
 #[track_caller]
-fn has_fault(change: impl FnOnce(&mut Status), fault: &str) {
+fn has_fault(change: impl FnOnce(&mut AgentStatus), fault: &str) {
     let mut status = good();
     change(&mut status);
     let faults = status.faults(true, NOW);
@@ -84,7 +84,7 @@ fn each_fault_is_reported() {
     );
     has_fault(|status| status.reconfigured = true, "a.toml has changed");
     has_fault(|status| status.groups.clear(), "no group is followed");
-    let stuck = Unfollowed {
+    let stuck = UntrackedServer {
         server: "p/s".to_owned(),
         reason: "why".to_owned(),
     };
@@ -169,7 +169,7 @@ fn a_failed_node_is_shown_and_no_fault_while_another_is_followed() {
 #[test]
 fn a_status_reads_back() {
     let text = serde_json::to_string(&good()).unwrap();
-    assert_eq!(serde_json::from_str::<Status>(&text).unwrap(), good());
+    assert_eq!(serde_json::from_str::<AgentStatus>(&text).unwrap(), good());
     let json: serde_json::Value = serde_json::from_str(&good().to_json(false, NOW)).unwrap();
     assert_eq!(json["running"], false);
     assert_eq!(json["faults"][0], "the agent is not running");

@@ -5,18 +5,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_model::Instant;
-use cfgserver_model::access::{CommandKind, CommandSpec, Denial, Login, Reason, Subject, User, Users, Vocabulary};
+use cfgserver_model::access::{
+    AclRequest, AclVocabulary, AuthState, CommandKind, CommandSpec, Denial, DenialReason, User, Users,
+};
 use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors;
 
-use crate::commands::spec::{self, CATEGORIES, Changes, Spec};
-use crate::commands::{Effect, Local, Session};
+use crate::commands::spec::{self, CATEGORIES, ChangeScope, Spec};
+use crate::commands::{Effect, LocalAction, Session};
 use crate::view::{ListenerMode, View};
 
 /// Authentication state of one connection, with cached permission checks.
 #[derive(Debug, Default)]
 pub(super) struct Access {
-    login: Login,
+    login: AuthState,
     /// The ACL users from which `login` and `allowed` were derived.
     users: Option<Arc<Users>>,
     /// Cache of commands that are permitted with any arguments. Most clients send only two or
@@ -33,19 +35,19 @@ pub(super) enum Forbidden {
     /// Rejected with this error reply.
     Refused(Reply),
     /// Denied by the user's ACL rules: the reason, and the offending command or channel.
-    Denied(Reason, Bytes),
+    Denied(DenialReason, Bytes),
     /// The user was deleted, so the connection is closed.
-    Ended,
+    UserDeleted,
 }
 
 impl Access {
     /// Records the operator name and reason from CFG BY.
-    pub(super) fn named(&mut self, operator: &str, reason: &str) {
+    pub(super) fn set_operator(&mut self, operator: &str, reason: &str) {
         self.operator = (operator.into(), reason.into());
     }
 
     /// Sets a reason that applies to the current request only.
-    pub(super) fn because(&mut self, reason: &str) {
+    pub(super) fn set_request_reason(&mut self, reason: &str) {
         self.reason = reason.into();
     }
 
@@ -69,15 +71,15 @@ impl Access {
     fn update(&mut self, view: &View<'_>) {
         let users = view.state.users();
         let is_current = self.users.as_ref().is_some_and(|known| Arc::ptr_eq(known, users));
-        if is_current && !matches!(self.login, Login::Unsettled) {
+        if is_current && !matches!(self.login, AuthState::Unsettled) {
             return;
         }
         self.users = Some(users.clone());
         self.allowed.clear();
         // Before the node has caught up, a password may be missing from its state. One that is there is asked for.
         let is_early = !view.node.ready && users.default_user().is_open();
-        if !(is_early && matches!(self.login, Login::Unsettled)) {
-            self.login = std::mem::take(&mut self.login).after(users);
+        if !(is_early && matches!(self.login, AuthState::Unsettled)) {
+            self.login = std::mem::take(&mut self.login).revalidate(users);
         }
     }
 }
@@ -85,7 +87,7 @@ impl Access {
 impl Session {
     /// Returns the connection's authentication state; `None` on the legacy proxy port, where
     /// clients cannot authenticate.
-    pub fn login(&self) -> Option<&Login> {
+    pub fn login(&self) -> Option<&AuthState> {
         (self.listener_mode() != ListenerMode::LegacyProxy).then_some(&self.access.login)
     }
 
@@ -94,7 +96,7 @@ impl Session {
     }
 
     /// Switches the connection to another user and clears the permission cache.
-    pub(super) fn log_in(&mut self, login: Login) {
+    pub(super) fn log_in(&mut self, login: AuthState) {
         self.access.login = login;
         self.access.allowed.clear();
     }
@@ -105,7 +107,7 @@ impl Session {
             // No client can log in there.
             let is_secret = spec.is_private && !view.state.users().is_empty();
             return if is_secret {
-                Err(Forbidden::Refused(errors::questions_only(&view.node.listen)))
+                Err(Forbidden::Refused(errors::read_only_port(&view.node.listen)))
             } else {
                 Ok(())
             };
@@ -114,40 +116,40 @@ impl Session {
         if !self.access.allowed.iter().any(|known| std::ptr::eq(*known, spec)) {
             let users = view.state.users();
             let user = match &self.access.login {
-                Login::Required if spec.needs_no_login() => return Ok(()),
-                Login::Required => return Err(Forbidden::Refused(Reply::error(errors::LOGIN_REQUIRED))),
-                Login::Unsettled => Some(users.default_user().as_ref()),
-                Login::User(identity) => identity.user(users),
-                Login::Deleted => None,
+                AuthState::Required if spec.needs_no_login() => return Ok(()),
+                AuthState::Required => return Err(Forbidden::Refused(Reply::error(errors::LOGIN_REQUIRED))),
+                AuthState::Unsettled => Some(users.default_user().as_ref()),
+                AuthState::User(identity) => identity.user(users),
+                AuthState::Deleted => None,
             };
-            let user = user.ok_or(Forbidden::Ended)?;
+            let user = user.ok_or(Forbidden::UserDeleted)?;
             check(user, spec, args).map_err(|(reason, object)| Forbidden::Denied(reason, object))?;
             if !spec.names_channels() && check(user, spec, &[]).is_ok() {
                 self.access.allowed.push(spec);
             }
         }
         if view.node.protected {
-            self.permit_from_afar(view, spec, args)?;
+            self.permit_in_protected_mode(view, spec, args)?;
         }
         Ok(())
     }
 
     /// Enforces `--protected yes`: remote clients are read-only until they authenticate with a
     /// password.
-    fn permit_from_afar(&self, view: &View<'_>, spec: &Spec, args: &[Bytes]) -> Result<(), Forbidden> {
-        let changes = matches!((spec.changes)(args), Changes::Node | Changes::Cluster);
+    fn permit_in_protected_mode(&self, view: &View<'_>, spec: &Spec, args: &[Bytes]) -> Result<(), Forbidden> {
+        let changes = matches!((spec.changes)(args), ChangeScope::Node | ChangeScope::Cluster);
         let is_secret = spec.is_private && !view.state.users().is_empty();
-        if !(changes || is_secret) || !self.is_afar() {
+        if !(changes || is_secret) || !self.is_untrusted_remote() {
             return Ok(());
         }
         Err(Forbidden::Refused(Reply::error(errors::PROTECTED)))
     }
 
     /// Whether the client is on another machine and has not authenticated with a password.
-    pub(super) fn is_afar(&self) -> bool {
+    pub(super) fn is_untrusted_remote(&self) -> bool {
         // A node may listen only at an address that others reach: then its own machine comes from the same one.
         let is_here = |ip: IpAddr| ip.is_loopback() || ip_of(self.local()) == Some(ip);
-        !self.access.login.is_proved() && !self.peer_ip().is_some_and(is_here)
+        !self.access.login.is_password_authenticated() && !self.peer_ip().is_some_and(is_here)
     }
 
     /// The IP address of the client.
@@ -159,14 +161,14 @@ impl Session {
     /// whether the client is an unauthenticated remote one.
     pub fn audience(&self) -> (String, bool) {
         // Replies on the port for old proxies name no users.
-        let user = self.login().map_or("", Login::user_name);
-        (user.to_owned(), self.is_afar())
+        let user = self.login().map_or("", AuthState::user_name);
+        (user.to_owned(), self.is_untrusted_remote())
     }
 
     /// Creates a session with this client's identity, for requests that the node issues on its
     /// behalf.
     #[must_use]
-    pub fn deputy(&self, now: Instant) -> Self {
+    pub fn internal_session(&self, now: Instant) -> Self {
         let mut deputy = Self::new(
             self.listener_mode(),
             self.id,
@@ -182,12 +184,12 @@ impl Session {
     pub(super) fn refuse(&mut self, view: &View<'_>, spec: &'static Spec, forbidden: Forbidden) -> Effect {
         match forbidden {
             Forbidden::Refused(reply) => Effect::Reply(reply),
-            Forbidden::Ended => Effect::Drop,
+            Forbidden::UserDeleted => Effect::Drop,
             Forbidden::Denied(reason, object) => {
                 self.note(spec, view.now);
                 let reply = match reason {
-                    Reason::Channel => Reply::error(errors::CHANNEL_DENIED),
-                    Reason::Command | Reason::Login => errors::command_denied(spec.name),
+                    DenialReason::Channel => Reply::error(errors::CHANNEL_DENIED),
+                    DenialReason::Command | DenialReason::Login => errors::command_denied(spec.name),
                 };
                 self.denied(view, reason, &object, self.user_name().as_bytes(), reply)
             }
@@ -195,10 +197,17 @@ impl Session {
     }
 
     /// Returns an effect that records the denial in the ACL log, then sends `reply`.
-    pub(super) fn denied(&self, view: &View<'_>, reason: Reason, object: &[u8], user: &[u8], reply: Reply) -> Effect {
+    pub(super) fn denied(
+        &self,
+        view: &View<'_>,
+        reason: DenialReason,
+        object: &[u8],
+        user: &[u8],
+        reply: Reply,
+    ) -> Effect {
         let client = self.list_line(view.now).trim_end().to_owned();
         let denial = Denial::new(reason, object, user, client);
-        Effect::then(Local::Denied(Box::new(denial)), Effect::Reply(reply))
+        Effect::then(LocalAction::Denied(Box::new(denial)), Effect::Reply(reply))
     }
 }
 
@@ -209,7 +218,7 @@ fn ip_of(address: &str) -> Option<IpAddr> {
 
 /// Checks a request against the user's ACL rules. The error has the reason and the offending
 /// command or channel.
-pub(super) fn check(user: &User, spec: &'static Spec, args: &[Bytes]) -> Result<(), (Reason, Bytes)> {
+pub(super) fn check(user: &User, spec: &'static Spec, args: &[Bytes]) -> Result<(), (DenialReason, Bytes)> {
     if spec.needs_no_login() {
         return Ok(());
     }
@@ -219,7 +228,7 @@ pub(super) fn check(user: &User, spec: &'static Spec, args: &[Bytes]) -> Result<
         categories.extend(container.map(Spec::categories).unwrap_or_default());
     }
     let (channels, patterns) = spec.channels(args);
-    let subject = Subject {
+    let subject = AclRequest {
         command: CommandSpec {
             name: spec.name,
             categories: &categories,
@@ -230,17 +239,17 @@ pub(super) fn check(user: &User, spec: &'static Spec, args: &[Bytes]) -> Result<
     };
     user.check(&subject).map_err(|(reason, index)| {
         let object = match reason {
-            Reason::Channel => channels.iter().chain(patterns).nth(index).cloned(),
-            Reason::Command | Reason::Login => None,
+            DenialReason::Channel => channels.iter().chain(patterns).nth(index).cloned(),
+            DenialReason::Command | DenialReason::Login => None,
         };
         (reason, object.unwrap_or(Bytes::from_static(spec.name.as_bytes())))
     })
 }
 
 /// This release's commands and categories, used to validate ACL SETUSER rules.
-pub(super) struct ThisVersion;
+pub(super) struct CommandVocabulary;
 
-impl Vocabulary for ThisVersion {
+impl AclVocabulary for CommandVocabulary {
     fn command(&self, name: &str) -> Option<CommandKind> {
         let spec = spec::by_full_name(name.as_bytes())?;
         Some(if spec.name.contains('|') {

@@ -3,16 +3,18 @@
 use bytes::Bytes;
 use cfgserver_leader::messages::Write;
 use cfgserver_model::Instant;
-use cfgserver_model::access::{AclRefusal, LoggedDenial, Reason, Rule, Selector, User, UserName, merge};
+use cfgserver_model::access::{
+    AclRule, DenialReason, LoggedDenial, Selector, SetUserError, User, UserName, merge_selectors,
+};
 use cfgserver_model::resp::{Protocol, Reply};
 use cfgserver_state::Command;
 use cfgserver_state::sentinel::errors;
 
-use crate::commands::access::{self, ThisVersion};
+use crate::commands::access::{self, CommandVocabulary};
 use crate::commands::client::parse_integer;
 use crate::commands::sentinel_write::write;
-use crate::commands::spec::{self, CATEGORIES, Changes, Spec};
-use crate::commands::{Effect, Local, RANDOM_BYTES, Session, table};
+use crate::commands::spec::{self, CATEGORIES, ChangeScope, Spec};
+use crate::commands::{Effect, LocalAction, RANDOM_BYTES, Session, table};
 use crate::view::View;
 
 /// Default password length for ACL GENPASS, in bits.
@@ -77,7 +79,7 @@ pub(super) fn cat(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effec
             let category = CATEGORIES.into_iter().find(named);
             Reply::bulks(members(category.ok_or_else(|| errors::acl_category(name))?))
         }
-        _ => return Err(errors::subcommand_shape("ACL", &args[1])),
+        _ => return Err(errors::subcommand_syntax("ACL", &args[1])),
     };
     Ok(Effect::Reply(Reply::Array(names)))
 }
@@ -93,13 +95,13 @@ fn members(category: &'static str) -> impl Iterator<Item = &'static str> {
 pub(super) fn dry_run(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let user = user_named(view, &args[2]).ok_or_else(|| errors::acl_user(&args[2]))?;
     let request = &args[3..];
-    let spec = spec::by_words(request).ok_or_else(|| errors::acl_command(&request[0]))?;
+    let spec = spec::by_args(request).ok_or_else(|| errors::acl_command(&request[0]))?;
     if !spec.takes(request.len()) {
         return Err(errors::arity(spec.name));
     }
     Ok(Effect::Reply(match access::check(user, spec, request) {
         Ok(()) => Reply::OK,
-        Err((Reason::Channel, channel)) => Reply::bulk(errors::dry_run_channel(&channel)),
+        Err((DenialReason::Channel, channel)) => Reply::bulk(errors::dry_run_channel(&channel)),
         Err(_) => Reply::bulk(errors::dry_run_command(spec.name)),
     }))
 }
@@ -107,18 +109,18 @@ pub(super) fn dry_run(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Resul
 /// Handles ACL SETUSER. Cleartext passwords are hashed here, so they never leave the node that
 /// received them.
 pub(super) fn set_user(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    let name = UserName::new(&args[2]).map_err(|_| Reply::error(errors::USER_NAME))?;
-    let arguments = merge(&args[3..]).map_err(|unmatched| errors::unmatched_parenthesis(&unmatched.0))?;
+    let name = UserName::new(&args[2]).map_err(|_| Reply::error(errors::INVALID_USER_NAME))?;
+    let arguments = merge_selectors(&args[3..]).map_err(|unmatched| errors::unmatched_parenthesis(&unmatched.0))?;
     let rule = |argument: &Vec<u8>| {
-        Rule::new(argument).map_err(|fault| AclRefusal::Rule {
+        AclRule::new(argument).map_err(|fault| SetUserError::Rule {
             rule: String::from_utf8_lossy(argument).into_owned(),
             fault,
         })
     };
-    let rules: Result<Vec<Rule>, AclRefusal> = arguments.iter().map(rule).collect();
+    let rules: Result<Vec<AclRule>, SetUserError> = arguments.iter().map(rule).collect();
     let rules = rules.map_err(errors::refused)?;
     // The cluster checks the rules against the user as it is then, but knows no names of commands.
-    let checked = view.state.users().after(&name, &rules, &ThisVersion);
+    let checked = view.state.users().preview_rules(&name, &rules, &CommandVocabulary);
     checked.map_err(errors::refused)?;
     Ok(write(Write::Command(Command::SetUser { name, rules })))
 }
@@ -138,7 +140,7 @@ pub(super) fn generate_password(_: &mut Session, _: &View<'_>, args: &[Bytes]) -
     let bits = match args {
         [_, _] => Some(PASSWORD_BITS),
         [_, _, bits] => parse_integer(bits),
-        _ => return Err(errors::subcommand_shape("ACL", &args[1])),
+        _ => return Err(errors::subcommand_syntax("ACL", &args[1])),
     };
     let bits = bits.ok_or(Reply::error(errors::NOT_AN_INTEGER))?;
     if !(1..=PASSWORD_BITS_MAX).contains(&bits) {
@@ -152,19 +154,19 @@ pub(super) fn generate_password(_: &mut Session, _: &View<'_>, args: &[Bytes]) -
 }
 
 /// Classifies ACL LOG: only RESET changes anything.
-pub(super) fn changes_of_log(args: &[Bytes]) -> Changes {
+pub(super) fn changes_of_log(args: &[Bytes]) -> ChangeScope {
     match args {
-        [_, _, word] if word.eq_ignore_ascii_case(b"reset") => Changes::Node,
-        _ => Changes::Nothing,
+        [_, _, word] if word.eq_ignore_ascii_case(b"reset") => ChangeScope::Node,
+        _ => ChangeScope::Nothing,
     }
 }
 
 pub(super) fn log(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let count = match args {
         [_, _] => Some(LOG_ENTRIES),
-        [_, _, word] if word.eq_ignore_ascii_case(b"reset") => return Ok(Effect::done(Local::ForgetDenials)),
+        [_, _, word] if word.eq_ignore_ascii_case(b"reset") => return Ok(Effect::done(LocalAction::ForgetDenials)),
         [_, _, count] => parse_integer(count).map(|count| usize::try_from(count).unwrap_or(0)),
-        _ => return Err(errors::subcommand_shape("ACL", &args[1])),
+        _ => return Err(errors::subcommand_syntax("ACL", &args[1])),
     };
     let count = count.ok_or(Reply::error(errors::NOT_AN_INTEGER))?;
     let denials = view.clients.denials(count);

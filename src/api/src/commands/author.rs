@@ -19,9 +19,9 @@ pub(super) fn by(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<
     let reason = match &args[3..] {
         [] => "",
         [word, text] if word.eq_ignore_ascii_case(b"reason") => parse_reason(text)?,
-        _ => return Err(errors::subcommand_shape("CFG", &args[1])),
+        _ => return Err(errors::subcommand_syntax("CFG", &args[1])),
     };
-    session.access.named(name, reason);
+    session.access.set_operator(name, reason);
     Ok(Effect::Reply(Reply::OK))
 }
 

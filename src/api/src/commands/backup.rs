@@ -10,10 +10,10 @@ use crate::view::View;
 
 pub(super) fn backup(session: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
     // The passwords of the Redis instances are in it.
-    if session.is_afar() {
+    if session.is_untrusted_remote() {
         return Err(Reply::error(errors::BACKUP_NEEDS_USER));
     }
-    Ok(Effect::Survey(Box::new(|view: &View<'_>| {
+    Ok(Effect::Deferred(Box::new(|view: &View<'_>| {
         match Backup::write(&view.state, view.times.wall) {
             Some(file) => Reply::bulk(file),
             None => Reply::error(errors::NO_CLUSTER),

@@ -9,15 +9,15 @@ use cfgserver_state::PlannedWorkChange;
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::author::next_reason;
-use crate::commands::changes::{ask_for, change, known_user};
+use crate::commands::changes::{change, request_planned_work, require_trusted_client};
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
 /// `[CHECK] [REASON <text>]|CANCEL`
 pub(super) fn balance(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    known_user(session)?;
+    require_trusted_client(session)?;
     Ok(match parse(&args[2..])? {
-        Some(request) => ask_for(session, PlannedRequest::Balance(request)),
+        Some(request) => request_planned_work(session, PlannedRequest::Balance(request)),
         None => cancel(view),
     })
 }
@@ -35,7 +35,7 @@ fn parse(words: &[Bytes]) -> Result<Option<BalanceRequest>, Reply> {
         match word.to_ascii_lowercase().as_slice() {
             b"check" => request.check = true,
             b"reason" => request.reason = next_reason(&mut words)?,
-            _ => return Err(errors::subcommand_shape("CFG", b"BALANCE")),
+            _ => return Err(errors::subcommand_syntax("CFG", b"BALANCE")),
         }
     }
     Ok(Some(request))
@@ -43,7 +43,11 @@ fn parse(words: &[Bytes]) -> Result<Option<BalanceRequest>, Reply> {
 
 /// Cancels rebalancing. Primaries that have not moved yet stay where they are.
 fn cancel(view: &View<'_>) -> Effect {
-    let groups: BTreeMap<_, _> = view.state.wishes().map(|(group, _)| (group.id, None)).collect();
+    let groups: BTreeMap<_, _> = view
+        .state
+        .placement_goals()
+        .map(|(group, _)| (group.id, None))
+        .collect();
     let shards = view.state.redis_clusters().map(|cluster| {
         let spread = cluster.work.wishes.iter().filter(|(_, wish)| wish.spreads);
         (
@@ -55,5 +59,5 @@ fn cancel(view: &View<'_>) -> Effect {
     if groups.is_empty() && shards.is_empty() {
         return Effect::Reply(Reply::OK);
     }
-    change(PlannedWorkChange::wishes(groups, shards))
+    change(PlannedWorkChange::placement_goals(groups, shards))
 }

@@ -23,7 +23,7 @@ pub(super) fn node(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effe
             address: parse_address(address)?,
         },
         (b"remove", [id]) => AdminRequest::RemoveNode { id: parse_id(id)? },
-        _ => return Err(errors::subcommand_shape("CFG", &args[2])),
+        _ => return Err(errors::subcommand_syntax("CFG", &args[2])),
     };
     Ok(write(Write::Admin(request)))
 }
@@ -32,7 +32,7 @@ pub(super) fn leader(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Ef
     let to = match (args[2].to_ascii_lowercase().as_slice(), &args[3..]) {
         (b"transfer", []) => None,
         (b"transfer", [id]) => Some(parse_id(id)?),
-        _ => return Err(errors::subcommand_shape("CFG", &args[2])),
+        _ => return Err(errors::subcommand_syntax("CFG", &args[2])),
     };
     Ok(write(Write::Admin(AdminRequest::TransferLeader { to })))
 }

@@ -7,15 +7,15 @@ use bytes::Bytes;
 use cfgserver_leader::messages::{Write, WriteReply};
 use cfgserver_leader::planned_work::{DrainRequest, PlannedRequest, PlannedStatus};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Age, PlannedWork, RedisCluster, Timestamp, parse_time};
+use cfgserver_model::{DurationMs, PlannedWorkMode, RedisCluster, Timestamp, parse_duration};
 use cfgserver_state::sentinel::errors;
 use cfgserver_state::{Command, MembersChange, PlannedWorkChange, RedisClusterChange};
 
 use crate::commands::author::next_reason;
 use crate::commands::redis_cluster::cluster_named;
 use crate::commands::sentinel_read::{group_named, known_group};
-use crate::commands::sentinel_write::{ask_leader, write};
-use crate::commands::spec::Changes;
+use crate::commands::sentinel_write::{query_leader, write};
+use crate::commands::spec::ChangeScope;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
@@ -23,13 +23,13 @@ use crate::view::View;
 const HOSTS_MAX: usize = 1_000;
 
 /// Classifies CFG CHANGES: only PAUSE, RESUME and CANCEL change anything.
-pub(super) fn changes(args: &[Bytes]) -> Changes {
+pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
     let words: [&[u8]; 3] = [b"pause", b"resume", b"cancel"];
     let is_switch = |word: &Bytes| words.iter().any(|known| word.eq_ignore_ascii_case(known));
     if args.get(2).is_some_and(is_switch) {
-        Changes::Cluster
+        ChangeScope::Cluster
     } else {
-        Changes::Nothing
+        ChangeScope::Nothing
     }
 }
 
@@ -43,28 +43,28 @@ pub(super) fn planned(session: &mut Session, view: &View<'_>, args: &[Bytes]) ->
     }
     match words.as_slice() {
         [] => Ok(list(view, None, in_lines)),
-        [b"pause"] => Ok(switch(PlannedWork::Paused)),
+        [b"pause"] => Ok(switch(PlannedWorkMode::Paused)),
         [b"pause", b"for", time] => {
-            let ms = parse_time_word(time)?;
-            Ok(switch(PlannedWork::paused_for(Some(ms), view.times.wall)))
+            let ms = parse_duration_arg(time)?;
+            Ok(switch(PlannedWorkMode::paused_for(Some(ms), view.times.wall)))
         }
-        [b"resume"] => known_user(session).map(|()| switch(PlannedWork::On)),
+        [b"resume"] => require_trusted_client(session).map(|()| switch(PlannedWorkMode::On)),
         [b"resume", _] => members(session, view, whole_group(view, &args[3]), MembersChange::Resume),
         [b"cancel", _] => cancel(session, view, &args[3]),
         [b"json"] => Ok(list(view, None, as_json)),
         [b"json", _] => of_group(view, &args[3], as_json),
         [_] => of_group(view, &args[2], in_detail),
-        _ => Err(errors::subcommand_shape("CFG", &args[1])),
+        _ => Err(errors::subcommand_syntax("CFG", &args[1])),
     }
 }
 
 /// Parses a duration such as `30m`.
-pub(super) fn parse_time_word(word: &[u8]) -> Result<Age, Reply> {
-    let ms = std::str::from_utf8(word).ok().and_then(parse_time);
+pub(super) fn parse_duration_arg(word: &[u8]) -> Result<DurationMs, Reply> {
+    let ms = std::str::from_utf8(word).ok().and_then(parse_duration);
     ms.ok_or(Reply::error(errors::INVALID_TIME))
 }
 
-fn of_group(view: &View<'_>, name: &[u8], show: Show) -> Result<Effect, Reply> {
+fn of_group(view: &View<'_>, name: &[u8], show: StatusRenderer) -> Result<Effect, Reply> {
     // A group that is on its way out of another one has no instances of its own yet.
     let before = || view.state.group_before_split(std::str::from_utf8(name).ok()?).cloned();
     let group = group_named(view, name).or_else(before);
@@ -82,7 +82,7 @@ fn of_redis_cluster(
 ) -> Option<Result<Effect, Reply>> {
     let change = |change| {
         let name = cluster.name.clone();
-        known_user(session).map(|()| write(Write::Command(Command::RedisCluster { name, change })))
+        require_trusted_client(session).map(|()| write(Write::Command(Command::RedisCluster { name, change })))
     };
     let only = || {
         Some((
@@ -116,7 +116,7 @@ fn cancel(session: &Session, view: &View<'_>, name: &[u8]) -> Result<Effect, Rep
         .ok()
         .and_then(|name| name.parse::<IpAddr>().ok());
     if host.is_some_and(|host| view.state.drain(host.to_canonical()).is_some()) {
-        return Err(errors::drains_end_otherwise(name));
+        return Err(errors::use_undrain(name));
     }
     let whole = whole_group(view, name);
     let parts = view
@@ -124,37 +124,37 @@ fn cancel(session: &Session, view: &View<'_>, name: &[u8]) -> Result<Effect, Rep
         .splits()
         .filter(|(_, _, split)| split.is_pending() && split.from.as_str().as_bytes() == whole);
     if whole != name && parts.count() > 1 {
-        return Err(errors::is_one_of_several_parts(name, whole));
+        return Err(errors::cannot_cancel_one_part(name, whole));
     }
     match group_named(view, whole) {
-        Some(group) if view.state.is_only_parted(&group) => Err(Reply::error(errors::HALVES_HAVE_PARTED)),
+        Some(group) if view.state.is_only_finishing_split(&group) => Err(Reply::error(errors::SPLIT_PAST_CUTOVER)),
         _ => members(session, view, whole, MembersChange::Cancel),
     }
 }
 
 /// Requests a membership change for one group.
 fn members(session: &Session, view: &View<'_>, name: &[u8], change: MembersChange) -> Result<Effect, Reply> {
-    known_user(session)?;
+    require_trusted_client(session)?;
     let group = known_group(view, name)?.id;
     Ok(self::change(PlannedWorkChange::Members { group, change }))
 }
 
 /// Rejects remote clients that have not authenticated with a password, because planned work demotes
 /// primaries and restarts proxies. Pausing needs no such check.
-pub(super) fn known_user(session: &Session) -> Result<(), Reply> {
-    match session.is_afar() {
+pub(super) fn require_trusted_client(session: &Session) -> Result<(), Reply> {
+    match session.is_untrusted_remote() {
         false => Ok(()),
         true => Err(Reply::error(errors::PLANNED_WORK_NEEDS_USER)),
     }
 }
 
 /// Sends a planned-work request to the leader. The request's reason is recorded in the history.
-pub(super) fn ask_for(session: &mut Session, request: PlannedRequest) -> Effect {
-    session.access.because(request.reason());
-    ask_leader(Write::Planned(Box::new(request)))
+pub(super) fn request_planned_work(session: &mut Session, request: PlannedRequest) -> Effect {
+    session.access.set_request_reason(request.reason());
+    query_leader(Write::Planned(Box::new(request)))
 }
 
-fn switch(planned_work: PlannedWork) -> Effect {
+fn switch(planned_work: PlannedWorkMode) -> Effect {
     change(PlannedWorkChange::Switch(planned_work))
 }
 
@@ -163,7 +163,7 @@ pub(super) fn change(change: PlannedWorkChange) -> Effect {
 }
 
 /// Renders the status of planned work as of a given time.
-type Show = fn(&PlannedStatus, Timestamp) -> Reply;
+type StatusRenderer = fn(&PlannedStatus, Timestamp) -> Reply;
 
 fn in_lines(status: &PlannedStatus, wall: Timestamp) -> Reply {
     Reply::Array(status.lines(wall).into_iter().map(Reply::bulk).collect())
@@ -183,7 +183,7 @@ fn as_json(status: &PlannedStatus, _: Timestamp) -> Reply {
 
 /// Lists planned work as the leader sees it, or from this node's state if there is no leader. `of`
 /// filters by a name and its hosts.
-fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: Show) -> Effect {
+fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: StatusRenderer) -> Effect {
     let wall = view.times.wall;
     let recorded = PlannedStatus::recorded(&view.state, wall);
     let (name, hosts) = of.unzip();
@@ -223,17 +223,17 @@ fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: Show) -> 
 /// [CHECK]`
 pub(super) fn drain(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let request = parse_drain(view, &args[2..])?;
-    known_user(session)?;
-    Ok(ask_for(session, PlannedRequest::Drain(request)))
+    require_trusted_client(session)?;
+    Ok(request_planned_work(session, PlannedRequest::Drain(request)))
 }
 
 fn parse_drain(view: &View<'_>, words: &[Bytes]) -> Result<DrainRequest, Reply> {
-    let shape = || errors::subcommand_shape("CFG", b"DRAIN");
+    let shape = || errors::subcommand_syntax("CFG", b"DRAIN");
     let mut request = DrainRequest::default();
     let mut words = words.iter();
     while let Some(word) = words.next() {
         match word.to_ascii_lowercase().as_slice() {
-            b"for" => request.for_ms = parse_time_word(words.next().map(Bytes::as_ref).unwrap_or_default())?,
+            b"for" => request.for_ms = parse_duration_arg(words.next().map(Bytes::as_ref).unwrap_or_default())?,
             b"reason" => request.reason = next_reason(&mut words)?,
             b"partly" => request.partly = true,
             b"full-copies" => request.full_copies = true,
@@ -274,9 +274,9 @@ pub(super) fn undrain(session: &mut Session, view: &View<'_>, args: &[Bytes]) ->
     let is_forgotten = match &args[3..] {
         [] => false,
         [word] if word.eq_ignore_ascii_case(b"forget") => true,
-        _ => return Err(errors::subcommand_shape("CFG", &args[1])),
+        _ => return Err(errors::subcommand_syntax("CFG", &args[1])),
     };
-    let hosts = known_user(session).and_then(|()| hosts(view, &args[2]))?;
+    let hosts = require_trusted_client(session).and_then(|()| hosts(view, &args[2]))?;
     let Some(host) = hosts.into_iter().find(|host| view.state.drain(*host).is_some()) else {
         // It may have ended by itself.
         return Ok(Effect::Reply(Reply::OK));

@@ -5,33 +5,33 @@ mod rows;
 pub(super) mod tracking;
 
 use bytes::Bytes;
-use cfgserver_model::Age;
+use cfgserver_model::DurationMs;
 use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors;
-use rows::{Kind, Row};
+use rows::{ClientType, Row};
 
 use crate::commands::connection::client_name;
-use crate::commands::session::Answers;
-use crate::commands::{Effect, Held, Local, Session};
+use crate::commands::session::ReplyMode;
+use crate::commands::{Effect, LocalAction, PauseScope, Session};
 use crate::view::View;
 
 /// Maximum length of a client name or library name, in bytes.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// Why a string cannot appear in CLIENT LIST.
-pub(super) enum TextFault {
+pub(super) enum ClientTextError {
     /// Contains a space, a control character or a non-ASCII byte.
     Character,
     TooLong,
 }
 
 /// Validates a name for CLIENT LIST: bounded length, no spaces or special characters.
-pub(super) fn plain_text(text: &[u8]) -> Result<String, TextFault> {
+pub(super) fn plain_text(text: &[u8]) -> Result<String, ClientTextError> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err(TextFault::TooLong);
+        return Err(ClientTextError::TooLong);
     }
     if !text.iter().all(u8::is_ascii_graphic) {
-        return Err(TextFault::Character);
+        return Err(ClientTextError::Character);
     }
     Ok(String::from_utf8_lossy(text).into_owned())
 }
@@ -73,8 +73,8 @@ pub(super) fn set_info(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> R
         _ => return Err(errors::client_info_option(&args[2])),
     };
     *field = plain_text(&args[3]).map_err(|fault| match fault {
-        TextFault::Character => errors::client_info_value(option),
-        TextFault::TooLong => Reply::error(errors::CLIENT_TEXT_TOO_LONG),
+        ClientTextError::Character => errors::client_info_value(option),
+        ClientTextError::TooLong => Reply::error(errors::CLIENT_TEXT_TOO_LONG),
     })?;
     Ok(Effect::Reply(Reply::OK))
 }
@@ -93,7 +93,7 @@ pub(super) fn list(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<E
 /// Selects the connections that CLIENT LIST shows.
 enum Filter {
     All,
-    Kind(Kind),
+    Kind(ClientType),
     Ids(Vec<i64>),
 }
 
@@ -113,7 +113,7 @@ fn parse_filter(options: &[Bytes]) -> Result<Filter, Reply> {
         return Ok(Filter::All);
     };
     match (option.to_ascii_lowercase().as_slice(), values) {
-        (b"type", [name]) => Kind::parse(name).map(Filter::Kind),
+        (b"type", [name]) => ClientType::parse(name).map(Filter::Kind),
         (b"id", [_, ..]) => {
             let ids: Option<Vec<_>> = values.iter().map(|id| parse_integer(id)).collect();
             let ids = ids.filter(|ids| ids.iter().all(|id| *id > 0));
@@ -134,39 +134,39 @@ pub(super) fn no_evict(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> R
 
 pub(super) fn reply(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     session.answers = match args[2].to_ascii_lowercase().as_slice() {
-        b"on" => Answers::On,
-        b"off" => Answers::Off,
-        b"skip" if session.answers == Answers::Off => Answers::Off,
-        b"skip" => Answers::SkipNext,
+        b"on" => ReplyMode::On,
+        b"off" => ReplyMode::Off,
+        b"skip" if session.answers == ReplyMode::Off => ReplyMode::Off,
+        b"skip" => ReplyMode::SkipNext,
         _ => return Err(Reply::error(errors::SYNTAX)),
     };
     Ok(Effect::Reply(match session.answers {
-        Answers::On => Reply::OK,
+        ReplyMode::On => Reply::OK,
         _ => Reply::NOTHING,
     }))
 }
 
 pub(super) fn pause(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let held = match args.get(3).map(|mode| mode.to_ascii_lowercase()).as_deref() {
-        None | Some(b"all") if args.len() <= 4 => Held::All,
-        Some(b"write") if args.len() == 4 => Held::Publish,
-        _ if args.len() > 4 => return Err(errors::subcommand_shape("CLIENT", &args[1])),
+        None | Some(b"all") if args.len() <= 4 => PauseScope::All,
+        Some(b"write") if args.len() == 4 => PauseScope::Publish,
+        _ if args.len() > 4 => return Err(errors::subcommand_syntax("CLIENT", &args[1])),
         _ => return Err(Reply::error(errors::PAUSE_MODE)),
     };
     let timeout = parse_integer(&args[2]).ok_or(Reply::error(errors::TIMEOUT_NOT_AN_INTEGER))?;
-    let timeout_ms = Age::try_from(timeout).map_err(|_| Reply::error(errors::TIMEOUT_NEGATIVE))?;
+    let timeout_ms = DurationMs::try_from(timeout).map_err(|_| Reply::error(errors::TIMEOUT_NEGATIVE))?;
     let until = view.now.plus(timeout_ms);
-    Ok(Effect::done(Local::Pause { until, held }))
+    Ok(Effect::done(LocalAction::Pause { until, held }))
 }
 
 pub(super) fn unpause(_: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
-    Ok(Effect::done(Local::Unpause))
+    Ok(Effect::done(LocalAction::Unpause))
 }
 
 /// Handles CLIENT UNBLOCK. No command blocks here, so there is never a client to unblock.
 pub(super) fn unblock(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     Ok(Effect::Reply(match args {
-        [_, subcommand, _, _, _, ..] => errors::subcommand_shape("CLIENT", subcommand),
+        [_, subcommand, _, _, _, ..] => errors::subcommand_syntax("CLIENT", subcommand),
         [_, _, _, reason]
             if ![&b"timeout"[..], b"error"]
                 .iter()

@@ -60,7 +60,7 @@ pub(super) fn list(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effe
 
 /// Handles COMMAND GETKEYS. No command has keys, so the reply is Redis's error for that case.
 pub(super) fn get_keys(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    Ok(Effect::Reply(Reply::error(match spec::by_words(&args[2..]) {
+    Ok(Effect::Reply(Reply::error(match spec::by_args(&args[2..]) {
         Some(_) => errors::NO_KEYS,
         None => errors::INVALID_COMMAND,
     })))

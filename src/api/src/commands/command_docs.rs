@@ -13,14 +13,14 @@ use cfgserver_model::resp::Reply;
 
 /// A node in the syntax tree of a usage string.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
+enum UsagePart {
     Argument(String),
     Word(String),
-    Behind { word: String, part: Box<Part> },
-    OneOf(Vec<Part>),
-    Block(Vec<Part>),
-    Optional(Box<Part>),
-    Multiple(Box<Part>),
+    Behind { word: String, part: Box<UsagePart> },
+    OneOf(Vec<UsagePart>),
+    Block(Vec<UsagePart>),
+    Optional(Box<UsagePart>),
+    Multiple(Box<UsagePart>),
 }
 
 /// Converts a usage string to COMMAND DOCS arguments; empty for an empty string.
@@ -30,7 +30,7 @@ pub(super) fn arguments(usage: &str) -> Vec<Reply> {
 }
 
 /// Parses up to a closing bracket. Several alternatives become one part.
-fn alternatives(rest: &mut Peekable<Chars<'_>>) -> Vec<Part> {
+fn alternatives(rest: &mut Peekable<Chars<'_>>) -> Vec<UsagePart> {
     let mut all = vec![Vec::new()];
     while let Some(next) = rest.peek().copied() {
         match next {
@@ -53,21 +53,21 @@ fn alternatives(rest: &mut Peekable<Chars<'_>>) -> Vec<Part> {
     if all.len() == 1 {
         return all.pop().unwrap_or_default();
     }
-    vec![Part::OneOf(all.into_iter().map(block).collect())]
+    vec![UsagePart::OneOf(all.into_iter().map(block).collect())]
 }
 
-fn part(rest: &mut Peekable<Chars<'_>>) -> Part {
+fn part(rest: &mut Peekable<Chars<'_>>) -> UsagePart {
     match rest.peek() {
         Some('<') => {
             rest.next();
             let name: String = rest.by_ref().take_while(|c| *c != '>').collect();
-            Part::Argument(name)
+            UsagePart::Argument(name)
         }
         Some('[') => {
             rest.next();
             let inner = alternatives(rest);
             rest.next();
-            Part::Optional(Box::new(block(inner)))
+            UsagePart::Optional(Box::new(block(inner)))
         }
         Some('(') => {
             rest.next();
@@ -80,50 +80,50 @@ fn part(rest: &mut Peekable<Chars<'_>>) -> Part {
             while let Some(c) = rest.next_if(|c| !matches!(c, ' ' | '|' | ')' | ']' | '[' | '(' | '<')) {
                 word.push(c);
             }
-            Part::Word(word)
+            UsagePart::Word(word)
         }
     }
 }
 
 /// Appends a part, merging a keyword with the argument after it, and a sequence with its
 /// repetition.
-fn add(parts: &mut Vec<Part>, part: Part) {
+fn add(parts: &mut Vec<UsagePart>, part: UsagePart) {
     if let Some(run) = repeated(&part)
         && take_run(parts, &run)
     {
-        return parts.push(Part::Multiple(Box::new(block(run))));
+        return parts.push(UsagePart::Multiple(Box::new(block(run))));
     }
     match (parts.pop(), part) {
-        (Some(Part::Word(word)), part @ (Part::Argument(_) | Part::OneOf(_))) => {
+        (Some(UsagePart::Word(word)), part @ (UsagePart::Argument(_) | UsagePart::OneOf(_))) => {
             let part = Box::new(part);
-            parts.push(Part::Behind { word, part });
+            parts.push(UsagePart::Behind { word, part });
         }
-        (Some(before), Part::Word(dots)) if dots == "..." => parts.push(Part::Multiple(Box::new(before))),
+        (Some(before), UsagePart::Word(dots)) if dots == "..." => parts.push(UsagePart::Multiple(Box::new(before))),
         (before, part) => parts.extend(before.into_iter().chain([part])),
     }
 }
 
 /// Returns the sequence of parts that `[a b ...]` repeats.
-fn repeated(part: &Part) -> Option<Vec<Part>> {
-    let Part::Optional(inner) = part else { return None };
+fn repeated(part: &UsagePart) -> Option<Vec<UsagePart>> {
+    let UsagePart::Optional(inner) = part else { return None };
     let mut run = match inner.as_ref() {
-        Part::Block(run) => run.clone(),
+        UsagePart::Block(run) => run.clone(),
         one => vec![one.clone()],
     };
     match run.pop()? {
-        Part::Multiple(last) => run.push(*last),
+        UsagePart::Multiple(last) => run.push(*last),
         _ => return None,
     }
     Some(run)
 }
 
 /// Removes `run` from the end of `parts` if it is there. A keyword before it is kept.
-fn take_run(parts: &mut Vec<Part>, run: &[Part]) -> bool {
+fn take_run(parts: &mut Vec<UsagePart>, run: &[UsagePart]) -> bool {
     let Some(start) = parts.len().checked_sub(run.len()) else {
         return false;
     };
     let word = match &parts[start] {
-        Part::Behind { word, part } if **part == run[0] => Some(word.clone()),
+        UsagePart::Behind { word, part } if **part == run[0] => Some(word.clone()),
         first if *first == run[0] => None,
         _ => return false,
     };
@@ -131,28 +131,28 @@ fn take_run(parts: &mut Vec<Part>, run: &[Part]) -> bool {
         return false;
     }
     parts.truncate(start);
-    parts.extend(word.map(Part::Word));
+    parts.extend(word.map(UsagePart::Word));
     true
 }
 
-fn block(mut parts: Vec<Part>) -> Part {
+fn block(mut parts: Vec<UsagePart>) -> UsagePart {
     match parts.len() {
         1 => parts.remove(0),
-        _ => Part::Block(parts),
+        _ => UsagePart::Block(parts),
     }
 }
 
 /// Renders one part as a COMMAND DOCS map. `flags` comes last, except for nested `arguments`.
-fn describe(part: &Part) -> Reply {
+fn describe(part: &UsagePart) -> Reply {
     let mut flags = Vec::new();
     let mut inner = part;
     loop {
         inner = match inner {
-            Part::Optional(part) => {
+            UsagePart::Optional(part) => {
                 flags.push("optional");
                 part
             }
-            Part::Multiple(part) => {
+            UsagePart::Multiple(part) => {
                 flags.push("multiple");
                 part
             }
@@ -160,36 +160,36 @@ fn describe(part: &Part) -> Reply {
         };
     }
     let mut token = None;
-    if let Part::Behind { word, part } = inner {
+    if let UsagePart::Behind { word, part } = inner {
         token = Some(word);
         inner = part;
     }
     let mut fields = Vec::new();
     let mut put = |name: &'static str, value: Reply| fields.push((name, value));
     let parts = match inner {
-        Part::Argument(name) => {
+        UsagePart::Argument(name) => {
             put("name", Reply::bulk(name));
             put("type", Reply::bulk(kind(name)));
             None
         }
-        Part::Word(word) => {
+        UsagePart::Word(word) => {
             put("name", Reply::bulk(word.to_lowercase()));
             put("type", Reply::bulk("pure-token"));
             put("token", Reply::bulk(word));
             None
         }
-        Part::OneOf(parts) => {
+        UsagePart::OneOf(parts) => {
             put("name", Reply::bulk(names(parts)));
             put("type", Reply::bulk("oneof"));
             Some(parts)
         }
-        Part::Block(parts) => {
+        UsagePart::Block(parts) => {
             put("name", Reply::bulk(names(parts)));
             put("type", Reply::bulk("block"));
             Some(parts)
         }
         // Unwrapped before.
-        Part::Optional(_) | Part::Multiple(_) | Part::Behind { .. } => None,
+        UsagePart::Optional(_) | UsagePart::Multiple(_) | UsagePart::Behind { .. } => None,
     };
     if let Some(word) = token {
         put("token", Reply::bulk(word));
@@ -214,17 +214,17 @@ fn kind(name: &str) -> &'static str {
     }
 }
 
-fn names(parts: &[Part]) -> String {
+fn names(parts: &[UsagePart]) -> String {
     let names: Vec<String> = parts.iter().map(name).collect();
     names.join("_")
 }
 
-fn name(part: &Part) -> String {
+fn name(part: &UsagePart) -> String {
     match part {
-        Part::Argument(name) => name.clone(),
-        Part::Word(word) => word.to_lowercase(),
-        Part::OneOf(parts) | Part::Block(parts) => names(parts),
-        Part::Optional(part) | Part::Multiple(part) | Part::Behind { part, .. } => name(part),
+        UsagePart::Argument(name) => name.clone(),
+        UsagePart::Word(word) => word.to_lowercase(),
+        UsagePart::OneOf(parts) | UsagePart::Block(parts) => names(parts),
+        UsagePart::Optional(part) | UsagePart::Multiple(part) | UsagePart::Behind { part, .. } => name(part),
     }
 }
 
@@ -232,39 +232,42 @@ fn name(part: &Part) -> String {
 mod tests {
     use super::*;
 
-    fn parts(usage: &str) -> Vec<Part> {
+    fn parts(usage: &str) -> Vec<UsagePart> {
         alternatives(&mut usage.chars().peekable())
     }
 
-    fn argument(name: &str) -> Part {
-        Part::Argument(name.to_owned())
+    fn argument(name: &str) -> UsagePart {
+        UsagePart::Argument(name.to_owned())
     }
 
     #[test]
     fn a_usage_becomes_its_parts() {
         assert_eq!(parts(""), []);
         assert_eq!(parts("<a> <b>"), [argument("a"), argument("b")]);
-        assert_eq!(parts("[<a>]"), [Part::Optional(Box::new(argument("a")))]);
-        let repeated = || Part::Multiple(Box::new(argument("a")));
+        assert_eq!(parts("[<a>]"), [UsagePart::Optional(Box::new(argument("a")))]);
+        let repeated = || UsagePart::Multiple(Box::new(argument("a")));
         assert_eq!(parts("<a> [<a> ...]"), [repeated()]);
-        assert_eq!(parts("[<a> ...]"), [Part::Optional(Box::new(repeated()))]);
-        let pair = || Part::Block(vec![argument("a"), argument("b")]);
+        assert_eq!(parts("[<a> ...]"), [UsagePart::Optional(Box::new(repeated()))]);
+        let pair = || UsagePart::Block(vec![argument("a"), argument("b")]);
         assert_eq!(
             parts("<x> <a> <b> [<a> <b> ...]"),
-            [argument("x"), Part::Multiple(Box::new(pair()))]
+            [argument("x"), UsagePart::Multiple(Box::new(pair()))]
         );
-        let word = || Part::Word("GET".to_owned());
+        let word = || UsagePart::Word("GET".to_owned());
         assert_eq!(parts("GET <a> [<a> ...]"), [word(), repeated()]);
-        let pairs = || Part::Multiple(Box::new(pair()));
+        let pairs = || UsagePart::Multiple(Box::new(pair()));
         assert_eq!(parts("GET <a> <b> [<a> <b> ...]"), [word(), pairs()]);
-        assert_eq!(parts("[<a> <b> [<a> <b> ...]]"), [Part::Optional(Box::new(pairs()))]);
-        let behind = |word: &str| Part::Behind {
+        assert_eq!(
+            parts("[<a> <b> [<a> <b> ...]]"),
+            [UsagePart::Optional(Box::new(pairs()))]
+        );
+        let behind = |word: &str| UsagePart::Behind {
             word: word.to_owned(),
             part: Box::new(argument("a")),
         };
         assert_eq!(
             parts("(ID <a>|TYPE <a>)"),
-            [Part::OneOf(vec![behind("ID"), behind("TYPE")])]
+            [UsagePart::OneOf(vec![behind("ID"), behind("TYPE")])]
         );
     }
 

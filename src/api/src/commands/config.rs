@@ -6,14 +6,14 @@
 use bytes::Bytes;
 use cfgserver_leader::messages::Write;
 use cfgserver_model::resp::{Reply, glob_matches};
-use cfgserver_model::runtime_settings::{LogWord, RuntimeSetting};
+use cfgserver_model::runtime_settings::{RuntimeSetting, SentinelLogLevel};
 use cfgserver_state::sentinel::errors;
 use cfgserver_state::{Command, SharedSetting};
 
 use crate::commands::client::parse_unsigned;
-use crate::commands::sentinel_write::{plain, write};
-use crate::commands::spec::Changes;
-use crate::commands::{Effect, Local, Session};
+use crate::commands::sentinel_write::{reject_control_characters, write};
+use crate::commands::spec::ChangeScope;
+use crate::commands::{Effect, LocalAction, Session};
 use crate::view::View;
 
 /// Maximum length of an announced host, in bytes.
@@ -53,23 +53,23 @@ pub(super) fn config(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result
     match (args[2].to_ascii_lowercase().as_slice(), &args[3..]) {
         (b"get", patterns) => Ok(Effect::Reply(get(view, patterns))),
         (b"set", [_, _, ..]) => set(view, args),
-        _ => Err(Reply::error(errors::CONFIG_SHAPE)),
+        _ => Err(Reply::error(errors::CONFIG_USAGE)),
     }
 }
 
 /// Classifies SENTINEL CONFIG: GET changes nothing, setting only the log level changes this node,
 /// and any other SET changes the cluster.
-pub(super) fn changes(args: &[Bytes]) -> Changes {
+pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
     let is_log_level = |pair: &[Bytes]| Parameter::parse(&pair[0]) == Some(Parameter::LogLevel);
     match args {
         [_, _, word, pairs @ ..] if word.eq_ignore_ascii_case(b"set") => {
             if pairs.chunks(2).all(is_log_level) {
-                Changes::Node
+                ChangeScope::Node
             } else {
-                Changes::Cluster
+                ChangeScope::Cluster
             }
         }
-        _ => Changes::Nothing,
+        _ => ChangeScope::Nothing,
     }
 }
 
@@ -111,14 +111,14 @@ fn set(view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
         write(Write::Command(Command::Share { settings }))
     };
     Ok(match log {
-        Some(word) => Effect::then(Local::Configure(vec![RuntimeSetting::Log(word)]), then),
+        Some(word) => Effect::then(LocalAction::Configure(vec![RuntimeSetting::Log(word)]), then),
         None => then,
     })
 }
 
-fn parse_set(view: &View<'_>, args: &[Bytes]) -> Result<(Vec<SharedSetting>, Option<LogWord>), Reply> {
+fn parse_set(view: &View<'_>, args: &[Bytes]) -> Result<(Vec<SharedSetting>, Option<SentinelLogLevel>), Reply> {
     const FIRST_PARAMETER: usize = 3;
-    plain(args, "CONFIG SET")?;
+    reject_control_characters(args, "CONFIG SET")?;
     let (mut settings, mut log, mut seen) = (Vec::new(), None, Vec::new());
     for pair in args[FIRST_PARAMETER..].chunks(2) {
         let name = &pair[0];
@@ -145,7 +145,7 @@ fn parse_set(view: &View<'_>, args: &[Bytes]) -> Result<(Vec<SharedSetting>, Opt
                 return Err(Reply::error(errors::CONFIG_NO_USER_OF_NODES));
             }
             Parameter::LogLevel => {
-                log = Some(LogWord::parse(value).ok_or_else(wrong)?);
+                log = Some(SentinelLogLevel::parse(value).ok_or_else(wrong)?);
                 continue;
             }
         });

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cfgserver_model::access::{Identity, Login, Reason, User, UserName, Users};
+use cfgserver_model::access::{AuthState, DenialReason, User, UserIdentity, UserName, Users};
 use cfgserver_model::resp::{Protocol, Reply};
 use cfgserver_state::sentinel::{REDIS_VERSION, errors};
 
-use crate::commands::client::{self, TextFault};
-use crate::commands::spec::Changes;
+use crate::commands::client::{self, ClientTextError};
+use crate::commands::spec::ChangeScope;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
@@ -39,10 +39,10 @@ struct Hello<'a> {
 }
 
 /// Classifies HELLO: with AUTH it changes the login.
-pub(super) fn changes_of_hello(args: &[Bytes]) -> Changes {
+pub(super) fn changes_of_hello(args: &[Bytes]) -> ChangeScope {
     match parse_hello(args) {
-        Ok(Hello { login: Some(_), .. }) => Changes::Login,
-        _ => Changes::Nothing,
+        Ok(Hello { login: Some(_), .. }) => ChangeScope::Login,
+        _ => ChangeScope::Nothing,
     }
 }
 
@@ -53,7 +53,7 @@ pub(super) fn hello(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> R
     {
         return Ok(*refusal);
     }
-    if session.login() == Some(&Login::Required) {
+    if session.login() == Some(&AuthState::Required) {
         return Err(Reply::error(errors::HELLO_LOGIN_REQUIRED));
     }
     if let Some(protocol) = hello.protocol {
@@ -96,8 +96,8 @@ fn parse_hello(args: &[Bytes]) -> Result<Hello<'_>, Reply> {
 /// Validates a client name.
 pub(super) fn client_name(name: &[u8]) -> Result<String, Reply> {
     client::plain_text(name).map_err(|fault| match fault {
-        TextFault::Character => Reply::error(errors::CLIENT_NAME),
-        TextFault::TooLong => Reply::error(errors::CLIENT_TEXT_TOO_LONG),
+        ClientTextError::Character => Reply::error(errors::INVALID_CLIENT_NAME),
+        ClientTextError::TooLong => Reply::error(errors::CLIENT_TEXT_TOO_LONG),
     })
 }
 
@@ -155,16 +155,22 @@ fn log_in(
     let accepted = user
         .as_ref()
         .map_or(&unknown, |(_, user)| user.as_ref())
-        .accepts(password);
+        .accepts_password(password);
     let wrong = || Reply::error(errors::WRONG_PASSWORD);
     match user.filter(|_| accepted) {
         Some(_) if session.login().is_none() => Ok(()),
         Some((name, user)) => {
-            session.log_in(Login::User(Identity::new(name, user)));
+            session.log_in(AuthState::User(UserIdentity::new(name, user)));
             Ok(())
         }
         None if session.login().is_none() => Err(Box::new(Effect::Reply(wrong()))),
-        None => Err(Box::new(session.denied(view, Reason::Login, command, name, wrong()))),
+        None => Err(Box::new(session.denied(
+            view,
+            DenialReason::Login,
+            command,
+            name,
+            wrong(),
+        ))),
     }
 }
 

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::runtime_settings::{Period, RuntimeSetting, Simulated};
-use cfgserver_model::{Age, GroupConfig};
+use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSetting, SimulatedFailures};
+use cfgserver_model::{DurationMs, GroupConfig};
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::client::parse_unsigned;
-use crate::commands::spec::Changes;
-use crate::commands::{Effect, Local, Session};
+use crate::commands::spec::ChangeScope;
+use crate::commands::{Effect, LocalAction, Session};
 use crate::view::View;
 
 const AFTER_ELECTION: &str = "crash-after-election";
@@ -34,24 +34,27 @@ pub(super) fn debug(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<
     if runtime_settings.is_empty() {
         return Ok(Effect::Reply(reply));
     }
-    Ok(Effect::then(Local::Configure(runtime_settings), Effect::Reply(reply)))
+    Ok(Effect::then(
+        LocalAction::Configure(runtime_settings),
+        Effect::Reply(reply),
+    ))
 }
 
 /// Classifies SENTINEL DEBUG: read-only without arguments.
-pub(super) fn changes(args: &[Bytes]) -> Changes {
+pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
     if args.len() > 2 {
-        Changes::Node
+        ChangeScope::Node
     } else {
-        Changes::Nothing
+        ChangeScope::Nothing
     }
 }
 
 fn parse_pair(pair: &[Bytes]) -> Result<RuntimeSetting, Reply> {
     let name = &pair[0];
-    match (Period::parse(name), pair.get(1)) {
+    match (DebugPeriod::parse(name), pair.get(1)) {
         (Some(period), Some(value)) => {
-            let ms = parse_unsigned(value).filter(|ms: &Age| *ms > 0);
-            if period == Period::DownAfter && ms.is_some_and(|ms| ms < GroupConfig::DOWN_AFTER_MS_MIN) {
+            let ms = parse_unsigned(value).filter(|ms: &DurationMs| *ms > 0);
+            if period == DebugPeriod::DownAfter && ms.is_some_and(|ms| ms < GroupConfig::DOWN_AFTER_MS_MIN) {
                 return Err(errors::too_few_ms(value, "DEBUG", name));
             }
             ms.map(|ms| RuntimeSetting::Period(period, ms))
@@ -63,13 +66,13 @@ fn parse_pair(pair: &[Bytes]) -> Result<RuntimeSetting, Reply> {
 
 fn periods(view: &View<'_>) -> Reply {
     let ms = |period| view.runtime_settings.period_ms(period).to_string();
-    Reply::map_of_texts(Period::ALL.map(|period| (period.name(), ms(period))))
+    Reply::map_of_texts(DebugPeriod::ALL.map(|period| (period.name(), ms(period))))
 }
 
 /// Handles SENTINEL SIMULATE-FAILURE. The previous setting is cleared even if the new options are
 /// invalid.
 pub(super) fn simulate_failure(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    let mut simulated = Simulated::default();
+    let mut simulated = SimulatedFailures::default();
     let mut reply = Reply::OK;
     for word in &args[2..] {
         match word.to_ascii_lowercase().as_slice() {
@@ -86,7 +89,7 @@ pub(super) fn simulate_failure(_: &mut Session, _: &View<'_>, args: &[Bytes]) ->
         }
     }
     Ok(Effect::then(
-        Local::Configure(vec![RuntimeSetting::Simulate(simulated)]),
+        LocalAction::Configure(vec![RuntimeSetting::Simulate(simulated)]),
         Effect::Reply(reply),
     ))
 }

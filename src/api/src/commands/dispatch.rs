@@ -5,8 +5,8 @@ use cfgserver_model::resp::{Protocol, Reply, Request};
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::access::Forbidden;
-use crate::commands::sentinel_read::group_answering;
-use crate::commands::spec::{Changes, Run};
+use crate::commands::sentinel_read::resolve_group;
+use crate::commands::spec::{ChangeScope, Run};
 use crate::commands::{Effect, Session, Spec, spec};
 use crate::view::{ListenerMode, View};
 
@@ -22,29 +22,29 @@ pub fn dispatch(session: &mut Session, view: &View<'_>, request: &Request) -> Ef
         Ok(spec) => {
             session.note(spec, view.now);
             let only_answers = session.listener_mode() == ListenerMode::LegacyProxy;
-            if only_answers && (spec.changes)(&request.0) == Changes::Cluster {
+            if only_answers && (spec.changes)(&request.0) == ChangeScope::Cluster {
                 // Whatever it would reply: an error for some names would tell which users there are.
-                Effect::Reply(errors::questions_only(&view.node.listen))
+                Effect::Reply(errors::read_only_port(&view.node.listen))
             } else {
                 let effect = run(session, view, spec, &request.0).unwrap_or_else(Effect::Reply);
                 // Checked here too, so that no row of the table can be forgotten.
                 match effect.changes_something() && only_answers {
-                    true => Effect::Reply(errors::questions_only(&view.node.listen)),
+                    true => Effect::Reply(errors::read_only_port(&view.node.listen)),
                     false => effect,
                 }
             }
         }
-        Err(Refusal::Said(refusal)) => Effect::Reply(refusal),
-        Err(Refusal::Forbidden(spec, forbidden)) => session.refuse(view, spec, forbidden),
-        Err(Refusal::UsersUnknown(Changes::Cluster)) if view.node.leader.is_none() => {
+        Err(AdmissionError::Error(refusal)) => Effect::Reply(refusal),
+        Err(AdmissionError::Forbidden(spec, forbidden)) => session.refuse(view, spec, forbidden),
+        Err(AdmissionError::UsersUnknown(ChangeScope::Cluster)) if view.node.leader.is_none() => {
             Effect::Reply(Reply::error(errors::NO_LEADER))
         }
-        Err(Refusal::Loading | Refusal::UsersUnknown(_)) => Effect::Reply(Reply::error(errors::LOADING)),
+        Err(AdmissionError::Loading | AdmissionError::UsersUnknown(_)) => Effect::Reply(Reply::error(errors::LOADING)),
     };
-    if answered || session.answers_now() {
+    if answered || session.replies_enabled() {
         effect
     } else {
-        effect.unanswered()
+        effect.without_reply()
     }
 }
 
@@ -52,9 +52,9 @@ pub fn dispatch(session: &mut Session, view: &View<'_>, request: &Request) -> Ef
 ///
 /// Unlike [`dispatch`], this adds nothing to the ACL log, because the node checks more requests
 /// than the client sent.
-pub fn refusal(session: &mut Session, view: &View<'_>, request: &Request) -> Option<Reply> {
+pub fn permission_error(session: &mut Session, view: &View<'_>, request: &Request) -> Option<Reply> {
     match admit(session, view, &request.0) {
-        Err(Refusal::Forbidden(spec, _)) => Some(errors::command_denied(spec.name)),
+        Err(AdmissionError::Forbidden(spec, _)) => Some(errors::command_denied(spec.name)),
         Ok(_) | Err(_) => None,
     }
 }
@@ -66,19 +66,19 @@ fn run(session: &mut Session, view: &View<'_>, spec: &Spec, args: &[Bytes]) -> R
         Run::Plain(run) => run(session, view, args),
         Run::Lookup(run) => {
             let name = args.get(2).map(Bytes::as_ref).unwrap_or_default();
-            let group = group_answering(view, name);
+            let group = resolve_group(view, name);
             match &group {
-                Some(group) => session.looked_up(view, group),
-                None => session.told.looked_up_in_vain(&view.state, name),
+                Some(group) => session.record_lookup(view, group),
+                None => session.sent_addresses.record_failed_lookup(&view.state, name),
             }
             Ok(Effect::Reply(run(session, view, group.as_deref())))
         }
         Run::List(_, run) => {
             if let Some(kind) = spec.list_kind(args) {
-                session.told.asked_for_list(kind);
+                session.sent_addresses.record_list_request(kind);
                 // A node that has not caught up refuses it.
                 if view.node.answers() {
-                    session.told.listed(&view.state);
+                    session.sent_addresses.record_list_sent(&view.state);
                 }
             }
             run(session, view, args)
@@ -87,48 +87,48 @@ fn run(session: &mut Session, view: &View<'_>, spec: &Spec, args: &[Bytes]) -> R
 }
 
 /// Why a request is not executed.
-pub(super) enum Refusal {
+pub(super) enum AdmissionError {
     /// Rejected with this error reply.
-    Said(Reply),
+    Error(Reply),
     /// The node has not caught up with its cluster.
     Loading,
     /// The node has not caught up, so it does not know which users may make this change.
-    UsersUnknown(Changes),
+    UsersUnknown(ChangeScope),
     /// The user may not send this command.
     Forbidden(&'static Spec, Forbidden),
 }
 
 /// Looks up the request's command table entry and checks that it may run now.
-pub(super) fn admit(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<&'static Spec, Refusal> {
+pub(super) fn admit(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<&'static Spec, AdmissionError> {
     let name = args.first().map(Bytes::as_ref).unwrap_or_default();
     if let Some(prefix) = name.get(..PEER_PREFIX.len())
         && prefix.eq_ignore_ascii_case(PEER_PREFIX)
     {
-        return Err(Refusal::Said(match session.listener_mode() {
+        return Err(AdmissionError::Error(match session.listener_mode() {
             ListenerMode::Default | ListenerMode::StrictSentinel => Reply::error(errors::PEERS_ONLY),
-            ListenerMode::LegacyProxy => errors::questions_only(&view.node.listen),
+            ListenerMode::LegacyProxy => errors::read_only_port(&view.node.listen),
         }));
     }
-    let spec = spec::find(args, session.last_row()).map_err(Refusal::Said)?;
+    let spec = spec::find(args, session.last_row()).map_err(AdmissionError::Error)?;
     session
         .permit(view, spec, args)
-        .map_err(|forbidden| Refusal::Forbidden(spec, forbidden))?;
+        .map_err(|forbidden| AdmissionError::Forbidden(spec, forbidden))?;
     if session.protocol() == Protocol::Resp2 && session.subscribed() && !spec.while_subscribed {
-        return Err(Refusal::Said(errors::only_while_subscribed(spec.name)));
+        return Err(AdmissionError::Error(errors::only_while_subscribed(spec.name)));
     }
     if !view.node.answers() && !spec.may_run_early {
-        return Err(Refusal::Loading);
+        return Err(AdmissionError::Loading);
     }
     if !view.node.ready && session.login().is_some() {
         let changes = (spec.changes)(args);
         let needs_users = match changes {
-            Changes::Nothing => false,
+            ChangeScope::Nothing => false,
             // A node without a cluster has no users to learn of.
-            Changes::Node => view.state.header().cluster.is_some(),
-            Changes::Login | Changes::Cluster => true,
+            ChangeScope::Node => view.state.header().cluster.is_some(),
+            ChangeScope::Login | ChangeScope::Cluster => true,
         };
         if needs_users {
-            return Err(Refusal::UsersUnknown(changes));
+            return Err(AdmissionError::UsersUnknown(changes));
         }
     }
     Ok(spec)

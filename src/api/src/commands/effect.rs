@@ -4,11 +4,11 @@ use cfgserver_leader::messages::{Write, WriteError, WriteReply};
 use cfgserver_model::access::Denial;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::RuntimeSetting;
-use cfgserver_model::{Age, Instant};
-use cfgserver_state::foreign_sentinels::Hello;
+use cfgserver_model::{DurationMs, Instant};
+use cfgserver_state::foreign_sentinels::SentinelHello;
 use cfgserver_state::proxies::ProxyReport;
 
-use crate::status::Whole;
+use crate::status::DocumentKind;
 use crate::view::View;
 
 /// The outcome of dispatching a request. The server executes effects in request order.
@@ -22,7 +22,7 @@ pub enum Effect {
     },
     /// Perform an action on this node, then continue with `then`.
     Local {
-        act: Local,
+        act: LocalAction,
         /// The effect to execute afterwards.
         then: Box<Effect>,
     },
@@ -30,12 +30,12 @@ pub enum Effect {
     Random(RenderRandom),
     /// Reply from the node's full state. The reply is slow to build and must not block other
     /// connections.
-    Survey(Survey),
+    Deferred(DeferredReply),
     /// Like `Deferred`, but for a document that follow-up requests on this client's behalf complete
     /// with data that only the leader has.
     Document {
-        made: Survey,
-        whole: Whole,
+        made: DeferredReply,
+        whole: DocumentKind,
     },
     /// Reply, then close the connection.
     Close(Reply),
@@ -45,12 +45,12 @@ pub enum Effect {
 
 impl Effect {
     /// Creates an effect that performs `act` on this node, then replies OK.
-    pub(super) fn done(act: Local) -> Self {
+    pub(super) fn done(act: LocalAction) -> Self {
         Self::then(act, Self::Reply(Reply::OK))
     }
 
     /// Creates an effect that performs `act` on this node, then continues with `then`.
-    pub(super) fn then(act: Local, then: Self) -> Self {
+    pub(super) fn then(act: LocalAction, then: Self) -> Self {
         let then = Box::new(then);
         Self::Local { act, then }
     }
@@ -61,13 +61,13 @@ impl Effect {
     }
 
     /// Returns this effect with its reply suppressed. Pub/Sub push messages are kept.
-    pub(super) fn unanswered(self) -> Self {
+    pub(super) fn without_reply(self) -> Self {
         match self {
             Self::Reply(reply) => Self::Reply(unanswered(reply)),
             Self::Close(_) => Self::Drop,
             Self::Drop => Self::Drop,
-            Self::Random(_) | Self::Survey(_) | Self::Document { .. } => Self::Reply(Reply::NOTHING),
-            Self::Local { act, then } => Self::then(act, then.unanswered()),
+            Self::Random(_) | Self::Deferred(_) | Self::Document { .. } => Self::Reply(Reply::NOTHING),
+            Self::Local { act, then } => Self::then(act, then.without_reply()),
             Self::Write { write, render } => Self::Write {
                 write,
                 render: Box::new(move |result| unanswered(render(result))),
@@ -86,21 +86,21 @@ fn unanswered(reply: Reply) -> Reply {
 
 /// An infallible action that affects only this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Local {
+pub enum LocalAction {
     /// `CLIENT KILL`: close the connections with these ids.
     Disconnect(Vec<u64>),
     /// `CLIENT PAUSE`: suspend requests until a deadline.
     Pause {
         /// End of the pause.
         until: Instant,
-        held: Held,
+        held: PauseScope,
     },
     /// `CLIENT UNPAUSE`
     Unpause,
     /// `SHUTDOWN`: exit as on SIGTERM.
     ShutDown,
     /// `PUBLISH` of a hello message: an external Sentinel monitors one of this cluster's groups.
-    Hello(Hello),
+    Hello(SentinelHello),
     /// Change runtime settings.
     Configure(Vec<RuntimeSetting>),
     /// Record a denial in the ACL log. After a wrong password, the reply is briefly delayed.
@@ -109,12 +109,12 @@ pub enum Local {
     ForgetDenials,
     /// `CFG PROXY REPORT`: record an agent's report on its proxy, and how long that proxy must not
     /// be restarted.
-    Proxy(Box<ProxyReport>, Age),
+    Proxy(Box<ProxyReport>, DurationMs),
 }
 
 /// The requests that CLIENT PAUSE suspends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Held {
+pub enum PauseScope {
     /// `WRITE` mode: commands that Redis would replicate, which here is only PUBLISH.
     Publish,
     All,
@@ -127,7 +127,7 @@ pub type Render = Box<dyn FnOnce(Result<WriteReply, WriteError>) -> Reply + Send
 pub type RenderRandom = Box<dyn FnOnce(&[u8; RANDOM_BYTES]) -> Reply + Send>;
 
 /// Builds an expensive reply from the view that is current when the closure runs.
-pub type Survey = Box<dyn FnOnce(&View<'_>) -> Reply + Send>;
+pub type DeferredReply = Box<dyn FnOnce(&View<'_>) -> Reply + Send>;
 
 /// Number of random bytes available for building a reply.
 pub const RANDOM_BYTES: usize = 512;

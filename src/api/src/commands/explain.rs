@@ -46,7 +46,7 @@ fn by_this_node(view: &View<'_>, group: &Group) -> Vec<String> {
         group,
         sightings: &sightings,
         tally: &Tally::default(),
-        elsewhere: view.state.as_ref(),
+        fleet: view.state.as_ref(),
         node: view.node.id,
         times: view.state.times(view.times),
     };

@@ -1,12 +1,12 @@
 //! CFG PLAN, CFG APPLY and CFG FLEET: the server side of `cfgserver plan`, `apply` and `export`.
 
 use bytes::Bytes;
-use cfgserver_leader::fleet::{Fleet, FleetRequest, KnownFleet, present};
+use cfgserver_leader::fleet::{Fleet, FleetRequest, KnownFleet, current_fleet};
 use cfgserver_leader::messages::Write;
 use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors;
 
-use crate::commands::sentinel_write::ask_leader;
+use crate::commands::sentinel_write::query_leader;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
@@ -24,7 +24,7 @@ fn send(args: &[Bytes], means: fn(&mut FleetRequest)) -> Result<Effect, Reply> {
     let request = serde_json::from_slice::<FleetRequest>(&args[2..].concat());
     let mut request = request.map_err(|error| errors::refused(format_args!("This is no fleet: {error}")))?;
     means(&mut request);
-    Ok(ask_leader(Write::Fleet(Box::new(request))))
+    Ok(query_leader(Write::Fleet(Box::new(request))))
 }
 
 /// Handles CFG FLEET: the current fleet as JSON. `APPLIED` adds the desired state of the last
@@ -42,7 +42,7 @@ pub(super) fn fleet(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<
         fleet
     };
     let document = match options {
-        [] => serde_json::to_vec(&shown(present(&view.state))),
+        [] => serde_json::to_vec(&shown(current_fleet(&view.state))),
         [word] if word.eq_ignore_ascii_case(b"APPLIED") => {
             let known = KnownFleet::of(&view.state);
             serde_json::to_vec(&KnownFleet {
@@ -51,7 +51,7 @@ pub(super) fn fleet(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<
                 digests: known.digests,
             })
         }
-        _ => return Err(errors::subcommand_shape("CFG", b"FLEET")),
+        _ => return Err(errors::subcommand_syntax("CFG", b"FLEET")),
     };
     Ok(Effect::Reply(Reply::Bulk(document.map_err(errors::refused)?.into())))
 }

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::closest;
-use cfgserver_model::{By, Revision, Timestamp};
+use cfgserver_model::{RequestedBy, Revision, Timestamp};
 use cfgserver_state::sentinel::errors;
-use cfgserver_state::{Changed, HISTORY_LEVEL, Happened, HistoryRecord, ObjectKind, State};
+use cfgserver_state::{HISTORY_LEVEL, HistoryEvent, HistoryRecord, ObjectKind, OperatorChange, State};
 use serde::Serialize;
 
 use crate::commands::{Effect, Session};
@@ -22,7 +22,7 @@ const COUNT: usize = 20;
 const COUNT_MAX: usize = 10_000;
 
 /// Parsed arguments of CFG HISTORY.
-struct Asked {
+struct HistoryQuery {
     object: Option<String>,
     count: usize,
     before: Revision,
@@ -37,7 +37,7 @@ struct Asked {
 /// A history record with its revision, as returned by the JSON option.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct Dated<'a> {
+struct JsonHistoryRecord<'a> {
     revision: Revision,
     /// Time of the event, in Unix milliseconds.
     at: Timestamp,
@@ -45,20 +45,20 @@ struct Dated<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     clock_was_wrong: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    by: &'a By,
-    what: &'a Happened,
+    by: &'a RequestedBy,
+    what: &'a HistoryEvent,
 }
 
 /// `CFG HISTORY [object] [COUNT n] [BEFORE revision] [AFTER revision] [SINCE ms] [FULL] [JSON]`
 pub(super) fn history(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     Ok(Effect::Reply(match parse(&args[2..]) {
         Some(asked) => answer(&view.state, view.times.wall, &asked),
-        None => errors::subcommand_shape("CFG", &args[1]),
+        None => errors::subcommand_syntax("CFG", &args[1]),
     }))
 }
 
-fn parse(words: &[Bytes]) -> Option<Asked> {
-    let mut asked = Asked {
+fn parse(words: &[Bytes]) -> Option<HistoryQuery> {
+    let mut asked = HistoryQuery {
         object: None,
         count: COUNT,
         before: Revision::MAX,
@@ -93,7 +93,7 @@ fn parse(words: &[Bytes]) -> Option<Asked> {
 const OPTIONS: [&[u8]; 4] = [b"count", b"before", b"full", b"json"];
 const BOUNDS: [&[u8]; 2] = [b"after", b"since"];
 
-fn answer(state: &State, wall: Timestamp, asked: &Asked) -> Reply {
+fn answer(state: &State, wall: Timestamp, asked: &HistoryQuery) -> Reply {
     if state.header().level < HISTORY_LEVEL {
         return Reply::error(errors::NO_HISTORY);
     }
@@ -115,7 +115,7 @@ fn answer(state: &State, wall: Timestamp, asked: &Asked) -> Reply {
     let misdated = state.history().misdated(wall);
     if asked.json {
         let dated = |(revision, record): &(Revision, Arc<HistoryRecord>)| {
-            serde_json::to_value(Dated {
+            serde_json::to_value(JsonHistoryRecord {
                 revision: *revision,
                 at: record.dated(),
                 clock_was_wrong: misdated.contains(revision),
@@ -129,17 +129,17 @@ fn answer(state: &State, wall: Timestamp, asked: &Asked) -> Reply {
             Err(error) => errors::refused(error),
         };
     }
-    let lines = found
-        .iter()
-        .flat_map(|(revision, record)| lines::of(*revision, record, misdated.contains(revision), asked.full));
+    let lines = found.iter().flat_map(|(revision, record)| {
+        lines::format_record(*revision, record, misdated.contains(revision), asked.full)
+    });
     Reply::Array(lines.map(Reply::bulk).collect())
 }
 
 fn about(record: &HistoryRecord, object: &str) -> Option<HistoryRecord> {
     let what = match &record.what {
-        Happened::Switched(switched) if switched.group.as_str() == object => record.what.clone(),
-        Happened::Switched(_) => return None,
-        Happened::Changed(changed) => {
+        HistoryEvent::Switched(switched) if switched.group.as_str() == object => record.what.clone(),
+        HistoryEvent::Switched(_) => return None,
+        HistoryEvent::Changed(changed) => {
             let is_about = |names: &[Arc<str>]| names.binary_search_by(|name| (**name).cmp(object)).is_ok();
             let values = changed.values.iter().filter(|value| is_about(&value.names));
             let mut values: Vec<_> = values.cloned().collect();
@@ -147,7 +147,7 @@ fn about(record: &HistoryRecord, object: &str) -> Option<HistoryRecord> {
                 return None;
             }
             values.iter_mut().for_each(|value| value.names = vec![object.into()]);
-            Happened::Changed(Changed { values, left_out: 0 })
+            HistoryEvent::Changed(OperatorChange { values, left_out: 0 })
         }
     };
     Some(HistoryRecord { what, ..record.clone() })

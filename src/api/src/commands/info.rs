@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cfgserver_leader::messages::RaftRole;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{DAY_MS, Group};
-use cfgserver_state::sentinel::{GroupLines, InfoText, Layout, REDIS_VERSION, SentinelSection, errors};
+use cfgserver_state::sentinel::{GroupLines, InfoLayout, InfoText, REDIS_VERSION, SentinelSection, errors};
 
 use crate::commands::{Effect, Session};
 use crate::view::{ListenerMode, View};
@@ -199,10 +199,10 @@ fn cpu(text: &mut InfoText, _: &Session, view: &View<'_>) {
 fn sentinel(text: &mut InfoText, session: &Session, view: &View<'_>) {
     let listener_mode = session.listener_mode();
     let layout = match listener_mode {
-        ListenerMode::Default if session.reads_by_position() => Layout::OldProxies,
-        ListenerMode::Default => Layout::ByPosition,
-        ListenerMode::StrictSentinel => Layout::Sentinel,
-        ListenerMode::LegacyProxy => Layout::OldProxies,
+        ListenerMode::Default if session.reads_by_position() => InfoLayout::SentinelAwareProxies,
+        ListenerMode::Default => InfoLayout::ByPosition,
+        ListenerMode::StrictSentinel => InfoLayout::Sentinel,
+        ListenerMode::LegacyProxy => InfoLayout::SentinelAwareProxies,
     };
     let make = || {
         let seen = |group: &Arc<Group>| view.knowledge.sighting(group.id, group.primary);

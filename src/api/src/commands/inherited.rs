@@ -4,9 +4,9 @@ use bytes::Bytes;
 use cfgserver_leader::messages::Write;
 use cfgserver_model::resp::{Reply, glob_matches};
 use cfgserver_model::settings::{self, TABLE};
-use cfgserver_model::{GroupConfig, GroupName, OwnSettings, Setting, Timestamp};
+use cfgserver_model::{GroupConfig, GroupName, Setting, SettingOverrides, Timestamp};
 use cfgserver_state::sentinel::errors;
-use cfgserver_state::{Command, Source, State};
+use cfgserver_state::{Command, SettingSource, State};
 
 use crate::commands::sentinel_read::group_named;
 use crate::commands::sentinel_write::write;
@@ -25,11 +25,11 @@ pub(super) fn get(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Ef
             let value = (row.value)(&group.config, view.times.wall).to_string();
             (row.name.to_owned(), value, view.state.source(&group, row))
         });
-        let redis = view.state.wanted_redis(&group).into_iter();
+        let redis = view.state.desired_redis_settings(&group).into_iter();
         let redis = redis.map(|(name, (value, source))| (format!("{REDIS}{name}"), value.to_owned(), source));
         of_groups.chain(redis).collect()
     } else if let Some(pool) = view.state.pool(&name) {
-        passed_on(&pool.own, &Source::Pool(pool.name.clone()))
+        passed_on(&pool.own, &SettingSource::Pool(pool.name.clone()))
     } else if name.eq_ignore_ascii_case("defaults") {
         defaults(&view.state)
     } else {
@@ -38,27 +38,37 @@ pub(super) fn get(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Ef
     let chosen = values
         .into_iter()
         .filter(|(name, ..)| glob_matches(pattern, name.as_bytes()));
-    let entry = |(name, value, source): (String, String, Source)| {
+    let entry = |(name, value, source): (String, String, SettingSource)| {
         Reply::map_of_texts([("name", name), ("value", value), ("from", source.to_string())])
     };
     Ok(Effect::Reply(Reply::Array(chosen.map(entry).collect())))
 }
 
 /// Returns the fleet-wide defaults, including built-in values.
-fn defaults(state: &State) -> Vec<(String, String, Source)> {
-    let none = OwnSettings::default();
-    let own = passed_on(state.defaults().unwrap_or(&none), &Source::Defaults);
+fn defaults(state: &State) -> Vec<(String, String, SettingSource)> {
+    let none = SettingOverrides::default();
+    let own = passed_on(state.defaults().unwrap_or(&none), &SettingSource::Defaults);
     // No group inherits the built-in quorum: without another one it keeps its own.
     let built_in = TABLE
         .iter()
         .filter(|row| row.name != settings::QUORUM.name && !own.iter().any(|(name, ..)| name == row.name));
-    let built_in = built_in.map(|row| (row.name.to_owned(), row.default_value().to_string(), Source::BuiltIn));
+    let built_in = built_in.map(|row| {
+        (
+            row.name.to_owned(),
+            row.default_value().to_string(),
+            SettingSource::BuiltIn,
+        )
+    });
     built_in.chain(own.clone()).collect()
 }
 
-fn passed_on(own: &OwnSettings, source: &Source) -> Vec<(String, String, Source)> {
+fn passed_on(own: &SettingOverrides, source: &SettingSource) -> Vec<(String, String, SettingSource)> {
     let config = settings::inherited(&GroupConfig::default(), std::iter::once(own.settings.as_slice()));
-    let is_set = |row: &&&'static settings::Row| own.settings.iter().any(|setting| settings::is_of(row, setting));
+    let is_set = |row: &&&'static settings::SettingSpec| {
+        own.settings
+            .iter()
+            .any(|setting| settings::belongs_to_row(row, setting))
+    };
     let of_groups = TABLE.iter().filter(is_set);
     let of_groups = of_groups.map(|row| (row.name.to_owned(), (row.value)(&config, Timestamp(0)).to_string()));
     let redis = own

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use cfgserver_leader::planned_work::PlannedRequest;
-use cfgserver_model::parse_time;
+use cfgserver_model::parse_duration;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::resp::Reply;
 use cfgserver_relay::{JoinedAction, JoinedRequest};
 use cfgserver_state::sentinel::errors;
 
-use crate::commands::changes::{ask_for, known_user};
-use crate::commands::spec::Changes;
+use crate::commands::changes::{request_planned_work, require_trusted_client};
+use crate::commands::spec::ChangeScope;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
@@ -17,11 +17,11 @@ const CHECK_MS: u64 = 60_000;
 const CHECK_MS_MAX: u64 = 3_600_000;
 
 /// Classifies CFG JOINED: read-only unless an action follows the name.
-pub(super) fn changes(args: &[Bytes]) -> Changes {
+pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
     if args.len() > 3 {
-        Changes::Cluster
+        ChangeScope::Cluster
     } else {
-        Changes::Nothing
+        ChangeScope::Nothing
     }
 }
 
@@ -38,15 +38,18 @@ pub(super) fn joined(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Res
         (Some(b"check"), [time]) => {
             let ms = std::str::from_utf8(time)
                 .ok()
-                .and_then(parse_time)
+                .and_then(parse_duration)
                 .filter(|ms| *ms <= CHECK_MS_MAX);
             JoinedAction::Check(ms.ok_or_else(|| errors::refused("a check takes a time such as 60s, and at most 1h"))?)
         }
-        _ => return Err(errors::subcommand_shape("CFG", b"JOINED")),
+        _ => return Err(errors::subcommand_syntax("CFG", b"JOINED")),
     };
     if action != JoinedAction::Show {
-        known_user(session)?;
+        require_trusted_client(session)?;
     }
     let name = args.get(2).map(pool).transpose()?;
-    Ok(ask_for(session, PlannedRequest::Joined(JoinedRequest { name, action })))
+    Ok(request_planned_work(
+        session,
+        PlannedRequest::Joined(JoinedRequest { name, action }),
+    ))
 }

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use cfgserver_leader::messages::Write;
 use cfgserver_model::Address;
 use cfgserver_model::resp::Reply;
-use cfgserver_state::keepers::{KeeperReport, KeeperRequest, KeptGroups};
+use cfgserver_state::keepers::{KeeperAssignment, KeeperReport, KeeperRequest};
 use cfgserver_state::sentinel::errors;
 
-use crate::commands::sentinel_write::{ask_leader, write};
+use crate::commands::sentinel_write::{query_leader, write};
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
@@ -16,13 +16,13 @@ pub(super) fn keeper(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
     if let [verb] = &args[2..]
         && verb.eq_ignore_ascii_case(b"list")
     {
-        return Ok(ask_leader(Write::Keeper(Box::new(KeeperRequest::List))));
+        return Ok(query_leader(Write::Keeper(Box::new(KeeperRequest::List))));
     }
     // The passwords of the Redis instances are in it.
-    if session.is_afar() {
+    if session.is_untrusted_remote() {
         return Err(Reply::error(errors::BACKUP_NEEDS_USER));
     }
-    let shape = || errors::subcommand_shape("CFG", b"KEEPER");
+    let shape = || errors::subcommand_syntax("CFG", b"KEEPER");
     match &args[2..] {
         [verb, keeper, since, digest]
             if verb.eq_ignore_ascii_case(b"groups") && since.eq_ignore_ascii_case(b"since") =>
@@ -33,7 +33,7 @@ pub(super) fn keeper(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
                 return Err(Reply::error(errors::LOADING));
             }
             let digest = digest.clone();
-            Ok(Effect::Survey(Box::new(move |view: &View<'_>| {
+            Ok(Effect::Deferred(Box::new(move |view: &View<'_>| {
                 groups(view, keeper, &digest)
             })))
         }
@@ -49,8 +49,8 @@ pub(super) fn keeper(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
 
 /// Returns the keeper's groups as JSON, or `unchanged` if they match `digest`.
 fn groups(view: &View<'_>, keeper: Address, digest: &[u8]) -> Reply {
-    match serde_json::to_vec(&KeptGroups::of(&view.state, keeper)) {
-        Ok(text) if KeptGroups::digest(&text).as_bytes() == digest => Reply::Simple("unchanged".into()),
+    match serde_json::to_vec(&KeeperAssignment::of(&view.state, keeper)) {
+        Ok(text) if KeeperAssignment::digest(&text).as_bytes() == digest => Reply::Simple("unchanged".into()),
         Ok(text) => Reply::bulk(text),
         Err(error) => errors::refused(error),
     }

@@ -1,10 +1,10 @@
 //! Tracks the group that a client looked up last, so that a removal right afterwards targets that
 //! group and not a newer one with the same name.
 
-use cfgserver_model::{Age, GroupName, Instant, Revision};
+use cfgserver_model::{DurationMs, GroupName, Instant, Revision};
 
 /// Age at which a lookup no longer applies to the client's next request.
-const RECENT_MS: Age = 5_000;
+const RECENT_MS: DurationMs = 5_000;
 
 /// A client's last lookup by name that found a group.
 #[derive(Debug, Default)]

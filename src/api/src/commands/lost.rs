@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, Group, Loss, LostWrites, NodeId, Revision, Timestamp};
+use cfgserver_model::{Address, Group, LostWrites, NodeId, Revision, Timestamp, WriteLoss};
 use cfgserver_state::sentinel::errors;
-use cfgserver_state::{Happened, State};
+use cfgserver_state::{HistoryEvent, State};
 use serde::Serialize;
 
 use crate::commands::sentinel_read::known_group;
@@ -16,10 +16,10 @@ use crate::view::View;
 /// `[<group> [<file> <offset>]]`
 pub(super) fn lost(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     // They are data of users.
-    if session.is_afar() {
+    if session.is_untrusted_remote() {
         return Err(Reply::error(errors::LOST_NEEDS_USER));
     }
-    let shape = || errors::subcommand_shape("CFG", &args[1]);
+    let shape = || errors::subcommand_syntax("CFG", &args[1]);
     match &args[2..] {
         [] => reports(&view.state, None).map(Effect::Reply),
         [name] => reports(&view.state, Some(&*known_group(view, name)?)).map(Effect::Reply),
@@ -28,7 +28,7 @@ pub(super) fn lost(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
             let offset = std::str::from_utf8(offset).ok().and_then(|text| text.parse().ok());
             let offset = offset.ok_or_else(shape)?;
             // Reading may wait for the disk.
-            Ok(Effect::Survey(Box::new(move |view: &View<'_>| {
+            Ok(Effect::Deferred(Box::new(move |view: &View<'_>| {
                 let part = view.files.lost_writes(&file, offset);
                 part.map_or_else(errors::refused, Reply::bulk)
             })))
@@ -70,8 +70,8 @@ struct LostReport<'a> {
 impl<'a> LostReport<'a> {
     fn new(state: &'a State, group: &'a str, primary: Option<Address>, lost: &'a LostWrites) -> Self {
         let (count, unknown, bytes_max) = match &lost.loss {
-            Loss::Counted(count) => (Some(count), None, None),
-            Loss::Unknown { why, bytes_max } => (None, Some(&**why), *bytes_max),
+            WriteLoss::Counted(count) => (Some(count), None, None),
+            WriteLoss::Unknown { why, bytes_max } => (None, Some(&**why), *bytes_max),
         };
         let saved = lost.saved.as_ref();
         let node = saved.and_then(|saved| state.nodes().get(&saved.node));
@@ -99,7 +99,7 @@ impl<'a> LostReport<'a> {
 fn reports(state: &State, only: Option<&Group>) -> Result<Reply, Reply> {
     let mut found = BTreeMap::new();
     for (_, record) in state.history().before(Revision::MAX) {
-        if let Happened::Switched(switched) = &record.what
+        if let HistoryEvent::Switched(switched) = &record.what
             && let Some(lost) = &switched.lost
             && only.is_none_or(|group| group.name == switched.group)
         {

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Age, Automatic, DAY_MS, Setting, Timestamp};
+use cfgserver_model::{AutoFailover, DAY_MS, DurationMs, Setting, Timestamp};
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::client::parse_unsigned;
 use crate::view::View;
 
 /// How far in the future the end time may be. Catches a time given in milliseconds by mistake.
-const AHEAD_MS_MAX: Age = 366 * DAY_MS;
+const AHEAD_MS_MAX: DurationMs = 366 * DAY_MS;
 
 /// Parses the setting and returns it with the remaining arguments.
 pub(super) fn parse<'a>(view: &View<'_>, option: &[u8], words: &'a [Bytes]) -> Result<(Setting, &'a [Bytes]), Reply> {
@@ -17,15 +17,15 @@ pub(super) fn parse<'a>(view: &View<'_>, option: &[u8], words: &'a [Bytes]) -> R
         return Err(errors::unknown_option("SET", option));
     };
     match word.to_ascii_lowercase().as_slice() {
-        b"on" => Ok((Setting::Automatic(Automatic::On), rest)),
-        b"off" => Ok((Setting::Automatic(Automatic::Off), rest)),
+        b"on" => Ok((Setting::Automatic(AutoFailover::On), rest)),
+        b"off" => Ok((Setting::Automatic(AutoFailover::Off), rest)),
         b"until" => {
             let [time, rest @ ..] = rest else {
                 return Err(errors::unknown_option("SET", option));
             };
             let end = end(time, view.times.wall);
             let end = end.ok_or_else(|| errors::wrong_value(time, "SET", option))?;
-            Ok((Setting::Automatic(Automatic::OffUntil(end)), rest))
+            Ok((Setting::Automatic(AutoFailover::OffUntil(end)), rest))
         }
         _ => Err(errors::wrong_value(word, "SET", option)),
     }

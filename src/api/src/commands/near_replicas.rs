@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::pools::{Fitness, fitness};
+use cfgserver_model::pools::{ReadEligibility, read_eligibility};
 use cfgserver_model::{Address, Group, HostPort, ReplicasListed, Sighting};
 use cfgserver_state::Regions;
 use cfgserver_state::sentinel::ReplicaEntry;
@@ -35,8 +35,8 @@ pub(super) fn keep_near(
     let is_near = |entry: &ReplicaEntry<'_>| regions.of_ip(entry.address.ip) == home;
     // While the primary is down, no replica can be judged, and none gets older.
     let may_serve = |entry: &ReplicaEntry<'_>| {
-        let fitness = fitness(group, entry.address, &rules, seen);
-        matches!(fitness, Fitness::Fit | Fitness::Unknown)
+        let fitness = read_eligibility(group, entry.address, &rules, seen);
+        matches!(fitness, ReadEligibility::Eligible | ReadEligibility::Unknown)
     };
     if entries.iter().any(|entry| is_near(entry) && may_serve(entry)) {
         entries.retain(is_near);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors;
 
-use crate::commands::{Effect, Local, Session};
+use crate::commands::{Effect, LocalAction, Session};
 use crate::view::View;
 
 pub(super) fn shut_down(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
@@ -24,5 +24,5 @@ pub(super) fn shut_down(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result
     if abort {
         return Err(Reply::error(errors::NO_SHUTDOWN));
     }
-    Ok(Effect::then(Local::ShutDown, Effect::Drop))
+    Ok(Effect::then(LocalAction::ShutDown, Effect::Drop))
 }

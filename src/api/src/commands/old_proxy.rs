@@ -13,12 +13,12 @@ use crate::commands::Session;
 
 /// Tracks what was last reported about the Sentinel-aware proxy on a connection.
 #[derive(Debug, Default)]
-pub(super) struct OldProxy(Option<Noted>);
+pub(super) struct LegacyProxyTracker(Option<LegacyReportInputs>);
 
 /// Inputs of the last report, kept to skip duplicates: a proxy repeats its subscription every
 /// second, usually with nothing changed.
 #[derive(Debug)]
-struct Noted {
+struct LegacyReportInputs {
     kind: &'static str,
     names: usize,
     pools: OrdMap<GroupName, Vec<PoolName>>,
@@ -27,25 +27,26 @@ struct Noted {
 impl Session {
     /// Returns a report on the Sentinel-aware proxy on this connection; `None` if there is no such
     /// proxy or nothing changed since the last call.
-    pub fn take_old_proxy(&mut self, state: &State) -> Option<ProxyReport> {
-        if !self.subscribes_as_old_proxy() {
+    pub fn take_legacy_proxy_report(&mut self, state: &State) -> Option<ProxyReport> {
+        if !self.subscribes_as_legacy_proxy() {
             return None;
         }
         let (kind, names, pools) = (
-            self.told.old_proxy_kind()?,
-            self.told.name_count(),
+            self.sent_addresses.legacy_proxy_kind()?,
+            self.sent_addresses.name_count(),
             state.pools_by_group(),
         );
-        let is_same = |noted: &Noted| (noted.kind, noted.names) == (kind, names) && noted.pools.ptr_eq(pools);
-        if self.old_proxy.0.as_ref().is_some_and(is_same) {
+        let is_same =
+            |noted: &LegacyReportInputs| (noted.kind, noted.names) == (kind, names) && noted.pools.ptr_eq(pools);
+        if self.legacy_proxy.0.as_ref().is_some_and(is_same) {
             return None;
         }
-        self.old_proxy.0 = Some(Noted {
+        self.legacy_proxy.0 = Some(LegacyReportInputs {
             kind,
             names,
             pools: pools.clone(),
         });
-        let groups = self.told.asked_groups();
+        let groups = self.sent_addresses.looked_up_groups();
         let used: BTreeSet<&PoolName> = groups.flat_map(|group| state.pools_of(group)).collect();
         Some(ProxyReport {
             address: self.peer().to_owned(),

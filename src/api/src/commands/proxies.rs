@@ -8,26 +8,26 @@ use cfgserver_leader::messages::{Write, WriteReply};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::ring::CharSign;
-use cfgserver_model::{Address, Age};
+use cfgserver_model::{Address, DurationMs};
 use cfgserver_state::proxies::{
-    HANGS, NAMED, ProxyReport, ProxyRequest, ProxyRow, ProxyState, RESTS, Registry, RunningPool, char_word,
-    is_localhost,
+    COOLDOWN_PREFIX, HANGS_FLAG, NAMED_FLAG, ProxyRegistry, ProxyReport, ProxyRequest, ProxyRow, ProxyState,
+    RunningPool, char_sign_flag, is_localhost,
 };
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::client::parse_unsigned;
 use crate::commands::pools::named;
 use crate::commands::sentinel_write::{answer, write};
-use crate::commands::{Changes, Effect, Local, Session};
+use crate::commands::{ChangeScope, Effect, LocalAction, Session};
 use crate::view::View;
 
 /// Classifies CFG PROXY: REPORT changes only this node, FORGET goes to the leader, and GROUPS is
 /// read-only.
-pub(super) fn changes(args: &[Bytes]) -> Changes {
+pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
     match args.get(2) {
-        Some(verb) if verb.eq_ignore_ascii_case(b"forget") => Changes::Cluster,
-        Some(verb) if verb.eq_ignore_ascii_case(b"groups") => Changes::Nothing,
-        _ => Changes::Node,
+        Some(verb) if verb.eq_ignore_ascii_case(b"forget") => ChangeScope::Cluster,
+        Some(verb) if verb.eq_ignore_ascii_case(b"groups") => ChangeScope::Nothing,
+        _ => ChangeScope::Node,
     }
 }
 
@@ -38,7 +38,7 @@ fn groups_of(view: &View<'_>, instances: &[Bytes]) -> Result<Effect, Reply> {
         let address = std::str::from_utf8(text)
             .ok()
             .and_then(|text| text.parse::<Address>().ok());
-        let address = address.ok_or_else(|| errors::subcommand_shape("CFG", b"PROXY"))?;
+        let address = address.ok_or_else(|| errors::subcommand_syntax("CFG", b"PROXY"))?;
         let group = view.state.group_at(address);
         Ok(group.map_or(Reply::Null, |group| Reply::bulk(group.name.as_str())))
     };
@@ -71,7 +71,7 @@ pub(super) fn proxy(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<
     }
     let (mut report, rest_ms) = parse_report(&args[2..])?;
     report.address = on_network(report.address, view);
-    let noted = Local::Proxy(Box::new(report.clone()), rest_ms);
+    let noted = LocalAction::Proxy(Box::new(report.clone()), rest_ms);
     if report.state != ProxyState::Waits {
         return Ok(Effect::done(noted));
     }
@@ -102,8 +102,8 @@ fn on_network(address: String, view: &View<'_>) -> String {
     }
 }
 
-fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, Age), Reply> {
-    let shape = || errors::subcommand_shape("CFG", b"PROXY");
+fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, DurationMs), Reply> {
+    let shape = || errors::subcommand_syntax("CFG", b"PROXY");
     let [verb, address, kind, state, pools @ ..] = words else {
         return Err(shape());
     };
@@ -111,16 +111,16 @@ fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, Age), Reply> {
     let mut rest_ms = 0;
     // No version is such a word.
     while let [rest @ .., last] = pools {
-        let is_named = |known: &CharSign| last.eq_ignore_ascii_case(char_word(*known).as_bytes());
+        let is_named = |known: &CharSign| last.eq_ignore_ascii_case(char_sign_flag(*known).as_bytes());
         if let Some(found) = [CharSign::Signed, CharSign::Unsigned].into_iter().find(is_named) {
             chars = Some(found);
         } else if last.eq_ignore_ascii_case(b"ejects") {
             ejects = true;
-        } else if last.eq_ignore_ascii_case(HANGS.as_bytes()) {
+        } else if last.eq_ignore_ascii_case(HANGS_FLAG.as_bytes()) {
             hangs = true;
-        } else if last.eq_ignore_ascii_case(NAMED.as_bytes()) {
+        } else if last.eq_ignore_ascii_case(NAMED_FLAG.as_bytes()) {
             named = true;
-        } else if let Some(ms) = last.to_ascii_lowercase().strip_prefix(RESTS.as_bytes()) {
+        } else if let Some(ms) = last.to_ascii_lowercase().strip_prefix(COOLDOWN_PREFIX.as_bytes()) {
             rest_ms = parse_unsigned(ms).ok_or_else(shape)?;
         } else {
             break;
@@ -157,7 +157,7 @@ fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, Age), Reply> {
     let report = ProxyReport {
         address: text(address)?,
         kind: text(kind)?,
-        state: ProxyState::reported(state).ok_or_else(shape)?,
+        state: ProxyState::parse_reported(state).ok_or_else(shape)?,
         pools,
         ejects,
         hangs,
@@ -177,8 +177,8 @@ pub(super) fn list(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<E
         [name] => Some(named(view, name)?.name.clone()),
         _ => return Err(errors::arity("cfg|proxies")),
     };
-    let mut own = Registry::default();
-    own.take(view.node.id, view.knowledge.proxies(view.now), &view.state, view.now);
+    let mut own = ProxyRegistry::default();
+    own.merge(view.node.id, view.knowledge.proxies(view.now), &view.state, view.now);
     let own = own.list(pool.as_ref(), &view.state, view.now);
     if view.node.leader.is_none() {
         return Ok(Effect::Reply(rows(&own)));
@@ -214,7 +214,7 @@ fn rows(rows: &[ProxyRow]) -> Reply {
         Reply::map([
             ("address", Reply::bulk(&row.address)),
             ("kind", Reply::bulk(&row.kind)),
-            ("state", Reply::bulk(row.state_word())),
+            ("state", Reply::bulk(row.state_label())),
             ("node", Reply::bulk(row.node.to_string())),
             ("silent-ms", Reply::bulk(row.silent_ms.to_string())),
             ("pools", Reply::Array(row.pools.iter().map(pool).collect())),

@@ -2,16 +2,16 @@
 
 use bytes::Bytes;
 use cfgserver_model::resp::{Reply, glob_matches};
-use cfgserver_state::sentinel::{SWITCH_CHANNEL, errors, is_own_channel};
+use cfgserver_state::sentinel::{SWITCH_CHANNEL, errors, is_extension_channel};
 
-use crate::commands::session::Kind;
+use crate::commands::session::SubscriptionKind;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
 /// Whether a pattern subscription receives a channel's events. cfgserver's own channels match only
 /// by exact name, because clients that subscribe to `*` expect only Sentinel's messages.
 pub(super) fn covers(pattern: &[u8], channel: &str) -> bool {
-    if is_own_channel(channel) {
+    if is_extension_channel(channel) {
         pattern == channel.as_bytes()
     } else {
         glob_matches(pattern, channel.as_bytes())
@@ -19,19 +19,19 @@ pub(super) fn covers(pattern: &[u8], channel: &str) -> bool {
 }
 
 pub(super) fn subscribe(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    Ok(add(session, view, Kind::Channel, &args[1..]))
+    Ok(add(session, view, SubscriptionKind::Channel, &args[1..]))
 }
 
 pub(super) fn psubscribe(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    Ok(add(session, view, Kind::Pattern, &args[1..]))
+    Ok(add(session, view, SubscriptionKind::Pattern, &args[1..]))
 }
 
 pub(super) fn unsubscribe(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    Ok(take_away(session, Kind::Channel, &args[1..]))
+    Ok(take_away(session, SubscriptionKind::Channel, &args[1..]))
 }
 
 pub(super) fn punsubscribe(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    Ok(take_away(session, Kind::Pattern, &args[1..]))
+    Ok(take_away(session, SubscriptionKind::Pattern, &args[1..]))
 }
 
 /// Subscribes and sends one confirmation per name.
@@ -39,10 +39,10 @@ pub(super) fn punsubscribe(session: &mut Session, _: &View<'_>, args: &[Bytes]) 
 /// A subscription to `+switch-master` is followed at once by the switches that the client missed:
 /// it may have looked up addresses before subscribing, and proxies repeat the subscription as a
 /// heartbeat.
-fn add(session: &mut Session, view: &View<'_>, kind: Kind, names: &[Bytes]) -> Effect {
+fn add(session: &mut Session, view: &View<'_>, kind: SubscriptionKind, names: &[Bytes]) -> Effect {
     let verb = match kind {
-        Kind::Channel => "subscribe",
-        Kind::Pattern => "psubscribe",
+        SubscriptionKind::Channel => "subscribe",
+        SubscriptionKind::Pattern => "psubscribe",
     };
     let mut replies = Vec::new();
     for name in names {
@@ -52,8 +52,8 @@ fn add(session: &mut Session, view: &View<'_>, kind: Kind, names: &[Bytes]) -> E
         }
         replies.push(confirmation(verb, Reply::Bulk(name.clone()), session));
         let to_switches = match kind {
-            Kind::Channel => name.as_ref() == SWITCH_CHANNEL.as_bytes(),
-            Kind::Pattern => glob_matches(name, SWITCH_CHANNEL.as_bytes()),
+            SubscriptionKind::Channel => name.as_ref() == SWITCH_CHANNEL.as_bytes(),
+            SubscriptionKind::Pattern => glob_matches(name, SWITCH_CHANNEL.as_bytes()),
         };
         if to_switches {
             replies.extend(session.catch_up(view));
@@ -62,10 +62,10 @@ fn add(session: &mut Session, view: &View<'_>, kind: Kind, names: &[Bytes]) -> E
     Effect::Reply(flat(replies))
 }
 
-fn take_away(session: &mut Session, kind: Kind, names: &[Bytes]) -> Effect {
+fn take_away(session: &mut Session, kind: SubscriptionKind, names: &[Bytes]) -> Effect {
     let verb = match kind {
-        Kind::Channel => "unsubscribe",
-        Kind::Pattern => "punsubscribe",
+        SubscriptionKind::Channel => "unsubscribe",
+        SubscriptionKind::Pattern => "punsubscribe",
     };
     let all: Vec<Bytes>;
     let names = if names.is_empty() {

@@ -4,26 +4,26 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_leader::messages::Write;
-use cfgserver_model::pools::{Pool, ReadRules, fitness};
+use cfgserver_model::pools::{Pool, ReadRules, read_eligibility};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, Endpoint, Group, Member, ReadOverride, Timestamp};
 use cfgserver_state::Command;
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::author::parse_reason;
-use crate::commands::changes::parse_time_word;
+use crate::commands::changes::parse_duration_arg;
 use crate::commands::sentinel_read::known_group;
 use crate::commands::sentinel_write::write;
-use crate::commands::spec::Changes;
+use crate::commands::spec::ChangeScope;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
 /// Classifies CFG READS: read-only when only a group is given.
-pub(super) fn changes(args: &[Bytes]) -> Changes {
+pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
     if args.len() > 3 {
-        Changes::Cluster
+        ChangeScope::Cluster
     } else {
-        Changes::Nothing
+        ChangeScope::Nothing
     }
 }
 
@@ -57,7 +57,7 @@ fn list(view: &View<'_>, group: &Group) -> Reply {
     let pools: Vec<_> = pools_of(view, group).collect();
     let rules = strictest_rules(view, group);
     let entry = |(address, member): (&Address, &Member)| {
-        let decided = member.reads.as_ref().filter(|reads| reads.holds(view.times.wall));
+        let decided = member.reads.as_ref().filter(|reads| reads.is_active(view.times.wall));
         let decision = decided.map_or("auto", |reads| if reads.serves { "on" } else { "off" });
         let until = decided.and_then(|reads| reads.until);
         let until = until.map(|until| until.0.div_ceil(1_000).to_string());
@@ -72,7 +72,7 @@ fn list(view: &View<'_>, group: &Group) -> Reply {
             ("pools", Reply::bulk(serves.join(","))),
             (
                 "state",
-                Reply::bulk(fitness(group, *address, &rules, &sightings).to_string()),
+                Reply::bulk(read_eligibility(group, *address, &rules, &sightings).to_string()),
             ),
             ("reads", Reply::bulk(decision)),
             ("until", Reply::bulk(until.unwrap_or_default())),
@@ -84,7 +84,7 @@ fn list(view: &View<'_>, group: &Group) -> Reply {
 
 /// `host:port on|off|auto [FOR time] [REASON text]`
 fn parse(view: &View<'_>, group: &Group, words: &[Bytes]) -> Result<(Address, Option<ReadOverride>), Reply> {
-    let shape = || errors::subcommand_shape("CFG", b"READS");
+    let shape = || errors::subcommand_syntax("CFG", b"READS");
     let [address, decision, options @ ..] = words else {
         return Err(shape());
     };
@@ -103,7 +103,7 @@ fn parse(view: &View<'_>, group: &Group, words: &[Bytes]) -> Result<(Address, Op
     for option in options.chunks(2) {
         match option {
             [name, time] if name.eq_ignore_ascii_case(b"for") => {
-                until = Some(Timestamp(view.times.wall.0.saturating_add(parse_time_word(time)?)));
+                until = Some(Timestamp(view.times.wall.0.saturating_add(parse_duration_arg(time)?)));
             }
             [name, text] if name.eq_ignore_ascii_case(b"reason") => {
                 reason = parse_reason(text)?;

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, Measure, RedisCluster, RedisClusterName};
+use cfgserver_model::{Address, BalanceMetric, RedisCluster, RedisClusterName};
 use cfgserver_redis_cluster::{ClusterAction, ClusterRequest};
 use cfgserver_state::sentinel::errors;
 
 use super::author::next_reason;
-use super::changes::{ask_for, known_user};
+use super::changes::{request_planned_work, require_trusted_client};
 use super::replica::address;
 use super::{Effect, Session};
 use crate::view::View;
@@ -19,8 +19,8 @@ use crate::view::View;
 /// `PROMOTE <ip:port>|REPLACE <ip:port> [BY <ip:port>]|TAKEOVER <name> [AT <ip:port> ...]|CLOSE <name> [KEEP <ip:port>]|
 /// RESHARD <name> [BY MEMORY|LOAD] [REASON <text>] [CHECK]`
 pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    known_user(session)?;
-    let shape = || errors::subcommand_shape("CFG", &args[1]);
+    require_trusted_client(session)?;
+    let shape = || errors::subcommand_syntax("CFG", &args[1]);
     let [verb, subject, options @ ..] = &args[2..] else {
         return Err(shape());
     };
@@ -29,7 +29,7 @@ pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Byte
         b"replace" => node(view, subject).map(|(name, old)| (name, ClusterAction::Replace { old, by: None }))?,
         b"takeover" => (named(view, subject)?, ClusterAction::Takeover { at: BTreeSet::new() }),
         b"close" => (named(view, subject)?, ClusterAction::Close { keep: None }),
-        b"reshard" => (named(view, subject)?, ClusterAction::Reshard(Measure::Memory)),
+        b"reshard" => (named(view, subject)?, ClusterAction::Reshard(BalanceMetric::Memory)),
         _ => return Err(shape()),
     };
     let (mut reason, mut check, mut words) = (String::new(), false, options.iter());
@@ -41,8 +41,8 @@ pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Byte
             (b"keep", ClusterAction::Close { keep }) => *keep = Some(address(words.next().ok_or_else(shape)?)?),
             (b"by", ClusterAction::Reshard(by)) => {
                 *by = match words.next().ok_or_else(shape)?.to_ascii_lowercase().as_slice() {
-                    b"memory" => Measure::Memory,
-                    b"load" => Measure::Load,
+                    b"memory" => BalanceMetric::Memory,
+                    b"load" => BalanceMetric::Load,
                     _ => return Err(shape()),
                 };
             }
@@ -58,7 +58,7 @@ pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Byte
         reason,
         check,
     };
-    Ok(ask_for(session, PlannedRequest::RedisCluster(request)))
+    Ok(request_planned_work(session, PlannedRequest::RedisCluster(request)))
 }
 
 fn node(view: &View<'_>, text: &[u8]) -> Result<(RedisClusterName, Address), Reply> {

@@ -6,12 +6,12 @@ use cfgserver_leader::rollout::SettingsQuery;
 use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors;
 
-use crate::commands::sentinel_write::ask_leader;
+use crate::commands::sentinel_write::query_leader;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
 pub(super) fn rollout(_: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
-    Ok(ask_leader(Write::RedisSettings(SettingsQuery::Rollout)))
+    Ok(query_leader(Write::RedisSettings(SettingsQuery::Rollout)))
 }
 
 pub(super) fn config(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
@@ -20,5 +20,5 @@ pub(super) fn config(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Ef
         [pattern] => String::from_utf8_lossy(pattern).into_owned(),
         _ => return Err(errors::arity("cfg|config")),
     };
-    Ok(ask_leader(Write::RedisSettings(SettingsQuery::Config { pattern })))
+    Ok(query_leader(Write::RedisSettings(SettingsQuery::Config { pattern })))
 }

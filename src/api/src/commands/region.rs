@@ -8,24 +8,24 @@ use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::author::next_reason;
-use crate::commands::changes::{ask_for, known_user};
+use crate::commands::changes::{request_planned_work, require_trusted_client};
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
 /// `SWITCH <region> ...|HOME ...|TAKEOVER <region> LOST <region> ...`
 pub(super) fn region(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    known_user(session)?;
+    require_trusted_client(session)?;
     let request = match (args[2].to_ascii_lowercase().as_slice(), &args[3..]) {
         (b"switch", [to, words @ ..]) => PlannedRequest::RegionSwitch(switch(Some(text(to)), words)?),
         (b"home", words) => PlannedRequest::RegionSwitch(switch(None, words)?),
         (b"takeover", [to, words @ ..]) => PlannedRequest::RegionTakeover(takeover(text(to), words)?),
         _ => return Err(malformed()),
     };
-    Ok(ask_for(session, request))
+    Ok(request_planned_work(session, request))
 }
 
 fn malformed() -> Reply {
-    errors::subcommand_shape("CFG", b"REGION")
+    errors::subcommand_syntax("CFG", b"REGION")
 }
 
 fn text(word: &Bytes) -> String {

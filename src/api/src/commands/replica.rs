@@ -4,30 +4,30 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_leader::messages::Write;
-use cfgserver_leader::planned_work::{MemberWish, MembersRequest, PlannedRequest};
+use cfgserver_leader::planned_work::{MembersRequest, MembershipAction, PlannedRequest};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, Endpoint, Group, GroupName};
 use cfgserver_state::sentinel::errors;
 use cfgserver_state::{MembersChange, PlannedWorkChange};
 
-use crate::commands::changes::{change, known_user};
+use crate::commands::changes::{change, require_trusted_client};
 use crate::commands::sentinel_write::write;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
 /// `ADD <group> <host:port> [DISCARD-DATA]|REMOVE <group> <host:port>|FORGET <host:port>`
 pub(super) fn replica(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    known_user(session)?;
+    require_trusted_client(session)?;
     let is = |place: usize, word: &str| {
         args.get(place)
             .is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))
     };
     match args.len() {
         4 if is(2, "forget") => forget(view, &args[3]),
-        5 if is(2, "add") => ask(args, MemberWish::Join),
-        6 if is(2, "add") && is(5, "discard-data") => ask(args, MemberWish::JoinAndDiscard),
-        5 if is(2, "remove") => ask(args, MemberWish::Leave),
-        _ => Err(errors::subcommand_shape("CFG", &args[1])),
+        5 if is(2, "add") => ask(args, MembershipAction::Join),
+        6 if is(2, "add") && is(5, "discard-data") => ask(args, MembershipAction::JoinAndDiscard),
+        5 if is(2, "remove") => ask(args, MembershipAction::Leave),
+        _ => Err(errors::subcommand_syntax("CFG", &args[1])),
     }
 }
 
@@ -41,7 +41,7 @@ fn place(text: &[u8]) -> Result<Endpoint, Reply> {
     place.ok_or(Reply::error(errors::INVALID_INSTANCE))
 }
 
-fn ask(args: &[Bytes], wish: MemberWish) -> Result<Effect, Reply> {
+fn ask(args: &[Bytes], wish: MembershipAction) -> Result<Effect, Reply> {
     let group = GroupName::new(&args[3]).map_err(|_| Reply::error(errors::INVALID_GROUP_NAME))?;
     let Endpoint { address, host } = place(&args[4])?;
     let request = MembersRequest {
@@ -62,7 +62,7 @@ fn forget(view: &View<'_>, text: &[u8]) -> Result<Effect, Reply> {
     };
     let address = place.host.as_ref().and_then(|_| view.state.groups().find_map(named));
     let address = address.unwrap_or(place.address);
-    Ok(match view.state.outsider(address) {
+    Ok(match view.state.joining_or_left_group(address) {
         Some(group) => change(PlannedWorkChange::Members {
             group,
             change: MembersChange::Forget { address },

@@ -20,9 +20,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Endpoint, Group, GroupName, Naming, Revision};
+use cfgserver_model::{AnnounceMode, Endpoint, Group, GroupName, Revision};
 use cfgserver_state::State;
-use cfgserver_state::sentinel::{Published, is_safe_for_old_proxies};
+use cfgserver_state::sentinel::{RenderedEvent, is_safe_for_sentinel_aware_proxies};
 
 use crate::view::ListenerMode;
 
@@ -41,7 +41,7 @@ pub(super) enum ListKind {
 
 /// Selects the `+switch-master` events that are withheld from a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Filter {
+pub(super) enum SwitchFilter {
     /// No event is withheld.
     Nothing,
     /// The connection subscribes like a Sentinel-aware proxy, and its earlier requests show which
@@ -59,7 +59,7 @@ pub(super) struct SentAddresses {
     /// Revision at which the addresses of all groups were last sent.
     base: Option<Revision>,
     /// Names whose address was sent after `base`, plus all names that were looked up.
-    names: BTreeMap<GroupName, Name>,
+    names: BTreeMap<GroupName, TrackedName>,
     /// Revision at which every sent address was correct.
     sure: Option<Revision>,
     /// Like `sure`, but ignoring the switches withheld from this client.
@@ -75,16 +75,16 @@ pub(super) struct SentAddresses {
 
 /// Tracking state of one group name that the client knows.
 #[derive(Clone, Debug, Default)]
-struct Name {
+struct TrackedName {
     /// The endpoint sent after `base`, if any.
-    answer: Option<Answer>,
+    answer: Option<SentEndpoint>,
     /// The client looked this name up.
     asked: bool,
 }
 
 /// A primary endpoint sent to the client, with the revision at which it was correct.
 #[derive(Clone, Debug)]
-struct Answer {
+struct SentEndpoint {
     revision: Revision,
     place: Endpoint,
 }
@@ -92,7 +92,7 @@ struct Answer {
 impl SentAddresses {
     /// Creates the state for a connection that has been sent nothing. The legacy proxy port always
     /// gets IP addresses.
-    pub(super) fn nothing(listener_mode: ListenerMode) -> Self {
+    pub(super) fn empty(listener_mode: ListenerMode) -> Self {
         Self {
             by_address: listener_mode == ListenerMode::LegacyProxy,
             ..Self::default()
@@ -100,7 +100,7 @@ impl SentAddresses {
     }
 
     /// Records that the client looked up a group and is sent its primary.
-    pub(super) fn looked_up(&mut self, state: &State, group: &Group) {
+    pub(super) fn record_lookup(&mut self, state: &State, group: &Group) {
         let revision = state.revision();
         let told = self.names.get(group.name.as_str());
         if told.is_some_and(|known| known.asked && known.answer.as_ref().is_some_and(|told| told.revision == revision))
@@ -108,16 +108,16 @@ impl SentAddresses {
             // A repeated lookup in the same state sends nothing new.
             return;
         }
-        let answer = Answer {
+        let answer = SentEndpoint {
             revision,
-            place: group.primary_place(self.naming(state)),
+            place: group.primary_endpoint(self.naming(state)),
         };
         self.ask(state, group.name.clone());
         self.put(state, group.name.clone(), answer);
     }
 
     /// Records a lookup of a group that does not exist. Invalid group names are not stored.
-    pub(super) fn looked_up_in_vain(&mut self, state: &State, name: &[u8]) {
+    pub(super) fn record_failed_lookup(&mut self, state: &State, name: &[u8]) {
         self.asked_names = true;
         if let Ok(name) = GroupName::new(name) {
             self.ask(state, name);
@@ -125,7 +125,7 @@ impl SentAddresses {
     }
 
     /// Records that the client requested all groups. The request may still be rejected.
-    pub(super) fn asked_for_list(&mut self, kind: ListKind) {
+    pub(super) fn record_list_request(&mut self, kind: ListKind) {
         match kind {
             ListKind::Maps => self.asked_maps = true,
             ListKind::Info => self.asked_info = true,
@@ -134,7 +134,7 @@ impl SentAddresses {
     }
 
     /// Records that the client is sent the primary of every group.
-    pub(super) fn listed(&mut self, state: &State) {
+    pub(super) fn record_list_sent(&mut self, state: &State) {
         self.base = Some(state.revision());
         self.names.retain(|name, known| {
             if state.group_named(name.as_str()).is_some() {
@@ -154,35 +154,35 @@ impl SentAddresses {
     ///
     /// True for a client that was sent an address for the name, and for the Sentinel-aware proxy
     /// that reads lists, because the addresses in its configuration file outlive the groups here.
-    pub(super) fn hears_of_monitored(&self, filter: Filter, name: &GroupName, to: &Endpoint) -> bool {
+    pub(super) fn notifies_on_monitor(&self, filter: SwitchFilter, name: &GroupName, to: &Endpoint) -> bool {
         let told = self.names.get(name).is_some_and(|known| known.answer.is_some());
         (told || self.reads_lists(filter)) && self.concerns(filter, name.as_str(), to)
     }
 
-    fn reads_lists(&self, filter: Filter) -> bool {
+    fn reads_lists(&self, filter: SwitchFilter) -> bool {
         match filter {
-            Filter::Nothing => false,
-            Filter::BySignature => self.asked_info && !self.asked_maps,
-            Filter::Always => self.asked_info && !self.asked_names,
+            SwitchFilter::Nothing => false,
+            SwitchFilter::BySignature => self.asked_info && !self.asked_maps,
+            SwitchFilter::Always => self.asked_info && !self.asked_names,
         }
     }
 
     /// Whether a switch of this group passes the filter for this client.
-    pub(super) fn concerns(&self, filter: Filter, name: &str, to: &Endpoint) -> bool {
+    pub(super) fn concerns(&self, filter: SwitchFilter, name: &str, to: &Endpoint) -> bool {
         let asked = || self.names.get(name).is_some_and(|known| known.asked);
-        let safe = || is_safe_for_old_proxies(name, &self.as_told(to));
+        let safe = || is_safe_for_sentinel_aware_proxies(name, &self.as_told(to));
         match filter {
-            Filter::Nothing => true,
-            Filter::BySignature if self.asked_maps || !(self.asked_names || self.asked_info) => true,
-            Filter::BySignature => asked() || (self.asked_info && safe()),
-            Filter::Always if self.asked_names => asked(),
-            Filter::Always => safe(),
+            SwitchFilter::Nothing => true,
+            SwitchFilter::BySignature if self.asked_maps || !(self.asked_names || self.asked_info) => true,
+            SwitchFilter::BySignature => asked() || (self.asked_info && safe()),
+            SwitchFilter::Always if self.asked_names => asked(),
+            SwitchFilter::Always => safe(),
         }
     }
 
     /// Returns two looked-up names where the first is a prefix of the second. Reported once per set
     /// of names.
-    pub(super) fn take_prefix(&mut self) -> Option<(GroupName, GroupName)> {
+    pub(super) fn take_prefix_collision(&mut self) -> Option<(GroupName, GroupName)> {
         if !std::mem::take(&mut self.uncompared) {
             return None;
         }
@@ -194,7 +194,7 @@ impl SentAddresses {
     }
 
     /// Returns the kind of Sentinel-aware proxy whose request pattern matches this client, if any.
-    pub(super) fn old_proxy_kind(&self) -> Option<&'static str> {
+    pub(super) fn legacy_proxy_kind(&self) -> Option<&'static str> {
         match (self.asked_maps, self.asked_names, self.asked_info) {
             (true, ..) | (_, false, false) => None,
             (false, true, _) => Some("netease"),
@@ -208,13 +208,13 @@ impl SentAddresses {
     }
 
     /// Returns the groups that the client looked up by name.
-    pub(super) fn asked_groups(&self) -> impl Iterator<Item = &GroupName> {
+    pub(super) fn looked_up_groups(&self) -> impl Iterator<Item = &GroupName> {
         self.names.iter().filter(|(_, known)| known.asked).map(|(name, _)| name)
     }
 
     /// Adapts an event to what this connection was sent before; `None` if it is stale or the client
     /// already has the address.
-    pub(super) fn admit<'e>(&mut self, state: &State, event: &'e Published) -> Option<Cow<'e, Published>> {
+    pub(super) fn admit<'e>(&mut self, state: &State, event: &'e RenderedEvent) -> Option<Cow<'e, RenderedEvent>> {
         let Some((from, to)) = &event.switch else {
             return self.is_news(state, event).then_some(Cow::Borrowed(event));
         };
@@ -226,12 +226,12 @@ impl SentAddresses {
         }
         let (as_from, as_to) = (self.as_told(from), self.as_told(to));
         let place = as_to.clone();
-        self.put(state, name.clone(), Answer { revision, place });
+        self.put(state, name.clone(), SentEndpoint { revision, place });
         match known {
             Some(known) if known.place == as_to => None,
-            Some(known) if known.place != as_from => Some(Cow::Owned(event.switched(&name, known.place, as_to))),
+            Some(known) if known.place != as_from => Some(Cow::Owned(event.with_switch(&name, known.place, as_to))),
             _ if self.by_address && (from.host.is_some() || to.host.is_some()) => {
-                Some(Cow::Owned(event.switched(&name, as_from, as_to)))
+                Some(Cow::Owned(event.with_switch(&name, as_from, as_to)))
             }
             _ => Some(Cow::Borrowed(event)),
         }
@@ -239,7 +239,7 @@ impl SentAddresses {
 
     /// Whether only the IP address behind a host name changed. That is not a switch for clients
     /// that get host names.
-    pub(super) fn keeps_name(&self, event: &Published) -> bool {
+    pub(super) fn keeps_name(&self, event: &RenderedEvent) -> bool {
         let places = event.switch.as_ref();
         let moved = places.is_some_and(|(from, to)| from.address != to.address);
         moved && places.is_some_and(|(from, to)| self.as_told(from) == self.as_told(to))
@@ -253,9 +253,9 @@ impl SentAddresses {
         }
     }
 
-    fn naming(&self, state: &State) -> Naming {
+    fn naming(&self, state: &State) -> AnnounceMode {
         if self.by_address {
-            Naming::Addresses
+            AnnounceMode::Addresses
         } else {
             state.header().shared.naming()
         }
@@ -263,7 +263,7 @@ impl SentAddresses {
 
     /// Whether a non-switch event is still current. It is stale only if the client was sent a
     /// strictly later revision, because several events can share the revision of a switch.
-    fn is_news(&self, state: &State, event: &Published) -> bool {
+    fn is_news(&self, state: &State, event: &RenderedEvent) -> bool {
         let (Some(revision), Some(group)) = (event.revision, event.group) else {
             return true;
         };
@@ -278,7 +278,7 @@ impl SentAddresses {
     /// Returns, in switch order, a `+switch-master` for each group that passes `filter` and whose
     /// primary differs from the one sent. A Sentinel-aware proxy that reads lists also gets one for
     /// each new group, as on MONITOR.
-    pub(super) fn moved(&mut self, state: &State, filter: Filter) -> Vec<Published> {
+    pub(super) fn missed_switches(&mut self, state: &State, filter: SwitchFilter) -> Vec<RenderedEvent> {
         let revision = state.revision();
         let Some(settled) = self.settled.filter(|settled| *settled < revision) else {
             return Vec::new();
@@ -287,7 +287,10 @@ impl SentAddresses {
         let mut spared = false;
         let mut switches = Vec::new();
         for group in state.moved_since(settled) {
-            let (known, to) = (self.known(state, &group.name), group.primary_place(self.naming(state)));
+            let (known, to) = (
+                self.known(state, &group.name),
+                group.primary_endpoint(self.naming(state)),
+            );
             if known.is_none() && !self.reads_lists(filter) {
                 continue;
             }
@@ -298,12 +301,12 @@ impl SentAddresses {
             }
             if !defects::is_on(Mutation::RepeatedSwitch) {
                 let place = to.clone();
-                self.put(state, group.name.clone(), Answer { revision, place });
+                self.put(state, group.name.clone(), SentEndpoint { revision, place });
             }
             if is_news {
                 // The group is new since then: sent as when it was monitored.
                 let from = known.map_or_else(|| to.clone(), |known| known.place);
-                switches.push(Published::switch(group.id, &group.name, Some(revision), from, to));
+                switches.push(RenderedEvent::switch(group.id, &group.name, Some(revision), from, to));
             }
         }
         self.settled = Some(revision);
@@ -315,14 +318,14 @@ impl SentAddresses {
 
     /// Returns the address that the client has for a name, and the revision at which it was
     /// correct.
-    fn known(&self, state: &State, name: &GroupName) -> Option<Answer> {
+    fn known(&self, state: &State, name: &GroupName) -> Option<SentEndpoint> {
         if let Some(answer) = self.names.get(name).and_then(|known| known.answer.clone()) {
             return Some(answer);
         }
         let revision = self.base?;
         let group = state.group_named(name.as_str())?;
-        let place = group.primary_place_at(revision, self.naming(state))?;
-        Some(Answer { revision, place })
+        let place = group.primary_endpoint_at(revision, self.naming(state))?;
+        Some(SentEndpoint { revision, place })
     }
 
     fn ask(&mut self, state: &State, name: GroupName) {
@@ -333,7 +336,7 @@ impl SentAddresses {
         self.forget(state);
     }
 
-    fn put(&mut self, state: &State, name: GroupName, answer: Answer) {
+    fn put(&mut self, state: &State, name: GroupName, answer: SentEndpoint) {
         self.note_right_at(answer.revision);
         self.names.entry(name).or_default().answer = Some(answer);
         self.forget(state);

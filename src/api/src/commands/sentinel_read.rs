@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use cfgserver_failover::planner::held_back;
+use cfgserver_failover::planner::failover_blocker;
 use cfgserver_leader::messages::PeerStatus;
 use cfgserver_model::resp::{Reply, encode_each};
 use cfgserver_model::{Address, Group, GroupName, HostName, Instant, Sighting};
-use cfgserver_state::scripts::{JobState, Pending};
-use cfgserver_state::sentinel::errors::{self, Missed};
-use cfgserver_state::sentinel::{ENTRY_BYTES, Extent, Held, Moment, NodeEntry, PrimaryEntry, ReplicaEntry, warnings};
+use cfgserver_state::scripts::{JobState, PendingScript};
+use cfgserver_state::sentinel::errors::{self, ThresholdMissed};
+use cfgserver_state::sentinel::{
+    ENTRY_BYTES, FailoverHold, FieldSelection, NodeEntry, PrimaryEntry, RenderTime, ReplicaEntry, warnings,
+};
 
 use crate::commands::client::parse_integer;
 use crate::commands::near_replicas::keep_near;
@@ -35,7 +37,7 @@ pub(super) fn get_master_address(session: &Session, view: &View<'_>, group: Opti
     let Some(group) = group.filter(|group| !group.unproven) else {
         return Reply::NullArray;
     };
-    let place = group.primary_place(view.naming(session.listener_mode()));
+    let place = group.primary_endpoint(view.naming(session.listener_mode()));
     match place.host {
         None => Reply::Endpoint(place.address.into()),
         Some(host) => Reply::Array(Reply::bulks([host.to_string(), place.address.port.to_string()])),
@@ -44,7 +46,7 @@ pub(super) fn get_master_address(session: &Session, view: &View<'_>, group: Opti
 
 pub(super) fn master(session: &Session, view: &View<'_>, group: Option<&Group>) -> Reply {
     match group {
-        Some(group) => primary_entry(view, session.listener_mode(), group, Extent::Whole),
+        Some(group) => primary_entry(view, session.listener_mode(), group, FieldSelection::All),
         None => Reply::error(errors::NO_SUCH_MASTER),
     }
 }
@@ -56,7 +58,7 @@ pub(super) fn masters(session: &mut Session, view: &View<'_>, _: &[Bytes]) -> Re
         let mut out = BytesMut::with_capacity(groups.len() * ENTRY_BYTES);
         let entries = groups
             .into_iter()
-            .map(|group| primary_entry(view, listener_mode, group, Extent::Telling));
+            .map(|group| primary_entry(view, listener_mode, group, FieldSelection::NonDefault));
         encode_each(entries, protocol, &mut out);
         out.freeze()
     };
@@ -68,7 +70,7 @@ pub(super) fn masters(session: &mut Session, view: &View<'_>, _: &[Bytes]) -> Re
     ))))
 }
 
-fn primary_entry(view: &View<'_>, listener_mode: ListenerMode, group: &Group, extent: Extent) -> Reply {
+fn primary_entry(view: &View<'_>, listener_mode: ListenerMode, group: &Group, extent: FieldSelection) -> Reply {
     PrimaryEntry {
         group,
         naming: view.naming(listener_mode),
@@ -77,19 +79,19 @@ fn primary_entry(view: &View<'_>, listener_mode: ListenerMode, group: &Group, ex
         warnings: warnings(group, view.electorate_size(), view.knowledge),
         revision: view.state.revision(),
         foreign: view.knowledge.foreign_sentinels(group.id, view.now),
-        held: held(view, group),
+        failover_hold: held(view, group),
         moment: moment(view),
-        extent,
+        selection: extent,
     }
     .render()
 }
 
 /// Returns what would block an automatic failover now, and for how much longer.
-fn held(view: &View<'_>, group: &Group) -> Option<Held> {
+fn held(view: &View<'_>, group: &Group) -> Option<FailoverHold> {
     let now = view.state.times(view.times);
-    held_back(group, now).map(|held| Held {
+    failover_blocker(group, now).map(|held| FailoverHold {
         why: held.to_string(),
-        left_ms: held.left_ms(now),
+        left_ms: held.remaining_ms(now),
     })
 }
 
@@ -118,7 +120,7 @@ pub(super) fn sentinels(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Res
         NodeEntry {
             id: *id,
             node,
-            told: view.state.header().shared.told(*id, node),
+            announced: view.state.header().shared.announced_address(*id, node),
             down: view.peer_is_down(*id),
             contact_ms: peer.and_then(|peer| peer.contact_ms),
             leads: view.node.leader == Some(*id),
@@ -145,12 +147,12 @@ pub(super) fn check_quorum(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
     if quorum_missed || majority_missed {
         return Err(errors::no_quorum(
             usable,
-            Missed::from(quorum_missed),
-            Missed::from(majority_missed),
+            ThresholdMissed::from(quorum_missed),
+            ThresholdMissed::from(majority_missed),
         ));
     }
     let seen = view.knowledge.sighting(group.id, group.primary);
-    if let Some(fault) = seen.as_ref().and_then(Sighting::info_fault) {
+    if let Some(fault) = seen.as_ref().and_then(Sighting::info_error) {
         return Err(errors::no_info(usable, fault));
     }
     let text = format!("OK {usable} usable Sentinels. Quorum and failover authorization can be reached");
@@ -187,7 +189,7 @@ fn primary_named(view: &View<'_>, host: &str, port: i64) -> Option<Address> {
 fn sees_primary_down(view: &View<'_>, address: Address) -> bool {
     let group = view.state.group_at(address).filter(|group| group.primary == address);
     let sighting = group.and_then(|group| view.knowledge.sighting(group.id, address));
-    let is_dead = |sighting: &Sighting| sighting.verdict.is_down() && !sighting.locked;
+    let is_dead = |sighting: &Sighting| sighting.verdict.is_down() && !sighting.locked_out;
     view.node.stalled_since.is_none() && sighting.as_ref().is_some_and(is_dead)
 }
 
@@ -213,8 +215,8 @@ pub(super) fn info_cache(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
 
 fn cached_info(view: &View<'_>, sighting: Option<Sighting>) -> Reply {
     let sighting = sighting.unwrap_or_default();
-    let age_ms = sighting.facts_at.map_or(0, |at| view.now.since(at));
-    let info = sighting.info.map_or(Reply::Null, Reply::bulk);
+    let age_ms = sighting.last_info_at.map_or(0, |at| view.now.since(at));
+    let info = sighting.raw_info.map_or(Reply::Null, Reply::bulk);
     Reply::Array(vec![Reply::Integer(i64::try_from(age_ms).unwrap_or(i64::MAX)), info])
 }
 
@@ -223,7 +225,7 @@ pub(super) fn pending_scripts(_: &mut Session, view: &View<'_>, _: &[Bytes]) -> 
     Ok(Effect::Reply(Reply::Array(scripts.collect())))
 }
 
-fn pending_script(script: &Pending, now: Instant) -> Reply {
+fn pending_script(script: &PendingScript, now: Instant) -> Reply {
     let number = |number: u64| Reply::bulk(number.to_string());
     let (state, process, period, ms) = match script.state {
         JobState::Running(since, process) => ("running", process.unwrap_or(0), "run-time", now.since(since)),
@@ -253,7 +255,7 @@ pub(super) fn known_group(view: &View<'_>, name: &[u8]) -> Result<Arc<Group>, Re
 
 /// Resolves a group name for clients. The name of a part that has not been split off yet resolves
 /// to its source group.
-pub(super) fn group_answering(view: &View<'_>, name: &[u8]) -> Option<Arc<Group>> {
+pub(super) fn resolve_group(view: &View<'_>, name: &[u8]) -> Option<Arc<Group>> {
     group_named(view, name).or_else(|| {
         let name = GroupName::new(name).ok()?;
         let group = Group::clone(view.state.group_before_split(name.as_str())?);
@@ -262,11 +264,11 @@ pub(super) fn group_answering(view: &View<'_>, name: &[u8]) -> Option<Arc<Group>
 }
 
 fn answering(view: &View<'_>, name: &[u8]) -> Result<Arc<Group>, Reply> {
-    group_answering(view, name).ok_or(Reply::error(errors::NO_SUCH_MASTER))
+    resolve_group(view, name).ok_or(Reply::error(errors::NO_SUCH_MASTER))
 }
 
-fn moment(view: &View<'_>) -> Moment {
-    Moment {
+fn moment(view: &View<'_>) -> RenderTime {
+    RenderTime {
         now: view.now,
         times: view.state.times(view.times),
     }

@@ -10,12 +10,12 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use cfgserver_failover::planner::FailoverOptions;
-use cfgserver_leader::messages::{Monitoring, Write, WriteError, WriteReply};
+use cfgserver_leader::messages::{MonitorByHostName, Write, WriteError, WriteReply};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::runtime_settings::Period;
+use cfgserver_model::runtime_settings::DebugPeriod;
 use cfgserver_model::{Address, Group, GroupName, Host, HostName, Setting};
 use cfgserver_state::sentinel::errors;
-use cfgserver_state::{Command, Outcome, Rejection};
+use cfgserver_state::{Command, CommandOutcome, Rejection};
 
 use crate::commands::client::parse_integer;
 use crate::commands::sentinel_read::known_group;
@@ -23,13 +23,13 @@ use crate::commands::{Effect, Session, settings};
 use crate::view::View;
 
 pub(super) fn monitor(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    plain(args, "MONITOR")?;
+    reject_control_characters(args, "MONITOR")?;
     let wanted = parse_monitor(view, args)?;
-    Ok(write(wanted.into_write(defaults(view), Means::Monitor)))
+    Ok(write(wanted.into_write(defaults(view), MonitorVariant::Monitor)))
 }
 
 /// Rejects control characters in any argument after the subcommand.
-pub(super) fn plain(args: &[Bytes], request: &str) -> Result<(), Reply> {
+pub(super) fn reject_control_characters(args: &[Bytes], request: &str) -> Result<(), Reply> {
     let odd = |argument: &Bytes| argument.iter().any(u8::is_ascii_control);
     match args.iter().skip(2).position(odd) {
         Some(position) => Err(errors::control_character(position + 2, request)),
@@ -38,7 +38,7 @@ pub(super) fn plain(args: &[Bytes], request: &str) -> Result<(), Reply> {
 }
 
 /// Arguments common to SENTINEL MONITOR and CFG MONITOR.
-struct Wanted {
+struct MonitorCommandArgs {
     name: GroupName,
     place: PrimaryLocation,
     quorum: u32,
@@ -51,17 +51,17 @@ enum PrimaryLocation {
 }
 
 /// Distinguishes SENTINEL MONITOR (`Monitor`) from CFG MONITOR (`Configure`).
-enum Means {
+enum MonitorVariant {
     Monitor,
     Configure,
 }
 
-impl Wanted {
-    fn into_write(self, settings: Vec<Setting>, means: Means) -> Write {
+impl MonitorCommandArgs {
+    fn into_write(self, settings: Vec<Setting>, means: MonitorVariant) -> Write {
         let Self { name, place, quorum } = self;
-        let configures = matches!(means, Means::Configure);
+        let configures = matches!(means, MonitorVariant::Configure);
         match place {
-            PrimaryLocation::Named(host, port) => Write::Monitor(Monitoring {
+            PrimaryLocation::Named(host, port) => Write::Monitor(MonitorByHostName {
                 name,
                 host,
                 port,
@@ -88,7 +88,7 @@ impl Wanted {
 }
 
 /// Parses name, host, port and quorum, starting at `args[2]`.
-fn parse_monitor(view: &View<'_>, args: &[Bytes]) -> Result<Wanted, Reply> {
+fn parse_monitor(view: &View<'_>, args: &[Bytes]) -> Result<MonitorCommandArgs, Reply> {
     let quorum = parse_integer(&args[5]).ok_or(Reply::error(errors::INVALID_QUORUM))?;
     let port = parse_integer(&args[4]).ok_or(Reply::error(errors::INVALID_PORT))?;
     if quorum <= 0 {
@@ -116,14 +116,14 @@ fn parse_monitor(view: &View<'_>, args: &[Bytes]) -> Result<Wanted, Reply> {
         }
     };
     let name = GroupName::new(&args[2]).map_err(|_| Reply::error(errors::INVALID_GROUP_NAME))?;
-    Ok(Wanted { name, place, quorum })
+    Ok(MonitorCommandArgs { name, place, quorum })
 }
 
 /// Returns the initial settings for new groups that were set with SENTINEL DEBUG.
 fn defaults(view: &View<'_>) -> Vec<Setting> {
     let changed = |period| view.runtime_settings.changed_ms(period);
-    let down_after = changed(Period::DownAfter).map(Setting::DownAfterMs);
-    let timeout = changed(Period::FailoverTimeout).map(Setting::FailoverTimeoutMs);
+    let down_after = changed(DebugPeriod::DownAfter).map(Setting::DownAfterMs);
+    let timeout = changed(DebugPeriod::FailoverTimeout).map(Setting::FailoverTimeoutMs);
     down_after.into_iter().chain(timeout).collect()
 }
 
@@ -131,10 +131,10 @@ fn defaults(view: &View<'_>) -> Vec<Setting> {
 /// this node's SENTINEL DEBUG values, so the same request creates the same group on every node.
 pub(super) fn configure(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     const FIRST_OPTION: usize = 6;
-    plain(args, "MONITOR")?;
+    reject_control_characters(args, "MONITOR")?;
     let wanted = parse_monitor(view, args)?;
     let settings = settings::parse(view, &args[FIRST_OPTION..])?;
-    Ok(write(wanted.into_write(settings, Means::Configure)))
+    Ok(write(wanted.into_write(settings, MonitorVariant::Configure)))
 }
 
 pub(super) fn remove(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
@@ -167,7 +167,7 @@ pub(super) fn failover(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Resu
         name,
         coordinated: options.coordinated,
         to: options.to,
-        old_data: options.old_data,
+        old_data: options.allow_old_data,
     }))
 }
 
@@ -176,8 +176,8 @@ fn parse_failover_options(group: Option<&Group>, mut words: &[Bytes]) -> Result<
     while let Some((option, rest)) = words.split_first() {
         words = rest;
         match option.to_ascii_lowercase().as_slice() {
-            b"coordinated" if !options.coordinated && !options.old_data => options.coordinated = true,
-            b"allow-old-data" if !options.coordinated && !options.old_data => options.old_data = true,
+            b"coordinated" if !options.coordinated && !options.allow_old_data => options.coordinated = true,
+            b"allow-old-data" if !options.coordinated && !options.allow_old_data => options.allow_old_data = true,
             b"to" if options.to.is_none() => {
                 let (target, behind) = parse_target(group, rest)?;
                 (options.to, words) = (Some(target), behind);
@@ -223,7 +223,7 @@ pub(super) fn reset(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Eff
 }
 
 pub(super) fn set(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    plain(args, "SET")?;
+    reject_control_characters(args, "SET")?;
     let name = GroupName::new(&args[2]).map_err(|_| Reply::error(errors::NO_SUCH_MASTER))?;
     let settings = settings::parse(view, &args[3..]);
     let settings = settings.map_err(|refusal| unless_unknown(view, &args[2], refusal))?;
@@ -239,7 +239,7 @@ pub(super) fn write(write: Write) -> Effect {
 }
 
 /// Returns an effect that sends a request to the leader and replies with the document it returns.
-pub(super) fn ask_leader(write: Write) -> Effect {
+pub(super) fn query_leader(write: Write) -> Effect {
     Effect::Write {
         write,
         render: Box::new(|result| match result {
@@ -253,9 +253,9 @@ pub(super) fn answer(result: Result<WriteReply, WriteError>) -> Reply {
     match result {
         Ok(WriteReply::Accepted | WriteReply::Told(_)) => Reply::OK,
         Ok(WriteReply::Outcome { outcome, .. }) => match outcome {
-            Outcome::Done { .. } => Reply::OK,
-            Outcome::Count(count) => Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)),
-            Outcome::Rejected(rejection) => rejected(&rejection),
+            CommandOutcome::Done { .. } => Reply::OK,
+            CommandOutcome::Count(count) => Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)),
+            CommandOutcome::Rejected(rejection) => rejected(&rejection),
         },
         Err(WriteError::NoLeader) => Reply::error(errors::NO_LEADER),
         Err(WriteError::Unknown) => Reply::error(errors::OUTCOME_UNKNOWN),
@@ -276,7 +276,7 @@ fn rejected(rejection: &Rejection) -> Reply {
         Rejection::AddressTaken(group) => errors::address_taken(group),
         Rejection::InPool(pool) => errors::in_pool(pool),
         Rejection::InProgress => Reply::error(errors::FAILOVER_IN_PROGRESS),
-        Rejection::Moved => Reply::error(errors::MOVED),
+        Rejection::Moved => Reply::error(errors::GROUP_CHANGED),
         Rejection::NoSuchFailover
         | Rejection::Invalid
         | Rejection::NotACandidate

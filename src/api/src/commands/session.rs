@@ -7,15 +7,15 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use cfgserver_model::resp::{Protocol, Reply, Request};
 use cfgserver_model::{Group, GroupName, Instant};
-use cfgserver_state::sentinel::{Published, SWITCH_CHANNEL};
+use cfgserver_state::sentinel::{RenderedEvent, SWITCH_CHANNEL};
 
 use crate::commands::access::Access;
-use crate::commands::awaited::is_old_proxy;
+use crate::commands::awaited::is_legacy_proxy;
 use crate::commands::client::tracking::Tracking;
 use crate::commands::last_lookup::LastLookup;
-use crate::commands::old_proxy::OldProxy;
+use crate::commands::old_proxy::LegacyProxyTracker;
 use crate::commands::pubsub::covers;
-use crate::commands::sent_addresses::{Filter, SentAddresses};
+use crate::commands::sent_addresses::{SentAddresses, SwitchFilter};
 use crate::commands::spec::Spec;
 use crate::view::{ListenerMode, View};
 
@@ -44,7 +44,7 @@ pub struct Session {
     last_row: Option<&'static Spec>,
     /// The CLIENT LIST line may have changed in fields other than the idle time and last command.
     relisted: bool,
-    pub(super) answers: Answers,
+    pub(super) answers: ReplyMode,
     /// CLIENT TRACKING, while it is on.
     pub(super) tracking: Option<Tracking>,
     pub(super) no_evict: bool,
@@ -52,9 +52,9 @@ pub struct Session {
     is_peer: bool,
     channels: BTreeSet<Bytes>,
     patterns: BTreeSet<Bytes>,
-    pub(super) told: SentAddresses,
+    pub(super) sent_addresses: SentAddresses,
     /// The last report on the Sentinel-aware proxy on this connection.
-    pub(super) old_proxy: OldProxy,
+    pub(super) legacy_proxy: LegacyProxyTracker,
     pub(super) last_lookup: LastLookup,
     /// The client is the Sentinel-aware proxy that parses INFO by position.
     reads_by_position: bool,
@@ -64,7 +64,7 @@ pub struct Session {
 
 /// The CLIENT REPLY mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Answers {
+pub(super) enum ReplyMode {
     #[default]
     On,
     Off,
@@ -75,14 +75,14 @@ pub(super) enum Answers {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum SubscriptionKind {
     Channel,
     Pattern,
 }
 
 /// Error: the connection has reached its subscription limit.
 #[derive(Debug)]
-pub(super) struct TooMany;
+pub(super) struct TooManySubscriptions;
 
 impl Session {
     /// Creates the session of a newly accepted connection. `peer` and `local` are `ip:port`.
@@ -95,7 +95,7 @@ impl Session {
             connected: now,
             active: now,
             last_request: "NULL",
-            told: SentAddresses::nothing(listener_mode),
+            sent_addresses: SentAddresses::empty(listener_mode),
             ..Self::default()
         }
     }
@@ -147,7 +147,7 @@ impl Session {
     ///
     /// Events must be delivered in revision order, and before any request is dispatched with a view
     /// that includes their revision.
-    pub fn deliver(&mut self, event: &Published, view: &View<'_>) -> Option<Reply> {
+    pub fn deliver(&mut self, event: &RenderedEvent, view: &View<'_>) -> Option<Reply> {
         let heard = self.hear(event, view);
         match (heard, self.hear_of_name(event, view)) {
             (Some(event), Some(switch)) => Some(Reply::Many(vec![event, switch])),
@@ -155,17 +155,17 @@ impl Session {
         }
     }
 
-    fn hear(&mut self, event: &Published, view: &View<'_>) -> Option<Reply> {
+    fn hear(&mut self, event: &RenderedEvent, view: &View<'_>) -> Option<Reply> {
         if !self.hears(event.channel) {
             return None;
         }
         if let Some((_, to)) = &event.switch
-            && !self.told.concerns(self.filter(), event.switched_name(), to)
+            && !self.sent_addresses.concerns(self.filter(), event.switched_name(), to)
         {
             return None;
         }
-        let event = self.told.admit(&view.state, event)?;
-        if self.told.keeps_name(&event) {
+        let event = self.sent_addresses.admit(&view.state, event)?;
+        if self.sent_addresses.keeps_name(&event) {
             return None;
         }
         self.frames(&event)
@@ -173,14 +173,14 @@ impl Session {
 
     /// Synthesizes a `+switch-master` when a name is monitored again at a different address than
     /// this connection has. No other event would invalidate the old address.
-    fn hear_of_name(&mut self, event: &Published, view: &View<'_>) -> Option<Reply> {
+    fn hear_of_name(&mut self, event: &RenderedEvent, view: &View<'_>) -> Option<Reply> {
         let (name, to) = event.monitored.as_ref()?;
-        if !self.hears(SWITCH_CHANNEL) || !self.told.hears_of_monitored(self.filter(), name, to) {
+        if !self.hears(SWITCH_CHANNEL) || !self.sent_addresses.notifies_on_monitor(self.filter(), name, to) {
             return None;
         }
         // Where it was before is known only to `told`; the proxies that keep a list do not look at it.
-        let switch = Published::switch(event.group?, name, event.revision, to.clone(), to.clone());
-        let switch = self.told.admit(&view.state, &switch)?;
+        let switch = RenderedEvent::switch(event.group?, name, event.revision, to.clone(), to.clone());
+        let switch = self.sent_addresses.admit(&view.state, &switch)?;
         self.frames(&switch)
     }
 
@@ -193,7 +193,7 @@ impl Session {
         if !view.node.ready || !self.hears(SWITCH_CHANNEL) {
             return None;
         }
-        let switches = self.told.moved(&view.state, self.filter());
+        let switches = self.sent_addresses.missed_switches(&view.state, self.filter());
         let frames: Vec<_> = switches.iter().filter_map(|event| self.frames(event)).collect();
         if frames.is_empty() {
             None
@@ -205,7 +205,7 @@ impl Session {
     /// Inspects a request and its pipelined successor; call this before dispatching. The pair
     /// identifies the Sentinel-aware proxy that disconnects on any group it cannot parse.
     pub fn look_ahead(&mut self, request: &Request, next: Option<&Request>) {
-        self.reads_by_position |= is_old_proxy(request, next);
+        self.reads_by_position |= is_legacy_proxy(request, next);
     }
 
     /// Whether the client is the Sentinel-aware proxy that parses INFO by position.
@@ -214,7 +214,7 @@ impl Session {
     }
 
     /// Whether the connection can receive no event other than `+switch-master`.
-    pub fn hears_only_switches(&self) -> bool {
+    pub fn receives_only_switches(&self) -> bool {
         let switches = SWITCH_CHANNEL.as_bytes();
         let other = self.channels.iter().chain(&self.patterns).any(|name| name != switches);
         self.listener_mode == ListenerMode::LegacyProxy || !other
@@ -222,11 +222,11 @@ impl Session {
 
     /// Returns two looked-up groups that a Sentinel-aware proxy cannot distinguish, because the
     /// first name is a prefix of the second. Reported once, after the proxy subscribes.
-    pub fn take_prefix(&mut self) -> Option<(GroupName, GroupName)> {
-        if !self.subscribes_as_old_proxy() {
+    pub fn take_prefix_collision(&mut self) -> Option<(GroupName, GroupName)> {
+        if !self.subscribes_as_legacy_proxy() {
             return None;
         }
-        self.told.take_prefix()
+        self.sent_addresses.take_prefix_collision()
     }
 
     /// Returns this connection's CLIENT LIST line, including the line feed.
@@ -265,7 +265,7 @@ impl Session {
 
     /// Returns and clears the flag that the CLIENT LIST line may have changed, other than in idle
     /// time and last command.
-    pub fn take_relisted(&mut self) -> bool {
+    pub fn take_list_line_changed(&mut self) -> bool {
         std::mem::take(&mut self.relisted)
     }
 
@@ -281,7 +281,7 @@ impl Session {
     }
 
     /// Marks the connection as belonging to another node.
-    pub fn becomes_peer(&mut self) {
+    pub fn mark_as_peer(&mut self) {
         self.is_peer = true;
     }
 
@@ -290,27 +290,27 @@ impl Session {
     pub(super) fn begin_request(&mut self) -> bool {
         self.access.forget_reason();
         self.answers = match self.answers {
-            Answers::SkipNext => Answers::Skip,
-            Answers::Skip => Answers::On,
+            ReplyMode::SkipNext => ReplyMode::Skip,
+            ReplyMode::Skip => ReplyMode::On,
             other => other,
         };
-        self.answers_now()
+        self.replies_enabled()
     }
 
     /// Whether replies are currently enabled.
-    pub(super) fn answers_now(&self) -> bool {
-        self.answers == Answers::On
+    pub(super) fn replies_enabled(&self) -> bool {
+        self.answers == ReplyMode::On
     }
 
     pub(super) fn note(&mut self, request: &'static Spec, now: Instant) {
         self.last_request = request.name;
         self.last_row = Some(request);
         self.active = now;
-        self.relisted |= !request.leaves_session;
+        self.relisted |= !request.keeps_list_line;
         if let Some(tracking) = &mut self.tracking
             && !request.keeps_caching
         {
-            tracking.next_request_passed();
+            tracking.clear_caching();
         }
     }
 
@@ -319,58 +319,58 @@ impl Session {
         self.access = Access::default();
         self.protocol = Protocol::Resp2;
         self.name.clear();
-        self.answers = Answers::On;
+        self.answers = ReplyMode::On;
         self.tracking = None;
         self.no_evict = false;
         self.channels.clear();
         self.patterns.clear();
-        self.told = SentAddresses::nothing(self.listener_mode);
-        self.old_proxy = OldProxy::default();
+        self.sent_addresses = SentAddresses::empty(self.listener_mode);
+        self.legacy_proxy = LegacyProxyTracker::default();
         self.last_lookup = LastLookup::default();
         self.reads_by_position = false;
         self.is_agent = false;
     }
 
     /// Records that the client looked up a group and is sent its primary.
-    pub(super) fn looked_up(&mut self, view: &View<'_>, group: &Group) {
-        self.told.looked_up(&view.state, group);
+    pub(super) fn record_lookup(&mut self, view: &View<'_>, group: &Group) {
+        self.sent_addresses.record_lookup(&view.state, group);
         self.last_lookup.note(&group.name, view.state.revision(), view.now);
     }
 
     /// Adds a subscription. Idempotent.
-    pub(super) fn subscribe(&mut self, kind: Kind, name: &Bytes) -> Result<(), TooMany> {
+    pub(super) fn subscribe(&mut self, kind: SubscriptionKind, name: &Bytes) -> Result<(), TooManySubscriptions> {
         if self.names(kind).contains(name) {
             return Ok(());
         }
         let bytes: usize = self.channels.iter().chain(&self.patterns).map(Bytes::len).sum();
         if self.subscriptions() >= SUBSCRIPTIONS_MAX || bytes + name.len() > SUBSCRIPTION_BYTES_MAX {
-            return Err(TooMany);
+            return Err(TooManySubscriptions);
         }
         // A copy: the name must not keep the read buffer alive.
         self.names_mut(kind).insert(Bytes::copy_from_slice(name));
-        self.told.subscriptions_changed();
+        self.sent_addresses.subscriptions_changed();
         Ok(())
     }
 
     /// Removes a subscription. Idempotent.
-    pub(super) fn unsubscribe(&mut self, kind: Kind, name: &Bytes) {
+    pub(super) fn unsubscribe(&mut self, kind: SubscriptionKind, name: &Bytes) {
         if self.names_mut(kind).remove(name) {
-            self.told.subscriptions_changed();
+            self.sent_addresses.subscriptions_changed();
         }
     }
 
     /// The subscriptions of one kind.
-    pub(super) fn names(&self, kind: Kind) -> &BTreeSet<Bytes> {
+    pub(super) fn names(&self, kind: SubscriptionKind) -> &BTreeSet<Bytes> {
         match kind {
-            Kind::Channel => &self.channels,
-            Kind::Pattern => &self.patterns,
+            SubscriptionKind::Channel => &self.channels,
+            SubscriptionKind::Pattern => &self.patterns,
         }
     }
 
-    fn names_mut(&mut self, kind: Kind) -> &mut BTreeSet<Bytes> {
+    fn names_mut(&mut self, kind: SubscriptionKind) -> &mut BTreeSet<Bytes> {
         match kind {
-            Kind::Channel => &mut self.channels,
-            Kind::Pattern => &mut self.patterns,
+            SubscriptionKind::Channel => &mut self.channels,
+            SubscriptionKind::Pattern => &mut self.patterns,
         }
     }
 
@@ -383,21 +383,21 @@ impl Session {
 
     /// Returns the switch filter for this connection. Sentinel-aware proxies disconnect on an
     /// unexpected message, so they get only the groups they know.
-    fn filter(&self) -> Filter {
+    fn filter(&self) -> SwitchFilter {
         match self.listener_mode {
-            ListenerMode::Default if self.subscribes_as_old_proxy() => Filter::BySignature,
-            ListenerMode::Default | ListenerMode::StrictSentinel => Filter::Nothing,
-            ListenerMode::LegacyProxy => Filter::Always,
+            ListenerMode::Default if self.subscribes_as_legacy_proxy() => SwitchFilter::BySignature,
+            ListenerMode::Default | ListenerMode::StrictSentinel => SwitchFilter::Nothing,
+            ListenerMode::LegacyProxy => SwitchFilter::Always,
         }
     }
 
     /// Whether the subscriptions match a Sentinel-aware proxy: only the pattern `+switch-master`.
-    pub(super) fn subscribes_as_old_proxy(&self) -> bool {
+    pub(super) fn subscribes_as_legacy_proxy(&self) -> bool {
         self.subscriptions() == 1 && self.patterns.contains(SWITCH_CHANNEL.as_bytes())
     }
 
     /// Builds one frame per matching subscription.
-    fn frames(&self, event: &Published) -> Option<Reply> {
+    fn frames(&self, event: &RenderedEvent) -> Option<Reply> {
         let channel = event.channel.as_bytes();
         // Nothing is copied: an event goes to thousands.
         let bulk = |text: &'static str| Reply::Bulk(Bytes::from_static(text.as_bytes()));
@@ -438,11 +438,15 @@ mod tests {
         let mut session = session();
         for number in 0..SUBSCRIPTIONS_MAX {
             session
-                .subscribe(Kind::Channel, &Bytes::from(number.to_string()))
+                .subscribe(SubscriptionKind::Channel, &Bytes::from(number.to_string()))
                 .unwrap();
         }
-        assert!(session.subscribe(Kind::Pattern, &Bytes::from("one-more")).is_err());
-        session.subscribe(Kind::Channel, &Bytes::from("0")).unwrap();
+        assert!(
+            session
+                .subscribe(SubscriptionKind::Pattern, &Bytes::from("one-more"))
+                .is_err()
+        );
+        session.subscribe(SubscriptionKind::Channel, &Bytes::from("0")).unwrap();
         assert_eq!(session.subscriptions(), SUBSCRIPTIONS_MAX);
     }
 
@@ -450,8 +454,11 @@ mod tests {
     fn the_bytes_of_subscriptions_are_bounded() {
         let mut session = session();
         session
-            .subscribe(Kind::Pattern, &Bytes::from(vec![b'a'; SUBSCRIPTION_BYTES_MAX]))
+            .subscribe(
+                SubscriptionKind::Pattern,
+                &Bytes::from(vec![b'a'; SUBSCRIPTION_BYTES_MAX]),
+            )
             .unwrap();
-        assert!(session.subscribe(Kind::Channel, &Bytes::from("b")).is_err());
+        assert!(session.subscribe(SubscriptionKind::Channel, &Bytes::from("b")).is_err());
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cfgserver_model::Setting;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::settings::{self, Kind, Row};
+use cfgserver_model::settings::{self, SettingSpec, SettingValueKind};
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::client::parse_unsigned;
@@ -27,13 +27,21 @@ pub(super) fn parse(view: &View<'_>, mut words: &[Bytes]) -> Result<Vec<Setting>
 
 /// Parses one setting and returns it with the remaining arguments. `option` is its name as the
 /// client wrote it.
-fn read<'a>(view: &View<'_>, row: &Row, option: &[u8], values: &'a [Bytes]) -> Result<(Setting, &'a [Bytes]), Reply> {
+fn read<'a>(
+    view: &View<'_>,
+    row: &SettingSpec,
+    option: &[u8],
+    values: &'a [Bytes],
+) -> Result<(Setting, &'a [Bytes]), Reply> {
     let [value, rest @ ..] = values else {
         return Err(errors::unknown_option("SET", option));
     };
     let wrong = || errors::wrong_value(value, "SET", option);
     // A text may be this word, and is taken back by CFG INHERIT only.
-    let has_words = !matches!(row.kind, Kind::Text(_) | Kind::Program { .. } | Kind::Renamed);
+    let has_words = !matches!(
+        row.kind,
+        SettingValueKind::Text(_) | SettingValueKind::Program { .. } | SettingValueKind::Renamed
+    );
     if has_words && value.eq_ignore_ascii_case(settings::INHERIT.as_bytes()) {
         return Ok((Setting::Inherit(row.name.into()), rest));
     }
@@ -42,28 +50,28 @@ fn read<'a>(view: &View<'_>, row: &Row, option: &[u8], values: &'a [Bytes]) -> R
         number.ok_or_else(wrong)
     };
     let setting = match &row.kind {
-        Kind::Ms { least, set } => match number(1.min(*least))? {
+        SettingValueKind::Ms { least, set } => match number(1.min(*least))? {
             ms if ms < *least => return Err(errors::too_few_ms(value, "SET", option)),
             ms => set(ms),
         },
-        Kind::MsOrNever(set) if value.eq_ignore_ascii_case(settings::NEVER.as_bytes()) => set(None),
-        Kind::MsOrNever(set) => set(Some(number(0)?)),
-        Kind::Count(set) => set(u32::try_from(number(1)?).map_err(|_| wrong())?),
-        Kind::Text(set) => set(String::from_utf8(value.to_vec()).map_err(|_| wrong())?),
-        Kind::Choice(words) => {
+        SettingValueKind::MsOrNever(set) if value.eq_ignore_ascii_case(settings::NEVER.as_bytes()) => set(None),
+        SettingValueKind::MsOrNever(set) => set(Some(number(0)?)),
+        SettingValueKind::Count(set) => set(u32::try_from(number(1)?).map_err(|_| wrong())?),
+        SettingValueKind::Text(set) => set(String::from_utf8(value.to_vec()).map_err(|_| wrong())?),
+        SettingValueKind::Choice(words) => {
             let chosen = words
                 .iter()
                 .find(|(word, _)| value.eq_ignore_ascii_case(word.as_bytes()));
             chosen.map(|(_, setting)| setting.clone()).ok_or_else(wrong)?
         }
-        Kind::Program { set, missing } => set(program(view, option, value, missing)?),
-        Kind::Renamed => {
+        SettingValueKind::Program { set, missing } => set(program(view, option, value, missing)?),
+        SettingValueKind::Renamed => {
             let [command, to, rest @ ..] = values else {
                 return Err(errors::unknown_option("SET", option));
             };
             return Ok((rename(option, command, to)?, rest));
         }
-        Kind::Automatic => return maintenance::parse(view, option, values),
+        SettingValueKind::Automatic => return maintenance::parse(view, option, values),
     };
     Ok((setting, rest))
 }

@@ -56,7 +56,7 @@ type Handler = fn(&mut Session, &View<'_>, &[Bytes]) -> Result<Effect, Reply>;
 
 /// The scope of the state that a command modifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Changes {
+pub enum ChangeScope {
     /// At most the connection's own settings.
     Nothing,
     /// The connection's authenticated user.
@@ -106,7 +106,7 @@ pub struct Spec {
     pub while_subscribed: bool,
     /// The command never changes the connection's CLIENT LIST line, so that need not be rebuilt.
     /// Set for high-volume commands.
-    pub leaves_session: bool,
+    pub keeps_list_line: bool,
     /// The reply depends on which nodes are up, so the command waits until every node has replied
     /// or counts as unreachable.
     pub counts_nodes: bool,
@@ -118,7 +118,7 @@ pub struct Spec {
     /// legacy proxy port, which has no authentication.
     pub is_private: bool,
     /// Returns what the command modifies with these arguments, apart from connection settings.
-    pub changes: fn(&[Bytes]) -> Changes,
+    pub changes: fn(&[Bytes]) -> ChangeScope,
     pub channel_arguments: ChannelArguments,
     pub(super) run: Run,
 }
@@ -232,11 +232,11 @@ pub(super) fn find(args: &[Bytes], last: Option<&'static Spec>) -> Result<&'stat
 
 /// Whether CLIENT PAUSE WRITE suspends this request.
 pub fn is_replicated(request: &Request) -> bool {
-    by_words(&request.0).is_some_and(|spec| spec.is_replicated)
+    by_args(&request.0).is_some_and(|spec| spec.is_replicated)
 }
 
 /// Finds a request's table entry without checking arity.
-pub(super) fn by_words(words: &[Bytes]) -> Option<&'static Spec> {
+pub(super) fn by_args(words: &[Bytes]) -> Option<&'static Spec> {
     let top = named(table(), words.first()?)?;
     match words.get(1) {
         Some(subcommand) if !top.subcommands.is_empty() => named(top.subcommands, subcommand),

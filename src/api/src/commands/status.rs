@@ -12,9 +12,10 @@ use crate::commands::changes::hosts;
 use crate::commands::pools::named;
 use crate::commands::redis_cluster::cluster_named;
 use crate::commands::sentinel_read::known_group;
-use crate::commands::{Effect, Session, Survey};
+use crate::commands::{DeferredReply, Effect, Session};
 use crate::status::{
-    FleetStatus, GroupFilter, GroupList, GroupStatus, LoadOf, Only, RedisClusterStatus, Sources, Whole,
+    DocumentKind, FleetStatus, GroupFilter, GroupList, GroupStateFilter, GroupStatus, LoadScope, RedisClusterStatus,
+    StatusInput,
 };
 use crate::view::{ListenerMode, View};
 
@@ -23,23 +24,23 @@ pub(super) fn status(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
     // The port for old proxies asks for no login, and tells nothing of users.
     let names_users = session.listener_mode() != ListenerMode::LegacyProxy;
     Ok(match &args[2..] {
-        [] => fleet(names_users, Whole::Fleet),
+        [] => fleet(names_users, DocumentKind::Fleet),
         [kind, rows] if kind.eq_ignore_ascii_case(b"rows") => {
             let rows = std::str::from_utf8(rows).ok().and_then(|rows| rows.parse().ok());
-            fleet(names_users, Whole::FirstRows(rows.ok_or_else(wrong_shape)?))
+            fleet(names_users, DocumentKind::FirstRows(rows.ok_or_else(wrong_shape)?))
         }
         [kind, picture] if kind.eq_ignore_ascii_case(b"map") => {
             let picture = String::from_utf8_lossy(picture).into_owned();
-            Effect::Survey(Box::new(move |view: &View<'_>| {
+            Effect::Deferred(Box::new(move |view: &View<'_>| {
                 let mut text = String::new();
                 view.knowledge
-                    .map(&mut |map, verdicts| text = map.since(&sources(view), verdicts, &picture));
+                    .map(&mut |map, verdicts| text = map.changes_since(&sources(view), verdicts, &picture));
                 Reply::Bulk(text.into())
             }))
         }
         [kind, of @ ..] if kind.eq_ignore_ascii_case(b"load") && !of.is_empty() => {
             let of = load_of(view, of)?;
-            Effect::Survey(Box::new(move |view: &View<'_>| {
+            Effect::Deferred(Box::new(move |view: &View<'_>| {
                 let mut text = String::new();
                 view.knowledge
                     .loads(&mut |loads| text = document(&loads.report(&sources(view), &of)));
@@ -48,7 +49,7 @@ pub(super) fn status(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
         }
         [name] if cluster_named(view, name).is_some() => {
             let name = name.clone();
-            Effect::Survey(Box::new(move |view: &View<'_>| match cluster_named(view, &name) {
+            Effect::Deferred(Box::new(move |view: &View<'_>| match cluster_named(view, &name) {
                 Some(cluster) => Reply::bulk(document(&RedisClusterStatus::new(&sources(view), cluster))),
                 None => Reply::error(errors::NO_SUCH_REDIS_CLUSTER),
             }))
@@ -61,12 +62,12 @@ pub(super) fn status(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
                     Ok(group) => Reply::bulk(document(&GroupStatus::new(&sources(view), &group))),
                     Err(refusal) => refusal,
                 }),
-                whole: Whole::Group,
+                whole: DocumentKind::Group,
             }
         }
         [kind, what] => {
             let shared = shared(view, kind, what)?;
-            Effect::Survey(Box::new(move |view: &View<'_>| {
+            Effect::Deferred(Box::new(move |view: &View<'_>| {
                 let mut list = GroupList::new(&sources(view), &shared);
                 if let GroupFilter::Pool(name) = &shared
                     && let Some(pool) = view.state.pool(name.as_str())
@@ -77,18 +78,18 @@ pub(super) fn status(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
                 Reply::bulk(document(&list))
             }))
         }
-        _ => return Err(errors::subcommand_shape("CFG", &args[1])),
+        _ => return Err(errors::subcommand_syntax("CFG", &args[1])),
     })
 }
 
 fn wrong_shape() -> Reply {
-    errors::subcommand_shape("CFG", b"STATUS")
+    errors::subcommand_syntax("CFG", b"STATUS")
 }
 
-fn fleet(names_users: bool, whole: Whole) -> Effect {
+fn fleet(names_users: bool, whole: DocumentKind) -> Effect {
     let made = Box::new(move |view: &View<'_>| {
-        let sources = Sources {
-            names_users,
+        let sources = StatusInput {
+            shows_user_names: names_users,
             ..sources(view)
         };
         let make = || document(&FleetStatus::new(&sources));
@@ -98,7 +99,7 @@ fn fleet(names_users: bool, whole: Whole) -> Effect {
 }
 
 /// Parses `FLEET`, or `GROUP`, `POOL`, `HOST`, `ZONE` or `REGION` with a name.
-fn load_of(view: &View<'_>, words: &[Bytes]) -> Result<LoadOf, Reply> {
+fn load_of(view: &View<'_>, words: &[Bytes]) -> Result<LoadScope, Reply> {
     let text = |name: &Bytes| String::from_utf8_lossy(name).into_owned();
     let one_of = |known: Vec<&str>, name: &Bytes| match text(name) {
         name if known.contains(&name.as_str()) => Ok(name),
@@ -106,22 +107,22 @@ fn load_of(view: &View<'_>, words: &[Bytes]) -> Result<LoadOf, Reply> {
     };
     let (kind, name) = words.split_first().ok_or_else(wrong_shape)?;
     Ok(match (kind.to_ascii_lowercase().as_slice(), name) {
-        (b"fleet", []) => LoadOf::Fleet,
-        (b"group", [name]) if cluster_named(view, name).is_some() => LoadOf::Group(text(name)),
-        (b"group", [name]) => LoadOf::Group(known_group(view, name)?.name.to_string()),
-        (b"pool", [name]) => LoadOf::Pool(named(view, name)?),
-        (b"host", [name]) => LoadOf::Hosts(hosts(view, name)?),
-        (b"zone", [name]) => LoadOf::Zone(one_of(Zones::of(&view.state).names().collect(), name)?),
+        (b"fleet", []) => LoadScope::Fleet,
+        (b"group", [name]) if cluster_named(view, name).is_some() => LoadScope::Group(text(name)),
+        (b"group", [name]) => LoadScope::Group(known_group(view, name)?.name.to_string()),
+        (b"pool", [name]) => LoadScope::Pool(named(view, name)?),
+        (b"host", [name]) => LoadScope::Hosts(hosts(view, name)?),
+        (b"zone", [name]) => LoadScope::Zone(one_of(Zones::of(&view.state).names().collect(), name)?),
         (b"region", [name]) => {
             let regions = Regions::of(&view.state).into_iter().flat_map(Regions::names);
-            LoadOf::Region(one_of(regions.collect(), name)?)
+            LoadScope::Region(one_of(regions.collect(), name)?)
         }
         _ => return Err(wrong_shape()),
     })
 }
 
 /// Returns a job that adds a sample to the load time series.
-pub fn sample_load() -> Survey {
+pub fn sample_load() -> DeferredReply {
     Box::new(|view: &View<'_>| {
         view.knowledge.loads(&mut |loads| loads.sample(&sources(view)));
         Reply::OK
@@ -133,7 +134,7 @@ fn shared(view: &View<'_>, kind: &[u8], what: &[u8]) -> Result<GroupFilter, Repl
         b"find" => Ok(GroupFilter::Text(String::from_utf8_lossy(what).to_lowercase())),
         b"host" => hosts(view, what).map(GroupFilter::Hosts),
         b"pool" => named(view, what).map(|pool| GroupFilter::Pool(pool.name.clone())),
-        b"only" => Only::named(what)
+        b"only" => GroupStateFilter::parse(what)
             .map(GroupFilter::Only)
             .ok_or_else(|| Reply::error(errors::UNKNOWN_STATE)),
         _ => Err(wrong_shape()),
@@ -141,14 +142,14 @@ fn shared(view: &View<'_>, kind: &[u8], what: &[u8]) -> Result<GroupFilter, Repl
 }
 
 /// Collects the inputs for a status snapshot from a view.
-pub(super) fn sources<'a>(view: &'a View<'_>) -> Sources<'a> {
-    Sources {
+pub(super) fn sources<'a>(view: &'a View<'_>) -> StatusInput<'a> {
+    StatusInput {
         state: &view.state,
         sightings: view.knowledge,
         node: view.node,
         now: view.now,
         times: view.state.times(view.times),
-        names_users: true,
+        shows_user_names: true,
     }
 }
 

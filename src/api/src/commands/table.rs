@@ -14,7 +14,7 @@ use cfgserver_state::sentinel::errors;
 
 use crate::commands::sent_addresses::ListKind;
 use crate::commands::spec::Run::{List, Plain};
-use crate::commands::spec::{Changes, ChannelArguments, Spec};
+use crate::commands::spec::{ChangeScope, ChannelArguments, Spec};
 use crate::commands::{Effect, Session, connection, info, node as this_node, publish, pubsub, sentinel_read};
 use crate::view::View;
 
@@ -29,20 +29,20 @@ fn container_only(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effec
     Err(errors::unknown_subcommand(&container.unwrap_or_default(), subcommand))
 }
 
-fn nothing(_: &[Bytes]) -> Changes {
-    Changes::Nothing
+fn nothing(_: &[Bytes]) -> ChangeScope {
+    ChangeScope::Nothing
 }
 
-fn login(_: &[Bytes]) -> Changes {
-    Changes::Login
+fn login(_: &[Bytes]) -> ChangeScope {
+    ChangeScope::Login
 }
 
-fn node(_: &[Bytes]) -> Changes {
-    Changes::Node
+fn node(_: &[Bytes]) -> ChangeScope {
+    ChangeScope::Node
 }
 
-fn cluster(_: &[Bytes]) -> Changes {
-    Changes::Cluster
+fn cluster(_: &[Bytes]) -> ChangeScope {
+    ChangeScope::Cluster
 }
 
 /// Fills in each missing arity from the entry's usage string.
@@ -97,7 +97,7 @@ const ROW: Spec = Spec {
     subcommands: &[],
     may_run_early: false,
     while_subscribed: false,
-    leaves_session: false,
+    keeps_list_line: false,
     counts_nodes: false,
     is_replicated: false,
     keeps_caching: false,
@@ -130,7 +130,7 @@ static TABLE: &[Spec] = &counted([
         usage: "[<message>]",
         summary: "Answers PONG, or its argument.",
         while_subscribed: true,
-        leaves_session: true,
+        keeps_list_line: true,
         run: Plain(connection::ping),
         ..EARLY_ROW
     },
@@ -221,7 +221,7 @@ static TABLE: &[Spec] = &counted([
         usage: "[<section> ...]",
         summary: "Facts about this node, by section.",
         group: "server",
-        leaves_session: true,
+        keeps_list_line: true,
         run: List(ListKind::Info, info::info),
         ..EARLY_ROW
     },
@@ -232,7 +232,7 @@ static TABLE: &[Spec] = &counted([
         summary: "Says that this is a Sentinel, and the names of its groups.",
         since: "2.8.12",
         group: "server",
-        leaves_session: true,
+        keeps_list_line: true,
         run: Plain(sentinel_read::role),
         ..ROW
     },

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cfgserver_model::pools::{Pool, PoolName, PoolServer, Sides};
+use cfgserver_model::pools::{JoinedPoolRouting, Pool, PoolName, PoolServer};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Age, Revision};
+use cfgserver_model::{DurationMs, Revision};
 use cfgserver_state::Regions;
-use cfgserver_state::proxies::SeenProxy;
+use cfgserver_state::proxies::ObservedProxy;
 use cfgserver_state::sentinel::errors;
 
 use crate::commands::client::parse_unsigned;
@@ -19,9 +19,9 @@ use crate::commands::{Effect, Session};
 use crate::view::View;
 
 /// Time after a node starts within which every proxy's agent reports.
-const REPORTED_MS: Age = 75_000;
+const REPORTED_MS: DurationMs = 75_000;
 /// The version sent by a client that has no document yet.
-const NOTHING: Revision = 0;
+const NO_VERSION: Revision = 0;
 
 pub(super) fn topology(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     if view.node.cut_off {
@@ -33,7 +33,7 @@ pub(super) fn topology(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Resu
 
 fn reply(view: &View<'_>, args: &[Bytes]) -> Result<Reply, Reply> {
     match &args[2..] {
-        [] => Ok(list(view, NOTHING)),
+        [] => Ok(list(view, NO_VERSION)),
         [since, version] if is(since, "since") => Ok(list(view, parse_version(version)?)),
         [pool] => document(view, pool, None),
         [name, word] if is(word, "sides") => sides(view, name),
@@ -42,7 +42,7 @@ fn reply(view: &View<'_>, args: &[Bytes]) -> Result<Reply, Reply> {
             let known = (parse_version(version)?, Some(parse_version(reads_version)?));
             document(view, pool, Some(known))
         }
-        _ => Err(errors::subcommand_shape("CFG", &args[1])),
+        _ => Err(errors::subcommand_syntax("CFG", &args[1])),
     }
 }
 
@@ -53,7 +53,7 @@ fn sides(view: &View<'_>, name: &[u8]) -> Result<Reply, Reply> {
     let (joined, regions) = joined
         .zip(Regions::of(&view.state))
         .ok_or(Reply::error(errors::NO_SUCH_POOL))?;
-    let sides = Sides {
+    let sides = JoinedPoolRouting {
         pools: joined.regions.clone().into_iter().zip(joined.pools.clone()).collect(),
         regions: regions.networks().collect(),
     };
@@ -75,8 +75,8 @@ fn document(view: &View<'_>, name: &[u8], known: Option<(Revision, Option<Revisi
     if !is_proven(view, &pool) {
         return Err(Reply::error(errors::LOADING));
     }
-    if is_outrun(view, &pool, known.map_or(NOTHING, |(version, _)| version)) {
-        return Err(Reply::error(errors::OUTRUN));
+    if is_outrun(view, &pool, known.map_or(NO_VERSION, |(version, _)| version)) {
+        return Err(Reply::error(errors::RING_AHEAD_OF_BACKUP));
     }
     let is_known = known.is_some_and(|(version, reads)| {
         let reads_are_known = reads.is_none_or(|reads| pool.readable.version <= reads);
@@ -108,11 +108,11 @@ fn is_outrun(view: &View<'_>, pool: &Pool, known: Revision) -> bool {
     let proxies = view.knowledge.proxies(view.now);
     // An agent that was restarted does not name the version that its proxy runs. Soon it reports that.
     let is_known = proxies.iter().any(|proxy| proxy.report.pools.contains_key(&pool.name));
-    let is_early = known == NOTHING && !is_known && view.now.since(view.node.started) < REPORTED_MS;
+    let is_early = known == NO_VERSION && !is_known && view.now.since(view.node.started) < REPORTED_MS;
     // Another ring is recognised by the report of the proxy.
-    let has_reported = |proxy: &SeenProxy| proxy.report.pools.get(&pool.name) == Some(&known);
-    let is_unknown = state.has_forgotten(pool, known) && !proxies.iter().any(has_reported);
-    is_early || is_unknown || proxies.iter().any(|proxy| proxy.report.outruns(state, pool))
+    let has_reported = |proxy: &ObservedProxy| proxy.report.pools.get(&pool.name) == Some(&known);
+    let is_unknown = state.is_version_lost(pool, known) && !proxies.iter().any(has_reported);
+    is_early || is_unknown || proxies.iter().any(|proxy| proxy.report.is_ahead_of_backup(state, pool))
 }
 
 /// Lists the versions of the pools that are newer than `since`.

@@ -25,13 +25,13 @@ pub struct HttpRequest {
     /// Path and query as they were sent.
     pub target: String,
     /// User name and password from Basic authentication.
-    pub login: Option<(Bytes, Bytes)>,
+    pub credentials: Option<(Bytes, Bytes)>,
     /// The client may send another request on the same connection.
-    pub keeps_open: bool,
+    pub keep_alive: bool,
     /// The client prefers HTML to plain text, as browsers do.
     pub prefers_html: bool,
     /// The client accepts gzip-compressed responses.
-    pub takes_gzip: bool,
+    pub accepts_gzip: bool,
 }
 
 impl HttpRequest {
@@ -52,7 +52,7 @@ impl HttpRequest {
         let method = match head.method {
             Some("GET") => Method::Get,
             Some("HEAD") => Method::Head,
-            _ => return Err(HttpResponse::read_only().to(head.path.unwrap_or_default())),
+            _ => return Err(HttpResponse::read_only().formatted_for(head.path.unwrap_or_default())),
         };
         let find = |name: &str| {
             let mut headers = head.headers.iter();
@@ -67,10 +67,10 @@ impl HttpRequest {
         let request = Self {
             method,
             target: head.path.unwrap_or_default().to_owned(),
-            login,
-            keeps_open: head.version == Some(1) && !closes,
+            credentials: login,
+            keep_alive: head.version == Some(1) && !closes,
             prefers_html: find("accept").is_some_and(|header| prefers_html(header.value)),
-            takes_gzip: find("accept-encoding").is_some_and(|header| takes_gzip(header.value)),
+            accepts_gzip: find("accept-encoding").is_some_and(|header| takes_gzip(header.value)),
         };
         input.advance(length);
         Ok(Some(request))

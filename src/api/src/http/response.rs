@@ -7,14 +7,14 @@ use bytes::Bytes;
 use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::macros::named_enum;
 use cfgserver_model::resp::Reply;
-use cfgserver_state::sentinel::errors::ReplyKind;
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
 use super::{Format, NodePage, page};
 
 /// Minimum body size for compression. Smaller bodies fit into one packet anyway.
-const COMPRESSED_FROM: usize = 1_400;
+const COMPRESS_BYTES_MIN: usize = 1_400;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpResponse {
@@ -42,12 +42,12 @@ named_enum! {
 
 impl Status {
     fn of_error(error: &str) -> Self {
-        match ReplyKind::of(error) {
-            ReplyKind::LoginRequired | ReplyKind::WrongPassword => Self::LoginRequired,
+        match ErrorReplyKind::of(error) {
+            ErrorReplyKind::LoginRequired | ErrorReplyKind::WrongPassword => Self::LoginRequired,
             // Perhaps no user has a password: a browser must not ask for one whenever a host is looked at.
-            ReplyKind::UserRequired | ReplyKind::NotPermitted => Self::Forbidden,
-            ReplyKind::Loading | ReplyKind::NoLeader | ReplyKind::OutcomeUnknown => Self::Unavailable,
-            ReplyKind::NoSuchGroup | ReplyKind::NoSuchPool | ReplyKind::NoSuchName => Self::NotFound,
+            ErrorReplyKind::UserRequired | ErrorReplyKind::NotPermitted => Self::Forbidden,
+            ErrorReplyKind::Loading | ErrorReplyKind::NoLeader | ErrorReplyKind::OutcomeUnknown => Self::Unavailable,
+            ErrorReplyKind::NoSuchGroup | ErrorReplyKind::NoSuchPool | ErrorReplyKind::NoSuchName => Self::NotFound,
             _ => Self::BadRequest,
         }
     }
@@ -91,12 +91,12 @@ impl HttpResponse {
     /// [probes](NodePage::is_for_probes).
     pub fn only_probes(target: &str, reason: &str) -> Self {
         let text = format!("{reason}; only /live, /ready and /leader do without");
-        Self::text(Status::Forbidden, text).to(target)
+        Self::text(Status::Forbidden, text).formatted_for(target)
     }
 
     /// Converts an error to the format expected at `target`: JSON under `/v1`.
     #[must_use]
-    pub(super) fn to(self, target: &str) -> Self {
+    pub(super) fn formatted_for(self, target: &str) -> Self {
         let is_for_programs = target
             .strip_prefix("/v1")
             .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']));
@@ -113,7 +113,7 @@ impl HttpResponse {
     }
 
     /// Returns the response for a page that depends only on the node's status.
-    pub fn of_node(page: NodePage, node: &NodeStatus) -> Self {
+    pub fn for_node_page(page: NodePage, node: &NodeStatus) -> Self {
         let (is_so, yes, no) = match page {
             NodePage::Index => (true, NodePage::INDEX, ""),
             NodePage::Live => (true, "live", ""),
@@ -131,7 +131,7 @@ impl HttpResponse {
     }
 
     /// Converts a RESP reply to an HTTP response.
-    pub fn of_reply(reply: Reply, format: Format) -> Self {
+    pub fn from_reply(reply: Reply, format: Format) -> Self {
         let (status, text) = match reply {
             Reply::Bulk(body) => return Self::new(Status::Ok, format, body),
             Reply::Error(error) => (Status::of_error(&error), error),
@@ -145,7 +145,7 @@ impl HttpResponse {
 
     /// Turns a 403 into a 401, so that a browser that sent no credentials prompts for them.
     #[must_use]
-    pub fn asking_for_login(mut self) -> Self {
+    pub fn with_auth_challenge(mut self) -> Self {
         if self.status == Status::Forbidden {
             self.status = Status::LoginRequired;
         }
@@ -155,7 +155,7 @@ impl HttpResponse {
     /// Gzips the body if it is large enough to benefit.
     #[must_use]
     pub fn compressed(mut self) -> Self {
-        if self.body.len() < COMPRESSED_FROM {
+        if self.body.len() < COMPRESS_BYTES_MIN {
             return self;
         }
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());

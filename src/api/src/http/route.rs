@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cfgserver_model::resp::Request;
 
 use super::HttpResponse;
-use crate::status::Whole;
+use crate::status::DocumentKind;
 
 /// The content type of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,9 +41,9 @@ pub enum NodePage {
 pub enum Route {
     Node(NodePage),
     /// Dispatch this RESP command and return its reply.
-    Ask(Request, Format),
+    Command(Request, Format),
     /// Dispatch this RESP command, and complete its document with follow-up requests.
-    AskAll(Request, Whole),
+    Document(Request, DocumentKind),
     /// A static file of the web UI.
     File(HttpResponse),
 }
@@ -83,8 +83,8 @@ impl Route {
     ///
     /// # Errors
     /// The response to an unknown path or an invalid query.
-    pub fn of(target: &str) -> Result<Self, HttpResponse> {
-        Self::find(target).map_err(|response| response.to(target))
+    pub fn resolve(target: &str) -> Result<Self, HttpResponse> {
+        Self::find(target).map_err(|response| response.formatted_for(target))
     }
 
     fn find(target: &str) -> Result<Self, HttpResponse> {
@@ -100,14 +100,17 @@ impl Route {
             [b"ready"] => return Ok(Self::Node(NodePage::Ready)),
             [b"leader"] => return Ok(Self::Node(NodePage::Leader)),
             [b"manual", b"trouble"] => return Ok(Self::Node(NodePage::Trouble)),
-            [b"metrics"] => return Ok(Self::Ask(request(&[b"CFG", b"METRICS"]), Format::Metrics)),
+            [b"metrics"] => return Ok(Self::Command(request(&[b"CFG", b"METRICS"]), Format::Metrics)),
             [b"page", version, name] => return HttpResponse::page_file(version, name).map(Self::File),
             [b"v1", b"status"] => return status(query),
             [b"v1", b"map"] => vec![b"CFG", b"STATUS", b"MAP", b""],
             [b"v1", b"map", picture] => vec![b"CFG", b"STATUS", b"MAP", picture],
             [b"v1", b"load"] => return load(query),
             [b"v1", b"status", group] => {
-                return Ok(Self::AskAll(request(&[b"CFG", b"STATUS", group]), Whole::Group));
+                return Ok(Self::Document(
+                    request(&[b"CFG", b"STATUS", group]),
+                    DocumentKind::Group,
+                ));
             }
             [b"v1", b"find", text] => vec![b"CFG", b"STATUS", b"FIND", text],
             [b"v1", b"hosts", host] => vec![b"CFG", b"STATUS", b"HOST", host],
@@ -116,7 +119,7 @@ impl Route {
             // CHECK comes first, so that no name of a host can swallow it.
             [b"v1", b"drain", host] => {
                 let words: [&[u8]; 6] = [b"CFG", b"DRAIN", b"CHECK", b"FOR", b"1h", host];
-                return Ok(Self::AskAll(request(&words), Whole::Drain));
+                return Ok(Self::Document(request(&words), DocumentKind::Drain));
             }
             [b"v1", b"changes"] => vec![b"CFG", b"CHANGES", b"JSON"],
             [b"v1", b"changes", group] => vec![b"CFG", b"CHANGES", b"JSON", group],
@@ -129,7 +132,7 @@ impl Route {
             }
             _ => return Err(HttpResponse::not_found()),
         };
-        Ok(Self::Ask(request(&words), Format::Json))
+        Ok(Self::Command(request(&words), Format::Json))
     }
 }
 
@@ -158,19 +161,19 @@ fn value_in(query: &str, option: &str) -> Result<Option<Bytes>, HttpResponse> {
 
 fn status(query: &str) -> Result<Route, HttpResponse> {
     let Some(rows) = value_in(query, "rows")? else {
-        return Ok(Route::AskAll(request(&[b"CFG", b"STATUS"]), Whole::Fleet));
+        return Ok(Route::Document(request(&[b"CFG", b"STATUS"]), DocumentKind::Fleet));
     };
     let number = std::str::from_utf8(&rows).ok().and_then(|rows| rows.parse().ok());
     let number = number.ok_or_else(|| HttpResponse::bad_request("rows must be a number".to_owned()))?;
-    Ok(Route::AskAll(
+    Ok(Route::Document(
         request(&[b"CFG", b"STATUS", b"ROWS", &rows]),
-        Whole::FirstRows(number),
+        DocumentKind::FirstRows(number),
     ))
 }
 
 fn load(query: &str) -> Result<Route, HttpResponse> {
     let ask = |of: &[&[u8]]| {
-        Ok(Route::Ask(
+        Ok(Route::Command(
             request(&[&[b"CFG".as_slice(), b"STATUS", b"LOAD"], of].concat()),
             Format::Json,
         ))

@@ -3,7 +3,7 @@ use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors;
 
 use super::*;
-use crate::status::Whole;
+use crate::status::DocumentKind;
 
 fn taken(text: &str) -> Result<Option<HttpRequest>, HttpResponse> {
     HttpRequest::take(&mut text.into())
@@ -18,13 +18,13 @@ fn a_request_is_taken_when_it_is_complete_and_the_next_one_stays() {
     let mut input = BytesMut::from(&*(text.to_owned() + "HEAD / HTTP/1.0\r\n\r\nmore"));
     let first = HttpRequest::take(&mut input).unwrap().unwrap();
     assert_eq!(
-        (first.target.as_str(), first.method, first.keeps_open),
+        (first.target.as_str(), first.method, first.keep_alive),
         ("/metrics", Method::Get, true)
     );
-    assert_eq!(first.login, Some((Bytes::from("a"), Bytes::from("b:c"))));
+    assert_eq!(first.credentials, Some((Bytes::from("a"), Bytes::from("b:c"))));
     let second = HttpRequest::take(&mut input).unwrap().unwrap();
     assert_eq!(
-        (second.method, second.keeps_open, second.login),
+        (second.method, second.keep_alive, second.credentials),
         (Method::Head, false, None)
     );
     assert_eq!(&input[..], b"more");
@@ -50,30 +50,30 @@ fn a_path_is_a_request_of_a_client() {
         ("/v1/load?zone=a%20b", "CFG STATUS LOAD zone a b"),
         ("/v1/groups/no-pool", "CFG STATUS ONLY no-pool"),
     ] {
-        let Ok(Route::Ask(request, _)) = Route::of(target) else {
+        let Ok(Route::Command(request, _)) = Route::resolve(target) else {
             panic!("{target}");
         };
         assert_eq!(request.0.join(&b' '), words.as_bytes(), "{target}");
     }
     for (target, words, expected) in [
-        ("/v1/status", "CFG STATUS", Whole::Fleet),
-        ("/v1/status?rows=3", "CFG STATUS ROWS 3", Whole::FirstRows(3)),
-        ("/v1/status/a%20b", "CFG STATUS a b", Whole::Group),
+        ("/v1/status", "CFG STATUS", DocumentKind::Fleet),
+        ("/v1/status?rows=3", "CFG STATUS ROWS 3", DocumentKind::FirstRows(3)),
+        ("/v1/status/a%20b", "CFG STATUS a b", DocumentKind::Group),
         // Browsers and proxies take dots in a path for folders.
-        ("/v1/status?group=..", "CFG STATUS ..", Whole::Group),
+        ("/v1/status?group=..", "CFG STATUS ..", DocumentKind::Group),
         // Whatever the host is called, it is only a check.
-        ("/v1/drain/partly", "CFG DRAIN CHECK FOR 1h partly", Whole::Drain),
+        ("/v1/drain/partly", "CFG DRAIN CHECK FOR 1h partly", DocumentKind::Drain),
     ] {
-        let Ok(Route::AskAll(request, whole)) = Route::of(target) else {
+        let Ok(Route::Document(request, whole)) = Route::resolve(target) else {
             panic!("{target}");
         };
         assert_eq!((request.0.join(&b' '), whole), (words.into(), expected), "{target}");
     }
     for target in ["/v1/load?colour=red", "/v1/status?rows=all"] {
-        assert!(Route::of(target).is_err(), "{target}");
+        assert!(Route::resolve(target).is_err(), "{target}");
     }
     for target in ["", "*", "/live/", "/v2/status", "/v1/history/a/b", "/%zz", "/%"] {
-        assert!(Route::of(target).is_err(), "{target}");
+        assert!(Route::resolve(target).is_err(), "{target}");
     }
 }
 
@@ -105,13 +105,13 @@ fn browsers_get_a_page_whose_files_are_of_one_version() {
     let paths: Vec<&str> = body.split('"').filter(|text| text.starts_with("page/")).collect();
     assert_eq!(paths.len(), 4, "{body}");
     for path in paths {
-        let Ok(Route::File(file)) = Route::of(&format!("/{path}")) else {
+        let Ok(Route::File(file)) = Route::resolve(&format!("/{path}")) else {
             panic!("{path}");
         };
         assert!(!file.into_body().is_empty());
         let (folder, name) = path.rsplit_once('/').unwrap();
         for other in [format!("/{folder}/other.js"), format!("/page/00000000/{name}")] {
-            assert!(Route::of(&other).is_err(), "{other}");
+            assert!(Route::resolve(&other).is_err(), "{other}");
         }
     }
 }
@@ -131,7 +131,7 @@ fn errors_get_the_status_that_clients_of_http_know() {
         ("ERR No instance has the host name 'x': an IP", "404"),
         ("ERR else", "400"),
     ] {
-        let response = HttpResponse::of_reply(Reply::error(error), Format::Json);
+        let response = HttpResponse::from_reply(Reply::error(error), Format::Json);
         assert!(
             response.head(true).starts_with(&format!("HTTP/1.1 {status} ")),
             "{error}"
@@ -149,7 +149,7 @@ fn programs_get_every_error_as_json() {
         ("/v1x", false),
         ("/other", false),
     ] {
-        let body = Route::of(target).unwrap_err().into_body();
+        let body = Route::resolve(target).unwrap_err().into_body();
         assert_eq!(body.starts_with(b"{\"error\":"), expected, "{target}");
     }
     for (path, expected) in [("/v1/status", true), ("/metrics", false)] {
@@ -168,7 +168,7 @@ fn long_responses_are_compressed_for_clients_that_can_read_that() {
         ("br", false),
     ] {
         let request = taken(&format!("GET / HTTP/1.1\r\nAccept-Encoding: {accepted}\r\n\r\n"));
-        assert_eq!(request.unwrap().unwrap().takes_gzip, expected, "{accepted}");
+        assert_eq!(request.unwrap().unwrap().accepts_gzip, expected, "{accepted}");
     }
     let plain = HttpResponse::trouble();
     let compressed = plain.clone().compressed();

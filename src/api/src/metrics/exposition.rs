@@ -2,11 +2,11 @@
 
 use std::fmt::{Display, Write};
 
-use cfgserver_model::{Age, Histogram};
+use cfgserver_model::{DurationMs, Histogram};
 
 /// The Prometheus metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum MetricType {
     /// Only increases, starting from zero when the node starts.
     Counter,
     /// Can increase and decrease.
@@ -29,11 +29,11 @@ pub(super) type Labels<'a> = &'a [(&'static str, &'a str)];
 
 impl Exposition {
     /// Writes a metric's HELP and TYPE lines. Call it only once per name.
-    pub(super) fn metric(&mut self, name: &'static str, kind: Kind, help: &str) -> Metric<'_> {
+    pub(super) fn metric(&mut self, name: &'static str, kind: MetricType, help: &str) -> Metric<'_> {
         let kind = match kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
-            Kind::Histogram => "histogram",
+            MetricType::Counter => "counter",
+            MetricType::Gauge => "gauge",
+            MetricType::Histogram => "histogram",
         };
         self.0
             .push_str(&format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
@@ -51,18 +51,18 @@ impl Exposition {
         label: &'static str,
         values: impl IntoIterator<Item = (&'v str, V)>,
     ) {
-        let mut metric = self.metric(name, Kind::Gauge, help);
+        let mut metric = self.metric(name, MetricType::Gauge, help);
         for (of, value) in values {
             metric.value(&[(label, of)], value);
         }
     }
 
     pub(super) fn gauge(&mut self, name: &'static str, help: &str, value: impl Display) {
-        self.metric(name, Kind::Gauge, help).value(&[], value);
+        self.metric(name, MetricType::Gauge, help).value(&[], value);
     }
 
     pub(super) fn counter(&mut self, name: &'static str, help: &str, value: u64) {
-        self.metric(name, Kind::Counter, help).value(&[], value);
+        self.metric(name, MetricType::Counter, help).value(&[], value);
     }
 
     pub(super) fn append(&mut self, other: &Self) {
@@ -126,7 +126,7 @@ fn escape(text: &mut String, value: &str) {
 }
 
 /// Formats milliseconds as seconds, without rounding.
-pub(super) fn seconds(ms: Age) -> impl Display {
+pub(super) fn seconds(ms: DurationMs) -> impl Display {
     let (whole, rest) = (ms / 1_000, ms % 1_000);
     match rest {
         0 => whole.to_string(),

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::pools::SplitStage;
 use cfgserver_relay::JoinedRow;
-use cfgserver_state::proxies::{HANGS, ProxyState, SILENT_MS, SeenProxy};
+use cfgserver_state::proxies::{AGENT_TIMEOUT_MS, HANGS_FLAG, ObservedProxy, ProxyState};
 
-use super::exposition::{Exposition, Kind};
-use crate::status::{FleetStatus, Health, InstanceCounts, RedisClusterRow, RegionRow, Sources, Survey, ZoneRow};
+use super::exposition::{Exposition, MetricType};
+use crate::status::{
+    FleetStatus, FleetSurvey, Health, InstanceCounts, RedisClusterRow, RegionRow, StatusInput, ZoneRow,
+};
 use crate::view::{LeaderView, View};
 
 /// Maximum number of zones, and of regions, that get their own series.
@@ -15,7 +17,7 @@ const ZONES_MAX: usize = 100;
 /// Maximum number of (proxy, pool) pairs that get their own series.
 const PROXY_POOLS_MAX: usize = 10_000;
 
-pub(super) fn write(text: &mut Exposition, view: &View<'_>, sources: &Sources<'_>, survey: &mut Survey<'_>) {
+pub(super) fn write(text: &mut Exposition, view: &View<'_>, sources: &StatusInput<'_>, survey: &mut FleetSurvey<'_>) {
     let led = view.knowledge.as_leader(&view.state, view.times, view.now);
     let is_leader = led.is_some();
     if let Some(LeaderView {
@@ -50,7 +52,7 @@ pub(super) fn write(text: &mut Exposition, view: &View<'_>, sources: &Sources<'_
     let help = "What needs attention, as cfgserver status shows it: things that each problem is about.";
     text.gauges("cfgserver_problems", help, "kind", problems);
     let help = "Some of the things that a problem is about.";
-    let mut metric = text.metric("cfgserver_problem_example", Kind::Gauge, help);
+    let mut metric = text.metric("cfgserver_problem_example", MetricType::Gauge, help);
     for (kind, name) in survey.examples(sources) {
         metric.value(&[("kind", kind), ("name", name)], 1);
     }
@@ -75,43 +77,51 @@ fn joined(text: &mut Exposition, rows: &[JoinedRow]) {
             .for_each(|row| metric.value(&[("joined", &row.name)], value(row)));
     };
     let help = "Pairs of groups between which no writes are passed on.";
-    put("cfgserver_joined_pairs_stopped", Kind::Gauge, help, JoinedRow::stopped);
+    put(
+        "cfgserver_joined_pairs_stopped",
+        MetricType::Gauge,
+        help,
+        JoinedRow::stopped,
+    );
     let help = "The age of the oldest write on its way to the other region, in milliseconds.";
-    put("cfgserver_joined_behind_milliseconds", Kind::Gauge, help, |row| {
+    put("cfgserver_joined_behind_milliseconds", MetricType::Gauge, help, |row| {
         row.report.behind_ms
     });
     put(
         "cfgserver_joined_keys_unsettled",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Keys that wait for a copy.",
         |row| row.report.unsettled,
     );
     let help = "When the oldest of the last comparisons of all keys ended, in seconds since 1970; 0 before the first.";
     put(
         "cfgserver_joined_compared_timestamp_seconds",
-        Kind::Gauge,
+        MetricType::Gauge,
         help,
         |row| row.report.compared_at.map_or(0, |at| at.0 / 1_000),
     );
     put(
         "cfgserver_joined_writes_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Writes that were passed on.",
         |row| row.report.writes,
     );
     let help = "Writes that have lost against younger ones, or have failed in the deciding region.";
-    put("cfgserver_joined_outdated_writes_total", Kind::Counter, help, |row| {
-        row.report.lost.iter().map(|lost| lost.writes).sum()
-    });
+    put(
+        "cfgserver_joined_outdated_writes_total",
+        MetricType::Counter,
+        help,
+        |row| row.report.lost.iter().map(|lost| lost.writes).sum(),
+    );
     put(
         "cfgserver_joined_defects_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Keys that differed without a reason.",
         |row| row.report.defects,
     );
     let mut metric = text.metric(
         "cfgserver_joined_conflicts_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Concurrent writes to one key, by command.",
     );
     for row in rows {
@@ -258,11 +268,11 @@ pub(super) fn proxies(text: &mut Exposition, view: &View<'_>) {
     let known = view.knowledge.proxies(view.now);
     let help = "Proxies that are connected to this node, or whose agents report to it.";
     let states = [ProxyState::Connected, ProxyState::Runs, ProxyState::Waits].map(ProxyState::word);
-    let states = states.into_iter().chain([HANGS, ProxyState::Fails.word()]);
-    let count = |word: &str| known.iter().filter(|proxy| proxy.report.state_word() == word).count();
+    let states = states.into_iter().chain([HANGS_FLAG, ProxyState::Fails.word()]);
+    let count = |word: &str| known.iter().filter(|proxy| proxy.report.state_label() == word).count();
     let by_state = states.map(|word| (word, count(word)));
     text.gauges("cfgserver_proxies", help, "state", by_state);
-    let is_behind = |proxy: &&SeenProxy| {
+    let is_behind = |proxy: &&ObservedProxy| {
         let mut pools = proxy.report.pools.iter();
         pools.any(|(name, version)| {
             let pool = view.state.pool(name.as_str());
@@ -273,8 +283,8 @@ pub(super) fn proxies(text: &mut Exposition, view: &View<'_>) {
     let help = "Those of them that run an old version of a pool.";
     text.gauge("cfgserver_proxies_behind", help, known.iter().filter(is_behind).count());
     let help = "What a proxy sends to the servers of a pool, if its agent reports that to this node.";
-    let mut metric = text.metric("cfgserver_proxy_requests_per_second", Kind::Gauge, help);
-    let reported = known.iter().filter(|proxy| proxy.age_ms < SILENT_MS);
+    let mut metric = text.metric("cfgserver_proxy_requests_per_second", MetricType::Gauge, help);
+    let reported = known.iter().filter(|proxy| proxy.age_ms < AGENT_TIMEOUT_MS);
     let pools = reported.flat_map(|proxy| proxy.report.requests.iter().map(|pool| (&proxy.report.address, pool)));
     for (address, (pool, requests)) in pools.take(PROXY_POOLS_MAX) {
         metric.value(&[("pool", pool.as_str()), ("proxy", address)], requests);

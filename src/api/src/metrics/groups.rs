@@ -2,7 +2,7 @@
 
 use cfgserver_model::Group;
 
-use super::exposition::{Exposition, Kind, seconds};
+use super::exposition::{Exposition, MetricType, seconds};
 use crate::status::GroupHealth;
 
 /// Maximum number of groups that get their own series. In a larger fleet, only unhealthy groups do.
@@ -18,12 +18,12 @@ pub(super) fn write(text: &mut Exposition, health: &[(&Group, GroupHealth)]) {
     // Written at the same time, so that each group is looked at once: the names of thousands are in no cache.
     let [mut primaries, mut replicas, mut switches] = [(); 3].map(|()| Exposition::default());
     let help = "Whether the primary of a group is up. Missing while the node cannot tell.";
-    let mut primary_up = primaries.metric("cfgserver_group_primary_up", Kind::Gauge, help);
+    let mut primary_up = primaries.metric("cfgserver_group_primary_up", MetricType::Gauge, help);
     let help = "Whether a replica could take over from the primary. Missing while the primary is down, or the node cannot \
                 tell.";
-    let mut replica_ready = replicas.metric("cfgserver_group_replica_ready", Kind::Gauge, help);
+    let mut replica_ready = replicas.metric("cfgserver_group_replica_ready", MetricType::Gauge, help);
     let help = "When the primary of a group changed last. Missing if it never did.";
-    let mut last_switch = switches.metric("cfgserver_group_last_switch_timestamp_seconds", Kind::Gauge, help);
+    let mut last_switch = switches.metric("cfgserver_group_last_switch_timestamp_seconds", MetricType::Gauge, help);
     for (group, health) in groups {
         let labels = [("group", group.name.as_str())];
         let (is_up, is_ready) = match health {

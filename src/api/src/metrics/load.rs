@@ -2,13 +2,13 @@
 
 use cfgserver_state::State;
 
-use super::exposition::{Exposition, Kind};
-use crate::status::{Load, Loads};
+use super::exposition::{Exposition, MetricType};
+use crate::status::{Load, LoadHistory};
 
 /// Per-group or per-host series are omitted if the fleet has more groups or hosts than this.
-const THINGS_MAX: usize = 2_000;
+const SERIES_MAX: usize = 2_000;
 
-pub(super) fn write(text: &mut Exposition, state: &State, loads: &Loads) {
+pub(super) fn write(text: &mut Exposition, state: &State, loads: &LoadHistory) {
     let mut all = vec![("fleet", String::new(), loads.of_fleet())];
     all.extend(
         state
@@ -20,15 +20,15 @@ pub(super) fn write(text: &mut Exposition, state: &State, loads: &Loads) {
             .of_redis_clusters()
             .map(|(name, load)| ("redis_cluster", name.to_string(), load)),
     );
-    if loads.of_hosts().len() <= THINGS_MAX {
+    if loads.of_hosts().len() <= SERIES_MAX {
         all.extend(loads.of_hosts().map(|(host, load)| ("host", host.to_string(), load)));
     }
-    if state.group_count() <= THINGS_MAX {
+    if state.group_count() <= SERIES_MAX {
         let groups = state.groups_by_name();
         all.extend(groups.filter_map(|group| Some(("group", group.name.to_string(), loads.of_group(group)?))));
     }
     let mut put = |name, help, value: fn(&Load) -> u64| {
-        let mut metric = text.metric(name, Kind::Gauge, help);
+        let mut metric = text.metric(name, MetricType::Gauge, help);
         for (of, name, load) in &all {
             metric.value(&[("of", of), ("name", name)], value(load));
         }

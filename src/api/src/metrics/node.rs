@@ -2,11 +2,11 @@
 
 use cfgserver_model::Timestamp;
 
-use super::exposition::{Exposition, Kind, seconds};
+use super::exposition::{Exposition, MetricType, seconds};
 use crate::view::View;
 
 pub(super) fn write(text: &mut Exposition, view: &View<'_>, started: Timestamp) {
-    let mut metric = text.metric("cfgserver_build_info", Kind::Gauge, "The version that runs.");
+    let mut metric = text.metric("cfgserver_build_info", MetricType::Gauge, "The version that runs.");
     metric.value(&[("version", env!("CARGO_PKG_VERSION"))], 1);
     let node = view.node;
     let help = "When the node was started.";
@@ -16,14 +16,14 @@ pub(super) fn write(text: &mut Exposition, view: &View<'_>, started: Timestamp) 
     let help = "Whether the node stood still lately, and so does not judge.";
     text.gauge("cfgserver_stalled", help, u8::from(node.stalled_since.is_some()));
     let help = "Free space for the data directory. Missing while it is not known.";
-    let mut metric = text.metric("cfgserver_disk_free_bytes", Kind::Gauge, help);
+    let mut metric = text.metric("cfgserver_disk_free_bytes", MetricType::Gauge, help);
     if let Some(free) = node.disk_free {
         metric.value(&[], free);
     }
     cluster(text, view);
     clients(text, view);
     let help = "How long Redis instances take to answer PING.";
-    let mut metric = text.metric("cfgserver_probe_latency_seconds", Kind::Histogram, help);
+    let mut metric = text.metric("cfgserver_probe_latency_seconds", MetricType::Histogram, help);
     metric.histogram(&[], &node.probe_latency);
     let help = "Scripts that run or wait.";
     text.gauge("cfgserver_scripts_pending", help, view.scripts.len());
@@ -46,14 +46,14 @@ fn cluster(text: &mut Exposition, view: &View<'_>) {
     let help = "Index of the last entry that this node has applied.";
     text.gauge("cfgserver_raft_last_applied_index", help, node.last_applied);
     let help = "Time since a majority was known to be in contact with the leader. Missing if it never was.";
-    let mut metric = text.metric("cfgserver_raft_contact_seconds", Kind::Gauge, help);
+    let mut metric = text.metric("cfgserver_raft_contact_seconds", MetricType::Gauge, help);
     if let Some(ms) = node.contact_ms {
         metric.value(&[], seconds(ms));
     }
     let help = "Revision of the replicated state. It grows with every change.";
     text.gauge("cfgserver_revision", help, view.state.revision());
     let help = "Whether another node of the cluster answers.";
-    let mut metric = text.metric("cfgserver_peer_up", Kind::Gauge, help);
+    let mut metric = text.metric("cfgserver_peer_up", MetricType::Gauge, help);
     for (id, _) in view.other_nodes() {
         metric.value(&[("peer", &id.to_string())], u8::from(!view.peer_is_down(*id)));
     }
@@ -81,7 +81,7 @@ fn clients(text: &mut Exposition, view: &View<'_>) {
     let help = "Subscribers disconnected because they did not read their events.";
     text.counter("cfgserver_slow_subscribers_total", help, stats.slow_subscribers);
     let help = "Wrong passwords, and commands and channels that a user may not use.";
-    let mut metric = text.metric("cfgserver_denied_total", Kind::Counter, help);
+    let mut metric = text.metric("cfgserver_denied_total", MetricType::Counter, help);
     for (what, count) in [
         ("login", stats.denied_logins),
         ("command", stats.denied_commands),
@@ -90,7 +90,7 @@ fn clients(text: &mut Exposition, view: &View<'_>) {
         metric.value(&[("what", what)], count);
     }
     let help = "CPU time of the process.";
-    let mut metric = text.metric("cfgserver_cpu_seconds_total", Kind::Counter, help);
+    let mut metric = text.metric("cfgserver_cpu_seconds_total", MetricType::Counter, help);
     let (system_us, user_us) = stats.cpu_us;
     for (mode, us) in [("system", system_us), ("user", user_us)] {
         metric.value(&[("mode", mode)], seconds(us / 1_000));

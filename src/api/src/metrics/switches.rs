@@ -2,7 +2,7 @@
 
 use cfgserver_state::SwitchKind;
 
-use super::exposition::{Exposition, Kind};
+use super::exposition::{Exposition, MetricType};
 use crate::view::SwitchCounts;
 
 const KINDS: [SwitchKind; 7] = [
@@ -19,7 +19,7 @@ const KINDS: [SwitchKind; 7] = [
 /// event.
 pub(super) fn write(text: &mut Exposition, counts: &SwitchCounts) {
     let help = "Changes of primaries since the node was started, by reason and result. Every node counts all.";
-    let mut metric = text.metric("cfgserver_failovers_total", Kind::Counter, help);
+    let mut metric = text.metric("cfgserver_failovers_total", MetricType::Counter, help);
     for kind in KINDS {
         for (result, is_given_up) in [("switched", false), ("given-up", true)] {
             let count = counts.of(kind, is_given_up);
@@ -27,14 +27,14 @@ pub(super) fn write(text: &mut Exposition, counts: &SwitchCounts) {
         }
     }
     let help = "Time from the last sign of life of a primary until its clients got the new address.";
-    let mut metric = text.metric("cfgserver_outage_seconds", Kind::Histogram, help);
+    let mut metric = text.metric("cfgserver_outage_seconds", MetricType::Histogram, help);
     metric.histogram(&[], &counts.outage);
     let help = "Writes that failovers have lost since the node was started, as far as they could be counted. Every node counts all.";
     text.counter("cfgserver_lost_writes_total", help, counts.lost_writes);
     let help = "Failovers since the node was started whose lost writes could not be counted.";
     text.counter("cfgserver_unknown_losses_total", help, counts.unknown_losses);
     let help = "Phases of changes of primaries: open (from the agreement that the primary is down), promote, follow.";
-    let mut metric = text.metric("cfgserver_failover_phase_seconds", Kind::Histogram, help);
+    let mut metric = text.metric("cfgserver_failover_phase_seconds", MetricType::Histogram, help);
     for (phase, histogram) in [
         ("open", &counts.open),
         ("promote", &counts.promote),

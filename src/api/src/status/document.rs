@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Age, NodeId, PlannedWork, Revision, Timestamp, is_default};
+use cfgserver_model::{DurationMs, NodeId, PlannedWorkMode, Revision, Timestamp, is_default};
 use cfgserver_relay::JoinedRow;
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use super::{ProxyRow, RedisClusterRow};
 /// Identifies the node that produced a status snapshot, and how fresh the snapshot is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct Source {
+pub struct SnapshotOrigin {
     /// Id of the cluster; empty while the node belongs to none.
     pub cluster: String,
     /// When the snapshot was taken, in Unix milliseconds by the node's clock.
@@ -24,12 +24,12 @@ pub struct Source {
     pub leader: Option<NodeId>,
     /// Milliseconds since the node last had contact with the leader or, if it is the leader, with a
     /// majority; `None` if never.
-    pub contact_ms: Option<Age>,
+    pub contact_ms: Option<DurationMs>,
 }
 
-impl Source {
+impl SnapshotOrigin {
     /// After this long without contact, the replicated state may be stale.
-    const CONTACT_MS_MAX: Age = 2_000;
+    const CONTACT_MS_MAX: DurationMs = 2_000;
 
     /// Whether the node's state is up to date, judging by recent contact with a leader.
     pub fn is_current(&self) -> bool {
@@ -56,12 +56,12 @@ pub enum Health {
 pub struct FleetStatus {
     /// Origin and freshness of the snapshot.
     #[serde(flatten)]
-    pub source: Source,
+    pub source: SnapshotOrigin,
     /// Whether an operator needs to act.
     pub health: Health,
     /// Whether planned work is enabled or paused.
     #[serde(skip_serializing_if = "is_default")]
-    pub planned_work: PlannedWork,
+    pub planned_work: PlannedWorkMode,
     /// Findings that need attention.
     pub problems: Vec<Finding>,
     /// Informational findings: intentional or currently harmless conditions.
@@ -90,9 +90,9 @@ pub struct FleetStatus {
     pub attention: Vec<GroupRow>,
     /// Groups whose instances all run on one host or in one zone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub one_place: Vec<PlaceRow>,
+    pub one_place: Vec<ColocatedGroupRow>,
     /// Number of rows truncated from each list.
-    pub left_out: LeftOut,
+    pub left_out: TruncatedRows,
     /// Number of instances that were added to groups and have not finished their initial sync.
     pub joining: u64,
     /// Number of groups with a membership change, a split or a planned primary move in progress.
@@ -137,7 +137,7 @@ pub struct NodeRow {
     pub drained: bool,
     /// Milliseconds since the node's last message; `None` if there was none, or if this node took
     /// the snapshot.
-    pub contact_ms: Option<Age>,
+    pub contact_ms: Option<DurationMs>,
     /// The node's cfgserver version; empty until it reports one.
     pub version: String,
 }
@@ -191,7 +191,7 @@ impl GroupCounts {
 pub struct GroupRow {
     pub name: String,
     #[serde(flatten)]
-    pub condition: Condition,
+    pub condition: GroupCondition,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pools: Vec<String>,
 }
@@ -199,7 +199,7 @@ pub struct GroupRow {
 /// A group whose instances all run on one host or in one zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct PlaceRow {
+pub struct ColocatedGroupRow {
     pub group: String,
     /// The host; empty if the instances run on several hosts of one zone.
     pub host: String,
@@ -211,11 +211,11 @@ pub struct PlaceRow {
 /// A group's health and the reason for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct Condition {
+pub struct GroupCondition {
     pub health: GroupHealth,
     pub primary: String,
     /// How long the primary has been down, in milliseconds; `None` if it is not down.
-    pub down_ms: Option<Age>,
+    pub down_ms: Option<DurationMs>,
     /// Number of instances that hold the group's data, as observed by the node.
     pub copies: u64,
     /// Why the group is unhealthy; empty if it is healthy.
@@ -309,7 +309,7 @@ pub struct RegionRow {
     /// The group of the most lagging replica; empty if none lags.
     pub furthest: String,
     /// Replication lag of the most lagging replica, in milliseconds.
-    pub behind_ms: Age,
+    pub behind_ms: DurationMs,
     pub nodes: u64,
     /// Number of reachable nodes.
     pub nodes_up: u64,
@@ -336,7 +336,7 @@ pub struct HostRow {
     #[serde(skip_serializing_if = "is_default")]
     pub unknown: u64,
     /// How long all instances have been down, in milliseconds; `None` while any responds.
-    pub down_ms: Option<Age>,
+    pub down_ms: Option<DurationMs>,
     /// Primaries that are up.
     pub primaries: u64,
     /// Replicas that are up.
@@ -349,7 +349,7 @@ pub struct HostRow {
 /// Number of rows truncated from each list of a fleet status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct LeftOut {
+pub struct TruncatedRows {
     /// In `pools`.
     pub pools: u64,
     /// In `hosts`.

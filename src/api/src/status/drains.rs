@@ -5,43 +5,43 @@ use std::net::IpAddr;
 
 use cfgserver_leader::planned_work::DrainPhase;
 use cfgserver_model::Drain;
-use cfgserver_model::text::{are, count, have, span, until};
+use cfgserver_model::text::{count, count_are, count_have, format_duration, until};
 
 use super::findings::{finding, note};
-use super::{Finding, GroupHealth, GroupRow, Sources};
+use super::{Finding, GroupHealth, GroupRow, StatusInput};
 
 /// Kind of the notes that name drained hosts.
 pub(super) const DRAINED: &str = "drained";
 
 /// Whether a host is drained and the drain is not overdue.
-pub(super) fn is_announced(sources: &Sources<'_>, host: IpAddr) -> bool {
+pub(super) fn is_downtime_expected(sources: &StatusInput<'_>, host: IpAddr) -> bool {
     let drain = sources.state.drain(host);
-    drain.is_some_and(|drain| drain.is_in_force() && !is_overdue(sources, drain))
+    drain.is_some_and(|drain| drain.is_active() && !is_overdue(sources, drain))
 }
 
-fn is_overdue(sources: &Sources<'_>, drain: &Drain) -> bool {
-    drain.is_in_force() && drain.until <= sources.times.wall
+fn is_overdue(sources: &StatusInput<'_>, drain: &Drain) -> bool {
+    drain.is_active() && drain.until <= sources.times.wall
 }
 
 /// Whether a group has no eligible replica because a host is drained.
-pub(super) fn lacks_drained(sources: &Sources<'_>, row: &GroupRow) -> bool {
+pub(super) fn is_degraded_by_drain(sources: &StatusInput<'_>, row: &GroupRow) -> bool {
     let group = sources.state.group_named(&row.name);
     let mut members = group.into_iter().flat_map(|group| group.members.keys());
-    row.condition.health == GroupHealth::OneCopy && members.any(|address| is_announced(sources, address.ip))
+    row.condition.health == GroupHealth::OneCopy && members.any(|address| is_downtime_expected(sources, address.ip))
 }
 
 /// Reports the hosts that are still drained after the announced time.
-pub(super) fn overdue(sources: &Sources<'_>) -> Option<Finding> {
+pub(super) fn overdue(sources: &StatusInput<'_>) -> Option<Finding> {
     let drains = sources.state.drains().filter(|(_, drain)| is_overdue(sources, drain));
     let drains: Vec<_> = drains.collect();
     let text = match drains.as_slice() {
         [(host, drain)] => {
-            let late = span(sources.times.wall.0.saturating_sub(drain.until.0));
+            let late = format_duration(sources.times.wall.0.saturating_sub(drain.until.0));
             format!("drained, and expected back {late} ago: cfgserver undrain {host}")
         }
         _ => "are drained, and should be back: cfgserver changes".to_owned(),
     };
-    let brief = |number| format!("{} drained for too long", are(number, "host"));
+    let brief = |number| format!("{} drained for too long", count_are(number, "host"));
     finding(
         "drain-overdue",
         "host",
@@ -53,7 +53,7 @@ pub(super) fn overdue(sources: &Sources<'_>) -> Option<Finding> {
 
 /// Returns notes on drained hosts, and on groups left without an eligible replica by them. `groups`
 /// are the unhealthy groups.
-pub(super) fn notes(sources: &Sources<'_>, groups: &[GroupRow]) -> Vec<Finding> {
+pub(super) fn notes(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Vec<Finding> {
     let drains = sources.state.drains().filter(|(_, drain)| !is_overdue(sources, drain));
     let mut notes: Vec<Finding> = drains
         .map(|(host, drain)| {
@@ -75,7 +75,7 @@ pub(super) fn notes(sources: &Sources<'_>, groups: &[GroupRow]) -> Vec<Finding> 
                 text.push_str(&format!(" ({})", drain.reason));
             }
             // One that gets its primaries back is expected to be there.
-            let away = drain.is_in_force().then(|| host.to_string());
+            let away = drain.is_active().then(|| host.to_string());
             Finding {
                 count: 1,
                 names: away.into_iter().collect(),
@@ -83,10 +83,10 @@ pub(super) fn notes(sources: &Sources<'_>, groups: &[GroupRow]) -> Vec<Finding> 
             }
         })
         .collect();
-    let names = groups.iter().filter(|row| lacks_drained(sources, row));
+    let names = groups.iter().filter(|row| is_degraded_by_drain(sources, row));
     let lacking = names.count() as u64;
     if lacking > 0 {
-        let text = format!("{} one copy until drained hosts are back", have(lacking, "group"));
+        let text = format!("{} one copy until drained hosts are back", count_have(lacking, "group"));
         notes.push(note("one-copy-announced", "drain", text, &[]));
     }
     notes

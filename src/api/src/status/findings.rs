@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_failover::planner::{MissingKeys, has_the_only_keys, is_promoted_abroad, missing_keys};
-use cfgserver_model::text::{are, count, count_that, have, span, until};
-use cfgserver_model::{Address, Age, Automatic, Group, GroupName, Mode, Permission, Sighting, Timestamp, Verdict};
+use cfgserver_failover::planner::{MissingKeys, has_the_only_keys, is_promoted_in_remote_region, missing_keys};
+use cfgserver_model::text::{count, count_are, count_have, count_with_verb, format_duration, until};
+use cfgserver_model::{
+    Address, AutoFailover, DurationMs, Group, GroupMode, GroupName, RequiredCommand, Sighting, Timestamp, Verdict,
+};
 use cfgserver_state::ObjectKind;
 use cfgserver_state::sentinel::warnings;
 
-use super::drains::{self, is_announced};
+use super::drains::{self, is_downtime_expected};
 use super::hosts::{Host, Hosts};
 use super::write_refusals::{by_code, refusing, write_refusals};
-use super::{Finding, GroupHealth, GroupRow, NodeRow, Sources, down_since, nodes, standing};
+use super::{Finding, GroupHealth, GroupRow, NodeRow, StatusInput, down_since, nodes, standing};
 
 /// Maximum number of names in a finding.
 const NAMES_MAX: usize = 1_000;
@@ -19,15 +21,15 @@ const NAMES_MAX: usize = 1_000;
 const AUTHORS_COMPARED: usize = 20;
 /// Minimum time without a reply before a primary gets a note. The leader probes primaries about
 /// once a second.
-const SILENT_MS_MIN: Age = 3_000;
+const SILENT_MS_MIN: DurationMs = 3_000;
 const SEE_PROMOTED: &str = "see 'A second primary' in docs/regions.md";
 const SEE_GROUPS: &str = "cfgserver status one-copy";
 
 /// Issues collected from the groups, other than their health.
 #[derive(Default)]
-pub(super) struct Found<'a> {
+pub(super) struct GroupIssues<'a> {
     /// Instances that are down, with their group and downtime.
-    down: Vec<(Address, &'a Group, Age)>,
+    down: Vec<(Address, &'a Group, DurationMs)>,
     /// Groups whose primaries refuse writes, and why.
     refusing: Vec<(&'a GroupName, Vec<String>)>,
     /// Quarantined members, which get no commands, with the reason.
@@ -52,15 +54,15 @@ pub(super) struct Found<'a> {
     foreign: Vec<(&'a GroupName, Address)>,
     /// Groups whose primary is unresponsive but not yet considered down, with the time since its
     /// last reply.
-    silent: Vec<(&'a Group, Age)>,
+    silent: Vec<(&'a Group, DurationMs)>,
     /// Number of instances that have not finished their initial sync.
     pub(super) joining: u64,
 }
 
-impl<'a> Found<'a> {
+impl<'a> GroupIssues<'a> {
     pub(super) fn add(
         &mut self,
-        sources: &Sources<'_>,
+        sources: &StatusInput<'_>,
         group: &'a Group,
         seen: &BTreeMap<Address, Sighting>,
         electorate: usize,
@@ -69,8 +71,10 @@ impl<'a> Found<'a> {
             if let Some(since) = seen.get(address).and_then(down_since) {
                 self.down.push((*address, group, sources.now.since(since)));
             }
-            let facts = seen.get(address).and_then(|sighting| sighting.facts.as_deref());
-            if facts.is_some_and(|facts| is_promoted_abroad(group, sources.state, *address, facts, sources.times.log)) {
+            let facts = seen.get(address).and_then(|sighting| sighting.last_info.as_deref());
+            if facts.is_some_and(|facts| {
+                is_promoted_in_remote_region(group, sources.state, *address, facts, sources.times.log)
+            }) {
                 self.promoted.push((*address, &group.name));
             }
             let alone = facts.filter(|_| has_the_only_keys(group, seen, *address));
@@ -94,7 +98,7 @@ impl<'a> Found<'a> {
             self.outvoted.push(group);
         }
         let mut refused = sources.sightings.refused(group).into_values().flatten();
-        if refused.any(|permission| permission == Permission::SLAVEOF) {
+        if refused.any(|permission| permission == RequiredCommand::SLAVEOF) {
             self.refusing_orders.push(&group.name);
         }
         // The quorum has a line of its own.
@@ -102,11 +106,11 @@ impl<'a> Found<'a> {
             self.warned.push(&group.name);
         }
         match group.config.automatic.at(sources.times.wall) {
-            Automatic::On => {}
-            Automatic::Off => self.off.entry(None).or_default().push(&group.name),
-            Automatic::OffUntil(end) => self.off.entry(Some(end)).or_default().push(&group.name),
+            AutoFailover::On => {}
+            AutoFailover::Off => self.off.entry(None).or_default().push(&group.name),
+            AutoFailover::OffUntil(end) => self.off.entry(Some(end)).or_default().push(&group.name),
         }
-        if group.config.mode == Mode::Observe {
+        if group.config.mode == GroupMode::Observe {
             self.observed.push(&group.name);
         }
         let foreign = sources.sightings.foreign_sentinels(group.id, sources.now);
@@ -160,7 +164,7 @@ impl<'a> Found<'a> {
     /// findings from other checks.
     pub(super) fn problems(
         &self,
-        sources: &Sources<'_>,
+        sources: &StatusInput<'_>,
         groups: &[GroupRow],
         hosts: &Hosts,
         nodes: &[NodeRow],
@@ -171,7 +175,7 @@ impl<'a> Found<'a> {
             groups.iter().filter(is).collect()
         };
         let mut one_copies = of(GroupHealth::OneCopy);
-        one_copies.retain(|row| !drains::lacks_drained(sources, row));
+        one_copies.retain(|row| !drains::is_degraded_by_drain(sources, row));
         let all = [
             standing::only_watches(sources.state),
             without_primary(of(GroupHealth::NoPrimary)),
@@ -195,12 +199,12 @@ impl<'a> Found<'a> {
     }
 
     /// Reports instances that are down while their host is neither down nor drained.
-    fn instances_down(&self, sources: &Sources<'_>, hosts: &Hosts) -> Option<Finding> {
+    fn instances_down(&self, sources: &StatusInput<'_>, hosts: &Hosts) -> Option<Finding> {
         let on_other_host =
-            |(address, ..): &&(Address, &Group, Age)| !hosts.get(&address.ip).is_some_and(Host::is_down);
+            |(address, ..): &&(Address, &Group, DurationMs)| !hosts.get(&address.ip).is_some_and(Host::is_down);
         let down = self.down.iter().filter(on_other_host);
         let down: Vec<_> = down
-            .filter(|(address, ..)| !is_announced(sources, address.ip))
+            .filter(|(address, ..)| !is_downtime_expected(sources, address.ip))
             .collect();
         let text = match down.as_slice() {
             [(address, group, ms)] => {
@@ -209,11 +213,11 @@ impl<'a> Found<'a> {
                 } else {
                     "replica"
                 };
-                format!("down for {}: {role} of {}", span(*ms), group.name)
+                format!("down for {}: {role} of {}", format_duration(*ms), group.name)
             }
             _ => "are down".to_owned(),
         };
-        let brief = |number| format!("{} down", are(number, "instance"));
+        let brief = |number| format!("{} down", count_are(number, "instance"));
         finding(
             "instance-down",
             "instance",
@@ -229,7 +233,7 @@ impl<'a> Found<'a> {
             _ => "are quarantined and get no orders: cfgserver status GROUP".to_owned(),
         };
         let addresses = self.quarantined.iter().map(|(address, _)| address);
-        let brief = |number| format!("{} quarantined", are(number, "instance"));
+        let brief = |number| format!("{} quarantined", count_are(number, "instance"));
         finding("quarantined", "instance", addresses, text, brief)
     }
 
@@ -239,7 +243,7 @@ impl<'a> Found<'a> {
             _ => format!("were promoted beside the primaries of their groups, and keep their data: {SEE_PROMOTED}"),
         };
         let addresses = self.promoted.iter().map(|(address, _)| address);
-        let brief = |number| count_that(number, "instance", ["is a second primary", "are second primaries"]);
+        let brief = |number| count_with_verb(number, "instance", ["is a second primary", "are second primaries"]);
         finding("promoted-elsewhere", "instance", addresses, text, brief)
     }
 
@@ -253,7 +257,7 @@ impl<'a> Found<'a> {
             _ => "have keys, and the primaries of their groups none: cfgserver status GROUP".to_owned(),
         };
         let addresses = self.only_keys.iter().map(|(address, ..)| address);
-        let brief = |number| count_that(number, "instance", ["alone has keys", "alone have keys"]);
+        let brief = |number| count_with_verb(number, "instance", ["alone has keys", "alone have keys"]);
         finding("only-keys", "instance", addresses, text, brief)
     }
 
@@ -263,7 +267,7 @@ impl<'a> Found<'a> {
             _ => "have dropped keys, and are no copies of their groups: cfgserver status GROUP".to_owned(),
         };
         let addresses = self.missing_keys.iter().map(|(address, ..)| address);
-        let brief = |number| count_that(number, "replica", ["has dropped keys", "have dropped keys"]);
+        let brief = |number| count_with_verb(number, "replica", ["has dropped keys", "have dropped keys"]);
         finding("missing-keys", "replica", addresses, text, brief)
     }
 
@@ -272,22 +276,22 @@ impl<'a> Found<'a> {
         let verb = if self.outvoted.len() == 1 { "asks" } else { "ask" };
         let text = format!("{verb} for {quorum} votes, more than there are nodes: no automatic failover");
         let names = self.outvoted.iter().map(|group| &group.name);
-        let brief = |number| format!("{} a quorum that is too high", have(number, "group"));
+        let brief = |number| format!("{} a quorum that is too high", count_have(number, "group"));
         finding("quorum-too-high", "group", names, text, brief)
     }
 
     fn refusing_orders(&self) -> Option<Finding> {
         let text = "SLAVEOF is refused to the nodes: no failover is possible".to_owned();
-        let brief = |number| count_that(number, "group", ["refuses SLAVEOF", "refuse SLAVEOF"]);
+        let brief = |number| count_with_verb(number, "group", ["refuses SLAVEOF", "refuse SLAVEOF"]);
         finding("refuses-orders", "group", self.refusing_orders.iter(), text, brief)
     }
 
     /// Returns the informational findings.
-    pub(super) fn notes(&self, sources: &Sources<'_>, groups: &[GroupRow], nodes: &[NodeRow]) -> Vec<Finding> {
+    pub(super) fn notes(&self, sources: &StatusInput<'_>, groups: &[GroupRow], nodes: &[NodeRow]) -> Vec<Finding> {
         let mut notes = drains::notes(sources, groups);
         if let Some((group, ms)) = self.silent.iter().max_by_key(|(_, ms)| *ms) {
             let names: Vec<&GroupName> = self.silent.iter().map(|(group, _)| &group.name).collect();
-            let (silent, limit) = (span(*ms), span(group.config.down_after_ms));
+            let (silent, limit) = (format_duration(*ms), format_duration(group.config.down_after_ms));
             let primary = if names.len() == 1 {
                 "its primary has"
             } else {
@@ -340,7 +344,7 @@ impl<'a> Found<'a> {
 
 /// Returns how long a primary has been unresponsive without being considered down, if that is
 /// notable. Only on the leader, because other nodes may probe it just once a minute.
-fn silent_ms(sources: &Sources<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<Age> {
+fn silent_ms(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<DurationMs> {
     let primary = seen.get(&group.primary).filter(|_| sources.node.leads())?;
     let ms = sources.now.since(primary.ok_reply_at);
     (primary.verdict == Verdict::Up && ms >= SILENT_MS_MIN).then_some(ms)
@@ -348,8 +352,8 @@ fn silent_ms(sources: &Sources<'_>, group: &Group, seen: &BTreeMap<Address, Sigh
 
 /// Formats who set an option, such as `, admin1, "INC-4711"`, if operator and reason are the same
 /// for all the groups.
-fn decided(sources: &Sources<'_>, names: &[&GroupName], option: &str) -> String {
-    if !sources.names_users {
+fn decided(sources: &StatusInput<'_>, names: &[&GroupName], option: &str) -> String {
+    if !sources.shows_user_names {
         return String::new();
     }
     let history = sources.state.history();
@@ -423,12 +427,12 @@ fn of_groups(kind: &str, groups: &[&GroupRow], text: String, brief: impl Fn(u64)
 fn without_primary(groups: Vec<&GroupRow>) -> Option<Finding> {
     let text = match groups.as_slice() {
         [row] => {
-            let since = row.condition.down_ms.map(|ms| format!(" for {}", span(ms)));
+            let since = row.condition.down_ms.map(|ms| format!(" for {}", format_duration(ms)));
             format!("has no primary{}: {}", since.unwrap_or_default(), row.condition.reason)
         }
         _ => format!("have no primary: {SEE_GROUPS}"),
     };
-    let brief = |number| format!("{} no primary", have(number, "group"));
+    let brief = |number| format!("{} no primary", count_have(number, "group"));
     of_groups("no-primary", &groups, text, brief)
 }
 
@@ -442,7 +446,7 @@ fn one_copy(groups: Vec<&GroupRow>) -> Option<Finding> {
         (_, false) => format!("cannot fail over: {SEE_GROUPS}"),
     };
     let brief = |number| match alone {
-        true => format!("{} one copy", have(number, "group")),
+        true => format!("{} one copy", count_have(number, "group")),
         false => format!("{} cannot fail over", count(number, "group")),
     };
     of_groups("one-copy", &groups, text, brief)
@@ -459,29 +463,29 @@ fn unknown(groups: Vec<&GroupRow>) -> Option<Finding> {
     })
 }
 
-fn hosts_down(sources: &Sources<'_>, hosts: &Hosts) -> Option<Finding> {
+fn hosts_down(sources: &StatusInput<'_>, hosts: &Hosts) -> Option<Finding> {
     let down = hosts.iter().filter(|(_, host)| host.is_down());
-    let down: Vec<_> = down.filter(|(ip, _)| !is_announced(sources, **ip)).collect();
+    let down: Vec<_> = down.filter(|(ip, _)| !is_downtime_expected(sources, **ip)).collect();
     let mut all = Host::default();
-    down.iter().for_each(|(_, host)| all.join(host));
+    down.iter().for_each(|(_, host)| all.merge(host));
     let (verb, its) = if down.len() == 1 {
         ("", "its")
     } else {
         ("are ", "their")
     };
-    let since = span(sources.now.since(all.down_since));
+    let since = format_duration(sources.now.since(all.down_since));
     let text = format!(
         "{verb}down for {since}: {} instances; {}",
         all.instances,
         fate(&all, its)
     );
-    let brief = |number| format!("{} down", are(number, "host"));
+    let brief = |number| format!("{} down", count_are(number, "host"));
     finding("host-down", "host", down.iter().map(|(ip, _)| ip), text, brief)
 }
 
 /// Describes whether the primaries of down hosts were replaced.
 fn fate(host: &Host, its: &str) -> String {
-    let within = span(host.replaced_ms);
+    let within = format_duration(host.replaced_ms);
     match (host.replaced, host.lost) {
         (0, 0) => "none was a primary".to_owned(),
         (1, 0) => format!("{its} primary was replaced within {within}"),

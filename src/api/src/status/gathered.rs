@@ -4,28 +4,28 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Group, Role, Sighting, Verdict, Work};
+use cfgserver_model::{Address, Group, ReplyJob, Role, Sighting, Verdict};
 use cfgserver_state::{Regions, Zones};
 
-use super::findings::Found;
-use super::hosts::HostParts;
-use super::judge::{is_ok, judge};
-use super::places::Places;
-use super::regions::RegionParts;
-use super::{GroupHealth, GroupRow, PART_GROUPS, Sources};
+use super::findings::GroupIssues;
+use super::hosts::HostContributions;
+use super::judge::{assess, is_healthy};
+use super::places::ColocationScan;
+use super::regions::RegionScan;
+use super::{GROUPS_PER_BATCH, GroupHealth, GroupRow, StatusInput};
 
 /// Status data collected from a batch of groups, or from all of them once merged.
 #[derive(Default)]
-pub(super) struct Gathered<'a> {
+pub(super) struct GroupScan<'a> {
     /// The health of each group, in the order of their names.
     pub(super) health: Vec<(&'a Group, GroupHealth)>,
     /// The unhealthy groups.
     pub(super) attention: Vec<GroupRow>,
     pub(super) instances: InstanceCounts,
-    pub(super) hosts: HostParts,
-    pub(super) found: Found<'a>,
-    pub(super) places: Places<'a>,
-    pub(super) regions: RegionParts<'a>,
+    pub(super) hosts: HostContributions,
+    pub(super) found: GroupIssues<'a>,
+    pub(super) places: ColocationScan<'a>,
+    pub(super) regions: RegionScan<'a>,
 }
 
 /// Number of instances in each state, as observed by this node.
@@ -42,11 +42,11 @@ pub struct InstanceCounts {
     pub down_primaries: u64,
 }
 
-impl<'a> Gathered<'a> {
-    pub(super) fn new(sources: &Sources<'a>, zones: &Zones<'a>, regions: Option<&Regions<'a>>) -> Self {
+impl<'a> GroupScan<'a> {
+    pub(super) fn new(sources: &StatusInput<'a>, zones: &Zones<'a>, regions: Option<&Regions<'a>>) -> Self {
         let electorate = sources.state.electorate().count().max(1);
         let groups: Vec<&Arc<Group>> = sources.state.groups_by_name().collect();
-        let chunks = groups.chunks(PART_GROUPS);
+        let chunks = groups.chunks(GROUPS_PER_BATCH);
         let mut parts: Vec<Self> = chunks.clone().map(|_| Self::default()).collect();
         let works = parts.iter_mut().zip(chunks).map(|(part, groups)| {
             let look = move || {
@@ -57,7 +57,7 @@ impl<'a> Gathered<'a> {
                     }
                 });
             };
-            Box::new(look) as Work<'_>
+            Box::new(look) as ReplyJob<'_>
         });
         sources.sightings.run_all(works.collect());
         let all = parts.into_iter().reduce(|mut all, part| {
@@ -69,15 +69,15 @@ impl<'a> Gathered<'a> {
 
     fn add(
         &mut self,
-        sources: &Sources<'a>,
+        sources: &StatusInput<'a>,
         zones: &Zones<'a>,
         electorate: usize,
         group: &'a Group,
         seen: &BTreeMap<Address, Sighting>,
     ) {
-        let condition = match is_ok(sources, group, seen) {
+        let condition = match is_healthy(sources, group, seen) {
             true => None,
-            false => Some(judge(sources, group, seen).0),
+            false => Some(assess(sources, group, seen).0),
         };
         let health = condition.as_ref().map_or(GroupHealth::Ok, |condition| condition.health);
         self.health.push((group, health));
@@ -122,7 +122,7 @@ impl InstanceCounts {
                 }
                 Verdict::Unknown => self.unknown += 1,
             }
-            let facts = sighting.and_then(|sighting| sighting.facts.as_ref());
+            let facts = sighting.and_then(|sighting| sighting.last_info.as_ref());
             let is_syncing = facts.is_some_and(|facts| facts.role == Role::Replica && facts.sync_in_progress);
             self.syncing += u64::from(is_syncing);
         }

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_failover::planner::{Selection, held_back};
-use cfgserver_model::{Address, Age, Group, Role, Sighting, Verdict};
+use cfgserver_failover::planner::{Selection, failover_blocker};
+use cfgserver_model::{Address, DurationMs, Group, Role, Sighting, Verdict};
 use cfgserver_state::Zones;
 use cfgserver_state::sentinel::warnings;
 use serde::{Deserialize, Serialize};
 
-use super::judge::judge;
+use super::judge::assess;
 use super::write_refusals::write_refusals;
-use super::{Condition, MemoryUse, Source, Sources, down_since};
+use super::{GroupCondition, MemoryUse, SnapshotOrigin, StatusInput, down_since};
 
 /// The status of a group and its instances. Field names and meanings are a stable JSON interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,10 +18,10 @@ use super::{Condition, MemoryUse, Source, Sources, down_since};
 pub struct GroupStatus {
     /// Origin and freshness of the snapshot.
     #[serde(flatten)]
-    pub source: Source,
+    pub source: SnapshotOrigin,
     pub name: String,
     #[serde(flatten)]
-    pub condition: Condition,
+    pub condition: GroupCondition,
     /// The blocker of an automatic failover; empty if none.
     pub held_back: String,
     /// Why the primary refuses writes, though it is up.
@@ -36,7 +36,7 @@ pub struct GroupStatus {
     /// How the primary behaves in a network partition.
     pub isolated_primary: IsolatedPrimary,
     /// Time without a reply after which the primary counts as down, in milliseconds.
-    pub down_after_ms: Age,
+    pub down_after_ms: DurationMs,
     /// Output of CFG EXPLAIN, once added: why the group is not being failed over, or the failover's
     /// progress.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -68,7 +68,7 @@ pub struct InstanceRow {
     /// Whether the instance responds.
     pub state: InstanceState,
     /// How long the instance has been down, in milliseconds; `None` if it is not down.
-    pub down_ms: Option<Age>,
+    pub down_ms: Option<DurationMs>,
     /// Replication lag of a replica, in bytes; `None` if unknown.
     pub behind_bytes: Option<u64>,
     /// The instance is a replica with a working replication link.
@@ -115,10 +115,10 @@ pub enum IsolatedPrimary {
 
 impl GroupStatus {
     /// Builds a group's status from one node's observations.
-    pub fn new(sources: &Sources<'_>, group: &Group) -> Self {
+    pub fn new(sources: &StatusInput<'_>, group: &Group) -> Self {
         let state = sources.state;
         let seen = sources.seen(group);
-        let (condition, selection) = judge(sources, group, &seen);
+        let (condition, selection) = assess(sources, group, &seen);
         let electorate = state.electorate().count().max(1);
         let servers = state
             .pools_of(&group.name)
@@ -141,7 +141,7 @@ impl GroupStatus {
         Self {
             source: sources.source(),
             name: group.name.to_string(),
-            held_back: held_back(group, sources.times).map_or_else(String::new, |held| held.to_string()),
+            held_back: failover_blocker(group, sources.times).map_or_else(String::new, |held| held.to_string()),
             refuses_writes: write_refusals(sources, group, &seen),
             warnings: of_primary
                 .into_iter()
@@ -150,7 +150,7 @@ impl GroupStatus {
             servers: servers.collect(),
             instances: instance_rows(sources, group, &seen, &selection, |_| true),
             isolated_primary: isolated(seen.get(&group.primary)),
-            down_after_ms: group.config.silence_ms(),
+            down_after_ms: group.config.effective_down_after_ms(),
             condition,
             explained: None,
         }
@@ -159,7 +159,7 @@ impl GroupStatus {
 
 /// Returns rows for the group's instances that match `is_wanted`, primary first.
 pub(super) fn instance_rows(
-    sources: &Sources<'_>,
+    sources: &StatusInput<'_>,
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
     selection: &Selection,
@@ -178,21 +178,21 @@ pub(super) fn instance_rows(
 }
 
 fn instance(
-    sources: &Sources<'_>,
+    sources: &StatusInput<'_>,
     group: &Group,
     address: Address,
     seen: &BTreeMap<Address, Sighting>,
     selection: &Selection,
 ) -> InstanceRow {
     let sighting = seen.get(&address);
-    let facts = |address: Address| seen.get(&address).and_then(|sighting| sighting.facts.as_deref());
+    let facts = |address: Address| seen.get(&address).and_then(|sighting| sighting.last_info.as_deref());
     let own = facts(address);
     let is_primary = address == group.primary;
     let behind_bytes = own
         .zip(facts(group.primary))
         .filter(|(own, _)| !is_primary && own.role == Role::Replica)
         .map(|(own, primary)| {
-            let behind = group.behind(address, facts);
+            let behind = group.replication_lag_bytes(address, facts);
             behind.unwrap_or_else(|| primary.primary_offset.saturating_sub(own.replica_offset))
         });
     let memory = own.map(|own| own.memory).unwrap_or_default();
@@ -217,7 +217,7 @@ fn instance(
         },
         version: own.map(|own| own.release.label()).unwrap_or_default(),
         unfit: selection
-            .unfit
+            .ineligible
             .get(&address)
             .map(ToString::to_string)
             .unwrap_or_default(),
@@ -227,7 +227,7 @@ fn instance(
 
 fn state(sighting: &Sighting) -> InstanceState {
     match sighting.verdict {
-        _ if sighting.locked => InstanceState::Refuses,
+        _ if sighting.locked_out => InstanceState::Refuses,
         Verdict::Up => InstanceState::Up,
         Verdict::Down { .. } => InstanceState::Down,
         Verdict::Unknown => InstanceState::Unknown,
@@ -237,7 +237,7 @@ fn state(sighting: &Sighting) -> InstanceState {
 /// Infers partition behavior from INFO: Redis reports `min_slaves_good_slaves` only while it
 /// requires good replicas.
 fn isolated(primary: Option<&Sighting>) -> IsolatedPrimary {
-    let Some(info) = primary.and_then(|sighting| sighting.info.as_deref()) else {
+    let Some(info) = primary.and_then(|sighting| sighting.raw_info.as_deref()) else {
         return IsolatedPrimary::Unknown;
     };
     let mut lines = info.split(|byte| *byte == b'\n');

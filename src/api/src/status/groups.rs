@@ -9,8 +9,8 @@ use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
 
 use super::group::instance_rows;
-use super::judge::judge;
-use super::{GroupHealth, GroupRow, InstanceRow, Load, Loads, Source, Sources};
+use super::judge::assess;
+use super::{GroupHealth, GroupRow, InstanceRow, Load, LoadHistory, SnapshotOrigin, StatusInput};
 
 /// Maximum number of groups in a list.
 const ROWS_MAX: usize = 2_000;
@@ -26,18 +26,18 @@ pub enum GroupFilter {
     /// Groups with an instance on one of these hosts.
     Hosts(BTreeSet<IpAddr>),
     Pool(PoolName),
-    Only(Only),
+    Only(GroupStateFilter),
 }
 
 /// Selects groups by state, as in `CFG STATUS ONLY`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Only {
+pub enum GroupStateFilter {
     Health(GroupHealth),
     NoPool,
 }
 
-impl Only {
-    pub fn named(word: &[u8]) -> Option<Self> {
+impl GroupStateFilter {
+    pub fn parse(word: &[u8]) -> Option<Self> {
         match word.to_ascii_lowercase().as_slice() {
             b"no-primary" => Some(Self::Health(GroupHealth::NoPrimary)),
             b"one-copy" => Some(Self::Health(GroupHealth::OneCopy)),
@@ -55,7 +55,7 @@ impl Only {
 pub struct GroupList {
     /// Origin and freshness of the snapshot.
     #[serde(flatten)]
-    pub source: Source,
+    pub source: SnapshotOrigin,
     pub groups: Vec<ListedGroup>,
     /// Number of matching groups truncated from the list.
     pub left_out: u64,
@@ -85,7 +85,7 @@ pub struct ListedGroup {
 
 impl GroupList {
     /// Lists the matching groups from one node's observations. Slow with thousands of groups.
-    pub fn new(sources: &Sources<'_>, shared: &GroupFilter) -> Self {
+    pub fn new(sources: &StatusInput<'_>, shared: &GroupFilter) -> Self {
         let groups = sources.state.groups_by_name();
         let mut rows: Vec<ListedGroup> = groups.filter_map(|group| listed(sources, group, shared)).collect();
         // The names keep their order.
@@ -105,32 +105,32 @@ impl GroupList {
     }
 
     /// Adds the load to the list of a pool.
-    pub fn add_load(&mut self, state: &State, pool: &Pool, loads: &Loads) {
+    pub fn add_load(&mut self, state: &State, pool: &Pool, loads: &LoadHistory) {
         for listed in &mut self.groups {
             let group = state.group_named(&listed.row.name);
             listed.load = group.and_then(|group| loads.of_group(group));
         }
         let is_measured = self.groups.iter().any(|listed| listed.load.is_some());
         self.load = is_measured.then(|| loads.of_pool(state, pool));
-        self.uneven = loads.uneven(state, pool);
+        self.uneven = loads.describe_imbalance(state, pool);
     }
 }
 
-fn listed(sources: &Sources<'_>, group: &Group, shared: &GroupFilter) -> Option<ListedGroup> {
+fn listed(sources: &StatusInput<'_>, group: &Group, shared: &GroupFilter) -> Option<ListedGroup> {
     let pools = sources.state.pools_of(&group.name);
     let is_listed = match shared {
         GroupFilter::Text(text) => has_text(group, text),
         GroupFilter::Hosts(hosts) => group.members.keys().any(|address| hosts.contains(&address.ip)),
         GroupFilter::Pool(pool) => pools.contains(pool),
-        GroupFilter::Only(Only::NoPool) => pools.is_empty(),
-        GroupFilter::Only(Only::Health(_)) => true,
+        GroupFilter::Only(GroupStateFilter::NoPool) => pools.is_empty(),
+        GroupFilter::Only(GroupStateFilter::Health(_)) => true,
     };
     if !is_listed {
         return None;
     }
     let seen = sources.seen(group);
-    let (condition, selection) = judge(sources, group, &seen);
-    if matches!(shared, GroupFilter::Only(Only::Health(health)) if condition.health != *health) {
+    let (condition, selection) = assess(sources, group, &seen);
+    if matches!(shared, GroupFilter::Only(GroupStateFilter::Health(health)) if condition.health != *health) {
         return None;
     }
     let instances = match shared {

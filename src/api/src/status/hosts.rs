@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_model::{Address, Age, ClusterPicture, Group, Instant, MemorySizes, Sighting, Verdict};
+use cfgserver_model::{Address, DurationMs, Group, Instant, MemorySizes, RedisClusterSnapshot, Sighting, Verdict};
 
-use super::{MemoryUse, Sources, down_since};
+use super::{MemoryUse, StatusInput, down_since};
 
 #[derive(Debug, Default)]
 pub(super) struct Hosts(Vec<(IpAddr, Host)>);
@@ -24,10 +24,10 @@ impl Hosts {
 
 /// Per-instance contributions to host totals, not yet merged.
 #[derive(Debug, Default)]
-pub(super) struct HostParts(Vec<(IpAddr, Host)>);
+pub(super) struct HostContributions(Vec<(IpAddr, Host)>);
 
-impl HostParts {
-    pub(super) fn add(&mut self, sources: &Sources<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) {
+impl HostContributions {
+    pub(super) fn add(&mut self, sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) {
         for address in group.members.keys() {
             let part = Host::of(seen.get(address), *address == group.primary);
             self.0.push((address.ip, part));
@@ -51,14 +51,14 @@ impl HostParts {
         }));
     }
 
-    pub(super) fn add_redis_cluster(&mut self, picture: &ClusterPicture) {
+    pub(super) fn add_redis_cluster(&mut self, picture: &RedisClusterSnapshot) {
         for (id, node) in &picture.nodes {
             let is_primary = picture.is_primary(id);
             let mut part = Host {
                 instances: 1,
                 ..Host::default()
             };
-            match (node.facts(), node.down_ms()) {
+            match (node.info(), node.down_ms()) {
                 (Some(facts), _) => part.add_running(is_primary, Some(facts.memory)),
                 (None, Some(ms)) => {
                     (part.down, part.down_since, part.lost) = (1, picture.at.minus(ms), u64::from(is_primary));
@@ -79,13 +79,13 @@ impl HostParts {
     }
 
     /// Merges the contributions into one entry per host.
-    pub(super) fn join(self) -> Hosts {
+    pub(super) fn merge(self) -> Hosts {
         let mut parts = self.0;
         parts.sort_by_key(|(ip, _)| *ip);
         parts.dedup_by(|(ip, part), (host_ip, host)| {
             let is_same = ip == host_ip;
             if is_same {
-                host.join(part);
+                host.merge(part);
             }
             is_same
         });
@@ -109,7 +109,7 @@ pub(super) struct Host {
     /// Primaries that went down here, and that a replica elsewhere has replaced.
     pub(super) replaced: u64,
     /// Duration of the slowest replacement, measured from the old primary's last reply.
-    pub(super) replaced_ms: Age,
+    pub(super) replaced_ms: DurationMs,
     /// Primaries that are down and have not been replaced.
     pub(super) lost: u64,
     used: u64,
@@ -120,13 +120,13 @@ pub(super) struct Host {
 
 impl Host {
     /// Whether all of the host's instances are down.
-    pub(super) fn is_silent(&self) -> bool {
+    pub(super) fn is_unreachable(&self) -> bool {
         self.down == self.instances && self.instances > 0
     }
 
     /// Whether the host itself appears to be down. A single failed instance is no evidence of that.
     pub(super) fn is_down(&self) -> bool {
-        self.is_silent() && self.instances > 1
+        self.is_unreachable() && self.instances > 1
     }
 
     pub(super) fn memory(&self) -> MemoryUse {
@@ -146,7 +146,7 @@ impl Host {
     }
 
     /// Adds another instance's or host's totals.
-    pub(super) fn join(&mut self, other: &Self) {
+    pub(super) fn merge(&mut self, other: &Self) {
         self.instances += other.instances;
         self.down += other.down;
         self.unknown += other.unknown;
@@ -184,7 +184,7 @@ impl Host {
         let Some(sighting) = sighting.filter(|sighting| sighting.verdict == Verdict::Up) else {
             return part;
         };
-        part.add_running(is_primary, sighting.facts.as_ref().map(|facts| facts.memory));
+        part.add_running(is_primary, sighting.last_info.as_ref().map(|facts| facts.memory));
         part
     }
 
@@ -205,7 +205,7 @@ impl Host {
 mod tests {
     use std::sync::Arc;
 
-    use cfgserver_model::testing::facts;
+    use cfgserver_model::testing::healthy_info;
     use cfgserver_model::{MemorySizes, Role};
 
     use super::*;
@@ -213,14 +213,14 @@ mod tests {
     fn host(sizes: &[MemorySizes]) -> Host {
         let mut host = Host::default();
         for memory in sizes {
-            let mut facts = facts("a", Role::Replica);
+            let mut facts = healthy_info("a", Role::Replica);
             facts.memory = *memory;
             let sighting = Sighting {
                 verdict: Verdict::Up,
-                facts: Some(Arc::new(facts)),
+                last_info: Some(Arc::new(facts)),
                 ..Sighting::default()
             };
-            host.join(&Host::of(Some(&sighting), false));
+            host.merge(&Host::of(Some(&sighting), false));
         }
         host
     }

@@ -1,22 +1,22 @@
 //! Findings about joined pools. They derive from keeper reports, which only the leader has.
 
-use cfgserver_model::text::{count, span};
-use cfgserver_model::{Age, DAY_MS, Timestamp};
+use cfgserver_model::text::{count, format_duration};
+use cfgserver_model::{DAY_MS, DurationMs, Timestamp};
 use cfgserver_relay::JoinedRow;
-use cfgserver_state::keepers::{CLOCK_MS_MAX, KeeperRow};
+use cfgserver_state::keepers::{JOINED_CLOCK_SKEW_MS_MAX, KeeperRow};
 
 use super::{Finding, FleetStatus};
 
 /// Maximum acceptable relay lag to the other region.
-const BEHIND_MS_MAX: Age = 10_000;
+const BEHIND_MS_MAX: DurationMs = 10_000;
 /// How long diverged keys and writes that lost a conflict stay in the status.
-const SHOWN_MS: Age = DAY_MS;
+const SHOWN_MS: DurationMs = DAY_MS;
 
 impl FleetStatus {
     pub(super) fn add_joined(&mut self, keepers: &[KeeperRow]) {
         let (mut rows, now) = (std::mem::take(&mut self.joined), self.source.time_ms);
         for row in &mut rows {
-            row.add(keepers);
+            row.add_reports(keepers);
             self.add_problems(problems(row, now).into_iter().chain(wrong_clock(row, keepers)));
             self.notes.extend(notes(row, now));
             // Everybody who may see the status would see names of keys.
@@ -49,7 +49,7 @@ fn is_recent(at: Timestamp, now: Timestamp) -> bool {
 fn problems(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
     let (report, name, mut found) = (&row.report, &row.name, Vec::new());
     let undecided = report.undecided.len() as u64;
-    if let Some(text) = row.decision() {
+    if let Some(text) = row.pending_decision() {
         found.push(finding(row, "joined-undecided", text, "needs a decision"));
     }
     if row.stopped() > undecided {
@@ -64,7 +64,10 @@ fn problems(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
         found.push(finding(row, "joined-stopped", row.why_stopped(), "is held up"));
     }
     if report.behind_ms > BEHIND_MS_MAX {
-        let text = format!("writes of {} have not reached the other region", span(report.behind_ms));
+        let text = format!(
+            "writes of {} have not reached the other region",
+            format_duration(report.behind_ms)
+        );
         found.push(finding(row, "joined-behind", text, "is behind"));
     }
     if report.held > 0 {
@@ -90,13 +93,13 @@ fn wrong_clock(row: &JoinedRow, keepers: &[KeeperRow]) -> Option<Finding> {
     let present = keepers.iter().filter(|keeper| keeper.silent_ms.is_none());
     let times = present.filter_map(|keeper| Some((keeper.report.time?.0, keeper.report.address)));
     let text = match (times.clone().min().zip(times.max()), row.report.wrong_clock) {
-        (Some(((earliest, slow), (latest, fast))), _) if latest - earliest > CLOCK_MS_MAX => format!(
+        (Some(((earliest, slow), (latest, fast))), _) if latest - earliest > JOINED_CLOCK_SKEW_MS_MAX => format!(
             "the clock of keeper {fast} is {} ahead of that of keeper {slow}: an older write can win",
-            span(latest - earliest)
+            format_duration(latest - earliest)
         ),
         (_, Some((ms, primary))) => format!(
             "the clock of {primary} differs by {} from that of the keepers: keys expire at the wrong time",
-            span(ms)
+            format_duration(ms)
         ),
         _ => return None,
     };

@@ -5,38 +5,46 @@ use std::collections::BTreeMap;
 
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{
-    HeldBack, PlannerInput, PlannerState, Purpose, Selection, Unfit, has_candidate, held_back, select,
+    FailoverBlocker, Ineligible, PlannerInput, PlannerState, Selection, SelectionPurpose, failover_blocker,
+    has_candidate, select,
 };
 use cfgserver_model::{Address, Group, Instant, Sighting, Verdict};
 use cfgserver_state::{HalfData, State};
 
-use super::{Condition, GroupHealth, GroupRow, Sources, down_since};
+use super::{GroupCondition, GroupHealth, GroupRow, StatusInput, down_since};
 
 /// Maximum number of replicas named in a reason.
 const NAMED_MAX: usize = 2;
 
 /// Returns a group's condition, and the candidate selection with each replica's blockers.
-pub(super) fn judge(
-    sources: &Sources<'_>,
+pub(super) fn assess(
+    sources: &StatusInput<'_>,
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
-) -> (Condition, Selection) {
+) -> (GroupCondition, Selection) {
     let selection = look(sources, group, seen, select);
     let health = match health(sources, group, seen, || selection.chosen.is_some()) {
         // A node that has just started has yet to see the replicas.
-        GroupHealth::OneCopy if selection.unfit.values().any(|unfit| *unfit == Unfit::Unseen) => GroupHealth::Unknown,
+        GroupHealth::OneCopy
+            if selection
+                .ineligible
+                .values()
+                .any(|unfit| *unfit == Ineligible::NotProbed) =>
+        {
+            GroupHealth::Unknown
+        }
         health => health,
     };
     (describe(sources, group, seen, health, &selection), selection)
 }
 
-/// Whether a group is healthy. Cheaper than [`judge`], and all that is shown for most groups.
-pub(super) fn is_ok(sources: &Sources<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> bool {
+/// Whether a group is healthy. Cheaper than [`assess`], and all that is shown for most groups.
+pub(super) fn is_healthy(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> bool {
     health(sources, group, seen, || look(sources, group, seen, has_candidate)) == GroupHealth::Ok
 }
 
 impl GroupRow {
-    pub(super) fn new(state: &State, group: &Group, condition: Condition) -> Self {
+    pub(super) fn new(state: &State, group: &Group, condition: GroupCondition) -> Self {
         let pools = state.pools_of(&group.name).iter();
         Self {
             name: group.name.to_string(),
@@ -48,30 +56,33 @@ impl GroupRow {
 
 /// Runs a planner query on a group's replicas.
 fn look<T>(
-    sources: &Sources<'_>,
+    sources: &StatusInput<'_>,
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
-    question: fn(&PlannerInput<'_>, &PlannerState, Purpose, Instant) -> T,
+    question: fn(&PlannerInput<'_>, &PlannerState, SelectionPurpose, Instant) -> T,
 ) -> T {
     let scene = PlannerInput {
         group,
         sightings: seen,
         tally: &Tally::default(),
-        elsewhere: sources.state,
+        fleet: sources.state,
         node: sources.node.id,
         times: sources.times,
     };
-    let purpose = group.outage.as_ref().map_or(Purpose::Standby, |_| Purpose::Outage);
+    let purpose = group
+        .outage
+        .as_ref()
+        .map_or(SelectionPurpose::Standby, |_| SelectionPurpose::Outage);
     question(&scene, &PlannerState::new(sources.now), purpose, sources.now)
 }
 
 fn describe(
-    sources: &Sources<'_>,
+    sources: &StatusInput<'_>,
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
     health: GroupHealth,
     selection: &Selection,
-) -> Condition {
+) -> GroupCondition {
     let primary = seen.get(&group.primary);
     let reason = match health {
         GroupHealth::Ok => String::new(),
@@ -85,11 +96,11 @@ fn describe(
         GroupHealth::Unknown => unknown(primary).to_owned(),
     };
     let primary_has = u64::from(health != GroupHealth::NoPrimary);
-    Condition {
+    GroupCondition {
         health,
         primary: group.primary.to_string(),
         down_ms: primary.and_then(down_since).map(|since| sources.now.since(since)),
-        copies: primary_has + selection.copies,
+        copies: primary_has + selection.replicas_with_data,
         reason,
     }
 }
@@ -109,7 +120,7 @@ pub(super) fn without_primary(group: &Group, seen: &BTreeMap<Address, Sighting>)
 }
 
 fn health(
-    sources: &Sources<'_>,
+    sources: &StatusInput<'_>,
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
     can_fail_over: impl FnOnce() -> bool,
@@ -131,7 +142,7 @@ fn is_alone_on_purpose(state: &State, group: &Group) -> bool {
 }
 
 fn why_not_replaced(
-    sources: &Sources<'_>,
+    sources: &StatusInput<'_>,
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
     selection: &Selection,
@@ -140,16 +151,16 @@ fn why_not_replaced(
     let all_are_down = group.replicas().all(|(address, _)| is_down(address));
     let follows = seen
         .get(&group.primary)
-        .and_then(|sighting| sighting.facts.as_ref()?.primary);
+        .and_then(|sighting| sighting.last_info.as_ref()?.primary);
     if group.failover.is_none()
-        && selection.copies == 0
+        && selection.replicas_with_data == 0
         && let Some(former) = with_former_primary(sources, group)
     {
         return former;
     }
     if group.unproven && group.outage.is_none() && !is_down(&group.primary) {
         let (primary, name) = (group.primary, &group.name);
-        let facts = seen.get(&primary).and_then(|sighting| sighting.facts.as_ref());
+        let facts = seen.get(&primary).and_then(|sighting| sighting.last_info.as_ref());
         if facts.is_some_and(|facts| facts.loading) {
             return format!("{primary} is loading its data");
         }
@@ -160,16 +171,16 @@ fn why_not_replaced(
             or.unwrap_or_default()
         );
     }
-    match held_back(group, sources.times) {
+    match failover_blocker(group, sources.times) {
         _ if group.failover.is_some() => "a failover is in progress".to_owned(),
-        Some(HeldBack::NoGoodReplica) => match selection.countdown(sources.times.log) {
+        Some(FailoverBlocker::NoGoodReplica) => match selection.countdown(sources.times.log) {
             Some(when) => format!("failover {when}: {}", against_replicas(selection)),
             None => against_replicas(selection),
         },
         // The brake is not what has to be repaired.
-        Some(HeldBack::Braked(_)) if all_are_down => against_replicas(selection),
+        Some(FailoverBlocker::Braked(_)) if all_are_down => against_replicas(selection),
         // Somebody gave the address of a replica to SENTINEL MONITOR.
-        Some(HeldBack::NoReplica) if follows.is_some() => {
+        Some(FailoverBlocker::NoReplica) if follows.is_some() => {
             let other = follows.map(|other| other.to_string()).unwrap_or_default();
             format!("it is a replica of {other}: monitor that instance instead")
         }
@@ -181,7 +192,7 @@ fn why_not_replaced(
 
 /// Returns advice for recovering a group's data as of its split, while the former primary still has
 /// it.
-fn with_former_primary(sources: &Sources<'_>, group: &Group) -> Option<String> {
+fn with_former_primary(sources: &StatusInput<'_>, group: &Group) -> Option<String> {
     let former = sources.state.former_primary(group)?;
     let name = &group.name;
     Some(format!(
@@ -190,12 +201,12 @@ fn with_former_primary(sources: &Sources<'_>, group: &Group) -> Option<String> {
 }
 
 fn against_replicas(selection: &Selection) -> String {
-    if selection.unfit.is_empty() {
+    if selection.ineligible.is_empty() {
         return "no replica is known".to_owned();
     }
-    let named = selection.unfit.iter().take(NAMED_MAX);
+    let named = selection.ineligible.iter().take(NAMED_MAX);
     let named: Vec<String> = named.map(|(address, unfit)| format!("{address} {unfit}")).collect();
-    match selection.unfit.len().saturating_sub(NAMED_MAX) {
+    match selection.ineligible.len().saturating_sub(NAMED_MAX) {
         0 => named.join("; "),
         more => format!("{}; and {more} more", named.join("; ")),
     }
@@ -203,7 +214,7 @@ fn against_replicas(selection: &Selection) -> String {
 
 fn unknown(primary: Option<&Sighting>) -> &'static str {
     match primary {
-        Some(sighting) if sighting.locked => "the primary refuses the login of the node, or has too many clients",
+        Some(sighting) if sighting.locked_out => "the primary refuses the login of the node, or has too many clients",
         _ => "the node has not seen all instances yet",
     }
 }

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use cfgserver_model::GroupName;
-use cfgserver_model::text::{count, span};
+use cfgserver_model::text::{count, format_duration};
 use cfgserver_state::keepers::KeeperRow;
 
 use super::findings::note;
 use super::{Finding, FleetStatus};
 
 /// Prefix of the `kind` of keeper findings.
-pub const KEEPER: &str = "keeper-";
+pub const KEEPER_KIND_PREFIX: &str = "keeper-";
 
 impl FleetStatus {
     /// Adds findings for keepers that are unreachable or cannot forward their streams, for groups
@@ -41,7 +41,7 @@ fn findings(keeper: &KeeperRow) -> Vec<Finding> {
     if let Some(ms) = keeper.silent_ms {
         let text = format!(
             "silent for {}: replicas of other regions follow another one, or the primary",
-            span(ms)
+            format_duration(ms)
         );
         found.push(("keeper-silent", text, "is silent"));
     } else {

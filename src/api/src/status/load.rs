@@ -21,8 +21,8 @@ use cfgserver_model::pools::Pool;
 use cfgserver_model::text::data_size;
 use cfgserver_model::{Address, Group, GroupId, Instant, RedisClusterName};
 use cfgserver_state::State;
-use curve::Curve;
-pub use report::{LoadOf, LoadReport};
+use curve::LoadSeries;
+pub use report::{LoadReport, LoadScope};
 use sample::Counter;
 use serde::{Deserialize, Serialize};
 
@@ -69,18 +69,18 @@ impl Load {
 
 /// A node's in-memory load time series for groups, Redis Clusters and hosts.
 #[derive(Debug, Default)]
-pub struct Loads {
+pub struct LoadHistory {
     /// When the first and the last sample were taken.
     sampled: Option<(Instant, Instant)>,
     /// Number of samples in the current minute.
     samples: u64,
     counters: BTreeMap<Address, Counter>,
-    groups: BTreeMap<GroupId, Curve>,
-    redis_clusters: BTreeMap<RedisClusterName, Curve>,
-    hosts: BTreeMap<IpAddr, Curve>,
+    groups: BTreeMap<GroupId, LoadSeries>,
+    redis_clusters: BTreeMap<RedisClusterName, LoadSeries>,
+    hosts: BTreeMap<IpAddr, LoadSeries>,
 }
 
-impl Loads {
+impl LoadHistory {
     /// Returns a group's current load; `None` before its first sample.
     pub fn of_group(&self, group: &Group) -> Option<Load> {
         self.groups.get(&group.id).map(|curve| curve.now)
@@ -119,7 +119,7 @@ impl Loads {
 
     /// Describes a pool's memory imbalance, such as `s3 is at 78 %, the others at 52 %`; empty if
     /// no server stands out.
-    pub fn uneven(&self, state: &State, pool: &Pool) -> String {
+    pub fn describe_imbalance(&self, state: &State, pool: &Pool) -> String {
         let servers = self.servers(state, pool);
         let [fullest, others @ ..] = servers.as_slice() else {
             return String::new();
@@ -142,7 +142,7 @@ impl Loads {
         }
     }
 
-    fn of_primaries(&self) -> impl Iterator<Item = &Curve> {
+    fn of_primaries(&self) -> impl Iterator<Item = &LoadSeries> {
         self.groups.values().chain(self.redis_clusters.values())
     }
 
@@ -170,7 +170,7 @@ impl Loads {
 struct Server<'a> {
     name: String,
     group: &'a Group,
-    curve: &'a Curve,
+    curve: &'a LoadSeries,
 }
 
 fn have_limits(servers: &[Server<'_>]) -> bool {

@@ -14,36 +14,36 @@ mod tests;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_model::{Age, Instant, Revision};
+use cfgserver_model::{DurationMs, Instant, Revision};
 use serde::Serialize;
 
-use super::{Source, Sources, fleet_size};
+use super::{SnapshotOrigin, StatusInput, fleet_size};
 
 /// Refresh interval per group, in milliseconds, when neither revision nor verdicts changed.
 /// Replicas can still lose their link, and moves age.
-const AGE_MS_PER_GROUP: Age = 2;
-const AGE_MS_MIN: Age = 900;
-const AGE_MS_MAX: Age = 10_000;
+const AGE_MS_PER_GROUP: DurationMs = 2;
+const AGE_MS_MIN: DurationMs = 900;
+const AGE_MS_MAX: DurationMs = 10_000;
 /// Minimum interval between rebuilds, however many clients poll.
-const PAUSE_MS: Age = 200;
+const REFRESH_INTERVAL_MS_MIN: DurationMs = 200;
 
 /// A node's most recently built map, versioned per part.
 #[derive(Debug, Default)]
-pub struct KnownMap {
+pub struct MapCache {
     /// Prefix of snapshot ids that distinguishes this process from others.
     origin: String,
     version: u64,
     /// Clients with an earlier version get the full map, because a host was removed.
     whole_before: u64,
-    made: Option<Made>,
-    hosts: BTreeMap<IpAddr, Part>,
-    places: Part,
-    moves: Part,
+    made: Option<MapBuildStamp>,
+    hosts: BTreeMap<IpAddr, MapPart>,
+    places: MapPart,
+    moves: MapPart,
 }
 
 /// When the map was last built, and from which revision and verdict count.
 #[derive(Clone, Copy, Debug)]
-struct Made {
+struct MapBuildStamp {
     at: Instant,
     revision: Revision,
     verdicts: u64,
@@ -51,12 +51,12 @@ struct Made {
 
 /// One part of the map as JSON, with the version that last changed it.
 #[derive(Debug, Default)]
-struct Part {
+struct MapPart {
     text: Box<str>,
     version: u64,
 }
 
-impl Part {
+impl MapPart {
     /// Stores the value and returns whether it changed.
     fn set(&mut self, value: &impl Serialize, version: u64) -> bool {
         // Nothing in it can fail to be written.
@@ -71,9 +71,9 @@ impl Part {
 
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct Head {
+struct MapHeader {
     #[serde(flatten)]
-    source: Source,
+    source: SnapshotOrigin,
     /// Id of this snapshot, to send with the next request.
     picture: String,
     /// This is a full map: hosts missing from it have been removed.
@@ -82,23 +82,23 @@ struct Head {
     nodes_down: Vec<u64>,
 }
 
-impl KnownMap {
+impl MapCache {
     /// Returns, as JSON, the parts changed since the snapshot id `picture`, or all parts for an
     /// unknown id. `verdicts` changes with each verdict of the node.
-    pub fn since(&mut self, sources: &Sources<'_>, verdicts: u64, picture: &str) -> String {
+    pub fn changes_since(&mut self, sources: &StatusInput<'_>, verdicts: u64, picture: &str) -> String {
         if self.is_due(sources, verdicts) {
             self.renew(sources, verdicts);
         }
         let known = picture.strip_prefix(&self.origin).and_then(|rest| rest.parse().ok());
         let known = known.filter(|known| (self.whole_before..=self.version).contains(known));
         let silent = sources.node.peers.iter().filter(|peer| peer.down);
-        let head = Head {
+        let head = MapHeader {
             source: sources.source(),
             picture: format!("{}{}", self.origin, self.version),
             whole: known.is_none(),
             nodes_down: silent.map(|peer| peer.id).collect(),
         };
-        let is_new = |part: &&Part| known.is_none_or(|known| part.version > known);
+        let is_new = |part: &&MapPart| known.is_none_or(|known| part.version > known);
         let mut text = serde_json::to_string(&head).unwrap_or_default();
         text.pop();
         for (name, part) in [("places", &self.places), ("moves", &self.moves)] {
@@ -108,15 +108,15 @@ impl KnownMap {
         format!("{text},\"hosts\":[{}]}}", hosts.join(","))
     }
 
-    fn is_due(&self, sources: &Sources<'_>, verdicts: u64) -> bool {
+    fn is_due(&self, sources: &StatusInput<'_>, verdicts: u64) -> bool {
         self.made.is_none_or(|made| {
             let has_news = (made.revision, made.verdicts) != (sources.state.revision(), verdicts);
             let calm_ms = (fleet_size(sources.state) * AGE_MS_PER_GROUP).clamp(AGE_MS_MIN, AGE_MS_MAX);
-            sources.now.since(made.at) >= if has_news { PAUSE_MS } else { calm_ms }
+            sources.now.since(made.at) >= if has_news { REFRESH_INTERVAL_MS_MIN } else { calm_ms }
         })
     }
 
-    fn renew(&mut self, sources: &Sources<'_>, verdicts: u64) {
+    fn renew(&mut self, sources: &StatusInput<'_>, verdicts: u64) {
         if self.made.is_none() {
             self.origin = format!("{}-{:x}-", sources.node.id, sources.times.wall.0);
         }
@@ -132,7 +132,7 @@ impl KnownMap {
         has_changed |= self.places.set(&cells::places(sources.state), next);
         has_changed |= self.moves.set(&moves::moves(sources), next);
         self.version += u64::from(has_changed);
-        self.made = Some(Made {
+        self.made = Some(MapBuildStamp {
             at: sources.now,
             revision: sources.state.revision(),
             verdicts,

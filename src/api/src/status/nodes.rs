@@ -5,30 +5,30 @@ use std::net::IpAddr;
 use std::ops::Range;
 
 use cfgserver_leader::messages::{NodeStatus, PeerStatus};
-use cfgserver_model::text::{are, count_that, have, span};
-use cfgserver_model::{Age, Complaints, DAY_MS, Node, NodeId, NodeRole};
+use cfgserver_model::text::{count_are, count_have, count_with_verb, format_duration};
+use cfgserver_model::{DAY_MS, DurationMs, Node, NodeId, NodeRole, NodeWarnings};
 
-use super::drains::is_announced;
+use super::drains::is_downtime_expected;
 use super::findings::{finding, note};
-use super::{Finding, NodeRow, Sources};
+use super::{Finding, NodeRow, StatusInput};
 
 /// A certificate that expires within this time gets a note; within `EXPIRES_NOW_MS` it is a
 /// problem.
-const EXPIRES_SOON_MS: Age = 30 * DAY_MS;
-pub(super) const EXPIRES_NOW_MS: Age = 7 * DAY_MS;
+const EXPIRES_SOON_MS: DurationMs = 30 * DAY_MS;
+pub(super) const EXPIRES_NOW_MS: DurationMs = 7 * DAY_MS;
 
 const MIB: u64 = 1 << 20;
 /// Free space below which a disk counts as nearly full. The alert rule uses the same threshold.
 const DISK_FREE_MIN: u64 = 256 * MIB;
 
 /// Whether a node's host is drained, so that downtime is expected.
-pub(super) fn is_drained(sources: &Sources<'_>, node: &Node) -> bool {
+pub(super) fn is_drained(sources: &StatusInput<'_>, node: &Node) -> bool {
     let host = node.host().parse::<IpAddr>();
-    host.is_ok_and(|host| is_announced(sources, host.to_canonical()))
+    host.is_ok_and(|host| is_downtime_expected(sources, host.to_canonical()))
 }
 
 /// Reports unreachable nodes, except those on drained hosts.
-pub(super) fn down(sources: &Sources<'_>, nodes: &[NodeRow]) -> Option<Finding> {
+pub(super) fn down(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Option<Finding> {
     let down: Vec<&NodeRow> = nodes.iter().filter(|node| node.down).collect();
     let voters = sources
         .state
@@ -49,13 +49,13 @@ pub(super) fn down(sources: &Sources<'_>, nodes: &[NodeRow]) -> Option<Finding> 
     let down: Vec<&NodeRow> = down.into_iter().filter(|node| !node.drained).collect();
     let text = match down.as_slice() {
         [node] => {
-            let silent = node.contact_ms.map(|ms| format!("silent for {}", span(ms)));
+            let silent = node.contact_ms.map(|ms| format!("silent for {}", format_duration(ms)));
             let silent = silent.unwrap_or_else(|| "never heard".to_owned());
             format!("{} {silent}; {spare}", node.address)
         }
         _ => format!("are down; {spare}"),
     };
-    let brief = |number| format!("{} down", are(number, "node"));
+    let brief = |number| format!("{} down", count_are(number, "node"));
     finding("node-down", "node", down.iter().map(|node| node.id), text, brief)
 }
 
@@ -65,7 +65,7 @@ pub(super) fn is_short_of_space(node: &NodeStatus) -> bool {
 }
 
 /// Reports nodes that are low on disk space.
-pub(super) fn without_space(sources: &Sources<'_>) -> Option<Finding> {
+pub(super) fn without_space(sources: &StatusInput<'_>) -> Option<Finding> {
     let node = sources.node;
     // Nodes of older versions report only that their space is used up.
     let is_short = |peer: &&PeerStatus| peer.lacks_room || peer.complaints.little_space;
@@ -81,12 +81,12 @@ pub(super) fn without_space(sources: &Sources<'_>) -> Option<Finding> {
         1 => format!("the disk of its data directory is nearly full{free}: it may refuse changes; free some space"),
         _ => "the disks of their data directories are nearly full: they may refuse changes; free some space".to_owned(),
     };
-    let brief = |number| format!("{} a full disk", have(number, "node"));
+    let brief = |number| format!("{} a full disk", count_have(number, "node"));
     finding("disk-full", "node", full.iter(), text, brief)
 }
 
 /// Returns informational findings about the nodes.
-pub(super) fn notes(sources: &Sources<'_>, nodes: &[NodeRow]) -> Vec<Finding> {
+pub(super) fn notes(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Vec<Finding> {
     let away: Vec<String> = nodes
         .iter()
         .filter(|node| node.down && node.drained)
@@ -103,7 +103,7 @@ pub(super) fn notes(sources: &Sources<'_>, nodes: &[NodeRow]) -> Vec<Finding> {
     notes.extend(versions(nodes));
     notes.extend(certificates(sources, EXPIRES_NOW_MS..EXPIRES_SOON_MS));
     if let Some(since) = sources.node.stalled_since {
-        let stalled = span(sources.now.since(since));
+        let stalled = format_duration(sources.now.since(since));
         let text = format!(
             "node {} stalled {stalled} ago, and does not judge for now",
             sources.node.id
@@ -114,26 +114,26 @@ pub(super) fn notes(sources: &Sources<'_>, nodes: &[NodeRow]) -> Vec<Finding> {
 }
 
 /// Returns the problems that nodes report about themselves, other than disk space.
-pub(super) fn complaints(sources: &Sources<'_>) -> Vec<Finding> {
+pub(super) fn complaints(sources: &StatusInput<'_>) -> Vec<Finding> {
     let node = sources.node;
     let others = node.peers.iter().filter(|peer| !peer.down);
     // More is known of the own certificates.
-    let own = Complaints {
+    let own = NodeWarnings {
         certificate: false,
         ..node.complaints
     };
-    let all: BTreeMap<NodeId, Complaints> = others
+    let all: BTreeMap<NodeId, NodeWarnings> = others
         .map(|peer| (peer.id, peer.complaints))
         .chain([(node.id, own)])
         .collect();
-    let found = TOLD.iter().filter_map(|(kind, is_told, more, verbs)| {
+    let found = COMPLAINT_RULES.iter().filter_map(|(kind, is_told, more, verbs)| {
         let nodes: Vec<NodeId> = all
             .iter()
             .filter(|(_, told)| is_told(told))
             .map(|(id, _)| *id)
             .collect();
         let verb = verbs[usize::from(nodes.len() > 1)];
-        let brief = |number| count_that(number, "node", *verbs);
+        let brief = |number| count_with_verb(number, "node", *verbs);
         finding(kind, "node", nodes.iter(), format!("{verb}{more}"), brief)
     });
     let certificates = certificates(sources, 0..EXPIRES_NOW_MS);
@@ -142,8 +142,8 @@ pub(super) fn complaints(sources: &Sources<'_>) -> Vec<Finding> {
 
 /// How to report one complaint: its kind, a predicate, a text suffix, and the singular and plural
 /// verb phrases.
-type Told = (&'static str, fn(&Complaints) -> bool, &'static str, [&'static str; 2]);
-const TOLD: [Told; 6] = [
+type ComplaintRule = (&'static str, fn(&NodeWarnings) -> bool, &'static str, [&'static str; 2]);
+const COMPLAINT_RULES: [ComplaintRule; 6] = [
     (
         "node-not-ready",
         |told| told.not_ready,
@@ -200,14 +200,14 @@ fn versions(nodes: &[NodeRow]) -> Option<Finding> {
 
 /// Reports this node's certificates whose remaining lifetime is within `left_ms`. Expired ones
 /// count as 0.
-fn certificates(sources: &Sources<'_>, left_ms: Range<Age>) -> Vec<Finding> {
+fn certificates(sources: &StatusInput<'_>, left_ms: Range<DurationMs>) -> Vec<Finding> {
     let node = sources.node.id;
     let certificates = sources.node.certificates.all().into_iter();
     let left = certificates.map(|(option, end)| (option, end.0.saturating_sub(sources.times.wall.0)));
     let found = left.filter(|(_, left)| left_ms.contains(left)).map(|(option, left)| {
         let when = match left {
             0 => "has expired".to_owned(),
-            left => format!("expires in {}", span(left)),
+            left => format!("expires in {}", format_duration(left)),
         };
         Finding {
             kind: "certificate".to_owned(),

@@ -6,26 +6,26 @@ use cfgserver_model::Group;
 use cfgserver_state::Zones;
 
 use super::findings::note;
-use super::{Finding, PlaceRow};
+use super::{ColocatedGroupRow, Finding};
 
 /// Collects colocated groups during the pass over all groups.
 #[derive(Debug, Default)]
-pub(super) struct Places<'a> {
-    rows: Vec<PlaceRow>,
-    hosts: Different<IpAddr>,
-    zones: Different<&'a str>,
+pub(super) struct ColocationScan<'a> {
+    rows: Vec<ColocatedGroupRow>,
+    hosts: DistinctValues<IpAddr>,
+    zones: DistinctValues<&'a str>,
 }
 
 /// Tracks whether zero, one or several distinct values were seen.
 #[derive(Debug, Default)]
-enum Different<T> {
+enum DistinctValues<T> {
     #[default]
     None,
     One(T),
     Several,
 }
 
-impl<T: PartialEq> Different<T> {
+impl<T: PartialEq> DistinctValues<T> {
     fn add(&mut self, value: T) {
         match self {
             Self::None => *self = Self::One(value),
@@ -43,9 +43,9 @@ impl<T: PartialEq> Different<T> {
     }
 }
 
-impl<'a> Places<'a> {
+impl<'a> ColocationScan<'a> {
     pub(super) fn add(&mut self, group: &Group, zones: &Zones<'a>) {
-        let (mut its_hosts, mut its_zones, mut instances) = (Different::None, Different::None, 0);
+        let (mut its_hosts, mut its_zones, mut instances) = (DistinctValues::None, DistinctValues::None, 0);
         let members = group.members.iter().filter(|(_, member)| member.quarantine.is_none());
         for (address, _) in members {
             let zone = zones.of_ip(address.ip);
@@ -58,12 +58,12 @@ impl<'a> Places<'a> {
             }
         }
         let (host, zone) = match (its_hosts, its_zones) {
-            (Different::One(ip), Different::One(zone)) => (ip.to_string(), zone),
-            (_, Different::One(zone)) if !zone.is_empty() => (String::new(), zone),
+            (DistinctValues::One(ip), DistinctValues::One(zone)) => (ip.to_string(), zone),
+            (_, DistinctValues::One(zone)) if !zone.is_empty() => (String::new(), zone),
             _ => return,
         };
         if instances > 1 {
-            self.rows.push(PlaceRow {
+            self.rows.push(ColocatedGroupRow {
                 group: group.name.to_string(),
                 host,
                 zone: zone.to_owned(),
@@ -81,10 +81,10 @@ impl<'a> Places<'a> {
 
     /// Returns the colocated groups that could be spread out because the fleet has other hosts or
     /// zones. Single-host groups come first.
-    pub(super) fn rows(self) -> Vec<PlaceRow> {
-        let has_hosts = matches!(self.hosts, Different::Several);
-        let has_zones = matches!(self.zones, Different::Several);
-        let could_stand_apart = |row: &PlaceRow| match row.host.as_str() {
+    pub(super) fn rows(self) -> Vec<ColocatedGroupRow> {
+        let has_hosts = matches!(self.hosts, DistinctValues::Several);
+        let has_zones = matches!(self.zones, DistinctValues::Several);
+        let could_stand_apart = |row: &ColocatedGroupRow| match row.host.as_str() {
             "" => has_zones,
             _ => has_hosts,
         };
@@ -96,9 +96,10 @@ impl<'a> Places<'a> {
 }
 
 /// Returns one note for single-host groups and one for single-zone groups.
-pub(super) fn notes(rows: &[PlaceRow]) -> Vec<Finding> {
-    let (on_host, in_zone): (Vec<&PlaceRow>, Vec<&PlaceRow>) = rows.iter().partition(|row| !row.host.is_empty());
-    let line = |kind: &str, rows: Vec<&PlaceRow>, place: &str, its: fn(&PlaceRow) -> &str| {
+pub(super) fn notes(rows: &[ColocatedGroupRow]) -> Vec<Finding> {
+    let (on_host, in_zone): (Vec<&ColocatedGroupRow>, Vec<&ColocatedGroupRow>) =
+        rows.iter().partition(|row| !row.host.is_empty());
+    let line = |kind: &str, rows: Vec<&ColocatedGroupRow>, place: &str, its: fn(&ColocatedGroupRow) -> &str| {
         let text = match rows.as_slice() {
             [] => return None,
             [row] => format!("{}: all instances {place} ({})", row.group, its(row)),
@@ -147,7 +148,7 @@ mod tests {
     }
 
     fn found(groups: &[(&str, &[Address])]) -> (Vec<String>, Vec<String>) {
-        let (state, mut places) = (state(), Places::default());
+        let (state, mut places) = (state(), ColocationScan::default());
         let zones = Zones::of(&state);
         for (name, members) in groups {
             let mut group = group();

@@ -1,16 +1,16 @@
 //! Proxies in the fleet status. Only the leader knows all of them, so they are fetched separately
 //! and added afterwards.
 
-use cfgserver_model::text::{are, span};
-use cfgserver_model::{Age, NodeId, Revision};
-use cfgserver_state::proxies::{self, SILENT_MS};
+use cfgserver_model::text::{count_are, format_duration};
+use cfgserver_model::{DurationMs, NodeId, Revision};
+use cfgserver_state::proxies::{self, AGENT_TIMEOUT_MS};
 use serde::{Deserialize, Serialize};
 
 use super::drains::DRAINED;
 use super::{Finding, FleetStatus, findings, requests};
 
 /// Maximum acceptable time for a proxy to pick up a change.
-const BEHIND_MS_MAX: Age = 10_000;
+const BEHIND_MS_MAX: DurationMs = 10_000;
 
 /// A proxy as listed by `CFG PROXIES`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct ProxyRow {
     /// The node that the proxy or its agent is connected to.
     pub node: NodeId,
     /// Milliseconds since the agent's last report.
-    pub silent_ms: Age,
+    pub silent_ms: DurationMs,
     pub pools: Vec<ProxyPool>,
 }
 
@@ -36,7 +36,7 @@ pub struct ProxyPool {
     /// The pool version that the proxy runs; 0 if the proxy tracks its groups itself.
     pub version: Revision,
     /// How long a newer version has existed, in milliseconds; 0 if the proxy is current.
-    pub behind_ms: Age,
+    pub behind_ms: DurationMs,
     /// The proxy's hash ring is newer than that of the backup from which the cluster was restored.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub later_ring: bool,
@@ -55,7 +55,7 @@ impl From<proxies::ProxyRow> for ProxyRow {
             requests_per_second: pool.requests,
         };
         Self {
-            state: row.state_word().to_owned(),
+            state: row.state_label().to_owned(),
             address: row.address,
             kind: row.kind,
             node: row.node,
@@ -68,7 +68,7 @@ impl From<proxies::ProxyRow> for ProxyRow {
 impl ProxyRow {
     /// Returns how long the proxy has run an outdated version of any pool, in milliseconds; 0 if it
     /// is current.
-    pub fn behind_ms(&self) -> Age {
+    pub fn behind_ms(&self) -> DurationMs {
         self.pools.iter().map(|pool| pool.behind_ms).max().unwrap_or(0)
     }
 
@@ -79,8 +79,8 @@ impl ProxyRow {
 
     /// Whether the agent has not reported for too long. The proxy's state is then unknown, and it
     /// picks up no switches.
-    pub fn is_silent(&self) -> bool {
-        self.state != "connected" && self.silent_ms >= SILENT_MS
+    pub fn is_agent_unreachable(&self) -> bool {
+        self.state != "connected" && self.silent_ms >= AGENT_TIMEOUT_MS
     }
 
     /// Whether the proxy is not serving clients.
@@ -90,7 +90,7 @@ impl ProxyRow {
 
     /// Whether the proxy is running but not replying to clients.
     fn hangs(&self) -> bool {
-        self.state == proxies::HANGS
+        self.state == proxies::HANGS_FLAG
     }
 
     /// The host on which it listens.
@@ -131,10 +131,16 @@ impl FleetStatus {
             pool.requests_per_second = sum(own.iter().map(|(_, own)| *own));
         }
         let busy = requests::too_many(&self.pools);
-        proxies.sort_by_key(|proxy| (!proxy.fails(), !proxy.is_silent(), std::cmp::Reverse(proxy.behind_ms())));
+        proxies.sort_by_key(|proxy| {
+            (
+                !proxy.fails(),
+                !proxy.is_agent_unreachable(),
+                std::cmp::Reverse(proxy.behind_ms()),
+            )
+        });
         let (away, present): (Vec<&ProxyRow>, Vec<&ProxyRow>) = proxies.iter().partition(|proxy| self.is_away(proxy));
         let (silent, known): (Vec<&ProxyRow>, Vec<&ProxyRow>) =
-            present.into_iter().partition(|proxy| proxy.is_silent());
+            present.into_iter().partition(|proxy| proxy.is_agent_unreachable());
         let failed: Vec<&ProxyRow> = known.iter().copied().filter(|proxy| proxy.fails()).collect();
         let late: Vec<&ProxyRow> = known.iter().copied().filter(|proxy| proxy.is_late()).collect();
         let text = match failed.as_slice() {
@@ -146,7 +152,7 @@ impl FleetStatus {
         let failing = finding("proxy-fails", &failed, text.to_owned(), "failing");
         let text = late.first().map_or_else(String::new, |worst| {
             let longest = if late.len() > 1 { "up to " } else { "" };
-            format!("behind for {longest}{}", span(worst.behind_ms()))
+            format!("behind for {longest}{}", format_duration(worst.behind_ms()))
         });
         let behind = finding("proxy-behind", &late, text, "behind");
         let outrunning: Vec<&ProxyRow> = proxies.iter().filter(|proxy| proxy.later_ring().is_some()).collect();
@@ -161,7 +167,10 @@ impl FleetStatus {
         );
         let later = finding("proxy-ahead", &outrunning, text, "ahead of the backup");
         let silent = finding("proxy-silent", &silent, silent_agents(&silent), "silent");
-        let away = away.iter().filter(|proxy| proxy.is_silent() || proxy.fails()).count() as u64;
+        let away = away
+            .iter()
+            .filter(|proxy| proxy.is_agent_unreachable() || proxy.fails())
+            .count() as u64;
         self.notes.extend((away > 0).then(|| {
             let text = match away {
                 1 => "1 proxy is away: its host is drained".to_owned(),
@@ -186,20 +195,20 @@ fn silent_agents(proxies: &[&ProxyRow]) -> String {
     match proxies {
         [proxy] => format!(
             "agent silent for {}, it follows no switch: start the agent, or, if the proxy is gone, cfgserver forget-proxy {}",
-            span(longest),
+            format_duration(longest),
             proxy.address
         ),
         _ => format!(
             "agents silent for up to {}, they follow no switch: start the agents, or, where a proxy is gone, cfgserver \
              forget-proxy ADDRESS",
-            span(longest)
+            format_duration(longest)
         ),
     }
 }
 
 fn finding(kind: &str, proxies: &[&ProxyRow], text: String, state: &str) -> Option<Finding> {
     let addresses = || proxies.iter().map(|proxy| &proxy.address);
-    let brief = |number| format!("{} {state}", are(number, "proxy"));
+    let brief = |number| format!("{} {state}", count_are(number, "proxy"));
     let finding = findings::finding(kind, "proxy", addresses(), text, brief)?;
     Some(Finding {
         names: addresses().cloned().collect(),
@@ -212,7 +221,7 @@ mod tests {
     use super::*;
     use crate::status::{Health, PoolRow};
 
-    fn proxy(address: &str, state: &str, behind_ms: Age) -> ProxyRow {
+    fn proxy(address: &str, state: &str, behind_ms: DurationMs) -> ProxyRow {
         ProxyRow {
             address: address.to_owned(),
             state: state.to_owned(),
@@ -261,7 +270,7 @@ mod tests {
 
     #[test]
     fn a_proxy_that_runs_and_does_not_answer_fails() {
-        let status = status(vec![proxy("a", "runs", 0), proxy("b", proxies::HANGS, 0)]);
+        let status = status(vec![proxy("a", "runs", 0), proxy("b", proxies::HANGS_FLAG, 0)]);
         assert_eq!(
             (status.health, status.pools[0].proxies_following),
             (Health::Degraded, 1)

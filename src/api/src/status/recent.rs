@@ -3,19 +3,19 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::text::{count_that, have, lost, span};
-use cfgserver_model::{Age, GroupName, Loss, LostWrites, Revision, Timestamp};
-use cfgserver_state::Happened;
+use cfgserver_model::text::{count_have, count_with_verb, format_duration, format_loss};
+use cfgserver_model::{DurationMs, GroupName, LostWrites, Revision, Timestamp, WriteLoss};
+use cfgserver_state::HistoryEvent;
 
 use super::findings::finding;
-use super::{Finding, GroupHealth, GroupRow, Sources};
+use super::{Finding, GroupHealth, GroupRow, StatusInput};
 
 /// How long an incident is reported. Event alerts look back ten minutes from when they first
 /// observe it.
-pub(super) const RECENT_MS: Age = 11 * 60_000;
+pub(super) const RECENT_MS: DurationMs = 11 * 60_000;
 
 /// Reports recently lost writes and aborted switches. `groups` are the unhealthy groups.
-pub(super) fn problems(sources: &Sources<'_>, groups: &[GroupRow]) -> Vec<Finding> {
+pub(super) fn problems(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Vec<Finding> {
     [lost_writes(sources), given_up(sources, groups)]
         .into_iter()
         .flatten()
@@ -23,32 +23,36 @@ pub(super) fn problems(sources: &Sources<'_>, groups: &[GroupRow]) -> Vec<Findin
 }
 
 /// Returns the time since `at`, if it is within `RECENT_MS`.
-fn ago(sources: &Sources<'_>, at: Timestamp) -> Option<Age> {
+fn ago(sources: &StatusInput<'_>, at: Timestamp) -> Option<DurationMs> {
     let ago_ms = sources.times.log.0.saturating_sub(at.0);
     (ago_ms < RECENT_MS).then_some(ago_ms)
 }
 
-fn lost_writes(sources: &Sources<'_>) -> Option<Finding> {
+fn lost_writes(sources: &StatusInput<'_>) -> Option<Finding> {
     let groups = sources.state.groups_by_name();
     let recent = groups.filter_map(|group| {
         let found: &LostWrites = group.lost.as_deref()?;
-        let has_lost = matches!(&found.loss, Loss::Counted(count) if count.writes > 0);
+        let has_lost = matches!(&found.loss, WriteLoss::Counted(count) if count.writes > 0);
         Some((&group.name, found, ago(sources, found.at).filter(|_| has_lost)?))
     });
     let recent: Vec<_> = recent.collect();
     let text = match recent.as_slice() {
-        [(group, found, ms)] => format!("{}, found {} ago: cfgserver lost {group}", lost(&found.loss), span(*ms)),
+        [(group, found, ms)] => format!(
+            "{}, found {} ago: cfgserver lost {group}",
+            format_loss(&found.loss),
+            format_duration(*ms)
+        ),
         _ => "have lost writes with a change of their primary: cfgserver lost".to_owned(),
     };
     let names = recent.iter().map(|(name, ..)| name);
     finding("lost-writes", "group", names, text, |number| {
-        format!("{} lost writes", have(number, "group"))
+        format!("{} lost writes", count_have(number, "group"))
     })
 }
 
 /// Reports recently aborted switches. Groups that still have no primary are omitted, since they
 /// have their own finding.
-fn given_up(sources: &Sources<'_>, groups: &[GroupRow]) -> Option<Finding> {
+fn given_up(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Option<Finding> {
     let down = groups
         .iter()
         .filter(|row| row.condition.health == GroupHealth::NoPrimary);
@@ -56,7 +60,7 @@ fn given_up(sources: &Sources<'_>, groups: &[GroupRow]) -> Option<Finding> {
     let records = sources.state.history().before(Revision::MAX);
     let recent = records.map_while(|(_, record)| Some((record, ago(sources, record.at)?)));
     let failed = recent.filter_map(|(record, _)| match &record.what {
-        Happened::Switched(switched) if switched.fault.is_some() => Some(&switched.group),
+        HistoryEvent::Switched(switched) if switched.fault.is_some() => Some(&switched.group),
         _ => None,
     });
     let is_meant =
@@ -69,6 +73,6 @@ fn given_up(sources: &Sources<'_>, groups: &[GroupRow]) -> Option<Finding> {
         _ => "changes of their primaries were given up lately: cfgserver history".to_owned(),
     };
     finding("given-up", "group", names.iter(), text, |number| {
-        count_that(number, "group", ["kept its primary", "kept their primaries"])
+        count_with_verb(number, "group", ["kept its primary", "kept their primaries"])
     })
 }

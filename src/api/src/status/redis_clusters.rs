@@ -9,16 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::text::count;
 use cfgserver_model::{
-    Age, ClusterNodeId, ClusterPicture, Mode, NotableSlots, PictureNode, Presence, RedisCluster, ShardNumber, Slots,
+    ClusterNodeId, DurationMs, GroupMode, NodeReachability, NotableSlots, ObservedClusterNode, RedisCluster,
+    RedisClusterSnapshot, ShardNumber, Slots,
 };
-use cfgserver_redis_cluster::{ClusterScene, spare_fault};
+use cfgserver_redis_cluster::{ClusterInput, spare_blocker};
 use cfgserver_state::Zones;
 use serde::{Deserialize, Serialize};
 
 pub use self::slots::SlotChange;
 use super::findings::finding;
-use super::hosts::HostParts;
-use super::{Finding, Health, InstanceState, MemoryUse, Source, Sources};
+use super::hosts::HostContributions;
+use super::{Finding, Health, InstanceState, MemoryUse, SnapshotOrigin, StatusInput};
 
 /// Summary of one Redis Cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +28,7 @@ pub struct RedisClusterRow {
     pub name: String,
     /// Whether an operator needs to act. Available even without a leader.
     pub health: Health,
-    pub mode: Mode,
+    pub mode: GroupMode,
     /// The releases of its nodes.
     pub releases: Vec<String>,
     pub shards: u64,
@@ -57,7 +58,7 @@ pub struct RedisClusterRow {
 pub struct RedisClusterStatus {
     /// Origin and freshness of the snapshot.
     #[serde(flatten)]
-    pub source: Source,
+    pub source: SnapshotOrigin,
     pub redis_cluster: RedisClusterRow,
     /// Findings that need attention, worst first.
     pub problems: Vec<Finding>,
@@ -82,7 +83,7 @@ pub struct ClusterNodeRow {
     pub is_primary: bool,
     pub state: InstanceState,
     /// How long the node has been unresponsive, in milliseconds; `None` while it responds.
-    pub down_ms: Option<Age>,
+    pub down_ms: Option<DurationMs>,
     /// The node is a replica that has its primary's data and receives its writes.
     pub in_sync: bool,
     pub slots: u64,
@@ -107,19 +108,19 @@ pub struct SpareRow {
 
 impl RedisClusterStatus {
     /// Builds a Redis Cluster's status from one node's observations.
-    pub fn new(sources: &Sources<'_>, cluster: &RedisCluster) -> Self {
+    pub fn new(sources: &StatusInput<'_>, cluster: &RedisCluster) -> Self {
         let picture = sources.sightings.redis_cluster(&cluster.name);
         let is_seen = picture.is_some();
         let picture = picture.unwrap_or_default();
         let (state, times) = (sources.state, sources.times);
-        let scene = ClusterScene {
+        let scene = ClusterInput {
             state,
             cluster,
-            picture: &picture,
+            snapshot: &picture,
             times,
         };
         let (problems, notes) = if is_seen {
-            findings::of(sources, &scene)
+            findings::collect_findings(sources, &scene)
         } else {
             Default::default()
         };
@@ -136,7 +137,7 @@ impl RedisClusterStatus {
         let spares = cluster.spares().map(|address| SpareRow {
             address: address.to_string(),
             zone: zones.of_ip(address.ip).to_owned(),
-            unfit: spare_fault(&scene, address, None).unwrap_or_default(),
+            unfit: spare_blocker(&scene, address, None).unwrap_or_default(),
         });
         let health = match (is_seen, problems.is_empty()) {
             (false, _) => Health::Unknown,
@@ -160,8 +161,8 @@ impl RedisClusterStatus {
     }
 }
 
-fn memory_of(node: &PictureNode) -> MemoryUse {
-    let memory = node.facts().map(|facts| facts.memory).unwrap_or_default();
+fn memory_of(node: &ObservedClusterNode) -> MemoryUse {
+    let memory = node.info().map(|facts| facts.memory).unwrap_or_default();
     MemoryUse {
         memory_used: memory.used,
         memory_limit: if memory.limit == 0 {
@@ -172,7 +173,12 @@ fn memory_of(node: &PictureNode) -> MemoryUse {
     }
 }
 
-fn node_row(picture: &ClusterPicture, id: &ClusterNodeId, node: &PictureNode, zones: Zones<'_>) -> ClusterNodeRow {
+fn node_row(
+    picture: &RedisClusterSnapshot,
+    id: &ClusterNodeId,
+    node: &ObservedClusterNode,
+    zones: Zones<'_>,
+) -> ClusterNodeRow {
     let primary = node.shard.and_then(|shard| picture.primary(shard));
     ClusterNodeRow {
         id: id.to_string(),
@@ -181,35 +187,38 @@ fn node_row(picture: &ClusterPicture, id: &ClusterNodeId, node: &PictureNode, zo
         shard: node.shard,
         is_primary: picture.is_primary(id),
         state: match node.presence {
-            Presence::Up => InstanceState::Up,
-            Presence::Down(_) => InstanceState::Down,
-            Presence::Unknown(_) => InstanceState::Refuses,
-            Presence::Silent(_) => InstanceState::Unknown,
+            NodeReachability::Up => InstanceState::Up,
+            NodeReachability::Down(_) => InstanceState::Down,
+            NodeReachability::Unknown(_) => InstanceState::Refuses,
+            NodeReachability::Unreachable(_) => InstanceState::Unknown,
         },
-        down_ms: node.missing_ms(),
+        down_ms: node.unreachable_ms(),
         in_sync: primary.is_some_and(|(_, primary)| match primary.presence {
-            Presence::Up | Presence::Down(_) => node.copies(primary),
-            Presence::Unknown(_) | Presence::Silent(_) => node.facts().is_some_and(|facts| facts.primary_link_up),
+            NodeReachability::Up | NodeReachability::Down(_) => node.is_in_sync_with(primary),
+            NodeReachability::Unknown(_) | NodeReachability::Unreachable(_) => {
+                node.info().is_some_and(|facts| facts.primary_link_up)
+            }
         }),
         slots: node.slots.count(),
-        keys: node.facts().map(|facts| facts.keys),
+        keys: node.info().map(|facts| facts.keys),
         notable: picture.notable.get(id).copied().unwrap_or_default(),
         memory: memory_of(node),
         version: node
             .last
             .as_ref()
-            .map(|last| last.facts.release.label())
+            .map(|last| last.instance_info.release.label())
             .unwrap_or_default(),
     }
 }
 
-fn summary(scene: &ClusterScene<'_>, health: Health) -> RedisClusterRow {
-    let picture = scene.picture;
+fn summary(scene: &ClusterInput<'_>, health: Health) -> RedisClusterRow {
+    let picture = scene.snapshot;
     let releases = picture
-        .answering()
-        .map(|(_, answers)| answers.facts.release.to_string());
-    let nodes_up = picture.answering().count() as u64;
-    let serves = |node: &&PictureNode| node.is_up() || (nodes_up > 0 && node.down_ms().is_none() && !node.is_suspected);
+        .reachable_nodes()
+        .map(|(_, answers)| answers.instance_info.release.to_string());
+    let nodes_up = picture.reachable_nodes().count() as u64;
+    let serves =
+        |node: &&ObservedClusterNode| node.is_up() || (nodes_up > 0 && node.down_ms().is_none() && !node.is_suspected);
     let served = Slots::union(picture.nodes.values().filter(serves).map(|node| &node.slots));
     let mut memory = MemoryUse::default();
     for its in picture.primaries().map(|(.., node)| memory_of(node)) {
@@ -222,11 +231,11 @@ fn summary(scene: &ClusterScene<'_>, health: Health) -> RedisClusterRow {
         mode: scene.state.config_of(&scene.cluster.config).mode,
         releases: Vec::from_iter(releases.collect::<BTreeSet<_>>()),
         shards: picture.shards.len() as u64,
-        slots_served: Slots::union([&served.without(&picture.disputed), &slots::in_passing(scene)]).count(),
+        slots_served: Slots::union([&served.without(&picture.disputed), &slots::in_healthy_migration(scene)]).count(),
         nodes: picture.nodes.len().max(scene.cluster.nodes.len()) as u64,
         nodes_up,
         nodes_agreeing: nodes_up.saturating_sub(picture.disagreeing.len() as u64),
-        changing: scene.cluster.work.is_open(),
+        changing: scene.cluster.work.is_pending(),
         slot_change: SlotChange::of(scene),
         notable: slots::most_notable(picture),
         memory,
@@ -235,16 +244,16 @@ fn summary(scene: &ClusterScene<'_>, health: Health) -> RedisClusterRow {
 
 /// The rows and findings that all Redis Clusters contribute to the fleet status.
 #[derive(Default)]
-pub(super) struct RedisClusters {
+pub(super) struct RedisClustersSummary {
     /// One row per Redis Cluster, those with problems first.
     pub(super) rows: Vec<RedisClusterRow>,
     pub(super) problems: Vec<Finding>,
     pub(super) notes: Vec<Finding>,
 }
 
-impl RedisClusters {
+impl RedisClustersSummary {
     /// Summarizes all Redis Clusters, and adds their nodes to `hosts`.
-    pub(super) fn new(sources: &Sources<'_>, hosts: &mut HostParts) -> Self {
+    pub(super) fn new(sources: &StatusInput<'_>, hosts: &mut HostContributions) -> Self {
         let mut all = Self::default();
         let (mut problems, mut noted) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for cluster in sources.state.redis_clusters() {

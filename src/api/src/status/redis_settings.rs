@@ -2,7 +2,7 @@
 //! fetched separately and added afterwards.
 
 use cfgserver_leader::rollout::SettingsReport;
-use cfgserver_model::text::{count, count_that, span};
+use cfgserver_model::text::{count, count_with_verb, format_duration};
 use cfgserver_state::RolloutStage;
 
 use super::{Finding, FleetStatus};
@@ -43,7 +43,7 @@ impl FleetStatus {
                 self.add_problems([stopped].into_iter());
             }
             Some(RolloutStage::Soaking { first, .. }) => {
-                let left = span(report.soak_left_ms);
+                let left = format_duration(report.soak_left_ms);
                 let text = format!("{} has new Redis settings, the others get them in {left}", first.group);
                 self.notes.push(note("rollout", 1, text));
             }
@@ -62,7 +62,7 @@ impl FleetStatus {
             }
             Some(RolloutStage::Done) | None if differing > 0 => {
                 let names: Vec<&str> = report.settings.iter().map(|setting| setting.setting.as_str()).collect();
-                let instances_differ = count_that(differing, "instance", ["differs", "differ"]);
+                let instances_differ = count_with_verb(differing, "instance", ["differs", "differ"]);
                 let files = self.since_apply.as_ref().map(|last| last.files.join(" "));
                 let files = files
                     .filter(|files| !files.is_empty())
@@ -77,7 +77,7 @@ impl FleetStatus {
         }
         if let Some(first) = report.unsaved.first() {
             let number = report.unsaved.len() as u64;
-            let instances_lose = count_that(number, "instance", ["loses", "lose"]);
+            let instances_lose = count_with_verb(number, "instance", ["loses", "lose"]);
             let text = format!("{instances_lose} settings at a restart, such as {first}: CONFIG REWRITE fails");
             self.notes.push(note("settings-unsaved", number, text));
         }
@@ -89,7 +89,7 @@ impl FleetStatus {
 mod tests {
     use cfgserver_leader::rollout::SettingDifference;
     use cfgserver_model::{GroupName, Timestamp};
-    use cfgserver_state::{NewRollout, Rollout};
+    use cfgserver_state::{Rollout, RolloutOptions};
 
     use super::*;
     use crate::status::Health;
@@ -108,7 +108,7 @@ mod tests {
             rollout: Some(Rollout {
                 begun: 7,
                 at: Timestamp(1),
-                wanted: NewRollout::default(),
+                wanted: RolloutOptions::default(),
                 stage,
                 unsaved: Default::default(),
             }),

@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_failover::planner::needs_upgrade;
-use cfgserver_model::text::{are, count, span};
-use cfgserver_model::{Address, Age, Group, GroupName, InstanceInfo, Role, Sighting, Verdict};
+use cfgserver_model::text::{count, count_are, format_duration};
+use cfgserver_model::{Address, DurationMs, Group, GroupName, InstanceInfo, Role, Sighting, Verdict};
 use cfgserver_state::Regions;
 
-use super::drains::is_announced;
+use super::drains::is_downtime_expected;
 use super::findings::{finding, note, subject};
-use super::{Finding, NodeRow, RegionRow, Sources};
+use super::{Finding, NodeRow, RegionRow, StatusInput};
 
 /// Maximum acceptable replication lag of a replica in a remote region.
-const BEHIND_MS_MAX: Age = 60_000;
+const BEHIND_MS_MAX: DurationMs = 60_000;
 
 /// Per-region data collected during the pass over all groups.
 #[derive(Default)]
-pub(super) struct RegionParts<'a> {
+pub(super) struct RegionScan<'a> {
     rows: BTreeMap<&'a str, RegionRow>,
     /// The groups that each region could not take over, except those with a replica on a drained
     /// host there.
@@ -30,13 +30,13 @@ pub(super) struct RegionParts<'a> {
 /// Replication lag, in bytes and milliseconds.
 struct Lag {
     bytes: u64,
-    ms: Age,
+    ms: DurationMs,
 }
 
-impl<'a> RegionParts<'a> {
+impl<'a> RegionScan<'a> {
     pub(super) fn add(
         &mut self,
-        sources: &Sources<'a>,
+        sources: &StatusInput<'a>,
         regions: &Regions<'a>,
         group: &'a Group,
         seen: &BTreeMap<Address, Sighting>,
@@ -58,11 +58,11 @@ impl<'a> RegionParts<'a> {
             let row = self.rows.entry(region).or_default();
             row.replicas += 1;
             there.insert(region);
-            if is_announced(sources, address.ip) {
+            if is_downtime_expected(sources, address.ip) {
                 announced.insert(region);
             }
             let sighting = seen.get(address).filter(|sighting| sighting.verdict == Verdict::Up);
-            let facts = sighting.and_then(|sighting| sighting.facts.as_deref());
+            let facts = sighting.and_then(|sighting| sighting.last_info.as_deref());
             let Some(facts) = facts.filter(|facts| facts.role == Role::Replica && !facts.sync_in_progress) else {
                 continue;
             };
@@ -70,8 +70,8 @@ impl<'a> RegionParts<'a> {
             let is_lost = seen
                 .get(&group.primary)
                 .is_some_and(|primary| primary.verdict.is_down());
-            let is_linked = group.is_linked(facts, |address| seen.get(&address)?.facts.as_deref());
-            if (is_linked || is_lost) && member.has_copy() {
+            let is_linked = group.is_linked(facts, |address| seen.get(&address)?.last_info.as_deref());
+            if (is_linked || is_lost) && member.has_current_data() {
                 row.in_sync += u64::from(is_linked);
                 ready.insert(region);
             }
@@ -153,11 +153,11 @@ impl<'a> RegionParts<'a> {
             [(_, row)] => format!(
                 "is behind: its copy of {} lacks the writes of {}: {advice}",
                 row.furthest,
-                span(row.behind_ms)
+                format_duration(row.behind_ms)
             ),
             _ => format!("are behind: {advice}"),
         };
-        let brief = |number| format!("{} behind", are(number, "region"));
+        let brief = |number| format!("{} behind", count_are(number, "region"));
         finding(
             "region-behind",
             "region",
@@ -170,7 +170,7 @@ impl<'a> RegionParts<'a> {
     /// Returns one row per region, in name order; empty if the fleet file defines no regions.
     pub(super) fn rows(
         mut self,
-        sources: &Sources<'a>,
+        sources: &StatusInput<'a>,
         regions: Option<&Regions<'a>>,
         nodes: &[NodeRow],
     ) -> Vec<RegionRow> {
@@ -201,7 +201,7 @@ impl<'a> RegionParts<'a> {
 /// Computes a replica's lag from the higher of its acknowledged offset and its own reported offset,
 /// both from the latest INFO.
 fn lag(
-    sources: &Sources<'_>,
+    sources: &StatusInput<'_>,
     group: &Group,
     address: Address,
     facts: &InstanceInfo,
@@ -209,17 +209,17 @@ fn lag(
 ) -> Lag {
     let Some((primary, shown)) = seen
         .get(&group.primary)
-        .and_then(|one| Some((one, one.facts.as_deref()?)))
+        .and_then(|one| Some((one, one.last_info.as_deref()?)))
     else {
         return Lag { bytes: 0, ms: 0 };
     };
-    let behind = group.behind(address, |address| seen.get(&address)?.facts.as_deref());
+    let behind = group.replication_lag_bytes(address, |address| seen.get(&address)?.last_info.as_deref());
     let acknowledged = behind.map_or(0, |bytes| shown.primary_offset.saturating_sub(bytes));
     let has = acknowledged.max(facts.replica_offset);
     let replid = shown.lineage.as_ref().map_or("", |lineage| &lineage.replid);
     // While the primary is away, the data grows no older than what the primary has written.
-    let at = primary.facts_at.unwrap_or(sources.now);
-    let since = primary.written.beyond(replid, has);
+    let at = primary.last_info_at.unwrap_or(sources.now);
+    let since = primary.offset_history.first_exceeded_at(replid, has);
     Lag {
         bytes: shown.primary_offset.saturating_sub(has),
         ms: since.map_or(0, |since| at.since(since)),
@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn the_groups_of_a_keeper_are_counted_over_all_batches() {
         let batch = |groups| {
-            let mut batch = RegionParts::default();
+            let mut batch = RegionScan::default();
             batch
                 .rows
                 .entry("east")

@@ -1,7 +1,7 @@
 //! Detects pools that exceed the request rate set in the fleet file. This only alerts an operator;
 //! nothing is throttled.
 
-use cfgserver_model::text::count_that;
+use cfgserver_model::text::count_with_verb;
 
 use super::{Finding, PoolRow, findings};
 
@@ -17,7 +17,7 @@ pub(super) fn too_many(pools: &[PoolRow]) -> Option<Finding> {
         ),
         _ => "get more than requests-per-second of the fleet file: cfgserver status pools".to_owned(),
     };
-    let brief = |number| count_that(number, "pool", ["gets too many requests", "get too many requests"]);
+    let brief = |number| count_with_verb(number, "pool", ["gets too many requests", "get too many requests"]);
     let names = above.iter().map(|pool| &pool.name);
     findings::finding("many-requests", "pool", names, text, brief)
 }

@@ -3,18 +3,18 @@
 use std::collections::VecDeque;
 
 use cfgserver_leader::messages::NodeStatus;
-use cfgserver_model::{Age, Complaints, Instant, Timestamp};
+use cfgserver_model::{DurationMs, Instant, NodeWarnings, Timestamp};
 
 use super::nodes::{EXPIRES_NOW_MS, is_short_of_space};
 use super::recent::RECENT_MS;
 
 /// Interval at which the counter totals are sampled.
-const KEPT_EVERY_MS: Age = 10_000;
+const KEPT_EVERY_MS: DurationMs = 10_000;
 /// Grace period before a node reports itself not ready, since a starting node needs some time.
-const READY_WITHIN_MS: Age = 30_000;
+const READY_WITHIN_MS: DurationMs = 30_000;
 /// Stall time tolerated per window. Lower than the alert's 10 %, because the alert only samples
 /// some moments.
-const STALLED_MS_MAX: Age = RECENT_MS / 20;
+const STALLED_MS_MAX: DurationMs = RECENT_MS / 20;
 const DENIED_LOGINS_MAX: u64 = 20;
 
 /// A node's client counters. `slow_subscribers` and `denied_logins` are totals since startup.
@@ -31,7 +31,7 @@ pub struct ClientLoad {
 struct Totals {
     slow_subscribers: u64,
     denied_logins: u64,
-    stalled_ms: Age,
+    stalled_ms: DurationMs,
 }
 
 /// State of a node's periodic self-check: counter samples over the alert window.
@@ -39,13 +39,13 @@ struct Totals {
 pub struct SelfCheck {
     looked_at: Option<Instant>,
     was_ready_at: Option<Instant>,
-    stalled_ms: Age,
+    stalled_ms: DurationMs,
     kept: VecDeque<(Instant, Totals)>,
 }
 
 impl SelfCheck {
     /// Samples the node's state and returns the problems that it should report about itself.
-    pub fn look(&mut self, node: &NodeStatus, load: &ClientLoad, now: Instant, wall: Timestamp) -> Complaints {
+    pub fn check(&mut self, node: &NodeStatus, load: &ClientLoad, now: Instant, wall: Timestamp) -> NodeWarnings {
         let since = now.since(self.looked_at.replace(now).unwrap_or(now));
         if node.stalled_since.is_some() {
             self.stalled_ms += since;
@@ -60,7 +60,7 @@ impl SelfCheck {
         };
         let before = self.keep(totals, now);
         let mut ends = node.certificates.all().into_iter();
-        Complaints {
+        NodeWarnings {
             not_ready: self.was_ready_at.is_some_and(|at| now.since(at) >= READY_WITHIN_MS),
             stalls: totals.stalled_ms - before.stalled_ms > STALLED_MS_MAX,
             little_space: is_short_of_space(node),
@@ -100,16 +100,16 @@ mod tests {
             ready: true,
             ..NodeStatus::default()
         };
-        let mut look = |minutes: Age, slow_subscribers, denied_logins| {
+        let mut look = |minutes: DurationMs, slow_subscribers, denied_logins| {
             let load = ClientLoad {
                 clients: 80,
                 clients_max: 100,
                 slow_subscribers,
                 denied_logins,
             };
-            check.look(&node, &load, START.plus(minutes * 60_000), WALL)
+            check.check(&node, &load, START.plus(minutes * 60_000), WALL)
         };
-        assert_eq!(look(0, 0, 0), Complaints::default());
+        assert_eq!(look(0, 0, 0), NodeWarnings::default());
         let complaints = look(1, 1, 20);
         assert_eq!((complaints.slow_subscribers, complaints.denied_logins), (true, false));
         let complaints = look(2, 1, 21);
@@ -118,7 +118,7 @@ mod tests {
             assert!(look(minute, 1, 21).denied_logins, "{minute}");
         }
         look(13, 1, 21);
-        assert_eq!(look(14, 1, 21), Complaints::default());
+        assert_eq!(look(14, 1, 21), NodeWarnings::default());
     }
 
     #[test]
@@ -130,11 +130,11 @@ mod tests {
                 ..NodeStatus::default()
             };
             load.clients_max = 100;
-            check.look(&node, &load, START, WALL);
+            check.check(&node, &load, START, WALL);
             change(&mut node, &mut load);
-            check.look(&node, &load, START.plus(40_000), WALL)
+            check.check(&node, &load, START.plus(40_000), WALL)
         };
-        assert_eq!(complaints(|_, _| {}), Complaints::default());
+        assert_eq!(complaints(|_, _| {}), NodeWarnings::default());
         assert!(complaints(|node, _| node.ready = false).not_ready);
         assert!(complaints(|node, _| node.stalled_since = Some(START)).stalls);
         assert!(complaints(|node, _| node.disk_free = Some(200 << 20)).little_space);

@@ -7,7 +7,7 @@ use super::Finding;
 /// Returns a finding with the reason if the cluster sends no commands to its instances.
 pub(super) fn only_watches(state: &State) -> Option<Finding> {
     let standing = &state.header().standing;
-    standing.only_watches().then(|| Finding {
+    standing.is_observe_only().then(|| Finding {
         kind: "only-watches".to_owned(),
         what: "this cluster".to_owned(),
         text: format!("{standing}; to let it act: cfgserver changes resume"),

@@ -8,14 +8,14 @@ use cfgserver_model::{Address, Group, GroupName, Node, NodeId, settings};
 use cfgserver_relay::JoinedRow;
 use cfgserver_state::{Regions, State, Zones};
 
-use super::drains::lacks_drained;
-use super::gathered::{Gathered, InstanceCounts};
+use super::drains::is_degraded_by_drain;
+use super::gathered::{GroupScan, InstanceCounts};
 use super::hosts::{Host, Hosts};
 use super::nodes::is_drained;
-use super::redis_clusters::RedisClusters;
+use super::redis_clusters::RedisClustersSummary;
 use super::{
-    Finding, FleetStatus, GroupCounts, GroupHealth, Health, HostRow, LeftOut, NodeRow, PoolRow, SinceApply, Sources,
-    ZoneRow, places, recent,
+    Finding, FleetStatus, GroupCounts, GroupHealth, Health, HostRow, NodeRow, PoolRow, SinceApply, StatusInput,
+    TruncatedRows, ZoneRow, places, recent,
 };
 
 /// Maximum rows per list, which keeps the document below a few megabytes for any fleet.
@@ -24,7 +24,7 @@ const ROWS_MAX: usize = 2_000;
 const EXAMPLES_MAX: usize = 5;
 
 /// A fleet status snapshot, plus data for metrics that the JSON document omits.
-pub struct Survey<'a> {
+pub struct FleetSurvey<'a> {
     /// The snapshot, without host rows.
     pub status: FleetStatus,
     /// The health of every group, in the order of their names.
@@ -37,15 +37,15 @@ pub struct Survey<'a> {
 
 impl FleetStatus {
     /// Builds the fleet status from one node's observations. Slow with thousands of groups.
-    pub fn new(sources: &Sources<'_>) -> Self {
-        let Survey { mut status, hosts, .. } = Survey::new(sources);
+    pub fn new(sources: &StatusInput<'_>) -> Self {
+        let FleetSurvey { mut status, hosts, .. } = FleetSurvey::new(sources);
         status.hosts = host_rows(sources, &hosts, &Zones::of(sources.state));
-        status.shorten(ROWS_MAX);
+        status.truncate(ROWS_MAX);
         status
     }
 
     /// Truncates the lists that grow with the fleet to `rows` entries, and counts the omitted rows.
-    pub fn shorten(&mut self, rows: usize) {
+    pub fn truncate(&mut self, rows: usize) {
         self.left_out.hosts += shorten(&mut self.hosts, rows);
         self.left_out.pools += shorten(&mut self.pools, rows);
         self.left_out.attention += shorten(&mut self.attention, rows);
@@ -61,9 +61,9 @@ impl FleetStatus {
     }
 }
 
-impl<'a> Survey<'a> {
+impl<'a> FleetSurvey<'a> {
     /// Returns the first few affected objects of each problem, as (kind, name) pairs.
-    pub fn examples(&self, sources: &Sources<'_>) -> BTreeSet<(&str, &str)> {
+    pub fn examples(&self, sources: &StatusInput<'_>) -> BTreeSet<(&str, &str)> {
         let status = &self.status;
         let mut examples = BTreeSet::new();
         for problem in &status.problems {
@@ -77,17 +77,19 @@ impl<'a> Survey<'a> {
                 .attention
                 .iter()
                 .filter(|row| Some(row.condition.health) == health);
-            let groups = groups.filter(|row| !lacks_drained(sources, row)).map(|row| &row.name);
+            let groups = groups
+                .filter(|row| !is_degraded_by_drain(sources, row))
+                .map(|row| &row.name);
             let names = problem.names.iter().chain(groups).take(EXAMPLES_MAX);
             examples.extend(names.map(|name| (problem.kind.as_str(), name.as_str())));
         }
         examples
     }
 
-    pub fn new(sources: &Sources<'a>) -> Self {
+    pub fn new(sources: &StatusInput<'a>) -> Self {
         let state = sources.state;
         let (zones, in_regions) = (Zones::of(state), Regions::of(state));
-        let Gathered {
+        let GroupScan {
             health,
             mut attention,
             instances,
@@ -95,9 +97,9 @@ impl<'a> Survey<'a> {
             found,
             places,
             regions,
-        } = Gathered::new(sources, &zones, in_regions.as_ref());
-        let clusters = RedisClusters::new(sources, &mut hosts);
-        let hosts = hosts.join();
+        } = GroupScan::new(sources, &zones, in_regions.as_ref());
+        let clusters = RedisClustersSummary::new(sources, &mut hosts);
+        let hosts = hosts.merge();
         let (mut groups, mut without_pool) = (GroupCounts::default(), GroupCounts::default());
         for (group, health) in &health {
             groups.add(*health);
@@ -141,13 +143,13 @@ impl<'a> Survey<'a> {
             proxies: None,
             attention,
             one_place,
-            left_out: LeftOut::default(),
+            left_out: TruncatedRows::default(),
             joining: found.joining,
             changing: changing(state),
             since_apply: since_apply(sources),
             source,
         };
-        status.shorten(ROWS_MAX);
+        status.truncate(ROWS_MAX);
         Self {
             status,
             health,
@@ -165,7 +167,7 @@ fn changing(state: &State) -> u64 {
         .splits()
         .filter_map(|(_, _, split)| state.group_named(split.from.as_str()));
     let groups = members.map(|(id, _)| *id).chain(parting.map(|group| group.id));
-    let wishes = state.wishes().map(|(group, _)| group.id);
+    let wishes = state.placement_goals().map(|(group, _)| group.id);
     groups.chain(wishes).collect::<BTreeSet<_>>().len() as u64
 }
 
@@ -176,7 +178,7 @@ fn shorten<T>(rows: &mut Vec<T>, kept: usize) -> u64 {
     left_out as u64
 }
 
-fn nodes(sources: &Sources<'_>, zones: &Zones<'_>) -> Vec<NodeRow> {
+fn nodes(sources: &StatusInput<'_>, zones: &Zones<'_>) -> Vec<NodeRow> {
     let row = |(id, node): (&NodeId, &Node)| {
         let peer = sources.node.peers.iter().find(|peer| peer.id == *id);
         NodeRow {
@@ -228,7 +230,7 @@ fn zone_rows(state: &State, hosts: &Hosts, zones: &Zones<'_>) -> Vec<ZoneRow> {
         let row = rows.entry(name).or_default();
         name.clone_into(&mut row.name);
         row.hosts += 1;
-        row.down += u64::from(host.is_silent());
+        row.down += u64::from(host.is_unreachable());
         row.drained += u64::from(state.is_drained(*ip));
         row.primaries += host.primaries;
         row.replicas += host.replicas;
@@ -247,7 +249,7 @@ fn zone_rows(state: &State, hosts: &Hosts, zones: &Zones<'_>) -> Vec<ZoneRow> {
 }
 
 /// Returns the host rows, sorted by number of down instances, then by memory usage.
-fn host_rows(sources: &Sources<'_>, hosts: &Hosts, zones: &Zones<'_>) -> Vec<HostRow> {
+fn host_rows(sources: &StatusInput<'_>, hosts: &Hosts, zones: &Zones<'_>) -> Vec<HostRow> {
     let row = |(ip, host): (&IpAddr, &Host)| HostRow {
         host: ip.to_string(),
         zone: zones.of_ip(*ip).to_owned(),
@@ -255,7 +257,7 @@ fn host_rows(sources: &Sources<'_>, hosts: &Hosts, zones: &Zones<'_>) -> Vec<Hos
         drained: sources.state.is_drained(*ip),
         down: host.down,
         unknown: host.unknown,
-        down_ms: host.is_silent().then(|| sources.now.since(host.down_since)),
+        down_ms: host.is_unreachable().then(|| sources.now.since(host.down_since)),
         primaries: host.primaries,
         replicas: host.replicas,
         memory: host.memory(),
@@ -265,7 +267,7 @@ fn host_rows(sources: &Sources<'_>, hosts: &Hosts, zones: &Zones<'_>) -> Vec<Hos
     rows
 }
 
-fn since_apply(sources: &Sources<'_>) -> Option<SinceApply> {
+fn since_apply(sources: &StatusInput<'_>) -> Option<SinceApply> {
     let state = sources.state;
     let file = state.header().fleet.as_ref()?;
     let groups = state.groups().filter(|group| was_changed(state, group));
@@ -275,7 +277,7 @@ fn since_apply(sources: &Sources<'_>) -> Option<SinceApply> {
         by: file
             .by
             .as_ref()
-            .filter(|_| sources.names_users)
+            .filter(|_| sources.shows_user_names)
             .map_or_else(String::new, |by| by.short_name()),
         groups: groups.count() as u64,
     })
@@ -289,10 +291,16 @@ fn was_changed(state: &State, group: &Group) -> bool {
     };
     let mut config = group.config.clone();
     for setting in &applied.own.settings {
-        settings::put(&mut config, setting);
+        settings::apply(&mut config, setting);
     }
     let is_missing = |address: &Address| !group.members.contains_key(address);
-    let is_given = |row: &settings::Row| applied.own.settings.iter().any(|setting| settings::is_of(row, setting));
+    let is_given = |row: &settings::SettingSpec| {
+        applied
+            .own
+            .settings
+            .iter()
+            .any(|setting| settings::belongs_to_row(row, setting))
+    };
     // Of groups that are older than inheritance, nobody knows.
     let own = group.own.names.iter().flatten();
     let mut own = own.filter_map(|name| settings::find(name.as_bytes()));

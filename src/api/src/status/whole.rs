@@ -6,13 +6,13 @@ use cfgserver_model::resp::{Reply, Request};
 use cfgserver_state::keepers::KeeperRow;
 use serde::{Deserialize, Serialize};
 
-use super::{RedisClusterStatus, Source};
+use super::{RedisClusterStatus, SnapshotOrigin};
 use crate::status::{FleetStatus, GroupStatus, ProxyPool, ProxyRow};
 
 /// The kinds of document that are completed with follow-up requests, so that every client gets what
 /// the CLI shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whole {
+pub enum DocumentKind {
     /// `cfgserver status`
     Fleet,
     /// `cfgserver status`, limited to this many rows per list.
@@ -97,7 +97,7 @@ pub enum NamedStatus {
 }
 
 impl NamedStatus {
-    pub fn source(&self) -> &Source {
+    pub fn source(&self) -> &SnapshotOrigin {
         match self {
             Self::RedisCluster(status) => &status.source,
             Self::Group(status) => &status.source,

@@ -2,27 +2,34 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::text::part_of;
+use cfgserver_model::text::format_size_progress;
 use cfgserver_model::{Address, Group, GroupName, Role, Sighting, Verdict, WriteRefusal};
 
-use super::{Finding, Sources};
+use super::{Finding, StatusInput};
 
 /// Returns the reasons why a group's primary rejects writes; empty if it accepts them or is not up.
-pub(super) fn write_refusals(sources: &Sources<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Vec<String> {
+pub(super) fn write_refusals(
+    sources: &StatusInput<'_>,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+) -> Vec<String> {
     let Some(primary) = seen.get(&group.primary).filter(|one| one.verdict == Verdict::Up) else {
         return Vec::new();
     };
-    let own = primary.refuses_writes.iter().map(|refusal| in_words(*refusal));
+    let own = primary.write_refusals.iter().map(|refusal| in_words(*refusal));
     own.chain(read_only(sources, group, primary)).collect()
 }
 
 /// Returns a reason if the primary reports the replica role. Ignored during a failover, which
 /// demotes the old primary before the switch is recorded, and if the INFO predates the last switch.
-fn read_only(sources: &Sources<'_>, group: &Group, primary: &Sighting) -> Option<String> {
-    let facts = primary.facts.as_deref().filter(|facts| facts.role == Role::Replica)?;
+fn read_only(sources: &StatusInput<'_>, group: &Group, primary: &Sighting) -> Option<String> {
+    let facts = primary
+        .last_info
+        .as_deref()
+        .filter(|facts| facts.role == Role::Replica)?;
     let switched = group.switches.last().map(|switch| switch.at.0);
     let switched_ms = switched.map_or(u64::MAX, |at| sources.times.log.0.saturating_sub(at));
-    let seen_ms = sources.now.since(primary.facts_at?);
+    let seen_ms = sources.now.since(primary.last_info_at?);
     let follows = format!("{}:{}", facts.primary_host, facts.primary_port);
     (group.failover.is_none() && seen_ms < switched_ms).then(|| format!("READONLY: it is a replica of {follows}"))
 }
@@ -31,7 +38,7 @@ fn in_words(refusal: WriteRefusal) -> String {
     match refusal {
         WriteRefusal::Memory { used, limit } => format!(
             "OOM: {} of maxmemory are used, and nothing can be evicted",
-            part_of(used, limit)
+            format_size_progress(used, limit)
         ),
         WriteRefusal::AppendOnlyFile => "MISCONF: its append-only file cannot be written".to_owned(),
         WriteRefusal::Snapshot => "MISCONF: its last snapshot failed".to_owned(),
@@ -69,6 +76,6 @@ pub(super) fn refusing(groups: &[(&GroupName, Vec<String>)]) -> Option<Finding> 
     };
     let names = groups.iter().map(|(name, _)| name);
     super::findings::finding("refuses-writes", "group", names, text, |number| {
-        cfgserver_model::text::count_that(number, "group", ["refuses writes", "refuse writes"])
+        cfgserver_model::text::count_with_verb(number, "group", ["refuses writes", "refuse writes"])
     })
 }

@@ -7,41 +7,46 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cfgserver_model::Naming;
+use cfgserver_model::AnnounceMode;
 use cfgserver_model::resp::Protocol;
-use cfgserver_state::sentinel::{GroupLines, Layout};
+use cfgserver_state::sentinel::{GroupLines, InfoLayout};
 
 use crate::view::View;
 
 /// Builds a listing that is not cached or is stale.
-pub type Make<'a, T> = Box<dyn FnOnce() -> T + 'a>;
+pub type ListBuilder<'a, T> = Box<dyn FnOnce() -> T + 'a>;
 
 /// Cache for listings of all groups. The default methods rebuild on every request.
-pub trait Lists {
+pub trait GroupListCache {
     /// The encoded entries of SENTINEL MASTERS.
-    fn masters(&self, _kind: (Protocol, Naming), _view: &View<'_>, make: Make<'_, Bytes>) -> Bytes {
+    fn masters(&self, _kind: (Protocol, AnnounceMode), _view: &View<'_>, make: ListBuilder<'_, Bytes>) -> Bytes {
         make()
     }
 
     /// Returns the per-group lines of INFO.
-    fn lines(&self, _kind: (Layout, Naming), _view: &View<'_>, make: Make<'_, Arc<GroupLines>>) -> Arc<GroupLines> {
+    fn lines(
+        &self,
+        _kind: (InfoLayout, AnnounceMode),
+        _view: &View<'_>,
+        make: ListBuilder<'_, Arc<GroupLines>>,
+    ) -> Arc<GroupLines> {
         make()
     }
 
     /// Returns the fleet status as JSON, with or without user names.
-    fn status(&self, _names_users: bool, _view: &View<'_>, make: Make<'_, String>) -> String {
+    fn status(&self, _names_users: bool, _view: &View<'_>, make: ListBuilder<'_, String>) -> String {
         make()
     }
 
-    fn metrics(&self, _view: &View<'_>, make: Make<'_, String>) -> String {
+    fn metrics(&self, _view: &View<'_>, make: ListBuilder<'_, String>) -> String {
         make()
     }
 
     /// Precomputes the fleet metrics, if this cache stores them.
-    fn renew_metrics(&self, _view: &View<'_>, _make: Make<'_, String>) {}
+    fn renew_metrics(&self, _view: &View<'_>, _make: ListBuilder<'_, String>) {}
 }
 
 /// A list cache that stores nothing.
-pub struct NotKept;
+pub struct NoListCache;
 
-impl Lists for NotKept {}
+impl GroupListCache for NoListCache {}

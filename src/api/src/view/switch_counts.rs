@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Histogram, Loss, Revision, Timestamp};
-use cfgserver_state::{Happened, History, HistoryRecord, SwitchKind, Switched};
+use cfgserver_model::{Histogram, Revision, Timestamp, WriteLoss};
+use cfgserver_state::{History, HistoryEvent, HistoryRecord, SwitchKind, SwitchRecord};
 
 /// Counters and histograms of the primary switches since the node started, derived from the
 /// history.
@@ -31,8 +31,8 @@ impl SwitchCounts {
     /// not count them again.
     pub(crate) fn update(&mut self, history: &History, started: Timestamp) {
         let switched = |record: &HistoryRecord| match &record.what {
-            Happened::Switched(switched) => Some(switched.clone()),
-            Happened::Changed(_) => None,
+            HistoryEvent::Switched(switched) => Some(switched.clone()),
+            HistoryEvent::Changed(_) => None,
         };
         let seen = self.seen;
         for (revision, record) in history.before(Revision::MAX) {
@@ -59,18 +59,18 @@ impl SwitchCounts {
     fn count_losses(&mut self, history: &History) {
         for revision in std::mem::take(&mut self.missing) {
             let Some(record) = history.get(revision) else { continue };
-            let Happened::Switched(switched) = &record.what else {
+            let HistoryEvent::Switched(switched) = &record.what else {
                 continue;
             };
             match switched.lost.as_ref().map(|lost| &lost.loss) {
-                Some(Loss::Counted(count)) => self.lost_writes += count.writes,
-                Some(Loss::Unknown { .. }) => self.unknown_losses += 1,
+                Some(WriteLoss::Counted(count)) => self.lost_writes += count.writes,
+                Some(WriteLoss::Unknown { .. }) => self.unknown_losses += 1,
                 None => _ = self.missing.insert(revision),
             }
         }
     }
 
-    fn count(&mut self, revision: Revision, switched: &Switched) {
+    fn count(&mut self, revision: Revision, switched: &SwitchRecord) {
         let is_given_up = switched.fault.is_some();
         *self.counts.entry((switched.kind.word(), is_given_up)).or_default() += 1;
         if is_given_up {

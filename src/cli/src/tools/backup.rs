@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use cfgserver_client::ask::{DONE, FAILED, block_on};
-use cfgserver_client::login::Nodes;
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, block_on};
+use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
-use cfgserver_client::terminal::{is_agreed, say};
+use cfgserver_client::terminal::{confirm, say};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::secret::Secret;
 use cfgserver_io::{complain, random};
@@ -27,7 +27,7 @@ use cfgserver_raft::consensus::{self, Survivor};
 use cfgserver_raft::storage::RocksStore;
 use cfgserver_state::backup::Backup;
 use clap::Args;
-use owner::{KeepOwner, is_of_root};
+use owner::{OwnershipGuard, is_owned_by_root};
 use rustix::fs::{FileType, Mode, fchmod, fstat};
 
 pub const RECOVER_HELP: &str = "\
@@ -52,13 +52,13 @@ pub struct RecoverOptions {
     yes: bool,
 }
 
-const CALL_LIMIT: Duration = Duration::from_secs(30);
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a backup file. A node never sends more.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 const STANDARD_INPUT: &str = "-";
 
 /// Writes a backup to stdout, encrypted if a key is given. Returns the exit code.
-pub fn back_up(key: Option<&Secret>, nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn back_up(key: Option<&Secret>, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let mut out = io::stdout().lock();
     if out.is_terminal() {
         bail!("a backup is no text: redirect it into a file (cfgserver backup > cluster.backup)");
@@ -67,7 +67,7 @@ pub fn back_up(key: Option<&Secret>, nodes: &Nodes) -> anyhow::Result<u8> {
     if fstat(&out).is_ok_and(|facts| FileType::from_raw_mode(facts.st_mode) == FileType::RegularFile) {
         fchmod(&out, Mode::RUSR | Mode::WUSR).context("cannot close the file to other users")?;
     }
-    let file = match block_on(nodes.ask_within(CALL_LIMIT, &["CFG", "BACKUP"]))? {
+    let file = match block_on(nodes.query_with_timeout(BACKUP_TIMEOUT, &["CFG", "BACKUP"]))? {
         Ok(Reply::Bulk(file)) => file,
         Ok(_) => bail!("the node's reply makes no sense"),
         Err(refusal) => bail!(refusal),
@@ -81,7 +81,7 @@ pub fn back_up(key: Option<&Secret>, nodes: &Nodes) -> anyhow::Result<u8> {
         .and_then(|()| out.flush())
         .context("cannot write the backup")?;
     complain!("{}", described(&backup));
-    Ok(DONE)
+    Ok(EXIT_OK)
 }
 
 fn described(backup: &Backup) -> String {
@@ -111,12 +111,12 @@ pub fn restore(path: &Path, key: Option<&Secret>, dir: &Path, id: NodeId, by: &O
     let described = described(&backup);
     let (incarnation, now) = (random::hex::<16>()?, Clock::start().wall());
     let node = (id, incarnation.clone());
-    let owner = KeepOwner(dir);
+    let owner = OwnershipGuard(dir);
     RocksStore::create(dir, &incarnation, |store| {
         consensus::restore(store, backup, node, (now, Some(by.author().into())))
     })?;
     drop(owner);
-    let of_root = match is_of_root(dir) {
+    let of_root = match is_owned_by_root(dir) {
         true => format!(
             "It belongs to root. If the node runs as another user: chown -R USER {}\n",
             dir.display()
@@ -128,7 +128,7 @@ pub fn restore(path: &Path, key: Option<&Secret>, dir: &Path, id: NodeId, by: &O
          paused.\nNever start a node of the former cluster with its old data again.\n{of_root}",
         dir.display()
     ));
-    Ok(DONE)
+    Ok(EXIT_OK)
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
@@ -152,23 +152,24 @@ pub fn recover(options: &RecoverOptions) -> anyhow::Result<u8> {
     if !fs::exists(dir.join("CFGSERVER"))? {
         bail!("{} is no data directory of cfgserver", dir.display());
     }
-    let _owner = KeepOwner(dir);
+    let _owner = OwnershipGuard(dir);
     let store = RocksStore::open(dir, &random::hex::<16>()?)?;
-    let survivor = consensus::survivor(&store).with_context(|| format!("{} cannot go on alone", dir.display()))?;
+    let survivor =
+        consensus::inspect_survivor(&store).with_context(|| format!("{} cannot go on alone", dir.display()))?;
     if survivor.lost.is_empty() {
         say(&format!(
             "Node {} is a cluster of one already: start it.\n",
             survivor.node
         ));
-        return Ok(DONE);
+        return Ok(EXIT_OK);
     }
     say(&warning(&survivor));
-    if !options.yes && !is_agreed("Go on with this node alone?")? {
-        return Ok(FAILED);
+    if !options.yes && !confirm("Go on with this node alone?")? {
+        return Ok(EXIT_FAILED);
     }
-    consensus::go_on_alone(&store, Clock::start().wall())?;
+    consensus::force_single_node(&store, Clock::start().wall())?;
     say(&format!("Start node {} with the options that it had.\n", survivor.node));
-    Ok(DONE)
+    Ok(EXIT_OK)
 }
 
 fn warning(survivor: &Survivor) -> String {

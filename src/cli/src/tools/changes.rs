@@ -15,14 +15,15 @@ pub use failover::{FAILOVER_HELP, FailoverOptions, failover};
 pub use joined::{JOINED_HELP, JoinedOptions, joined};
 pub(super) use joined::{joined_table, wait_until_joined};
 pub use options::{
-    BALANCE_HELP, BalanceOptions, ChangesWanted, DRAIN_HELP, DrainOptions, DrainedHosts, FORGET_PROXY_HELP,
-    ForgetProxyOptions, MoveOptions, Printing, SwitchOptions, TakeoverOptions, UndrainOptions, time,
+    BALANCE_HELP, BalanceOptions, ChangesAction, ChangesOutput, DRAIN_HELP, DrainOptions, DrainedHosts,
+    FORGET_PROXY_HELP, ForgetProxyOptions, MoveOptions, SwitchOptions, TakeoverOptions, UndrainOptions,
+    parse_duration_arg,
 };
 pub(super) use redis_cluster::wait_for_shape;
 pub use redis_cluster::{
-    CloseOptions, PromoteOptions, REDIS_CLUSTER_HELP, RecoverOptions, ReplaceOptions, ReshardOptions, close, promote,
-    recover, replace, reshard,
+    CloseOptions, ClusterTakeoverOptions, PromoteOptions, REDIS_CLUSTER_HELP, ReplaceOptions, ReshardOptions, close,
+    promote, recover, replace, reshard,
 };
 pub use region::{balance, go_home, switch, take_over};
-pub(super) use run::{Progress, left};
+pub(super) use run::{ProgressPrinter, remaining_work};
 pub use run::{forget_proxy, run};

@@ -18,5 +18,5 @@ mod listener;
 mod state;
 mod stream;
 
-pub use layout::Layout;
-pub use listener::{Config, start};
+pub use layout::FakeFleetLayout;
+pub use listener::{FakeFleetConfig, start};

@@ -4,9 +4,9 @@
 //! The node formats the lines; this module only prints them.
 
 use anyhow::bail;
-use cfgserver_client::ask::{DONE, block_on};
-use cfgserver_client::login::Nodes;
-use cfgserver_client::terminal::say_plainly;
+use cfgserver_client::ask::{EXIT_OK, block_on};
+use cfgserver_client::login::ClusterClient;
+use cfgserver_client::terminal::say_sanitized;
 use cfgserver_model::Revision;
 use cfgserver_model::resp::Reply;
 use clap::Args;
@@ -41,15 +41,15 @@ pub struct HistoryOptions {
 }
 
 /// Runs `cfgserver history`: queries a node and prints its reply. Returns the exit code.
-pub fn run(options: &HistoryOptions, nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn run(options: &HistoryOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let words = request(options);
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    match block_on(nodes.ask(&words))? {
+    match block_on(nodes.query(&words))? {
         Ok(reply) => {
-            say_plainly(&text(&reply)?);
-            Ok(DONE)
+            say_sanitized(&text(&reply)?);
+            Ok(EXIT_OK)
         }
-        Err(refusal) => Ok(nodes.refused(&refusal)),
+        Err(refusal) => Ok(nodes.report_refusal(&refusal)),
     }
 }
 

@@ -28,12 +28,14 @@ mod users;
 mod watching;
 
 pub use cfgserver_client::replies::ReplyError;
-pub use cluster_state::{ClusterState, Standing, export, export_users};
-pub use conf::{Conf, Included, Open, parse_conf, read_conf};
+pub use cluster_state::{ClusterState, ExistingGroup, export, export_users};
+pub use conf::{IncludeLoader, IncludedFile, SentinelConf, parse_conf, read_conf};
 pub use live::read_masters;
-pub use options::{FoundUsers, Import, ImportOptions, Origin, Remote, Secrets};
+pub use options::{ImportJob, ImportOptions, ImportOrigin, RemoteServer, SecretPolicy, UserImportPolicy};
 pub use plan::{GroupPlan, ImportChange, ImportPlan, NewGroup, SettingChange};
 pub use run::{print_groups, run};
 pub(super) use sentinel_files::read as read_sentinel_conf;
-pub use source::{ConfError, DirectivePlace, Note, RefusedGroup, Source, Spot, Value, WantedGroups};
-pub use users::{UserChange, UserPlan, WantedUsers, leave_open, read_users};
+pub use source::{
+    ConfError, ConfLocation, ImportNote, ImportSource, ImportValue, RefusedGroup, SentinelEndpoint, SentinelGroup,
+};
+pub use users::{SourceUsers, UserChange, UserPlan, leave_open, read_users};

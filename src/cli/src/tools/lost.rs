@@ -7,21 +7,21 @@ mod keys;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use cfgserver_client::ask::{DONE, FAILED, Node, block_on, plain};
-use cfgserver_client::login::Nodes;
-use cfgserver_client::terminal::say_plainly;
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, NodeClient, block_on, strip_error_code};
+use cfgserver_client::login::ClusterClient;
+use cfgserver_client::terminal::say_sanitized;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::{complain, output};
-use cfgserver_model::text::{count, lost};
-use cfgserver_model::{HostPort, Loss, LossCount, Timestamp};
+use cfgserver_model::text::{count, format_loss};
+use cfgserver_model::{HostPort, LossCount, Timestamp, WriteLoss};
 use cfgserver_redis::request;
 use cfgserver_relay::JoinedStatus;
-use cfgserver_state::keepers::OutdatedWrites;
+use cfgserver_state::keepers::SupersededWrites;
 use clap::Args;
-use keys::{keys, lines, living};
+use keys::{keys, lines, without_expired};
 use serde_json::Value;
 
-const JOINED_LIMIT: Duration = Duration::from_secs(1);
+const JOINED_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub const HELP: &str = "\
 Examples:
@@ -49,19 +49,19 @@ pub struct LostOptions {
 }
 
 /// Runs `cfgserver lost`. Returns the exit code.
-pub fn run(options: &LostOptions, nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn run(options: &LostOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
     block_on(async {
         let words = ["CFG", "LOST"].into_iter().chain(options.group.as_deref());
         let words: Vec<&str> = words.collect();
-        let reports = match nodes.document::<Vec<Value>>(&words).await? {
+        let reports = match nodes.query_document::<Vec<Value>>(&words).await? {
             Ok(reports) => reports,
-            Err(refusal) => return Ok(nodes.refused(&refusal)),
+            Err(refusal) => return Ok(nodes.report_refusal(&refusal)),
         };
         let outdated = outdated(nodes, options.group.as_deref()).await;
         match (options.json, options.commands, outdated.last()) {
             (_, true, Some(last)) if reports.is_empty() => {
                 complain!("cfgserver: {}", outdated_line(last));
-                Ok(FAILED)
+                Ok(EXIT_FAILED)
             }
             (_, true, _) => commands(nodes, &reports).await,
             (true, ..) => json(options, nodes, reports, outdated).await,
@@ -73,18 +73,18 @@ pub fn run(options: &LostOptions, nodes: &Nodes) -> anyhow::Result<u8> {
 
 /// Returns the writes to joined pools that lost a conflict to newer ones. Empty if there is no
 /// leader or the user lacks permission.
-async fn outdated(nodes: &Nodes, group: Option<&str>) -> Vec<OutdatedWrites> {
-    let status = tokio::time::timeout(JOINED_LIMIT, nodes.document::<JoinedStatus>(&["CFG", "JOINED"])).await;
+async fn outdated(nodes: &ClusterClient, group: Option<&str>) -> Vec<SupersededWrites> {
+    let status = tokio::time::timeout(JOINED_TIMEOUT, nodes.query_document::<JoinedStatus>(&["CFG", "JOINED"])).await;
     let Ok(Ok(Ok(status))) = status else { return Vec::new() };
     let all = status.joined.into_iter().flat_map(|row| row.report.lost);
     all.filter(|lost| group.is_none_or(|group| lost.group == group))
         .collect()
 }
 
-fn outdated_line(lost: &OutdatedWrites) -> String {
+fn outdated_line(lost: &SupersededWrites) -> String {
     let (
         writes,
-        OutdatedWrites {
+        SupersededWrites {
             keeper, file, fault, ..
         },
     ) = (count(lost.writes, "write"), lost);
@@ -96,16 +96,16 @@ fn outdated_line(lost: &OutdatedWrites) -> String {
     format!("{writes} lost against the other region, saved by keeper {keeper} in {file}{fault}")
 }
 
-fn say_outdated(all: &[OutdatedWrites]) -> u8 {
+fn say_outdated(all: &[SupersededWrites]) -> u8 {
     for lost in all {
         let (date, time) = lost.at.date_and_time();
-        say_plainly(&format!("{date} {time}  {}: {}\n", lost.group, outdated_line(lost)));
+        say_sanitized(&format!("{date} {time}  {}: {}\n", lost.group, outdated_line(lost)));
     }
-    DONE
+    EXIT_OK
 }
 
 /// Downloads the saved commands of one loss report. Returns `None` if no node saved them.
-async fn saved(nodes: &Nodes, report: &Value) -> anyhow::Result<Option<Vec<u8>>> {
+async fn saved(nodes: &ClusterClient, report: &Value) -> anyhow::Result<Option<Vec<u8>>> {
     let (Some(group), Some(file)) = (report["group"].as_str(), report["file"].as_str()) else {
         return Ok(None);
     };
@@ -113,24 +113,24 @@ async fn saved(nodes: &Nodes, report: &Value) -> anyhow::Result<Option<Vec<u8>>>
         .as_str()
         .context("the node that has saved them has left the cluster")?;
     let place: HostPort = place.parse().context("the node that has saved them has no address")?;
-    let mut node = Node::at(&nodes.login, &place).await?;
+    let mut node = NodeClient::connect_only(&nodes.login, &place).await?;
     let mut commands = Vec::new();
     loop {
         let offset = commands.len().to_string();
         match node.call(request(["CFG", "LOST", group, file, &offset])).await? {
             Ok(part) if part.is_empty() => return Ok(Some(commands)),
             Ok(part) => commands.extend_from_slice(&part),
-            Err(refusal) => bail!("the node at {place}: {}", plain(&refusal)),
+            Err(refusal) => bail!("the node at {place}: {}", strip_error_code(&refusal)),
         }
     }
 }
 
 /// Prints the commands lost in the last switch, except those for keys that have since expired.
-async fn commands(nodes: &Nodes, reports: &[Value]) -> anyhow::Result<u8> {
+async fn commands(nodes: &ClusterClient, reports: &[Value]) -> anyhow::Result<u8> {
     let has_file = |report: &&Value| report["file"].is_string();
     let Some(last) = reports.iter().rfind(has_file).or(reports.last()) else {
         complain!("cfgserver: nothing was lost");
-        return Ok(DONE);
+        return Ok(EXIT_OK);
     };
     let Some(commands) = saved(nodes, last).await? else {
         match last["keeper"].as_str().zip(last["keeper-file"].as_str()) {
@@ -140,18 +140,18 @@ async fn commands(nodes: &Nodes, reports: &[Value]) -> anyhow::Result<u8> {
             ),
             None => complain!("cfgserver: {}; no commands are saved", loss(last)),
         }
-        return Ok(FAILED);
+        return Ok(EXIT_FAILED);
     };
-    let living = living(&commands, Clock::start().wall())?;
+    let living = without_expired(&commands, Clock::start().wall())?;
     output::print(&living);
-    Ok(DONE)
+    Ok(EXIT_OK)
 }
 
 async fn json(
     options: &LostOptions,
-    nodes: &Nodes,
+    nodes: &ClusterClient,
     mut reports: Vec<Value>,
-    outdated: Vec<OutdatedWrites>,
+    outdated: Vec<SupersededWrites>,
 ) -> anyhow::Result<u8> {
     if options.group.is_some() {
         for report in &mut reports {
@@ -163,15 +163,15 @@ async fn json(
     reports.extend(outdated.into_iter().map(|lost| {
         serde_json::json!({ "group": lost.group, "at": lost.at, "writes": lost.writes, "outdated": true, "keeper": lost.keeper, "keeper-file": lost.file })
     }));
-    say_plainly(&format!("{}\n", serde_json::to_string_pretty(&reports)?));
-    Ok(DONE)
+    say_sanitized(&format!("{}\n", serde_json::to_string_pretty(&reports)?));
+    Ok(EXIT_OK)
 }
 
-async fn text(options: &LostOptions, nodes: &Nodes, reports: &[Value]) -> anyhow::Result<u8> {
+async fn text(options: &LostOptions, nodes: &ClusterClient, reports: &[Value]) -> anyhow::Result<u8> {
     if reports.is_empty() {
-        say_plainly("No lost writes are known. What only a former primary had is known once that is back.\n");
+        say_sanitized("No lost writes are known. What only a former primary had is known once that is back.\n");
     }
-    let mut code = DONE;
+    let mut code = EXIT_OK;
     for report in reports {
         let (date, time) = Timestamp(report["at"].as_u64().unwrap_or_default()).date_and_time();
         let text = |name: &str| report[name].as_str().unwrap_or("?").to_owned();
@@ -183,7 +183,7 @@ async fn text(options: &LostOptions, nodes: &Nodes, reports: &[Value]) -> anyhow
         let kept = kept.map_or_else(String::new, |(keeper, file)| {
             format!(", saved by keeper {keeper} in {file}")
         });
-        say_plainly(&format!(
+        say_sanitized(&format!(
             "{date} {time}  {group}: {instance} -> {primary}: {}{saved_on}{kept}\n",
             loss(report)
         ));
@@ -191,11 +191,11 @@ async fn text(options: &LostOptions, nodes: &Nodes, reports: &[Value]) -> anyhow
             continue;
         }
         match saved(nodes, report).await {
-            Ok(Some(commands)) => say_plainly(&lines(&keys(&commands)?, options.full)),
+            Ok(Some(commands)) => say_sanitized(&lines(&keys(&commands)?, options.full)),
             Ok(None) => {}
             Err(error) => {
                 complain!("cfgserver: the commands cannot be read: {error:#}");
-                code = FAILED;
+                code = EXIT_FAILED;
             }
         }
     }
@@ -212,11 +212,11 @@ fn loss(report: &Value) -> String {
         // Nodes before 0.4.0 do not say it.
         at_least: report["at-least"] == true || report["keeper"].is_string(),
     });
-    lost(&counted.map_or_else(
-        || Loss::Unknown {
+    format_loss(&counted.map_or_else(
+        || WriteLoss::Unknown {
             why: report["unknown"].as_str().unwrap_or("?").into(),
             bytes_max: number("bytes-max"),
         },
-        Loss::Counted,
+        WriteLoss::Counted,
     ))
 }

@@ -9,18 +9,18 @@
 //!
 //! The comparison is in `cfgserver_leader::rollout`. The leader queries the instances.
 
-use cfgserver_client::ask::{DONE, FAILED, FLEET_LIMIT, block_on, document};
-use cfgserver_client::login::Nodes;
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, FLEET_TIMEOUT, block_on, parse_document};
+use cfgserver_client::login::ClusterClient;
 use cfgserver_client::replies::printable;
-use cfgserver_client::terminal::{say, say_plainly, unless_zero};
+use cfgserver_client::terminal::{say, say_sanitized, unless_zero};
 use cfgserver_io::complain;
-use cfgserver_leader::rollout::{FleetConfig, SettingPlace, ValueRow};
+use cfgserver_leader::rollout::{FleetConfig, SurveyedInstance, ValueRow};
 use cfgserver_model::redis_settings::{self, RedisSetting};
-use cfgserver_model::text::{are, count};
+use cfgserver_model::text::{count, count_are};
 use clap::Args;
 
-use crate::tools::fleet_file::Detail;
-use crate::tools::status::{Column, Side, table};
+use crate::tools::fleet_file::PlanDetail;
+use crate::tools::status::{Column, ColumnAlign, table};
 
 pub const HELP: &str = "\
 Examples:
@@ -48,38 +48,38 @@ pub struct ConfigOptions {
 }
 
 /// Runs `cfgserver config`: queries a node and prints the differences. Returns the exit code.
-pub fn run(options: &ConfigOptions, nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn run(options: &ConfigOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
     if options.list {
-        say_plainly(&settable());
-        return Ok(DONE);
+        say_sanitized(&settable());
+        return Ok(EXIT_OK);
     }
     let words = ["CFG", "CONFIG", options.pattern.as_deref().unwrap_or("*")];
-    let config = document::<FleetConfig>(block_on(nodes.ask_within(FLEET_LIMIT, &words))?)?;
+    let config = parse_document::<FleetConfig>(block_on(nodes.query_with_timeout(FLEET_TIMEOUT, &words))?)?;
     let config = config.map_err(anyhow::Error::msg)?;
     if options.json {
         say(&format!("{}\n", serde_json::to_string(&config)?));
     } else {
-        say_plainly(&show(&config));
+        say_sanitized(&show(&config));
         for silent in config.silent.iter().take(SILENT_SHOWN) {
             complain!("cfgserver: not compared: {}", printable(silent));
         }
     }
     let is_known = config.instances > 0 || config.silent.is_empty();
-    Ok(if is_known { DONE } else { FAILED })
+    Ok(if is_known { EXIT_OK } else { EXIT_FAILED })
 }
 
 /// Renders the table of Redis settings that a fleet file supports.
 fn settable() -> String {
     let columns: &[Column<'_, &RedisSetting>] = &[
-        ("SETTING", Side::Left, &|row| row.name.to_owned()),
-        ("SINCE REDIS", Side::Left, &|row| row.since.to_owned()),
-        ("VALUES", Side::Left, &|row| match row.first_name == row.name {
+        ("SETTING", ColumnAlign::Left, &|row| row.name.to_owned()),
+        ("SINCE REDIS", ColumnAlign::Left, &|row| row.since.to_owned()),
+        ("VALUES", ColumnAlign::Left, &|row| match row.wire_name == row.name {
             true => row.kind.to_string(),
-            false => format!("{} (also called {})", row.kind, row.first_name),
+            false => format!("{} (also called {})", row.kind, row.wire_name),
         }),
     ];
     let rows: Vec<&RedisSetting> = redis_settings::TABLE.iter().collect();
-    table(columns, &rows, Detail::Full, usize::MAX, "", 0)
+    table(columns, &rows, PlanDetail::Full, usize::MAX, "", 0)
 }
 
 /// Maximum number of instances listed per value.
@@ -92,21 +92,30 @@ pub fn show(config: &FleetConfig) -> String {
         values.map(|(index, value)| (setting.name.as_str(), index == 0, value))
     });
     let columns: &[Column<'_, (&str, bool, &ValueRow)>] = &[
-        ("SETTING", Side::Left, &|(name, is_first, _)| match is_first {
+        ("SETTING", ColumnAlign::Left, &|(name, is_first, _)| match is_first {
             true => (*name).to_owned(),
             false => String::new(),
         }),
-        ("VALUE", Side::Left, &|(_, _, value)| value.value.clone()),
-        ("INSTANCES", Side::Right, &|(_, _, value)| value.instances.to_string()),
-        ("WHERE", Side::Left, &|(_, is_first, value)| match is_first {
+        ("VALUE", ColumnAlign::Left, &|(_, _, value)| value.value.clone()),
+        ("INSTANCES", ColumnAlign::Right, &|(_, _, value)| {
+            value.instances.to_string()
+        }),
+        ("WHERE", ColumnAlign::Left, &|(_, is_first, value)| match is_first {
             true => String::new(),
             false => places(value),
         }),
     ];
-    let mut text = table(columns, &values.collect::<Vec<_>>(), Detail::Full, usize::MAX, "", 0);
+    let mut text = table(
+        columns,
+        &values.collect::<Vec<_>>(),
+        PlanDetail::Full,
+        usize::MAX,
+        "",
+        0,
+    );
     text.push_str(&format!(
         "{} the same on all {}; port, dir and others that must differ are left out.\n",
-        are(config.same, "setting"),
+        count_are(config.same, "setting"),
         count(config.instances, "instance")
     ));
     text
@@ -116,7 +125,7 @@ pub fn show(config: &FleetConfig) -> String {
 /// (sigma-server067)`.
 fn places(value: &ValueRow) -> String {
     let shown = &value.places[..value.places.len().min(PLACES_SHOWN)];
-    let group = |places: &[SettingPlace]| {
+    let group = |places: &[SurveyedInstance]| {
         let addresses: Vec<String> = places.iter().map(|place| place.address.to_string()).collect();
         let group = places.first().map(|place| place.group.to_string());
         format!("{} ({})", addresses.join(" "), group.unwrap_or_default())
@@ -139,7 +148,7 @@ mod tests {
     use super::*;
 
     fn value(text: &str, instances: u64, places: &[(&str, &str)]) -> ValueRow {
-        let place = |(address, group): &(&str, &str)| SettingPlace {
+        let place = |(address, group): &(&str, &str)| SurveyedInstance {
             address: address.parse().unwrap(),
             group: GroupName::new(group).unwrap(),
         };
@@ -192,7 +201,7 @@ save       3600 1 300 100        399
         for row in redis_settings::TABLE {
             let mut line = text.lines().filter(|line| line.split(' ').next() == Some(row.name));
             let line = line.next().unwrap_or_else(|| panic!("{} is not listed", row.name));
-            for part in [row.since, row.first_name, &row.kind.to_string()] {
+            for part in [row.since, row.wire_name, &row.kind.to_string()] {
                 assert!(line.contains(part), "{line}: {part}");
             }
         }

@@ -5,13 +5,13 @@ mod servers;
 
 use std::fmt::Write as _;
 
-use cfgserver_client::ask::{DONE, block_on};
-use cfgserver_client::login::Nodes;
-use cfgserver_client::terminal::say_plainly;
+use cfgserver_client::ask::{EXIT_OK, block_on};
+use cfgserver_client::login::ClusterClient;
+use cfgserver_client::terminal::say_sanitized;
 use cfgserver_model::Address;
 use cfgserver_model::pools::Topology;
 use clap::Args;
-use servers::{FileServer, more_servers};
+use servers::{SplitServerEntry, more_servers};
 
 pub const HELP: &str = "\
 Examples:
@@ -38,24 +38,24 @@ pub struct SplitOptions {
 }
 
 /// Number of address placeholders per new group when `--instances` is not given.
-const COPIES: usize = 2;
+const PLACEHOLDER_INSTANCES: usize = 2;
 
 /// Runs `cfgserver split`. Returns the exit code.
-pub fn run(options: &SplitOptions, nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn run(options: &SplitOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let words = ["CFG", "TOPOLOGY", &options.pool];
-    let pool = block_on(nodes.document::<Topology>(&words))?;
+    let pool = block_on(nodes.query_document::<Topology>(&words))?;
     let servers = pool.and_then(|pool| more_servers(&pool, options.times as usize, options.server.as_deref()));
     match servers.and_then(|servers| lines(options, &servers)) {
         Ok(text) => {
-            say_plainly(&text);
-            Ok(DONE)
+            say_sanitized(&text);
+            Ok(EXIT_OK)
         }
-        Err(why) => Ok(nodes.refused(&why)),
+        Err(why) => Ok(nodes.report_refusal(&why)),
     }
 }
 
 /// Renders the server entries as a fleet-file snippet.
-fn lines(options: &SplitOptions, servers: &[FileServer]) -> Result<String, String> {
+fn lines(options: &SplitOptions, servers: &[SplitServerEntry]) -> Result<String, String> {
     let new = servers.iter().filter(|server| server.group.is_none()).count();
     let given = &options.instances;
     if !given.is_empty() && !given.len().is_multiple_of(new) {
@@ -64,7 +64,7 @@ fn lines(options: &SplitOptions, servers: &[FileServer]) -> Result<String, Strin
             "{new} new groups cannot have {given} instances: give each the same number"
         ));
     }
-    let (pool, is_known) = (&options.pool, servers.iter().any(|server| server.is_known));
+    let (pool, is_known) = (&options.pool, servers.iter().any(|server| server.is_existing));
     let how = if is_known {
         "in place of the lines that they have now"
     } else {
@@ -95,7 +95,7 @@ fn lines(options: &SplitOptions, servers: &[FileServer]) -> Result<String, Strin
 /// adjacent addresses are likely on the same host.
 fn instances(given: &[Address], place: usize, groups: usize) -> Vec<String> {
     if given.is_empty() {
-        return vec!["\"ADDRESS\"".to_owned(); COPIES];
+        return vec!["\"ADDRESS\"".to_owned(); PLACEHOLDER_INSTANCES];
     }
     let own = given.iter().skip(place).step_by(groups);
     own.map(|address| format!("\"{address}\"")).collect()

@@ -16,7 +16,7 @@ mod show;
 
 use cfgserver_model::NodeId;
 use clap::Args;
-pub(super) use columns::{Column, Side, table};
+pub(super) use columns::{Column, ColumnAlign, table};
 pub use group::show_group;
 pub(super) use names::is_at;
 pub use run::run;
@@ -43,7 +43,7 @@ Exit codes: 0 all is well, 2 something needs attention, 1 no node answered, 64 i
 pub struct StatusOptions {
     /// What to show: a view, or the name of a group, pool, host, zone or region [default: what needs attention]
     #[arg(value_name = "VIEW|NAME")]
-    pub about: Option<About>,
+    pub about: Option<StatusView>,
     /// Show every row and every name
     #[arg(long)]
     pub full: bool,
@@ -54,9 +54,9 @@ pub struct StatusOptions {
 
 /// The view or object that `cfgserver status` shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum About {
+pub enum StatusView {
     /// The default view: problems, pools and zones.
-    Everything,
+    Overview,
     Hosts,
     Pools,
     /// Groups that have no primary or no replica able to take over, with the reasons.
@@ -86,7 +86,7 @@ pub enum About {
 
 /// Parses the command-line argument. Anything but these view names is looked up later, first as a
 /// group name.
-impl From<String> for About {
+impl From<String> for StatusView {
     fn from(word: String) -> Self {
         match word.as_str() {
             "hosts" => Self::Hosts,

@@ -2,13 +2,13 @@
 
 use std::fmt::Display;
 
-use super::refusal::{refuses_this_node, says_full, says_password};
+use super::refusal::{is_access_error, is_maxclients_error, is_password_error};
 
 /// A failed query to an instance, with a kind for decisions and a message for operators.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct AskError {
-    pub kind: AskErrorKind,
+pub struct QueryError {
+    pub kind: QueryErrorKind,
     /// Whether the password was missing or wrong (`NOAUTH`, `WRONGPASS`).
     pub lacks_password: bool,
     message: String,
@@ -16,7 +16,7 @@ pub struct AskError {
 
 /// The causes of a failed query that decisions distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AskErrorKind {
+pub enum QueryErrorKind {
     /// No process listens at the address.
     ConnectionRefused,
     TimedOut,
@@ -27,8 +27,8 @@ pub enum AskErrorKind {
     Other,
 }
 
-impl AskError {
-    pub fn new(kind: AskErrorKind, message: impl Display) -> Self {
+impl QueryError {
+    pub fn new(kind: QueryErrorKind, message: impl Display) -> Self {
         Self {
             kind,
             lacks_password: false,
@@ -38,17 +38,17 @@ impl AskError {
 
     /// Creates an error of kind `Other`, which no decision depends on.
     pub fn other(message: impl Display) -> Self {
-        Self::new(AskErrorKind::Other, message)
+        Self::new(QueryErrorKind::Other, message)
     }
 
     /// Classifies a Redis error reply.
-    pub fn of_reply(text: &str) -> Self {
-        let kind = if says_full(text) {
-            AskErrorKind::Full
-        } else if refuses_this_node(text) {
-            AskErrorKind::Denied
+    pub fn from_reply(text: &str) -> Self {
+        let kind = if is_maxclients_error(text) {
+            QueryErrorKind::Full
+        } else if is_access_error(text) {
+            QueryErrorKind::Denied
         } else {
-            AskErrorKind::Other
+            QueryErrorKind::Other
         };
         Self::new(kind, text).caused_by(text)
     }
@@ -56,7 +56,7 @@ impl AskError {
     /// Records whether the Redis error reply behind this error reports a missing or wrong password.
     #[must_use]
     pub fn caused_by(mut self, reply: &str) -> Self {
-        self.lacks_password = says_password(reply);
+        self.lacks_password = is_password_error(reply);
         self
     }
 
@@ -64,8 +64,8 @@ impl AskError {
     /// out`.
     pub fn predicate(&self) -> String {
         match self.kind {
-            AskErrorKind::Denied | AskErrorKind::Full => format!("refuses the nodes: {self}"),
-            AskErrorKind::ConnectionRefused | AskErrorKind::TimedOut | AskErrorKind::Other => {
+            QueryErrorKind::Denied | QueryErrorKind::Full => format!("refuses the nodes: {self}"),
+            QueryErrorKind::ConnectionRefused | QueryErrorKind::TimedOut | QueryErrorKind::Other => {
                 format!("does not answer: {self}")
             }
         }
@@ -79,13 +79,13 @@ mod tests {
     #[test]
     fn error_replies_of_redis_are_classified() {
         for (reply, kind, lacks_password) in [
-            ("NOAUTH Authentication required.", AskErrorKind::Denied, true),
-            ("WRONGPASS invalid username-password pair", AskErrorKind::Denied, true),
-            ("NOPERM this user has no permissions", AskErrorKind::Denied, false),
-            ("ERR max number of clients reached", AskErrorKind::Full, false),
-            ("ERR the script timed out", AskErrorKind::Other, false),
+            ("NOAUTH Authentication required.", QueryErrorKind::Denied, true),
+            ("WRONGPASS invalid username-password pair", QueryErrorKind::Denied, true),
+            ("NOPERM this user has no permissions", QueryErrorKind::Denied, false),
+            ("ERR max number of clients reached", QueryErrorKind::Full, false),
+            ("ERR the script timed out", QueryErrorKind::Other, false),
         ] {
-            let error = AskError::of_reply(reply);
+            let error = QueryError::from_reply(reply);
             assert_eq!((error.kind, error.lacks_password), (kind, lacks_password), "{reply}");
             assert_eq!(error.to_string(), reply);
         }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::resp::Reply;
-use cfgserver_model::text::shortened;
+use cfgserver_model::text::truncate;
 use cfgserver_model::{
-    Address, Age, ClusterInfo, ClusterNodeId, ClusterSettings, ClusterView, Failing, NodeLine, RedisCluster, SlotMark,
-    Slots,
+    Address, ClusterInfo, ClusterNodeId, ClusterSettings, ClusterView, DurationMs, FailureFlag, NodeLine, RedisCluster,
+    SlotMark, Slots,
 };
 
 /// Maximum number of bytes of an unparsable line quoted in an error.
@@ -15,7 +15,7 @@ const SHOWN_BYTES: usize = 100;
 /// Why a `CLUSTER NODES` reply was rejected. Skipping a bad line instead would make its slots
 /// appear unowned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ViewError {
+pub enum ClusterNodesError {
     #[error("a line of CLUSTER NODES cannot be read: {0:?}")]
     Line(String),
     #[error("CLUSTER NODES does not name the node itself once")]
@@ -25,7 +25,7 @@ pub enum ViewError {
 }
 
 /// One parsed line of `CLUSTER NODES`, including the slot marks that only the `myself` line has.
-struct Line {
+struct ParsedNodeLine {
     id: ClusterNodeId,
     node: NodeLine,
     is_own: bool,
@@ -34,22 +34,22 @@ struct Line {
 }
 
 /// Parses a `CLUSTER NODES` reply into the replying node's view of the cluster.
-pub fn parse_cluster_nodes(text: &str) -> Result<ClusterView, ViewError> {
+pub fn parse_cluster_nodes(text: &str) -> Result<ClusterView, ClusterNodesError> {
     let (mut own, mut others, mut has_handshake) = (None, BTreeMap::new(), false);
     for text in text.lines().filter(|line| !line.trim().is_empty()) {
-        let line = read_line(text).ok_or_else(|| ViewError::Line(shortened(text, SHOWN_BYTES).to_owned()))?;
+        let line = read_line(text).ok_or_else(|| ClusterNodesError::Line(truncate(text, SHOWN_BYTES).to_owned()))?;
         if line.is_handshake {
             has_handshake = true;
         } else if !line.is_own {
             others.insert(line.id, line.node);
         } else if own.replace(line).is_some() {
-            return Err(ViewError::Myself);
+            return Err(ClusterNodesError::Myself);
         }
         if others.len() >= RedisCluster::NODES_MAX {
-            return Err(ViewError::TooMany);
+            return Err(ClusterNodesError::TooMany);
         }
     }
-    let Line { id, node, marks, .. } = own.ok_or(ViewError::Myself)?;
+    let ParsedNodeLine { id, node, marks, .. } = own.ok_or(ClusterNodesError::Myself)?;
     Ok(ClusterView {
         id,
         own: node,
@@ -60,7 +60,7 @@ pub fn parse_cluster_nodes(text: &str) -> Result<ClusterView, ViewError> {
 }
 
 /// Parses `id ip:port@bus[,hostname...] flags primary ping pong epoch link slots...`.
-fn read_line(text: &str) -> Option<Line> {
+fn read_line(text: &str) -> Option<ParsedNodeLine> {
     let mut words = text.split_ascii_whitespace();
     let id = ClusterNodeId::new(words.next()?)?;
     let (address, bus_port) = read_place(words.next()?)?;
@@ -80,9 +80,9 @@ fn read_line(text: &str) -> Option<Line> {
         }
     }
     let failing = match (has("fail"), has("fail?") || has("noaddr")) {
-        (true, _) => Failing::Failed,
-        (false, true) => Failing::Suspected,
-        (false, false) => Failing::No,
+        (true, _) => FailureFlag::Failed,
+        (false, true) => FailureFlag::Suspected,
+        (false, false) => FailureFlag::No,
     };
     let node = NodeLine {
         address,
@@ -92,7 +92,7 @@ fn read_line(text: &str) -> Option<Line> {
         failing,
         slots: slots.into_iter().collect(),
     };
-    Some(Line {
+    Some(ParsedNodeLine {
         id,
         node,
         is_own: has("myself"),
@@ -138,7 +138,7 @@ pub fn parse_cluster_info(text: &str) -> Option<ClusterInfo> {
             "state" => (info.is_ok, has_state) = (value == "ok", true),
             "current_epoch" => info.current_epoch = number(),
             "my_epoch" => info.own_epoch = number(),
-            "stats_messages_auth-req_sent" => info.has_stood = number() > 0,
+            "stats_messages_auth-req_sent" => info.has_requested_votes = number() > 0,
             "slot_migration_active_tasks" => info.migrations = number(),
             "known_nodes" | "size" => info.counts.push(number()),
             name if name.starts_with("slots_") || name.starts_with("nodes_") => info.counts.push(number()),
@@ -156,14 +156,14 @@ pub fn parse_cluster_settings(reply: &Reply) -> ClusterSettings {
     ClusterSettings {
         node_timeout_ms: number("cluster-node-timeout"),
         validity_factor: number("cluster-replica-validity-factor").or_else(|| number("cluster-slave-validity-factor")),
-        replicas_migrate: flag("cluster-allow-replica-migration"),
-        needs_all_slots: flag("cluster-require-full-coverage"),
-        never_stands: flag("cluster-replica-no-failover").or_else(|| flag("cluster-slave-no-failover")),
+        allow_replica_migration: flag("cluster-allow-replica-migration"),
+        require_full_coverage: flag("cluster-require-full-coverage"),
+        replica_no_failover: flag("cluster-replica-no-failover").or_else(|| flag("cluster-slave-no-failover")),
     }
 }
 
 /// Returns the ages of the youngest and the oldest connection in a `CLIENT LIST` reply.
-pub fn connection_ages(reply: &Reply) -> Option<(Age, Age)> {
+pub fn connection_ages(reply: &Reply) -> Option<(DurationMs, DurationMs)> {
     let words = reply.as_text()?.split_ascii_whitespace();
     let ages = words.filter_map(|word| word.strip_prefix("age=")?.parse::<u64>().ok());
     // Whole seconds by the wall clock: up to one too many.

@@ -1,57 +1,57 @@
 //! Failure detector for one instance: turns probe results into a verdict.
 //!
 //! The caller records probes, replies, connection errors and local stalls.
-//! [`FailureDetector::judge`] then updates the verdict, and [`FailureDetector::deadline`] says when
+//! [`FailureDetector::update_verdict`] then updates the verdict, and [`FailureDetector::deadline`] says when
 //! it can next change.
 //!
-//! An instance is Down while at least one [`Cause`] holds; otherwise it is Up after its first
+//! An instance is Down while at least one [`DownCause`] holds; otherwise it is Up after its first
 //! acceptable reply. A node that cannot open connections for a local reason reaches no Down
 //! verdict.
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Age, InstanceInfo, Instant, Role, RunId, Verdict};
+use cfgserver_model::{DurationMs, InstanceInfo, Instant, Role, RunId, Verdict};
 
 use crate::detection::Stall;
 
 /// Maximum interval between connection attempts, and between PINGs while the group has a failure or
 /// a Down vote.
-const PERIOD_MAX_MS: Age = 1_000;
+const PERIOD_MAX_MS: DurationMs = 1_000;
 /// Maximum PING interval in a healthy group.
-const CALM_MAX_MS: Age = 3_000;
+const CALM_MAX_MS: DurationMs = 3_000;
 /// Number of PINGs per down-after period, unless the minimum interval allows fewer.
-const PINGS_IN_DOWN_AFTER: Age = 10;
+const PINGS_IN_DOWN_AFTER: DurationMs = 10;
 /// Time beyond down-after for which an instance recorded as primary may report `role:slave`. INFO is read once a
 /// second, and one report is not enough.
-const ROLE_GRACE_MS: Age = 2_000;
+const ROLE_GRACE_MS: DurationMs = 2_000;
 
 /// Maximum PING interval for a replica about which this node decides nothing.
-const DISTANT_MAX_MS: Age = 5_000;
+const DISTANT_MAX_MS: DurationMs = 5_000;
 
 /// PING and INFO interval for an instance that other nodes probe closely.
-pub(crate) const REMOTE_MS: Age = 60_000;
+pub(crate) const REMOTE_MS: DurationMs = 60_000;
 
 /// Minimum time for which rejected credentials count as a sign of life. Authentication is retried
 /// once a second.
-const LOCKED_MS_MIN: Age = 2 * PERIOD_MAX_MS;
+const LOCKED_MS_MIN: DurationMs = 2 * PERIOD_MAX_MS;
 
 /// Parameters of a failure detector: the group's settings, the instance's recorded role and the
 /// probe level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DetectorRules {
     /// The instance's role in the replicated state.
-    pub recorded: Role,
+    pub recorded_role: Role,
     /// Time without an acceptable reply after which the instance is Down.
-    pub down_after_ms: Age,
+    pub down_after_ms: DurationMs,
     /// Refused connections for this long make the instance Down; 0 turns that off.
-    pub refused_after_ms: Age,
+    pub refused_after_ms: DurationMs,
     /// A restarted primary that keeps replying LOADING for this long is Down; 0 turns that off.
-    pub reboot_down_after_ms: Age,
+    pub reboot_down_after_ms: DurationMs,
     /// Minimum PING interval.
-    pub floor_ms: Age,
+    pub min_interval_ms: DurationMs,
     /// Maximum PING interval. Takes effect only if it is below a second.
-    pub ceiling_ms: Age,
+    pub max_interval_ms: DurationMs,
     /// How closely this node probes the instance.
-    pub pace: ProbeLevel,
+    pub level: ProbeLevel,
 }
 
 /// How closely a node probes an instance.
@@ -75,7 +75,7 @@ pub enum ProbeLevel {
 
 /// An instance's reply to PING, as classified for failure detection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PingAnswer {
+pub enum PingReply {
     /// `+PONG`
     Pong,
     /// `-LOADING` or `-MASTERDOWN`: alive, but not ready.
@@ -89,7 +89,7 @@ pub enum PingAnswer {
 
 /// The reason for a Down verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum DownCause {
     /// No acceptable reply arrived for down-after.
     Silence,
     /// No acceptable reply arrived for down-after, because the instance rejects this node's
@@ -106,7 +106,7 @@ pub enum Cause {
 
 /// Changes detected by comparing an INFO reply with the previous one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
+pub struct InfoChanges {
     /// Whether a different process replied than before.
     pub rebooted: bool,
     /// The reported role, if it differs from the previous one (initially the recorded role).
@@ -149,19 +149,19 @@ struct Streak {
 impl DetectorRules {
     /// Returns the maximum milliseconds between connection attempts: the PING interval, capped at a
     /// second.
-    pub fn retry_ms(&self) -> Age {
+    pub fn retry_ms(&self) -> DurationMs {
         self.period_ms().min(self.slowest_ms())
     }
 
-    fn slowest_ms(&self) -> Age {
-        self.ceiling_ms.clamp(1, PERIOD_MAX_MS)
+    fn slowest_ms(&self) -> DurationMs {
+        self.max_interval_ms.clamp(1, PERIOD_MAX_MS)
     }
 
     /// Returns the PING interval in milliseconds.
-    pub fn period_ms(&self) -> Age {
+    pub fn period_ms(&self) -> DurationMs {
         let slowest = self.slowest_ms();
         let share_ms = self.down_after_ms / PINGS_IN_DOWN_AFTER;
-        let rarely_ms = match (self.recorded, self.pace) {
+        let rarely_ms = match (self.recorded_role, self.level) {
             (_, ProbeLevel::Remote) => REMOTE_MS,
             (Role::Replica, ProbeLevel::Distant) => self.down_after_ms.clamp(PERIOD_MAX_MS, DISTANT_MAX_MS),
             (Role::Replica, ProbeLevel::Near) => slowest,
@@ -169,7 +169,7 @@ impl DetectorRules {
             (Role::Primary, ProbeLevel::Distant | ProbeLevel::Calm) if share_ms > PERIOD_MAX_MS => {
                 share_ms.min(CALM_MAX_MS)
             }
-            _ => return share_ms.clamp(self.floor_ms.min(slowest), slowest),
+            _ => return share_ms.clamp(self.min_interval_ms.min(slowest), slowest),
         };
         // A ceiling below a second is an operator's setting, and holds at every probe level.
         if slowest < PERIOD_MAX_MS { slowest } else { rarely_ms }
@@ -192,7 +192,7 @@ impl FailureDetector {
             wrong_role: None,
             rebooted_at: None,
             process: None,
-            role: rules.recorded,
+            role: rules.recorded_role,
             role_since: now,
         }
     }
@@ -207,12 +207,13 @@ impl FailureDetector {
         if rules == self.rules {
             return;
         }
-        if rules.recorded != self.rules.recorded {
+        if rules.recorded_role != self.rules.recorded_role {
             self.wrong_role = None;
             self.rebooted_at = None;
         }
-        let other_limit = (rules.recorded, rules.down_after_ms) != (self.rules.recorded, self.rules.down_after_ms);
-        let comes_closer = self.rules.pace == ProbeLevel::Remote && rules.pace != ProbeLevel::Remote;
+        let other_limit =
+            (rules.recorded_role, rules.down_after_ms) != (self.rules.recorded_role, self.rules.down_after_ms);
+        let comes_closer = self.rules.level == ProbeLevel::Remote && rules.level != ProbeLevel::Remote;
         if !self.asked && (comes_closer || (other_limit && !self.verdict.is_down())) {
             self.silent_from = self.silent_from.max(now);
         }
@@ -220,7 +221,7 @@ impl FailureDetector {
     }
 
     /// Records that a PING was sent or a connection attempt started.
-    pub fn asked(&mut self, now: Instant) {
+    pub fn on_probe_sent(&mut self, now: Instant) {
         if !self.asked && self.is_asked_rarely() {
             // With minutes between two PINGs, silence counts from the PING, not from the last reply.
             self.silent_from = now;
@@ -229,14 +230,14 @@ impl FailureDetector {
     }
 
     /// Records a reply to PING.
-    pub fn answered(&mut self, answer: PingAnswer, now: Instant) {
-        self.able(now);
+    pub fn on_ping_reply(&mut self, answer: PingReply, now: Instant) {
+        self.on_local_recovery(now);
         self.refused = None;
-        self.locked_at = (answer == PingAnswer::Locked).then_some(now);
-        if answer == PingAnswer::Pong {
+        self.locked_at = (answer == PingReply::Locked).then_some(now);
+        if answer == PingReply::Pong {
             self.rebooted_at = None;
         }
-        if matches!(answer, PingAnswer::Pong | PingAnswer::Busy) {
+        if matches!(answer, PingReply::Pong | PingReply::Busy) {
             self.ok_at = Some(now);
             self.out_of_sight = false;
             self.silent_from = now;
@@ -246,7 +247,7 @@ impl FailureDetector {
 
     /// Records a connection that was refused, or reset before any reply. Attempts that are far
     /// apart do not form a streak.
-    pub fn refused(&mut self, now: Instant) {
+    pub fn on_connection_refused(&mut self, now: Instant) {
         let gap_max_ms = 2 * self.rules.retry_ms() + PERIOD_MAX_MS;
         self.refused = Some(Streak::extend(self.refused, now, gap_max_ms));
     }
@@ -254,24 +255,24 @@ impl FailureDetector {
     /// Records that this node cannot open connections, for example because it is out of file
     /// descriptors. Until it can, the instance does not become Down; after down-after its verdict
     /// is Unknown.
-    pub fn unable(&mut self, now: Instant) {
+    pub fn on_local_error(&mut self, now: Instant) {
         self.unable_since.get_or_insert(now);
     }
 
     /// Records that this node can attempt connections again, whatever their result. The time in
     /// which it could not does not count towards down-after.
-    pub fn able(&mut self, now: Instant) {
+    pub fn on_local_recovery(&mut self, now: Instant) {
         if let Some(from) = self.unable_since.take() {
-            self.excuse(Stall { from, to: now });
+            self.discount_stall(Stall { from, to: now });
         }
     }
 
     /// Records an INFO reply, and returns whether the process or its role changed.
-    pub fn informed(&mut self, facts: &InstanceInfo, now: Instant) -> Seen {
+    pub fn on_info(&mut self, facts: &InstanceInfo, now: Instant) -> InfoChanges {
         self.refused = None;
         let restarted = |(run_id, uptime_s): &(RunId, u64)| {
             // A substitute for a run id may stay the same after a restart; the uptime does not.
-            let younger = !run_id.is_drawn() && facts.uptime_s < *uptime_s;
+            let younger = !run_id.is_real() && facts.uptime_s < *uptime_s;
             *run_id != facts.run_id || younger
         };
         let rebooted = self.process.as_ref().is_some_and(restarted);
@@ -284,32 +285,32 @@ impl FailureDetector {
             self.role = facts.role;
             self.role_since = now;
         }
-        let wrong = self.rules.recorded == Role::Primary && facts.role == Role::Replica;
-        self.wrong_role = wrong.then(|| Streak::extend(self.wrong_role, now, Age::MAX));
-        Seen { rebooted, new_role }
+        let wrong = self.rules.recorded_role == Role::Primary && facts.role == Role::Replica;
+        self.wrong_role = wrong.then(|| Streak::extend(self.wrong_role, now, DurationMs::MAX));
+        InfoChanges { rebooted, new_role }
     }
 
     /// Discounts a stall of this node, during which replies could not be read. An existing Down
     /// verdict stays; if its cause was not silence, the stall is still subtracted from the silence.
-    pub fn excuse(&mut self, stall: Stall) {
+    pub fn discount_stall(&mut self, stall: Stall) {
         if defects::is_on(Mutation::StallJudged) {
             return;
         }
         if self.verdict.is_down() {
-            if !matches!(self.cause(stall.from), Some(Cause::Silence | Cause::Locked)) {
-                self.silent_from = stall.excuse(self.silent_from);
+            if !matches!(self.cause(stall.from), Some(DownCause::Silence | DownCause::Locked)) {
+                self.silent_from = stall.discount(self.silent_from);
             }
             return;
         }
-        self.silent_from = stall.excuse(self.silent_from);
-        self.rebooted_at = self.rebooted_at.map(|at| stall.excuse(at));
+        self.silent_from = stall.discount(self.silent_from);
+        self.rebooted_at = self.rebooted_at.map(|at| stall.discount(at));
         for streak in [&mut self.refused, &mut self.wrong_role].into_iter().flatten() {
-            streak.first = stall.excuse(streak.first);
+            streak.first = stall.discount(streak.first);
         }
     }
 
     /// Re-evaluates the verdict, and returns it if it changed.
-    pub fn judge(&mut self, now: Instant) -> Option<Verdict> {
+    pub fn update_verdict(&mut self, now: Instant) -> Option<Verdict> {
         let cause = self.cause(now);
         self.out_of_sight |= cause.is_some() && self.unable_since.is_some() && !self.verdict.is_down();
         let verdict = match cause {
@@ -328,27 +329,27 @@ impl FailureDetector {
         self.verdict
     }
 
-    /// Returns why the instance is Down, or would be after the next [`FailureDetector::judge`].
-    pub fn cause(&self, now: Instant) -> Option<Cause> {
-        let holds = |from: Option<Instant>, limit_ms: Age| from.is_some_and(|from| now.since(from) >= limit_ms);
+    /// Returns why the instance is Down, or would be after the next [`FailureDetector::update_verdict`].
+    pub fn cause(&self, now: Instant) -> Option<DownCause> {
+        let holds = |from: Option<Instant>, limit_ms: DurationMs| from.is_some_and(|from| now.since(from) >= limit_ms);
         let rules = &self.rules;
         let loading = self.rebooted_at.filter(|_| self.reboot_counts());
         let refusing = self.refused.filter(|_| rules.refused_after_ms > 0);
         let role_limit_ms = rules.down_after_ms.saturating_add(ROLE_GRACE_MS);
         let silent = holds(self.silence(), rules.down_after_ms);
         if silent && !self.is_locked(now) {
-            Some(Cause::Silence)
+            Some(DownCause::Silence)
         } else if refusing.is_some_and(|streak| streak.length_ms() >= rules.refused_after_ms) {
-            Some(Cause::Refused)
+            Some(DownCause::Refused)
         } else if holds(loading, rules.reboot_down_after_ms) {
-            Some(Cause::Reboot)
+            Some(DownCause::Reboot)
         } else if self
             .wrong_role
             .is_some_and(|streak| streak.length_ms() >= role_limit_ms)
         {
-            Some(Cause::WrongRole)
+            Some(DownCause::WrongRole)
         } else {
-            silent.then_some(Cause::Locked)
+            silent.then_some(DownCause::Locked)
         }
     }
 
@@ -358,7 +359,7 @@ impl FailureDetector {
         self.locked_at.is_some_and(|at| now.since(at) < self.locked_for_ms())
     }
 
-    fn locked_for_ms(&self) -> Age {
+    fn locked_for_ms(&self) -> DurationMs {
         self.rules.down_after_ms.max(LOCKED_MS_MIN)
     }
 
@@ -392,7 +393,7 @@ impl FailureDetector {
     }
 
     /// Whether the instance reports `role:slave` although it is recorded as primary. INFO is then read every second.
-    pub fn says_wrong_role(&self) -> bool {
+    pub fn reports_wrong_role(&self) -> bool {
         self.wrong_role.is_some()
     }
 
@@ -419,16 +420,16 @@ impl FailureDetector {
     }
 
     fn is_asked_rarely(&self) -> bool {
-        self.rules.recorded == Role::Replica || self.rules.pace == ProbeLevel::Remote
+        self.rules.recorded_role == Role::Replica || self.rules.level == ProbeLevel::Remote
     }
 
     fn reboot_counts(&self) -> bool {
-        self.rules.recorded == Role::Primary && self.rules.reboot_down_after_ms > 0
+        self.rules.recorded_role == Role::Primary && self.rules.reboot_down_after_ms > 0
     }
 }
 
 impl Streak {
-    fn extend(before: Option<Self>, now: Instant, gap_max_ms: Age) -> Self {
+    fn extend(before: Option<Self>, now: Instant, gap_max_ms: DurationMs) -> Self {
         let unbroken = before.filter(|streak| now.since(streak.last) <= gap_max_ms);
         Self {
             first: unbroken.map_or(now, |streak| streak.first),
@@ -436,7 +437,7 @@ impl Streak {
         }
     }
 
-    fn length_ms(&self) -> Age {
+    fn length_ms(&self) -> DurationMs {
         self.last.since(self.first)
     }
 }

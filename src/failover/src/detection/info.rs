@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::resp::info_fields;
-use cfgserver_model::text::shortened;
+use cfgserver_model::text::truncate;
 use cfgserver_model::{
-    Address, Aof, Copied, HostName, InstanceInfo, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine,
-    RequestCounts, Role, RunId, ServerRelease,
+    Address, AofState, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes, NamedReplica,
+    ReplicaLine, RequestCounts, Role, RunId, ServerRelease,
 };
 
 /// Longest INFO reply that is read. Redis writes about 5 KB, and a few hundred KB with thousands of clients or
@@ -45,7 +45,7 @@ pub enum InfoError {
 
 /// INFO fields collected during parsing. Missing and unparsable fields keep their default.
 #[derive(Default)]
-struct Fields {
+struct RawInfoFields {
     run_id: Option<RunId>,
     port: Option<u16>,
     process_id: Option<u64>,
@@ -99,14 +99,14 @@ pub fn parse_info(text: &[u8]) -> Result<InstanceInfo, InfoError> {
     if text.len() > INFO_BYTES_MAX {
         return Err(InfoError::TooLong);
     }
-    let mut fields = Fields::default();
+    let mut fields = RawInfoFields::default();
     for (key, value) in info_fields(text) {
         fields.take(key, value);
     }
     fields.facts()
 }
 
-impl Fields {
+impl RawInfoFields {
     fn take(&mut self, key: &str, value: &str) {
         match key {
             "run_id" => self.run_id = identifier(value).map(RunId::new),
@@ -195,17 +195,17 @@ impl Fields {
         // An active replica has a replication id of its own, which does not show whose data it has.
         let replid = self.replid.filter(|_| !self.takes_writes);
         let loaded = match (self.keys_loaded, self.unsaved_changes) {
-            _ if self.has_log != Some(false) => Loaded::Unknown,
+            _ if self.has_log != Some(false) => LoadedKeys::Unknown,
             // Those that had expired were there as well.
-            (Some(keys), _) => Loaded::Snapshot(keys.saturating_add(self.keys_expired)),
-            (None, Some(changes)) => Loaded::AtLeast(self.keys.saturating_sub(changes)),
-            (None, None) => Loaded::Unknown,
+            (Some(keys), _) => LoadedKeys::Snapshot(keys.saturating_add(self.keys_expired)),
+            (None, Some(changes)) => LoadedKeys::AtLeast(self.keys.saturating_sub(changes)),
+            (None, None) => LoadedKeys::Unknown,
         };
         let aof = match (self.has_log, self.aof_base_size, self.keys_loaded) {
             // With keys from a snapshot, the file was turned on at runtime.
-            (Some(true), Some(0), None | Some(0)) => Aof::Created,
-            (Some(true), ..) => Aof::InUse,
-            _ => Aof::Off,
+            (Some(true), Some(0), None | Some(0)) => AofState::Created,
+            (Some(true), ..) => AofState::InUse,
+            _ => AofState::Off,
         };
         let primary_link_down_ms = match role {
             Role::Primary => Some(0),
@@ -223,7 +223,7 @@ impl Fields {
                 _ => ServerRelease::valkey(self.valkey_version),
             },
             role,
-            takes_writes: self.takes_writes,
+            is_active_replica: self.takes_writes,
             cluster_enabled: self.cluster_enabled,
             lineage: replid.map(|replid| Lineage { replid, replid2 }),
             second_offset: self.second_offset,
@@ -235,7 +235,7 @@ impl Fields {
             primary_link_up: self.primary_link_up,
             primary_link_down_ms,
             sync_in_progress: self.sync_in_progress,
-            copied: copied([self.sync_total, self.sync_read, self.sync_left]),
+            sync_progress: copied([self.sync_total, self.sync_read, self.sync_left]),
             loaded_percent: self.loaded_percent.filter(|_| self.loading),
             priority: self.priority,
             announced: !self.not_announced,
@@ -250,26 +250,26 @@ impl Fields {
             uptime_s: self.uptime_s.unwrap_or_default(),
             memory: self.memory,
             snapshot_failed: self.snapshot_failed,
-            log_failed: self.log_failed && self.has_log == Some(true),
+            aof_write_failed: self.log_failed && self.has_log == Some(true),
             needs_replicas: self.needs_replicas,
-            has_module_against_atomic: self.has_module_against_atomic,
+            module_blocks_atomic_migration: self.has_module_against_atomic,
             failing_over: self.failing_over,
             replicas: self.replicas,
             named_replicas: self.named_replicas,
-            silent_replicas: self.silent_replicas,
+            unresponsive_replicas: self.silent_replicas,
         })
     }
 }
 
 /// Derives the progress of a full resync from its total, read and remaining bytes. Negative values
 /// and a total of zero mean unknown.
-fn copied(bytes: [Option<i64>; 3]) -> Copied {
+fn copied(bytes: [Option<i64>; 3]) -> FullSyncProgress {
     let [total, read, left] = bytes.map(|bytes| bytes.and_then(|bytes| u64::try_from(bytes).ok()));
     match (total.filter(|total| *total > 0), read, left) {
-        (Some(total), Some(read), _) => Copied::Part { read, total },
-        (None, Some(read @ 1..), _) => Copied::Read(read),
-        (None, None, Some(left)) => Copied::AllBut(left),
-        _ => Copied::Nothing,
+        (Some(total), Some(read), _) => FullSyncProgress::Part { read, total },
+        (None, Some(read @ 1..), _) => FullSyncProgress::Read(read),
+        (None, None, Some(left)) => FullSyncProgress::AllBut(left),
+        _ => FullSyncProgress::Nothing,
     }
 }
 
@@ -343,18 +343,18 @@ fn number(value: &str) -> u64 {
 }
 
 fn short(value: &str) -> String {
-    shortened(value, TEXT_BYTES_MAX).to_owned()
+    truncate(value, TEXT_BYTES_MAX).to_owned()
 }
 
 /// Returns the value of a numeric INFO field.
-pub fn number_in(info: &str, name: &str) -> Option<u64> {
+pub fn info_number(info: &str, name: &str) -> Option<u64> {
     let mut lines = info.lines();
     lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
 }
 
 /// Counts the calls in `INFO commandstats`, excluding commands used for monitoring, replication and
 /// connection setup.
-pub fn data_requests_in(info: &str) -> u64 {
+pub fn count_data_requests(info: &str) -> u64 {
     const NO_DATA: &str = "acl auth client cluster command config dbsize echo exec hello info latency memory multi ping psync publish \
         pubsub quit replconf replicaof role script select slaveof slowlog subscribe sync time";
     let calls = info.lines().filter_map(|line| {
@@ -368,13 +368,13 @@ pub fn data_requests_in(info: &str) -> u64 {
 
 /// Returns the offset of the first byte in the replication backlog, or `None` if no backlog is
 /// active.
-pub fn first_in_backlog(info: &str) -> Option<u64> {
-    let first = number_in(info, "repl_backlog_first_byte_offset");
-    first.filter(|_| number_in(info, "repl_backlog_active") == Some(1))
+pub fn backlog_start_offset(info: &str) -> Option<u64> {
+    let first = info_number(info, "repl_backlog_first_byte_offset");
+    first.filter(|_| info_number(info, "repl_backlog_active") == Some(1))
 }
 
 /// Returns the key count of each non-empty database, from the keyspace section of INFO.
-pub fn databases(keyspace: &str) -> BTreeMap<u32, u64> {
+pub fn keys_per_database(keyspace: &str) -> BTreeMap<u32, u64> {
     let database = |line: &str| {
         let (number, counts) = line.strip_prefix("db")?.split_once(":keys=")?;
         Some((number.parse().ok()?, counts.split(',').next()?.parse().ok()?))

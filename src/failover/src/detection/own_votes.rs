@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::{Address, Group, GroupId, Sighting, Verdict};
 
-use super::{Judgement, Vote, VoteAck, VoteReport};
+use super::{Vote, VoteAck, VoteReport, VoteVerdict};
 
 /// Holds this node's votes and tracks which of them the leader has accepted.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl Voter {
     }
 
     /// Sets the vote for a group; `None` removes it because the group is gone.
-    pub fn think(&mut self, group: GroupId, vote: Option<Vote>) {
+    pub fn set_vote(&mut self, group: GroupId, vote: Option<Vote>) {
         if vote.as_ref() == self.votes.get(&group) {
             return;
         }
@@ -66,7 +66,7 @@ impl Voter {
     /// Handles the leader's reply to a report (`None` if there was none). Returns whether to report
     /// again immediately, because the leader requests all votes and the last report was
     /// incremental.
-    pub fn answered(&mut self, ack: Option<&VoteAck>) -> bool {
+    pub fn on_ack(&mut self, ack: Option<&VoteAck>) -> bool {
         let taken = ack == Some(&VoteAck::Taken);
         let at_once = ack == Some(&VoteAck::WantWhole) && !self.whole;
         self.whole = !taken;
@@ -82,7 +82,7 @@ impl Voter {
     }
 
     /// Whether the next report contains all votes. If so, a changed vote need not be sent early.
-    pub fn is_whole(&self) -> bool {
+    pub fn needs_full_report(&self) -> bool {
         self.whole
     }
 }
@@ -92,7 +92,7 @@ impl Vote {
     pub fn cast<'a>(group: &Group, sightings: impl Iterator<Item = (&'a Address, &'a Sighting)>) -> Self {
         let mut vote = Self {
             key: group.vote_key(),
-            verdict: Judgement::Unknown,
+            verdict: VoteVerdict::Unknown,
             reach: BTreeSet::new(),
             fit: Some(BTreeSet::new()),
         };
@@ -109,12 +109,12 @@ impl Vote {
 
 /// Converts a sighting of the primary to a vote. A node that the primary rejects abstains: it knows
 /// that the process is alive, but not whether it serves.
-fn judgement(sighting: &Sighting) -> Judgement {
+fn judgement(sighting: &Sighting) -> VoteVerdict {
     match sighting.verdict {
-        Verdict::Unknown => Judgement::Unknown,
-        Verdict::Up => Judgement::Up,
-        Verdict::Down { .. } if sighting.locked => Judgement::Unknown,
-        Verdict::Down { .. } => Judgement::Down,
+        Verdict::Unknown => VoteVerdict::Unknown,
+        Verdict::Up => VoteVerdict::Up,
+        Verdict::Down { .. } if sighting.locked_out => VoteVerdict::Unknown,
+        Verdict::Down { .. } => VoteVerdict::Down,
     }
 }
 
@@ -126,7 +126,7 @@ mod tests {
 
     const GROUP: GroupId = GroupId(1);
 
-    fn vote(verdict: Judgement) -> Option<Vote> {
+    fn vote(verdict: VoteVerdict) -> Option<Vote> {
         let address = "10.0.0.1:6379".parse().ok()?;
         Some(Vote {
             key: VoteKey {
@@ -149,22 +149,28 @@ mod tests {
             },
             ..Sighting::default()
         };
-        assert_eq!(judgement(&down), Judgement::Down);
-        assert_eq!(judgement(&Sighting { locked: true, ..down }), Judgement::Unknown);
+        assert_eq!(judgement(&down), VoteVerdict::Down);
+        assert_eq!(
+            judgement(&Sighting {
+                locked_out: true,
+                ..down
+            }),
+            VoteVerdict::Unknown
+        );
     }
 
     #[test]
     fn a_changed_vote_is_sent_until_it_is_accepted_and_then_refreshed() {
         let mut voter = Voter::new(7);
-        voter.think(GROUP, vote(Judgement::Up));
+        voter.set_vote(GROUP, vote(VoteVerdict::Up));
         let first = voter.report();
         assert_eq!((first.sequence, first.whole, first.votes.len()), (8, true, 1));
-        assert!(!voter.answered(Some(&VoteAck::Taken)));
+        assert!(!voter.on_ack(Some(&VoteAck::Taken)));
         assert_eq!(voter.report().votes.len(), 0);
-        voter.answered(Some(&VoteAck::Taken));
-        voter.think(GROUP, vote(Judgement::Down));
+        voter.on_ack(Some(&VoteAck::Taken));
+        voter.set_vote(GROUP, vote(VoteVerdict::Down));
         assert_eq!(voter.report().votes.len(), 1);
-        voter.answered(None);
+        voter.on_ack(None);
         let again = voter.report();
         assert_eq!(
             (again.whole, again.votes.len()),
@@ -177,19 +183,19 @@ mod tests {
     fn a_requested_whole_report_is_sent_at_once_but_not_twice() {
         let mut voter = Voter::new(0);
         voter.report();
-        voter.answered(Some(&VoteAck::Taken));
-        assert!(voter.answered(Some(&VoteAck::WantWhole)));
+        voter.on_ack(Some(&VoteAck::Taken));
+        assert!(voter.on_ack(Some(&VoteAck::WantWhole)));
         assert!(voter.report().whole);
-        assert!(!voter.answered(Some(&VoteAck::WantWhole)));
+        assert!(!voter.on_ack(Some(&VoteAck::WantWhole)));
     }
 
     #[test]
     fn the_vote_about_a_removed_group_is_removed_by_a_whole_report() {
         let mut voter = Voter::new(0);
-        voter.think(GROUP, vote(Judgement::Up));
+        voter.set_vote(GROUP, vote(VoteVerdict::Up));
         voter.report();
-        voter.answered(Some(&VoteAck::Taken));
-        voter.think(GROUP, None);
+        voter.on_ack(Some(&VoteAck::Taken));
+        voter.set_vote(GROUP, None);
         let report = voter.report();
         assert_eq!((report.whole, report.votes.len()), (true, 0));
     }

@@ -64,7 +64,7 @@ impl ProbeLevels {
     }
 
     /// Returns the probe level for an instance with this recorded role while its group is healthy.
-    pub fn pace(self, recorded: Role, detector: &FailureDetector, connected: bool) -> ProbeLevel {
+    pub fn level_for(self, recorded: Role, detector: &FailureDetector, connected: bool) -> ProbeLevel {
         if detector.verdict() != Verdict::Up || detector.is_rebooting() || !connected {
             return ProbeLevel::Near;
         }

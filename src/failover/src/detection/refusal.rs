@@ -8,35 +8,35 @@ use cfgserver_model::resp::Reply;
 const FULL: &str = "ERR max number of clients";
 
 /// Whether an error text means that `maxclients` is reached. The instance still serves its open connections.
-pub fn says_full(text: &str) -> bool {
+pub fn is_maxclients_error(text: &str) -> bool {
     text.starts_with(FULL)
 }
 
 /// Whether a reply is an `OOM` error: the instance is above `maxmemory`. Before Redis 7.2 it then
 /// rejects every command in a transaction, but runs the same commands outside of one.
-pub fn says_out_of_memory(reply: &Reply) -> bool {
+pub fn is_oom_error(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with("OOM"))
 }
 
 /// Whether an error text reports a missing or wrong password.
-pub(super) fn says_password(text: &str) -> bool {
+pub(super) fn is_password_error(text: &str) -> bool {
     text.starts_with("NOAUTH") || text.starts_with("WRONGPASS")
 }
 
 /// Whether an error text means that the instance rejects this node (credentials, ACL or
 /// `maxclients`) but may serve other clients. Before Redis 6 there is one user, and a rejected
 /// password has no error code.
-pub fn refuses_this_node(text: &str) -> bool {
-    says_password(text)
+pub fn is_access_error(text: &str) -> bool {
+    is_password_error(text)
         || text.starts_with("NOPERM")
-        || says_full(text)
+        || is_maxclients_error(text)
         || text.contains("invalid password")
         || text.contains("for 'auth' command")
 }
 
 /// Appends a hint about `rename-command` to an "unknown command" error, since every Redis has the
 /// commands that are sent. Other errors are unchanged.
-pub fn explained(text: &str) -> Cow<'_, str> {
+pub fn with_rename_hint(text: &str) -> Cow<'_, str> {
     if text.starts_with("ERR unknown command") {
         return format!(
             "{} (if the instance renames it, set rename-command of the group)",
@@ -54,9 +54,9 @@ mod tests {
     #[test]
     fn only_an_unknown_command_gets_a_hint() {
         let unknown = "ERR unknown command 'SLAVEOF', with args beginning with: 'NO' 'ONE' ";
-        assert!(explained(unknown).starts_with(unknown.trim_end()));
-        assert!(explained(unknown).contains("rename-command"));
-        assert_eq!(explained("NOPERM this user"), "NOPERM this user");
+        assert!(with_rename_hint(unknown).starts_with(unknown.trim_end()));
+        assert!(with_rename_hint(unknown).contains("rename-command"));
+        assert_eq!(with_rename_hint("NOPERM this user"), "NOPERM this user");
     }
 
     #[test]
@@ -69,14 +69,14 @@ mod tests {
             "ERR invalid password",
             "ERR wrong number of arguments for 'auth' command",
         ] {
-            assert!(refuses_this_node(refusal), "{refusal}");
+            assert!(is_access_error(refusal), "{refusal}");
         }
         for other in [
             "LOADING Redis is loading the dataset in memory",
             "BUSY Redis is busy",
             "ERR unknown command",
         ] {
-            assert!(!refuses_this_node(other), "{other}");
+            assert!(!is_access_error(other), "{other}");
         }
     }
 }

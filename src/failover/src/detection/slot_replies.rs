@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Migration, SlotSize};
+use cfgserver_model::{AtomicMigration, SlotSize};
 
 use super::cluster_replies::read_range;
 
@@ -17,7 +17,7 @@ fn items(reply: &Reply) -> &[Reply] {
 }
 
 /// Returns the value of a non-negative integer reply, or `None` for any other reply.
-pub fn whole_number(reply: &Reply) -> Option<u64> {
+pub fn reply_as_u64(reply: &Reply) -> Option<u64> {
     match reply {
         Reply::Integer(number) => u64::try_from(*number).ok(),
         _ => None,
@@ -35,21 +35,21 @@ pub fn parse_keys(reply: &Reply) -> Vec<Bytes> {
 
 /// Parses the reply to Redis's `CLUSTER MIGRATION STATUS ALL` or Valkey's `CLUSTER
 /// GETSLOTMIGRATIONS`, newest migration first.
-pub fn parse_migrations(reply: &Reply) -> Vec<Migration> {
+pub fn parse_migrations(reply: &Reply) -> Vec<AtomicMigration> {
     const ENDS: [&str; 4] = ["completed", "canceled", "success", "cancelled"];
     let read = |one: &Reply| {
         let text = |names: [&str; 2]| names.into_iter().find_map(|name| one.value(name)?.as_text());
-        let number = |name| one.value(name).and_then(whole_number);
+        let number = |name| one.value(name).and_then(reply_as_u64);
         let (state, operation) = (one.value("state")?.as_text()?, one.value("operation")?.as_text()?);
         // Redis begins a failed import again by itself.
         let is_import = operation == "import";
         let ranges = text(["slots", "slot_ranges"])?.split_ascii_whitespace();
-        let migration = Migration {
+        let migration = AtomicMigration {
             slots: ranges.filter_map(read_range).collect(),
             is_running: !ENDS.contains(&state) && (state != "failed" || is_import),
-            is_led_here: is_import || operation == "EXPORT",
+            is_initiator: is_import || operation == "EXPORT",
             has_failed: state == "failed" || number("retries").is_some_and(|retries| retries > 0),
-            fault: text(["last_error", "message"]).unwrap_or_default().to_owned(),
+            error: text(["last_error", "message"]).unwrap_or_default().to_owned(),
         };
         Some((number("create_time"), migration))
     };
@@ -62,14 +62,14 @@ pub fn parse_migrations(reply: &Reply) -> Vec<Migration> {
 pub fn parse_slot_stats(reply: &Reply) -> Vec<(u16, SlotSize)> {
     let read = |one: &Reply| {
         let [slot, stats] = items(one) else { return None };
-        let number = |name| stats.value(name).and_then(whole_number);
+        let number = |name| stats.value(name).and_then(reply_as_u64);
         let size = SlotSize {
             keys: number("key-count")?,
             bytes: number("memory-bytes").unwrap_or(0),
             largest_key: 0,
             cpu_us: number("cpu-usec"),
         };
-        Some((u16::try_from(whole_number(slot)?).ok()?, size))
+        Some((u16::try_from(reply_as_u64(slot)?).ok()?, size))
     };
     items(reply).iter().filter_map(read).collect()
 }
@@ -119,12 +119,12 @@ mod tests {
             ];
             let found = parse_migrations(&Reply::Array(vec![Reply::Array(Reply::bulks(words))])).remove(0);
             assert_eq!(
-                [found.is_running, found.is_led_here, found.has_failed],
+                [found.is_running, found.is_initiator, found.has_failed],
                 expected,
                 "{words:?}"
             );
             assert_eq!(
-                (found.slots.to_string().as_str(), found.fault.as_str()),
+                (found.slots.to_string().as_str(), found.error.as_str()),
                 ("0-10, 33", "why")
             );
         }

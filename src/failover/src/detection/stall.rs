@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use cfgserver_model::{Age, Instant};
+use cfgserver_model::{DurationMs, Instant};
 
 /// Number of recent stalls kept. Every consumer polls several times a second, so a few are enough.
 const REMEMBERED: usize = 32;
@@ -23,8 +23,8 @@ pub struct Stall {
 /// timer.
 #[derive(Clone, Debug)]
 pub struct StallDetector {
-    tick_ms: Age,
-    stall_ms: Age,
+    tick_ms: DurationMs,
+    stall_ms: DurationMs,
     ticked_at: Instant,
     count: u64,
     recent: VecDeque<Stall>,
@@ -33,7 +33,7 @@ pub struct StallDetector {
 impl StallDetector {
     /// Creates a detector that is ticked every `tick_ms` and treats a delay of more than `stall_ms`
     /// as a stall.
-    pub fn new(tick_ms: Age, stall_ms: Age, now: Instant) -> Self {
+    pub fn new(tick_ms: DurationMs, stall_ms: DurationMs, now: Instant) -> Self {
         Self {
             tick_ms,
             stall_ms,
@@ -44,7 +44,7 @@ impl StallDetector {
     }
 
     /// Changes the stall threshold.
-    pub fn configure(&mut self, stall_ms: Age) {
+    pub fn configure(&mut self, stall_ms: DurationMs) {
         self.stall_ms = stall_ms;
     }
 
@@ -86,7 +86,7 @@ impl StallDetector {
 
 impl Stall {
     /// Shifts the start of a silence forward so that this stall does not count towards it.
-    pub fn excuse(self, silent_from: Instant) -> Instant {
+    pub fn discount(self, silent_from: Instant) -> Instant {
         if silent_from >= self.to {
             return silent_from;
         }
@@ -153,9 +153,9 @@ mod tests {
             from: Instant(1_000),
             to: Instant(3_000),
         };
-        assert_eq!(stall.excuse(Instant(400)), Instant(2_400));
-        assert_eq!(stall.excuse(Instant(2_500)), Instant(3_000));
-        assert_eq!(stall.excuse(Instant(3_000)), Instant(3_000));
-        assert_eq!(stall.excuse(Instant(4_000)), Instant(4_000));
+        assert_eq!(stall.discount(Instant(400)), Instant(2_400));
+        assert_eq!(stall.discount(Instant(2_500)), Instant(3_000));
+        assert_eq!(stall.discount(Instant(3_000)), Instant(3_000));
+        assert_eq!(stall.discount(Instant(4_000)), Instant(4_000));
     }
 }

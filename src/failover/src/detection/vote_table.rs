@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Age, GroupId, Instant, NodeId, VoteKey};
+use cfgserver_model::{Address, DurationMs, GroupId, Instant, NodeId, VoteKey};
 use serde::{Deserialize, Serialize};
 
 /// A verdict as sent in a vote, without its node-local timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Judgement {
+pub enum VoteVerdict {
     /// No verdict.
     #[default]
     Unknown,
@@ -27,7 +27,7 @@ pub enum Judgement {
 pub struct Vote {
     /// Group, epoch and process that the vote is about.
     pub key: VoteKey,
-    pub verdict: Judgement,
+    pub verdict: VoteVerdict,
     /// The replicas that the node sees Up.
     pub reach: BTreeSet<Address>,
     /// The replicas that the node would promote if it led; empty while no candidate is needed. `None` from nodes of
@@ -68,16 +68,16 @@ pub struct Tally {
     pub up: u32,
     pub electorate: u32,
     /// The replicas that each voting node sees Up.
-    pub reach: BTreeMap<NodeId, BTreeSet<Address>>,
+    pub reachable: BTreeMap<NodeId, BTreeSet<Address>>,
     /// The replicas that each voting node would promote if it led; for nodes of older versions,
     /// those that it sees Up.
-    pub fit: BTreeMap<NodeId, BTreeSet<Address>>,
+    pub eligible: BTreeMap<NodeId, BTreeSet<Address>>,
 }
 
 /// The votes of all nodes. Bounded by nodes x groups.
 #[derive(Clone, Debug)]
 pub struct VoteTable {
-    expiry_ms: Age,
+    expiry_ms: DurationMs,
     nodes: BTreeMap<NodeId, NodeVotes>,
 }
 
@@ -91,7 +91,7 @@ struct NodeVotes {
 impl VoteTable {
     /// Creates an empty table. A node's votes expire when it has not refreshed them for
     /// `expiry_ms`.
-    pub fn new(expiry_ms: Age) -> Self {
+    pub fn new(expiry_ms: DurationMs) -> Self {
         Self {
             expiry_ms,
             nodes: BTreeMap::new(),
@@ -159,19 +159,19 @@ impl VoteTable {
                 continue;
             };
             match vote.verdict {
-                Judgement::Down => tally.down += 1,
-                Judgement::Up => tally.up += 1,
-                Judgement::Unknown => {}
+                VoteVerdict::Down => tally.down += 1,
+                VoteVerdict::Up => tally.up += 1,
+                VoteVerdict::Unknown => {}
             }
-            tally.reach.insert(node, vote.reach.clone());
+            tally.reachable.insert(node, vote.reach.clone());
             let fit = vote.fit.as_ref().unwrap_or(&vote.reach);
-            tally.fit.insert(node, fit.clone());
+            tally.eligible.insert(node, fit.clone());
         }
         tally
     }
 
     /// Returns a node's verdict for a key, or `None` without a fresh vote.
-    pub fn judgement(&self, node: NodeId, key: &VoteKey, now: Instant) -> Option<Judgement> {
+    pub fn verdict_of(&self, node: NodeId, key: &VoteKey, now: Instant) -> Option<VoteVerdict> {
         self.vote(node, key, now).map(|vote| vote.verdict)
     }
 
@@ -188,7 +188,7 @@ impl VoteTable {
 }
 
 impl NodeVotes {
-    fn fresh(&self, expiry_ms: Age, now: Instant) -> bool {
+    fn fresh(&self, expiry_ms: DurationMs, now: Instant) -> bool {
         now.since(self.refreshed_at) < expiry_ms || defects::is_on(Mutation::VotesForEver)
     }
 

@@ -5,10 +5,10 @@
 //! INFO shows the cause, because rejected clients retry later.
 
 use cfgserver_model::resp::info_fields;
-use cfgserver_model::{Age, Instant, WriteRefusal};
+use cfgserver_model::{DurationMs, Instant, WriteRefusal};
 
 /// How long after the last rejection it still counts, provided that its cause persists.
-const HELD_MS: Age = 60_000;
+const HELD_MS: DurationMs = 60_000;
 /// A limit counts as reached when at most 1/N of it is left, because the rejected request did not
 /// fit.
 const LEFT_PART: u64 = 16;
@@ -17,8 +17,8 @@ const EVICTS: &str = "allkeys-";
 
 /// The INFO fields that indicate rejected writes.
 #[derive(Clone, Copy, Debug, Default)]
-struct Shown {
-    counts: Counts,
+struct RefusalInfo {
+    counts: RefusalCounters,
     /// `min_slaves_good_slaves`, which INFO has only while a minimum is configured.
     in_sync: Option<u64>,
     used: u64,
@@ -37,7 +37,7 @@ struct Shown {
 
 /// Error replies and refused connections since the process was started.
 #[derive(Clone, Copy, Debug, Default)]
-struct Counts {
+struct RefusalCounters {
     memory: u64,
     saving: u64,
     replicas: u64,
@@ -46,8 +46,8 @@ struct Counts {
 
 /// Compares successive INFO replies of a primary to detect that it rejects writes.
 #[derive(Clone, Debug, Default)]
-pub struct WriteRefusals {
-    last: Option<Counts>,
+pub struct WriteRefusalDetector {
+    last: Option<RefusalCounters>,
     memory_at: Option<Instant>,
     saving_at: Option<Instant>,
     connections_at: Option<Instant>,
@@ -57,11 +57,11 @@ pub struct WriteRefusals {
     memory_rose: u8,
 }
 
-impl WriteRefusals {
+impl WriteRefusalDetector {
     /// Processes a primary's INFO reply. Returns the reasons why it rejects writes; empty if it
     /// accepts them.
-    pub fn informed(&mut self, info: &[u8], now: Instant) -> Vec<WriteRefusal> {
-        let shown = Shown::read(info);
+    pub fn on_info(&mut self, info: &[u8], now: Instant) -> Vec<WriteRefusal> {
+        let shown = RefusalInfo::read(info);
         let counts = shown.counts;
         let last = self.last.replace(counts).unwrap_or(counts);
         let note = |at: &mut Option<Instant>, last, count| {
@@ -91,7 +91,7 @@ impl WriteRefusals {
 
     /// Clears the history. Called when the instance is not a primary, since earlier rejections no
     /// longer count.
-    pub fn forget(&mut self) {
+    pub fn reset(&mut self) {
         *self = Self::default();
     }
 }
@@ -107,7 +107,7 @@ fn is_near(used: u64, limit: u64) -> bool {
     limit > 0 && limit.saturating_sub(used) <= limit / LEFT_PART
 }
 
-impl Shown {
+impl RefusalInfo {
     fn read(info: &[u8]) -> Self {
         let mut shown = Self::default();
         for (name, value) in info_fields(info) {

@@ -20,9 +20,9 @@ pub(super) fn made_by_others(builder: &PlanBuilder<'_>) -> Option<Command> {
     let primary = builder.group.primary;
     let follows = builder.sees_up(primary)
         && builder
-            .facts(primary)
+            .info(primary)
             .is_some_and(|(facts, _)| facts.role == Role::Replica);
-    let gone = follows || builder.scene.outage_agreed() && !builder.sees_up(primary);
+    let gone = follows || builder.input.outage_agreed() && !builder.sees_up(primary);
     let masters: Vec<Address> = builder
         .group
         .replicas()
@@ -36,8 +36,8 @@ pub(super) fn made_by_others(builder: &PlanBuilder<'_>) -> Option<Command> {
 }
 
 fn seen_since_the_last_switch(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    let switched_at = builder.memory.switch_known.map(|(_, at)| at);
-    let seen_at = builder.facts(address).map(|(_, at)| at);
+    let switched_at = builder.state.switch_known.map(|(_, at)| at);
+    let seen_at = builder.info(address).map(|(_, at)| at);
     switched_at.is_none_or(|switched_at| seen_at.is_some_and(|seen_at| seen_at >= switched_at))
 }
 
@@ -50,7 +50,7 @@ fn all_others_follow(builder: &PlanBuilder<'_>, address: Address) -> bool {
         .collect();
     let follows = |other: &Address| {
         builder
-            .facts(*other)
+            .info(*other)
             .is_some_and(|(facts, _)| facts.role == Role::Replica && facts.primary == Some(address))
     };
     !others.is_empty() && others.iter().all(follows)
@@ -59,9 +59,7 @@ fn all_others_follow(builder: &PlanBuilder<'_>, address: Address) -> bool {
 /// Detects a manual switch, in which the recorded primary replicates from a member that is a
 /// master, and returns the command to adopt it.
 pub(super) fn followed_by_primary(builder: &PlanBuilder<'_>) -> Option<Command> {
-    let followed = builder
-        .facts(builder.group.primary)
-        .and_then(|(facts, _)| facts.primary);
+    let followed = builder.info(builder.group.primary).and_then(|(facts, _)| facts.primary);
     match followed {
         Some(address) if is_master(builder, address) => adopt(builder, address),
         _ => None,
@@ -73,7 +71,7 @@ pub(super) fn adopt(builder: &PlanBuilder<'_>, address: Address) -> Option<Comma
     if !enough_reach(builder, address) {
         return None;
     }
-    let (facts, _) = builder.facts(address)?;
+    let (facts, _) = builder.info(address)?;
     if host_names::address_in_doubt(builder, address, builder.group.members.get(&address)?, &facts) {
         return None;
     }
@@ -94,7 +92,7 @@ fn is_master(builder: &PlanBuilder<'_>, address: Address) -> bool {
 
 /// Returns a member's INFO if it is a healthy master with the recorded run id.
 pub(super) fn as_master(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<Arc<InstanceInfo>> {
-    let (facts, _) = builder.facts(address)?;
+    let (facts, _) = builder.info(address)?;
     let is_known = member.run_id.as_ref() == Some(&facts.run_id) && member.quarantine.is_none();
     let is_master = facts.role == Role::Primary && !facts.loading && builder.sees_up(address);
     (is_known && is_master).then_some(facts)
@@ -102,15 +100,15 @@ pub(super) fn as_master(builder: &PlanBuilder<'_>, address: Address, member: &Me
 
 /// Whether a quorum of nodes, this one included, reaches the new master.
 fn enough_reach(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    let own = builder.scene.node;
+    let own = builder.input.node;
     let others = builder
-        .scene
+        .input
         .tally
-        .reach
+        .reachable
         .iter()
         .filter(|(node, reach)| **node != own && reach.contains(&address));
     let count = u32::try_from(others.count()).unwrap_or(u32::MAX).saturating_add(1);
-    let quorum = builder.group.config.quorum.min(builder.scene.tally.electorate.max(1));
+    let quorum = builder.group.config.quorum.min(builder.input.tally.electorate.max(1));
     count >= quorum
 }
 
@@ -119,7 +117,7 @@ fn enough_reach(builder: &PlanBuilder<'_>, address: Address) -> bool {
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
     use cfgserver_model::{Instant, LinkState, Sighting, Verdict};
 
     use super::*;
@@ -133,8 +131,8 @@ mod tests {
         Sighting {
             verdict,
             link: LinkState::Connected,
-            facts: Some(Arc::new(facts(run_id, role))),
-            facts_at: Some(NOW),
+            last_info: Some(Arc::new(healthy_info(run_id, role))),
+            last_info_at: Some(NOW),
             ..Sighting::default()
         }
     }
@@ -152,7 +150,7 @@ mod tests {
         let tally = Tally {
             down: 2,
             electorate: 3,
-            reach: BTreeMap::from(reach),
+            reachable: BTreeMap::from(reach),
             ..Tally::default()
         };
         let mut memory = PlannerState::new(NOW);

@@ -11,29 +11,29 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Address, InstanceInfo, Member, OldCopy, Position, Role};
+use cfgserver_model::{Address, InstanceInfo, Member, ReplicationPosition, Role, StaleReason};
 use cfgserver_state::Command;
 
 use crate::planner::adopt::{adopt, as_master};
-use crate::planner::data::estimate::TOGETHER_MS;
+use crate::planner::data::estimate::SIMULTANEOUS_MS;
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::identity::{evidence, related, same_replid, was_primary};
+use crate::planner::safety::identity::{foreign_evidence, related, same_replid, was_primary};
 
 /// A member with its latest INFO.
-type Seen<'a> = (Address, &'a Member, Arc<InstanceInfo>);
+type ObservedMember<'a> = (Address, &'a Member, Arc<InstanceInfo>);
 
 /// Returns the command that corrects a stale record from what the instances report. There may be no
 /// other evidence of which instance has the group's data: the current primary was never observed in
 /// sync with the recorded one, and restarts have ended the recorded replication histories.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Command> {
     let primary = builder.group.primary;
-    let facts = builder.facts(primary).filter(|_| builder.is_connected(primary));
+    let facts = builder.info(primary).filter(|_| builder.is_connected(primary));
     let (copy, _) = facts.filter(|(facts, _)| facts.role == Role::Replica && !facts.loading)?;
     let mut replicas = builder.group.replicas();
     let source = replicas.find(|(address, member)| {
         let master = as_master(builder, **address, member);
         master.is_some_and(|master| {
-            goes_on(&master, &copy) || copy.lineage.is_none() && copy.is_receiving() && copy.primary == Some(**address)
+            goes_on(&master, &copy) || copy.lineage.is_none() && copy.is_streaming() && copy.primary == Some(**address)
         })
     });
     if let Some((address, _)) = source {
@@ -81,8 +81,8 @@ fn went_on(master: &InstanceInfo, copy: &InstanceInfo) -> bool {
 /// master's region. The keeper knows the group only by its recorded primary, so its replicas
 /// receive nothing, and the histories may stay diverged.
 fn is_behind_keeper(builder: &PlanBuilder<'_>, master: Address) -> bool {
-    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
-    let source = |address| builder.facts(address)?.0.primary;
+    let (group, elsewhere) = (builder.group, builder.input.fleet);
+    let source = |address| builder.info(address)?.0.primary;
     let sources = std::iter::successors(Some(group.primary), |address| source(*address));
     let mut sources = sources.take(group.members.len() + 1);
     let keeper = sources.find(|address| elsewhere.is_keeper(*address));
@@ -92,11 +92,11 @@ fn is_behind_keeper(builder: &PlanBuilder<'_>, master: Address) -> bool {
 
 /// Returns the members that have keys, or `None` unless all members have been observed and none is
 /// loading.
-fn with_data<'a>(builder: &PlanBuilder<'a>) -> Option<Vec<Seen<'a>>> {
+fn with_data<'a>(builder: &PlanBuilder<'a>) -> Option<Vec<ObservedMember<'a>>> {
     let mut found = Vec::new();
     for (address, member) in &builder.group.members {
-        let seen = builder.facts(*address).filter(|_| builder.is_connected(*address));
-        let (facts, _) = seen.filter(|(facts, at)| *at >= builder.memory.took_over_at && !facts.loading)?;
+        let seen = builder.info(*address).filter(|_| builder.is_connected(*address));
+        let (facts, _) = seen.filter(|(facts, at)| *at >= builder.state.took_over_at && !facts.loading)?;
         if facts.keys > 0 {
             found.push((*address, member, facts));
         }
@@ -107,11 +107,11 @@ fn with_data<'a>(builder: &PlanBuilder<'a>) -> Option<Vec<Seen<'a>>> {
 /// Returns the replica with the latest data, if all replicas have lost their source and the choice
 /// is certain. Offsets of different histories are not comparable, but a history that is not on
 /// record began after the backup.
-fn best_copy<'a>(builder: &PlanBuilder<'a>, copies: &[Seen<'a>]) -> Option<Seen<'a>> {
+fn best_copy<'a>(builder: &PlanBuilder<'a>, copies: &[ObservedMember<'a>]) -> Option<ObservedMember<'a>> {
     let group = builder.group;
-    let is_lost = |(address, member, facts): &Seen<'_>| is_lost_copy(builder, *address, member, facts);
-    let is_on_record = |(_, member, facts): &&Seen<'_>| {
-        group.has_history_of(facts) || related(facts.lineage.as_ref(), member.lineage.as_ref())
+    let is_lost = |(address, member, facts): &ObservedMember<'_>| is_lost_copy(builder, *address, member, facts);
+    let is_on_record = |(_, member, facts): &&ObservedMember<'_>| {
+        group.shares_history_with(facts) || related(facts.lineage.as_ref(), member.lineage.as_ref())
     };
     let (known, new): (Vec<_>, Vec<_>) = copies.iter().partition(is_on_record);
     let newest = if new.is_empty() { known } else { new };
@@ -128,10 +128,10 @@ fn best_copy<'a>(builder: &PlanBuilder<'a>, copies: &[Seen<'a>]) -> Option<Seen<
 /// Whether a replica restarted and has since received nothing from its source, which must be a
 /// known one. An unknown source may be the current primary, also behind a keeper.
 fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &InstanceInfo) -> bool {
-    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
+    let (group, elsewhere) = (builder.group, builder.input.fleet);
     let is_master = |address: &Address| {
         builder
-            .facts(*address)
+            .info(*address)
             .is_some_and(|(facts, _)| facts.role == Role::Primary)
     };
     let has_master = |keeper| {
@@ -141,22 +141,26 @@ fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, fa
     let is_known = |source| group.members.contains_key(&source) || was_primary(group, source) || has_master(source);
     let got_nothing = facts.primary_link_down_ms.is_none() && !facts.primary_link_up && !facts.sync_in_progress;
     let has_place = facts.replica_offset > InstanceInfo::NO_OFFSET;
-    let is_ours = member.quarantine.is_none() && evidence(group, elsewhere, address, member, facts).is_none();
+    let is_ours = member.quarantine.is_none() && foreign_evidence(group, elsewhere, address, member, facts).is_none();
     got_nothing && has_place && is_ours && facts.primary.is_some_and(is_known)
 }
 
 /// Whether a master started at about the same time as a replica and loaded nothing or an older
 /// snapshot. Offsets continue across switches.
 fn is_back_with_less(master: &InstanceInfo, copy: &InstanceInfo) -> bool {
-    let is_older = |fork: Position| master.primary_offset.max(fork.offset) < copy.data_offset();
+    let is_older = |fork: ReplicationPosition| master.primary_offset.max(fork.offset) < copy.data_offset();
     let has_less = master.fork_position().is_some_and(is_older) || master.loaded_nothing();
-    has_less && master.uptime_s.abs_diff(copy.uptime_s) <= TOGETHER_MS / 1_000
+    has_less && master.uptime_s.abs_diff(copy.uptime_s) <= SIMULTANEOUS_MS / 1_000
 }
 
 /// Records `best` as holding the group's data, so that it can be promoted or reinstated like any
 /// replica, and `last_primary` as a member with stale data.
-fn accept(builder: &PlanBuilder<'_>, best: &Seen<'_>, last_primary: Option<&Seen<'_>>) -> Option<Command> {
-    let recorded = |(address, member, facts): &Seen<'_>, old| {
+fn accept(
+    builder: &PlanBuilder<'_>,
+    best: &ObservedMember<'_>,
+    last_primary: Option<&ObservedMember<'_>>,
+) -> Option<Command> {
+    let recorded = |(address, member, facts): &ObservedMember<'_>, old| {
         let accepted = Member {
             run_id: Some(facts.run_id.clone()),
             lineage: facts.lineage.clone(),
@@ -168,7 +172,7 @@ fn accept(builder: &PlanBuilder<'_>, best: &Seen<'_>, last_primary: Option<&Seen
         (accepted != **member).then_some((*address, accepted))
     };
     let best = recorded(best, None)?;
-    let last_primary = last_primary.and_then(|seen| recorded(seen, Some(OldCopy::Restarted)));
+    let last_primary = last_primary.and_then(|seen| recorded(seen, Some(StaleReason::Restarted)));
     let (group, on) = builder.target();
     Some(Command::Learn {
         group,
@@ -182,7 +186,7 @@ fn accept(builder: &PlanBuilder<'_>, best: &Seen<'_>, last_primary: Option<&Seen
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
     use cfgserver_model::{Group, Instant, RunId, Sighting, Switch, Timestamp, Verdict};
 
     use super::*;
@@ -231,7 +235,7 @@ mod tests {
             };
             let seen = Sighting {
                 verdict,
-                ..seen_up(facts.clone(), NOW)
+                ..up_sighting(facts.clone(), NOW)
             };
             (address, seen)
         });
@@ -239,14 +243,14 @@ mod tests {
         let tally = Tally {
             down: 3,
             electorate: 3,
-            reach: BTreeMap::from(reach),
+            reachable: BTreeMap::from(reach),
             ..Tally::default()
         };
         let scene = PlannerInput {
             group,
             sightings: &seen.collect(),
             tally: &tally,
-            elsewhere: &Restored,
+            fleet: &Restored,
             ..scene()
         };
         plan(&scene)
@@ -275,7 +279,7 @@ mod tests {
                 ..member("b")
             };
             group.members.insert(ADDRESSES[1], never_in_sync);
-            let (mut copy, mut master) = (facts("a", Role::Replica), facts("b", Role::Primary));
+            let (mut copy, mut master) = (healthy_info("a", Role::Replica), healthy_info("b", Role::Primary));
             for facts in [&mut copy, &mut master] {
                 facts.lineage.as_mut().unwrap().replid = "since the power cut".into();
             }
@@ -311,7 +315,7 @@ mod tests {
             from_run_id: Some(RunId::new("a")),
             to_run_id: None,
         }));
-        assert!(brake::held_until(group, Timestamp::default()).is_some());
+        assert!(brake::braked_until(group, Timestamp::default()).is_some());
     }
 
     /// The first command of the whole planner, which has seen the same for a minute.
@@ -337,7 +341,7 @@ mod tests {
             if is_braked {
                 brake_on(&mut group);
             }
-            let (mut former, mut other) = (facts("a", Role::Replica), facts("b", candidate));
+            let (mut former, mut other) = (healthy_info("a", Role::Replica), healthy_info("b", candidate));
             (former.primary, former.primary_host, former.primary_port) = (None, follows.to_owned(), 0);
             former.primary_link_up = false;
             if candidate == Role::Primary {
@@ -374,7 +378,7 @@ mod tests {
         group.members.insert(ADDRESSES[1], never_in_sync);
         brake_on(&mut group);
         let proposed = |run_id| {
-            let seen = [facts("a", Role::Replica), facts(run_id, Role::Primary)];
+            let seen = [healthy_info("a", Role::Replica), healthy_info(run_id, Role::Primary)];
             planned_by(&group, &seen, first_command)
         };
         let adopted = proposed("b");
@@ -397,11 +401,11 @@ mod tests {
             let mut group = group();
             group.unproven = true;
             group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
-            group.members.get_mut(&ADDRESSES[1]).unwrap().old = Some(OldCopy::Restarted);
+            group.members.get_mut(&ADDRESSES[1]).unwrap().old = Some(StaleReason::Restarted);
             let mut seen = [
-                facts("a", Role::Replica),
-                facts("b", Role::Replica),
-                facts("c", Role::Primary),
+                healthy_info("a", Role::Replica),
+                healthy_info("b", Role::Replica),
+                healthy_info("c", Role::Primary),
             ];
             for copy in &mut seen[..2] {
                 copy.lineage.as_mut().unwrap().replid = "before the power cut".into();
@@ -418,16 +422,16 @@ mod tests {
             }
         };
         let (address, member) = accepted(|_, _| {}).unwrap();
-        assert_eq!((address, member.has_copy()), (ADDRESSES[0], true));
+        assert_eq!((address, member.has_current_data()), (ADDRESSES[0], true));
         assert_eq!(&*member.lineage.unwrap().replid, "before the power cut");
         let (address, member) = accepted(|_, seen| seen[1].replica_offset = 300).unwrap();
-        assert_eq!((address, member.has_copy()), (ADDRESSES[1], true));
+        assert_eq!((address, member.has_current_data()), (ADDRESSES[1], true));
         assert!(
             accepted(|_, seen| seen[1].lineage.as_mut().unwrap().replid = "another".into()).is_none(),
             "nobody knows which one is newer"
         );
         let has_an_old_one = |_: &mut Group, seen: &mut [InstanceInfo; 3]| {
-            (seen[1].lineage, seen[1].replica_offset) = (facts("b", Role::Replica).lineage, 300);
+            (seen[1].lineage, seen[1].replica_offset) = (healthy_info("b", Role::Replica).lineage, 300);
         };
         assert_eq!(accepted(has_an_old_one).map(|(address, _)| address), Some(ADDRESSES[0]));
         assert!(
@@ -436,7 +440,7 @@ mod tests {
         );
         assert!(accepted(|_, seen| seen[2].keys = 1).is_none(), "a master with data");
         let is_written_to = |_: &mut Group, seen: &mut [InstanceInfo; 3]| {
-            (seen[2].keys, seen[2].loaded) = (1, cfgserver_model::Loaded::Snapshot(0));
+            (seen[2].keys, seen[2].loaded) = (1, cfgserver_model::LoadedKeys::Snapshot(0));
         };
         assert!(accepted(is_written_to).is_some(), "it loaded nothing");
         fn old_snapshot(seen: &mut [InstanceInfo; 3], end: u64) {

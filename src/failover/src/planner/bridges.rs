@@ -7,30 +7,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Age, InstanceInfo, Instant, Role, RunId, Verdict};
+use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, Role, RunId, Verdict};
 use cfgserver_state::Command;
 
-use crate::planner::plan_builder::{LinkView, PlanBuilder};
+use crate::planner::plan_builder::{OrderLinkStatus, PlanBuilder};
 use crate::planner::safety::identity::was_primary;
-use crate::planner::sources::{Source, may_copy_primary, order_to_copy, recorded_process};
+use crate::planner::sources::{DesiredSource, may_sync_from_primary, order_replicaof, recorded_process};
 use crate::planner::{Action, Order, PlannerInput, missing_keys};
 
 /// How long a bridge may be down or disconnected before a healthy replica in its region replaces
 /// it.
-const AWAY_MS: Age = 5_000;
+const AWAY_MS: DurationMs = 5_000;
 /// How long a paused replica waits for the bridge to catch up. After that it takes a full resync:
 /// its extra data is not the group's.
-const CATCH_UP_MS: Age = 5_000;
+const CATCH_UP_MS: DurationMs = 5_000;
 /// How long a replica stays on the primary after it failed to connect to the bridge.
-const REST_MS: Age = 5 * 60_000;
+const REST_MS: DurationMs = 5 * 60_000;
 /// Backoff before an order is repeated.
-const RETRY_MS: Age = 1_000;
+const RETRY_MS: DurationMs = 1_000;
 /// INFO polling interval for the bridge while a replica waits for it.
-const POLL_MS: Age = 50;
+const POLL_MS: DurationMs = 50;
 
 /// Selects the bridges, then points the other replicas of their regions at them, one at a time.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
-    if builder.proposes() || !builder.sees_up(builder.group.primary) {
+    if builder.has_proposal() || !builder.sees_up(builder.group.primary) {
         return;
     }
     let wanted = wanted(builder);
@@ -53,7 +53,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         // Another one may take over when it has been back for long enough.
         let replicas = builder.group.replicas().map(|(address, _)| *address);
         let back = replicas.filter(|one| builder.sees_up(*one) && back_for(builder, *one) < AWAY_MS);
-        let settled = back.filter_map(|one| Some(builder.memory.came_back_at(one)?.plus(AWAY_MS)));
+        let settled = back.filter_map(|one| Some(builder.state.came_back_at(one)?.plus(AWAY_MS)));
         if let Some(settled) = settled.min() {
             builder.wake_by(settled);
         }
@@ -62,14 +62,14 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         .group
         .replicas()
         .filter(|(_, member)| member.quarantine.is_none())
-        .filter_map(|(address, _)| match Source::of(builder.scene, *address) {
-            Source::Bridge(bridge) => Some((*address, bridge)),
-            Source::Primary | Source::Keeper(_) => None,
+        .filter_map(|(address, _)| match DesiredSource::of(builder.input, *address) {
+            DesiredSource::Bridge(bridge) => Some((*address, bridge)),
+            DesiredSource::Primary | DesiredSource::Keeper(_) => None,
         })
         .collect();
     // One after the other: each may have to copy everything.
     for (address, bridge) in abroad {
-        if lead(builder, address, bridge) == Led::OnItsWay {
+        if lead(builder, address, bridge) == BridgeAttachment::InProgress {
             return;
         }
     }
@@ -78,14 +78,14 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
 /// Returns the desired bridge of each region that needs one. The current bridge stays unless it is
 /// unavailable, drained or unsuitable, and another replica is healthy.
 fn wanted(builder: &PlanBuilder<'_>) -> BTreeSet<Address> {
-    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
+    let (group, elsewhere) = (builder.group, builder.input.fleet);
     let home = elsewhere.region(group.primary);
     if home.is_empty() {
         return BTreeSet::new();
     }
     // It may ask for more replicas than would follow it then.
     let needs_replicas = builder
-        .facts(group.primary)
+        .info(group.primary)
         .is_some_and(|(facts, _)| facts.needs_replicas);
     if needs_replicas {
         return BTreeSet::new();
@@ -93,8 +93,8 @@ fn wanted(builder: &PlanBuilder<'_>) -> BTreeSet<Address> {
     let mut abroad: BTreeMap<&str, Vec<Address>> = BTreeMap::new();
     for (address, member) in group.replicas() {
         let region = elsewhere.region(*address);
-        let facts = builder.facts(*address);
-        let is_left_alone = facts.is_some_and(|(facts, _)| builder.scene.is_left_abroad(*address, &facts));
+        let facts = builder.info(*address);
+        let is_left_alone = facts.is_some_and(|(facts, _)| builder.input.is_in_remote_promotion(*address, &facts));
         if region != home && !region.is_empty() && member.quarantine.is_none() && !is_left_alone {
             abroad.entry(region).or_default().push(*address);
         }
@@ -104,7 +104,7 @@ fn wanted(builder: &PlanBuilder<'_>) -> BTreeSet<Address> {
 }
 
 fn choose(builder: &PlanBuilder<'_>, replicas: &[Address]) -> Option<Address> {
-    let is_drained = |address: Address| builder.scene.elsewhere.is_drained(address);
+    let is_drained = |address: Address| builder.input.fleet.is_drained(address);
     let stays = |bridge: &Address| {
         let may_stay = !is_away(builder, *bridge) && !is_drained(*bridge) && !lacks_keys(builder, *bridge);
         may_stay && can_all_follow(builder, *bridge, replicas)
@@ -116,7 +116,7 @@ fn choose(builder: &PlanBuilder<'_>, replicas: &[Address]) -> Option<Address> {
     let followers = |bridge: Address| {
         let follows = |other: &&Address| {
             builder
-                .facts(**other)
+                .info(**other)
                 .is_some_and(|(facts, _)| facts.primary == Some(bridge))
         };
         replicas.iter().filter(follows).count()
@@ -128,10 +128,10 @@ fn choose(builder: &PlanBuilder<'_>, replicas: &[Address]) -> Option<Address> {
         .copied()
         .filter(|one| may_pass_on(builder, *one, replicas) && !is_just_back(one));
     let next = fit.max_by_key(|one| {
-        let facts = builder.facts(*one).map(|(facts, _)| facts);
+        let facts = builder.info(*one).map(|(facts, _)| facts);
         let has = facts
             .as_ref()
-            .map(|facts| (facts.is_receiving(), followers(*one), facts.replica_offset));
+            .map(|facts| (facts.is_streaming(), followers(*one), facts.replica_offset));
         (has, std::cmp::Reverse(*one))
     });
     // Without a bridge each copies the primary itself.
@@ -141,20 +141,20 @@ fn choose(builder: &PlanBuilder<'_>, replicas: &[Address]) -> Option<Address> {
 }
 
 /// Returns the time since a member was last Down.
-fn back_for(builder: &PlanBuilder<'_>, address: Address) -> Age {
-    let back_at = builder.memory.back_at.get(&address);
-    back_at.map_or(Age::MAX, |at| at.map_or(0, |at| builder.now.since(at)))
+fn back_for(builder: &PlanBuilder<'_>, address: Address) -> DurationMs {
+    let back_at = builder.state.back_at.get(&address);
+    back_at.map_or(DurationMs::MAX, |at| at.map_or(0, |at| builder.now.since(at)))
 }
 
 /// Whether all other replicas in the region can load this bridge's RDB. One that cannot loses its
 /// data and retries immediately.
 fn can_all_follow(builder: &PlanBuilder<'_>, bridge: Address, replicas: &[Address]) -> bool {
-    let Some((facts, _)) = builder.facts(bridge) else {
+    let Some((facts, _)) = builder.info(bridge) else {
         return true;
     };
-    let is_there = |other: &&Address| builder.sees_up(**other) && !builder.scene.elsewhere.is_drained(**other);
+    let is_there = |other: &&Address| builder.sees_up(**other) && !builder.input.fleet.is_drained(**other);
     replicas.iter().filter(is_there).all(|other| {
-        let other = builder.facts(*other);
+        let other = builder.info(*other);
         other.is_none_or(|(other, _)| other.release.can_load_data_of(&facts.release))
     })
 }
@@ -168,29 +168,29 @@ fn is_away(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
     if let Verdict::Down { since } = seen.verdict {
         return builder.now.since(since) >= AWAY_MS;
     }
-    builder.facts(bridge).is_some_and(|(facts, at)| {
-        let cut_off_ms = facts.primary_link_down_ms.unwrap_or(Age::MAX);
+    builder.info(bridge).is_some_and(|(facts, at)| {
+        let cut_off_ms = facts.primary_link_down_ms.unwrap_or(DurationMs::MAX);
         let is_new = builder.now.since(at) < AWAY_MS;
-        is_new && facts.is_cut_off() && !facts.is_copying() && cut_off_ms >= AWAY_MS
+        is_new && facts.is_link_down() && !facts.is_syncing_or_loading() && cut_off_ms >= AWAY_MS
     })
 }
 
 /// Whether a replica is eligible as a bridge. Before Redis 4, chained replicas have their own
 /// offsets, and a full resync from a newer release would wipe an older one.
 fn may_pass_on(builder: &PlanBuilder<'_>, address: Address, replicas: &[Address]) -> bool {
-    let Some((facts, _)) = builder.facts(address) else {
+    let Some((facts, _)) = builder.info(address) else {
         return false;
     };
     // With the bridge, all that copy it are cut off. A former primary that is back follows the present one next.
     let is_behind = |followed| followed != address && builder.group.bridges.contains(&followed);
     let is_linked = match facts.role {
         Role::Primary => was_primary(builder.group, address),
-        Role::Replica if facts.is_copying() => false,
+        Role::Replica if facts.is_syncing_or_loading() => false,
         Role::Replica if facts.primary == Some(builder.group.primary) => facts.primary_link_up,
         Role::Replica => facts.primary.is_some_and(is_behind),
     };
     let was_in_sync = builder.group.members.get(&address).is_some_and(|member| member.synced);
-    let is_free = !builder.scene.elsewhere.is_drained(address);
+    let is_free = !builder.input.fleet.is_drained(address);
     let has_ids = facts.lineage.is_some();
     let is_there = builder.sees_up(address) && is_linked && is_free;
     let is_complete = !lacks_keys(builder, address);
@@ -199,103 +199,111 @@ fn may_pass_on(builder: &PlanBuilder<'_>, address: Address, replicas: &[Address]
 
 /// Whether a replica has dropped keys, which its own replicas would then lack too.
 fn lacks_keys(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    let facts = builder.facts(address);
-    facts.is_some_and(|(facts, _)| missing_keys(builder.group, builder.scene.sightings, address, &facts).is_some())
+    let facts = builder.info(address);
+    facts.is_some_and(|(facts, _)| missing_keys(builder.group, builder.input.sightings, address, &facts).is_some())
 }
 
 /// Whether an order takes a replica from its bridge back to the primary.
 pub(super) fn sends_back(scene: &PlannerInput<'_>, address: Address, order: &Order) -> bool {
     let group = scene.group;
-    let is_to_primary = matches!(order, Order::Follow { primary, .. } if *primary == group.primary);
+    let is_to_primary = matches!(order, Order::ReplicaOf { primary, .. } if *primary == group.primary);
     let follows_bridge = || {
-        let facts = scene.sightings.get(&address)?.facts.clone()?;
-        let followed = scene.with_names_found(facts).primary?;
-        Some(Source::of(scene, address) == Source::Bridge(followed))
+        let facts = scene.sightings.get(&address)?.last_info.clone()?;
+        let followed = scene.with_resolved_names(facts).primary?;
+        Some(DesiredSource::of(scene, address) == DesiredSource::Bridge(followed))
     };
     is_to_primary && group.failover.is_none() && follows_bridge() == Some(true)
 }
 
 /// Progress of pointing a replica at its bridge.
 #[derive(PartialEq, Eq)]
-enum Led {
+enum BridgeAttachment {
     /// The replica replicates from its bridge, or nothing can be done now.
     Settled,
-    OnItsWay,
+    InProgress,
 }
 
 /// Takes the next step to make a replica replicate from its region's bridge.
-fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> Led {
-    let facts = builder.facts(address).filter(|_| builder.takes_orders(address));
+fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> BridgeAttachment {
+    let facts = builder.info(address).filter(|_| builder.accepts_commands(address));
     let Some((facts, facts_at)) = facts.filter(|(facts, _)| facts.role == Role::Replica) else {
-        return Led::Settled;
+        return BridgeAttachment::Settled;
     };
-    if builder.scene.is_left_abroad(address, &facts) {
-        return Led::Settled;
+    if builder.input.is_in_remote_promotion(address, &facts) {
+        return BridgeAttachment::Settled;
     }
     if facts.primary == Some(bridge) {
-        let copies = facts.is_copying();
-        return if copies { Led::OnItsWay } else { Led::Settled };
+        let copies = facts.is_syncing_or_loading();
+        return if copies {
+            BridgeAttachment::InProgress
+        } else {
+            BridgeAttachment::Settled
+        };
     }
     let is_recorded = recorded_process(builder, address).is_some();
-    let refused = builder.memory.bridge_refused_at.get(&address);
+    let refused = builder.state.bridge_refused_at.get(&address);
     let rests = refused.is_some_and(|at| builder.now.since(*at) < REST_MS);
-    if !is_recorded || rests || facts.is_copying() || !is_well(builder, bridge) {
-        return Led::Settled;
+    if !is_recorded || rests || facts.is_syncing_or_loading() || !is_well(builder, bridge) {
+        return BridgeAttachment::Settled;
     }
     // A bridge copies the primary, which may have lost its data. A replica on hold has passed this check.
-    let last = builder.memory.orders.get(&address);
+    let last = builder.state.orders.get(&address);
     let is_held = last.is_some_and(|last| last.order == Order::Hold);
-    if !is_held && !may_copy_primary(builder, (&facts, facts_at), Instant(0)) {
-        return Led::Settled;
+    if !is_held && !may_sync_from_primary(builder, (&facts, facts_at), Instant(0)) {
+        return BridgeAttachment::Settled;
     }
     if let Some(last) = last {
         let failed = matches!(last.answer, Some(Err(_)));
         if last.answer.is_none() || failed && builder.now < last.at.plus(RETRY_MS) {
             builder.wake_by(builder.now.plus(RETRY_MS));
-            return Led::OnItsWay;
+            return BridgeAttachment::InProgress;
         }
     }
-    let seen_at = builder.sighting(address).and_then(|seen| seen.facts_at);
-    let LinkView::Ready {
+    let seen_at = builder.sighting(address).and_then(|seen| seen.last_info_at);
+    let OrderLinkStatus::Ready {
         facts,
         facts_at,
         reading,
     } = builder.link(address, &facts.run_id)
     else {
-        return Led::OnItsWay;
+        return BridgeAttachment::InProgress;
     };
     if seen_at.is_some_and(|at| at > facts_at) {
         // Its link may be up again since.
         if !reading {
             builder.act(Action::ReadInfo(address));
         }
-        return Led::OnItsWay;
+        return BridgeAttachment::InProgress;
     }
-    if facts.is_receiving() {
+    if facts.is_streaming() {
         builder.order(address, &facts.run_id, Order::Hold);
     } else if has_as_much(builder, bridge, &facts, facts_at) {
-        order_to_copy(builder, (address, &facts.run_id), bridge, false);
+        order_replicaof(builder, (address, &facts.run_id), bridge, false);
     }
-    Led::OnItsWay
+    BridgeAttachment::InProgress
 }
 
 /// Whether a bridge is replicating from the primary and has the group's data.
 fn is_well(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
-    let Some((facts, _)) = builder.facts(bridge).filter(|_| builder.sees_up(bridge)) else {
+    let Some((facts, _)) = builder.info(bridge).filter(|_| builder.sees_up(bridge)) else {
         return false;
     };
-    let member = builder.group.members.get(&bridge).filter(|member| member.has_copy());
+    let member = builder
+        .group
+        .members
+        .get(&bridge)
+        .filter(|member| member.has_current_data());
     let is_recorded = member.is_some_and(|member| member.run_id.as_ref() == Some(&facts.run_id));
-    is_recorded && facts.is_receiving() && facts.primary == Some(builder.group.primary)
+    is_recorded && facts.is_streaming() && facts.primary == Some(builder.group.primary)
 }
 
 /// Whether a bridge has caught up with a replica that was paused at `since`. Also true after
 /// `CATCH_UP_MS`, and for an unrelated history, which needs a full resync anyway.
 fn has_as_much(builder: &mut PlanBuilder<'_>, bridge: Address, replica: &Arc<InstanceInfo>, since: Instant) -> bool {
-    let Some(run_id): Option<RunId> = builder.facts(bridge).map(|(facts, _)| facts.run_id.clone()) else {
+    let Some(run_id): Option<RunId> = builder.info(bridge).map(|(facts, _)| facts.run_id.clone()) else {
         return false;
     };
-    let LinkView::Ready {
+    let OrderLinkStatus::Ready {
         facts,
         facts_at,
         reading,

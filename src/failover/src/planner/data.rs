@@ -1,6 +1,6 @@
 //! *Proven data*: grades a member's data, and defines which grades each kind of failover accepts.
 //!
-//! | [`Grade`] | primary is up | primary is down | operator accepts old data |
+//! | [`DataGrade`] | primary is up | primary is down | operator accepts old data |
 //! |---|---|---|---|
 //! | `Current` | yes | yes | yes |
 //! | `Recent`, `Incomplete` | no | yes | yes |
@@ -25,13 +25,13 @@ use std::collections::BTreeMap;
 use cfgserver_model::{Address, InstanceInfo, KeyCount, Lineage, Member, Role, Sighting};
 
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::identity::{copied_other_data, related, same_replid};
+use crate::planner::safety::identity::{related, same_replid, synced_foreign_data};
 use crate::planner::safety::returned_primary;
-use crate::planner::{Purpose, Unfit};
+use crate::planner::{Ineligible, SelectionPurpose};
 
 /// A member with its latest INFO.
 #[derive(Clone, Copy)]
-pub(super) struct Replica<'a> {
+pub(super) struct ObservedReplica<'a> {
     pub(super) address: Address,
     pub(super) member: &'a Member,
     pub(super) facts: &'a InstanceInfo,
@@ -39,7 +39,7 @@ pub(super) struct Replica<'a> {
 
 /// The quality of a member's data, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Grade {
+pub(super) enum DataGrade {
     /// In sync, or was until shortly before the primary was lost.
     Current,
     /// Like `Current`, but the member has restarted or begun a full resync since.
@@ -57,86 +57,98 @@ pub(super) enum Grade {
 }
 
 /// Grades the data of a member, or returns why this kind of failover does not accept it.
-pub(super) fn judge(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Result<Grade, Unfit> {
-    if let Purpose::Returned { .. } = purpose {
+pub(super) fn grade_data(
+    builder: &PlanBuilder<'_>,
+    purpose: SelectionPurpose,
+    replica: ObservedReplica<'_>,
+) -> Result<DataGrade, Ineligible> {
+    if let SelectionPurpose::Returned { .. } = purpose {
         returned_primary::check(builder, replica)?;
         let missing = missing_keys::missing(builder, replica.address, replica.facts);
-        return Ok(missing.map_or(Grade::Current, |_| Grade::Incomplete));
+        return Ok(missing.map_or(DataGrade::Current, |_| DataGrade::Incomplete));
     }
     let Some((grade, why)) = objection(builder, purpose, replica) else {
-        return Ok(Grade::Current);
+        return Ok(DataGrade::Current);
     };
     match grade {
         _ if purpose.accepts_old_data() => Ok(grade),
-        _ if purpose.has_primary() => Err(why),
-        Grade::Current | Grade::Recent | Grade::Incomplete => Ok(grade),
-        Grade::Uncertain | Grade::Empty => waiting::check(builder, replica, grade, why).map(|()| grade),
-        Grade::Stale | Grade::Unproven => Err(why),
+        _ if purpose.has_healthy_primary() => Err(why),
+        DataGrade::Current | DataGrade::Recent | DataGrade::Incomplete => Ok(grade),
+        DataGrade::Uncertain | DataGrade::Empty => waiting::check(builder, replica, grade, why).map(|()| grade),
+        DataGrade::Stale | DataGrade::Unproven => Err(why),
     }
 }
 
 /// Returns the worst problem with a member's data, and the resulting grade.
-fn objection(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Option<(Grade, Unfit)> {
+fn objection(
+    builder: &PlanBuilder<'_>,
+    purpose: SelectionPurpose,
+    replica: ObservedReplica<'_>,
+) -> Option<(DataGrade, Ineligible)> {
     let missing = missing_keys::missing(builder, replica.address, replica.facts).map(|missing| {
-        let is_most = estimate::is_far_fewer(missing.has, missing.of);
-        let grade = if is_most { Grade::Empty } else { Grade::Incomplete };
-        (grade, Unfit::MissingKeys(missing))
+        let is_most = estimate::is_far_fewer(missing.actual, missing.expected);
+        let grade = if is_most {
+            DataGrade::Empty
+        } else {
+            DataGrade::Incomplete
+        };
+        (grade, Ineligible::MissingKeys(missing))
     });
     let copy = match check_copy(builder, replica) {
         Ok(()) => None,
-        Err(Unfit::Empty) => {
-            let why = freshness::objection(builder, purpose, replica).or(missing);
-            return Some((Grade::Empty, why.map_or(Unfit::Empty, |(_, why)| why)));
+        Err(Ineligible::Empty) => {
+            let why = freshness::staleness(builder, purpose, replica).or(missing);
+            return Some((DataGrade::Empty, why.map_or(Ineligible::Empty, |(_, why)| why)));
         }
         Err(why) if replica.facts.keys == 0 || has_former_history(builder, replica) => {
-            return Some((Grade::Empty, why));
+            return Some((DataGrade::Empty, why));
         }
         // It keeps its data until the copy has arrived, which takes a primary.
-        Err(Unfit::Resyncing) if !builder.takes_orders(builder.group.primary) && is_ours(builder, replica) => {
-            Some((Grade::Recent, Unfit::Resyncing))
+        Err(Ineligible::Resyncing) if !builder.accepts_commands(builder.group.primary) && is_ours(builder, replica) => {
+            Some((DataGrade::Recent, Ineligible::Resyncing))
         }
-        Err(why) => return Some((Grade::Unproven, why)),
+        Err(why) => return Some((DataGrade::Unproven, why)),
     };
-    let age = freshness::objection(builder, purpose, replica);
+    let age = freshness::staleness(builder, purpose, replica);
     // Of equally bad ones the last is reported. Stale data stays stale, however few keys it has.
-    let badness = |(grade, _): &(Grade, Unfit)| (*grade == Grade::Stale, *grade);
+    let badness = |(grade, _): &(DataGrade, Ineligible)| (*grade == DataGrade::Stale, *grade);
     [missing, age, copy].into_iter().flatten().max_by_key(badness)
 }
 
 /// Checks that the member has a whole copy of the group's data, of whatever age.
-fn check_copy(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> Result<(), Unfit> {
-    let Replica { member, facts, .. } = replica;
+fn check_copy(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Result<(), Ineligible> {
+    let ObservedReplica { member, facts, .. } = replica;
     if facts.sync_in_progress {
-        return Err(Unfit::Resyncing);
+        return Err(Ineligible::Resyncing);
     }
     if !is_ours(builder, replica) {
-        return Err(Unfit::NeverInSync);
+        return Err(Ineligible::NeverInSync);
     }
-    if freshness::followed_to_the_end(builder, facts) || has_all_written(builder, facts) {
+    if freshness::replicated_until_outage(builder, facts) || has_all_written(builder, facts) {
         return Ok(());
     }
     if facts.offset() <= InstanceInfo::NO_OFFSET && !has_recorded_copy(member, facts) {
-        return Err(Unfit::NothingReceived);
+        return Err(Ineligible::NothingReceived);
     }
     let group_has_keys = builder.group.primary_member().is_some_and(|primary| primary.non_empty);
     // Without INFO of the primary: this process had keys of its stream, so the stream has deleted them. Dragonfly does not show that it
     // followed to the end, and may be on record as empty by now.
     let had_keys = member.old.is_none() && (member.non_empty || facts.primary_link_down_ms.is_none());
     let is_same_stream = same_replid(facts.lineage.as_ref(), builder.group.primary_lineage());
-    let was_flushed = builder.facts(builder.group.primary).is_none() && had_keys && is_same_stream;
+    let was_flushed = builder.info(builder.group.primary).is_none() && had_keys && is_same_stream;
     if facts.keys == 0 && group_has_keys && !was_flushed {
-        return Err(Unfit::Empty);
+        return Err(Ineligible::Empty);
     }
     Ok(())
 }
 
-fn is_ours(builder: &PlanBuilder<'_>, Replica { member, facts, .. }: Replica<'_>) -> bool {
-    member.synced && !copied_other_data(builder.group, Some(member), facts)
+fn is_ours(builder: &PlanBuilder<'_>, ObservedReplica { member, facts, .. }: ObservedReplica<'_>) -> bool {
+    member.synced && !synced_foreign_data(builder.group, Some(member), facts)
 }
 
 /// Whether an instance without persistence has loaded the RDB file of a full resync from before the
 /// last switches.
-fn has_former_history(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bool {
+fn has_former_history(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> bool {
     let mut ids = replica.facts.lineage.iter().flat_map(Lineage::ids);
     waiting::is_ephemeral(builder, replica.address) && ids.any(|id| builder.group.histories.contains(id))
 }
@@ -145,21 +157,21 @@ fn has_former_history(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bool {
 pub(super) fn key_counts(sightings: &BTreeMap<Address, Sighting>, stream: Option<&Lineage>) -> Vec<KeyCount> {
     let counts = sightings
         .values()
-        .filter_map(|seen| Some(seen.written.key_counts(&stream?.replid)));
+        .filter_map(|seen| Some(seen.offset_history.key_counts(&stream?.replid)));
     counts.flatten().copied().collect()
 }
 
 /// Returns the members' recent key counts in the recorded primary's replication stream.
 pub(super) fn recent_key_counts(builder: &PlanBuilder<'_>) -> Vec<KeyCount> {
-    key_counts(builder.scene.sightings, builder.group.primary_lineage())
+    key_counts(builder.input.sightings, builder.group.primary_lineage())
 }
 
 /// Whether the replica has all that the primary was last seen to have, even if that is nothing.
 fn has_all_written(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     let group = builder.group;
     let primary = builder
-        .facts(group.primary)
-        .filter(|_| builder.memory.emptied_at().is_none());
+        .info(group.primary)
+        .filter(|_| builder.state.emptied_at().is_none());
     primary.is_some_and(|(primary, _)| {
         let is_same_stream = match facts.lineage {
             Some(_) => related(primary.lineage.as_ref(), facts.lineage.as_ref()),

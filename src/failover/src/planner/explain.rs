@@ -4,23 +4,28 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::text::lost;
+use cfgserver_model::text::format_loss;
 use cfgserver_model::{
-    Abort, Address, Age, Failover, Fault, Instant, LeftAlone, LostWrites, NodeId, ReconfStep, Role, Stage, Switch,
-    Verdict,
+    AbortedFailover, Address, DurationMs, Failover, FailoverAbortReason, FailoverStage, Instant, LostWrites, NodeId,
+    ReconfStep, Role, Switch, UnmanagedReason, Verdict,
 };
 
-use crate::detection::Judgement;
-use crate::planner::candidates::selection::{Purpose, Selection, select};
+use crate::detection::VoteVerdict;
+use crate::planner::candidates::selection::{Selection, SelectionPurpose, select};
 use crate::planner::safety::returning_link::awaits_primary_until;
-use crate::planner::{HeldBack, PlannerInput, PlannerState, has_the_only_keys, held_back};
+use crate::planner::{FailoverBlocker, PlannerInput, PlannerState, failover_blocker, has_the_only_keys};
 
 /// Each electorate node's vote about the primary; `None` if it has no fresh one.
-pub type Voices = BTreeMap<NodeId, Option<Judgement>>;
+pub type VerdictsByNode = BTreeMap<NodeId, Option<VoteVerdict>>;
 
 /// Returns the lines of the `CFG EXPLAIN` reply. Only the leader has the votes and a populated
 /// planner state.
-pub fn explain(scene: &PlannerInput<'_>, memory: &PlannerState, voices: Option<&Voices>, now: Instant) -> Vec<String> {
+pub fn explain(
+    scene: &PlannerInput<'_>,
+    memory: &PlannerState,
+    voices: Option<&VerdictsByNode>,
+    now: Instant,
+) -> Vec<String> {
     let group = scene.group;
     let selection = select(scene, memory, purpose(scene, memory), now);
     let mut lines = vec![format!(
@@ -66,22 +71,22 @@ pub fn explain(scene: &PlannerInput<'_>, memory: &PlannerState, voices: Option<&
 
 /// Returns why an automatic failover is blocked. A missing candidate is reported before the brake,
 /// since that is what needs fixing.
-fn held(scene: &PlannerInput<'_>, selection: &Selection) -> Option<HeldBack> {
-    match held_back(scene.group, scene.times) {
-        Some(HeldBack::Braked(_)) if scene.outage_agreed() && selection.chosen.is_none() => {
-            Some(HeldBack::NoGoodReplica)
+fn held(scene: &PlannerInput<'_>, selection: &Selection) -> Option<FailoverBlocker> {
+    match failover_blocker(scene.group, scene.times) {
+        Some(FailoverBlocker::Braked(_)) if scene.outage_agreed() && selection.chosen.is_none() => {
+            Some(FailoverBlocker::NoGoodReplica)
         }
-        Some(HeldBack::Braked(_)) if scene.primary_is_gone() => None,
+        Some(FailoverBlocker::Braked(_)) if scene.primary_is_gone() => None,
         held => held,
     }
 }
 
 /// The purpose of a failover if it began now.
-fn purpose(scene: &PlannerInput<'_>, memory: &PlannerState) -> Purpose {
+fn purpose(scene: &PlannerInput<'_>, memory: &PlannerState) -> SelectionPurpose {
     match memory.emptied_at() {
-        Some(since) => Purpose::Returned { since },
-        None if scene.alarm() => Purpose::Outage,
-        None => Purpose::Standby,
+        Some(since) => SelectionPurpose::Returned { since },
+        None if scene.any_node_sees_down() => SelectionPurpose::Outage,
+        None => SelectionPurpose::Standby,
     }
 }
 
@@ -92,7 +97,7 @@ fn state(scene: &PlannerInput<'_>) -> String {
         None if scene.tally.down >= group.config.quorum => {
             "enough nodes see the primary down, but a majority sees it up: no failover".to_owned()
         }
-        None if scene.alarm() => "some nodes see the primary down, but fewer than the quorum".to_owned(),
+        None if scene.any_node_sees_down() => "some nodes see the primary down, but fewer than the quorum".to_owned(),
         None if group.failover.is_some() => "a failover is in progress".to_owned(),
         None => unknown_to_node(scene).unwrap_or_else(|| "no failure seen".to_owned()),
     }
@@ -101,12 +106,12 @@ fn state(scene: &PlannerInput<'_>) -> String {
 /// Why this node does not know the state of a primary that replies.
 fn unknown_to_node(scene: &PlannerInput<'_>) -> Option<String> {
     let sighting = scene.sightings.get(&scene.group.primary)?;
-    if sighting.locked {
+    if sighting.locked_out {
         return Some(
             "the primary refuses the login of this node: check auth-user, auth-pass and maxclients".to_owned(),
         );
     }
-    let fault = sighting.info_fault()?;
+    let fault = sighting.info_error()?;
     Some(format!(
         "the primary replies, but its replicas are unknown because its INFO cannot be used: {fault}"
     ))
@@ -114,9 +119,11 @@ fn unknown_to_node(scene: &PlannerInput<'_>) -> Option<String> {
 
 fn open_failover(scene: &PlannerInput<'_>, failover: &Failover) -> String {
     let stage = match &failover.stage {
-        Stage::Promote => "is being promoted".to_owned(),
-        Stage::Undo { .. } => "is not promoted, and the old primary gets its role and its writes back".to_owned(),
-        Stage::Reconfigure { steps } => {
+        FailoverStage::Promote => "is being promoted".to_owned(),
+        FailoverStage::Undo { .. } => {
+            "is not promoted, and the old primary gets its role and its writes back".to_owned()
+        }
+        FailoverStage::Reconfigure { steps } => {
             let left = |step: &&ReconfStep| !matches!(step, ReconfStep::Done | ReconfStep::GivenUp);
             let left = steps.values().filter(left).count();
             format!("was promoted, replicas left to reconfigure: {left}")
@@ -132,19 +139,19 @@ fn next_attempt(scene: &PlannerInput<'_>, memory: &PlannerState, selection: &Sel
     if group.failover.is_some() {
         return "after the failover in progress".to_owned();
     }
-    let left = |held: &HeldBack| held.left_ms(scene.times).map(span);
+    let left = |held: &FailoverBlocker| held.remaining_ms(scene.times).map(span);
     let awaits = |(candidate, _): &(Address, _)| awaits_primary_until(scene, memory, *candidate, now);
     match held(scene, selection) {
-        Some(HeldBack::LeftAlone(LeftAlone::Observed)) => format!(
+        Some(FailoverBlocker::Disabled(UnmanagedReason::Observed)) => format!(
             "never in mode observe; SENTINEL SET {} mode manage ends that",
             group.name
         ),
-        Some(held @ HeldBack::LeftAlone(LeftAlone::FailoverOff(_))) => match left(&held) {
+        Some(held @ FailoverBlocker::Disabled(UnmanagedReason::FailoverOff(_))) => match left(&held) {
             Some(left) => format!("not for another {left}, then at once if the primary is down"),
             None => format!("after SENTINEL SET {} failover on", group.name),
         },
-        Some(HeldBack::NoReplica) => "when the group has a replica".to_owned(),
-        Some(held @ HeldBack::Braked(_)) => {
+        Some(FailoverBlocker::NoReplica) => "when the group has a replica".to_owned(),
+        Some(held @ FailoverBlocker::Braked(_)) => {
             format!("not for another {}", left(&held).unwrap_or_default())
         }
         _ if !scene.outage_agreed() => {
@@ -171,7 +178,7 @@ fn next_attempt(scene: &PlannerInput<'_>, memory: &PlannerState, selection: &Sel
     }
 }
 
-fn votes(scene: &PlannerInput<'_>, voices: Option<&Voices>) -> String {
+fn votes(scene: &PlannerInput<'_>, voices: Option<&VerdictsByNode>) -> String {
     let quorum = scene.group.config.quorum;
     if voices.is_none() {
         return format!("votes: known to the leader only; quorum {quorum}");
@@ -186,14 +193,14 @@ fn votes(scene: &PlannerInput<'_>, voices: Option<&Voices>) -> String {
     format!("votes: {down} down, {up} up of {nodes} nodes; quorum {quorum}{few}")
 }
 
-fn of_node(scene: &PlannerInput<'_>, node: NodeId, voice: Option<Judgement>) -> String {
+fn of_node(scene: &PlannerInput<'_>, node: NodeId, voice: Option<VoteVerdict>) -> String {
     let verdict = match voice {
-        Some(Judgement::Down) => "down",
-        Some(Judgement::Up) => "up",
-        Some(Judgement::Unknown) => "not judged yet",
+        Some(VoteVerdict::Down) => "down",
+        Some(VoteVerdict::Up) => "up",
+        Some(VoteVerdict::Unknown) => "not judged yet",
         None => return format!("node {node}: no vote received"),
     };
-    let reach = scene.tally.reach.get(&node).into_iter().flatten();
+    let reach = scene.tally.reachable.get(&node).into_iter().flatten();
     let reach: Vec<String> = reach.map(Address::to_string).collect();
     let reach = if reach.is_empty() {
         "no replica".to_owned()
@@ -210,16 +217,19 @@ fn seen(scene: &PlannerInput<'_>, address: Address, now: Instant) -> String {
     };
     let mut text = match sighting.verdict {
         Verdict::Up => "up".to_owned(),
-        Verdict::Down { since } => format!("down for {}", span(now.since(sighting.last_sign().unwrap_or(since)))),
+        Verdict::Down { since } => format!(
+            "down for {}",
+            span(now.since(sighting.last_alive_at().unwrap_or(since)))
+        ),
         Verdict::Unknown => "not judged yet".to_owned(),
     };
-    if let Some(facts) = &sighting.facts {
+    if let Some(facts) = &sighting.last_info {
         let (role, offset) = match facts.role {
             Role::Primary => ("master", facts.primary_offset),
             Role::Replica => ("replica", facts.replica_offset),
         };
         text.push_str(&format!(", {role}, offset {offset}, {} keys", facts.keys));
-        if let Some(at) = sighting.facts_at {
+        if let Some(at) = sighting.last_info_at {
             text.push_str(&format!(" {} ago", span(now.since(at))));
         }
     }
@@ -230,7 +240,7 @@ fn seen(scene: &PlannerInput<'_>, address: Address, now: Instant) -> String {
 }
 
 fn fitness(selection: &Selection, address: Address) -> String {
-    match (selection.unfit.get(&address), &selection.chosen) {
+    match (selection.ineligible.get(&address), &selection.chosen) {
         (Some(why), _) => format!("cannot be promoted: {why}"),
         (None, Some((chosen, _))) if *chosen == address => "would be promoted".to_owned(),
         (None, _) => "could be promoted".to_owned(),
@@ -245,22 +255,22 @@ fn lost_writes(scene: &PlannerInput<'_>, known: &LostWrites) -> String {
         format!(", saved on node {}: cfgserver lost {}", saved.node, scene.group.name)
     });
     if let Some(kept) = &known.kept {
-        let (loss, instance) = (lost(&known.loss), known.instance);
+        let (loss, instance) = (format_loss(&known.loss), known.instance);
         return format!("{instance}: {loss}, saved by keeper {} in {}", kept.keeper, kept.file);
     }
     format!(
         "{} became a replica {since} ago: {}{saved}",
         known.instance,
-        lost(&known.loss)
+        format_loss(&known.loss)
     )
 }
 
-fn last_abort(scene: &PlannerInput<'_>, abort: &Abort) -> String {
+fn last_abort(scene: &PlannerInput<'_>, abort: &AbortedFailover) -> String {
     let why = match &abort.fault {
-        Fault::NoGoodReplica => "no replica could be promoted",
-        Fault::Candidate(why) | Fault::Primary(why) => why,
-        Fault::PrimaryBack => "the primary was back",
-        Fault::Timeout => "failover-timeout was over",
+        FailoverAbortReason::NoGoodReplica => "no replica could be promoted",
+        FailoverAbortReason::Candidate(why) | FailoverAbortReason::Primary(why) => why,
+        FailoverAbortReason::PrimaryBack => "the primary was back",
+        FailoverAbortReason::Timeout => "failover-timeout was over",
     };
     let reasons = abort
         .replicas
@@ -284,12 +294,12 @@ fn last_switch(scene: &PlannerInput<'_>, switch: &Switch) -> String {
     format!("last switch {since} ago: {} to {}, {cause}", switch.from, switch.to)
 }
 
-fn ago(scene: &PlannerInput<'_>, at: u64) -> Age {
+fn ago(scene: &PlannerInput<'_>, at: u64) -> DurationMs {
     scene.times.log.0.saturating_sub(at)
 }
 
 /// Formats a length of time.
-fn span(ms: Age) -> String {
+fn span(ms: DurationMs) -> String {
     match ms {
         0..10_000 => format!("{ms} ms"),
         10_000..600_000 => format!("{} s", ms / 1_000),

@@ -18,7 +18,7 @@ use crate::planner::{adopt, host_names};
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let group = builder.group;
     let is_new = |member: &Member| !member.synced && member.quarantine.is_none();
-    if builder.proposes() || !group.primary_member().is_some_and(is_new) {
+    if builder.has_proposal() || !group.primary_member().is_some_and(is_new) {
         return;
     }
     if let Some(command) = follow_sources(builder) {
@@ -30,7 +30,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
 fn follow_sources(builder: &mut PlanBuilder<'_>) -> Option<Command> {
     let group = builder.group;
     let (mut replica, _) = builder
-        .facts(group.primary)
+        .info(group.primary)
         .filter(|_| builder.is_connected(group.primary))?;
     for _ in 0..group.members.len() {
         if replica.role != Role::Replica || !replica.primary_link_up {
@@ -39,11 +39,11 @@ fn follow_sources(builder: &mut PlanBuilder<'_>) -> Option<Command> {
         let Some(address) = replica.primary.filter(|source| group.members.contains_key(source)) else {
             return add_source(builder, &replica);
         };
-        let (source, _) = builder.facts(address).filter(|_| builder.is_connected(address))?;
+        let (source, _) = builder.info(address).filter(|_| builder.is_connected(address))?;
         if source.role == Role::Primary {
             let is_its_source =
                 source.lineage.is_none() || same_replid(source.lineage.as_ref(), replica.lineage.as_ref());
-            let is_free = builder.scene.elsewhere.run_id(group.id, &source.run_id).is_none();
+            let is_free = builder.input.fleet.run_id(group.id, &source.run_id).is_none();
             return adopt::adopt(builder, address).filter(|_| is_its_source && is_free);
         }
         replica = source;
@@ -52,7 +52,7 @@ fn follow_sources(builder: &mut PlanBuilder<'_>) -> Option<Command> {
 }
 
 fn add_source(builder: &mut PlanBuilder<'_>, replica: &InstanceInfo) -> Option<Command> {
-    let (known, elsewhere) = (builder.group, builder.scene.elsewhere);
+    let (known, elsewhere) = (builder.group, builder.input.fleet);
     let (group, on) = builder.target();
     let is_free = |address: &Address| elsewhere.address(group, *address).is_none() && !elsewhere.is_keeper(*address);
     if let Some(address) = replica.primary {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::{Address, GroupId, GroupName, Naming, Revision, RunId, Timestamp};
-use cfgserver_state::{ChangedValue, Happened, ObjectKind, Regions, State, Zones};
+use cfgserver_model::{Address, AnnounceMode, GroupId, GroupName, Revision, RunId, Timestamp};
+use cfgserver_state::{ChangedValue, HistoryEvent, ObjectKind, Regions, State, Zones};
 
-use crate::planner::Holder;
+use crate::planner::AddressHolder;
 
 /// The planner's read-only access to other groups and fleet-wide settings.
 pub trait FleetLookup {
@@ -77,7 +77,7 @@ pub trait FleetLookup {
         false
     }
     /// Returns the record that holds an address, in any group.
-    fn holder(&self, _address: Address) -> Option<Holder<'_>> {
+    fn holder(&self, _address: Address) -> Option<AddressHolder<'_>> {
         None
     }
     /// Whether the state may be older than the fleet: the cluster was restored or recovered.
@@ -85,8 +85,8 @@ pub trait FleetLookup {
         false
     }
     /// Returns whether instances are pointed at each other by address or by host name.
-    fn naming(&self) -> Naming {
-        Naming::Addresses
+    fn naming(&self) -> AnnounceMode {
+        AnnounceMode::Addresses
     }
 }
 
@@ -96,12 +96,12 @@ impl FleetLookup for State {
             return (other.id != group).then(|| other.name.clone());
         }
         // One that joins or has left by plan is no member, whatever a primary lists.
-        let other = self.group(self.outsider(address)?)?;
+        let other = self.group(self.joining_or_left_group(address)?)?;
         Some(other.name.clone())
     }
 
     fn run_id(&self, group: GroupId, run_id: &RunId) -> Option<GroupName> {
-        if !run_id.is_drawn() {
+        if !run_id.is_real() {
             return None;
         }
         let other = self.groups_of_run_id(run_id).find(|id| *id != group)?;
@@ -115,7 +115,7 @@ impl FleetLookup for State {
 
     fn is_drained(&self, address: Address) -> bool {
         match self.group_at(address) {
-            Some(group) => self.has_drained(group, address),
+            Some(group) => self.is_on_drained_host(group, address),
             None => Self::is_drained(self, address.ip),
         }
     }
@@ -176,8 +176,8 @@ impl FleetLookup for State {
         let mut records = self.history().before(Revision::MAX);
         let mut was_one = || {
             records.any(|(_, record)| match &record.what {
-                Happened::Changed(changed) => changed.values.iter().any(is_it),
-                Happened::Switched(_) => false,
+                HistoryEvent::Changed(changed) => changed.values.iter().any(is_it),
+                HistoryEvent::Switched(_) => false,
             })
         };
         self.groups().any(|group| group.keeper == Some(address)) || was_one()
@@ -187,15 +187,15 @@ impl FleetLookup for State {
         self.header().shared.resolve_hostnames
     }
 
-    fn holder(&self, address: Address) -> Option<Holder<'_>> {
-        Holder::of(self, address)
+    fn holder(&self, address: Address) -> Option<AddressHolder<'_>> {
+        AddressHolder::of(self, address)
     }
 
     fn may_be_from_backup(&self) -> bool {
         self.header().generation > 0
     }
 
-    fn naming(&self) -> Naming {
+    fn naming(&self) -> AnnounceMode {
         self.header().shared.naming()
     }
 }

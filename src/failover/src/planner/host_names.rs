@@ -17,40 +17,40 @@ mod moves;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_model::{Address, Age, Group, Host, HostName, InstanceInfo, Instant, Member, RunId};
+use cfgserver_model::{Address, DurationMs, Group, Host, HostName, InstanceInfo, Instant, Member, RunId};
 use cfgserver_state::Command;
 pub(super) use listed::claim_listed;
-pub use moves::Holder;
+pub use moves::AddressHolder;
 
 use crate::planner::Action;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{of_group_lineage, same_replid};
 
 /// DNS lookup interval for a healthy member.
-const CALM_MS: Age = 10_000;
+const CALM_MS: DurationMs = 10_000;
 /// DNS lookup interval for a member that is unreachable or has a new run id.
-const UNSETTLED_MS: Age = 1_000;
+const UNSETTLED_MS: DurationMs = 1_000;
 /// DNS lookup interval for an unreachable or restarted primary until its outage is agreed. Replicas
 /// resolve its name every second, and would resync from an empty successor.
-const LOST_PRIMARY_MS: Age = 250;
+const LOST_PRIMARY_MS: DurationMs = 250;
 /// Maximum age of a lookup result that a decision may use.
-const FRESH_MS: Age = 3_000;
+const FRESH_MS: DurationMs = 3_000;
 /// An instance that has not replied for this long may be gone, although its connection is open.
-const SILENT_MS: Age = 1_000;
+const SILENT_MS: DurationMs = 1_000;
 /// How long a name must fail before replication alone identifies a new process. It may be another member, whose name is about to resolve.
-const UNRESOLVED_MS: Age = 5_000;
+const UNRESOLVED_MS: DurationMs = 5_000;
 /// Spreads the first lookups of many groups.
 const SPREAD: u64 = 97;
 
 /// The state of DNS lookups for one host and port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Lookup {
+pub(super) struct HostLookup {
     pub(super) asked_at: Instant,
-    pub(super) under_way: bool,
+    pub(super) in_flight: bool,
     /// When the last lookup ended.
     pub(super) answered_at: Option<Instant>,
     /// The last result; `None` if the name could not be resolved.
-    pub(super) found: Option<FoundHost>,
+    pub(super) found: Option<ResolvedHost>,
     /// The process at the address of the member when the last lookup began. The result says nothing about a later one.
     pub(super) about: Option<RunId>,
     /// When the first lookup about that process began.
@@ -59,25 +59,25 @@ pub(super) struct Lookup {
     pub(super) asked_about: Option<RunId>,
 }
 
-impl Lookup {
+impl HostLookup {
     fn leads_to(&self, address: Address) -> bool {
         self.found.as_ref().is_some_and(|found| found.ips.contains(&address.ip))
     }
 
     /// Whether the lookup began while this process had the address of the member, or found it behind the name.
     fn is_about(&self, facts: &InstanceInfo) -> bool {
-        let there = self.found.as_ref().and_then(|found| found.there.as_ref());
+        let there = self.found.as_ref().and_then(|found| found.instance.as_ref());
         self.about.as_ref() == Some(&facts.run_id) || there.is_some_and(|(_, there)| there.run_id == facts.run_id)
     }
 }
 
 /// The result of a successful host lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FoundHost {
+pub struct ResolvedHost {
     /// The resolved IP addresses; never empty. The first one is used if none of them is known.
     pub ips: Vec<IpAddr>,
     /// The instance at the first address, if the member is recorded at none of them, or the host is an IP address.
-    pub there: Option<(Address, InstanceInfo)>,
+    pub instance: Option<(Address, InstanceInfo)>,
 }
 
 pub(super) fn member_named(group: &Group, host: &Host, port: u16) -> Option<Address> {
@@ -90,7 +90,7 @@ pub(super) fn member_named(group: &Group, host: &Host, port: u16) -> Option<Addr
 /// Resolves the names of members, and proposes the addresses of those that have moved. Runs before every stage.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let group = builder.group;
-    if group.hosts.is_empty() || !builder.scene.elsewhere.resolves_names() {
+    if group.hosts.is_empty() || !builder.input.fleet.resolves_names() {
         return;
     }
     for (address, host) in &group.hosts {
@@ -104,27 +104,27 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
 
 /// When, and how often, a name is resolved.
 #[derive(Clone, Copy)]
-struct Pace {
+struct LookupSchedule {
     first: Instant,
-    every_ms: Age,
+    every_ms: DurationMs,
 }
 
-impl Pace {
-    fn every(every_ms: Age) -> Self {
+impl LookupSchedule {
+    fn every(every_ms: DurationMs) -> Self {
         let first = Instant::default();
         Self { first, every_ms }
     }
 }
 
-fn pace(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Pace {
+fn pace(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> LookupSchedule {
     let group = builder.group;
-    let restarted = builder.facts(address).filter(|(facts, _)| member.was_restarted(facts));
+    let restarted = builder.info(address).filter(|(facts, _)| member.was_restarted(facts));
     if restarted.is_none() && builder.sees_up(address) && answers(builder, address) {
         let spread_ms = group.id.0.wrapping_mul(SPREAD) % CALM_MS;
-        let (first, every_ms) = (builder.memory.took_over_at.plus(spread_ms), CALM_MS);
-        return Pace { first, every_ms };
+        let (first, every_ms) = (builder.state.took_over_at.plus(spread_ms), CALM_MS);
+        return LookupSchedule { first, every_ms };
     }
-    Pace::every(match address == group.primary && group.outage.is_none() {
+    LookupSchedule::every(match address == group.primary && group.outage.is_none() {
         _ if is_looking_up(builder, address) => 0,
         true => LOST_PRIMARY_MS,
         false => UNSETTLED_MS,
@@ -138,10 +138,10 @@ fn answers(builder: &PlanBuilder<'_>, address: Address) -> bool {
 }
 
 /// Requests a lookup if it is due.
-fn request_lookup(builder: &mut PlanBuilder<'_>, host: impl Into<Host>, port: u16, pace: Pace) {
+fn request_lookup(builder: &mut PlanBuilder<'_>, host: impl Into<Host>, port: u16, pace: LookupSchedule) {
     let host = host.into();
-    let due = match builder.memory.lookup(host.clone(), port) {
-        Some(Lookup { under_way: true, .. }) => return,
+    let due = match builder.state.lookup(host.clone(), port) {
+        Some(HostLookup { in_flight: true, .. }) => return,
         Some(lookup) => lookup.asked_at.plus(pace.every_ms),
         None => pace.first,
     };
@@ -150,13 +150,13 @@ fn request_lookup(builder: &mut PlanBuilder<'_>, host: impl Into<Host>, port: u1
         return;
     }
     let known = member_named(builder.group, &host, port);
-    builder.act(Action::Look { host, port, known });
+    builder.act(Action::ResolveHost { host, port, known });
 }
 
 /// The last lookup of a name, if it is recent enough for a decision.
-fn fresh_lookup<'a>(builder: &PlanBuilder<'a>, host: impl Into<Host>, port: u16) -> Option<&'a Lookup> {
-    let is_fresh = |lookup: &&Lookup| lookup.answered_at.is_some_and(|at| builder.now.since(at) <= FRESH_MS);
-    builder.memory.lookup(host, port).filter(is_fresh)
+fn fresh_lookup<'a>(builder: &PlanBuilder<'a>, host: impl Into<Host>, port: u16) -> Option<&'a HostLookup> {
+    let is_fresh = |lookup: &&HostLookup| lookup.answered_at.is_some_and(|at| builder.now.since(at) <= FRESH_MS);
+    builder.state.lookup(host, port).filter(is_fresh)
 }
 
 /// Whether a member may be about to move: a new process has its address, and its name is being looked up or leads to another one.
@@ -169,7 +169,7 @@ pub(super) fn may_have_moved(builder: &PlanBuilder<'_>, address: Address) -> boo
     let found = lookup
         .filter(|lookup| !lookup.leads_to(address))
         .and_then(|lookup| lookup.found.as_ref());
-    let is_elsewhere = found.is_some_and(|found| found.there.is_some());
+    let is_elsewhere = found.is_some_and(|found| found.instance.is_some());
     is_elsewhere || is_looking_up(builder, address)
 }
 
@@ -179,12 +179,12 @@ fn is_looking_up(builder: &PlanBuilder<'_>, address: Address) -> bool {
         .group
         .hosts
         .get(&address)
-        .filter(|_| builder.scene.elsewhere.resolves_names());
+        .filter(|_| builder.input.fleet.resolves_names());
     let member = builder.group.members.get(&address);
     host.zip(member)
-        .zip(builder.facts(address))
+        .zip(builder.info(address))
         .is_some_and(|((host, member), (facts, _))| {
-            let lookup = builder.memory.lookup(host, address.port);
+            let lookup = builder.state.lookup(host, address.port);
             member.was_restarted(&facts) && !lookup.is_some_and(|lookup| lookup.is_about(&facts))
         })
 }
@@ -198,10 +198,10 @@ pub(super) fn address_in_doubt(
     facts: &InstanceInfo,
 ) -> bool {
     let host = builder.group.hosts.get(&address);
-    let Some(host) = host.filter(|_| member.was_restarted(facts) && builder.scene.elsewhere.resolves_names()) else {
+    let Some(host) = host.filter(|_| member.was_restarted(facts) && builder.input.fleet.resolves_names()) else {
         return false;
     };
-    let lookup = builder.memory.lookup(host, address.port);
+    let lookup = builder.state.lookup(host, address.port);
     match lookup.filter(|lookup| lookup.is_about(facts)) {
         None => true,
         Some(lookup) if lookup.found.is_some() => !lookup.leads_to(address),
@@ -214,7 +214,7 @@ pub(super) fn address_in_doubt(
 /// restart from an append-only file leaves no other evidence.
 fn is_attached(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> bool {
     let is_its_replica = |(other, member): (&Address, &Member)| {
-        builder.facts(*other).is_some_and(|(replica, _)| {
+        builder.info(*other).is_some_and(|(replica, _)| {
             let is_in_sync = replica.primary_link_up && same_replid(replica.lineage.as_ref(), facts.lineage.as_ref());
             !member.was_restarted(&replica) && replica.primary == Some(address) && is_in_sync
         })
@@ -225,24 +225,24 @@ fn is_attached(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo
 
 /// Requests a lookup of a host name, and returns its address once a fresh result exists.
 pub(super) fn address_of(builder: &mut PlanBuilder<'_>, host: &HostName, port: u16) -> Option<Address> {
-    request_lookup(builder, host, port, Pace::every(UNSETTLED_MS));
+    request_lookup(builder, host, port, LookupSchedule::every(UNSETTLED_MS));
     let found = fresh_lookup(builder, host, port)?.found.as_ref()?;
     Address::new(*found.ips.first()?, port).ok()
 }
 
 /// Adds replicas that the primary lists by unknown host names, by the same rules as those with addresses.
 pub(super) fn discover(builder: &mut PlanBuilder<'_>, room: usize) {
-    let Some((facts, _)) = builder.facts(builder.group.primary) else {
+    let Some((facts, _)) = builder.info(builder.group.primary) else {
         return;
     };
-    if !builder.scene.elsewhere.resolves_names() {
+    if !builder.input.fleet.resolves_names() {
         return;
     }
     let mut hosts = BTreeMap::new();
     for line in facts.named_replicas.iter().take(room) {
         let unknown_at = |address: &Address| !builder.group.hosts.contains_key(address);
         let found = builder
-            .memory
+            .state
             .lookup(&line.host, line.port)
             .and_then(|lookup| lookup.found.clone());
         let ips = found.map(|found| found.ips).unwrap_or_default();
@@ -252,13 +252,13 @@ pub(super) fn discover(builder: &mut PlanBuilder<'_>, room: usize) {
             .iter()
             .find(|address| builder.group.members.contains_key(address));
         let chosen = member.or(addresses.first()).copied();
-        let elsewhere = |address: &Address| builder.scene.elsewhere.address(builder.group.id, *address).is_some();
+        let elsewhere = |address: &Address| builder.input.fleet.address(builder.group.id, *address).is_some();
         match chosen.filter(|address| !elsewhere(address)) {
             Some(address) => _ = hosts.insert(address, line.host.clone()),
-            None => request_lookup(builder, &line.host, line.port, Pace::every(UNSETTLED_MS)),
+            None => request_lookup(builder, &line.host, line.port, LookupSchedule::every(UNSETTLED_MS)),
         }
     }
-    if !hosts.is_empty() && !builder.proposes() {
+    if !hosts.is_empty() && !builder.has_proposal() {
         let (group, on) = builder.target();
         builder.propose(Command::Name { group, on, hosts });
     }

@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Age, Group, InstanceInfo, Instant, LinkState, NodeId, Sighting, Times, Verdict};
+use cfgserver_model::{
+    Address, ClockReading, DurationMs, Group, InstanceInfo, Instant, LinkState, NodeId, Sighting, Verdict,
+};
 
 use crate::detection::Tally;
-use crate::planner::{FleetLookup, is_promoted_abroad};
+use crate::planner::{FleetLookup, is_promoted_in_remote_region};
 
 /// A Down instance counts as still responding if it replied within this time. It gets a request
 /// every second.
-const ANSWERS_MS: Age = 2_500;
+const ANSWERS_MS: DurationMs = 2_500;
 
 /// One group, as the leader sees it at one moment.
 pub struct PlannerInput<'a> {
@@ -20,10 +22,10 @@ pub struct PlannerInput<'a> {
     /// The votes for [`Group::vote_key`].
     pub tally: &'a Tally,
     /// Access to other groups and fleet-wide settings.
-    pub elsewhere: &'a dyn FleetLookup,
+    pub fleet: &'a dyn FleetLookup,
     pub node: NodeId,
     /// The time by both clocks: the brake on flapping uses the cluster's time, the end of maintenance the wall clock.
-    pub times: Times,
+    pub times: ClockReading,
 }
 
 impl PlannerInput<'_> {
@@ -38,12 +40,12 @@ impl PlannerInput<'_> {
     /// than the quorum may be left.
     pub(super) fn is_taken_over(&self) -> bool {
         let primary = self.group.primary;
-        self.elsewhere.taken_over_by(primary, self.times.log).is_some()
+        self.fleet.taken_over_by(primary, self.times.log).is_some()
     }
 
     /// Returns the time since this node's last sign of life from the primary, if it is down.
-    pub(super) fn silent_ms(&self, now: Instant) -> Option<Age> {
-        let last_sign = self.sightings.get(&self.group.primary)?.last_sign()?;
+    pub(super) fn silent_ms(&self, now: Instant) -> Option<DurationMs> {
+        let last_sign = self.sightings.get(&self.group.primary)?.last_alive_at()?;
         Some(now.since(last_sign))
     }
 
@@ -51,7 +53,7 @@ impl PlannerInput<'_> {
     pub(super) fn primary_is_gone(&self) -> bool {
         let (seen, member) = (self.sightings.get(&self.group.primary), self.group.primary_member());
         seen.zip(member).is_some_and(|(seen, member)| {
-            seen.refused || seen.facts.as_ref().is_some_and(|facts| member.was_restarted(facts))
+            seen.refused || seen.last_info.as_ref().is_some_and(|facts| member.was_restarted(facts))
         })
     }
 
@@ -63,12 +65,12 @@ impl PlannerInput<'_> {
     /// Whether an instance can be reconfigured: it replies to INFO, whatever it replies to PING. A
     /// primary that cannot save its data fails PING and is therefore Down, but clients keep writing
     /// to it until it is made a replica.
-    pub(super) fn takes_orders(&self, address: Address, now: Instant) -> bool {
+    pub(super) fn accepts_commands(&self, address: Address, now: Instant) -> bool {
         self.sightings.get(&address).is_some_and(|seen| match seen.verdict {
             Verdict::Up => true,
             Verdict::Unknown => false,
             Verdict::Down { since } => {
-                let informed = seen.facts_at.is_some_and(|at| at >= since);
+                let informed = seen.last_info_at.is_some_and(|at| at >= since);
                 let answers = now.since(seen.reply_at) <= ANSWERS_MS;
                 seen.link == LinkState::Connected && informed && answers
             }
@@ -77,23 +79,23 @@ impl PlannerInput<'_> {
 
     /// Whether a member was promoted externally in another region, or replicates from one that was.
     /// Both are left alone.
-    pub(super) fn is_left_abroad(&self, address: Address, facts: &InstanceInfo) -> bool {
+    pub(super) fn is_in_remote_promotion(&self, address: Address, facts: &InstanceInfo) -> bool {
         let is_promoted = |address, facts: &InstanceInfo| {
-            is_promoted_abroad(self.group, self.elsewhere, address, facts, self.times.log)
+            is_promoted_in_remote_region(self.group, self.fleet, address, facts, self.times.log)
         };
-        let followed = self.group.followed_replica(facts);
-        let source = followed.and_then(|followed| Some((followed, self.sightings.get(&followed)?.facts.as_ref()?)));
+        let followed = self.group.upstream_replica(facts);
+        let source = followed.and_then(|followed| Some((followed, self.sightings.get(&followed)?.last_info.as_ref()?)));
         is_promoted(address, facts) || source.is_some_and(|(followed, facts)| is_promoted(followed, facts))
     }
 
     /// Returns an instance's INFO with the host names of members replaced by their addresses.
-    pub(super) fn with_names_found(&self, facts: Arc<InstanceInfo>) -> Arc<InstanceInfo> {
-        self.group.with_names_found(&facts).map_or(facts, Arc::new)
+    pub(super) fn with_resolved_names(&self, facts: Arc<InstanceInfo>) -> Arc<InstanceInfo> {
+        self.group.canonicalize_info(&facts).map_or(facts, Arc::new)
     }
 
     /// Whether any node sees the primary Down. Rejected credentials of this node do not count.
-    pub(super) fn alarm(&self) -> bool {
+    pub(super) fn any_node_sees_down(&self) -> bool {
         let own = self.sightings.get(&self.group.primary);
-        self.tally.down > 0 || own.is_some_and(|sighting| sighting.verdict.is_down() && !sighting.locked)
+        self.tally.down > 0 || own.is_some_and(|sighting| sighting.verdict.is_down() && !sighting.locked_out)
     }
 }

@@ -3,20 +3,20 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Age, InstanceInfo, Instant};
+use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant};
 
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::sources::{Source, may_copy_primary, order_to_copy};
+use crate::planner::sources::{DesiredSource, may_sync_from_primary, order_replicaof};
 use crate::planner::{PlannerInput, maintenance};
 
 /// How long a replica may be disconnected from its keeper. After a partition it can resume there,
 /// while the primary's backlog may be exhausted.
-pub(super) const UNLINKED_MS: Age = 15_000;
+pub(super) const UNLINKED_MS: DurationMs = 15_000;
 /// How long a replica stays on the primary after it failed to connect to its keeper. A firewall may
 /// be in the way, and each attempt can cost a full resync.
-const REFUSED_MS: Age = 3_600_000;
+const REFUSED_MS: DurationMs = 3_600_000;
 /// Backoff before an order is repeated; an order takes effect within this time.
-const RETRY_MS: Age = 5_000;
+const RETRY_MS: DurationMs = 5_000;
 
 /// Returns the replicas that have been disconnected from a healthy keeper for too long. `since`
 /// holds when each lost its link.
@@ -26,8 +26,8 @@ pub(super) fn refused(
     now: Instant,
 ) -> impl Iterator<Item = Address> {
     let is_refused = move |(address, since): &(&Address, &Instant)| {
-        let facts = scene.sightings.get(address).and_then(|seen| seen.facts.as_ref());
-        now.since(**since) >= UNLINKED_MS && facts.is_some_and(|facts| scene.group.follows_keeper(facts))
+        let facts = scene.sightings.get(address).and_then(|seen| seen.last_info.as_ref());
+        now.since(**since) >= UNLINKED_MS && facts.is_some_and(|facts| scene.group.replicates_from_keeper(facts))
     };
     since.iter().filter(is_refused).map(|(address, _)| *address)
 }
@@ -35,8 +35,8 @@ pub(super) fn refused(
 /// Whether a replica is pointed at a keeper that no longer serves the group. Its link may still be
 /// up.
 fn follows_former(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
-    let source = builder.group.source_outside(facts);
-    source.is_some_and(|source| builder.scene.elsewhere.is_keeper(source))
+    let source = builder.group.external_upstream(facts);
+    source.is_some_and(|source| builder.input.fleet.is_keeper(source))
 }
 
 /// Points replicas at their region's keeper, and away from a keeper that no longer serves the
@@ -47,34 +47,34 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     if !builder.sees_up(group.primary) {
         return;
     }
-    let is_off = maintenance::is_on(builder.scene);
+    let is_off = maintenance::is_on(builder.input);
     let replicas = group.replicas().filter(|(_, member)| member.quarantine.is_none());
     for (address, member) in replicas {
-        let Some((facts, facts_at)) = builder.facts(*address).filter(|_| builder.takes_orders(*address)) else {
+        let Some((facts, facts_at)) = builder.info(*address).filter(|_| builder.accepts_commands(*address)) else {
             continue;
         };
         let is_recent = |at, ms| builder.now.since(at) < ms;
-        let last = builder.memory.orders.get(address);
-        let is_left_over = follows_former(builder, &facts) && !facts.is_copying();
-        let source = match Source::of(builder.scene, *address) {
-            Source::Keeper(keeper) if !is_off => {
-                let refused = builder.memory.keeper_refused_at.get(address);
-                let follows_primary = facts.primary == Some(group.primary) && !group.follows_keeper(&facts);
-                let is_free = is_left_over || facts.is_receiving() && follows_primary;
+        let last = builder.state.orders.get(address);
+        let is_left_over = follows_former(builder, &facts) && !facts.is_syncing_or_loading();
+        let source = match DesiredSource::of(builder.input, *address) {
+            DesiredSource::Keeper(keeper) if !is_off => {
+                let refused = builder.state.keeper_refused_at.get(address);
+                let follows_primary = facts.primary == Some(group.primary) && !group.replicates_from_keeper(&facts);
+                let is_free = is_left_over || facts.is_streaming() && follows_primary;
                 if !is_free || refused.is_some_and(|at| is_recent(*at, REFUSED_MS)) {
                     continue;
                 }
                 keeper
             }
-            Source::Keeper(_) | Source::Primary if is_left_over => group.primary,
+            DesiredSource::Keeper(_) | DesiredSource::Primary if is_left_over => group.primary,
             _ => continue,
         };
-        if member.run_id.as_ref() != Some(&facts.run_id) || builder.orders(*address) {
+        if member.run_id.as_ref() != Some(&facts.run_id) || builder.has_order_for(*address) {
             continue;
         }
         if let Some(last) = last {
             // After a switch, the keeper may not have found the new primary yet, and would pass on a copy of all data.
-            let is_same = last.order == builder.follow(source, false);
+            let is_same = last.order == builder.replicaof_order(source, false);
             let is_early = is_recent(last.at, RETRY_MS) && (is_same || !is_left_over);
             if last.answer.is_none() || is_early {
                 builder.wake_by(last.at.plus(RETRY_MS).max(builder.now.plus(1)));
@@ -82,8 +82,8 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
             }
         }
         // What a keeper passes on is that of the primary.
-        if may_copy_primary(builder, (&facts, facts_at), Instant(0)) {
-            order_to_copy(builder, (*address, &facts.run_id), source, false);
+        if may_sync_from_primary(builder, (&facts, facts_at), Instant(0)) {
+            order_replicaof(builder, (*address, &facts.run_id), source, false);
         }
     }
 }
@@ -91,11 +91,11 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
-    use cfgserver_model::{Automatic, Role};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
+    use cfgserver_model::{AutoFailover, Role};
 
     use super::*;
-    use crate::planner::state::OrderMemory;
+    use crate::planner::state::SentOrder;
     use crate::planner::testing::scene;
     use crate::planner::{Action, FleetLookup, Order, PlannerState};
 
@@ -124,14 +124,14 @@ mod tests {
         let mut group = group();
         group.members.insert(ABROAD, member("b"));
         group.keeper = Some(KEEPER);
-        let mut replica = facts("b", Role::Replica);
+        let mut replica = healthy_info("b", Role::Replica);
         (replica.primary, replica.primary_link_up) = (Some(KEEPER), false);
         (replica.primary_host, replica.primary_port) = (KEEPER.ip.to_string(), KEEPER.port);
-        let sightings = BTreeMap::from([(ABROAD, seen_up(replica, NOW))]);
+        let sightings = BTreeMap::from([(ABROAD, up_sighting(replica, NOW))]);
         let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
-            elsewhere: &Regions("nj"),
+            fleet: &Regions("nj"),
             ..scene()
         };
         let refused = |ms| refused(&scene, &[(ABROAD, NOW.minus(ms))].into(), NOW).count();
@@ -140,11 +140,11 @@ mod tests {
 
     /// The instance that a replica in `region` is told to follow.
     fn ordered(region: &'static str, keeper: Option<Address>, change: fn(&mut InstanceInfo)) -> Option<Address> {
-        ordered_while(Automatic::On, region, keeper, change)
+        ordered_while(AutoFailover::On, region, keeper, change)
     }
 
     fn ordered_while(
-        automatic: Automatic,
+        automatic: AutoFailover,
         region: &'static str,
         keeper: Option<Address>,
         change: fn(&mut InstanceInfo),
@@ -153,13 +153,13 @@ mod tests {
         group.config.automatic = automatic;
         group.members.insert(ABROAD, member("b"));
         group.keeper = keeper;
-        let mut replica = facts("b", Role::Replica);
+        let mut replica = healthy_info("b", Role::Replica);
         (replica.primary, replica.primary_host) = (Some(PRIMARY), PRIMARY.ip.to_string());
         change(&mut replica);
         let mut memory = PlannerState::new(Instant(0));
         memory.info_read(ABROAD, Ok(replica.clone()), NOW);
-        let last = OrderMemory {
-            order: Order::Follow {
+        let last = SentOrder {
+            order: Order::ReplicaOf {
                 primary: KEEPER,
                 host: None,
                 disconnect_clients: false,
@@ -170,20 +170,20 @@ mod tests {
         };
         memory.orders.insert(ABROAD, last);
         let sightings = BTreeMap::from([
-            (PRIMARY, seen_up(facts("a", Role::Primary), NOW)),
-            (ABROAD, seen_up(replica, NOW)),
+            (PRIMARY, up_sighting(healthy_info("a", Role::Primary), NOW)),
+            (ABROAD, up_sighting(replica, NOW)),
         ]);
         let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
-            elsewhere: &Regions(region),
+            fleet: &Regions(region),
             ..scene()
         };
         let mut builder = PlanBuilder::new(&scene, &memory, NOW);
         plan(&mut builder);
         let order = |action| match action {
             Action::Order {
-                order: Order::Follow { primary, .. },
+                order: Order::ReplicaOf { primary, .. },
                 ..
             } => Some(primary),
             _ => None,
@@ -208,7 +208,7 @@ mod tests {
             Some(PRIMARY),
             "the keeper is none any more"
         );
-        let off = |keeper, change| ordered_while(Automatic::Off, "nj", keeper, change);
+        let off = |keeper, change| ordered_while(AutoFailover::Off, "nj", keeper, change);
         assert_eq!(
             off(None, follows),
             Some(PRIMARY),

@@ -10,7 +10,7 @@ use cfgserver_model::{Address, InstanceInfo, Member, Role};
 use cfgserver_state::Command;
 
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::identity::{evidence, same_replid};
+use crate::planner::safety::identity::{foreign_evidence, same_replid};
 
 /// Returns the command that records the primary's pre-restart history, taken from the replica with
 /// the highest offset.
@@ -57,11 +57,11 @@ pub(super) fn record(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Optio
 /// another primary that is still running.
 fn has_lost_primary(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<Arc<InstanceInfo>> {
     let group = builder.group;
-    let (facts, _) = builder.facts(address).filter(|_| builder.sees_up(address))?;
+    let (facts, _) = builder.info(address).filter(|_| builder.sees_up(address))?;
     let follows = facts.role == Role::Replica && facts.primary == Some(group.primary);
     let has_lost_it = !facts.primary_link_up && facts.primary_link_down_ms.is_some();
     let is_ours =
-        member.quarantine.is_none() && evidence(group, builder.scene.elsewhere, address, member, &facts).is_none();
+        member.quarantine.is_none() && foreign_evidence(group, builder.input.fleet, address, member, &facts).is_none();
     (follows && has_lost_it && is_ours && facts.keys > 0 && !facts.loading).then_some(facts)
 }
 
@@ -70,7 +70,7 @@ fn has_lost_primary(builder: &PlanBuilder<'_>, address: Address, member: &Member
 mod tests {
     use std::collections::BTreeMap;
 
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
     use cfgserver_model::{Instant, Lineage};
 
     use super::*;
@@ -81,7 +81,10 @@ mod tests {
 
     /// Whether the planner promotes the replica of a restored group, whose primary is back with a snapshot from before the backup.
     fn is_promoted(change: impl FnOnce(&mut InstanceInfo, &mut InstanceInfo, &mut Member)) -> bool {
-        let (mut primary, mut replica) = (facts("restarted", Role::Primary), facts("copied again", Role::Replica));
+        let (mut primary, mut replica) = (
+            healthy_info("restarted", Role::Primary),
+            healthy_info("copied again", Role::Replica),
+        );
         (primary.primary_offset, primary.second_offset) = (50, 51);
         let lineage = |replid: &str, replid2: Option<&str>| Lineage {
             replid: replid.into(),
@@ -95,7 +98,7 @@ mod tests {
         group.members.insert(ADDRESSES[1], known);
         let seen = ADDRESSES
             .into_iter()
-            .zip([primary, replica].map(|facts| seen_up(facts, NOW)));
+            .zip([primary, replica].map(|facts| up_sighting(facts, NOW)));
         let (sightings, mut memory) = (BTreeMap::from_iter(seen), PlannerState::new(NOW));
         for _ in 0..5 {
             let scene = PlannerInput {

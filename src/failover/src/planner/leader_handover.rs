@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Age, Instant, NodeId};
+use cfgserver_model::{Address, DurationMs, Instant, NodeId};
 
 use crate::planner::candidates::selection::Selection;
-use crate::planner::candidates::unfit::Unfit;
+use crate::planner::candidates::unfit::Ineligible;
 use crate::planner::plan_builder::PlanBuilder;
 
 /// How long a leader keeps leadership before it may hand it over, so that leadership does not travel in circles.
-const COOL_DOWN_MS: Age = 5_000;
+const COOL_DOWN_MS: DurationMs = 5_000;
 /// How long an alarm must last before reports of other nodes about candidates count: when a host dies with all its
 /// instances, not all nodes notice at the same time.
-const SETTLE_MS: Age = 1_000;
+const SETTLE_MS: DurationMs = 1_000;
 
 /// The decision whether to hand leadership to another node.
 pub(super) enum Handover {
@@ -30,30 +30,30 @@ pub(super) enum Handover {
 /// this node has no candidate. Seeing a replica Up is not enough: the other node may find it
 /// ineligible for another reason, and would hand leadership back.
 pub(super) fn node_with_candidates(builder: &PlanBuilder<'_>, selection: &Selection) -> Handover {
-    let unreached = |unfit: &Unfit| {
+    let unreached = |unfit: &Ineligible| {
         matches!(
             unfit,
-            Unfit::Down
-                | Unfit::Locked
-                | Unfit::Unseen
-                | Unfit::Disconnected
-                | Unfit::Silent
-                | Unfit::NoInfo
-                | Unfit::InfoTooOld
+            Ineligible::Down
+                | Ineligible::Locked
+                | Ineligible::NotProbed
+                | Ineligible::Disconnected
+                | Ineligible::Unresponsive
+                | Ineligible::NoInfo
+                | Ineligible::InfoTooOld
         )
     };
     let wanted: Vec<Address> = selection
-        .unfit
+        .ineligible
         .iter()
         .filter(|(address, unfit)| unreached(unfit) && on_record(builder, **address))
         .map(|(address, _)| *address)
         .collect();
     let settled = builder
-        .memory
+        .state
         .alarm_at
-        .unwrap_or(builder.memory.took_over_at)
+        .unwrap_or(builder.state.took_over_at)
         .plus(SETTLE_MS);
-    match node_with_most(builder, &builder.scene.tally.fit, &wanted) {
+    match node_with_most(builder, &builder.input.tally.eligible, &wanted) {
         Handover::Node(_) if builder.now < settled => Handover::NotBefore(settled),
         handover => handover,
     }
@@ -61,7 +61,7 @@ pub(super) fn node_with_candidates(builder: &PlanBuilder<'_>, selection: &Select
 
 /// Picks a node that reaches the committed candidate.
 pub(super) fn node_for_candidate(builder: &PlanBuilder<'_>, candidate: Address) -> Handover {
-    node_with_most(builder, &builder.scene.tally.reach, &[candidate])
+    node_with_most(builder, &builder.input.tally.reachable, &[candidate])
 }
 
 /// Whether the record of a replica allows its promotion.
@@ -76,7 +76,7 @@ fn node_with_most(
     reported: &BTreeMap<NodeId, BTreeSet<Address>>,
     wanted: &[Address],
 ) -> Handover {
-    let own = builder.scene.node;
+    let own = builder.input.node;
     let has = |node: &NodeId| {
         let reported = reported.get(node);
         reported.map_or(0, |reported| {
@@ -91,10 +91,10 @@ fn node_with_most(
         return Handover::None;
     }
     let since = builder
-        .memory
+        .state
         .offered_at
         .unwrap_or_default()
-        .max(builder.memory.took_over_at);
+        .max(builder.state.took_over_at);
     let cool_down_ms = if defects::is_on(Mutation::NoCoolDown) {
         0
     } else {
@@ -124,7 +124,7 @@ mod tests {
     fn handover(memory: &PlannerState, now: Instant) -> Handover {
         let (group, sightings) = (group(), BTreeMap::new());
         let mut tally = Tally::default();
-        tally.reach.insert(2, [ADDRESSES[1]].into());
+        tally.reachable.insert(2, [ADDRESSES[1]].into());
         let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
@@ -140,13 +140,13 @@ mod tests {
         let mut group = group();
         group.members.insert(ADDRESSES[1], member("b"));
         let selection = Selection {
-            unfit: BTreeMap::from([(ADDRESSES[1], Unfit::Down)]),
+            ineligible: BTreeMap::from([(ADDRESSES[1], Ineligible::Down)]),
             ..Selection::default()
         };
         let handover = |fit: BTreeSet<Address>| {
             let mut tally = Tally::default();
-            tally.reach.insert(2, [ADDRESSES[1]].into());
-            tally.fit.insert(2, fit);
+            tally.reachable.insert(2, [ADDRESSES[1]].into());
+            tally.eligible.insert(2, fit);
             let scene = PlannerInput {
                 group: &group,
                 tally: &tally,

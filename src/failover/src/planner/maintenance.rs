@@ -5,7 +5,7 @@
 //! replicas of a keeper that has left the group return to the primary. A manual switch is adopted,
 //! so that clients get the new address.
 
-use cfgserver_model::Age;
+use cfgserver_model::DurationMs;
 
 use crate::planner::candidates::selection::Selection;
 use crate::planner::plan_builder::PlanBuilder;
@@ -13,10 +13,10 @@ use crate::planner::stages::no_failover;
 use crate::planner::{PlannerInput, adopt, keepers, record_members};
 
 /// How often the wall clock is read again, because it may be corrected before maintenance ends.
-const CLOCK_READ_AGAIN_MS: Age = 10_000;
+const CLOCK_READ_AGAIN_MS: DurationMs = 10_000;
 
 /// Whether a failover is due, but automatic failover is off. `is_replaceable`: the primary was demoted, or has lost its data.
-pub(super) fn holds_back(scene: &PlannerInput<'_>, is_replaceable: bool) -> bool {
+pub(super) fn blocks_failover(scene: &PlannerInput<'_>, is_replaceable: bool) -> bool {
     is_on(scene) && (scene.outage_agreed() || is_replaceable)
 }
 
@@ -26,18 +26,18 @@ pub(super) fn is_on(scene: &PlannerInput<'_>) -> bool {
 }
 
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
-    if let Some(left_ms) = builder.group.config.automatic.left_ms(builder.scene.times.wall) {
+    if let Some(left_ms) = builder.group.config.automatic.remaining_ms(builder.input.times.wall) {
         builder.wake_by(builder.now.plus(left_ms.min(CLOCK_READ_AGAIN_MS)));
     }
     // The loss of the primary's data is recorded once no replica has it any more.
-    if let Some(since) = builder.memory.emptied_at() {
+    if let Some(since) = builder.state.emptied_at() {
         builder.refresh_info_since(since);
     }
     if let Some(command) = moved_by_hand(builder) {
         builder.propose(command);
         return;
     }
-    if builder.scene.outage_agreed() {
+    if builder.input.outage_agreed() {
         match no_failover::others_may_disagree(builder) {
             Some(settled) => builder.wake_by(settled),
             None => no_failover::announce_outage(builder, &Selection::default()),
@@ -45,7 +45,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     } else {
         no_failover::end_outage(builder);
     }
-    if !builder.proposes() {
+    if !builder.has_proposal() {
         record_members::plan(builder);
     }
     keepers::plan(builder);
@@ -55,7 +55,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
 /// replica of a member that is a master.
 fn moved_by_hand(builder: &mut PlanBuilder<'_>) -> Option<cfgserver_state::Command> {
     match (no_failover::demoted(builder), adopt::followed_by_primary(builder)) {
-        (no_failover::Demoted::Yes, Some(command)) => Some(command),
+        (no_failover::DemotionStatus::Yes, Some(command)) => Some(command),
         _ => None,
     }
 }

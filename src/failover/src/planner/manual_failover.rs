@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::{Address, FailoverKind, Instant, Mode, Role, RunId, Twin};
+use cfgserver_model::{Address, FailoverKind, GroupMode, Instant, Role, RunId, SplitCandidate};
 use cfgserver_state::{Command, EVIDENCE_LEVEL};
 
-use crate::planner::candidates::selection::{Purpose, judge, select};
+use crate::planner::candidates::selection::{SelectionPurpose, check_candidate, select};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::accept_as_candidate;
 use crate::planner::{Action, PlannerInput, PlannerState, maintenance};
@@ -22,7 +22,7 @@ pub struct FailoverOptions {
     /// In a split, the replica that becomes the new group's primary. Only planned work sets this.
     pub twin: Option<Address>,
     /// ALLOW-OLD-DATA: accept a replica with stale or no data; with TO, any reachable member.
-    pub old_data: bool,
+    pub allow_old_data: bool,
 }
 
 /// Why an operator's failover is refused.
@@ -54,12 +54,12 @@ pub fn plan_manual_failover(
     if options.coordinated {
         check_primary(scene, memory, now)?;
     }
-    let primary = memory.newest_facts(scene, scene.group.primary);
+    let primary = memory.latest_info(scene, scene.group.primary);
     let reinstates = options.to == Some(scene.group.primary);
     let is_demoted = primary.is_some_and(|(facts, _)| facts.role == Role::Replica);
     // Earlier releases accept the recorded primary as the candidate of an automatic failover only.
-    let as_automatic = reinstates && !scene.elsewhere.has_level(EVIDENCE_LEVEL);
-    if reinstates && !(options.old_data && is_demoted) || as_automatic && maintenance::is_on(scene) {
+    let as_automatic = reinstates && !scene.fleet.has_level(EVIDENCE_LEVEL);
+    if reinstates && !(options.allow_old_data && is_demoted) || as_automatic && maintenance::is_on(scene) {
         return Err(FailoverRefusal::IsPrimary);
     }
     if options.to.is_some_and(|to| !scene.group.members.contains_key(&to)) {
@@ -68,7 +68,7 @@ pub fn plan_manual_failover(
     if scene.group.failover.is_some() {
         return Err(FailoverRefusal::InProgress);
     }
-    if scene.group.config.mode == Mode::Observe {
+    if scene.group.config.mode == GroupMode::Observe {
         return Err(FailoverRefusal::Observing);
     }
     let (candidate, run_id) = choose(scene, memory, options, now)?;
@@ -81,9 +81,9 @@ pub fn plan_manual_failover(
         .map(Action::OpenLink)
         .collect();
     if let Some(twin) = options.twin {
-        let twin = Twin {
+        let twin = SplitCandidate {
             address: twin,
-            run_id: fit(scene, memory, Purpose::Twin, twin, now)?,
+            run_id: fit(scene, memory, SelectionPurpose::Twin, twin, now)?,
         };
         actions.extend(
             memory
@@ -128,11 +128,11 @@ fn choose(
     let own = scene.sightings.get(&scene.group.primary);
     let down = scene.outage_agreed() || own.is_some_and(|own| own.verdict.is_down());
     let purpose = match down {
-        _ if options.coordinated => Purpose::Coordinated,
-        _ if options.old_data && options.to.is_some() => Purpose::Override,
-        _ if options.old_data => Purpose::OldData,
-        true => Purpose::Forced,
-        false => Purpose::Planned,
+        _ if options.coordinated => SelectionPurpose::Coordinated,
+        _ if options.allow_old_data && options.to.is_some() => SelectionPurpose::Override,
+        _ if options.allow_old_data => SelectionPurpose::OldData,
+        true => SelectionPurpose::Forced,
+        false => SelectionPurpose::Planned,
     };
     let Some(to) = options.to else {
         let selection = select(scene, memory, purpose, now);
@@ -146,11 +146,11 @@ fn choose(
 fn fit(
     scene: &PlannerInput<'_>,
     memory: &PlannerState,
-    purpose: Purpose,
+    purpose: SelectionPurpose,
     to: Address,
     now: Instant,
 ) -> Result<RunId, FailoverRefusal> {
-    judge(scene, memory, purpose, to, now)
+    check_candidate(scene, memory, purpose, to, now)
         .map_err(|unfit| FailoverRefusal::NoGoodReplica(BTreeMap::from([(to, unfit.to_string().into())])))
 }
 
@@ -158,11 +158,11 @@ fn fit(
 /// command there, including the one to step down, and releases waiting writes ahead of it.
 fn check_primary(scene: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> Result<(), FailoverRefusal> {
     let primary = scene.group.primary;
-    let there = scene.takes_orders(primary, now);
-    let Some((facts, _)) = memory.newest_facts(scene, primary).filter(|_| there) else {
+    let there = scene.accepts_commands(primary, now);
+    let Some((facts, _)) = memory.latest_info(scene, primary).filter(|_| there) else {
         return Err(FailoverRefusal::NoGoodPrimary("the leader does not reach it"));
     };
-    if !facts.release.pauses_writes() {
+    if !facts.release.supports_write_pause() {
         return Err(FailoverRefusal::OldPrimary);
     }
     let known = scene.group.primary_member().and_then(|member| member.run_id.as_ref());
@@ -175,7 +175,7 @@ fn check_primary(scene: &PlannerInput<'_>, memory: &PlannerState, now: Instant) 
     if facts.failing_over == Some(true) {
         return Err(FailoverRefusal::NoGoodPrimary("its own FAILOVER is in progress"));
     }
-    if facts.primary_offset == 0 && !facts.run_id.is_drawn() {
+    if facts.primary_offset == 0 && !facts.run_id.is_real() {
         // Dragonfly reports no offset: every replica would seem to have all data.
         return Err(FailoverRefusal::NoGoodPrimary(
             "it reports no replication offset: use FAILOVER without COORDINATED",
@@ -186,9 +186,9 @@ fn check_primary(scene: &PlannerInput<'_>, memory: &PlannerState, now: Instant) 
 
 /// Returns the replicas that SENTINEL RESET forgets: those that are quarantined, or Down for this
 /// node and not responding to commands.
-pub fn unreachable(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
+pub fn replicas_to_forget(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
     let is_down = |address: &Address| scene.sightings.get(address).is_some_and(|seen| seen.verdict.is_down());
-    let down = |address: &Address| is_down(address) && !scene.takes_orders(*address, now);
+    let down = |address: &Address| is_down(address) && !scene.accepts_commands(*address, now);
     scene
         .group
         .replicas()

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use cfgserver_model::{Address, Age, Host, HostName, InstanceInfo, Instant, NodeId, Role, RunId};
+use cfgserver_model::{Address, DurationMs, Host, HostName, InstanceInfo, Instant, NodeId, Role, RunId};
 use cfgserver_state::Command;
 
 /// The next actions for a group, and when to plan again if nothing changes before.
@@ -32,7 +32,7 @@ pub enum Action {
     /// Read INFO again on an open order connection.
     ReadInfo(Address),
     /// Resolve a host name. If the result is not the address of the member, also read INFO there. Of an IP address, only read INFO.
-    Look {
+    ResolveHost {
         host: Host,
         port: u16,
         /// The recorded address of the member with this name.
@@ -50,7 +50,7 @@ pub enum Order {
     /// Become a master, and close client connections, so that clients look up the primary again.
     Promote,
     /// Become a replica of `primary`.
-    Follow {
+    ReplicaOf {
         primary: Address,
         /// The primary's host name, if instances are configured with names instead of addresses.
         host: Option<HostName>,
@@ -63,7 +63,7 @@ pub enum Order {
     /// Pause writes (`CLIENT PAUSE WRITE`, Redis 6.2 and later).
     Pause {
         /// Maximum duration of the pause.
-        ms: Age,
+        ms: DurationMs,
     },
     /// Resume writes.
     Unpause,
@@ -72,7 +72,7 @@ pub enum Order {
     /// Pointing at the candidate would not work yet: as a replica it would refuse the PSYNC, and
     /// the next attempt comes a second later. An attempt in progress could also be cut by the
     /// promotion closing connections, and Redis before 7.0 then does a full resync. The next
-    /// [`Order::Follow`] sets the candidate as the source, and only that is written to the
+    /// [`Order::ReplicaOf`] sets the candidate as the source, and only that is written to the
     /// configuration file.
     StepDown { to: Address },
     /// Hand over the role with Redis's own `FAILOVER` (6.2), which pauses writes and waits for the
@@ -82,7 +82,7 @@ pub enum Order {
         /// The host name that the candidate has announced to the primary, which then knows it by no other name.
         host: Option<HostName>,
         /// Timeout of the `FAILOVER` command.
-        ms: Age,
+        ms: DurationMs,
     },
     /// Become a master that accepts writes again: undoes `Pause`, `StepDown` and `Yield`.
     TakeBack,
@@ -92,16 +92,16 @@ impl Order {
     /// Whether the order is meant for instances that are already replicas. Other instances may hold
     /// unreplicated writes.
     pub fn is_for_replicas(&self) -> bool {
-        let keeps_clients = matches!(self, Self::Follow { disconnect_clients, .. } if !disconnect_clients);
+        let keeps_clients = matches!(self, Self::ReplicaOf { disconnect_clients, .. } if !disconnect_clients);
         keeps_clients || *self == Self::Hold
     }
 
     /// Whether INFO shows that the order took effect. Always false for `Pause`, `Unpause` and
     /// `TakeBack`.
-    pub fn shows_in(&self, facts: &InstanceInfo) -> bool {
+    pub fn is_confirmed_by(&self, facts: &InstanceInfo) -> bool {
         match self {
             Self::Promote => facts.role == Role::Primary,
-            Self::Follow { primary, host, .. } => {
+            Self::ReplicaOf { primary, host, .. } => {
                 facts.role == Role::Replica && follows(facts, *primary, host.as_ref())
             }
             Self::Hold | Self::StepDown { .. } => facts.has_stepped_down(),
@@ -115,7 +115,7 @@ impl fmt::Display for Order {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Promote => f.write_str("promote"),
-            Self::Follow {
+            Self::ReplicaOf {
                 primary,
                 host,
                 disconnect_clients,
@@ -149,7 +149,7 @@ fn follows(facts: &InstanceInfo, primary: Address, host: Option<&HostName>) -> b
     let same_host = |host: &HostName| host.as_str().eq_ignore_ascii_case(&facts.primary_host);
     let by_name = host.is_some_and(same_host) && facts.primary_port == primary.port;
     // The primary behind a keeper stands for that in `primary`.
-    by_name || facts.is_set_to_follow(primary) || facts.primary == Some(primary)
+    by_name || facts.is_replicaof(primary) || facts.primary == Some(primary)
 }
 
 #[cfg(test)]
@@ -166,8 +166,8 @@ mod tests {
         };
         let mut facts = crate::detection::parse_info(b"role:slave\r\nrun_id:a\r\n").unwrap();
         (facts.primary_host, facts.primary_port) = ("Redis-B".to_owned(), 6379);
-        assert!(order.shows_in(&facts));
+        assert!(order.is_confirmed_by(&facts));
         facts.primary_port = 6380;
-        assert!(!order.shows_in(&facts));
+        assert!(!order.is_confirmed_by(&facts));
     }
 }

@@ -1,7 +1,9 @@
 //! Finds where a stray or former primary diverged from its group's history, and so which writes
 //! exist only on that instance.
 
-use cfgserver_model::{Address, Fork, Group, InstanceInfo, Position, Relation, Revision, Switch, Timelines, Timestamp};
+use cfgserver_model::{
+    Address, Fork, Group, InstanceInfo, Relation, ReplicationPosition, Revision, Switch, Timelines, Timestamp,
+};
 
 use crate::planner::data::estimate::LONG_AGO_MS;
 use crate::planner::data::missing_keys::is_only_pings;
@@ -11,14 +13,14 @@ const RESTARTED: &str = "it was restarted";
 
 /// The writes that exist only on one stray or former primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OwnWrites {
+pub struct DivergedWrites {
     /// Where the writes start in the instance's replication stream, or why that is unknown.
     pub from: Result<Fork, &'static str>,
     /// The switch that left them behind.
     pub switch: Option<Revision>,
 }
 
-impl OwnWrites {
+impl DivergedWrites {
     /// Whether this switch's lost writes were already recorded: the instance has since been a
     /// replica, and has restarted.
     pub fn is_settled(&self, group: &Group, address: Address) -> bool {
@@ -28,16 +30,16 @@ impl OwnWrites {
 }
 
 /// Returns the writes that exist only on a stray master. `primary` is the committed primary's INFO.
-pub fn own_writes(
+pub fn diverged_writes(
     group: &Group,
     address: Address,
     own: &InstanceInfo,
     primary: Option<&InstanceInfo>,
     wall: Timestamp,
-) -> OwnWrites {
+) -> DivergedWrites {
     let Some(its) = own.lineage.as_ref() else {
         let from = Err("Redis before 4.0 has no history that can be compared");
-        return OwnWrites { from, switch: None };
+        return DivergedWrites { from, switch: None };
     };
     // A primary that was promoted by an earlier version has no fork on record, and still shows it.
     let last = group.switches.last();
@@ -45,7 +47,7 @@ pub fn own_writes(
     let recorded = group.switches.iter().rev();
     let forks = recorded.filter_map(|switch| Some((Some(switch), switch.fork.as_ref()?)));
     let mut forks = forks.chain(seen.as_ref().map(|fork| (last, fork)));
-    let known = |(switch, fork): (Option<&Switch>, Fork)| OwnWrites {
+    let known = |(switch, fork): (Option<&Switch>, Fork)| DivergedWrites {
         from: Ok(fork),
         switch: switch.map(|switch| switch.revision),
     };
@@ -62,7 +64,7 @@ pub fn own_writes(
     let was_primary = group.switches_from(address).next_back();
     let is_other = |switch: &&Switch| switch.from_run_id.as_ref().is_some_and(|run_id| *run_id != own.run_id);
     if let Some(switch) = was_primary.filter(is_other) {
-        return OwnWrites {
+        return DivergedWrites {
             from: Err(RESTARTED),
             switch: Some(switch.revision),
         };
@@ -82,7 +84,7 @@ pub fn own_writes(
     // A coordinated switch, which left nothing behind, has a fork and no process.
     let left = last.filter(|switch| switch.from_run_id.is_some() || switch.fork.is_none());
     let left = left.filter(|switch| started + LONG_AGO_MS >= switch.at.0);
-    OwnWrites {
+    DivergedWrites {
         from: Err(match left {
             Some(_) => RESTARTED,
             None => "it has no history in common with the primary",
@@ -98,7 +100,7 @@ pub fn own_writes(
 pub fn effective_fork(group: &Group, fork: &Fork, primary: Option<&InstanceInfo>) -> Option<Fork> {
     // INFO from before the promotion is behind the fork only because it is old.
     let recorded = group.primary_lineage().map(|lineage| &lineage.replid);
-    let is_current = |end: &Position| Some(&end.replid) == recorded && end.replid != fork.replid;
+    let is_current = |end: &ReplicationPosition| Some(&end.replid) == recorded && end.replid != fork.replid;
     let Some((primary, end)) = primary.zip(primary.and_then(InstanceInfo::position).filter(is_current)) else {
         return Some(fork.clone());
     };
@@ -116,7 +118,7 @@ pub fn effective_fork(group: &Group, fork: &Fork, primary: Option<&InstanceInfo>
 /// Writes that a replica may have received from a former primary and that the current primary
 /// lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Surplus {
+pub struct ReplicaSurplus {
     /// The switch that left them behind.
     pub switch: Option<Revision>,
     /// Their size in the replication stream; `None` if the fork point is unknown.
@@ -125,7 +127,7 @@ pub struct Surplus {
 
 /// Returns the writes that a replica has and the primary lacks; `None` if there are none, or its
 /// INFO shows no position in the group's history.
-pub fn surplus_of_replica(group: &Group, own: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<Surplus> {
+pub fn surplus_of_replica(group: &Group, own: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<ReplicaSurplus> {
     let (end, present) = own.position().zip(group.primary_lineage())?;
     if own.keys == 0 || end.replid == present.replid {
         return None;
@@ -146,16 +148,16 @@ pub fn surplus_of_replica(group: &Group, own: &InstanceInfo, primary: Option<&In
             Relation::Unknown => None,
         });
     // Servers without run ids show no forks at all.
-    let may_have_some = own.run_id.is_drawn() && end.offset > InstanceInfo::NO_OFFSET;
+    let may_have_some = own.run_id.is_real() && end.offset > InstanceInfo::NO_OFFSET;
     let has_some = bytes.map_or(may_have_some, |bytes| !is_only_pings(bytes, 0));
     let switch = switch.map(|switch| switch.revision);
-    has_some.then_some(Surplus { switch, bytes })
+    has_some.then_some(ReplicaSurplus { switch, bytes })
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_model::testing::{ADDRESSES, facts, group};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info};
     use cfgserver_model::{Lineage, Role, RunId};
 
     use super::*;
@@ -169,7 +171,7 @@ mod tests {
             lineage: Some(lineage),
             second_offset,
             uptime_s: 5_000,
-            ..facts("a", Role::Primary)
+            ..healthy_info("a", Role::Primary)
         }
     }
 
@@ -197,7 +199,7 @@ mod tests {
         of_primary: &InstanceInfo,
     ) -> (Result<(String, u64), &'static str>, Option<Revision>) {
         let group = Group { switches, ..group() };
-        let found = own_writes(&group, ADDRESSES[0], own, Some(of_primary), Timestamp(10_001_000));
+        let found = diverged_writes(&group, ADDRESSES[0], own, Some(of_primary), Timestamp(10_001_000));
         (
             found.from.map(|fork| (fork.replid.to_string(), fork.first)),
             found.switch,

@@ -6,15 +6,15 @@ use cfgserver_model::{Address, Group, GroupId, InstanceInfo, Instant, LinkState,
 use cfgserver_state::Command;
 
 use crate::planner::safety::order_guard::broken_rule;
-use crate::planner::state::{Attempt, FailedCandidate, LinkMemory, OrderMemory};
-use crate::planner::{Action, FailoverPlan, LinkFault, Order, PlannerInput, PlannerState};
+use crate::planner::state::{FailedCandidate, FailoverAttempt, OrderLinkState, SentOrder};
+use crate::planner::{Action, FailoverPlan, Order, OrderLinkError, PlannerInput, PlannerState};
 
 /// The context of one planning run: the inputs that the stages read, and the actions planned so
 /// far.
 pub(super) struct PlanBuilder<'a> {
-    pub(super) scene: &'a PlannerInput<'a>,
+    pub(super) input: &'a PlannerInput<'a>,
     pub(super) group: &'a Group,
-    pub(super) memory: &'a PlannerState,
+    pub(super) state: &'a PlannerState,
     pub(super) now: Instant,
     actions: Vec<Action>,
     wake_at: Option<Instant>,
@@ -22,7 +22,7 @@ pub(super) struct PlanBuilder<'a> {
 }
 
 /// State of the connection that carries orders to an instance.
-pub(super) enum LinkView {
+pub(super) enum OrderLinkStatus {
     /// Open to the expected process.
     Ready {
         /// The last INFO that was read on it.
@@ -40,21 +40,21 @@ pub(super) enum LinkView {
 }
 
 /// Status of the last matching order to an instance.
-pub(super) enum OrderView<'a> {
+pub(super) enum LastOrderStatus<'a> {
     /// No matching order was sent in this stage.
     None,
     /// Sent, no reply yet.
-    UnderWay,
+    InFlight,
     /// The order got a reply or failed.
-    Ended(&'a OrderMemory),
+    Ended(&'a SentOrder),
 }
 
 impl<'a> PlanBuilder<'a> {
     pub(super) fn new(scene: &'a PlannerInput<'a>, memory: &'a PlannerState, now: Instant) -> Self {
         Self {
-            scene,
+            input: scene,
             group: scene.group,
-            memory,
+            state: memory,
             now,
             actions: Vec::new(),
             wake_at: None,
@@ -82,10 +82,10 @@ impl<'a> PlanBuilder<'a> {
 
     /// Returns this leader's state for the open failover. [`PlannerState::observe`] must have run
     /// for its stage.
-    pub(super) fn attempt(&self) -> Attempt {
-        let attempt = self.memory.attempt;
+    pub(super) fn attempt(&self) -> FailoverAttempt {
+        let attempt = self.state.attempt;
         assert!(attempt.is_some(), "a stage is planned only after it was observed");
-        attempt.unwrap_or(Attempt {
+        attempt.unwrap_or(FailoverAttempt {
             epoch: self.group.epoch,
             promoting: true,
             entered_at: self.now,
@@ -96,7 +96,7 @@ impl<'a> PlanBuilder<'a> {
     }
 
     pub(super) fn sighting(&self, address: Address) -> Option<&'a Sighting> {
-        self.scene.sightings.get(&address)
+        self.input.sightings.get(&address)
     }
 
     pub(super) fn sees_up(&self, address: Address) -> bool {
@@ -105,13 +105,13 @@ impl<'a> PlanBuilder<'a> {
     }
 
     /// Whether the instance responds to commands, even if its verdict is Down.
-    pub(super) fn takes_orders(&self, address: Address) -> bool {
-        self.scene.takes_orders(address, self.now)
+    pub(super) fn accepts_commands(&self, address: Address) -> bool {
+        self.input.accepts_commands(address, self.now)
     }
 
     /// Whether this node sees the instance Down and it does not respond to commands.
-    pub(super) fn out_of_reach(&self, address: Address) -> bool {
-        self.sees_down(address) && !self.takes_orders(address)
+    pub(super) fn is_unreachable(&self, address: Address) -> bool {
+        self.sees_down(address) && !self.accepts_commands(address)
     }
 
     pub(super) fn sees_down(&self, address: Address) -> bool {
@@ -120,8 +120,8 @@ impl<'a> PlanBuilder<'a> {
     }
 
     /// Returns the recent failed promotion that temporarily excludes this process as a candidate.
-    pub(super) fn left_out_candidate(&self, address: Address, run_id: &RunId) -> Option<&'a FailedCandidate> {
-        let failed = self.memory.failed_candidates.get(&address);
+    pub(super) fn excluded_candidate(&self, address: Address, run_id: &RunId) -> Option<&'a FailedCandidate> {
+        let failed = self.state.failed_candidates.get(&address);
         failed.filter(|failed| failed.run_id == *run_id && self.now < failed.until)
     }
 
@@ -133,8 +133,8 @@ impl<'a> PlanBuilder<'a> {
     }
 
     /// Returns an instance's latest INFO and when it was read.
-    pub(super) fn facts(&self, address: Address) -> Option<(Arc<InstanceInfo>, Instant)> {
-        self.memory.newest_facts(self.scene, address)
+    pub(super) fn info(&self, address: Address) -> Option<(Arc<InstanceInfo>, Instant)> {
+        self.state.latest_info(self.input, address)
     }
 
     /// Schedules the next planning run for `at` at the latest.
@@ -143,7 +143,7 @@ impl<'a> PlanBuilder<'a> {
     }
 
     /// Whether the plan already proposes a log command.
-    pub(super) fn proposes(&self) -> bool {
+    pub(super) fn has_proposal(&self) -> bool {
         self.actions.iter().any(|action| matches!(action, Action::Propose(_)))
     }
 
@@ -155,14 +155,14 @@ impl<'a> PlanBuilder<'a> {
 
     /// Proposes a command for the log. One at a time: the next one is planned on the result of this one.
     pub(super) fn propose(&mut self, command: Command) {
-        if self.proposes() {
+        if self.has_proposal() {
             return self.record_defect("one proposal for a group at a time");
         }
         self.act(Action::Propose(command));
     }
 
     /// Whether this plan has an order to the instance already.
-    pub(super) fn orders(&self, address: Address) -> bool {
+    pub(super) fn has_order_for(&self, address: Address) -> bool {
         let is_to = |action: &Action| matches!(action, Action::Order { address: to, .. } if *to == address);
         self.actions.iter().any(is_to)
     }
@@ -170,12 +170,12 @@ impl<'a> PlanBuilder<'a> {
     /// Adds an order to the plan, or records a defect if it breaks a safety rule. Only one order
     /// per instance may be outstanding, because replies could be mixed up.
     pub(super) fn order(&mut self, address: Address, run_id: &RunId, order: Order) {
-        let facts = self.facts(address).map(|(facts, _)| facts);
+        let facts = self.info(address).map(|(facts, _)| facts);
         let to = (address, run_id);
-        if let Some(rule) = broken_rule(self.group, to, facts.as_deref(), &order, self.scene.times.wall) {
+        if let Some(rule) = broken_rule(self.group, to, facts.as_deref(), &order, self.input.times.wall) {
             return self.record_defect(rule);
         }
-        if self.order_under_way(address) {
+        if self.order_in_flight(address) {
             return self.record_defect("one order to an instance at a time");
         }
         self.act(Action::Order {
@@ -186,9 +186,9 @@ impl<'a> PlanBuilder<'a> {
     }
 
     /// Builds the order to replicate from `source`.
-    pub(super) fn follow(&self, source: Address, disconnect_clients: bool) -> Order {
-        let place = self.group.place(source, self.scene.elsewhere.naming());
-        Order::Follow {
+    pub(super) fn replicaof_order(&self, source: Address, disconnect_clients: bool) -> Order {
+        let place = self.group.endpoint(source, self.input.fleet.naming());
+        Order::ReplicaOf {
             primary: place.address,
             host: place.host,
             disconnect_clients,
@@ -197,61 +197,61 @@ impl<'a> PlanBuilder<'a> {
 
     /// Returns the state of the order connection to process `run_id`, and plans to open it if
     /// necessary.
-    pub(super) fn link(&mut self, address: Address, run_id: &RunId) -> LinkView {
-        match self.memory.links.get(&address) {
-            Some(LinkMemory::Open {
+    pub(super) fn link(&mut self, address: Address, run_id: &RunId) -> OrderLinkStatus {
+        match self.state.links.get(&address) {
+            Some(OrderLinkState::Open {
                 facts,
                 facts_at,
                 reading,
-            }) if facts.run_id == *run_id => LinkView::Ready {
+            }) if facts.run_id == *run_id => OrderLinkStatus::Ready {
                 facts: facts.clone(),
                 facts_at: *facts_at,
                 reading: *reading,
             },
-            Some(LinkMemory::Open { facts_at, .. }) => {
+            Some(OrderLinkState::Open { facts_at, .. }) => {
                 // The probe notices a restart first: this connection may lead to the former process.
                 if self.probed_since(address, *facts_at, run_id) {
                     self.act(Action::OpenLink(address));
-                    return LinkView::NotYet;
+                    return OrderLinkStatus::NotYet;
                 }
-                LinkView::OtherProcess
+                OrderLinkStatus::OtherProcess
             }
             // The instance has replied since, so it was restarted.
-            Some(LinkMemory::Failed { at, .. })
+            Some(OrderLinkState::Failed { at, .. })
                 if self.sighting(address).is_some_and(|seen| seen.ok_reply_at > *at) =>
             {
                 self.act(Action::OpenLink(address));
-                LinkView::NotYet
+                OrderLinkStatus::NotYet
             }
-            Some(link @ LinkMemory::Failed { fault, .. }) => {
+            Some(link @ OrderLinkState::Failed { fault, .. }) => {
                 let again = self.reopen(address, link);
                 match fault {
-                    LinkFault::Refused if !again => LinkView::Refused,
-                    LinkFault::Refused | LinkFault::Failed => LinkView::NotYet,
+                    OrderLinkError::Refused if !again => OrderLinkStatus::Refused,
+                    OrderLinkError::Refused | OrderLinkError::Failed => OrderLinkStatus::NotYet,
                 }
             }
-            Some(LinkMemory::Opening) => LinkView::NotYet,
+            Some(OrderLinkState::Opening) => OrderLinkStatus::NotYet,
             None => {
                 self.act(Action::OpenLink(address));
-                LinkView::NotYet
+                OrderLinkStatus::NotYet
             }
         }
     }
 
     fn probed_since(&self, address: Address, at: Instant, run_id: &RunId) -> bool {
         self.sighting(address).is_some_and(|sighting| {
-            let same = sighting.facts.as_ref().is_some_and(|facts| facts.run_id == *run_id);
-            same && sighting.facts_at.is_some_and(|facts_at| facts_at > at)
+            let same = sighting.last_info.as_ref().is_some_and(|facts| facts.run_id == *run_id);
+            same && sighting.last_info_at.is_some_and(|facts_at| facts_at > at)
         })
     }
 
     /// Opens connections to all members that may soon need orders, so that a failover does not wait for them.
     pub(super) fn open_links_early(&mut self) {
         for (address, member) in &self.group.members {
-            if member.quarantine.is_some() || !self.takes_orders(*address) {
+            if member.quarantine.is_some() || !self.accepts_commands(*address) {
                 continue;
             }
-            match self.memory.links.get(address) {
+            match self.state.links.get(address) {
                 None => self.act(Action::OpenLink(*address)),
                 Some(link) => _ = self.reopen(*address, link),
             }
@@ -259,7 +259,7 @@ impl<'a> PlanBuilder<'a> {
     }
 
     /// Reopens a connection if its last failure is old enough. Returns whether it does.
-    fn reopen(&mut self, address: Address, link: &LinkMemory) -> bool {
+    fn reopen(&mut self, address: Address, link: &OrderLinkState) -> bool {
         let Some(retry_at) = link.retry_at() else {
             return false;
         };
@@ -274,26 +274,31 @@ impl<'a> PlanBuilder<'a> {
 
     /// Requests INFO of all members, unless that was done since `at`.
     pub(super) fn refresh_info_since(&mut self, at: Instant) {
-        if self.memory.info_asked_at.is_none_or(|asked| asked < at) {
+        if self.state.info_asked_at.is_none_or(|asked| asked < at) {
             self.act(Action::RefreshInfo);
         }
     }
 
     /// Returns the status of the last order to `address`, if it matches `is_it` and was sent at or
     /// after `since`.
-    pub(super) fn last_order(&self, address: Address, since: Instant, is_it: impl Fn(&Order) -> bool) -> OrderView<'a> {
-        match self.memory.orders.get(&address) {
+    pub(super) fn last_order(
+        &self,
+        address: Address,
+        since: Instant,
+        is_it: impl Fn(&Order) -> bool,
+    ) -> LastOrderStatus<'a> {
+        match self.state.orders.get(&address) {
             Some(memory) if memory.at >= since && is_it(&memory.order) => match memory.answer {
-                None => OrderView::UnderWay,
-                Some(_) => OrderView::Ended(memory),
+                None => LastOrderStatus::InFlight,
+                Some(_) => LastOrderStatus::Ended(memory),
             },
-            _ => OrderView::None,
+            _ => LastOrderStatus::None,
         }
     }
 
     /// Whether an order to the instance is awaiting its reply. No other may be sent meanwhile.
-    pub(super) fn order_under_way(&self, address: Address) -> bool {
-        self.memory
+    pub(super) fn order_in_flight(&self, address: Address) -> bool {
+        self.state
             .orders
             .get(&address)
             .is_some_and(|order| order.answer.is_none())

@@ -4,27 +4,27 @@
 //! A former primary that was partitioned during the switch is still a master with the group's data.
 //! So the other members are inspected first: a master that continued its history has replaced it.
 
-use cfgserver_model::{Address, Age, Group, InstanceInfo, Member, Role, Verdict};
+use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Member, Role, Verdict};
 use cfgserver_state::Command;
 
 use crate::planner::adopt::adopt;
 use crate::planner::later_history;
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::identity::{evidence, related};
+use crate::planner::safety::identity::{foreign_evidence, related};
 
 /// How long a new leader waits for the first INFO of the other instances.
-const OTHERS_SEEN_WITHIN_MS: Age = 3_000;
+const OTHERS_SEEN_WITHIN_MS: DurationMs = 3_000;
 
 /// Proposes to answer lookups for the group again, as soon as its primary is confirmed.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let (group, address) = (builder.group, builder.group.primary);
-    if !group.unproven || builder.proposes() || !builder.sees_up(address) || !builder.is_connected(address) {
+    if !group.unproven || builder.has_proposal() || !builder.sees_up(address) || !builder.is_connected(address) {
         return;
     }
-    let Some((facts, member)) = builder.facts(address).zip(group.primary_member()) else {
+    let Some((facts, member)) = builder.info(address).zip(group.primary_member()) else {
         return;
     };
-    let is_foreign = evidence(group, builder.scene.elsewhere, address, member, &facts.0).is_some();
+    let is_foreign = foreign_evidence(group, builder.input.fleet, address, member, &facts.0).is_some();
     if is_foreign {
         return;
     }
@@ -40,7 +40,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         }
         return;
     }
-    let until = builder.memory.took_over_at.plus(OTHERS_SEEN_WITHIN_MS);
+    let until = builder.state.took_over_at.plus(OTHERS_SEEN_WITHIN_MS);
     if builder.now < until && !others_seen(builder) {
         builder.wake_by(until);
         return;
@@ -54,7 +54,7 @@ fn others_seen(builder: &PlanBuilder<'_>) -> bool {
     let is_seen = |address| match builder.sighting(address).map(|seen| seen.verdict) {
         None | Some(Verdict::Unknown) => false,
         Some(Verdict::Down { .. }) => true,
-        Some(Verdict::Up) => builder.facts(address).is_some(),
+        Some(Verdict::Up) => builder.info(address).is_some(),
     };
     builder.group.replicas().all(|(address, _)| is_seen(*address))
 }
@@ -64,7 +64,7 @@ fn others_seen(builder: &PlanBuilder<'_>) -> bool {
 fn successor(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Option<Address> {
     let mut replicas = builder.group.replicas();
     let is_successor = |(address, member): &(&Address, &Member)| {
-        let facts = builder.facts(**address).filter(|_| builder.sees_up(**address));
+        let facts = builder.info(**address).filter(|_| builder.sees_up(**address));
         facts.is_some_and(|(facts, _)| has_replaced(builder, member, &facts, primary))
     };
     let (address, _) = replicas.find(is_successor)?;
@@ -108,7 +108,7 @@ fn is_proven(group: &Group, facts: &InstanceInfo) -> bool {
 mod tests {
     use std::collections::BTreeMap;
 
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
     use cfgserver_model::{Instant, ReplicaLine};
 
     use super::*;
@@ -116,11 +116,14 @@ mod tests {
     use crate::planner::{Action, PlannerInput, PlannerState};
 
     /// What is committed `after_ms` after the restore, about a group of two masters: the second one has gone on from the first.
-    fn planned(after_ms: Age, change: impl FnOnce(&mut Member, &mut [Option<InstanceInfo>; 2])) -> Option<Command> {
+    fn planned(
+        after_ms: DurationMs,
+        change: impl FnOnce(&mut Member, &mut [Option<InstanceInfo>; 2]),
+    ) -> Option<Command> {
         let restored_at = Instant(1_000_000);
         let now = restored_at.plus(after_ms);
         let (mut group, mut replica) = (group(), member("b"));
-        let (former, mut promoted) = (facts("a", Role::Primary), facts("b", Role::Primary));
+        let (former, mut promoted) = (healthy_info("a", Role::Primary), healthy_info("b", Role::Primary));
         let lineage = promoted.lineage.as_mut().unwrap();
         lineage.replid2 = Some(std::mem::replace(&mut lineage.replid, "new".into()));
         let mut seen = [Some(former), Some(promoted)];
@@ -128,7 +131,7 @@ mod tests {
         group.unproven = true;
         group.members.insert(ADDRESSES[1], replica);
         let seen = ADDRESSES.into_iter().zip(seen);
-        let sightings = seen.filter_map(|(address, facts)| Some((address, seen_up(facts?, now))));
+        let sightings = seen.filter_map(|(address, facts)| Some((address, up_sighting(facts?, now))));
         let scene = PlannerInput {
             group: &group,
             sightings: &sightings.collect::<BTreeMap<_, _>>(),
@@ -172,7 +175,7 @@ mod tests {
     #[test]
     fn a_primary_proves_itself_by_its_role_and_its_data() {
         let proven = |run_id: &str, change: fn(&mut InstanceInfo)| {
-            let mut facts = facts(run_id, Role::Primary);
+            let mut facts = healthy_info(run_id, Role::Primary);
             change(&mut facts);
             is_proven(&group(), &facts)
         };

@@ -7,20 +7,20 @@ mod tests;
 use std::collections::BTreeMap;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Age, Aof, Group, InstanceInfo, Member, OldCopy, ReplicaLine, Role};
+use cfgserver_model::{Address, AofState, DurationMs, Group, InstanceInfo, Member, ReplicaLine, Role, StaleReason};
 use cfgserver_state::{Command, EVIDENCE_LEVEL};
 
 use crate::planner::candidates::selection::PRIORITY_DEFAULT;
 use crate::planner::data::{estimate, freshness, marks, recent_key_counts, waiting};
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::identity::{copied_other_data, has_id_of_its_own, is_source_of, related, same_replid};
-use crate::planner::safety::promoted_abroad::is_promoted_abroad;
+use crate::planner::safety::identity::{has_opaque_replid, is_source_of, related, same_replid, synced_foreign_data};
+use crate::planner::safety::promoted_abroad::is_promoted_in_remote_region;
 use crate::planner::safety::returned_primary;
-use crate::planner::safety::stranger::{Occupant, why_no_orders};
+use crate::planner::safety::stranger::{Occupant, quarantine_reason};
 use crate::planner::{PlannerInput, host_names, same_process};
 
 /// INFO polling interval while a new replica is not in sync yet.
-const JOINING_MS: Age = 1_000;
+const JOINING_MS: DurationMs = 1_000;
 /// The cluster level from which nodes record that a member was promoted externally.
 const PROMOTED_LEVEL: u32 = 5;
 /// Maximum group size up to which members are discovered from INFO.
@@ -49,9 +49,9 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
 /// Returns the command that records a selected member as having the group's data, if that is still
 /// needed. The state accepts only such a member as a candidate, and its data becomes the group's.
 pub(super) fn accept_as_candidate(builder: &PlanBuilder<'_>, address: Address) -> Option<Command> {
-    let (member, (facts, _)) = builder.group.members.get(&address).zip(builder.facts(address))?;
+    let (member, (facts, _)) = builder.group.members.get(&address).zip(builder.info(address))?;
     let is_recorded = member.run_id.as_ref() == Some(&facts.run_id) && member.quarantine.is_none();
-    if is_recorded && member.synced && !copied_other_data(builder.group, Some(member), &facts) {
+    if is_recorded && member.synced && !synced_foreign_data(builder.group, Some(member), &facts) {
         return None;
     }
     let accepted = Member {
@@ -61,7 +61,7 @@ pub(super) fn accept_as_candidate(builder: &PlanBuilder<'_>, address: Address) -
         non_empty: facts.keys > 0,
         quarantine: None,
         joining: false,
-        old: Some(OldCopy::Restarted),
+        old: Some(StaleReason::Restarted),
         ..member.clone()
     };
     let (group, on) = builder.target();
@@ -76,7 +76,7 @@ pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address
         if !builder.sees_up(*address) && !is_connected_demoted_primary(builder, *address) {
             continue;
         }
-        let Some((facts, at)) = builder.facts(*address) else {
+        let Some((facts, at)) = builder.info(*address) else {
             continue;
         };
         if *address == builder.group.primary && returned_primary::is_undecided(builder) {
@@ -85,13 +85,13 @@ pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address
         if host_names::address_in_doubt(builder, *address, member, &facts) {
             continue;
         }
-        if same_process::counts_elsewhere(builder, *address, member, &facts) {
+        if same_process::is_duplicate(builder, *address, member, &facts) {
             continue;
         }
         let updated = member_by_info(builder, *address, member, &facts).filter(|updated| updated != member);
         match updated {
             // INFO from before this node led may be older than the record.
-            Some(_) if at < builder.memory.took_over_at => builder.refresh_info_since(builder.memory.took_over_at),
+            Some(_) if at < builder.state.took_over_at => builder.refresh_info_since(builder.state.took_over_at),
             Some(updated) => {
                 changes.insert(*address, updated);
             }
@@ -123,7 +123,7 @@ fn copies_before_restarted_primary(group: &Group, changes: &mut BTreeMap<Address
 /// Whether this is a primary that was restarted as a replica, and is connected. Its verdict is Down for its role alone,
 /// maybe before it had loaded its data, but it can be reinstated only as the recorded process.
 fn is_connected_demoted_primary(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    let demoted = builder.memory.demoted.is_some_and(|(demoted, _)| demoted == address);
+    let demoted = builder.state.demoted.is_some_and(|(demoted, _)| demoted == address);
     demoted && address == builder.group.primary && builder.is_connected(address)
 }
 
@@ -137,7 +137,7 @@ fn member_by_info(
     if facts.loading {
         return None;
     }
-    let quarantine = why_no_orders(builder.scene, address, member, facts);
+    let quarantine = quarantine_reason(builder.input, address, member, facts);
     if quarantine.is_some() {
         // The run id is not recorded: the process may belong to another group.
         let mut member = member.clone();
@@ -147,14 +147,14 @@ fn member_by_info(
         }
         return Some(member);
     }
-    if Occupant::of(builder.scene, address, member, facts).is_undecided() {
+    if Occupant::of(builder.input, address, member, facts).is_undecided() {
         return None;
     }
     if address == builder.group.primary {
         return primary_by_info(builder, member, facts);
     }
     let synced = in_sync(builder.group, facts)
-        || returned_primary::is_copied_by(builder, facts)
+        || returned_primary::is_fully_synced_replica(builder, facts)
         // The primary died before this was recorded.
         || freshness::is_complete(builder.group, facts)
         || (member.synced && kept_its_data(builder, member, facts));
@@ -167,24 +167,24 @@ fn member_by_info(
         priority: priority(member, facts),
         joining: member.joining && !synced,
         reads: member.reads.clone(),
-        old: marks::mark(builder, address, member, facts)
+        old: marks::stale_mark(builder, address, member, facts)
             .filter(|_| synced)
-            .or_else(|| marks::mark_of_master(member, facts)),
-        promoted: is_promoted(builder.scene, address, member, facts),
+            .or_else(|| marks::stale_mark_of_master(member, facts)),
+        promoted: is_promoted(builder.input, address, member, facts),
         ephemeral: is_ephemeral(builder, address),
     })
 }
 
 fn is_ephemeral(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    builder.scene.elsewhere.has_level(EVIDENCE_LEVEL) && waiting::is_ephemeral(builder, address)
+    builder.input.fleet.has_level(EVIDENCE_LEVEL) && waiting::is_ephemeral(builder, address)
 }
 
 /// Whether the instance was promoted externally and must keep the writes it accepted. After a
 /// restore such an instance may be the real primary, which `proven` decides first.
 fn is_promoted(scene: &PlannerInput<'_>, address: Address, member: &Member, facts: &InstanceInfo) -> bool {
     let is_decided = !scene.group.unproven || member.promoted;
-    let is_kept = scene.elsewhere.has_level(PROMOTED_LEVEL);
-    is_decided && is_kept && is_promoted_abroad(scene.group, scene.elsewhere, address, facts, scene.times.log)
+    let is_kept = scene.fleet.has_level(PROMOTED_LEVEL);
+    is_decided && is_kept && is_promoted_in_remote_region(scene.group, scene.fleet, address, facts, scene.times.log)
 }
 
 /// Returns the priority to record. The default is recorded only if it replaces another value.
@@ -234,7 +234,7 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceI
     };
     // Without keys, it has lost nothing if it has kept its offset or its append-only file.
     let was_flushed = match member.was_restarted(facts) {
-        true => facts.aof == Aof::InUse,
+        true => facts.aof == AofState::InUse,
         false => facts.offset() != InstanceInfo::NO_OFFSET,
     };
     Some(Member {
@@ -243,7 +243,10 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceI
         non_empty: facts.keys > 0 || member.non_empty && !was_flushed,
         quarantine: None,
         // It counts if another instance is the primary before this one is reinstated.
-        old: member.was_restarted(facts).then_some(OldCopy::Restarted).or(member.old),
+        old: member
+            .was_restarted(facts)
+            .then_some(StaleReason::Restarted)
+            .or(member.old),
         ..member.clone()
     })
 }
@@ -277,7 +280,7 @@ fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &I
     if !member.was_restarted(facts) {
         return false;
     }
-    let ours = |followed| is_source_of(group, builder.scene.elsewhere, followed);
+    let ours = |followed| is_source_of(group, builder.input.fleet, followed);
     // Its first copy may be on its way: until that is there, it has what it had.
     let is_first_copy = facts.primary_link_down_ms.is_none();
     let has_copied_nothing = !facts.primary_link_up && (!facts.sync_in_progress || is_first_copy);
@@ -285,12 +288,12 @@ fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &I
     let has_own_offset = facts.role == Role::Replica && Some(member) == group.primary_member();
     let copied_nothing = has_copied_nothing && (facts.replica_offset <= InstanceInfo::NO_OFFSET || has_own_offset);
     // The key count of a queue passes through zero.
-    let is_own_file = facts.aof == Aof::InUse && estimate::resembles(facts, &recent_key_counts(builder));
+    let is_own_file = facts.aof == AofState::InUse && estimate::resembles(facts, &recent_key_counts(builder));
     let has_data = member.non_empty && facts.keys > 0 || is_own_file;
     // Its configuration may name the primary by a host name that the nodes do not know.
     let follows_group = facts.role == Role::Replica && facts.primary.is_none_or(ours);
     // A static configuration makes it a master at each start.
-    let forgot_its_role = facts.role == Role::Primary && facts.aof == Aof::InUse;
+    let forgot_its_role = facts.role == Role::Primary && facts.aof == AofState::InUse;
     (follows_group || forgot_its_role) && copied_nothing && has_data && !has_id_of_others(builder, member, facts)
 }
 
@@ -300,7 +303,7 @@ fn has_id_of_others(builder: &PlanBuilder<'_>, member: &Member, facts: &Instance
     let its = facts.lineage.as_ref();
     let is_others = |other: &Member| other.run_id != member.run_id && related(its, other.lineage.as_ref());
     let is_seen = |address: &Address| {
-        let other = builder.facts(*address).map(|(other, _)| other);
+        let other = builder.info(*address).map(|(other, _)| other);
         other.is_some_and(|other| other.run_id != facts.run_id && related(its, other.lineage.as_ref()))
     };
     let members = &builder.group.members;
@@ -315,13 +318,13 @@ fn data_descends(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
     let lineage = facts.lineage.as_ref();
     let kept = related(lineage, member.lineage.as_ref()) || related(lineage, group.primary_lineage());
     let same_process = member.run_id.as_ref() == Some(&facts.run_id);
-    let no_lineage = lineage.is_none() || has_id_of_its_own(member, facts);
+    let no_lineage = lineage.is_none() || has_opaque_replid(member, facts);
     kept || (no_lineage && same_process) || defects::is_on(Mutation::SyncedForEver)
 }
 
 /// Reads INFO every second while a new replica is not in sync: until it is recorded as in sync, it cannot be promoted.
 fn watch_new_replicas(builder: &mut PlanBuilder<'_>) {
-    let Some((_, at)) = builder.facts(builder.group.primary) else {
+    let Some((_, at)) = builder.info(builder.group.primary) else {
         return;
     };
     let is_new = |(address, member): (&Address, &Member)| {
@@ -341,7 +344,7 @@ fn watch_new_replicas(builder: &mut PlanBuilder<'_>) {
 /// Whether the replicas that the primary lists can be added.
 fn may_discover(builder: &mut PlanBuilder<'_>, changes: &BTreeMap<Address, Member>) -> bool {
     let primary = builder.group.primary;
-    let Some((facts, at)) = builder.facts(primary) else {
+    let Some((facts, at)) = builder.info(primary) else {
         return false;
     };
     let quarantined = changes
@@ -351,7 +354,7 @@ fn may_discover(builder: &mut PlanBuilder<'_>, changes: &BTreeMap<Address, Membe
     if !builder.sees_up(primary) || facts.role != Role::Primary || quarantined {
         return false;
     }
-    if let Some(until) = builder.memory.forgotten_until.filter(|until| at < *until) {
+    if let Some(until) = builder.state.forgotten_until.filter(|until| at < *until) {
         if builder.now < until {
             builder.wake_by(until);
         } else {
@@ -365,12 +368,12 @@ fn may_discover(builder: &mut PlanBuilder<'_>, changes: &BTreeMap<Address, Membe
 /// Returns the chained replicas that the primary's replicas list, such as those of a bridge. Empty
 /// without regions.
 fn behind_replicas(builder: &PlanBuilder<'_>) -> Vec<ReplicaLine> {
-    let (group, memory) = (builder.group, builder.memory);
-    if builder.scene.elsewhere.region(group.primary).is_empty() {
+    let (group, memory) = (builder.group, builder.state);
+    if builder.input.fleet.region(group.primary).is_empty() {
         return Vec::new();
     }
     let since = memory.forgotten_until.unwrap_or_default().max(memory.took_over_at);
-    let sources = group.replicas().filter_map(|(address, _)| builder.facts(*address));
+    let sources = group.replicas().filter_map(|(address, _)| builder.info(*address));
     let sources = sources.filter(|(facts, at)| facts.primary == Some(group.primary) && *at >= since);
     sources
         .flat_map(|(facts, _)| there(&facts).cloned().collect::<Vec<_>>())
@@ -380,7 +383,7 @@ fn behind_replicas(builder: &PlanBuilder<'_>) -> Vec<ReplicaLine> {
 /// Returns the listed replicas that still acknowledge. One that has left the group may be shut
 /// down.
 fn there(facts: &InstanceInfo) -> impl Iterator<Item = &ReplicaLine> {
-    let is_there = |line: &&ReplicaLine| !facts.silent_replicas.contains(&line.address);
+    let is_there = |line: &&ReplicaLine| !facts.unresponsive_replicas.contains(&line.address);
     facts.replicas.iter().filter(is_there)
 }
 
@@ -389,15 +392,15 @@ fn there(facts: &InstanceInfo) -> impl Iterator<Item = &ReplicaLine> {
 /// synced mark makes it a candidate.
 fn discover(builder: &mut PlanBuilder<'_>, changes: &mut BTreeMap<Address, Member>) {
     let primary = builder.group.primary;
-    let Some((facts, at)) = builder.facts(primary).filter(|_| may_discover(builder, changes)) else {
+    let Some((facts, at)) = builder.info(primary).filter(|_| may_discover(builder, changes)) else {
         return;
     };
-    let took_over_at = builder.memory.took_over_at;
+    let took_over_at = builder.state.took_over_at;
     let behind = behind_replicas(builder);
     for line in there(&facts).chain(&behind) {
         let address = line.address;
         let known = builder.group.has_address(address);
-        let taken = builder.scene.elsewhere.address(builder.group.id, address).is_some();
+        let taken = builder.input.fleet.address(builder.group.id, address).is_some();
         let room = builder.group.members.len() + changes.len() < MEMBERS_MAX;
         if known || taken || !room {
             continue;

@@ -6,18 +6,18 @@
 //! have the same data, and an operator may have demoted it on purpose. The exception is a primary whose own FAILOVER
 //! lost its target. It has every write, its clients wait, and that FAILOVER never ends.
 
-use cfgserver_model::{Address, Age, Group, InstanceInfo, Member, Role, RunId};
+use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Member, Role, RunId};
 
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::safety::identity::{copied_other_data, evidence};
+use crate::planner::safety::identity::{foreign_evidence, synced_foreign_data};
 use crate::planner::stages::no_failover::DEMOTED_MS;
 
 /// Maximum age of the INFO used to reinstate a primary.
-const FRESH_MS: Age = 2_000;
+const FRESH_MS: DurationMs = 2_000;
 
 /// Returns the recorded primary and its run id, if it is stuck in Redis's own `FAILOVER`.
 pub(super) fn primary_stuck_in_failover(builder: &mut PlanBuilder<'_>) -> Option<(Address, RunId)> {
-    let (facts, _) = builder.facts(builder.group.primary)?;
+    let (facts, _) = builder.info(builder.group.primary)?;
     let stuck = facts.failing_over == Some(true);
     stuck.then(|| reinstatable(builder, DEMOTED_MS)).flatten()
 }
@@ -25,20 +25,20 @@ pub(super) fn primary_stuck_in_failover(builder: &mut PlanBuilder<'_>) -> Option
 /// Returns the recorded primary and its run id, if it has reported `role:slave` for down-after and
 /// still has the data.
 pub(super) fn demoted_primary(builder: &mut PlanBuilder<'_>) -> Option<(Address, RunId)> {
-    let patience_ms = builder.group.config.silence_ms();
+    let patience_ms = builder.group.config.effective_down_after_ms();
     reinstatable(builder, patience_ms)
 }
 
 /// Like `demoted_primary`, for a primary that stepped down in a failover of which the state has no
 /// record, because the nodes were restored in the middle of it.
 pub(super) fn stepped_down_primary(builder: &mut PlanBuilder<'_>) -> Option<(Address, RunId)> {
-    let (facts, _) = builder.facts(builder.group.primary)?;
+    let (facts, _) = builder.info(builder.group.primary)?;
     facts.has_stepped_down().then(|| demoted_primary(builder)).flatten()
 }
 
-fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: Age) -> Option<(Address, RunId)> {
+fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: DurationMs) -> Option<(Address, RunId)> {
     let primary = builder.group.primary;
-    let (_, since) = builder.memory.demoted.filter(|(address, _)| *address == primary)?;
+    let (_, since) = builder.state.demoted.filter(|(address, _)| *address == primary)?;
     // Its verdict is Down for its role alone; its INFO is checked below.
     if !builder.is_connected(primary) {
         return None;
@@ -48,18 +48,18 @@ fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: Age) -> Option<(Addr
         builder.wake_by(due);
         return None;
     }
-    let (facts, at) = builder.facts(primary)?;
+    let (facts, at) = builder.info(primary)?;
     if at < due || builder.now.since(at) > FRESH_MS {
         builder.refresh_info_since(due.max(builder.now.minus(FRESH_MS)));
         builder.wake_by(builder.now.plus(FRESH_MS));
         return None;
     }
-    if let Some(failed) = builder.left_out_candidate(primary, &facts.run_id) {
+    if let Some(failed) = builder.excluded_candidate(primary, &facts.run_id) {
         builder.wake_by(failed.until);
         return None;
     }
     let member = builder.group.primary_member()?;
-    let foreign = evidence(builder.group, builder.scene.elsewhere, primary, member, &facts).is_some();
+    let foreign = foreign_evidence(builder.group, builder.input.fleet, primary, member, &facts).is_some();
     let ours = member.quarantine.is_none() && member.synced && !foreign;
     (ours && has_its_data(builder.group, member, &facts)).then(|| (primary, facts.run_id.clone()))
 }
@@ -68,7 +68,7 @@ fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: Age) -> Option<(Addr
 fn has_its_data(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
     let same_process = member.run_id.as_ref() == Some(&facts.run_id);
     let kept = match (&member.lineage, &facts.lineage) {
-        (Some(_), Some(_)) => !copied_other_data(group, Some(member), facts),
+        (Some(_), Some(_)) => !synced_foreign_data(group, Some(member), facts),
         // Redis before 4 has no replication ids: the data is its own unless it copies another instance.
         _ => !facts.primary_link_up,
     };

@@ -4,29 +4,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Address, Age, InstanceInfo, Instant, Role, Verdict};
+use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, Role, Verdict};
 use cfgserver_state::Command;
 
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{same_replid, was_primary};
 use crate::planner::safety::sync_source::would_lose_foreign_data;
-use crate::planner::sources::{Source, may_copy_primary, order_to_copy, recorded_process};
-use crate::planner::state::OrderMemory;
+use crate::planner::sources::{DesiredSource, may_sync_from_primary, order_replicaof, recorded_process};
+use crate::planner::state::SentOrder;
 use crate::planner::{Order, PlannerInput, keepers, same_process};
 
 /// How long a member that was not the primary recently must have been a master before it is repaired (Sentinel's four
 /// publish periods): an operator who moves the group by hand gets the time to finish.
-const STRAY_MS: Age = 8_000;
+const STRAY_MS: DurationMs = 8_000;
 /// How long a replica must have replicated from an instance that was never the group's primary
 /// before it is repaired.
-const WRONG_PRIMARY_MS: Age = 10_000;
+const WRONG_PRIMARY_MS: DurationMs = 10_000;
 /// How long repairs wait for an alarm to become an outage. After that the sightings of this node are enough: one node
 /// that cannot reach the primary must not stop repairs for ever.
-const ALARM_MS: Age = 5_000;
+const ALARM_MS: DurationMs = 5_000;
 /// How long a repair may take to show its effect.
-const REPAIR_MS: Age = 10_000;
+const REPAIR_MS: DurationMs = 10_000;
 /// Backoff before a failed order is repeated.
-const RETRY_MS: Age = 2_000;
+const RETRY_MS: DurationMs = 2_000;
 
 /// How a member's replication differs from the committed topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ enum Deviation {
 /// reply arrives.
 pub(super) fn observe(
     scene: &PlannerInput<'_>,
-    orders: &BTreeMap<Address, OrderMemory>,
+    orders: &BTreeMap<Address, SentOrder>,
     wrong_since: &mut BTreeMap<Address, Instant>,
     now: Instant,
 ) {
@@ -60,17 +60,17 @@ pub(super) fn observe(
 }
 
 /// Whether this is a recent order to replicate from the primary, sent outside of a failover.
-fn is_repair(memory: &OrderMemory, primary: Address, now: Instant) -> bool {
-    let copies = matches!(memory.order, Order::Follow { primary: followed, .. } if followed == primary);
+fn is_repair(memory: &SentOrder, primary: Address, now: Instant) -> bool {
+    let copies = matches!(memory.order, Order::ReplicaOf { primary: followed, .. } if followed == primary);
     copies && memory.epoch.is_none() && memory.at.plus(REPAIR_MS) > now
 }
 
 /// Returns the members that deviate from the committed topology, as this node sees them.
 fn deviating_members(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
     let deviation = |address: &Address| {
-        let facts = scene.sightings.get(address)?.facts.as_ref();
-        let facts = facts.filter(|_| scene.takes_orders(*address, now))?;
-        deviation(scene, *address, &scene.with_names_found(facts.clone()))
+        let facts = scene.sightings.get(address)?.last_info.as_ref();
+        let facts = facts.filter(|_| scene.accepts_commands(*address, now))?;
+        deviation(scene, *address, &scene.with_resolved_names(facts.clone()))
     };
     let ours = |address: &Address| {
         let member = scene.group.members.get(address);
@@ -86,11 +86,11 @@ fn deviating_members(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address
 
 fn deviation(scene: &PlannerInput<'_>, address: Address, facts: &InstanceInfo) -> Option<Deviation> {
     let group = scene.group;
-    if facts.is_detached() && scene.elsewhere.may_be_from_backup() {
+    if facts.is_detached() && scene.fleet.may_be_from_backup() {
         // It may have left by plan after the backup. Otherwise the order to detach it came after it had joined again.
         return None;
     }
-    if same_process::is_primary_itself(group, &facts.run_id) || scene.is_left_abroad(address, facts) {
+    if same_process::is_primary_itself(group, &facts.run_id) || scene.is_in_remote_promotion(address, facts) {
         return None;
     }
     if facts.role == Role::Primary || facts.failing_over == Some(true) {
@@ -106,14 +106,14 @@ fn deviation(scene: &PlannerInput<'_>, address: Address, facts: &InstanceInfo) -
     if followed == group.primary {
         return None;
     }
-    if Source::of(scene, address) == Source::Bridge(followed) {
+    if DesiredSource::of(scene, address) == DesiredSource::Bridge(followed) {
         return is_refused(scene, followed, facts).then_some(Deviation::WrongPrimary);
     }
     // A replica in sync through an unknown address follows the same primary under another address. A chain through a
     // replica of this group is repaired, as by Sentinel, and so is one through an instance of another group. Only the
     // newer replication id counts: replicas of a forgotten former primary still have the older one.
     let by_another_way = facts.primary_link_up && same_replid(facts.lineage.as_ref(), group.primary_lineage());
-    let known = group.members.contains_key(&followed) || scene.elsewhere.address(group.id, followed).is_some();
+    let known = group.members.contains_key(&followed) || scene.fleet.address(group.id, followed).is_some();
     (known || !by_another_way).then_some(Deviation::WrongPrimary)
 }
 
@@ -122,15 +122,15 @@ fn deviation(scene: &PlannerInput<'_>, address: Address, facts: &InstanceInfo) -
 fn is_refused(scene: &PlannerInput<'_>, bridge: Address, facts: &InstanceInfo) -> bool {
     let source = scene.sightings.get(&bridge).filter(|seen| seen.verdict == Verdict::Up);
     let is_well = source
-        .and_then(|seen| seen.facts.as_ref())
-        .is_some_and(|facts| !facts.is_cut_off());
-    let is_trying = facts.is_cut_off() && !facts.is_copying();
+        .and_then(|seen| seen.last_info.as_ref())
+        .is_some_and(|facts| !facts.is_link_down());
+    let is_trying = facts.is_link_down() && !facts.is_syncing_or_loading();
     is_well && is_trying && facts.primary_link_down_ms.is_none_or(|ms| ms >= WRONG_PRIMARY_MS)
 }
 
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let deviating: Vec<(Address, Instant)> = builder
-        .memory
+        .state
         .wrong_since
         .iter()
         .map(|(at, since)| (*at, *since))
@@ -138,7 +138,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     if deviating.is_empty() || builder.group.failover.is_some() {
         return;
     }
-    let settled = builder.memory.alarm_at.map(|at| at.plus(ALARM_MS));
+    let settled = builder.state.alarm_at.map(|at| at.plus(ALARM_MS));
     if let Some(settled) = settled.filter(|at| *at > builder.now) {
         builder.wake_by(settled);
     } else {
@@ -153,11 +153,11 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
 /// resync.
 fn free_slots(builder: &PlanBuilder<'_>) -> usize {
     let copying = |address: &Address, at: &Instant| {
-        let synced = builder.facts(*address).is_some_and(|(facts, _)| facts.primary_link_up);
+        let synced = builder.info(*address).is_some_and(|(facts, _)| facts.primary_link_up);
         builder.now.since(*at) < REPAIR_MS && !synced
     };
     let busy = builder
-        .memory
+        .state
         .repaired_at
         .iter()
         .filter(|(address, at)| copying(address, at))
@@ -166,13 +166,13 @@ fn free_slots(builder: &PlanBuilder<'_>) -> usize {
 }
 
 fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_slots: &mut usize) {
-    let Some((facts, facts_at)) = builder.facts(address) else {
+    let Some((facts, facts_at)) = builder.info(address) else {
         return;
     };
-    if order_reply(builder, address) == OrderReply::Handled {
+    if order_reply(builder, address) == RepairReply::Handled {
         return;
     }
-    let Some(deviation) = deviation(builder.scene, address, &facts) else {
+    let Some(deviation) = deviation(builder.input, address, &facts) else {
         return;
     };
     if would_lose_foreign_data(builder.group, address, &facts) {
@@ -186,24 +186,24 @@ fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_
     let Some(run_id) = recorded_process(builder, address) else {
         return;
     };
-    if !may_copy_primary(builder, (&facts, facts_at), since) {
+    if !may_sync_from_primary(builder, (&facts, facts_at), since) {
         return;
     }
     if deviation == Deviation::WrongPrimary && *free_slots == 0 {
         builder.wake_by(builder.now.plus(RETRY_MS));
         return;
     }
-    let source = match Source::of(builder.scene, address) {
-        Source::Keeper(keeper) if !builder.group.follows_keeper(&facts) => keeper,
+    let source = match DesiredSource::of(builder.input, address) {
+        DesiredSource::Keeper(keeper) if !builder.group.replicates_from_keeper(&facts) => keeper,
         _ => builder.group.primary,
     };
-    if order_to_copy(builder, (address, &run_id), source, deviation == Deviation::StrayMaster) {
+    if order_replicaof(builder, (address, &run_id), source, deviation == Deviation::StrayMaster) {
         *free_slots = free_slots.saturating_sub(1);
     }
 }
 
 #[derive(PartialEq, Eq)]
-enum OrderReply {
+enum RepairReply {
     /// The repair order has no reply to handle.
     None,
     /// The reply was handled, and the next step is planned.
@@ -211,26 +211,26 @@ enum OrderReply {
 }
 
 /// Handles the reply to the order of a repair: a success is committed, so that every node publishes the event.
-fn order_reply(builder: &mut PlanBuilder<'_>, address: Address) -> OrderReply {
+fn order_reply(builder: &mut PlanBuilder<'_>, address: Address) -> RepairReply {
     let primary = builder.group.primary;
     let Some(memory) = builder
-        .memory
+        .state
         .orders
         .get(&address)
         .filter(|memory| memory.epoch.is_none())
     else {
-        return OrderReply::None;
+        return RepairReply::None;
     };
-    let Order::Follow {
+    let Order::ReplicaOf {
         disconnect_clients: was_primary,
         ..
     } = memory.order
     else {
-        return OrderReply::None;
+        return RepairReply::None;
     };
     match &memory.answer {
         Some(Ok(_)) if is_repair(memory, primary, builder.now) => {
-            if !builder.proposes() {
+            if !builder.has_proposal() {
                 let (group, on) = builder.target();
                 builder.propose(Command::Repaired {
                     group,
@@ -240,13 +240,13 @@ fn order_reply(builder: &mut PlanBuilder<'_>, address: Address) -> OrderReply {
                 });
                 builder.refresh_info_since(builder.now);
             }
-            OrderReply::Handled
+            RepairReply::Handled
         }
         Some(Err(_)) if memory.at.plus(RETRY_MS) > builder.now => {
             builder.wake_by(memory.at.plus(RETRY_MS));
-            OrderReply::Handled
+            RepairReply::Handled
         }
-        _ => OrderReply::None,
+        _ => RepairReply::None,
     }
 }
 
@@ -261,7 +261,7 @@ fn due(
     let patience_ms = match deviation {
         Deviation::StrayMaster if was_primary(builder.group, address) || is_joining => 0,
         Deviation::StrayMaster => STRAY_MS,
-        Deviation::WrongPrimary if builder.group.follows_keeper(facts) => keepers::UNLINKED_MS,
+        Deviation::WrongPrimary if builder.group.replicates_from_keeper(facts) => keepers::UNLINKED_MS,
         // Others copy it.
         Deviation::WrongPrimary if builder.group.bridges.contains(&address) => 0,
         Deviation::WrongPrimary
@@ -273,7 +273,7 @@ fn due(
         }
         Deviation::WrongPrimary => WRONG_PRIMARY_MS,
     };
-    let repaired = builder.memory.repaired_at.get(&address);
+    let repaired = builder.state.repaired_at.get(&address);
     let again = repaired.map_or(Instant(0), |at| at.plus(REPAIR_MS));
     since.plus(patience_ms).max(again)
 }
@@ -281,7 +281,7 @@ fn due(
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
 
     use super::*;
     use crate::planner::testing::{OtherGroup, scene};
@@ -297,14 +297,14 @@ mod tests {
         let lineage = group.members.values_mut().next().unwrap().lineage.as_mut().unwrap();
         lineage.replid = "new".into();
         lineage.replid2 = Some("old".into());
-        let mut facts = facts("b", Role::Replica);
+        let mut facts = healthy_info("b", Role::Replica);
         facts.primary = followed.parse().ok();
         let lineage = facts.lineage.as_mut().unwrap();
         lineage.replid = replid.into();
         lineage.replid2 = replid2.map(Into::into);
         let scene = PlannerInput {
             group: &group,
-            elsewhere: &OtherGroup,
+            fleet: &OtherGroup,
             ..scene()
         };
         deviation(&scene, ADDRESSES[1], &facts)
@@ -329,7 +329,7 @@ mod tests {
     /// The case of `replicaof redis-master 6379` in a container, after redis-master is gone.
     #[test]
     fn a_replica_that_cannot_resolve_its_primary_is_repaired() {
-        let mut facts = facts("b", Role::Replica);
+        let mut facts = healthy_info("b", Role::Replica);
         (facts.primary, facts.primary_host) = (None, "redis-master".to_owned());
         assert_eq!(
             deviation(&scene(), ADDRESSES[1], &facts),
@@ -344,7 +344,7 @@ mod tests {
 
     #[test]
     fn a_former_primary_whose_own_failover_does_not_end_is_repaired() {
-        let mut facts = facts("b", Role::Replica);
+        let mut facts = healthy_info("b", Role::Replica);
         facts.primary = Some(group().primary);
         assert_eq!(deviation(&scene(), ADDRESSES[1], &facts), None);
         facts.failing_over = Some(true);
@@ -359,7 +359,7 @@ mod tests {
                 true
             }
         }
-        let mut facts = facts("b", Role::Replica);
+        let mut facts = healthy_info("b", Role::Replica);
         facts.primary_link_up = false;
         (facts.primary_host, facts.primary_port) = (InstanceInfo::DETACHED_SERVED.to_string(), 0);
         facts.primary = Some(Address {
@@ -368,7 +368,7 @@ mod tests {
         });
         assert_eq!(deviation(&scene(), ADDRESSES[1], &facts), Some(Deviation::WrongPrimary));
         let restored = PlannerInput {
-            elsewhere: &Backup,
+            fleet: &Backup,
             ..scene()
         };
         assert_eq!(deviation(&restored, ADDRESSES[1], &facts), None);
@@ -396,7 +396,8 @@ mod tests {
         let mut memory = PlannerState::new(NOW);
         let mut look = |role, now: Instant, change: &dyn Fn(&mut PlannerState)| {
             let sightings = [(primary, "a", Role::Primary), (replica, "b", role)];
-            let sightings = sightings.map(|(address, run_id, role)| (address, seen_up(facts(run_id, role), now)));
+            let sightings =
+                sightings.map(|(address, run_id, role)| (address, up_sighting(healthy_info(run_id, role), now)));
             let sightings = BTreeMap::from(sightings);
             let scene = PlannerInput {
                 group: &group,
@@ -409,8 +410,8 @@ mod tests {
             let is_repair = |action: &Action| matches!(action, Action::Propose(Command::Repaired { .. }));
             actions.iter().any(is_repair)
         };
-        let order = OrderMemory {
-            order: Order::Follow {
+        let order = SentOrder {
+            order: Order::ReplicaOf {
                 host: None,
                 primary,
                 disconnect_clients: true,

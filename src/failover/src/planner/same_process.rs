@@ -13,19 +13,19 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use cfgserver_model::{Address, Age, Group, InstanceInfo, Member, ReplicaLine, Role, RunId, Stage};
-use cfgserver_state::{Command, OTHER_ADDRESSES};
+use cfgserver_model::{Address, DurationMs, FailoverStage, Group, InstanceInfo, Member, ReplicaLine, Role, RunId};
+use cfgserver_state::{Command, OTHER_ADDRESSES_LEVEL};
 
 use crate::planner::plan_builder::PlanBuilder;
 
 /// How long an instance that the primary lists may take to answer before it is compared with those that answer elsewhere.
-const SILENT_MS: Age = 2_000;
+const SILENT_MS: DurationMs = 2_000;
 
 /// Proposes to count a process once, at the best of its addresses.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let group = builder.group;
     let may_have = group.members.len() > 1 || !group.other_addresses.is_empty();
-    if builder.proposes() || !may_have || !builder.scene.elsewhere.has_level(OTHER_ADDRESSES) {
+    if builder.has_proposal() || !may_have || !builder.input.fleet.has_level(OTHER_ADDRESSES_LEVEL) {
         return;
     }
     let silent = group.members.iter().filter(|(_, member)| member.run_id.is_none());
@@ -64,7 +64,7 @@ pub(super) fn primary_elsewhere(builder: &mut PlanBuilder<'_>) -> bool {
     let known = group.primary_member().and_then(|member| member.run_id.as_ref());
     let serves = |address: &Address| {
         let is_master = builder
-            .facts(*address)
+            .info(*address)
             .is_some_and(|(facts, _)| facts.role == Role::Primary && !facts.loading);
         is_master && process_at(builder, *address) == known
     };
@@ -80,17 +80,12 @@ pub(super) fn primary_elsewhere(builder: &mut PlanBuilder<'_>) -> bool {
 /// Whether a run id is the primary's. A primary must not become its own replica.
 pub(super) fn is_primary_itself(group: &Group, run_id: &RunId) -> bool {
     let known = group.primary_member().and_then(|member| member.run_id.as_ref());
-    run_id.is_drawn() && known == Some(run_id)
+    run_id.is_real() && known == Some(run_id)
 }
 
 /// Whether an unrecorded member is a process that is already known at another address.
-pub(super) fn counts_elsewhere(
-    builder: &PlanBuilder<'_>,
-    address: Address,
-    member: &Member,
-    facts: &InstanceInfo,
-) -> bool {
-    if member.run_id.is_some() || !facts.run_id.is_drawn() {
+pub(super) fn is_duplicate(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &InstanceInfo) -> bool {
+    if member.run_id.is_some() || !facts.run_id.is_real() {
         return false;
     }
     let is_same = |other: &Address| *other != address && process_at(builder, *other) == Some(&facts.run_id);
@@ -99,14 +94,14 @@ pub(super) fn counts_elsewhere(
         .members
         .iter()
         .filter(|(_, member)| member.run_id.is_some());
-    recorded.any(|(other, _)| is_same(other)) || builder.scene.elsewhere.joins(builder.group.id, &facts.run_id)
+    recorded.any(|(other, _)| is_same(other)) || builder.input.fleet.joins(builder.group.id, &facts.run_id)
 }
 
 /// Returns the run id of the process that currently answers at an address.
 fn process_at<'a>(builder: &PlanBuilder<'a>, address: Address) -> Option<&'a RunId> {
     let answers = builder.sees_up(address) && builder.is_connected(address);
-    let facts = builder.sighting(address).filter(|_| answers)?.facts.as_ref()?;
-    Some(&facts.run_id).filter(|run_id| run_id.is_drawn())
+    let facts = builder.sighting(address).filter(|_| answers)?.last_info.as_ref()?;
+    Some(&facts.run_id).filter(|run_id| run_id.is_real())
 }
 
 fn others_of(builder: &PlanBuilder<'_>, member: Address) -> BTreeSet<Address> {
@@ -144,7 +139,7 @@ fn answering(builder: &PlanBuilder<'_>, address: Address) -> Option<(Address, BT
 /// For a replica that stopped responding at its address, returns another one where its process
 /// responds, and the remaining addresses.
 fn gone(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<(Address, BTreeSet<Address>)> {
-    if address == builder.group.primary || !builder.out_of_reach(address) {
+    if address == builder.group.primary || !builder.is_unreachable(address) {
         return None;
     }
     let mut others = others_of(builder, address);
@@ -157,7 +152,7 @@ fn gone(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<
         let process = process_at(builder, **other);
         process.is_some_and(|process| !is_members(process))
     });
-    let recorded = member.run_id.as_ref().filter(|run_id| run_id.is_drawn());
+    let recorded = member.run_id.as_ref().filter(|run_id| run_id.is_real());
     let members = builder.group.members.keys().filter(|other| {
         let process = process_at(builder, **other);
         process.is_some() && process == recorded
@@ -185,7 +180,7 @@ fn rank(builder: &PlanBuilder<'_>, address: Address) -> (bool, bool, bool, Rever
 fn is_given(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let group = builder.group;
     let is_monitored = group.monitored.address == address || group.hosts.contains_key(&address);
-    is_monitored || builder.scene.elsewhere.is_given(group.id, address)
+    is_monitored || builder.input.fleet.is_given(group.id, address)
 }
 
 /// Whether the primary lists a replica at exactly this address; `None` if its list is not known.
@@ -194,7 +189,7 @@ fn is_listed(builder: &PlanBuilder<'_>, address: Address) -> Option<bool> {
     let facts = builder
         .sighting(primary)
         .filter(|_| builder.sees_up(primary))?
-        .facts
+        .last_info
         .as_ref()?;
     let is_it = |line: &ReplicaLine| line.address == address;
     (facts.role == Role::Primary).then(|| facts.replicas.iter().any(is_it))
@@ -205,9 +200,7 @@ fn is_listed(builder: &PlanBuilder<'_>, address: Address) -> Option<bool> {
 /// synced replica without a line must own one of the unaccounted lines.
 fn listed_elsewhere(builder: &PlanBuilder<'_>, address: Address) -> Option<Address> {
     let is_hidden = |member: &Address| {
-        let facts = builder
-            .facts(*member)
-            .filter(|_| process_at(builder, *member).is_some());
+        let facts = builder.info(*member).filter(|_| process_at(builder, *member).is_some());
         let follows = facts.is_some_and(|(facts, _)| {
             facts.role == Role::Replica && facts.primary_link_up && facts.primary == Some(builder.group.primary)
         });
@@ -228,7 +221,7 @@ fn listed_elsewhere(builder: &PlanBuilder<'_>, address: Address) -> Option<Addre
             .is_some_and(|member| member.run_id.is_none());
         let never_answered = builder
             .sighting(**member)
-            .is_some_and(|seen| seen.facts.is_none() && builder.now.since(seen.watched_since) >= SILENT_MS);
+            .is_some_and(|seen| seen.last_info.is_none() && builder.now.since(seen.watched_since) >= SILENT_MS);
         is_unknown && never_answered && is_listed(builder, **member) == Some(true)
     };
     members().filter(is_unaccounted).nth(place).copied()
@@ -238,8 +231,8 @@ fn listed_elsewhere(builder: &PlanBuilder<'_>, address: Address) -> Option<Addre
 /// decided.
 fn is_in_failover(builder: &PlanBuilder<'_>, addresses: &BTreeSet<Address>) -> bool {
     builder.group.failover.as_ref().is_some_and(|open| match &open.stage {
-        Stage::Promote | Stage::Undo { .. } => true,
-        Stage::Reconfigure { steps } => {
+        FailoverStage::Promote | FailoverStage::Undo { .. } => true,
+        FailoverStage::Reconfigure { steps } => {
             let takes_part = steps.keys().chain([&open.candidate, &open.old_primary]);
             takes_part.into_iter().any(|address| addresses.contains(address))
         }

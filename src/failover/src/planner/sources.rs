@@ -13,31 +13,31 @@
 use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Age, InstanceInfo, Instant, RunId};
+use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, RunId};
 
 use crate::planner::PlannerInput;
-use crate::planner::plan_builder::{LinkView, PlanBuilder};
-use crate::planner::safety::sync_source::is_worth_copying;
+use crate::planner::plan_builder::{OrderLinkStatus, PlanBuilder};
+use crate::planner::safety::sync_source::is_safe_sync_source;
 
 /// Maximum age of the replica's and the primary's INFO, outside of failovers.
-const FRESH_MS: Age = 2_000;
+const FRESH_MS: DurationMs = 2_000;
 /// Interval at which a failed safety check is repeated.
-const LOOK_MS: Age = 2_000;
+const LOOK_MS: DurationMs = 2_000;
 /// The promotion closes the probe's connection together with those of clients. For this long the new primary counts as
 /// connected without one.
-const RECONNECT_MS: Age = 200;
+const RECONNECT_MS: DurationMs = 200;
 
 /// The instance that a member should replicate from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum DesiredSource {
     Primary,
     Bridge(Address),
     Keeper(Address),
 }
 
-impl Source {
+impl DesiredSource {
     pub(super) fn of(scene: &PlannerInput<'_>, member: Address) -> Self {
-        let (group, elsewhere) = (scene.group, scene.elsewhere);
+        let (group, elsewhere) = (scene.group, scene.fleet);
         if let Some(bridge) = group.bridge_for(member, |address| elsewhere.region(address)) {
             return Self::Bridge(bridge);
         }
@@ -51,13 +51,13 @@ impl Source {
 pub(super) fn recorded_process(builder: &PlanBuilder<'_>, address: Address) -> Option<RunId> {
     let member = builder.group.members.get(&address)?;
     let known = member.run_id.clone().filter(|_| member.quarantine.is_none())?;
-    let is_other = builder.facts(address).is_some_and(|(facts, _)| facts.run_id != known);
+    let is_other = builder.info(address).is_some_and(|(facts, _)| facts.run_id != known);
     (!is_other).then_some(known)
 }
 
 /// *Careful repair*: whether a replica can resync from the committed primary now without losing
 /// data. If that is not established, requests fresh INFO and schedules another check.
-pub(super) fn may_copy_primary(
+pub(super) fn may_sync_from_primary(
     builder: &mut PlanBuilder<'_>,
     (facts, facts_at): (&Arc<InstanceInfo>, Instant),
     since: Instant,
@@ -74,8 +74,8 @@ pub(super) fn may_copy_primary(
 /// Whether a replica can safely resync from the new primary during a failover, which reads INFO
 /// often. An empty process may have come back at that address, and every replica pointed at it
 /// would lose its data.
-pub(super) fn may_copy_new_primary(builder: &mut PlanBuilder<'_>, address: Address) -> bool {
-    let own = builder.facts(address).map(|(facts, _)| facts);
+pub(super) fn may_sync_from_new_primary(builder: &mut PlanBuilder<'_>, address: Address) -> bool {
+    let own = builder.info(address).map(|(facts, _)| facts);
     let is_well = primary_is_well(builder, own.as_deref(), Instant(0));
     if !is_well {
         // The INFO that a new leader has may be from before the promotion.
@@ -94,25 +94,25 @@ fn primary_is_well(builder: &PlanBuilder<'_>, other: Option<&InstanceInfo>, sinc
     }
     let was_just_promoted = is_in_failover && builder.now.since(builder.attempt().entered_at) <= RECONNECT_MS;
     let is_there = builder.sees_up(primary) && (builder.is_connected(primary) || was_just_promoted);
-    let seen = builder.facts(primary).filter(|(_, at)| *at >= since);
-    is_there && seen.is_some_and(|(facts, _)| is_worth_copying(group, &facts, other))
+    let seen = builder.info(primary).filter(|(_, at)| *at >= since);
+    is_there && seen.is_some_and(|(facts, _)| is_safe_sync_source(group, &facts, other))
 }
 
 /// Orders a member to replicate from `source`, provided that it is connected and no other order is
 /// in flight. Returns whether the order was planned.
-pub(super) fn order_to_copy(
+pub(super) fn order_replicaof(
     builder: &mut PlanBuilder<'_>,
     (address, run_id): (Address, &RunId),
     source: Address,
     disconnect_clients: bool,
 ) -> bool {
-    if builder.order_under_way(address) || builder.orders(address) {
+    if builder.order_in_flight(address) || builder.has_order_for(address) {
         return false;
     }
-    let LinkView::Ready { .. } = builder.link(address, run_id) else {
+    let OrderLinkStatus::Ready { .. } = builder.link(address, run_id) else {
         return false;
     };
-    let order = builder.follow(source, disconnect_clients);
+    let order = builder.replicaof_order(source, disconnect_clients);
     builder.order(address, run_id, order);
     true
 }

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, Age, Epoch, Failover, FailoverKind, Fault, Group, GroupConfig, Host, InstanceInfo, Instant, Revision,
-    Role, RunId, Stage, Verdict, VoteKey,
+    Address, DurationMs, Epoch, Failover, FailoverAbortReason, FailoverKind, FailoverStage, Group, GroupConfig, Host,
+    InstanceInfo, Instant, Revision, Role, RunId, Verdict, VoteKey,
 };
 use cfgserver_state::Command;
 
-use crate::planner::data::estimate::TOGETHER_MS;
-use crate::planner::host_names::{self, FoundHost, Lookup};
-use crate::planner::safety::returned_primary::Returned;
+use crate::planner::data::estimate::SIMULTANEOUS_MS;
+use crate::planner::host_names::{self, HostLookup, ResolvedHost};
+use crate::planner::safety::returned_primary::SuspectPrimary;
 use crate::planner::stages::no_failover;
 use crate::planner::{Action, Order, PlannerInput, bridges, keepers, maintenance, repair};
 
@@ -35,7 +35,7 @@ pub struct PlannerState {
     /// When the probe was last asked for fresh INFO.
     pub(super) info_asked_at: Option<Instant>,
     /// Set while the primary may have less data than its replicas.
-    pub(super) returned: Option<Returned>,
+    pub(super) suspect_primary: Option<SuspectPrimary>,
     /// When the primary went down; kept until the process that came back is recorded.
     pub(super) lost_at: Option<Instant>,
     /// The primary, and since when it reports `role:slave`.
@@ -45,14 +45,14 @@ pub struct PlannerState {
     /// Since when a member is seen with the wrong role or primary.
     pub(super) wrong_since: BTreeMap<Address, Instant>,
     /// What this leader did in the open failover.
-    pub(super) attempt: Option<Attempt>,
+    pub(super) attempt: Option<FailoverAttempt>,
     /// The epoch that this leader is opening, or has opened.
     pub(super) opening: Option<Epoch>,
     /// The primary whose writes this leader has paused.
-    pub(super) paused: Option<Paused>,
-    pub(super) links: BTreeMap<Address, LinkMemory>,
+    pub(super) paused: Option<PausedPrimary>,
+    pub(super) links: BTreeMap<Address, OrderLinkState>,
     /// The last order to each instance.
-    pub(super) orders: BTreeMap<Address, OrderMemory>,
+    pub(super) orders: BTreeMap<Address, SentOrder>,
     /// When members were last repaired.
     pub(super) repaired_at: BTreeMap<Address, Instant>,
     /// When replicas could not connect to their keeper.
@@ -65,7 +65,7 @@ pub struct PlannerState {
     pub(super) failed_candidates: BTreeMap<Address, FailedCandidate>,
     /// The last switch, and when this leader first saw it.
     pub(super) switch_known: Option<(Revision, Instant)>,
-    pub(super) lookups: BTreeMap<(Host, u16), Lookup>,
+    pub(super) lookups: BTreeMap<(Host, u16), HostLookup>,
     /// When leadership was last offered to another node.
     pub(super) offered_at: Option<Instant>,
     /// The members at the last [`PlannerState::observe`].
@@ -78,7 +78,7 @@ pub struct PlannerState {
 
 /// The stage of the open failover, and when this leader first saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Attempt {
+pub(super) struct FailoverAttempt {
     pub(super) epoch: Epoch,
     pub(super) promoting: bool,
     pub(super) entered_at: Instant,
@@ -91,7 +91,7 @@ pub(super) struct Attempt {
 
 /// A primary whose writes are paused.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Paused {
+pub(super) struct PausedPrimary {
     pub(super) address: Address,
     pub(super) run_id: RunId,
     /// When this leader paused the writes; `None` if a former leader may have done so.
@@ -102,7 +102,7 @@ pub(super) struct Paused {
 
 /// The last known state of the order connection to an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum LinkMemory {
+pub(super) enum OrderLinkState {
     Opening,
     Open {
         facts: Arc<InstanceInfo>,
@@ -112,13 +112,13 @@ pub(super) enum LinkMemory {
     },
     Failed {
         at: Instant,
-        fault: LinkFault,
+        fault: OrderLinkError,
     },
 }
 
-impl LinkMemory {
+impl OrderLinkState {
     /// Backoff before a failed connection is reopened.
-    const RETRY_MS: Age = 100;
+    const RETRY_MS: DurationMs = 100;
 
     /// Returns when a failed connection is reopened. From then on the failure is too old to say
     /// anything about the instance.
@@ -132,17 +132,17 @@ impl LinkMemory {
 
 /// An order that was sent, and its reply once there is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct OrderMemory {
+pub(super) struct SentOrder {
     pub(super) order: Order,
     pub(super) at: Instant,
     /// The failover of the order; `None` for a repair or the end of a pause.
     pub(super) epoch: Option<Epoch>,
-    pub(super) answer: Option<Result<Option<Arc<InstanceInfo>>, OrderFault>>,
+    pub(super) answer: Option<Result<Option<Arc<InstanceInfo>>, OrderFailure>>,
 }
 
 /// Why an order failed, or why its effect is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OrderFault {
+pub enum OrderFailure {
     /// Another process has the address; nothing was sent.
     OtherProcess,
     /// The lease of the leader did not hold, or the order was not valid any more; nothing was sent.
@@ -164,7 +164,7 @@ pub(super) struct FailedCandidate {
 
 /// Why an order connection could not be opened, or broke.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LinkFault {
+pub enum OrderLinkError {
     Refused,
     /// No reply, a broken connection, or an unreadable reply.
     Failed,
@@ -172,12 +172,12 @@ pub enum LinkFault {
 
 impl PlannerState {
     /// How long a candidate is excluded after its first failure; doubles with each one.
-    const LEFT_OUT_MS: Age = 5_000;
+    const LEFT_OUT_MS: DurationMs = 5_000;
     /// Maximum number of times that the exclusion doubles.
     const LEFT_OUT_DOUBLINGS_MAX: u32 = 6;
 
     /// Lookups that were not repeated for this long are forgotten.
-    const LOOKUP_MS: Age = 60_000;
+    const LOOKUP_MS: DurationMs = 60_000;
 
     /// Creates the state of a leader that has just taken over.
     pub fn new(now: Instant) -> Self {
@@ -188,14 +188,14 @@ impl PlannerState {
     }
 
     /// Whether nothing is in progress for the group, so that its connections may be closed.
-    pub fn at_rest(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         let order_under_way = self.orders.values().any(|order| order.answer.is_none());
         let quiet = self.alarm_at.is_none() && self.attempt.is_none() && self.paused.is_none();
         quiet && self.wrong_since.is_empty() && self.emptied_at().is_none() && !order_under_way
     }
 
     /// Returns since when a failover has been due while automatic failover is off.
-    pub fn held_back_since(&self) -> Option<Instant> {
+    pub fn blocked_since(&self) -> Option<Instant> {
         self.held_back_at
     }
 
@@ -203,7 +203,7 @@ impl PlannerState {
     /// repeated calls change nothing.
     pub fn observe(&mut self, scene: &PlannerInput<'_>, now: Instant) {
         since(&mut self.undisputed_at, !scene.seen_up_by_majority(), now);
-        since(&mut self.alarm_at, scene.alarm(), now);
+        since(&mut self.alarm_at, scene.any_node_sees_down(), now);
         since(&mut self.agreed_at, scene.outage_agreed(), now);
         self.observe_primary_data(scene, now);
         self.observe_loss(scene);
@@ -221,7 +221,7 @@ impl PlannerState {
         let demoted = self
             .demoted
             .is_some_and(|(_, since)| now.since(since) >= no_failover::DEMOTED_MS);
-        let is_held_back = maintenance::holds_back(scene, demoted || self.emptied_at().is_some());
+        let is_held_back = maintenance::blocks_failover(scene, demoted || self.emptied_at().is_some());
         since(&mut self.held_back_at, is_held_back, now);
         repair::observe(scene, &self.orders, &mut self.wrong_since, now);
         let refused = keepers::refused(scene, &self.wrong_since, now);
@@ -237,27 +237,27 @@ impl PlannerState {
         let is_replica = |address: &Address| known(address) && *address != scene.group.primary;
         self.repaired_at.retain(|address, _| is_replica(address));
         self.bridge_refused_at.retain(|address, _| known(address));
-        let recent = |lookup: &Lookup| lookup.under_way || now.since(lookup.asked_at) < Self::LOOKUP_MS;
+        let recent = |lookup: &HostLookup| lookup.in_flight || now.since(lookup.asked_at) < Self::LOOKUP_MS;
         self.lookups.retain(|_, lookup| recent(lookup));
     }
 
     /// Updates the suspicion that the primary has lost data. INFO on the order connection may show
     /// a new process before the probe does.
     fn observe_primary_data(&mut self, scene: &PlannerInput<'_>, now: Instant) {
-        let newest = self.newest_facts(scene, scene.group.primary).map(|(facts, _)| facts);
-        let known = self.returned.take();
-        self.returned = newest.and_then(|facts| Returned::observe(known, scene, &facts, now));
+        let newest = self.latest_info(scene, scene.group.primary).map(|(facts, _)| facts);
+        let known = self.suspect_primary.take();
+        self.suspect_primary = newest.and_then(|facts| SuspectPrimary::observe(known, scene, &facts, now));
     }
 
     /// Returns when the primary was found to have restarted without its data.
     pub(super) fn emptied_at(&self) -> Option<Instant> {
-        let emptied = self.returned.as_ref().filter(|returned| returned.is_emptied);
+        let emptied = self.suspect_primary.as_ref().filter(|returned| returned.is_emptied);
         emptied.map(|returned| returned.at)
     }
 
     fn observe_demotion(&mut self, scene: &PlannerInput<'_>, now: Instant) {
         let primary = scene.group.primary;
-        let newest = self.newest_facts(scene, primary);
+        let newest = self.latest_info(scene, primary);
         let demoted = newest.is_some_and(|(facts, _)| facts.role == Role::Replica);
         let known = self.demoted.filter(|(address, _)| *address == primary);
         self.demoted = demoted.then(|| known.unwrap_or((primary, now)));
@@ -265,15 +265,15 @@ impl PlannerState {
 
     /// Returns an instance's latest INFO. A replica's link is reported as down if that of its
     /// bridge is.
-    pub(super) fn newest_facts(
+    pub(super) fn latest_info(
         &self,
         scene: &PlannerInput<'_>,
         address: Address,
     ) -> Option<(Arc<InstanceInfo>, Instant)> {
         let (facts, at) = self.own_facts(scene, address)?;
-        let bridge = scene.group.followed_bridge(&facts).filter(|bridge| *bridge != address);
+        let bridge = scene.group.upstream_bridge(&facts).filter(|bridge| *bridge != address);
         let bridge = bridge.and_then(|bridge| self.own_facts(scene, bridge));
-        let facts = match bridge.filter(|(bridge, _)| facts.primary_link_up && bridge.is_cut_off()) {
+        let facts = match bridge.filter(|(bridge, _)| facts.primary_link_up && bridge.is_link_down()) {
             Some((bridge, _)) => Arc::new(InstanceInfo {
                 primary_link_up: false,
                 primary_link_down_ms: bridge.primary_link_down_ms,
@@ -287,20 +287,20 @@ impl PlannerState {
     /// The newest INFO of an instance, from the probe or from its order connection.
     fn own_facts(&self, scene: &PlannerInput<'_>, address: Address) -> Option<(Arc<InstanceInfo>, Instant)> {
         let sighting = scene.sightings.get(&address);
-        let probed = sighting.and_then(|sighting| sighting.facts.clone().zip(sighting.facts_at));
+        let probed = sighting.and_then(|sighting| sighting.last_info.clone().zip(sighting.last_info_at));
         let read = match self.links.get(&address) {
-            Some(LinkMemory::Open { facts, facts_at, .. }) => Some((facts.clone(), *facts_at)),
+            Some(OrderLinkState::Open { facts, facts_at, .. }) => Some((facts.clone(), *facts_at)),
             _ => None,
         };
         let newest = match (probed, read) {
             (Some(probed), Some(read)) => Some(if read.1 > probed.1 { read } else { probed }),
             (probed, read) => probed.or(read),
         };
-        let facts_of = |facts: Arc<InstanceInfo>| match facts.takes_writes && address == scene.group.primary {
-            true => Arc::new(InstanceInfo::clone(&facts).of_primary()),
+        let facts_of = |facts: Arc<InstanceInfo>| match facts.is_active_replica && address == scene.group.primary {
+            true => Arc::new(InstanceInfo::clone(&facts).as_recorded_primary()),
             false => facts,
         };
-        newest.map(|(facts, at)| (scene.with_names_found(facts_of(facts)), at))
+        newest.map(|(facts, at)| (scene.with_resolved_names(facts_of(facts)), at))
     }
 
     fn observe_stage(&mut self, scene: &PlannerInput<'_>, now: Instant) {
@@ -308,8 +308,8 @@ impl PlannerState {
             self.attempt = None;
             return;
         };
-        let promoting = failover.stage == Stage::Promote;
-        let same = |attempt: &Attempt| attempt.epoch == failover.epoch && attempt.promoting == promoting;
+        let promoting = failover.stage == FailoverStage::Promote;
+        let same = |attempt: &FailoverAttempt| attempt.epoch == failover.epoch && attempt.promoting == promoting;
         if self.attempt.as_ref().is_some_and(same) {
             return;
         }
@@ -317,7 +317,7 @@ impl PlannerState {
         if !mine {
             self.assume_pause(failover);
         }
-        self.attempt = Some(Attempt {
+        self.attempt = Some(FailoverAttempt {
             epoch: failover.epoch,
             promoting,
             entered_at: now,
@@ -332,7 +332,7 @@ impl PlannerState {
         if failover.kind != FailoverKind::Coordinated || self.paused.is_some() {
             return;
         }
-        self.paused = failover.old_run_id.clone().map(|run_id| Paused {
+        self.paused = failover.old_run_id.clone().map(|run_id| PausedPrimary {
             address: failover.old_primary,
             run_id,
             since: None,
@@ -341,7 +341,7 @@ impl PlannerState {
     }
 
     /// Records that the executor has started an action.
-    pub fn started(&mut self, scene: &PlannerInput<'_>, action: &Action, now: Instant) {
+    pub fn on_action_started(&mut self, scene: &PlannerInput<'_>, action: &Action, now: Instant) {
         match action {
             Action::Propose(Command::OpenFailover { .. } | Command::OpenSplit { .. }) => {
                 self.opening = Some(scene.group.epoch + 1)
@@ -353,14 +353,14 @@ impl PlannerState {
             }
             Action::Propose(_) => {}
             Action::OpenLink(address) => {
-                self.links.insert(*address, LinkMemory::Opening);
+                self.links.insert(*address, OrderLinkState::Opening);
             }
             Action::ReadInfo(address) => {
-                if let Some(LinkMemory::Open { reading, .. }) = self.links.get_mut(address) {
+                if let Some(OrderLinkState::Open { reading, .. }) = self.links.get_mut(address) {
                     *reading = true;
                 }
             }
-            Action::Look { host, port, .. } => self.lookup_started(scene, host, *port, now),
+            Action::ResolveHost { host, port, .. } => self.lookup_started(scene, host, *port, now),
             Action::RefreshInfo => self.info_asked_at = Some(now),
             Action::HandOver(_) => self.offered_at = Some(now),
             Action::Order { address, run_id, order } => {
@@ -386,16 +386,16 @@ impl PlannerState {
                 let since = known
                     .and_then(|paused| paused.since)
                     .filter(|since| *since >= entered_at);
-                self.paused = Some(Paused {
+                self.paused = Some(PausedPrimary {
                     address,
                     run_id: run_id.clone(),
                     since: since.or(Some(now)),
                     offset: None,
                 });
             }
-            Order::Follow { .. } | Order::Hold | Order::Unpause | Order::StepDown { .. } | Order::TakeBack => {}
+            Order::ReplicaOf { .. } | Order::Hold | Order::Unpause | Order::StepDown { .. } | Order::TakeBack => {}
         }
-        let order = OrderMemory {
+        let order = SentOrder {
             order: order.clone(),
             at: now,
             epoch: self.attempt.map(|attempt| attempt.epoch),
@@ -413,30 +413,35 @@ impl PlannerState {
     }
 
     /// Records an INFO reply on an order connection, or its failure.
-    pub fn info_read(&mut self, address: Address, result: Result<InstanceInfo, LinkFault>, now: Instant) {
+    pub fn info_read(&mut self, address: Address, result: Result<InstanceInfo, OrderLinkError>, now: Instant) {
         self.link_opened(address, result, now);
     }
 
     /// Records the reply to an order, or its failure.
-    pub fn answered(&mut self, address: Address, result: Result<Option<InstanceInfo>, OrderFault>, now: Instant) {
+    pub fn on_order_reply(
+        &mut self,
+        address: Address,
+        result: Result<Option<InstanceInfo>, OrderFailure>,
+        now: Instant,
+    ) {
         let result = result.map(|facts| facts.map(Arc::new));
         match &result {
             Ok(Some(facts)) => self.read_after_order(address, facts, now),
-            Ok(None) | Err(OrderFault::OtherProcess | OrderFault::Unknown) => {
+            Ok(None) | Err(OrderFailure::OtherProcess | OrderFailure::Unknown) => {
                 self.links.remove(&address);
             }
-            Err(OrderFault::Unreachable) => {
-                let fault = LinkFault::Refused;
-                self.links.insert(address, LinkMemory::Failed { at: now, fault });
+            Err(OrderFailure::Unreachable) => {
+                let fault = OrderLinkError::Refused;
+                self.links.insert(address, OrderLinkState::Failed { at: now, fault });
             }
-            Err(OrderFault::LeaseLost | OrderFault::Refused(_)) => {}
+            Err(OrderFailure::LeaseLost | OrderFailure::Refused(_)) => {}
         }
         let Some(order) = self.orders.get_mut(&address) else {
             return;
         };
-        let nothing_sent = matches!(result, Err(OrderFault::OtherProcess | OrderFault::LeaseLost));
+        let nothing_sent = matches!(result, Err(OrderFailure::OtherProcess | OrderFailure::LeaseLost));
         // The next failover may have paused another primary meanwhile.
-        let of_another = |paused: &Paused| paused.address != address;
+        let of_another = |paused: &PausedPrimary| paused.address != address;
         match (&order.order, nothing_sent) {
             (Order::Promote, true) => {
                 if let Some(attempt) = &mut self.attempt {
@@ -454,7 +459,7 @@ impl PlannerState {
     fn read_after_order(&mut self, address: Address, facts: &Arc<InstanceInfo>, now: Instant) {
         self.links.insert(
             address,
-            LinkMemory::Open {
+            OrderLinkState::Open {
                 facts: facts.clone(),
                 facts_at: now,
                 reading: false,
@@ -470,12 +475,14 @@ impl PlannerState {
         }
     }
 
-    fn record_failed_candidate(&mut self, scene: &PlannerInput<'_>, fault: &Fault, now: Instant) {
-        let (Some(failover), Fault::Candidate(_) | Fault::Timeout) = (&scene.group.failover, fault) else {
+    fn record_failed_candidate(&mut self, scene: &PlannerInput<'_>, fault: &FailoverAbortReason, now: Instant) {
+        let (Some(failover), FailoverAbortReason::Candidate(_) | FailoverAbortReason::Timeout) =
+            (&scene.group.failover, fault)
+        else {
             return;
         };
         let why: Arc<str> = match fault {
-            Fault::Candidate(text) => text.clone(),
+            FailoverAbortReason::Candidate(text) => text.clone(),
             _ => "its promotion timed out".into(),
         };
         let times = self
@@ -493,12 +500,12 @@ impl PlannerState {
     }
 
     /// Maximum time until an instance that has left the group is detached.
-    pub(crate) const DETACHED_MS: Age = 5_000;
+    pub(crate) const DETACHED_MS: DurationMs = 5_000;
 
     /// Notes when a member was removed (RESET), or an instance that had left was forgotten. The order that detaches the latter
     /// may be on its way: until then it looks like a replica that an operator has attached.
     fn observe_forgotten(&mut self, scene: &PlannerInput<'_>, now: Instant) {
-        let outsiders = scene.elsewhere.outsiders(scene.group.id);
+        let outsiders = scene.fleet.outsiders(scene.group.id);
         let is_known = |address: &Address| outsiders.contains(address) || scene.group.has_address(*address);
         let until = if !self.outsiders.iter().all(is_known) {
             Some(now.plus(Self::DETACHED_MS))
@@ -513,19 +520,19 @@ impl PlannerState {
     }
 
     /// Returns when this leader paused the primary's writes, if they are paused.
-    pub fn writes_held_since(&self) -> Option<Instant> {
+    pub fn writes_paused_since(&self) -> Option<Instant> {
         self.paused.as_ref()?.since
     }
 
     /// Records an opened connection with its first INFO, or its failure.
-    pub fn link_opened(&mut self, address: Address, result: Result<InstanceInfo, LinkFault>, now: Instant) {
+    pub fn link_opened(&mut self, address: Address, result: Result<InstanceInfo, OrderLinkError>, now: Instant) {
         let link = match result {
-            Ok(facts) => LinkMemory::Open {
+            Ok(facts) => OrderLinkState::Open {
                 facts: Arc::new(facts),
                 facts_at: now,
                 reading: false,
             },
-            Err(fault) => LinkMemory::Failed { at: now, fault },
+            Err(fault) => OrderLinkState::Failed { at: now, fault },
         };
         self.links.insert(address, link);
     }
@@ -546,9 +553,9 @@ impl PlannerState {
     /// Returns when the order connection was refused, if that was the last result.
     pub(crate) fn link_refused_at(&self, address: Address) -> Option<Instant> {
         match self.links.get(&address)? {
-            LinkMemory::Failed {
+            OrderLinkState::Failed {
                 at,
-                fault: LinkFault::Refused,
+                fault: OrderLinkError::Refused,
             } => Some(*at),
             _ => None,
         }
@@ -561,7 +568,7 @@ impl PlannerState {
     }
 
     pub(crate) fn link_is_open(&self, address: Address) -> bool {
-        matches!(self.links.get(&address), Some(LinkMemory::Open { .. }))
+        matches!(self.links.get(&address), Some(OrderLinkState::Open { .. }))
     }
 
     /// Whether a connection to the instance is open, being opened, or has failed.
@@ -572,7 +579,7 @@ impl PlannerState {
     /// Returns how long to wait for an unreachable replica that may replace a primary that
     /// restarted with less data. The primary serves meanwhile but gets no new replicas, so this
     /// wait always ends.
-    pub(crate) fn back_within_ms(group: &Group) -> Age {
+    pub(crate) fn replica_wait_ms(group: &Group) -> DurationMs {
         let wait_ms = group.config.accept_loss_after_ms;
         wait_ms.unwrap_or(GroupConfig::ACCEPT_LOSS_AFTER_MS)
     }
@@ -580,7 +587,7 @@ impl PlannerState {
     fn observe_loss(&mut self, scene: &PlannerInput<'_>) {
         match scene.sightings.get(&scene.group.primary).map(|seen| seen.verdict) {
             Some(Verdict::Down { since }) => self.lost_at = Some(since),
-            _ if self.returned.is_none() => self.lost_at = None,
+            _ if self.suspect_primary.is_none() => self.lost_at = None,
             _ => {}
         }
     }
@@ -612,33 +619,33 @@ impl PlannerState {
     ) -> bool {
         let lost_at = self.lost_at.map_or(returned_at, |lost_at| lost_at.min(returned_at));
         match scene.sightings.get(&address).map(|seen| seen.verdict) {
-            Some(Verdict::Down { since }) => since.plus(TOGETHER_MS) >= lost_at,
+            Some(Verdict::Down { since }) => since.plus(SIMULTANEOUS_MS) >= lost_at,
             _ => true,
         }
     }
 
     pub(super) fn lookup_started(&mut self, scene: &PlannerInput<'_>, host: &Host, port: u16, now: Instant) {
         let member = host_names::member_named(scene.group, host, port);
-        let seen = member.and_then(|address| self.newest_facts(scene, address));
+        let seen = member.and_then(|address| self.latest_info(scene, address));
         let lookup = self.lookups.entry((host.clone(), port)).or_default();
-        (lookup.asked_at, lookup.under_way) = (now, true);
+        (lookup.asked_at, lookup.in_flight) = (now, true);
         lookup.asked_about = seen.map(|(facts, _)| facts.run_id.clone());
     }
 
     /// Records the result of a host lookup (`None` if it failed). Returns whether the name changed
     /// between resolvable and unresolvable.
-    pub fn looked(&mut self, host: &Host, port: u16, found: Option<FoundHost>, now: Instant) -> bool {
+    pub fn on_host_resolved(&mut self, host: &Host, port: u16, found: Option<ResolvedHost>, now: Instant) -> bool {
         let lookup = self.lookups.entry((host.clone(), port)).or_default();
         let could = lookup.found.is_some() || lookup.answered_at.is_none();
         let can = found.is_some();
-        (lookup.under_way, lookup.answered_at, lookup.found) = (false, Some(now), found);
+        (lookup.in_flight, lookup.answered_at, lookup.found) = (false, Some(now), found);
         if lookup.about != lookup.asked_about {
             (lookup.about, lookup.about_since) = (lookup.asked_about.take(), lookup.asked_at);
         }
         could != can
     }
 
-    pub(super) fn lookup(&self, host: impl Into<Host>, port: u16) -> Option<&Lookup> {
+    pub(super) fn lookup(&self, host: impl Into<Host>, port: u16) -> Option<&HostLookup> {
         self.lookups.get(&(host.into(), port))
     }
 }

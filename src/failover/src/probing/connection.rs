@@ -5,7 +5,7 @@ use cfgserver_model::Instant;
 /// One of a probe's two connection slots. Either can hold the main connection; the other is used
 /// while the main one is unresponsive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Slot {
+pub enum ConnectionSlot {
     /// The slot that initially holds the main connection.
     A,
     /// The slot that initially holds the second connection.
@@ -14,7 +14,7 @@ pub enum Slot {
 
 /// A request that a probe sends to its instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Request {
+pub enum ProbeRequest {
     Ping,
     Info,
     /// `CLIENT SETNAME`: labels the connection for operators. The reply is ignored.
@@ -31,16 +31,16 @@ pub enum Request {
 
 /// A failed connection attempt, or the end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct ConnectionFailure {
     /// What the failure means for the instance.
-    pub kind: FailureKind,
+    pub kind: ConnectionFailureKind,
     /// The error message for operators.
     pub text: String,
 }
 
 /// The cause of a connection failure, as far as it matters to failure detection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FailureKind {
+pub enum ConnectionFailureKind {
     /// The instance or its host refused the connection.
     Refused,
     Closed,
@@ -49,23 +49,23 @@ pub enum FailureKind {
     /// One side does not accept the certificate of the other.
     Certificate,
     /// This node cannot open connections, for the given reason. Says nothing about the instance.
-    OwnWant(String),
+    LocalError(String),
     Other,
 }
 
 /// The state of one connection slot.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Connection {
+pub(super) enum ProbeConnection {
     #[default]
     None,
     Awaited,
     /// Connected, as far as the probe knows.
-    Open(Open),
+    Open(OpenProbeConnection),
 }
 
 /// An open probe connection and its pending requests.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Open {
+pub(super) struct OpenProbeConnection {
     pub(super) opened_at: Instant,
     /// When the unanswered PING was sent.
     pub(super) ping_sent_at: Option<Instant>,
@@ -83,7 +83,7 @@ pub(super) struct Open {
     pub(super) save_points_asked_at: Option<Instant>,
 }
 
-impl Slot {
+impl ConnectionSlot {
     pub(super) fn other(self) -> Self {
         match self {
             Self::A => Self::B,
@@ -92,12 +92,12 @@ impl Slot {
     }
 }
 
-impl Connection {
+impl ProbeConnection {
     pub(super) fn is_none(&self) -> bool {
         matches!(self, Self::None)
     }
 
-    pub(super) fn open(&mut self) -> Option<&mut Open> {
+    pub(super) fn open(&mut self) -> Option<&mut OpenProbeConnection> {
         match self {
             Self::Open(open) => Some(open),
             _ => None,
@@ -105,7 +105,7 @@ impl Connection {
     }
 }
 
-impl Open {
+impl OpenProbeConnection {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             opened_at: now,
@@ -114,24 +114,24 @@ impl Open {
     }
 
     /// Records that a request was sent.
-    pub(super) fn sent(&mut self, request: Request, now: Instant) {
+    pub(super) fn sent(&mut self, request: ProbeRequest, now: Instant) {
         self.pending += 1;
         match request {
-            Request::Ping => self.ping_sent_at = Some(now),
-            Request::Info => self.infos += 1,
-            Request::Sentinels => self.counts_sentinels = true,
-            Request::SavePoints => self.save_points_asked_at = Some(now),
+            ProbeRequest::Ping => self.ping_sent_at = Some(now),
+            ProbeRequest::Info => self.infos += 1,
+            ProbeRequest::Sentinels => self.counts_sentinels = true,
+            ProbeRequest::SavePoints => self.save_points_asked_at = Some(now),
             _ => {}
         }
     }
 
-    pub(super) fn answered(&mut self, request: Request) {
+    pub(super) fn answered(&mut self, request: ProbeRequest) {
         self.heard = true;
         self.pending = self.pending.saturating_sub(1);
         match request {
-            Request::Ping => self.ping_sent_at = None,
-            Request::Info => self.infos = self.infos.saturating_sub(1),
-            Request::Sentinels => self.counts_sentinels = false,
+            ProbeRequest::Ping => self.ping_sent_at = None,
+            ProbeRequest::Info => self.infos = self.infos.saturating_sub(1),
+            ProbeRequest::Sentinels => self.counts_sentinels = false,
             _ => {}
         }
     }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Age, Group, Instant, Sighting};
+use cfgserver_model::{Address, DurationMs, Group, Instant, Sighting};
 
 use crate::detection::ProbeLevels;
 
 /// How long a group is probed closely after a request for fresh INFO.
-const ALERT_MS: Age = 3_000;
+const ALERT_MS: DurationMs = 3_000;
 
 /// The input shared by all probes of a group: its record, the probe levels, and the alert state.
 #[derive(Clone, Debug)]
@@ -50,7 +50,7 @@ impl GroupContext {
 
     /// Passes the sightings of moved members to the probes at their new addresses. Only this
     /// history shows how stale a replica's data is.
-    pub fn hand_over(&mut self, moves: &[(Address, Address)], seen: &BTreeMap<Address, Sighting>) {
+    pub fn transfer_sightings(&mut self, moves: &[(Address, Address)], seen: &BTreeMap<Address, Sighting>) {
         let last = |from| {
             seen.get(from)
                 .cloned()
@@ -72,7 +72,7 @@ impl GroupContext {
 
     /// Applies the primary probe's assessment. Returns whether the other probes need the updated
     /// context.
-    pub fn take_suspicion(&mut self, suspicion: Suspicion) -> bool {
+    pub fn apply_suspicion(&mut self, suspicion: Suspicion) -> bool {
         let changed = self.suspect != suspicion.suspect || suspicion.newly_down;
         self.suspect = suspicion.suspect;
         self.info_requests += u64::from(suspicion.newly_down);
@@ -104,15 +104,15 @@ mod tests {
             in_sync_at: Some(Instant(7)),
             ..Sighting::default()
         };
-        context.hand_over(&[(address(2), address(3))], &BTreeMap::from([(address(2), seen)]));
-        context.hand_over(&[(address(3), address(4))], &BTreeMap::new());
+        context.transfer_sightings(&[(address(2), address(3))], &BTreeMap::from([(address(2), seen)]));
+        context.transfer_sightings(&[(address(3), address(4))], &BTreeMap::new());
         assert_eq!(Vec::from_iter(context.moved.keys()), [&address(4)]);
 
         let moved = context.moved.get(&address(4));
         let inherited = |known| {
             let mut probe = SightingBuilder::new(Instant(9));
             probe.inherit(moved, known);
-            probe.unpublished().and_then(|(sighting, _)| sighting.in_sync_at)
+            probe.take_unpublished().and_then(|(sighting, _)| sighting.in_sync_at)
         };
         assert_eq!(inherited(None), Some(Instant(7)));
         assert_eq!(inherited(moved), None, "each move is inherited once");

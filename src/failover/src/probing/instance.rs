@@ -13,23 +13,25 @@ use std::sync::Arc;
 
 use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::RuntimeSettings;
-use cfgserver_model::{Address, Age, Event, InstanceInfo, Instant, LinkState, Role, Sighting, Verdict};
-use cfgserver_state::foreign_sentinels::Hello;
+use cfgserver_model::{Address, DurationMs, Event, InstanceInfo, Instant, LinkState, Role, Sighting, Verdict};
+use cfgserver_state::foreign_sentinels::SentinelHello;
 
-use super::connection::{Connection, Failure, FailureKind, Open, Request, Slot};
+use super::connection::{
+    ConnectionFailure, ConnectionFailureKind, ConnectionSlot, OpenProbeConnection, ProbeConnection, ProbeRequest,
+};
 use super::group_context::{GroupContext, Suspicion};
-use super::schedule::{Pause, Phase, together};
-use super::sighting_builder::{Change, SightingBuilder, verdict_event};
+use super::schedule::{ProbePhase, ReconnectBackoff, coalesce};
+use super::sighting_builder::{SightingBuilder, SightingChange, verdict_event};
 use super::{NodeHealth, ProbeSettings};
-use crate::detection::{Cause, FailureDetector, PingAnswer, ProbeLevel, refuses_this_node};
+use crate::detection::{DownCause, FailureDetector, PingReply, ProbeLevel, is_access_error};
 
 /// Bounds of the connect timeout, which is otherwise half of down-after.
-const CONNECT_MS: (Age, Age) = (100, 2_000);
+const CONNECT_MS: (DurationMs, DurationMs) = (100, 2_000);
 /// A second connection without an answer for this long is replaced by a new one: a host that was restarted knows nothing of
 /// old connections.
-const SECOND_RENEW_MS: Age = 2_000;
+const SECOND_RENEW_MS: DurationMs = 2_000;
 /// Backoff after a rejected password. More attempts would only fill the instance's log.
-const AUTH_PAUSE_MS: Age = 1_000;
+const AUTH_PAUSE_MS: DurationMs = 1_000;
 /// Maximum number of pending INFO requests: the periodic one, and one requested meanwhile.
 const INFOS_MAX: u8 = 2;
 
@@ -38,15 +40,15 @@ const INFOS_MAX: u8 = 2;
 #[derive(Debug)]
 pub struct InstanceProbe {
     address: Address,
-    phase: Phase,
+    phase: ProbePhase,
     context: GroupContext,
     runtime_settings: Arc<RuntimeSettings>,
     detector: FailureDetector,
     sighting: SightingBuilder,
-    connections: [Connection; 2],
+    connections: [ProbeConnection; 2],
     /// The slot of the main connection.
-    main: Slot,
-    pause: Pause,
+    main: ConnectionSlot,
+    pause: ReconnectBackoff,
     /// When to connect again while there is no connection.
     connect_at: Instant,
     /// When to try a second connection again while one is wanted.
@@ -63,58 +65,58 @@ pub struct InstanceProbe {
 
 /// The inputs of one step of a probe, and the buffer for the resulting actions.
 #[derive(Debug)]
-pub struct Turn<'a> {
+pub struct ProbeTurn<'a> {
     pub now: Instant,
     pub settings: &'a ProbeSettings,
     pub runtime_settings: &'a Arc<RuntimeSettings>,
     /// This node's stalls, which do not count against the instance.
     pub health: &'a mut NodeHealth,
     /// Whether this node is the leader. Only the leader sends orders.
-    pub leads: bool,
+    pub is_leader: bool,
     /// The current version of the client name. Connections are renamed when it changes.
-    pub name: u64,
+    pub name_version: u64,
     /// Whether an order is waiting to borrow the probe's connection, because the instance rejects
     /// new ones.
     pub is_borrowing: bool,
     /// The actions to execute, in order. A turn appends to them.
-    pub actions: &'a mut Vec<Action>,
+    pub actions: &'a mut Vec<ProbeAction>,
 }
 
 /// The event that starts a turn of a probe.
 #[derive(Debug)]
-pub enum Happening<'a> {
+pub enum ProbeEvent<'a> {
     /// The wake-up time returned by the last turn has come.
     Time,
     /// The group's context has changed.
     Context(GroupContext),
     /// A connection is open, or one that was lent is back.
-    Connected(Slot),
+    Connected(ConnectionSlot),
     /// A connection attempt failed, or a connection closed. The slot is empty.
-    Ended(Slot, Failure),
-    Answered(Slot, Request, &'a Reply),
+    Ended(ConnectionSlot, ConnectionFailure),
+    Answered(ConnectionSlot, ProbeRequest, &'a Reply),
     /// The instance replied to INFO, and the reply is already parsed.
-    Informed(Slot, Arc<InstanceInfo>),
+    Informed(ConnectionSlot, Arc<InstanceInfo>),
 }
 
 /// An action for the probe's task to execute.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Action {
+pub enum ProbeAction {
     /// Connect, replacing whatever is in the slot.
     Connect {
-        slot: Slot,
+        slot: ConnectionSlot,
         /// The connect timeout.
-        limit_ms: Age,
+        timeout_ms: DurationMs,
     },
     /// Close the connection, or cancel the attempt.
-    Close(Slot),
+    Close(ConnectionSlot),
     /// Send a request, pipelined after the pending ones.
-    Send(Slot, Request),
+    Send(ConnectionSlot, ProbeRequest),
     /// Apply the group's current `rename-command` mapping to the connection.
-    RenameCommands(Slot),
+    RenameCommands(ConnectionSlot),
     /// Lend the connection to the waiting order. The probe then awaits it like a new one.
-    Lend(Slot),
+    Lend(ConnectionSlot),
     /// Publish this node's sighting of the instance.
-    Publish(Sighting, Change),
+    Publish(Sighting, SightingChange),
     /// Recompute this node's vote for the group.
     Vote,
     /// Apply this to the group's context, and pass the context to its probes if it changed.
@@ -122,16 +124,16 @@ pub enum Action {
     /// Publish an event about this node's own observation, such as `+sdown`.
     Announce(Event),
     /// Remember a Sentinel of another cluster that watches the instance.
-    NoteSentinel(Hello),
+    NoteSentinel(SentinelHello),
     /// Write a line into the log.
-    Log(Finding),
+    Log(ProbeLogEntry),
 }
 
 /// An observation that the probe's task logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Finding {
+pub enum ProbeLogEntry {
     /// The instance was judged Down. The event reports only that; the log adds the cause.
-    Down(Cause),
+    Down(DownCause),
     /// The verdict changed to Up or Unknown.
     Judged(Verdict),
     /// The main connection is unresponsive, but the second one got a reply.
@@ -141,13 +143,13 @@ pub enum Finding {
     /// INFO cannot be used, for this reason.
     UnusableInfo(String),
     /// This node cannot open connections, for this reason.
-    OwnWant(String),
+    LocalError(String),
 }
 
 impl InstanceProbe {
-    /// Creates a probe without any observations. The caller must pass it [`Happening::Time`]
+    /// Creates a probe without any observations. The caller must pass it [`ProbeEvent::Time`]
     /// immediately.
-    pub fn new(address: Address, phase: Phase, context: GroupContext, turn: &Turn<'_>) -> Self {
+    pub fn new(address: Address, phase: ProbePhase, context: GroupContext, turn: &ProbeTurn<'_>) -> Self {
         let now = turn.now;
         let rules = following::rules(&context.group, address, ProbeLevel::Near, turn);
         let mut sighting = SightingBuilder::new(now);
@@ -159,9 +161,9 @@ impl InstanceProbe {
             runtime_settings: turn.runtime_settings.clone(),
             detector: FailureDetector::new(rules, now),
             sighting,
-            connections: [Connection::None; 2],
-            main: Slot::A,
-            pause: Pause::default(),
+            connections: [ProbeConnection::None; 2],
+            main: ConnectionSlot::A,
+            pause: ReconnectBackoff::default(),
             connect_at: now,
             second_at: now,
             ping_at: now,
@@ -169,25 +171,25 @@ impl InstanceProbe {
             info_asked_at: now,
             attempted_at: now,
             stalls_seen: turn.health.stall_count(),
-            named: turn.name,
+            named: turn.name_version,
         }
     }
 
     /// Handles one event. Returns when the next turn is due if nothing happens before.
-    pub fn handle(&mut self, happening: Happening<'_>, turn: &mut Turn<'_>) -> Instant {
+    pub fn handle(&mut self, happening: ProbeEvent<'_>, turn: &mut ProbeTurn<'_>) -> Instant {
         let mut before = None;
         match happening {
-            Happening::Time => {}
-            Happening::Context(context) => {
+            ProbeEvent::Time => {}
+            ProbeEvent::Context(context) => {
                 let [new, old] = [&context, &self.context].map(|context| context.moved.get(&self.address));
                 self.sighting.inherit(new, old);
                 before = Some(std::mem::replace(&mut self.context, context));
             }
-            Happening::Connected(slot) => self.connected(slot, turn),
-            Happening::Ended(slot, failure) => self.ended(slot, &failure, turn),
-            Happening::Answered(slot, request, answer) => self.answered(slot, request, answer, turn),
-            Happening::Informed(slot, facts) => {
-                self.note_answer(slot, Request::Info, turn.now);
+            ProbeEvent::Connected(slot) => self.connected(slot, turn),
+            ProbeEvent::Ended(slot, failure) => self.ended(slot, &failure, turn),
+            ProbeEvent::Answered(slot, request, answer) => self.answered(slot, request, answer, turn),
+            ProbeEvent::Informed(slot, facts) => {
+                self.note_answer(slot, ProbeRequest::Info, turn.now);
                 self.take_facts(facts, &[], turn);
             }
         }
@@ -218,10 +220,10 @@ impl InstanceProbe {
 impl InstanceProbe {
     /// Starts using a new connection. INFO goes first, so that no reply is attributed to the wrong
     /// process.
-    fn connected(&mut self, slot: Slot, turn: &mut Turn<'_>) {
-        self.detector.able(turn.now);
-        self.connections[slot as usize] = Connection::Open(Open::new(turn.now));
-        for request in [Request::Info, Request::Ping, Request::Name] {
+    fn connected(&mut self, slot: ConnectionSlot, turn: &mut ProbeTurn<'_>) {
+        self.detector.on_local_recovery(turn.now);
+        self.connections[slot as usize] = ProbeConnection::Open(OpenProbeConnection::new(turn.now));
+        for request in [ProbeRequest::Info, ProbeRequest::Ping, ProbeRequest::Name] {
             self.send(slot, request, turn);
         }
         self.info_asked_at = turn.now;
@@ -230,27 +232,27 @@ impl InstanceProbe {
 
     /// Handles a failed or closed connection. One that closes after it has replied proves nothing,
     /// and is reopened immediately.
-    fn ended(&mut self, slot: Slot, failure: &Failure, turn: &mut Turn<'_>) {
+    fn ended(&mut self, slot: ConnectionSlot, failure: &ConnectionFailure, turn: &mut ProbeTurn<'_>) {
         let now = turn.now;
         let (heard, opened_at) = match (std::mem::take(self.connection(slot)), &failure.kind) {
-            (Connection::Open(open), _) => (open.heard, open.opened_at),
-            (_, FailureKind::OwnWant(reason)) => {
-                self.detector.unable(now);
-                if turn.health.lacks_connections(now) {
-                    turn.log(Finding::OwnWant(reason.clone()));
+            (ProbeConnection::Open(open), _) => (open.heard, open.opened_at),
+            (_, ConnectionFailureKind::LocalError(reason)) => {
+                self.detector.on_local_error(now);
+                if turn.health.on_local_error(now) {
+                    turn.log(ProbeLogEntry::LocalError(reason.clone()));
                 }
                 (false, now)
             }
             _ => {
-                self.detector.able(now);
+                self.detector.on_local_recovery(now);
                 (false, now)
             }
         };
-        if failure.kind == FailureKind::Refused || (failure.kind == FailureKind::Closed && !heard) {
-            self.detector.refused(now);
+        if failure.kind == ConnectionFailureKind::Refused || (failure.kind == ConnectionFailureKind::Closed && !heard) {
+            self.detector.on_connection_refused(now);
         }
-        self.sighting.refused(failure.kind == FailureKind::Refused);
-        if failure.kind == FailureKind::Closed {
+        self.sighting.refused(failure.kind == ConnectionFailureKind::Refused);
+        if failure.kind == ConnectionFailureKind::Closed {
             // An error before the end (too many clients, no access) explains more.
             self.sighting.error_if_none(&failure.text);
         } else {
@@ -260,10 +262,13 @@ impl InstanceProbe {
         if now.since(opened_at) >= period_ms {
             self.pause.reset();
         }
-        let mut pause_ms = self.pause.take(period_ms);
-        if matches!(failure.kind, FailureKind::Login | FailureKind::Certificate) {
-            if failure.kind == FailureKind::Certificate || refuses_this_node(&failure.text) {
-                self.detector.answered(PingAnswer::Locked, now);
+        let mut pause_ms = self.pause.next_delay(period_ms);
+        if matches!(
+            failure.kind,
+            ConnectionFailureKind::Login | ConnectionFailureKind::Certificate
+        ) {
+            if failure.kind == ConnectionFailureKind::Certificate || is_access_error(&failure.text) {
+                self.detector.on_ping_reply(PingReply::Locked, now);
             }
             pause_ms = AUTH_PAUSE_MS;
         }
@@ -276,7 +281,7 @@ impl InstanceProbe {
         }
     }
 
-    fn note_answer(&mut self, slot: Slot, request: Request, now: Instant) {
+    fn note_answer(&mut self, slot: ConnectionSlot, request: ProbeRequest, now: Instant) {
         if let Some(open) = self.connection(slot).open() {
             open.answered(request);
         }
@@ -288,11 +293,11 @@ impl InstanceProbe {
 impl InstanceProbe {
     /// Updates the verdict and emits the actions that are due. `before` is the previous context, if
     /// it has just changed.
-    fn advance(&mut self, before: Option<&GroupContext>, turn: &mut Turn<'_>) {
+    fn advance(&mut self, before: Option<&GroupContext>, turn: &mut ProbeTurn<'_>) {
         for stall in turn.health.observe(&mut self.stalls_seen, turn.now) {
-            self.detector.excuse(stall);
+            self.detector.discount_stall(stall);
         }
-        self.follow(before, turn);
+        self.apply_context(before, turn);
         self.info_at = self.info_at.min(self.info_due(turn));
         self.connect(turn);
         self.rename(turn);
@@ -303,11 +308,11 @@ impl InstanceProbe {
         self.publish(turn);
     }
 
-    fn connect(&mut self, turn: &mut Turn<'_>) {
+    fn connect(&mut self, turn: &mut ProbeTurn<'_>) {
         let (now, main, second) = (turn.now, self.main, self.main.other());
         let limit_ms = (self.detector.rules().down_after_ms / 2).clamp(CONNECT_MS.0, CONNECT_MS.1);
         if self.connection(main).is_none() && now >= self.connect_due() {
-            self.detector.asked(now);
+            self.detector.on_probe_sent(now);
             self.attempted_at = now;
             self.open(main, limit_ms, turn);
         }
@@ -320,41 +325,44 @@ impl InstanceProbe {
         }
     }
 
-    fn open(&mut self, slot: Slot, limit_ms: Age, turn: &mut Turn<'_>) {
-        *self.connection(slot) = Connection::Awaited;
-        turn.actions.push(Action::Connect { slot, limit_ms });
+    fn open(&mut self, slot: ConnectionSlot, limit_ms: DurationMs, turn: &mut ProbeTurn<'_>) {
+        *self.connection(slot) = ProbeConnection::Awaited;
+        turn.actions.push(ProbeAction::Connect {
+            slot,
+            timeout_ms: limit_ms,
+        });
     }
 
-    fn close(&mut self, slot: Slot, turn: &mut Turn<'_>) {
+    fn close(&mut self, slot: ConnectionSlot, turn: &mut ProbeTurn<'_>) {
         if !std::mem::take(self.connection(slot)).is_none() {
-            turn.actions.push(Action::Close(slot));
+            turn.actions.push(ProbeAction::Close(slot));
         }
     }
 
     /// Lends the main connection, once nothing is pending on it, to an order whose own connection
     /// is rejected. Until it is back, the instance gets no requests, and the missing replies do not
     /// count.
-    fn lend(&mut self, turn: &mut Turn<'_>) {
+    fn lend(&mut self, turn: &mut ProbeTurn<'_>) {
         let main = self.main;
-        let at_rest = |open: &mut Open| open.heard && open.pending == 0;
+        let at_rest = |open: &mut OpenProbeConnection| open.heard && open.pending == 0;
         if turn.is_borrowing && self.connection(main).open().is_some_and(at_rest) {
-            *self.connection(main) = Connection::Awaited;
-            turn.actions.push(Action::Lend(main));
+            *self.connection(main) = ProbeConnection::Awaited;
+            turn.actions.push(ProbeAction::Lend(main));
         }
     }
 
     /// Sends the PING and INFO requests that are due.
-    fn ask(&mut self, turn: &mut Turn<'_>) {
+    fn ask(&mut self, turn: &mut ProbeTurn<'_>) {
         let now = turn.now;
         if now >= self.ping_at {
             self.ping_at = self.phase.next(now, self.detector.rules().period_ms());
             for slot in [self.main, self.main.other()] {
                 if let Some(open) = self.connection(slot).open() {
                     let answered = open.ping_sent_at.is_none();
-                    self.detector.asked(now);
+                    self.detector.on_probe_sent(now);
                     // One at a time: what waits in an instance that hangs stays bounded.
                     if answered {
-                        self.send(slot, Request::Ping, turn);
+                        self.send(slot, ProbeRequest::Ping, turn);
                     }
                 }
             }
@@ -365,9 +373,9 @@ impl InstanceProbe {
         {
             let (infos, sentinels) = (open.infos, !open.hides_sentinels && !open.counts_sentinels);
             if infos < INFOS_MAX {
-                self.send(main, Request::Info, turn);
-                if sentinels && self.detector.rules().recorded == Role::Primary {
-                    self.send(main, Request::Sentinels, turn);
+                self.send(main, ProbeRequest::Info, turn);
+                if sentinels && self.detector.rules().recorded_role == Role::Primary {
+                    self.send(main, ProbeRequest::Sentinels, turn);
                 }
             }
             self.info_asked_at = now;
@@ -375,31 +383,31 @@ impl InstanceProbe {
         }
     }
 
-    fn send(&mut self, slot: Slot, request: Request, turn: &mut Turn<'_>) {
+    fn send(&mut self, slot: ConnectionSlot, request: ProbeRequest, turn: &mut ProbeTurn<'_>) {
         if let Some(open) = self.connection(slot).open() {
             open.sent(request, turn.now);
-            turn.actions.push(Action::Send(slot, request));
+            turn.actions.push(ProbeAction::Send(slot, request));
         }
     }
 
-    fn judge(&mut self, turn: &mut Turn<'_>) {
+    fn judge(&mut self, turn: &mut ProbeTurn<'_>) {
         let before = self.detector.verdict();
-        if let Some(verdict) = self.detector.judge(turn.now) {
+        if let Some(verdict) = self.detector.update_verdict(turn.now) {
             let cause = self.detector.cause(turn.now).filter(|_| verdict.is_down());
-            turn.log(cause.map_or(Finding::Judged(verdict), Finding::Down));
+            turn.log(cause.map_or(ProbeLogEntry::Judged(verdict), ProbeLogEntry::Down));
             self.announce_verdict(before, turn);
         }
-        self.sighting.judged(&self.detector, turn.now);
+        self.sighting.sync_with_detector(&self.detector, turn.now);
     }
 
-    fn announce_verdict(&self, before: Verdict, turn: &mut Turn<'_>) {
+    fn announce_verdict(&self, before: Verdict, turn: &mut ProbeTurn<'_>) {
         let event = verdict_event(&self.context.group, self.address, before, self.detector.verdict());
-        turn.actions.extend(event.map(Action::Announce));
+        turn.actions.extend(event.map(ProbeAction::Announce));
     }
 
     /// Shares this probe's assessment with the group, if it probes the address that clients get.
     /// Probes at two addresses of the primary would otherwise overrule each other for ever.
-    fn suspect(&mut self, turn: &mut Turn<'_>) {
+    fn suspect(&mut self, turn: &mut ProbeTurn<'_>) {
         if self.address != self.context.group.primary {
             return;
         }
@@ -410,30 +418,30 @@ impl InstanceProbe {
         };
         if suspicion.newly_down || suspicion.suspect != self.context.suspect {
             self.context.suspect = suspicion.suspect;
-            turn.actions.push(Action::Suspect(suspicion));
+            turn.actions.push(ProbeAction::Suspect(suspicion));
         }
     }
 
-    fn publish(&mut self, turn: &mut Turn<'_>) {
+    fn publish(&mut self, turn: &mut ProbeTurn<'_>) {
         let (link, pending, ping_sent_at) = match self.connections[self.main as usize] {
-            Connection::Open(open) if open.heard => (LinkState::Connected, open.pending, open.ping_sent_at),
-            Connection::Open(open) => (LinkState::Disconnected, open.pending, open.ping_sent_at),
+            ProbeConnection::Open(open) if open.heard => (LinkState::Connected, open.pending, open.ping_sent_at),
+            ProbeConnection::Open(open) => (LinkState::Disconnected, open.pending, open.ping_sent_at),
             _ => (LinkState::Disconnected, 0, None),
         };
         // An unanswered PING is shown when its answer does not come before the next turn.
         if ping_sent_at != Some(turn.now) {
-            self.sighting.linked(link, pending, ping_sent_at);
+            self.sighting.set_link(link, pending, ping_sent_at);
         }
         let new_verdict = self.sighting.has_new_verdict();
-        if let Some((sighting, change)) = self.sighting.unpublished() {
-            turn.actions.push(Action::Publish(sighting, change));
+        if let Some((sighting, change)) = self.sighting.take_unpublished() {
+            turn.actions.push(ProbeAction::Publish(sighting, change));
             if new_verdict {
-                turn.actions.push(Action::Vote);
+                turn.actions.push(ProbeAction::Vote);
             }
         }
     }
 
-    fn connection(&mut self, slot: Slot) -> &mut Connection {
+    fn connection(&mut self, slot: ConnectionSlot) -> &mut ProbeConnection {
         &mut self.connections[slot as usize]
     }
 }
@@ -442,9 +450,9 @@ impl InstanceProbe {
 impl InstanceProbe {
     fn wake_at(&self, now: Instant) -> Instant {
         let main = match self.connections[self.main as usize] {
-            Connection::None => Some(self.connect_due()),
-            Connection::Awaited => None,
-            Connection::Open(_) => Some(self.info_at),
+            ProbeConnection::None => Some(self.connect_due()),
+            ProbeConnection::Awaited => None,
+            ProbeConnection::Open(_) => Some(self.info_at),
         };
         let second = self.wants_second(now).then_some(self.second_at);
         let moments = [Some(self.ping_at), main, second, self.detector.deadline(now)];
@@ -463,15 +471,15 @@ impl InstanceProbe {
         self.is_connected() && self.detector.wants_second_connection(now)
     }
 
-    fn info_due(&self, turn: &Turn<'_>) -> Instant {
+    fn info_due(&self, turn: &ProbeTurn<'_>) -> Instant {
         let period_ms = self.info_period_ms(turn.settings);
-        together(self.info_asked_at.plus(period_ms), period_ms, turn.now)
+        coalesce(self.info_asked_at.plus(period_ms), period_ms, turn.now)
     }
 }
 
-impl Turn<'_> {
-    fn log(&mut self, finding: Finding) {
-        self.actions.push(Action::Log(finding));
+impl ProbeTurn<'_> {
+    fn log(&mut self, finding: ProbeLogEntry) {
+        self.actions.push(ProbeAction::Log(finding));
     }
 }
 

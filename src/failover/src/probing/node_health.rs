@@ -1,18 +1,18 @@
 //! Tracks this node's own problems, which must not count against instances: stalls, and failures to
 //! open connections.
 
-use cfgserver_model::runtime_settings::{Period, RuntimeSettings};
-use cfgserver_model::{Age, Event, EventKind, Histogram, Instant};
+use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSettings};
+use cfgserver_model::{DurationMs, Event, EventKind, Histogram, Instant};
 
 use crate::detection::{Stall, StallDetector};
 
 /// How often [`NodeHealth::tick`] is called.
-pub const TICK_MS: Age = 50;
+pub const TICK_MS: DurationMs = 50;
 /// How long a stall is shown after it ended.
-const SHOWN_MS: Age = 2_000;
+const SHOWN_MS: DurationMs = 2_000;
 /// Minimum interval between log lines about local connection errors, which affect all instances at
 /// once.
-const OWN_WANT_EVERY_MS: Age = 10_000;
+const OWN_WANT_EVERY_MS: DurationMs = 10_000;
 
 /// This node's stalls, its TILT state, and the PING latency that it measures.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub struct NodeHealth {
 
 impl NodeHealth {
     /// Creates the state of a healthy node. A pause longer than `stall_ms` is a stall.
-    pub fn new(stall_ms: Age, now: Instant) -> Self {
+    pub fn new(stall_ms: DurationMs, now: Instant) -> Self {
         Self {
             stalls: StallDetector::new(TICK_MS, stall_ms, now),
             returned: 0,
@@ -41,14 +41,14 @@ impl NodeHealth {
     /// Records that the node is running. Returns the stalls since the last tick, and a `+tilt` or
     /// `-tilt` event if one is due.
     pub fn tick(&mut self, runtime_settings: &RuntimeSettings, now: Instant) -> (Vec<Stall>, Option<Event>) {
-        if let Some(stall_ms) = runtime_settings.changed_ms(Period::TiltTrigger) {
+        if let Some(stall_ms) = runtime_settings.changed_ms(DebugPeriod::TiltTrigger) {
             self.stalls.configure(stall_ms);
         }
         let mut returned = self.returned;
         let stalls = self.observe(&mut returned, now);
         self.returned = returned;
         let entered = self.stalled_since(now).is_some();
-        let event = (entered != self.tilted).then(|| Event::seen_here(None, EventKind::Tilt { entered }));
+        let event = (entered != self.tilted).then(|| Event::local(None, EventKind::Tilt { entered }));
         self.tilted = entered;
         (stalls, event)
     }
@@ -74,7 +74,7 @@ impl NodeHealth {
     }
 
     /// Records the round-trip time of a PING.
-    pub(super) fn answered_after(&mut self, ms: Age) {
+    pub(super) fn record_ping_latency(&mut self, ms: DurationMs) {
         self.latency.observe(ms);
     }
 
@@ -84,7 +84,7 @@ impl NodeHealth {
     }
 
     /// Records that this node cannot open a connection. Returns whether to log it.
-    pub(super) fn lacks_connections(&mut self, now: Instant) -> bool {
+    pub(super) fn on_local_error(&mut self, now: Instant) -> bool {
         let logs = self
             .own_want_logged_at
             .is_none_or(|at| now.since(at) >= OWN_WANT_EVERY_MS);
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn another_tilt_trigger_counts_from_the_next_tick_on() {
         let mut settings = RuntimeSettings::default();
-        settings.set(RuntimeSetting::Period(Period::TiltTrigger, 5_000));
+        settings.set(RuntimeSetting::Period(DebugPeriod::TiltTrigger, 5_000));
         let mut health = NodeHealth::new(500, Instant(10_000));
         assert_eq!(tilts(&mut health, &settings, 10_050), (0, None));
         assert_eq!(tilts(&mut health, &settings, 14_000), (0, None));
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn that_no_connection_can_be_opened_is_logged_now_and_then() {
         let mut health = NodeHealth::new(500, Instant(10_000));
-        let logged = [10_000, 10_001, 19_999, 20_000, 20_001].map(|now| health.lacks_connections(Instant(now)));
+        let logged = [10_000, 10_001, 19_999, 20_000, 20_001].map(|now| health.on_local_error(Instant(now)));
         assert_eq!(logged, [true, false, false, true, false]);
     }
 }

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Age, Group, GroupId, Instant, NodeId};
+use cfgserver_model::{Address, DurationMs, Group, GroupId, Instant, NodeId};
 use cfgserver_state::State;
 
-use super::Phase;
+use super::ProbePhase;
 use crate::detection::{ProbeLevels, Probing};
 
 /// Time per new probe over which their starts are spread.
-const START_EACH_MS: Age = 1;
+const START_EACH_MS: DurationMs = 1;
 /// Longest time over which starts are spread.
-const START_MAX_MS: Age = 1_000;
+const START_MAX_MS: DurationMs = 1_000;
 
 /// The state, leader and electorate that this node's probes currently reflect.
 #[derive(Debug)]
@@ -27,12 +27,12 @@ pub struct Roster {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RosterChange {
     /// Named members have moved, as pairs of old and new address; see
-    /// [`GroupContext::hand_over`](super::GroupContext::hand_over).
+    /// [`GroupContext::transfer_sightings`](super::GroupContext::transfer_sightings).
     Move(GroupId, Vec<(Address, Address)>),
     /// Stop probing an instance that has left its group.
     Stop(GroupId, Address),
     /// A group is new, or its record or probe levels have changed.
-    Follow(Arc<Group>, ProbeLevels),
+    Update(Arc<Group>, ProbeLevels),
     /// Start probing an instance at the given time.
     Start(GroupId, Address, Instant),
     /// Stop all probes of a removed group.
@@ -55,7 +55,7 @@ impl Roster {
     }
 
     /// Returns the changes that bring the probes in line with this state and leader.
-    pub fn follow(&mut self, state: Arc<State>, leader: Option<NodeId>, now: Instant) -> Vec<RosterChange> {
+    pub fn reconcile(&mut self, state: Arc<State>, leader: Option<NodeId>, now: Instant) -> Vec<RosterChange> {
         let new = Self {
             electorate: state.electorate().collect(),
             state,
@@ -79,9 +79,9 @@ impl Roster {
                 self.follow_group(group, &before, &mut changes, &mut starts);
             }
         }
-        let spread_ms = (starts.len() as Age * START_EACH_MS).min(START_MAX_MS);
+        let spread_ms = (starts.len() as DurationMs * START_EACH_MS).min(START_MAX_MS);
         changes.extend(starts.into_iter().map(|(group, address)| {
-            let at = now.plus(Phase::of(group, address).within(spread_ms));
+            let at = now.plus(ProbePhase::of(group, address).within(spread_ms));
             RosterChange::Start(group, address, at)
         }));
         changes
@@ -114,7 +114,7 @@ impl Roster {
         let gone = known.into_iter().flat_map(|known| known.addresses());
         let gone = gone.filter(|address| !group.has_address(**address));
         changes.extend(gone.map(|address| RosterChange::Stop(group.id, *address)));
-        changes.push(RosterChange::Follow(group.clone(), levels));
+        changes.push(RosterChange::Update(group.clone(), levels));
         let new = group.addresses().filter(|address| !watched(address));
         starts.extend(new.map(|address| (group.id, *address)));
     }
@@ -138,11 +138,11 @@ mod tests {
 
     /// The changes in short: what is done, and to which port or group.
     fn follow(roster: &mut Roster, state: &Arc<State>, leader: NodeId) -> Vec<String> {
-        let changes = roster.follow(state.clone(), Some(leader), NOW);
+        let changes = roster.reconcile(state.clone(), Some(leader), NOW);
         let shown = changes.into_iter().map(|change| match change {
             RosterChange::Move(_, moves) => format!("move {}", moves.len()),
             RosterChange::Stop(_, address) => format!("stop {}", address.port),
-            RosterChange::Follow(group, levels) => format!("follow {} {:?}", group.primary.port, levels.replicas),
+            RosterChange::Update(group, levels) => format!("follow {} {:?}", group.primary.port, levels.replicas),
             RosterChange::Start(_, address, _) => format!("start {}", address.port),
             RosterChange::Forget(group) => format!("forget {}", group.0),
         });
@@ -175,8 +175,8 @@ mod tests {
             follow(&mut roster, &state, 3).is_empty(),
             "neither of them is this node"
         );
-        let changes = roster.follow(state, None, NOW);
-        let watched = |change: &RosterChange| matches!(change, RosterChange::Follow(_, levels) if levels.replicas == ProbeLevel::Calm);
+        let changes = roster.reconcile(state, None, NOW);
+        let watched = |change: &RosterChange| matches!(change, RosterChange::Update(_, levels) if levels.replicas == ProbeLevel::Calm);
         assert_eq!(
             (changes.len(), changes.iter().all(watched)),
             (2, true),
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn the_starts_of_many_probes_are_spread() {
         let state = (1..=100).fold(Arc::default(), |state: Arc<State>, port| with_group(&state, port));
-        let changes = Roster::new(1, Probing::All).follow(state, None, NOW);
+        let changes = Roster::new(1, Probing::All).reconcile(state, None, NOW);
         let starts = changes.iter().filter_map(|change| match change {
             RosterChange::Start(_, _, at) => Some(at.since(NOW)),
             _ => None,

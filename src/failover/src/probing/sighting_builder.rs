@@ -6,15 +6,15 @@ use cfgserver_model::{
     Address, Event, EventKind, Group, InstanceInfo, InstanceRef, Instant, LinkState, Role, Sighting, Verdict,
 };
 
-use crate::detection::{Cause, FailureDetector, Seen, WriteRefusals};
+use crate::detection::{DownCause, FailureDetector, InfoChanges, WriteRefusalDetector};
 
 /// How much a new sighting differs from the last one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum SightingChange {
     /// Only timestamps and other details that need no planning changed.
     Ages,
     /// The verdict, INFO or connection state changed, so the leader has to plan the group again.
-    News,
+    Significant,
 }
 
 /// Accumulates probe results into a sighting, and tracks what has not been published yet.
@@ -24,15 +24,15 @@ pub(super) struct SightingBuilder {
     /// Whether there are unpublished changes.
     changed: bool,
     /// The significant fields as they were last published.
-    published: Option<News>,
+    published: Option<SignificantFields>,
     /// The last error of PING or of the connection, and why the last INFO cannot be used; empty when all is well.
     errors: (String, String),
-    write_refusals: WriteRefusals,
+    write_refusals: WriteRefusalDetector,
 }
 
 /// The fields of a sighting whose change triggers planning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct News {
+struct SignificantFields {
     verdict: Verdict,
     locked: bool,
     refused: bool,
@@ -55,7 +55,7 @@ impl SightingBuilder {
             changed: true,
             published: None,
             errors: Default::default(),
-            write_refusals: WriteRefusals::default(),
+            write_refusals: WriteRefusalDetector::default(),
         }
     }
 
@@ -63,10 +63,15 @@ impl SightingBuilder {
     /// already `known`.
     pub(super) fn inherit(&mut self, moved: Option<&Arc<Sighting>>, known: Option<&Arc<Sighting>>) {
         if let Some(former) = moved.filter(|moved| !known.is_some_and(|known| Arc::ptr_eq(known, moved))) {
-            (self.sighting.written, self.sighting.in_sync_at) = (former.written.clone(), former.in_sync_at);
+            (self.sighting.offset_history, self.sighting.in_sync_at) =
+                (former.offset_history.clone(), former.in_sync_at);
             if self.sighting.link == LinkState::Disconnected {
                 // That INFO is of the member which had the address before.
-                (self.sighting.facts, self.sighting.facts_at, self.sighting.info) = (None, None, None);
+                (
+                    self.sighting.last_info,
+                    self.sighting.last_info_at,
+                    self.sighting.raw_info,
+                ) = (None, None, None);
             }
             self.changed = true;
         }
@@ -145,80 +150,84 @@ impl SightingBuilder {
     }
 
     /// Records an INFO reply. `text` is the raw reply.
-    pub(super) fn informed(&mut self, facts: Arc<InstanceInfo>, text: &[u8], now: Instant) {
+    pub(super) fn on_info(&mut self, facts: Arc<InstanceInfo>, text: &[u8], now: Instant) {
         self.info_error("");
         if facts.role == Role::Replica {
-            self.write_refusals.forget();
-            self.sighting.refuses_writes.clear();
+            self.write_refusals.reset();
+            self.sighting.write_refusals.clear();
         } else if !text.is_empty() {
-            self.sighting.refuses_writes = self.write_refusals.informed(text, now);
+            self.sighting.write_refusals = self.write_refusals.on_info(text, now);
         }
-        if self.sighting.written.lacks(&facts, now) {
-            Arc::make_mut(&mut self.sighting.written).note(&facts, now);
+        if self.sighting.offset_history.needs_sample(&facts, now) {
+            Arc::make_mut(&mut self.sighting.offset_history).record(&facts, now);
         }
         let kept = &text[..text.len().min(Sighting::INFO_BYTES_MAX)];
-        self.sighting.info = Some(kept.into());
-        self.sighting.facts = Some(facts);
-        self.sighting.facts_at = Some(now);
+        self.sighting.raw_info = Some(kept.into());
+        self.sighting.last_info = Some(facts);
+        self.sighting.last_info_at = Some(now);
         self.changed = true;
     }
 
     pub(super) fn facts(&self) -> Option<&InstanceInfo> {
-        self.sighting.facts.as_deref()
+        self.sighting.last_info.as_deref()
     }
 
     /// Whether the instance is a master that rejects writes.
     pub(super) fn refuses_writes(&self) -> bool {
-        !self.sighting.refuses_writes.is_empty()
+        !self.sighting.write_refusals.is_empty()
     }
 
-    pub(super) fn linked(&mut self, link: LinkState, pending: u32, ping_sent_at: Option<Instant>) {
+    pub(super) fn set_link(&mut self, link: LinkState, pending: u32, ping_sent_at: Option<Instant>) {
         let sighting = &mut self.sighting;
         self.changed |= put(&mut sighting.link, link)
             | put(&mut sighting.pending, pending)
             | put(&mut sighting.ping_sent_at, ping_sent_at);
     }
 
-    pub(super) fn judged(&mut self, detector: &FailureDetector, now: Instant) {
+    pub(super) fn sync_with_detector(&mut self, detector: &FailureDetector, now: Instant) {
         let sighting = &mut self.sighting;
         let script_killed = sighting.script_killed && detector.verdict().is_down();
         let ok_reply_at = detector.ok_at().unwrap_or(sighting.watched_since);
-        if sighting.facts.as_ref().is_some_and(|facts| facts.is_receiving()) {
+        if sighting.last_info.as_ref().is_some_and(|facts| facts.is_streaming()) {
             sighting.in_sync_at = Some(ok_reply_at);
         }
         self.changed |= put(&mut sighting.verdict, detector.verdict())
             | put(&mut sighting.rebooting, detector.is_rebooting())
             | put(&mut sighting.script_killed, script_killed)
-            | put(&mut sighting.locked, detector.cause(now) == Some(Cause::Locked))
+            | put(&mut sighting.locked_out, detector.cause(now) == Some(DownCause::Locked))
             | put(&mut sighting.ok_reply_at, ok_reply_at)
             | put(&mut sighting.role_since, detector.role_since());
     }
 
-    fn news(&self) -> News {
-        News {
+    fn news(&self) -> SignificantFields {
+        SignificantFields {
             verdict: self.sighting.verdict,
-            locked: self.sighting.locked,
+            locked: self.sighting.locked_out,
             refused: self.sighting.refused,
             has_save_points: self.sighting.has_save_points,
             link: self.sighting.link,
-            facts_at: self.sighting.facts_at,
+            facts_at: self.sighting.last_info_at,
         }
     }
 
     /// Whether the verdict or the `locked` flag changed since the last publication.
     pub(super) fn has_new_verdict(&self) -> bool {
         let published = self.published.unwrap_or_default();
-        (published.verdict, published.locked) != (self.sighting.verdict, self.sighting.locked)
+        (published.verdict, published.locked) != (self.sighting.verdict, self.sighting.locked_out)
     }
 
     /// Returns the sighting if it has changed, and marks it as published.
-    pub(super) fn unpublished(&mut self) -> Option<(Sighting, Change)> {
+    pub(super) fn take_unpublished(&mut self) -> Option<(Sighting, SightingChange)> {
         if !std::mem::take(&mut self.changed) {
             return None;
         }
         let news = Some(self.news());
         let is_news = std::mem::replace(&mut self.published, news) != news;
-        let change = if is_news { Change::News } else { Change::Ages };
+        let change = if is_news {
+            SightingChange::Significant
+        } else {
+            SightingChange::Ages
+        };
         Some((self.sighting.clone(), change))
     }
 }
@@ -254,11 +263,11 @@ pub(super) fn verdict_event(group: &Group, address: Address, before: Verdict, af
         (true, false) => EventKind::NotDown(instance),
         _ => return None,
     };
-    Some(Event::seen_here(Some(group.id), kind))
+    Some(Event::local(Some(group.id), kind))
 }
 
 /// Returns the `+reboot`, `+role-change` and `-role-change` events for an INFO reply.
-pub(super) fn seen_events(group: &Group, address: Address, seen: Seen) -> impl Iterator<Item = Event> {
+pub(super) fn info_events(group: &Group, address: Address, seen: InfoChanges) -> impl Iterator<Item = Event> {
     let reboot = seen.rebooted.then(|| EventKind::Reboot(instance_ref(group, address)));
     let role = seen.new_role.map(|role| EventKind::RoleChange {
         instance: instance_ref(group, address),
@@ -267,5 +276,5 @@ pub(super) fn seen_events(group: &Group, address: Address, seen: Seen) -> impl I
     });
     let id = Some(group.id);
     let kinds = [reboot, role].into_iter().flatten();
-    kinds.map(move |kind| Event::seen_here(id, kind))
+    kinds.map(move |kind| Event::local(id, kind))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::{Address, Group, GroupName, Setting, Timestamp};
-use cfgserver_state::{Command, Entry, MemberFacts, State, apply};
+use cfgserver_state::{Command, Entry, ReplicatedMember, State, apply};
 
 /// An instance on one host, by its port.
 pub(super) fn address(port: usize) -> Address {
@@ -40,7 +40,7 @@ pub(super) fn with_member(state: &State, group: usize, port: usize) -> Arc<State
     let learn = Command::Learn {
         group: group.id,
         on: group.version,
-        members: BTreeMap::from([(address(port), MemberFacts::default())]),
+        members: BTreeMap::from([(address(port), ReplicatedMember::default())]),
     };
     after(state, learn)
 }

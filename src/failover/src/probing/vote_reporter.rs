@@ -6,16 +6,16 @@
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Address, Age, Group, GroupId, Instant, NodeId, Sighting, Times};
+use cfgserver_model::{Address, ClockReading, DurationMs, Group, GroupId, Instant, NodeId, Sighting};
 use cfgserver_state::State;
 
 use crate::detection::{Tally, Vote, VoteAck, VoteReport, Voter};
 use crate::planner::{self, PlannerInput};
 
 /// Longest time without a report: several fit into the time after which votes expire.
-const REFRESH_MS: Age = 100;
+const REFRESH_MS: DurationMs = 100;
 /// Timeout for the leader's reply to a report.
-pub const REPORT_LIMIT_MS: Age = 1_000;
+pub const REPORT_TIMEOUT_MS: DurationMs = 1_000;
 
 /// Reports the votes of one node.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ impl VoteReporter {
 
     /// Whether a vote that changes now is reported at once. Otherwise it goes with the next report.
     pub fn reports_changes(&self) -> bool {
-        self.led && !self.awaits_answer && !self.votes.is_whole()
+        self.led && !self.awaits_answer && !self.votes.needs_full_report()
     }
 
     /// Returns when to report even if nothing has changed; `None` without a leader, or while a
@@ -71,30 +71,30 @@ impl VoteReporter {
         changed: BTreeSet<GroupId>,
         state: &State,
         sightings: impl Fn(GroupId) -> S,
-        (times, now): (Times, Instant),
+        (times, now): (ClockReading, Instant),
     ) -> VoteReport {
         let again = std::mem::take(&mut self.seekers);
         for id in changed.union(&again).copied() {
             let vote = state.group(id).map(|group| {
                 let sightings = sightings(id);
                 let mut vote = Vote::cast(group, sightings.borrow().iter());
-                if planner::lacks_candidate(group) {
+                if planner::needs_candidate(group) {
                     self.seekers.insert(id);
                     vote.fit = Some(fit_replicas(group, state, sightings.borrow(), (times, now)));
                 }
                 vote
             });
-            self.votes.think(id, vote);
+            self.votes.set_vote(id, vote);
         }
         self.awaits_answer = true;
         self.due = now.plus(REFRESH_MS);
         self.votes.report()
     }
 
-    /// Handles the leader's reply, or its absence (`None`) after [`REPORT_LIMIT_MS`].
-    pub fn answered(&mut self, ack: Option<&VoteAck>, now: Instant) {
+    /// Handles the leader's reply, or its absence (`None`) after [`REPORT_TIMEOUT_MS`].
+    pub fn on_ack(&mut self, ack: Option<&VoteAck>, now: Instant) {
         self.awaits_answer = false;
-        if self.votes.answered(ack) {
+        if self.votes.on_ack(ack) {
             self.due = now;
         }
     }
@@ -104,17 +104,17 @@ fn fit_replicas(
     group: &Group,
     state: &State,
     sightings: &BTreeMap<Address, Sighting>,
-    (times, now): (Times, Instant),
+    (times, now): (ClockReading, Instant),
 ) -> BTreeSet<Address> {
     let scene = PlannerInput {
         group,
         sightings,
         tally: &Tally::default(),
-        elsewhere: state,
+        fleet: state,
         node: NodeId::default(),
         times,
     };
-    planner::fit_replicas(&scene, now)
+    planner::eligible_replicas(&scene, now)
 }
 
 #[cfg(test)]
@@ -126,7 +126,7 @@ mod tests {
     fn report(reporter: &mut VoteReporter, changed: &[GroupId], now: Instant) -> VoteReport {
         let nothing = |_| BTreeMap::<Address, Sighting>::new();
         let changed = changed.iter().copied().collect();
-        reporter.report(changed, &State::default(), nothing, (Times::default(), now))
+        reporter.report(changed, &State::default(), nothing, (ClockReading::default(), now))
     }
 
     #[test]
@@ -149,7 +149,7 @@ mod tests {
             (None, false),
             "one at a time"
         );
-        reporter.answered(Some(&VoteAck::Taken), NOW.plus(20));
+        reporter.on_ack(Some(&VoteAck::Taken), NOW.plus(20));
         assert_eq!(
             reporter.due(),
             Some(NOW.plus(REFRESH_MS)),
@@ -164,12 +164,12 @@ mod tests {
         let mut reporter = VoteReporter::new(7);
         reporter.leadership_changed(true, NOW);
         report(&mut reporter, &[], NOW);
-        reporter.answered(Some(&VoteAck::Taken), NOW);
+        reporter.on_ack(Some(&VoteAck::Taken), NOW);
         report(&mut reporter, &[], NOW.plus(100));
-        reporter.answered(Some(&VoteAck::WantWhole), NOW.plus(110));
+        reporter.on_ack(Some(&VoteAck::WantWhole), NOW.plus(110));
         assert_eq!(reporter.due(), Some(NOW.plus(110)));
         assert!(report(&mut reporter, &[], NOW.plus(110)).whole);
-        reporter.answered(None, NOW.plus(120));
+        reporter.on_ack(None, NOW.plus(120));
         assert_eq!(
             (reporter.due(), reporter.reports_changes()),
             (Some(NOW.plus(210)), false)
@@ -181,7 +181,7 @@ mod tests {
         let mut reporter = VoteReporter::new(7);
         reporter.leadership_changed(true, NOW);
         report(&mut reporter, &[], NOW);
-        reporter.answered(Some(&VoteAck::Taken), NOW);
+        reporter.on_ack(Some(&VoteAck::Taken), NOW);
         report(&mut reporter, &[], NOW.plus(100));
         reporter.leadership_changed(true, NOW.plus(101));
         assert_eq!(reporter.due(), Some(NOW.plus(101)));

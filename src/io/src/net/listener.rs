@@ -8,18 +8,18 @@ use super::{Stream, TlsPolicy, socket};
 use crate::tls::{Tls, TlsCheck};
 
 /// A socket that is bound but not yet listening. Connections to it are refused immediately.
-pub struct Bound(socket::Bound);
+pub struct BoundSocket(socket::Bound);
 
 /// Binds `address`, even while old connections of it are in TIME_WAIT.
-pub fn bind(address: SocketAddr) -> io::Result<Bound> {
-    socket::bind(address).map(Bound)
+pub fn bind(address: SocketAddr) -> io::Result<BoundSocket> {
+    socket::bind(address).map(BoundSocket)
 }
 
 pub fn listen(address: SocketAddr) -> io::Result<Listener> {
     bind(address)?.listen()
 }
 
-impl Bound {
+impl BoundSocket {
     pub fn listen(self) -> io::Result<Listener> {
         let socket = self.0.listen()?;
         Ok(Listener {
@@ -49,7 +49,7 @@ impl Listener {
     /// Also accepts clients that lack the required TLS or client certificate. The server must then
     /// reject their requests, except those that need neither.
     #[must_use]
-    pub fn checking_each_request(self) -> Self {
+    pub fn with_per_request_tls_check(self) -> Self {
         Self {
             check: TlsCheck::EachRequest,
             ..self

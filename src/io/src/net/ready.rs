@@ -16,7 +16,7 @@ thread_local! {
 
 /// Whether a connect failed because this machine or process ran out of file descriptors, memory or
 /// local ports. Nothing was sent in that case, so the error must not count against the peer.
-pub fn is_local_shortage(error: &io::Error) -> bool {
+pub fn is_resource_exhaustion(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let shortages = [
         Errno::MFILE,
@@ -37,7 +37,7 @@ pub(super) fn is_temporary(error: &io::Error) -> bool {
 impl Stream {
     /// Appends available bytes to `input` without blocking. Returns the byte count: `None` if no
     /// data is available, 0 at EOF.
-    pub fn take_arrived(&self, input: &mut BytesMut) -> io::Result<Option<usize>> {
+    pub fn try_receive(&self, input: &mut BytesMut) -> io::Result<Option<usize>> {
         CHUNK.with_borrow_mut(|chunk| match self.try_read(chunk.as_mut_slice()) {
             Ok(count) => {
                 input.extend_from_slice(&chunk[..count]);
@@ -51,7 +51,7 @@ impl Stream {
     /// Waits for data and appends it to `input`. Returns the byte count, 0 at EOF.
     pub async fn receive(&self, input: &mut BytesMut) -> io::Result<usize> {
         loop {
-            match self.take_arrived(input)? {
+            match self.try_receive(input)? {
                 Some(count) => return Ok(count),
                 None => self.readable().await?,
             }
@@ -59,7 +59,7 @@ impl Stream {
     }
 
     /// Sends as much of `output` as possible without blocking. Returns the number of bytes sent.
-    pub fn send_ready(&self, output: &mut impl Buf) -> io::Result<usize> {
+    pub fn try_send(&self, output: &mut impl Buf) -> io::Result<usize> {
         let before = output.remaining();
         while output.has_remaining() {
             match self.try_write(output.chunk()) {

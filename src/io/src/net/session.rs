@@ -13,7 +13,7 @@ use rustls::Connection;
 use super::ready::is_temporary;
 use super::socket::{self, TcpStream};
 use crate::lock;
-use crate::tls::TlsFault;
+use crate::tls::TlsError;
 
 #[derive(Debug)]
 pub(super) struct Session(Mutex<State>);
@@ -151,7 +151,7 @@ impl State {
         let processed = self.connection.process_new_packets();
         // An alert tells the other side what was wrong.
         let sent = self.send(socket);
-        processed.map_err(TlsFault::from)?;
+        processed.map_err(TlsError::from)?;
         sent.map(|_| ())
     }
 

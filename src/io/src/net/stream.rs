@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::ready::is_temporary;
 use super::session::Session;
 use super::socket::{self, TcpStream};
-use crate::tls::{TlsCheck, TlsClient, TlsFault};
+use crate::tls::{TlsCheck, TlsClient, TlsError};
 
 /// The first byte of every TLS connection. No request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -27,19 +27,19 @@ const READ_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug)]
 pub struct Stream {
     socket: TcpStream,
-    security: Security,
+    security: StreamSecurity,
 }
 
 /// A connection that was detached from its runtime, to be attached to another one.
 #[derive(Debug)]
 pub struct DetachedStream {
     socket: socket::DetachedStream,
-    security: Security,
+    security: StreamSecurity,
 }
 
 /// The TLS state of a connection.
 #[derive(Debug)]
-struct Security {
+struct StreamSecurity {
     /// The TLS session, or `None` for plaintext. Unset until the client's first byte shows which it
     /// is.
     session: OnceLock<Option<Box<Session>>>,
@@ -65,7 +65,7 @@ pub enum TlsPolicy {
 /// A listener requirement that a client does not meet: using TLS, or presenting a client
 /// certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unmet {
+pub enum UnmetTlsRequirement {
     Tls,
     Certificate,
 }
@@ -73,11 +73,11 @@ pub enum Unmet {
 /// Connects to `host:port` with timeout `limit`, and sets the socket options.
 pub async fn connect(host_port: &str, limit: Duration) -> io::Result<Stream> {
     let socket = socket::connect(host_port, limit).await?;
-    Ok(Stream::new(socket, Security::plain()))
+    Ok(Stream::new(socket, StreamSecurity::plain()))
 }
 
 /// Like [`connect`], but uses TLS if `tls` is given. The timeout includes the handshake.
-pub async fn connect_by(tls: Option<&TlsClient>, host_port: &str, limit: Duration) -> io::Result<Stream> {
+pub async fn connect_with_tls(tls: Option<&TlsClient>, host_port: &str, limit: Duration) -> io::Result<Stream> {
     if host_port.parse().is_ok_and(Address::is_placeholder) {
         // Another instance has taken the address of the member, so its process is gone, as behind a closed port.
         return Err(io::ErrorKind::ConnectionRefused.into());
@@ -94,10 +94,10 @@ pub async fn connect_by(tls: Option<&TlsClient>, host_port: &str, limit: Duratio
     };
     let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timed out");
     let socket = tokio::time::timeout(limit, connecting).await.map_err(timed_out)??;
-    Ok(Stream::new(socket, Security::by(session)))
+    Ok(Stream::new(socket, StreamSecurity::by(session)))
 }
 
-impl Security {
+impl StreamSecurity {
     fn plain() -> Self {
         Self {
             session: OnceLock::from(None),
@@ -114,14 +114,14 @@ impl Security {
 }
 
 impl Stream {
-    fn new(socket: TcpStream, security: Security) -> Self {
+    fn new(socket: TcpStream, security: StreamSecurity) -> Self {
         Self { socket, security }
     }
 
     pub(super) fn accepted(socket: TcpStream, offer: Option<TlsOffer>) -> Self {
         let security = match offer {
-            None => Security::plain(),
-            offer => Security {
+            None => StreamSecurity::plain(),
+            offer => StreamSecurity {
                 session: OnceLock::new(),
                 offer,
             },
@@ -162,15 +162,15 @@ impl Stream {
 
     /// Returns the listener's TLS requirement that this client does not meet, if any. Known once a
     /// request has been read. Only a listener that
-    /// [checks each request](super::Listener::checking_each_request) lets such a client get this
+    /// [checks each request](super::Listener::with_per_request_tls_check) lets such a client get this
     /// far.
-    pub fn unmet(&self) -> Option<Unmet> {
+    pub fn unmet_tls_requirement(&self) -> Option<UnmetTlsRequirement> {
         let offer = self.security.offer.as_ref()?;
         match self.security.session.get()? {
-            None => (offer.policy == TlsPolicy::Required).then_some(Unmet::Tls),
+            None => (offer.policy == TlsPolicy::Required).then_some(UnmetTlsRequirement::Tls),
             Some(session) => {
                 let lacks_certificate = offer.demands_certificate && !session.has_certificate();
-                lacks_certificate.then_some(Unmet::Certificate)
+                lacks_certificate.then_some(UnmetTlsRequirement::Certificate)
             }
         }
     }
@@ -223,7 +223,7 @@ impl Stream {
         match (chunk[..count].first(), offer.policy, offer.check) {
             (None, ..) => Ok(0),
             (Some(&TLS_HANDSHAKE), ..) => {
-                let connection = ServerConnection::new(offer.config.clone()).map_err(TlsFault::from)?;
+                let connection = ServerConnection::new(offer.config.clone()).map_err(TlsError::from)?;
                 let session = Session::new(connection);
                 session.take(&self.socket, &chunk[..count])?;
                 _ = self.security.session.set(Some(Box::new(session)));
@@ -233,7 +233,7 @@ impl Stream {
                 _ = self.security.session.set(None);
                 Ok(count)
             }
-            (_, TlsPolicy::Required, TlsCheck::Handshake) => Err(TlsFault::not_tls().into()),
+            (_, TlsPolicy::Required, TlsCheck::Handshake) => Err(TlsError::not_tls().into()),
         }
     }
 
@@ -248,7 +248,7 @@ impl Stream {
 
     /// Shuts down the write half. Reading is still possible, and is necessary while
     /// [`Stream::has_unsent`] is true.
-    pub fn finish(&self) -> io::Result<()> {
+    pub fn shutdown_write(&self) -> io::Result<()> {
         match self.session() {
             None => socket::finish(&self.socket),
             Some(session) => session.finish(&self.socket),
@@ -256,12 +256,12 @@ impl Stream {
     }
 
     /// Makes dropping the connection send a TCP reset instead of closing gracefully.
-    pub fn reset(&self) -> io::Result<()> {
+    pub fn reset_on_drop(&self) -> io::Result<()> {
         socket::reset(&self.socket)
     }
 
     /// Sets `TCP_USER_TIMEOUT`: the connection fails if sent data stays unacknowledged for `limit`.
-    pub fn limit_unreceived(&self, limit: Duration) -> io::Result<()> {
+    pub fn set_user_timeout(&self, limit: Duration) -> io::Result<()> {
         socket::limit_unreceived(&self.socket, limit)
     }
 
@@ -322,7 +322,7 @@ impl AsyncWrite for &Stream {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.finish()?;
+        self.shutdown_write()?;
         self.poll_flush(context)
     }
 }

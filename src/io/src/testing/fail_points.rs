@@ -6,7 +6,7 @@
 //!
 //! In every build, `SENTINEL SIMULATE-FAILURE` can make a node exit at two of these points.
 
-use cfgserver_model::runtime_settings::Simulated;
+use cfgserver_model::runtime_settings::SimulatedFailures;
 
 /// Exit code of a process that simulates a failure, the same as Sentinel's.
 const SIMULATED_STATUS: i32 = 99;
@@ -92,7 +92,7 @@ impl FailPoint {
 }
 
 /// Exits the process if `SENTINEL SIMULATE-FAILURE` is set for this point.
-pub fn simulated(point: FailPoint, wanted: Simulated) {
+pub fn exit_if_simulated(point: FailPoint, wanted: SimulatedFailures) {
     let ends = match point {
         FailPoint::AfterOpen => wanted.after_election,
         FailPoint::AfterPromote => wanted.after_promotion,

@@ -73,8 +73,8 @@ impl Host {
     }
 
     /// Runs `task` and all tasks that it spawns on this machine.
-    pub fn run<F: Future>(&self, task: F) -> Placed<F> {
-        Placed {
+    pub fn run<F: Future>(&self, task: F) -> HostFuture<F> {
+        HostFuture {
             host: Some(self.clone()),
             task: Box::pin(task),
         }
@@ -86,7 +86,7 @@ impl Host {
     }
 
     /// Resumes a suspended process, like SIGCONT.
-    pub fn go_on(&self) {
+    pub fn resume(&self) {
         let waiting = {
             let mut state = self.state();
             state.stopped = false;
@@ -110,7 +110,7 @@ impl Host {
     }
 
     /// Returns the next random number (SplitMix64).
-    pub fn draw(&self) -> u64 {
+    pub fn next_random(&self) -> u64 {
         let mut state = self.state();
         state.random = state.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = state.random;
@@ -125,8 +125,8 @@ impl Host {
 }
 
 /// Binds `task` to the machine of the calling task.
-pub fn place<F: Future>(task: F) -> Placed<F> {
-    Placed {
+pub fn on_current_host<F: Future>(task: F) -> HostFuture<F> {
+    HostFuture {
         host: Host::current(),
         task: Box::pin(task),
     }
@@ -134,12 +134,12 @@ pub fn place<F: Future>(task: F) -> Placed<F> {
 
 /// A future bound to a simulated machine. It makes no progress while that machine's process is
 /// suspended.
-pub struct Placed<F> {
+pub struct HostFuture<F> {
     host: Option<Host>,
     task: Pin<Box<F>>,
 }
 
-impl<F: Future> Future for Placed<F> {
+impl<F: Future> Future for HostFuture<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
@@ -150,15 +150,15 @@ impl<F: Future> Future for Placed<F> {
                 return Poll::Pending;
             }
         }
-        let _on = On(CURRENT.replace(self.host.clone()));
+        let _on = CurrentHostGuard(CURRENT.replace(self.host.clone()));
         self.task.as_mut().poll(context)
     }
 }
 
 /// Restores the previous current machine when it is dropped, also after a panic.
-struct On(Option<Host>);
+struct CurrentHostGuard(Option<Host>);
 
-impl Drop for On {
+impl Drop for CurrentHostGuard {
     fn drop(&mut self) {
         CURRENT.set(self.0.take());
     }

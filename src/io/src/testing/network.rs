@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use socket::Socket;
-pub use socket::{forget, orphan};
+pub use socket::{break_connections, orphan_connections};
 use tokio::io::ReadBuf;
 use tokio::sync::mpsc;
 

@@ -15,11 +15,11 @@ use std::task::{Context, Poll, Waker};
 
 /// One direction of a network link, as (source, destination). Each direction can be partitioned
 /// separately.
-pub type Way = (IpAddr, IpAddr);
+pub type LinkDirection = (IpAddr, IpAddr);
 
 #[derive(Default)]
 struct NetworkFaults {
-    cuts: BTreeSet<Way>,
+    cuts: BTreeSet<LinkDirection>,
     refusing: BTreeSet<IpAddr>,
     dying: Option<IpAddr>,
     waiting: Vec<Waker>,
@@ -39,12 +39,12 @@ pub fn clear() {
 }
 
 /// Partitions this direction: its bytes are delayed until it heals.
-pub fn cut(way: Way) {
+pub fn partition(way: LinkDirection) {
     change(|faults| _ = faults.cuts.insert(way));
 }
 
 /// Heals a partition and delivers the delayed bytes.
-pub fn mend(way: Way) {
+pub fn heal(way: LinkDirection) {
     change(|faults| _ = faults.cuts.remove(&way));
 }
 
@@ -61,7 +61,7 @@ pub fn refuse(machine: IpAddr, refuses: bool) {
 
 /// Marks the machine whose process is being killed, so that its connections are closed in the order
 /// in which they were opened. tokio would drop the tasks in an order that differs between runs.
-pub fn dies(machine: Option<IpAddr>) {
+pub fn set_dying(machine: Option<IpAddr>) {
     change(|faults| faults.dying = machine);
 }
 
@@ -70,12 +70,12 @@ pub(crate) fn is_dying(machine: IpAddr) -> bool {
 }
 
 /// Whether bytes are delivered in this direction.
-pub fn is_open(way: Way) -> bool {
+pub fn is_open(way: LinkDirection) -> bool {
     FAULTS.with_borrow(|faults| !faults.cuts.contains(&way))
 }
 
 /// Returns all directions that are currently partitioned.
-pub fn cuts() -> Vec<Way> {
+pub fn partitions() -> Vec<LinkDirection> {
     FAULTS.with_borrow(|faults| faults.cuts.iter().copied().collect())
 }
 
@@ -84,11 +84,11 @@ pub fn refuses(machine: IpAddr) -> bool {
 }
 
 /// Resolves when bytes are delivered in this direction.
-pub(crate) async fn open(way: Way) {
+pub(crate) async fn open(way: LinkDirection) {
     poll_fn(|context| poll_open(way, context)).await;
 }
 
-pub(crate) fn poll_open(way: Way, context: &mut Context<'_>) -> Poll<()> {
+pub(crate) fn poll_open(way: LinkDirection, context: &mut Context<'_>) -> Poll<()> {
     if is_open(way) {
         return Poll::Ready(());
     }

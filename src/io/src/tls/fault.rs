@@ -2,19 +2,19 @@
 
 use std::io;
 
-use TlsFaultKind::{Missing, Other, Refused, Untrusted};
+use TlsErrorKind::{Missing, Other, Refused, Untrusted};
 use rustls::{AlertDescription, CertificateError, Error};
 
 /// A TLS connection failure, with a category and a readable message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
-pub struct TlsFault {
-    pub kind: TlsFaultKind,
+pub struct TlsError {
+    pub kind: TlsErrorKind,
     text: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TlsFaultKind {
+pub enum TlsErrorKind {
     /// A required local file is not configured.
     Missing,
     /// The peer rejected our certificate.
@@ -26,8 +26,8 @@ pub enum TlsFaultKind {
     Other,
 }
 
-impl TlsFault {
-    fn new(kind: TlsFaultKind, text: impl Into<String>) -> Self {
+impl TlsError {
+    fn new(kind: TlsErrorKind, text: impl Into<String>) -> Self {
         Self {
             kind,
             text: text.into(),
@@ -47,18 +47,18 @@ impl TlsFault {
     }
 
     /// Returns the TLS error wrapped in `error`, if any.
-    pub fn of(error: &io::Error) -> Option<&Self> {
+    pub fn from_io_error(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
     }
 }
 
-impl From<TlsFault> for io::Error {
-    fn from(fault: TlsFault) -> Self {
+impl From<TlsError> for io::Error {
+    fn from(fault: TlsError) -> Self {
         Self::new(io::ErrorKind::InvalidData, fault)
     }
 }
 
-impl From<Error> for TlsFault {
+impl From<Error> for TlsError {
     fn from(error: Error) -> Self {
         match &error {
             Error::AlertReceived(alert) => of_alert(*alert),
@@ -78,7 +78,7 @@ impl From<Error> for TlsFault {
 }
 
 /// Describes the alert with which the peer aborted the handshake.
-fn of_alert(alert: AlertDescription) -> TlsFault {
+fn of_alert(alert: AlertDescription) -> TlsError {
     let (kind, text) = match alert {
         AlertDescription::UnknownCA => (Refused, "the other side does not know the CA of this certificate"),
         AlertDescription::CertificateExpired => (Refused, "the other side refuses this certificate: it has expired"),
@@ -96,16 +96,16 @@ fn of_alert(alert: AlertDescription) -> TlsFault {
         | AlertDescription::CertificateUnknown
         | AlertDescription::AccessDenied
         | AlertDescription::DecryptError => {
-            return TlsFault::new(Refused, format!("the other side refuses this certificate ({alert:?})"));
+            return TlsError::new(Refused, format!("the other side refuses this certificate ({alert:?})"));
         }
         AlertDescription::ProtocolVersion => (Other, "the other side speaks neither TLS 1.2 nor TLS 1.3"),
-        _ => return TlsFault::new(Other, format!("the other side ended the connection ({alert:?})")),
+        _ => return TlsError::new(Other, format!("the other side ended the connection ({alert:?})")),
     };
-    TlsFault::new(kind, text)
+    TlsError::new(kind, text)
 }
 
 /// Describes a certificate error. The text completes a sentence whose subject is the certificate.
-pub(super) fn of_certificate(fault: &CertificateError) -> (TlsFaultKind, String) {
+pub(super) fn of_certificate(fault: &CertificateError) -> (TlsErrorKind, String) {
     let (kind, text) = match fault {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => (Other, "has expired"),
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {

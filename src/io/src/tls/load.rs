@@ -16,7 +16,7 @@ use x509_cert::der::Decode;
 
 use super::fault::of_certificate;
 use super::files::TlsFile;
-use super::verify::OfAnyName;
+use super::verify::AnyNameVerifier;
 use super::{AuthClients, CertificateFiles, TlsFileError, TlsFiles};
 use crate::clock;
 
@@ -27,26 +27,26 @@ use crate::clock;
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(ring::default_provider()));
 
 /// The rustls configurations built from one version of the files.
-pub(super) struct Loaded {
+pub(super) struct TlsConfigs {
     /// Configuration for accepted connections, if there is a server certificate.
     pub(super) server: Option<Arc<ServerConfig>>,
     /// Like `server`, but the client certificate is optional in the handshake, because each request
     /// is checked instead.
     pub(super) server_of_probes: Option<Arc<ServerConfig>>,
     /// Configurations for outgoing connections, if a CA is configured.
-    pub(super) client: Option<Clients>,
+    pub(super) client: Option<TlsClientConfigs>,
     pub(super) expiry: CertificateExpiry,
 }
 
 /// Client configurations with and without server name verification.
-pub(super) struct Clients {
+pub(super) struct TlsClientConfigs {
     /// Verifies the server name.
     pub(super) of_one_name: Arc<ClientConfig>,
     /// Accepts any server name.
     pub(super) of_any_name: Arc<ClientConfig>,
 }
 
-impl Loaded {
+impl TlsConfigs {
     pub(super) fn read(files: &TlsFiles) -> Result<Self, TlsFileError> {
         let server = own(files.server.as_ref(), ["tls-cert-file", "tls-key-file"])?;
         let client = own(files.client.as_ref(), ["tls-client-cert-file", "tls-client-key-file"])?;
@@ -146,7 +146,7 @@ fn accepts(
     ))
 }
 
-fn clients(roots: Arc<RootCertStore>, own: Option<Arc<CertifiedKey>>) -> Result<Clients, String> {
+fn clients(roots: Arc<RootCertStore>, own: Option<Arc<CertifiedKey>>) -> Result<TlsClientConfigs, String> {
     let verifier = WebPkiServerVerifier::builder_with_provider(roots, PROVIDER.clone());
     let verifier = verifier.build().map_err(text)?;
     let client = |verifier: Arc<dyn ServerCertVerifier>| -> Result<Arc<ClientConfig>, String> {
@@ -158,9 +158,9 @@ fn clients(roots: Arc<RootCertStore>, own: Option<Arc<CertifiedKey>>) -> Result<
             None => config.with_no_client_auth(),
         }))
     };
-    Ok(Clients {
+    Ok(TlsClientConfigs {
         of_one_name: client(verifier.clone())?,
-        of_any_name: client(Arc::new(OfAnyName(verifier)))?,
+        of_any_name: client(Arc::new(AnyNameVerifier(verifier)))?,
     })
 }
 

@@ -5,30 +5,30 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use cfgserver_model::{Age, DAY_MS, Timestamp};
+use cfgserver_model::{DAY_MS, DurationMs, Timestamp};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::load::Loaded;
+use super::load::TlsConfigs;
 use super::{Tls, TlsFiles};
 use crate::clock::{self, Clock};
 use crate::lock;
 
 /// Interval at which the files are checked for changes.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// How long before a certificate expires the warnings start.
-const WARN_BEFORE_MS: Age = 30 * DAY_MS;
+const WARN_BEFORE_MS: DurationMs = 30 * DAY_MS;
 
 /// File metadata used to detect changes: device, inode, size and modification time.
-pub(super) type Stamp = (u64, u64, u64, i64, i64);
+pub(super) type FileStamp = (u64, u64, u64, i64, i64);
 
-pub(super) fn stamps(files: &TlsFiles) -> Vec<Option<Stamp>> {
+pub(super) fn stamps(files: &TlsFiles) -> Vec<Option<FileStamp>> {
     let own = files.server.iter().chain(&files.client);
     let own = own.flat_map(|own| [own.certificate.as_path(), own.key.as_path()]);
     own.chain(files.ca.as_deref()).map(stamp).collect()
 }
 
-fn stamp(path: &Path) -> Option<Stamp> {
+fn stamp(path: &Path) -> Option<FileStamp> {
     let facts = fs::metadata(path).ok()?;
     Some((
         facts.dev(),
@@ -41,7 +41,7 @@ fn stamp(path: &Path) -> Option<Stamp> {
 
 impl Tls {
     /// Reloads changed files and warns about expiring certificates, until `stop` is cancelled.
-    pub async fn follow(self, clock: Clock, stop: CancellationToken) {
+    pub async fn watch_files(self, clock: Clock, stop: CancellationToken) {
         let mut warned: Option<Timestamp> = None;
         loop {
             self.reload();
@@ -52,7 +52,7 @@ impl Tls {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }
@@ -66,7 +66,7 @@ impl Tls {
         if std::mem::replace(&mut *lock(&shared.stamps), now.clone()) == now {
             return false;
         }
-        match Loaded::read(&shared.files) {
+        match TlsConfigs::read(&shared.files) {
             Ok(loaded) => {
                 shared.loaded.store(Some(loaded.into()));
                 info!(target: "cfgserver::tls", "certificates read again, new connections use them");

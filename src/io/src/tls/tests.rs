@@ -12,7 +12,7 @@ use cfgserver_test_support::certificates::{Authority, write_key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
-use crate::net::{self, Listener, Stream, TlsPolicy, Unmet};
+use crate::net::{self, Listener, Stream, TlsPolicy, UnmetTlsRequirement};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -132,7 +132,7 @@ async fn connected_by(
     let listener = change(listener.with_tls(server, TlsPolicy::Accepted));
     let address = listener.local_addr().unwrap().to_string();
     let connecting = async {
-        let mut stream = net::connect_by(Some(client), &address, LIMIT).await?;
+        let mut stream = net::connect_with_tls(Some(client), &address, LIMIT).await?;
         stream.write_all(b"a").await?;
         stream.read_u8().await?;
         Ok::<_, std::io::Error>(stream)
@@ -155,25 +155,25 @@ async fn certificates_are_verified_against_the_ca_and_the_name() {
     for name in ["", "server.test", "127.0.0.1"] {
         connected(&server, &TlsClient::new(client.clone(), name)).await.unwrap();
     }
-    let fault = |error: std::io::Error| TlsFault::of(&error).expect("a fault of TLS").clone();
+    let fault = |error: std::io::Error| TlsError::from_io_error(&error).expect("a fault of TLS").clone();
     let other_name = TlsClient::new(client.clone(), "other.test");
     let error = fault(connected(&server, &other_name).await.unwrap_err());
-    assert_eq!(error.kind, TlsFaultKind::Untrusted, "{error}");
+    assert_eq!(error.kind, TlsErrorKind::Untrusted, "{error}");
     assert!(error.to_string().contains("server.test"), "{error}");
     let own_ca = TlsFiles {
         ca: Some(stranger.ca()),
         ..files(&authority, "client")
     };
     let error = connected(&server, &TlsClient::new(Tls::load(own_ca).unwrap(), "")).await;
-    assert_eq!(fault(error.unwrap_err()).kind, TlsFaultKind::Untrusted);
+    assert_eq!(fault(error.unwrap_err()).kind, TlsErrorKind::Untrusted);
     let unknown = TlsFiles {
         ca: Some(authority.ca()),
         ..files(&stranger, "client")
     };
     let error = connected(&server, &TlsClient::new(Tls::load(unknown).unwrap(), "")).await;
-    assert_eq!(fault(error.unwrap_err()).kind, TlsFaultKind::Refused);
-    let nowhere = net::connect_by(Some(&TlsClient::new(Tls::default(), "")), "127.0.0.1:1", LIMIT).await;
-    assert_eq!(fault(nowhere.unwrap_err()).kind, TlsFaultKind::Missing);
+    assert_eq!(fault(error.unwrap_err()).kind, TlsErrorKind::Refused);
+    let nowhere = net::connect_with_tls(Some(&TlsClient::new(Tls::default(), "")), "127.0.0.1:1", LIMIT).await;
+    assert_eq!(fault(nowhere.unwrap_err()).kind, TlsErrorKind::Missing);
 }
 
 #[tokio::test]
@@ -194,13 +194,13 @@ async fn a_listener_can_leave_the_check_of_certificates_to_each_request() {
     };
     let (without, with) = (client(None), client(files(&authority, "client").server));
     let unmet = async |auth_clients, client: &TlsClient| {
-        let (_, accepted) = connected_by(&server(auth_clients), client, Listener::checking_each_request).await?;
-        std::io::Result::Ok(accepted.unmet())
+        let (_, accepted) = connected_by(&server(auth_clients), client, Listener::with_per_request_tls_check).await?;
+        std::io::Result::Ok(accepted.unmet_tls_requirement())
     };
     assert!(connected(&server(AuthClients::Yes), &without).await.is_err());
     assert_eq!(
         unmet(AuthClients::Yes, &without).await.unwrap(),
-        Some(Unmet::Certificate)
+        Some(UnmetTlsRequirement::Certificate)
     );
     assert_eq!(unmet(AuthClients::Yes, &with).await.unwrap(), None);
     let wrong = client(files(&stranger, "client").server);
@@ -220,10 +220,13 @@ async fn a_listener_can_leave_the_check_of_certificates_to_each_request() {
         stream.write_all(b"a").await?;
         let (mut accepted, _) = listener.accept().await?;
         accepted.read_u8().await?;
-        std::io::Result::Ok(accepted.unmet())
+        std::io::Result::Ok(accepted.unmet_tls_requirement())
     };
     assert!(plain(|listener| listener).await.is_err());
-    assert_eq!(plain(Listener::checking_each_request).await.unwrap(), Some(Unmet::Tls));
+    assert_eq!(
+        plain(Listener::with_per_request_tls_check).await.unwrap(),
+        Some(UnmetTlsRequirement::Tls)
+    );
 }
 
 /// More than the sockets hold in both directions, read late: nothing is lost, and nobody waits for ever.

@@ -10,9 +10,9 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 /// Accepts any server certificate signed by a trusted CA, without verifying its name, as Redis and
 /// Sentinel do.
 #[derive(Debug)]
-pub(super) struct OfAnyName(pub(super) Arc<WebPkiServerVerifier>);
+pub(super) struct AnyNameVerifier(pub(super) Arc<WebPkiServerVerifier>);
 
-impl ServerCertVerifier for OfAnyName {
+impl ServerCertVerifier for AnyNameVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

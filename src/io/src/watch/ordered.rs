@@ -19,12 +19,12 @@ pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
 
 /// Wakers of the receivers that are waiting for a change, keyed by receiver number.
 #[derive(Debug, Default)]
-struct Waiting {
+struct ReceiverWakers {
     next: u64,
     wakers: BTreeMap<u64, Waker>,
 }
 
-type WaitQueue = Arc<Mutex<Waiting>>;
+type WaitQueue = Arc<Mutex<ReceiverWakers>>;
 
 fn wake(waiting: &WaitQueue) {
     let wakers = std::mem::take(&mut lock(waiting).wakers);

@@ -9,33 +9,33 @@ use std::time::Duration;
 
 use cfgserver_io::lock;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, Age, HostPort, Role};
-use cfgserver_redis::{Link, LinkError, Target, request};
+use cfgserver_model::{Address, DurationMs, HostPort, Role};
+use cfgserver_redis::{InstanceTarget, Link, LinkError, request};
 use futures_util::{StreamExt, stream};
 
 use super::Keeper;
-use super::copy::facts_of;
-use super::kept::Kept;
-use super::server::Replica;
+use super::copy::connect_and_info;
+use super::kept::HostedGroup;
+use super::server::ReplicaHandshake;
 
 /// Minimum interval between two full resyncs of the same replica.
-const COPY_AGAIN_MS: Age = 30_000;
+const FULL_RESYNC_INTERVAL_MS: DurationMs = 30_000;
 /// How long an RDB version mismatch is remembered. After that, the instance may have been replaced
 /// by an older release.
-const UNLOADABLE_MS: Age = 600_000;
-const LOGIN_LIMIT: Duration = Duration::from_secs(2);
+const UNLOADABLE_MS: DurationMs = 600_000;
+const AUTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of instances queried to identify a replica.
-const ASKED_MAX: usize = 256;
-const ASKED_AT_ONCE: usize = 32;
+const CANDIDATES_MAX: usize = 256;
+const CONCURRENT_QUERIES: usize = 32;
 
 impl Keeper {
     /// Whether a full resync of this replica may begin now; if so, records it. A replica that
     /// cannot use the data would otherwise request full resyncs endlessly, each costing the
     /// instance a fork.
-    pub(super) fn may_copy(&self, replica: Address) -> bool {
+    pub(super) fn allow_full_resync(&self, replica: Address) -> bool {
         let now = self.clock.now();
         let mut copied = lock(&self.copied);
-        copied.retain(|_, at| now.since(*at) < COPY_AGAIN_MS);
+        copied.retain(|_, at| now.since(*at) < FULL_RESYNC_INTERVAL_MS);
         let is_new = !copied.contains_key(&replica);
         copied.entry(replica).or_insert(now);
         is_new
@@ -60,9 +60,9 @@ impl Keeper {
     pub(super) async fn admit(
         &self,
         address: Option<Address>,
-        replica: &Replica,
+        replica: &ReplicaHandshake,
         id: &str,
-    ) -> Result<(Address, Arc<Kept>), String> {
+    ) -> Result<(Address, Arc<HostedGroup>), String> {
         let from = address.ok_or("REPLCONF listening-port is needed: it says whose replica this is")?;
         let Some((address, kept)) = self.identify(from, id).await else {
             if let Some(name) = lock(&self.served).get(&from).cloned() {
@@ -70,32 +70,32 @@ impl Keeper {
             }
             return Err(format!("{from} belongs to no group that this keeper follows"));
         };
-        self.check(&kept, replica).await?;
+        self.check_credentials(&kept, replica).await?;
         lock(&self.served).insert(address, kept.name.clone());
         Ok((address, kept))
     }
 
     /// Finds the group member that is connecting from `from`.
-    async fn identify(&self, from: Address, id: &str) -> Option<(Address, Arc<Kept>)> {
+    async fn identify(&self, from: Address, id: &str) -> Option<(Address, Arc<HostedGroup>)> {
         let of = |address| Some((address, lock(&self.groups).of(address)?));
         let known = lock(&self.other_addresses).get(&from).copied();
         if let Some(found) = of(from).or_else(|| of(known?)) {
             return Some(found);
         }
         let mut candidates = lock(&self.groups).with_port(from.port);
-        let names_it = |kept: &Arc<Kept>| kept.history().extent().ids.has(id);
+        let names_it = |kept: &Arc<HostedGroup>| kept.history().extent().ids.has(id);
         if candidates.iter().any(|(_, kept)| names_it(kept)) {
             candidates.retain(|(_, kept)| names_it(kept));
         }
-        candidates.truncate(ASKED_MAX);
+        candidates.truncate(CANDIDATES_MAX);
         // It gets nothing until it has a reply, and says so.
         let asked = candidates.into_iter().map(|(address, kept)| async move {
-            let target = Target::new(address, &kept.wanted.borrow().login).with_tls(&self.config.tls);
-            let (_, facts) = facts_of(&target).await?;
+            let target = InstanceTarget::new(address, &kept.desired.borrow().login).with_tls(&self.config.tls);
+            let (_, facts) = connect_and_info(&target).await?;
             let is_waiting = facts.role == Role::Replica && !facts.primary_link_up;
-            (is_waiting && facts.is_set_to_follow(self.config.address)).then_some((address, kept))
+            (is_waiting && facts.is_replicaof(self.config.address)).then_some((address, kept))
         });
-        let asked: Vec<_> = stream::iter(asked).buffer_unordered(ASKED_AT_ONCE).collect().await;
+        let asked: Vec<_> = stream::iter(asked).buffer_unordered(CONCURRENT_QUERIES).collect().await;
         let mut waiting = asked.into_iter().flatten();
         let found = waiting.next().filter(|_| waiting.next().is_none())?;
         lock(&self.other_addresses).insert(from, found.0);
@@ -104,25 +104,29 @@ impl Keeper {
 
     /// Verifies the replica's credentials against an instance of the group. Any client that can
     /// authenticate there may receive the data.
-    pub(super) async fn check(&self, kept: &Arc<Kept>, replica: &Replica) -> Result<(), String> {
+    pub(super) async fn check_credentials(
+        &self,
+        kept: &Arc<HostedGroup>,
+        replica: &ReplicaHandshake,
+    ) -> Result<(), String> {
         // Whoever may log in to an instance of the group may have its data.
-        let login = replica.login.clone();
+        let login = replica.auth_request.clone();
         let key = (kept.name.clone(), login.clone());
         if lock(&self.accepted).contains(&key) {
             return Ok(());
         }
-        let group = kept.wanted.borrow().clone();
+        let group = kept.desired.borrow().clone();
         let mut why = "no instance of the group can check the password".to_owned();
         for source in group.sources {
-            let tls = Target::new(source, &group.login).with_tls(&self.config.tls).tls;
+            let tls = InstanceTarget::new(source, &group.login).with_tls(&self.config.tls).tls;
             let place = HostPort {
                 host: source.ip.to_string(),
                 port: source.port,
             };
-            let Ok(mut link) = Link::dial(&place, tls.as_ref(), login.clone(), LOGIN_LIMIT).await else {
+            let Ok(mut link) = Link::dial(&place, tls.as_ref(), login.clone(), AUTH_TIMEOUT).await else {
                 continue;
             };
-            match link.call(&[request(["PING"])], LOGIN_LIMIT).await.as_deref() {
+            match link.call(&[request(["PING"])], AUTH_TIMEOUT).await.as_deref() {
                 Ok([Reply::Simple(_)]) => {
                     lock(&self.accepted).insert(key);
                     return Ok(());

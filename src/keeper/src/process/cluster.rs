@@ -7,21 +7,21 @@ use anyhow::bail;
 use cfgserver_io::lock;
 use cfgserver_model::resp::Reply;
 use cfgserver_redis::{Link, request};
-use cfgserver_state::keepers::KeptGroups;
+use cfgserver_state::keepers::KeeperAssignment;
 use tracing::{info, warn};
 
 use super::Keeper;
 
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for connecting and for each reply. The group list of a large fleet takes a while.
-const REPLY_LIMIT: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Polls one node at a time, moving to the next on failure, until the task is dropped.
-pub(super) async fn follow(keeper: Arc<Keeper>) {
+pub(super) async fn poll_nodes(keeper: Arc<Keeper>) {
     let nodes = &keeper.config.nodes;
     let mut faults = 0;
-    for place in nodes.places.iter().cycle() {
-        let why = match nodes.login.dial(place, REPLY_LIMIT).await {
+    for place in nodes.addresses.iter().cycle() {
+        let why = match nodes.login.dial(place, REPLY_TIMEOUT).await {
             Ok(mut link) => {
                 let mut digest = String::new();
                 loop {
@@ -33,17 +33,17 @@ pub(super) async fn follow(keeper: Arc<Keeper>) {
                         Ok(()) => {}
                         Err(why) => break why,
                     }
-                    tokio::time::sleep(ASK_EVERY).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             }
             Err(error) => error,
         };
         faults += 1;
-        if faults == nodes.places.len() {
+        if faults == nodes.addresses.len() {
             // What is followed stays so.
             warn!(target: "cfgserver::keeper", node = %place, %why, "no node replies");
         }
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -54,23 +54,23 @@ async fn ask(keeper: &Arc<Keeper>, link: &mut Link, digest: &mut String) -> anyh
         let report = serde_json::to_string(&report)?;
         requests.push(request(["CFG", "KEEPER", "REPORT", &report]));
     }
-    let replies = link.call(&requests, REPLY_LIMIT).await?;
+    let replies = link.call(&requests, REPLY_TIMEOUT).await?;
     let login = &keeper.config.nodes.login;
     match replies.first() {
         // It knows what was asked for last.
         Some(Reply::Simple(_)) => {}
         Some(Reply::Bulk(text)) => {
-            let wanted: KeptGroups = serde_json::from_slice(text)?;
-            keeper.wanted.send_replace(Some(Arc::new(wanted)));
-            *digest = KeptGroups::digest(text);
+            let wanted: KeeperAssignment = serde_json::from_slice(text)?;
+            keeper.desired.send_replace(Some(Arc::new(wanted)));
+            *digest = KeeperAssignment::digest(text);
         }
-        Some(Reply::Error(text)) => match login.explain(text, "--node-password-file") {
+        Some(Reply::Error(text)) => match login.explain_auth_error(text, "--node-password-file") {
             Some(why) => bail!(why),
             None => bail!("{text}"),
         },
         _ => bail!("an unexpected reply"),
     }
-    *lock(&keeper.joined.heard_at) = keeper.clock.now();
+    *lock(&keeper.joined.last_node_reply) = keeper.clock.now();
     // Without a leader nothing is decided, and that passes.
     Ok(())
 }

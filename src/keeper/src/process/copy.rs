@@ -10,23 +10,23 @@ use cfgserver_failover::planner::has_dropped_keys;
 use cfgserver_io::net::Stream;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, InstanceInfo, Role, ServerRelease};
-use cfgserver_redis::{CopyEnd, CopyLink, Link, Target, request};
-use cfgserver_state::keepers::{Offer, counts_keepers, data_file_version};
+use cfgserver_redis::{FullSyncLink, InstanceTarget, Link, RdbFraming, request};
+use cfgserver_state::keepers::{PsyncOffer, counts_keepers, rdb_version};
 use tokio::io::AsyncWriteExt;
 use tracing::info;
 
 use super::Keeper;
-use super::kept::Kept;
-use super::server::{Begin, Replica};
+use super::kept::HostedGroup;
+use super::server::{ReplicaHandshake, StreamStart};
 
-const REPLY_LIMIT: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval of keepalive newlines to a waiting replica, which would otherwise give up after
 /// `repl-timeout`.
-const ALIVE_EVERY: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time without data from the instance.
-const SILENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Length of the RDB header, which holds the format version: `REDIS0012`.
-const HEAD_BYTES: usize = 9;
+const RDB_HEADER_BYTES: usize = 9;
 
 fn lost(error: std::io::Error) -> String {
     format!("the replica has left: {error}")
@@ -38,36 +38,39 @@ async fn while_waiting<T>(stream: &mut Stream, wanted: impl Future<Output = T>) 
     loop {
         tokio::select! {
             found = &mut wanted => return Ok(found),
-            () = tokio::time::sleep(ALIVE_EVERY) => stream.write_all(b"\n").await.map_err(lost)?,
+            () = tokio::time::sleep(KEEPALIVE_INTERVAL) => stream.write_all(b"\n").await.map_err(lost)?,
         }
     }
 }
 
 /// Forwards a full resync to the replica. Returns where the replication stream continues after it.
-pub(super) async fn pass_on(
+pub(super) async fn forward_full_resync(
     keeper: &Keeper,
-    kept: &Kept,
+    kept: &HostedGroup,
     address: Address,
-    replica: &Replica,
+    replica: &ReplicaHandshake,
     stream: &mut Stream,
-) -> Result<Begin, String> {
+) -> Result<StreamStart, String> {
     // A copy fills the link between the regions: few at a time.
     let _turn = while_waiting(stream, keeper.copies.acquire()).await?;
-    if !keeper.may_copy(address) {
+    if !keeper.allow_full_resync(address) {
         return Err("the replica has had one just now".to_owned());
     }
-    let target = |address| Target::new(address, &kept.wanted.borrow().login).with_tls(&keeper.config.tls);
-    let receiver = facts_of(&target(address)).await.map(|(_, facts)| facts.release);
+    let target = |address| InstanceTarget::new(address, &kept.desired.borrow().login).with_tls(&keeper.config.tls);
+    let receiver = connect_and_info(&target(address)).await.map(|(_, facts)| facts.release);
     let (source, link) = choose(keeper, kept, address, receiver.as_ref()).await?;
-    let begun = CopyLink::begin(link, replica.version(), replica.capabilities());
-    let begun = while_waiting(stream, tokio::time::timeout(SILENCE, begun)).await?;
+    let begun = FullSyncLink::begin(link, replica.version(), replica.capabilities());
+    let begun = while_waiting(stream, tokio::time::timeout(READ_TIMEOUT, begun)).await?;
     let begun = begun.map_err(|_| format!("{source} does not begin a copy"))?;
     let mut copy = begun.map_err(|error| format!("{source}: {error}"))?;
     let next = copy.offset + 1;
     let generation = {
         let history = kept.history();
         // An instance names the offset of a copy before it has sent the writes up to there: they arrive meanwhile.
-        if !matches!(history.extent().offer(&copy.replid, next), Offer::Stream | Offer::Ahead) {
+        if !matches!(
+            history.extent().offer(&copy.replid, next),
+            PsyncOffer::Continue | PsyncOffer::Ahead
+        ) {
             return Err("the history of the keeper does not go on from the copy".to_owned());
         }
         history.generation
@@ -75,23 +78,23 @@ pub(super) async fn pass_on(
     let head = format!("+FULLRESYNC {} {}\r\n", copy.replid, copy.offset);
     stream.write_all(head.as_bytes()).await.map_err(lost)?;
     let end = loop {
-        match received(source, copy.end()).await? {
+        match received(source, copy.read_header()).await? {
             Some(end) => break end,
             None => stream.write_all(b"\n").await.map_err(lost)?,
         }
     };
     let mut first = BytesMut::new();
-    while first.len() < HEAD_BYTES
+    while first.len() < RDB_HEADER_BYTES
         && let Some(bytes) = received(source, copy.next()).await?
     {
         first.extend_from_slice(&bytes);
     }
     // Redis removes its data before it finds out that it cannot load the new ones, and asks again at once. It has not begun yet.
-    let version = data_file_version(&first);
+    let version = rdb_version(&first);
     if let Some((receiver, version)) = receiver
         .as_ref()
         .zip(version)
-        .filter(|(own, version)| !own.can_load_file(*version))
+        .filter(|(own, version)| !own.can_load_rdb(*version))
     {
         keeper.note_unloadable(address, source);
         return Err(format!(
@@ -99,24 +102,24 @@ pub(super) async fn pass_on(
         ));
     }
     info!(target: "cfgserver::keeper", group = %kept.name, instance = %source, replica = %address, "passing a copy on");
-    stream.write_all(end.line().as_bytes()).await.map_err(lost)?;
+    stream.write_all(end.header_line().as_bytes()).await.map_err(lost)?;
     stream.write_all(&first).await.map_err(lost)?;
     while let Some(bytes) = received(source, copy.next()).await? {
         stream.write_all(&bytes).await.map_err(lost)?;
     }
     stream.flush().await.map_err(lost)?;
-    Ok(Begin {
+    Ok(StreamStart {
         generation,
         from: next,
         earlier: None,
-        after_copy: matches!(end, CopyEnd::Mark(_)),
-        pause: Duration::ZERO,
+        awaits_rdb_ack: matches!(end, RdbFraming::Mark(_)),
+        delay: Duration::ZERO,
     })
 }
 
 /// Awaits the next part of the RDB transfer, with a timeout.
 async fn received<T, E: Display>(source: Address, part: impl Future<Output = Result<T, E>>) -> Result<T, String> {
-    let part = tokio::time::timeout(SILENCE, part).await;
+    let part = tokio::time::timeout(READ_TIMEOUT, part).await;
     let part = part.map_err(|_| format!("{source} is silent"))?;
     part.map_err(|error| format!("{source}: {error}"))
 }
@@ -125,16 +128,16 @@ async fn received<T, E: Display>(source: Address, part: impl Future<Output = Res
 /// replica can only load another instance's RDB.
 async fn choose(
     keeper: &Keeper,
-    kept: &Kept,
+    kept: &HostedGroup,
     replica: Address,
     receiver: Option<&ServerRelease>,
 ) -> Result<(Address, Link), String> {
     let connected = kept.source().connected.ok_or("no instance sends its stream")?.0;
-    let group = kept.wanted.borrow().clone();
+    let group = kept.desired.borrow().clone();
     let others = group.sources.iter().copied().filter(|other| *other != connected);
-    let target = |source| Target::new(source, &group.login).with_tls(&keeper.config.tls);
+    let target = |source| InstanceTarget::new(source, &group.login).with_tls(&keeper.config.tls);
     let primary = match group.sources.last() {
-        Some(primary) => facts_of(&target(*primary)).await.map(|(_, facts)| facts),
+        Some(primary) => connect_and_info(&target(*primary)).await.map(|(_, facts)| facts),
         None => None,
     };
     let mut newer = None;
@@ -144,11 +147,11 @@ async fn choose(
             why = format!("{replica} cannot load the data of {source}");
             continue;
         }
-        let Some((link, facts)) = facts_of(&target(source)).await else {
+        let Some((link, facts)) = connect_and_info(&target(source)).await else {
             why = format!("{source} does not reply");
             continue;
         };
-        if counts_keepers(&facts) || facts.is_copying() {
+        if counts_keepers(&facts) || facts.is_syncing_or_loading() {
             continue;
         }
         // Another region would have no whole copy.
@@ -170,9 +173,9 @@ async fn choose(
 }
 
 /// Connects to an instance and reads its INFO; `None` on any failure.
-pub(super) async fn facts_of(target: &Target) -> Option<(Link, InstanceInfo)> {
-    let mut link = Link::connect(target, REPLY_LIMIT).await.ok()?;
-    let replies = link.call(&[request(["INFO"])], REPLY_LIMIT).await.ok()?;
+pub(super) async fn connect_and_info(target: &InstanceTarget) -> Option<(Link, InstanceInfo)> {
+    let mut link = Link::connect(target, REPLY_TIMEOUT).await.ok()?;
+    let replies = link.call(&[request(["INFO"])], REPLY_TIMEOUT).await.ok()?;
     match replies.first()? {
         Reply::Bulk(text) => Some((link, parse_info(text).ok()?)),
         _ => None,

@@ -9,19 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_io::lock;
-use cfgserver_model::{Age, Instant, Timestamp};
+use cfgserver_model::{DurationMs, Instant, Timestamp};
 use tracing::{info, warn};
 
 use super::Keeper;
-use super::kept::Kept;
-use super::left_behind::{self, Left};
+use super::kept::HostedGroup;
+use super::left_behind::{self, ArchivedHistory};
 use crate::KeeperConfig;
 
-const SAVE_EVERY: Duration = Duration::from_millis(500);
+const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 const EXPIRE_EVERY: u32 = 20;
 /// How long the disk counts as faulty after its last error, since idle periods have no writes to
 /// test it.
-const FAULT_MS: Age = 30_000;
+const FAULT_MS: DurationMs = 30_000;
 /// Size of the probe file: more than a file system stores inline in an inode.
 const CHECK_BYTES: usize = 64 << 10;
 
@@ -29,7 +29,7 @@ const CHECK_BYTES: usize = 64 << 10;
 pub(super) async fn save(keeper: Arc<Keeper>) {
     let mut faulty_at: Option<Instant> = None;
     for round in 1_u32.. {
-        tokio::time::sleep(SAVE_EVERY).await;
+        tokio::time::sleep(SAVE_INTERVAL).await;
         let (groups, folder) = (keeper.groups(), keeper.config.dir.clone());
         let (now, config) = (keeper.clock.wall(), keeper.config.clone());
         let saving = tokio::task::spawn_blocking(move || {
@@ -52,7 +52,7 @@ pub(super) async fn save(keeper: Arc<Keeper>) {
             if round.is_multiple_of(EXPIRE_EVERY) {
                 fault = fault.or(check(&folder).err());
                 fault = fault.or(expire(&groups, &config, now).err());
-                fault = fault.or(left_behind::expire_saved(&config.dir, now, config.keep_ms).err());
+                fault = fault.or(left_behind::expire_saved(&config.dir, now, config.retention_ms).err());
             }
             fault
         });
@@ -83,14 +83,14 @@ fn check(folder: &Path) -> std::io::Result<()> {
 
 /// Removes the oldest segments and archived histories until the retention and size limits are met.
 /// Blocks.
-fn expire(groups: &[Arc<Kept>], config: &KeeperConfig, now: Timestamp) -> std::io::Result<()> {
+fn expire(groups: &[Arc<HostedGroup>], config: &KeeperConfig, now: Timestamp) -> std::io::Result<()> {
     let left = left_behind::list(&config.dir)?.into_iter();
-    let mut left: VecDeque<(u64, Left)> = left.map(|left| (left.bytes(), left)).collect();
+    let mut left: VecDeque<(u64, ArchivedHistory)> = left.map(|left| (left.bytes(), left)).collect();
     loop {
         let all: Vec<_> = groups.iter().map(|kept| (kept, kept.on_disk())).collect();
         let present: u64 = all.iter().map(|(_, (bytes, _))| bytes).sum();
         let bytes = present + left.iter().map(|(bytes, _)| bytes).sum::<u64>();
-        let is_over = |at: Timestamp| bytes > config.disk_bytes || now.0.saturating_sub(at.0) > config.keep_ms;
+        let is_over = |at: Timestamp| bytes > config.disk_bytes || now.0.saturating_sub(at.0) > config.retention_ms;
         let oldest = all.iter().filter_map(|(kept, (_, at))| Some((*kept, (*at)?)));
         let oldest = oldest.min_by_key(|(_, at)| *at).filter(|(_, at)| is_over(*at));
         let oldest_left = left.front().map(|(_, left)| left.at).filter(|at| is_over(*at));

@@ -7,48 +7,48 @@ use std::time::Duration;
 
 use cfgserver_io::lock;
 use cfgserver_io::tasks::Tasks;
-use cfgserver_model::{Address, Age, GroupName};
-use cfgserver_state::keepers::{KeeperReport, KeptGroups};
+use cfgserver_model::{Address, DurationMs, GroupName};
+use cfgserver_state::keepers::{KeeperAssignment, KeeperReport};
 use tracing::{info, warn};
 
-use super::history::History;
-use super::kept::Kept;
-use super::{Keeper, STOP_LIMIT, folder_of, joined, left_behind, source};
+use super::history::HistoryBuffer;
+use super::kept::HostedGroup;
+use super::{Keeper, STOP_TIMEOUT, folder_of, joined, left_behind, source};
 
 /// A group without a stream for this long is reported as faulty. Longer than a failover takes.
-const FAULT_MS: Age = 15_000;
+const FAULT_MS: DurationMs = 15_000;
 /// How long a refused replica stays in the report. A disconnected replica retries every second.
-const STRAY_MS: Age = 5_000;
+const STRAY_MS: DurationMs = 5_000;
 /// Interval for retrying group directories that could not be opened.
 const RETRY: Duration = Duration::from_secs(10);
 
 /// The keeper's open groups, by name and by instance address.
 #[derive(Default)]
-pub(super) struct Groups {
-    kept: BTreeMap<GroupName, (Arc<Kept>, Tasks)>,
+pub(super) struct GroupRegistry {
+    kept: BTreeMap<GroupName, (Arc<HostedGroup>, Tasks)>,
     /// The group of each instance.
     instances: BTreeMap<Address, GroupName>,
     /// Why a group's directory cannot be used, by group.
     unusable: BTreeMap<GroupName, String>,
 }
 
-impl Groups {
-    pub(super) fn all(&self) -> Vec<Arc<Kept>> {
+impl GroupRegistry {
+    pub(super) fn all(&self) -> Vec<Arc<HostedGroup>> {
         self.kept.values().map(|(kept, _)| kept.clone()).collect()
     }
 
     /// The group of an instance.
-    pub(super) fn of(&self, address: Address) -> Option<Arc<Kept>> {
+    pub(super) fn of(&self, address: Address) -> Option<Arc<HostedGroup>> {
         let (kept, _) = self.kept.get(self.instances.get(&address)?)?;
         Some(kept.clone())
     }
 
-    pub(super) fn named(&self, name: &str) -> Option<Arc<Kept>> {
+    pub(super) fn named(&self, name: &str) -> Option<Arc<HostedGroup>> {
         self.kept.get(name).map(|(kept, _)| kept.clone())
     }
 
     /// Returns the instances with this port, each with its group.
-    pub(super) fn with_port(&self, port: u16) -> Vec<(Address, Arc<Kept>)> {
+    pub(super) fn with_port(&self, port: u16) -> Vec<(Address, Arc<HostedGroup>)> {
         let own = self.instances.iter().filter(|(address, _)| address.port == port);
         let known = own.filter_map(|(address, name)| Some((*address, self.kept.get(name)?.0.clone())));
         known.collect()
@@ -57,8 +57,8 @@ impl Groups {
 
 /// Applies each new assignment until the task is dropped. Runs separately from polling the nodes,
 /// because opening thousands of directories takes a while.
-pub(super) async fn follow(keeper: Arc<Keeper>) {
-    let mut wanted = keeper.wanted.subscribe();
+pub(super) async fn reconcile(keeper: Arc<Keeper>) {
+    let mut wanted = keeper.desired.subscribe();
     let mut has_begun = false;
     loop {
         let Ok(Some(now)) = wanted.wait_for(Option::is_some).await.map(|now| now.clone()) else {
@@ -79,16 +79,16 @@ pub(super) async fn follow(keeper: Arc<Keeper>) {
 impl Keeper {
     /// Archives the histories of unassigned groups that a previous process of this keeper left
     /// behind.
-    async fn leave_others(&self, wanted: &KeptGroups) {
+    async fn leave_others(&self, wanted: &KeeperAssignment) {
         let (dir, now) = (self.config.dir.clone(), self.clock.wall());
         let names: BTreeSet<String> = wanted.groups.keys().map(folder_of).collect();
-        let leaving = tokio::task::spawn_blocking(move || left_behind::leave_others(&dir, &names, now));
+        let leaving = tokio::task::spawn_blocking(move || left_behind::archive_unassigned(&dir, &names, now));
         if let Ok(Err(error)) = leaving.await {
             warn!(target: "cfgserver::keeper", %error, "the histories of earlier groups cannot be kept");
         }
     }
 
-    async fn apply(self: &Arc<Self>, wanted: &KeptGroups) {
+    async fn apply(self: &Arc<Self>, wanted: &KeeperAssignment) {
         let instances = wanted.groups.iter().flat_map(|(name, group)| {
             let own = group.instances.iter();
             own.map(move |address| (*address, name.clone()))
@@ -106,10 +106,10 @@ impl Keeper {
         };
         for (name, (kept, tasks)) in others {
             info!(target: "cfgserver::keeper", group = %name, "not needed here any more");
-            tasks.shut_down(STOP_LIMIT).await;
-            kept.change(History::close);
+            tasks.shut_down(STOP_TIMEOUT).await;
+            kept.update_history(HistoryBuffer::invalidate_readers);
             let now = self.clock.wall();
-            let leaving = tokio::task::spawn_blocking(move || kept.leave_behind(None, now));
+            let leaving = tokio::task::spawn_blocking(move || kept.archive(None, now));
             if let Ok(Err(error)) = leaving.await {
                 warn!(target: "cfgserver::keeper", group = %name, %error, "its history cannot be kept");
             }
@@ -117,14 +117,14 @@ impl Keeper {
         for (name, group) in &wanted.groups {
             let known = lock(&self.groups).kept.get(name).map(|(kept, _)| kept.clone());
             if let Some(kept) = known {
-                if kept.wanted.borrow().login != group.login {
+                if kept.desired.borrow().login != group.login {
                     lock(&self.accepted).retain(|(of, _)| of != name);
                 }
-                if !kept.wanted.borrow().instances.is_subset(&group.instances) {
+                if !kept.desired.borrow().instances.is_subset(&group.instances) {
                     // Some may have to go: all ask again.
-                    kept.change(History::close);
+                    kept.update_history(HistoryBuffer::invalidate_readers);
                 }
-                kept.wanted.send_if_modified(|now| {
+                kept.desired.send_if_modified(|now| {
                     let is_other = *now != *group;
                     now.clone_from(group);
                     is_other
@@ -133,7 +133,7 @@ impl Keeper {
             }
             let (folder, now) = (self.config.dir.join(folder_of(name)), self.clock.wall());
             let (own, group) = (name.clone(), group.clone());
-            let kept = match tokio::task::spawn_blocking(move || Kept::open(own, group, folder, now)).await {
+            let kept = match tokio::task::spawn_blocking(move || HostedGroup::open(own, group, folder, now)).await {
                 Ok(Ok(kept)) => Arc::new(kept),
                 Ok(Err(error)) => {
                     warn!(target: "cfgserver::keeper", group = %name, %error, "its folder cannot be used");
@@ -144,16 +144,16 @@ impl Keeper {
                 Err(_) => return,
             };
             let tasks = self.tasks.child();
-            let following = source::follow(kept.clone(), self.config.tls.clone(), self.followed.clone(), self.clock);
+            let following = source::replicate(kept.clone(), self.config.tls.clone(), self.followed.clone(), self.clock);
             tasks.spawn_until_stopped("source", following);
-            tasks.spawn_until_stopped("joined", joined::attend(self.clone(), kept.clone()));
+            tasks.spawn_until_stopped("joined", joined::run_group_tasks(self.clone(), kept.clone()));
             lock(&self.groups).kept.insert(name.clone(), (kept, tasks));
         }
     }
 
     /// Builds the keeper's status report; `None` before the first assignment has arrived.
     pub(super) fn report(&self) -> Option<KeeperReport> {
-        let (wanted, now) = (self.wanted.borrow().clone()?, self.clock.now());
+        let (wanted, now) = (self.desired.borrow().clone()?, self.clock.now());
         let can_accept = self.config.tls.can_accept();
         let (all, mut faults) = {
             let groups = lock(&self.groups);
@@ -182,7 +182,7 @@ impl Keeper {
             let known: BTreeSet<&GroupName> = all.iter().map(|kept| &kept.name).collect();
             waiting.extend(wanted.groups.keys().filter(|name| !known.contains(name)).cloned());
         }
-        for (name, why) in self.unnoted() {
+        for (name, why) in self.note_errors() {
             faults.entry(name).or_insert(why);
         }
         waiting.retain(|name| !faults.contains_key(name));

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use cfgserver_state::keepers::{Extent, Ids};
+use cfgserver_state::keepers::{ReplicationIds, StreamExtent};
 
 /// Bytes kept in memory after being saved, so that a replica that keeps up never waits for the
 /// disk.
@@ -16,13 +16,13 @@ const RECENT_PARTS_MAX: usize = 64;
 /// history is dropped.
 const UNSAVED_BYTES_MAX: u64 = 64 << 20;
 /// Unsaved bytes above which reading the stream pauses for the disk.
-const UNSAVED_BYTES_MANY: u64 = 56 << 20;
+const UNSAVED_BYTES_BACKPRESSURE: u64 = 56 << 20;
 
 /// A group's replication history: its IDs and offset range, with the newest bytes buffered in
 /// memory.
 #[derive(Debug, Default)]
-pub(super) struct History {
-    extent: Extent,
+pub(super) struct HistoryBuffer {
+    extent: StreamExtent,
     /// Incremented when readers must resync: the replication ID has changed, or bytes that they may
     /// have read were discarded.
     pub(super) generation: u64,
@@ -36,32 +36,32 @@ pub(super) struct History {
 
 /// The result of reading a replication history at an offset.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Piece {
-    Recent(Vec<Bytes>),
+pub(super) enum HistoryRead {
+    InMemory(Vec<Bytes>),
     /// The bytes must be read from disk, which is valid up to offset `end`.
-    Saved {
+    OnDisk {
         end: u64,
     },
     /// The bytes have not arrived yet.
-    End,
+    NotYetReceived,
     /// The bytes are no longer retained.
     Lost,
 }
 
 /// The part of a history that must be written to disk.
 #[derive(Debug)]
-pub(super) struct Unsaved {
+pub(super) struct PendingFlush {
     pub(super) generation: u64,
-    pub(super) ids: Ids,
+    pub(super) ids: ReplicationIds,
     pub(super) first: u64,
     /// Offset of the first chunk. Anything on disk from there on is stale.
     pub(super) from: u64,
     pub(super) parts: Vec<Bytes>,
 }
 
-impl History {
+impl HistoryBuffer {
     /// Creates a history that is entirely on disk.
-    pub(super) fn saved(extent: Extent) -> Self {
+    pub(super) fn from_disk(extent: StreamExtent) -> Self {
         Self {
             unsaved: extent.next,
             extent,
@@ -69,7 +69,7 @@ impl History {
         }
     }
 
-    pub(super) fn extent(&self) -> &Extent {
+    pub(super) fn extent(&self) -> &StreamExtent {
         &self.extent
     }
 
@@ -77,12 +77,12 @@ impl History {
     pub(super) fn begin(&mut self, id: &str, next: u64) {
         *self = Self {
             generation: self.generation + 1,
-            ..Self::saved(Extent::begin(id, next))
+            ..Self::from_disk(StreamExtent::begin(id, next))
         };
     }
 
     /// Forces all readers to reconnect and resync.
-    pub(super) fn close(&mut self) {
+    pub(super) fn invalidate_readers(&mut self) {
         self.generation += 1;
     }
 
@@ -94,7 +94,7 @@ impl History {
     }
 
     /// Discards the bytes from offset `next` on, which the new primary does not have.
-    pub(super) fn cut(&mut self, next: u64) {
+    pub(super) fn truncate(&mut self, next: u64) {
         if next >= self.extent.next {
             return;
         }
@@ -105,7 +105,7 @@ impl History {
             }
             self.recent.pop_back();
         }
-        self.extent.cut(next);
+        self.extent.truncate(next);
         self.unsaved = self.unsaved.min(next);
         self.generation += 1;
     }
@@ -123,7 +123,7 @@ impl History {
 
     /// Whether the unsaved buffer is almost full, so that reading should wait for the disk.
     pub(super) fn is_nearly_overrun(&self) -> bool {
-        self.extent.next - self.unsaved > UNSAVED_BYTES_MANY
+        self.extent.next - self.unsaved > UNSAVED_BYTES_BACKPRESSURE
     }
 
     /// Returns and clears the flag that the disk was too slow.
@@ -188,31 +188,31 @@ impl History {
     }
 
     /// Returns the bytes from `offset` on if they are in memory, or else where they are.
-    pub(super) fn read(&self, offset: u64) -> Piece {
+    pub(super) fn read(&self, offset: u64) -> HistoryRead {
         if offset >= self.extent.next {
-            return Piece::End;
+            return HistoryRead::NotYetReceived;
         }
         let begins = self.recent.front().map_or(self.extent.next, |(from, _)| *from);
         if offset < begins {
             return match offset < self.extent.first {
-                true => Piece::Lost,
-                false => Piece::Saved { end: self.unsaved },
+                true => HistoryRead::Lost,
+                false => HistoryRead::OnDisk { end: self.unsaved },
             };
         }
         let place = self.recent.partition_point(|(from, _)| *from <= offset) - 1;
         let mut parts: Vec<Bytes> = self.recent.range(place..).map(|(_, part)| part.clone()).collect();
         let skipped = (offset - self.recent[place].0) as usize;
         parts[0] = parts[0].slice(skipped..);
-        Piece::Recent(parts)
+        HistoryRead::InMemory(parts)
     }
 
     /// Returns the bytes to write to disk, and the offset from which the disk's content is stale.
-    pub(super) fn unsaved(&self) -> Unsaved {
+    pub(super) fn pending_flush(&self) -> PendingFlush {
         let parts = match self.read(self.unsaved) {
-            Piece::Recent(parts) => parts,
+            HistoryRead::InMemory(parts) => parts,
             _ => Vec::new(),
         };
-        Unsaved {
+        PendingFlush {
             generation: self.generation,
             ids: self.extent.ids.clone(),
             first: self.extent.first,
@@ -225,12 +225,12 @@ impl History {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_state::keepers::Offer;
+    use cfgserver_state::keepers::PsyncOffer;
 
     use super::*;
 
-    fn history() -> History {
-        let mut history = History::default();
+    fn history() -> HistoryBuffer {
+        let mut history = HistoryBuffer::default();
         history.begin("a", 101);
         for part in ["0123", "45", "6789"] {
             history.append(Bytes::from_static(part.as_bytes()));
@@ -238,9 +238,9 @@ mod tests {
         history
     }
 
-    fn text(history: &History, offset: u64) -> String {
+    fn text(history: &HistoryBuffer, offset: u64) -> String {
         match history.read(offset) {
-            Piece::Recent(parts) => String::from_utf8(parts.concat()).unwrap(),
+            HistoryRead::InMemory(parts) => String::from_utf8(parts.concat()).unwrap(),
             other => format!("{other:?}"),
         }
     }
@@ -261,21 +261,21 @@ mod tests {
     fn a_promoted_replica_goes_on_with_what_both_have() {
         let mut history = history();
         let generation = history.generation;
-        history.cut(106);
+        history.truncate(106);
         history.rename("b");
         history.append(Bytes::from_static(b"x"));
         assert!(history.generation > generation);
         assert_eq!(text(&history, 101), "01234x");
-        assert_eq!(history.extent.offer("a", 106), Offer::Stream);
+        assert_eq!(history.extent.offer("a", 106), PsyncOffer::Continue);
         assert_eq!(
             history.extent.offer("a", 107),
-            Offer::Nothing,
+            PsyncOffer::Unavailable,
             "it has a byte that the new primary lacks"
         );
-        assert_eq!(history.extent.offer("b", 107), Offer::Stream);
-        assert_eq!(history.extent.offer("b", 108), Offer::Ahead);
-        assert_eq!(history.extent.offer("b", 100), Offer::Nothing);
-        assert_eq!(history.extent.offer("c", 106), Offer::Nothing);
+        assert_eq!(history.extent.offer("b", 107), PsyncOffer::Continue);
+        assert_eq!(history.extent.offer("b", 108), PsyncOffer::Ahead);
+        assert_eq!(history.extent.offer("b", 100), PsyncOffer::Unavailable);
+        assert_eq!(history.extent.offer("c", 106), PsyncOffer::Unavailable);
     }
 
     #[test]
@@ -286,17 +286,17 @@ mod tests {
             history.append(part.clone());
         }
         assert_eq!(text(&history, 101).len(), (500 << 10) + 10, "nothing is on disk yet");
-        let unsaved = history.unsaved();
+        let unsaved = history.pending_flush();
         assert_eq!((unsaved.from, unsaved.parts.len()), (101, 8));
         history.mark_saved(unsaved.generation + 1, history.extent.next);
-        assert_eq!(history.unsaved().from, 101, "of another history");
+        assert_eq!(history.pending_flush().from, 101, "of another history");
         history.mark_saved(unsaved.generation, history.extent.next);
         assert!(text(&history, 101).starts_with("Saved"));
-        assert_eq!(history.extent.offer("a", 101), Offer::Stream);
-        assert!(history.unsaved().parts.is_empty());
+        assert_eq!(history.extent.offer("a", 101), PsyncOffer::Continue);
+        assert!(history.pending_flush().parts.is_empty());
 
         history.forget_saved();
-        assert_eq!(history.extent.offer("a", 101), Offer::Nothing);
+        assert_eq!(history.extent.offer("a", 101), PsyncOffer::Unavailable);
         assert_eq!(history.extent.next - history.extent.first, 300 << 10);
     }
 
@@ -327,9 +327,9 @@ mod tests {
     fn a_cut_takes_back_what_was_saved() {
         let mut history = history();
         history.mark_saved(history.generation, 111);
-        history.cut(103);
+        history.truncate(103);
         history.append(Bytes::from_static(b"yz"));
-        let unsaved = history.unsaved();
+        let unsaved = history.pending_flush();
         assert_eq!((unsaved.from, unsaved.parts), (103, vec![Bytes::from_static(b"yz")]));
         assert_eq!(text(&history, 102), "1yz");
     }

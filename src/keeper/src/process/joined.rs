@@ -23,36 +23,36 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use account::Account;
+use account::PairStats;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::{lock, watch};
-use cfgserver_model::{Age, GroupName, Instant};
+use cfgserver_model::{DurationMs, GroupName, Instant};
 use cfgserver_redis::LinkError;
-use cfgserver_state::keepers::{CheckReport, JoinedReport, KeptGroups, Pair};
+use cfgserver_state::keepers::{JoinedReport, KeeperAssignment, RelayPair, StreamCheckReport};
 use tracing::{info, warn};
 
-use super::kept::Kept;
-use super::{Keeper, STOP_LIMIT};
+use super::kept::HostedGroup;
+use super::{Keeper, STOP_TIMEOUT};
 
 /// Relays stop after this long without a reply from a node, because the keeper may have been
 /// replaced.
-const UNHEARD_MS: Age = 3_000;
+const NODE_CONTACT_TIMEOUT_MS: DurationMs = 3_000;
 const RETRY: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 /// Backoff after being displaced, so that two relays that both consider themselves assigned give
 /// each other time.
-const REPLACED: Duration = Duration::from_secs(2);
+const REPLACED_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Why a relay stopped or could not start.
 #[derive(Debug, thiserror::Error)]
-enum Halt {
+enum RelayStopReason {
     #[error("no side is known to have all data")]
     Undecided,
     #[error("another relay has claimed a side")]
     Replaced,
     /// A transient condition; a new relay can start immediately.
     #[error("{0}")]
-    Again(&'static str),
+    Restart(&'static str),
     /// One side rejects writes. The other direction kept running in the meantime.
     #[error("{0}")]
     Refused(String),
@@ -60,7 +60,7 @@ enum Halt {
     Fault(String),
 }
 
-impl Halt {
+impl RelayStopReason {
     /// Returns a closure that wraps a connection error to the instance or keeper at `place`.
     fn of(place: impl std::fmt::Display) -> impl Fn(LinkError) -> Self {
         move |error| Self::Fault(format!("{place}: {error}"))
@@ -68,31 +68,31 @@ impl Halt {
 }
 
 /// A pair assigned to this keeper, with its relay task and statistics.
-struct Given {
-    pair: watch::Sender<Pair>,
-    account: Arc<Mutex<Account>>,
+struct AssignedRelay {
+    pair: watch::Sender<RelayPair>,
+    account: Arc<Mutex<PairStats>>,
     tasks: Tasks,
 }
 
 /// A keeper's state for joined pools: its relays, their statistics, and any running check.
 #[derive(Default)]
-pub(super) struct JoinedWork {
-    given: Mutex<BTreeMap<GroupName, Given>>,
+pub(super) struct RelayRegistry {
+    given: Mutex<BTreeMap<GroupName, AssignedRelay>>,
     /// Counters from relays that have moved to another keeper, by joined pool name.
-    earlier: Mutex<BTreeMap<String, Account>>,
+    earlier: Mutex<BTreeMap<String, PairStats>>,
     /// Why notes cannot be published, by group.
     unnoted: Mutex<BTreeMap<GroupName, String>>,
-    check: Mutex<Option<CheckReport>>,
+    check: Mutex<Option<StreamCheckReport>>,
     /// When a node last replied.
-    pub(super) heard_at: Mutex<Instant>,
+    pub(super) last_node_reply: Mutex<Instant>,
     /// When the key comparison may read its next page. All pairs share one rate limit.
     compares_at: Mutex<Instant>,
 }
 
 /// Publishes a group's notes while it is joined, and counts its writes while it is being checked,
 /// until the task is dropped.
-pub(super) async fn attend(keeper: Arc<Keeper>, kept: Arc<Kept>) {
-    let mut wanted = kept.wanted.subscribe();
+pub(super) async fn run_group_tasks(keeper: Arc<Keeper>, kept: Arc<HostedGroup>) {
+    let mut wanted = kept.desired.subscribe();
     if wanted
         .wait_for(|group| group.is_joined || group.checked_until.is_some())
         .await
@@ -100,7 +100,7 @@ pub(super) async fn attend(keeper: Arc<Keeper>, kept: Arc<Kept>) {
     {
         // Boxed: most groups are never joined, and would each carry the memory for it.
         Box::pin(futures_util::future::join(
-            notes::take_notes(&keeper, &kept),
+            notes::publish_notes(&keeper, &kept),
             check::check(&keeper, &kept),
         ))
         .await;
@@ -108,8 +108,8 @@ pub(super) async fn attend(keeper: Arc<Keeper>, kept: Arc<Kept>) {
 }
 
 /// Starts and stops relays to match the nodes' assignment, until the task is dropped.
-pub(super) async fn follow(keeper: Arc<Keeper>) {
-    let mut wanted = keeper.wanted.subscribe();
+pub(super) async fn reconcile_relays(keeper: Arc<Keeper>) {
+    let mut wanted = keeper.desired.subscribe();
     while let Ok(Some(now)) = wanted.wait_for(Option::is_some).await.map(|now| now.clone()) {
         apply(&keeper, &now).await;
         if wanted.changed().await.is_err() {
@@ -118,11 +118,11 @@ pub(super) async fn follow(keeper: Arc<Keeper>) {
     }
 }
 
-async fn apply(keeper: &Arc<Keeper>, wanted: &KeptGroups) {
+async fn apply(keeper: &Arc<Keeper>, wanted: &KeeperAssignment) {
     let work = &keeper.joined;
     let ended: BTreeMap<_, _> = {
         let mut given = lock(&work.given);
-        let is_wanted = |(name, known): &(GroupName, Given)| {
+        let is_wanted = |(name, known): &(GroupName, AssignedRelay)| {
             wanted
                 .pairs
                 .get(name)
@@ -134,7 +134,7 @@ async fn apply(keeper: &Arc<Keeper>, wanted: &KeptGroups) {
     };
     for (group, given) in ended {
         info!(target: "cfgserver::keeper", %group, "its relay is not needed here any more");
-        given.tasks.shut_down(STOP_LIMIT).await;
+        given.tasks.shut_down(STOP_TIMEOUT).await;
         let joined = given.pair.borrow().joined.clone();
         lock(&work.earlier)
             .entry(joined)
@@ -154,54 +154,56 @@ async fn apply(keeper: &Arc<Keeper>, wanted: &KeptGroups) {
             }
             continue;
         }
-        let account = Arc::new(Mutex::new(Account::new(keeper.clock.now())));
+        let account = Arc::new(Mutex::new(PairStats::new(keeper.clock.now())));
         let (pair, tasks) = (watch::Sender::new(pair.clone()), keeper.tasks.child());
         tasks.spawn_until_stopped("relay", keep_running(keeper.clone(), pair.subscribe(), account.clone()));
-        given.insert(name.clone(), Given { pair, account, tasks });
+        given.insert(name.clone(), AssignedRelay { pair, account, tasks });
     }
 }
 
 /// Runs the pair's relay, and restarts it with backoff whenever it stops.
-async fn keep_running(keeper: Arc<Keeper>, mut wanted: watch::Receiver<Pair>, account: Arc<Mutex<Account>>) {
-    let (mut gaps, mut pause) = (begin::Gaps::default(), RETRY);
+async fn keep_running(keeper: Arc<Keeper>, mut wanted: watch::Receiver<RelayPair>, account: Arc<Mutex<PairStats>>) {
+    let (mut gaps, mut pause) = (begin::HistoryGaps::default(), RETRY);
     loop {
         let (pair, began_at) = (wanted.borrow_and_update().clone(), keeper.clock.now());
-        let session = relay::Session {
+        let session = relay::RelaySession {
             keeper: &keeper,
             pair: &pair,
-            wanted: wanted.clone(),
+            desired: wanted.clone(),
             account: &account,
         };
         let running = async {
             keeper.check_heard()?;
             // Boxed, as all that connects: each of a thousand quiet relays would carry the memory for it.
-            let begun = Box::pin(begin::begin(&keeper, &pair, &mut gaps)).await?;
+            let begun = Box::pin(begin::start_relay(&keeper, &pair, &mut gaps)).await?;
             session.run(begun).await
         };
         let Err(halt) = tokio::select! {
             ended = running => ended,
             changed = wanted.wait_for(|now| !is_same_task(now, &pair)) => match changed {
-                Ok(_) => Err(Halt::Again("a group has another primary, or login")),
+                Ok(_) => Err(RelayStopReason::Restart("a group has another primary, or login")),
                 Err(_) => return,
             },
         };
         let (joined, server, why) = (&pair.joined, &pair.server, halt.to_string());
-        match (lock(&account).halt(&halt, keeper.clock.now()), &halt) {
-            (_, Halt::Again(_)) => info!(target: "cfgserver::keeper", joined, server, why, "relay begins anew"),
+        match (lock(&account).record_stop(&halt, keeper.clock.now()), &halt) {
+            (_, RelayStopReason::Restart(_)) => {
+                info!(target: "cfgserver::keeper", joined, server, why, "relay begins anew")
+            }
             (true, _) => warn!(target: "cfgserver::keeper", joined, server, why, "relay stopped"),
             (false, _) => {}
         }
-        let has_run = keeper.clock.now().since(began_at) > UNHEARD_MS;
+        let has_run = keeper.clock.now().since(began_at) > NODE_CONTACT_TIMEOUT_MS;
         pause = if has_run { RETRY } else { (pause * 2).min(RETRY_MAX) };
         match halt {
-            Halt::Again(_) | Halt::Refused(_) if has_run => {}
-            Halt::Replaced => tokio::time::sleep(REPLACED).await,
+            RelayStopReason::Restart(_) | RelayStopReason::Refused(_) if has_run => {}
+            RelayStopReason::Replaced => tokio::time::sleep(REPLACED_BACKOFF).await,
             _ => _ = tokio::time::timeout(pause, wanted.changed()).await,
         }
     }
 }
 
-fn is_same_task(one: &Pair, other: &Pair) -> bool {
+fn is_same_task(one: &RelayPair, other: &RelayPair) -> bool {
     let mut sides = one.sides.iter().zip(&other.sides);
     one.epoch == other.epoch
         && sides
@@ -209,10 +211,10 @@ fn is_same_task(one: &Pair, other: &Pair) -> bool {
 }
 
 impl Keeper {
-    fn check_heard(&self) -> Result<(), Halt> {
-        match self.clock.now().since(*lock(&self.joined.heard_at)) < UNHEARD_MS {
+    fn check_heard(&self) -> Result<(), RelayStopReason> {
+        match self.clock.now().since(*lock(&self.joined.last_node_reply)) < NODE_CONTACT_TIMEOUT_MS {
             true => Ok(()),
-            false => Err(Halt::Fault("the keeper hears no node".to_owned())),
+            false => Err(RelayStopReason::Fault("the keeper hears no node".to_owned())),
         }
     }
 
@@ -227,17 +229,17 @@ impl Keeper {
         for given in lock(&work.given).values() {
             let pair = given.pair.borrow();
             let report = lock(&given.account).report(&pair, now, wall);
-            reports.entry(pair.joined.clone()).or_default().add(&report);
+            reports.entry(pair.joined.clone()).or_default().merge(&report);
         }
         reports
     }
 
     /// Returns the joined groups for which notes cannot be published, with the reasons.
-    pub(super) fn unnoted(&self) -> BTreeMap<GroupName, String> {
+    pub(super) fn note_errors(&self) -> BTreeMap<GroupName, String> {
         lock(&self.joined.unnoted).clone()
     }
 
-    pub(super) fn check_report(&self) -> Option<CheckReport> {
+    pub(super) fn check_report(&self) -> Option<StreamCheckReport> {
         lock(&self.joined.check).clone()
     }
 }

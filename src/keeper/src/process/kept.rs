@@ -14,26 +14,26 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use cfgserver_io::{lock, watch};
 use cfgserver_model::{Address, GroupName, Instant, Timestamp};
-use cfgserver_state::keepers::KeptGroup;
+use cfgserver_state::keepers::KeeperGroupConfig;
 
-use super::history::{History, Piece};
+use super::history::{HistoryBuffer, HistoryRead};
 use super::left_behind;
-use super::log::Log;
+use super::log::SegmentLog;
 
 /// A keeper's runtime state for one group: its history, its disk log and its upstream source.
 #[derive(Debug)]
-pub(super) struct Kept {
+pub(super) struct HostedGroup {
     pub(super) name: GroupName,
     /// The group's assignment from the nodes.
-    pub(super) wanted: watch::Sender<KeptGroup>,
-    history: Mutex<History>,
+    pub(super) desired: watch::Sender<KeeperGroupConfig>,
+    history: Mutex<HistoryBuffer>,
     /// Signals readers that the history has changed.
     changed: watch::Sender<()>,
     log: Arc<Mutex<DiskLog>>,
-    source: Mutex<Source>,
+    source: Mutex<UpstreamStatus>,
     /// Number of replicas currently receiving the stream.
     pub(super) replicas: AtomicUsize,
-    pub(super) acknowledged: Acknowledged,
+    pub(super) acknowledged: DownstreamAcks,
     /// Whether the history has changed since the last flush. An atomic, because thousands of groups
     /// are polled twice a second.
     has_news: AtomicBool,
@@ -42,7 +42,7 @@ pub(super) struct Kept {
 
 /// Status of a group's connection to the instance that the keeper replicates from.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Source {
+pub(super) struct UpstreamStatus {
     /// The instance and the time of connecting; `None` while no stream is received.
     pub(super) connected: Option<(Address, Instant)>,
     /// Since when no stream has been received; also `None` before the first attempt.
@@ -51,7 +51,7 @@ pub(super) struct Source {
     pub(super) fault: Option<String>,
     /// Whether the primary would count the keeper towards `min-replicas-to-write`. Downstream
     /// replicas must then replicate from the primary directly.
-    pub(super) is_counted: bool,
+    pub(super) counts_as_replica: bool,
     /// Whether `min-replicas-to-write` is the only blocker: the primary is the only available
     /// source.
     pub(super) is_left_out: bool,
@@ -60,42 +60,47 @@ pub(super) struct Source {
 #[derive(Debug)]
 struct DiskLog {
     folder: PathBuf,
-    log: Option<Log>,
+    log: Option<SegmentLog>,
 }
 
-impl Kept {
+impl HostedGroup {
     /// Opens the group's directory and resumes from the history on disk. Blocks.
-    pub(super) fn open(name: GroupName, wanted: KeptGroup, folder: PathBuf, now: Timestamp) -> io::Result<Self> {
-        let (log, known) = Log::open(&folder, now)?;
-        let history = known.map(History::saved);
+    pub(super) fn open(
+        name: GroupName,
+        wanted: KeeperGroupConfig,
+        folder: PathBuf,
+        now: Timestamp,
+    ) -> io::Result<Self> {
+        let (log, known) = SegmentLog::open(&folder, now)?;
+        let history = known.map(HistoryBuffer::from_disk);
         let disk_bytes = AtomicU64::new(log.bytes());
         Ok(Self {
             name,
-            wanted: watch::Sender::new(wanted),
+            desired: watch::Sender::new(wanted),
             history: Mutex::new(history.unwrap_or_default()),
             changed: watch::Sender::new(()),
             log: Arc::new(Mutex::new(DiskLog { folder, log: Some(log) })),
             source: Mutex::default(),
             replicas: AtomicUsize::new(0),
-            acknowledged: Acknowledged::default(),
+            acknowledged: DownstreamAcks::default(),
             has_news: AtomicBool::new(false),
             disk_bytes,
         })
     }
 
-    pub(super) fn history(&self) -> MutexGuard<'_, History> {
+    pub(super) fn history(&self) -> MutexGuard<'_, HistoryBuffer> {
         lock(&self.history)
     }
 
     /// Modifies the history and wakes its readers.
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut History) -> T) -> T {
+    pub(super) fn update_history<T>(&self, change: impl FnOnce(&mut HistoryBuffer) -> T) -> T {
         let result = change(&mut self.history());
         self.has_news.store(true, Ordering::Release);
         self.changed.send_replace(());
         result
     }
 
-    pub(super) fn source(&self) -> Source {
+    pub(super) fn source(&self) -> UpstreamStatus {
         lock(&self.source).clone()
     }
 
@@ -103,7 +108,7 @@ impl Kept {
         lock(&self.source).connected.is_some()
     }
 
-    pub(super) fn set_source(&self, source: Source) {
+    pub(super) fn set_source(&self, source: UpstreamStatus) {
         *lock(&self.source) = source;
     }
 
@@ -121,10 +126,10 @@ impl Kept {
                 history.read(offset)
             };
             match piece {
-                Piece::Recent(parts) => return Some(parts),
-                Piece::Lost => return None,
-                Piece::Saved { end } => return self.read_saved(generation, (offset, end)).await,
-                Piece::End => {
+                HistoryRead::InMemory(parts) => return Some(parts),
+                HistoryRead::Lost => return None,
+                HistoryRead::OnDisk { end } => return self.read_saved(generation, (offset, end)).await,
+                HistoryRead::NotYetReceived => {
                     changed.changed().await.ok()?;
                 }
             }
@@ -163,12 +168,12 @@ impl Kept {
         if !self.has_news.swap(false, Ordering::AcqRel) {
             return Ok(false);
         }
-        let unsaved = self.history().unsaved();
+        let unsaved = self.history().pending_flush();
         if unsaved.parts.is_empty() || unsaved.ids.id.is_empty() {
             return Ok(false);
         }
         if disk.log.is_none() {
-            disk.log = Some(Log::open(&disk.folder, now)?.0);
+            disk.log = Some(SegmentLog::open(&disk.folder, now)?.0);
         }
         let Some(log) = &mut disk.log else { return Ok(false) };
         match log.write(&unsaved.ids, (unsaved.first, unsaved.from), &unsaved.parts, now) {
@@ -180,7 +185,7 @@ impl Kept {
             Err(error) => {
                 // What is there may be incomplete. It is written anew from the memory.
                 disk.log = None;
-                self.change(History::forget_saved);
+                self.update_history(HistoryBuffer::forget_saved);
                 Err(error)
             }
         }
@@ -200,7 +205,7 @@ impl Kept {
     /// Removes the oldest segment, unless it is the only one. Blocks.
     pub(super) fn remove_oldest(&self) -> io::Result<()> {
         let mut disk = lock(&self.log);
-        if let Some(first) = disk.log.as_mut().map(Log::remove_oldest).transpose()?.flatten() {
+        if let Some(first) = disk.log.as_mut().map(SegmentLog::remove_oldest).transpose()?.flatten() {
             let mut history = self.history();
             let generation = history.generation;
             history.mark_lost(generation, first);
@@ -211,20 +216,20 @@ impl Kept {
     /// Archives the history from offset `from` on, or all of it for `None`, because a former
     /// primary's last writes may exist nowhere else. Blocks, but other groups can be saved
     /// meanwhile.
-    pub(super) fn leave_behind(&self, from: Option<u64>, now: Timestamp) -> io::Result<()> {
+    pub(super) fn archive(&self, from: Option<u64>, now: Timestamp) -> io::Result<()> {
         self.save(now)?;
         let Some(from) = from else {
             let mut disk = lock(&self.log);
             disk.log = None;
-            left_behind::leave(&disk.folder, now)?;
+            left_behind::archive_folder(&disk.folder, now)?;
             drop(disk);
-            self.change(History::forget_saved);
+            self.update_history(HistoryBuffer::forget_saved);
             return Ok(());
         };
         let (folder, extent) = (lock(&self.log).folder.clone(), self.history().extent().clone());
         let draft = left_behind::draft_of(&folder);
-        let begin = extent.first.max(from.saturating_sub(left_behind::BEFORE_BYTES));
-        let (mut left, _) = Log::open(&draft, now)?;
+        let begin = extent.first.max(from.saturating_sub(left_behind::CONTEXT_BYTES));
+        let (mut left, _) = SegmentLog::open(&draft, now)?;
         left.clear()?;
         let mut next = begin;
         while next < extent.next {
@@ -241,36 +246,36 @@ impl Kept {
 
 /// The offsets that a group's downstream replicas have acknowledged.
 #[derive(Debug, Default)]
-pub(super) struct Acknowledged {
+pub(super) struct DownstreamAcks {
     /// For each replica session, the history generation and the last acknowledged offset.
     replicas: Mutex<BTreeMap<u64, (u64, u64)>>,
     sessions: AtomicU64,
     /// Signals that the primary should be sent an acknowledgement immediately.
-    pub(super) news: watch::Sender<()>,
+    pub(super) changed: watch::Sender<()>,
     /// The stream offset at which the primary last requested acknowledgements, with nothing sent
     /// after it.
-    pub(super) asked: watch::Sender<u64>,
+    pub(super) getack_offset: watch::Sender<u64>,
     /// Whether the primary is shutting down and waiting for everything to be acknowledged. The
     /// keeper then acknowledges all that it has, and forwards it.
     is_stopping: AtomicBool,
 }
 
-impl Acknowledged {
+impl DownstreamAcks {
     /// Allocates a session ID for a replica that starts receiving the stream.
-    pub(super) fn session(&self) -> u64 {
+    pub(super) fn new_session(&self) -> u64 {
         self.sessions.fetch_add(1, Ordering::Relaxed)
     }
 
-    pub(super) fn end(&self, session: u64) {
+    pub(super) fn end_session(&self, session: u64) {
         lock(&self.replicas).remove(&session);
     }
 
     /// Records a replica's acknowledged offset, and signals if it is the highest so far.
-    pub(super) fn take(&self, session: u64, generation: u64, offset: u64) {
+    pub(super) fn record(&self, session: u64, generation: u64, offset: u64) {
         let before = self.highest(generation);
         lock(&self.replicas).insert(session, (generation, offset));
         if offset > before {
-            self.news.send_replace(());
+            self.changed.send_replace(());
         }
     }
 
@@ -287,7 +292,7 @@ impl Acknowledged {
 
     pub(super) fn set_stopping(&self, is_stopping: bool) {
         self.is_stopping.store(is_stopping, Ordering::Relaxed);
-        self.news.send_replace(());
+        self.changed.send_replace(());
     }
 }
 
@@ -302,8 +307,8 @@ mod tests {
     async fn bytes_that_were_cut_off_are_not_read_from_the_disk() {
         let dir = tempfile::tempdir().unwrap();
         let (name, folder) = (GroupName::new("orders").unwrap(), dir.path().join("orders"));
-        let kept = Kept::open(name, KeptGroup::default(), folder, NOW).unwrap();
-        kept.change(|history| {
+        let kept = HostedGroup::open(name, KeeperGroupConfig::default(), folder, NOW).unwrap();
+        kept.update_history(|history| {
             history.begin("a", 1);
             for letter in [b'x', b'y'] {
                 history.append(vec![letter; 600 << 10].into());
@@ -312,8 +317,8 @@ mod tests {
         assert!(kept.save(NOW).unwrap());
         // The next primary has only the first part, and writes nothing yet.
         let end = (600 << 10) + 1;
-        kept.leave_behind(Some(end), NOW).unwrap();
-        kept.change(|history| history.cut(end));
+        kept.archive(Some(end), NOW).unwrap();
+        kept.update_history(|history| history.truncate(end));
         let generation = kept.history().generation;
         let mut next = 1;
         while next < end {
@@ -327,7 +332,7 @@ mod tests {
         }
         assert_eq!(next, end);
         let left = left_behind::list(dir.path()).unwrap();
-        let (mut log, extent) = Log::open(&left[0].path, NOW).unwrap();
+        let (mut log, extent) = SegmentLog::open(&left[0].path, NOW).unwrap();
         assert_eq!(extent.unwrap().next, (1_200 << 10) + 1);
         assert_eq!(log.read(end).unwrap()[0], b'y');
     }
@@ -339,14 +344,14 @@ mod acknowledged_tests {
 
     #[test]
     fn the_furthest_replica_of_the_present_history_counts() {
-        let acknowledged = Acknowledged::default();
-        let (one, other) = (acknowledged.session(), acknowledged.session());
+        let acknowledged = DownstreamAcks::default();
+        let (one, other) = (acknowledged.new_session(), acknowledged.new_session());
         assert_eq!(acknowledged.highest(1), 0, "no replica");
-        acknowledged.take(one, 1, 900);
-        acknowledged.take(other, 1, 950);
+        acknowledged.record(one, 1, 900);
+        acknowledged.record(other, 1, 950);
         assert_eq!(acknowledged.highest(1), 950);
         assert_eq!(acknowledged.highest(2), 0, "the next primary may have less");
-        acknowledged.end(other);
+        acknowledged.end_session(other);
         assert_eq!(acknowledged.highest(1), 900);
     }
 }

@@ -17,15 +17,16 @@ use std::time::{Duration, SystemTime};
 
 use bytes::BytesMut;
 use cfgserver_io::lock;
-use cfgserver_model::{Age, GroupName, LossCount, Revision, Timestamp};
+use cfgserver_model::{DurationMs, GroupName, LossCount, Revision, Timestamp};
 use cfgserver_redis::{
-    Answers, CommandReader, DeletedKey, KeyLives, StreamCommand, Target, WriteTally, ask_about_deletions, last_selected,
+    CommandReader, DeletedKey, DeletionLookup, ExpiryTracker, InstanceTarget, StreamCommand, WriteTally,
+    classify_deletions, last_selected_database,
 };
-use cfgserver_state::keepers::{Extent, KeptLoss, LeftBehind};
+use cfgserver_state::keepers::{DivergedPrimary, KeeperLossReport, StreamExtent};
 use tokio::runtime::Handle;
 use tracing::{info, warn};
 
-use super::log::{self, Log};
+use super::log::{self, SegmentLog};
 use super::{Keeper, folder_of};
 
 /// Suffix of archive directories. An encoded group name never contains a dot, so it cannot collide.
@@ -33,25 +34,25 @@ const LEFT: &str = "left";
 const DRAFT: &str = "draft";
 const SAVED: &str = "lost.writes";
 const SAVED_BYTES_MAX: u64 = 1 << 30;
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many times to search for a switch's lost writes, since the keeper may learn of the switch
 /// before it archives the history.
-const LOOKS: u32 = 60;
+const SEARCH_ATTEMPTS: u32 = 60;
 /// Bytes before the divergence point that are archived too, so that the selected database can be
 /// found.
-pub(super) const BEFORE_BYTES: u64 = 16 << 20;
+pub(super) const CONTEXT_BYTES: u64 = 16 << 20;
 /// Increasing distances before the divergence point to search for the last SELECT.
 const SEARCHED_BYTES: [u64; 3] = [1 << 20, 16 << 20, 64 << 20];
 
 /// Timeout for querying the current primary about deleted keys.
-const ASK_LIMIT: Duration = Duration::from_secs(10);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Callback that determines which of the keys deleted by a group's former primary had merely
 /// expired.
-type Ask<'a> = &'a dyn Fn(&LeftBehind, &[DeletedKey]) -> Answers;
+type DeletionQuery<'a> = &'a dyn Fn(&DivergedPrimary, &[DeletedKey]) -> DeletionLookup;
 
 /// An archived replication history on disk.
-pub(super) struct Left {
+pub(super) struct ArchivedHistory {
     /// Name of the group directory that it was archived from.
     folder: String,
     pub(super) at: Timestamp,
@@ -75,7 +76,7 @@ pub(super) fn finish(draft: &Path, folder: &Path, now: Timestamp) -> io::Result<
 }
 
 /// Archives the whole history in this directory.
-pub(super) fn leave(folder: &Path, now: Timestamp) -> io::Result<()> {
+pub(super) fn archive_folder(folder: &Path, now: Timestamp) -> io::Result<()> {
     match finish(folder, folder, now) {
         // Nothing has arrived since it began.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -85,17 +86,17 @@ pub(super) fn leave(folder: &Path, now: Timestamp) -> io::Result<()> {
 
 /// Archives the histories of all groups except `groups`, left by a previous process of this keeper,
 /// and removes unfinished drafts. Blocks.
-pub(super) fn leave_others(dir: &Path, groups: &BTreeSet<String>, now: Timestamp) -> io::Result<()> {
+pub(super) fn archive_unassigned(dir: &Path, groups: &BTreeSet<String>, now: Timestamp) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let is_other = !name.contains('.') && !groups.contains(&name);
         // There may be folders that are not the keeper's.
-        if is_other && log::is_in(&entry.path()) {
-            leave(&entry.path(), now)?;
+        if is_other && log::exists_in(&entry.path()) {
+            archive_folder(&entry.path(), now)?;
         }
         // It was not complete when that process ended.
-        if name.ends_with(DRAFT) && log::is_in(&entry.path()) {
+        if name.ends_with(DRAFT) && log::exists_in(&entry.path()) {
             fs::remove_dir_all(entry.path())?;
         }
     }
@@ -103,7 +104,7 @@ pub(super) fn leave_others(dir: &Path, groups: &BTreeSet<String>, now: Timestamp
 }
 
 /// Lists all archived histories, oldest first.
-pub(super) fn list(dir: &Path) -> io::Result<Vec<Left>> {
+pub(super) fn list(dir: &Path) -> io::Result<Vec<ArchivedHistory>> {
     let mut all = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
@@ -111,18 +112,18 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<Left>> {
         let parts: Vec<&str> = name.iter().flat_map(|name| name.split('.')).collect();
         if let [folder, at, LEFT] = parts.as_slice()
             && let Ok(at) = at.parse()
-            && log::is_in(&path)
+            && log::exists_in(&path)
         {
             let folder = (*folder).to_owned();
             let at = Timestamp(at);
-            all.push(Left { folder, at, path });
+            all.push(ArchivedHistory { folder, at, path });
         }
     }
     all.sort_by_key(|left| left.at);
     Ok(all)
 }
 
-impl Left {
+impl ArchivedHistory {
     pub(super) fn bytes(&self) -> u64 {
         let files = fs::read_dir(&self.path).into_iter().flatten();
         files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
@@ -130,21 +131,21 @@ impl Left {
 }
 
 /// Searches the archives for the lost writes that the nodes request, until the task is dropped.
-pub(super) async fn look(keeper: Arc<Keeper>) {
+pub(super) async fn recover_lost_writes(keeper: Arc<Keeper>) {
     let mut looks: BTreeMap<(GroupName, Revision), u32> = BTreeMap::new();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let Some(wanted) = keeper.wanted.borrow().clone() else {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let Some(wanted) = keeper.desired.borrow().clone() else {
             continue;
         };
         let asked = &wanted.left;
         let is_asked = |name: &GroupName, switch| asked.get(name).is_some_and(|left| left.switch == switch);
         looks.retain(|(name, switch), _| is_asked(name, *switch));
         lock(&keeper.lost).retain(|name, lost| is_asked(name, lost.switch));
-        let mut open: BTreeMap<GroupName, LeftBehind> = BTreeMap::new();
+        let mut open: BTreeMap<GroupName, DivergedPrimary> = BTreeMap::new();
         for (name, left) in asked {
             let looked = looks.entry((name.clone(), left.switch)).or_default();
-            if *looked < LOOKS && !lock(&keeper.lost).contains_key(name) {
+            if *looked < SEARCH_ATTEMPTS && !lock(&keeper.lost).contains_key(name) {
                 *looked += 1;
                 open.insert(name.clone(), left.clone());
             }
@@ -155,12 +156,12 @@ pub(super) async fn look(keeper: Arc<Keeper>) {
         let (dir, now) = (keeper.config.dir.clone(), keeper.clock.wall());
         let (runtime, tls) = (Handle::current(), keeper.config.tls.clone());
         let saving = tokio::task::spawn_blocking(move || {
-            let ask = |left: &LeftBehind, keys: &[DeletedKey]| match &left.successor {
+            let ask = |left: &DivergedPrimary, keys: &[DeletedKey]| match &left.successor {
                 Some((primary, login)) => {
-                    let primary = Target::new(*primary, login).with_tls(&tls);
-                    runtime.block_on(ask_about_deletions(&primary, &left.fork, keys, ASK_LIMIT))
+                    let primary = InstanceTarget::new(*primary, login).with_tls(&tls);
+                    runtime.block_on(classify_deletions(&primary, &left.fork, keys, QUERY_TIMEOUT))
                 }
-                None => Answers::unknown(),
+                None => DeletionLookup::unknown(),
             };
             save(&dir, &open, &ask, now)
         });
@@ -183,10 +184,10 @@ pub(super) async fn look(keeper: Arc<Keeper>) {
 /// Saves the writes after each requested divergence point from the archived histories. Blocks.
 fn save(
     dir: &Path,
-    asked: &BTreeMap<GroupName, LeftBehind>,
-    ask: Ask<'_>,
+    asked: &BTreeMap<GroupName, DivergedPrimary>,
+    ask: DeletionQuery<'_>,
     now: Timestamp,
-) -> io::Result<Vec<(GroupName, KeptLoss)>> {
+) -> io::Result<Vec<(GroupName, KeeperLossReport)>> {
     let mut all: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
     for left in list(dir)? {
         all.entry(left.folder).or_default().push(left.path);
@@ -214,11 +215,11 @@ fn save(
 fn save_from(
     dir: &Path,
     place: &Path,
-    (name, left): (&GroupName, &LeftBehind),
-    ask: Ask<'_>,
+    (name, left): (&GroupName, &DivergedPrimary),
+    ask: DeletionQuery<'_>,
     now: Timestamp,
-) -> io::Result<Option<KeptLoss>> {
-    let (mut log, extent) = Log::open(place, now)?;
+) -> io::Result<Option<KeeperLossReport>> {
+    let (mut log, extent) = SegmentLog::open(place, now)?;
     let first = left.fork.first;
     let is_it = |id: &str| id == &*left.fork.replid;
     let extent = extent.filter(|has| is_it(&has.ids.id) && (has.first..has.next).contains(&first));
@@ -232,7 +233,7 @@ fn save_from(
         fs::remove_file(file)?;
         return Ok(None);
     }
-    Ok(Some(KeptLoss {
+    Ok(Some(KeeperLossReport {
         switch: left.switch,
         count,
         file: file.display().to_string(),
@@ -241,19 +242,19 @@ fn save_from(
 
 /// Writes the commands from the offset `first` on to a file.
 fn write(
-    log: &mut Log,
-    extent: &Extent,
+    log: &mut SegmentLog,
+    extent: &StreamExtent,
     first: u64,
     (path, now): (&Path, Timestamp),
-    ask: &dyn Fn(&[DeletedKey]) -> Answers,
+    ask: &dyn Fn(&[DeletedKey]) -> DeletionLookup,
 ) -> io::Result<LossCount> {
     let database = selected(log, extent, first)?.or_else(|| ask(&[]).only_database);
-    let mut lives = KeyLives::new(now);
+    let mut lives = ExpiryTracker::new(now);
     for command in commands(log, extent, first, database) {
-        lives.follow(&command);
+        lives.observe(&command);
     }
-    let answers = ask(lives.questions());
-    let mut tally = WriteTally::new(lives.again(answers));
+    let answers = ask(lives.unresolved_keys());
+    let mut tally = WriteTally::new(lives.second_pass(answers));
     let mut file = OpenOptions::new()
         .write(true)
         .create(true)
@@ -275,7 +276,12 @@ fn write(
 
 /// Iterates over the commands from offset `first` on. Stops at unreadable data; all commands before
 /// it are complete.
-fn commands(log: &mut Log, extent: &Extent, first: u64, database: Option<u32>) -> impl Iterator<Item = StreamCommand> {
+fn commands(
+    log: &mut SegmentLog,
+    extent: &StreamExtent,
+    first: u64,
+    database: Option<u32>,
+) -> impl Iterator<Item = StreamCommand> {
     let (mut next, mut input) = (first, BytesMut::new());
     let mut reader = CommandReader::new(first, database);
     std::iter::from_fn(move || {
@@ -298,7 +304,7 @@ fn commands(log: &mut Log, extent: &Extent, first: u64, database: Option<u32>) -
 }
 
 /// Returns the database selected at offset `first`, if the history shows it.
-fn selected(log: &mut Log, extent: &Extent, first: u64) -> io::Result<Option<u32>> {
+fn selected(log: &mut SegmentLog, extent: &StreamExtent, first: u64) -> io::Result<Option<u32>> {
     for searched in SEARCHED_BYTES {
         let begin = extent.first.max(first.saturating_sub(searched));
         let (mut next, mut before) = (begin, Vec::new());
@@ -308,7 +314,7 @@ fn selected(log: &mut Log, extent: &Extent, first: u64) -> io::Result<Option<u32
             before.extend_from_slice(&bytes);
         }
         before.truncate((first - begin) as usize);
-        let database = last_selected(&before);
+        let database = last_selected_database(&before);
         if database.is_some() || begin == extent.first {
             return Ok(database);
         }
@@ -316,8 +322,8 @@ fn selected(log: &mut Log, extent: &Extent, first: u64) -> io::Result<Option<u32
     Ok(None)
 }
 
-/// Removes saved writes that are older than `keep_ms`, and the oldest if there are too many. Blocks.
-pub(super) fn expire_saved(dir: &Path, now: Timestamp, keep_ms: Age) -> io::Result<()> {
+/// Removes saved writes that are older than `retention_ms`, and the oldest if there are too many. Blocks.
+pub(super) fn expire_saved(dir: &Path, now: Timestamp, keep_ms: DurationMs) -> io::Result<()> {
     let files = match fs::read_dir(dir.join(SAVED)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         files => files?,
@@ -347,7 +353,7 @@ mod tests {
     use bytes::Bytes;
     use cfgserver_model::Fork;
     use cfgserver_model::resp::encode_request;
-    use cfgserver_state::keepers::Ids;
+    use cfgserver_state::keepers::ReplicationIds;
 
     use super::*;
 
@@ -373,12 +379,13 @@ mod tests {
         let first = 101 + shared.len() as u64;
         // The last command has not arrived whole.
         let lost = lost.slice(..lost.len() - 2);
-        let (mut log, _) = Log::open(&folder, NOW).unwrap();
-        log.write(&Ids::new("a"), (101, 101), &[shared, lost], NOW).unwrap();
+        let (mut log, _) = SegmentLog::open(&folder, NOW).unwrap();
+        log.write(&ReplicationIds::new("a"), (101, 101), &[shared, lost], NOW)
+            .unwrap();
         fs::create_dir(dir.path().join("lost+found")).unwrap();
-        leave_others(dir.path(), &BTreeSet::new(), NOW).unwrap();
+        archive_unassigned(dir.path(), &BTreeSet::new(), NOW).unwrap();
         assert!(dir.path().join("lost+found").is_dir() && !folder.exists());
-        let left = |replid: &str, first| LeftBehind {
+        let left = |replid: &str, first| DivergedPrimary {
             switch: 7,
             fork: Fork {
                 replid: replid.into(),
@@ -386,8 +393,8 @@ mod tests {
             },
             successor: None,
         };
-        let save = |left: LeftBehind| {
-            let by_clients = |_: &LeftBehind, keys: &[DeletedKey]| Answers::all_by_clients(keys);
+        let save = |left: DivergedPrimary| {
+            let by_clients = |_: &DivergedPrimary, keys: &[DeletedKey]| DeletionLookup::all_by_clients(keys);
             let found = save(dir.path(), &[(name.clone(), left)].into(), &by_clients, NOW).unwrap();
             found.into_iter().next().map(|(_, lost)| lost)
         };

@@ -16,29 +16,29 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use cfgserver_model::{Age, Timestamp};
-use cfgserver_state::keepers::{Extent, Ids};
+use cfgserver_model::{DurationMs, Timestamp};
+use cfgserver_state::keepers::{ReplicationIds, StreamExtent};
 
 const IDS: &str = "history.json";
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// Maximum age of the active segment. It is then rotated, so that old data can expire.
-const FILE_MS_MAX: Age = 4 * 3_600_000;
+const FILE_MS_MAX: DurationMs = 4 * 3_600_000;
 const HEADER_BYTES: usize = 16;
 const BLOCK_BYTES_MAX: usize = 256 << 10;
 /// Spacing of the entries in a segment's sparse block index.
 const MARK_EVERY_BYTES: u64 = 1 << 20;
 
 /// Whether this directory contains a replication history.
-pub(super) fn is_in(folder: &Path) -> bool {
+pub(super) fn exists_in(folder: &Path) -> bool {
     folder.join(IDS).is_file()
 }
 
 /// One group's replication history on disk, as segment files of checksummed blocks.
 #[derive(Debug)]
-pub(super) struct Log {
+pub(super) struct SegmentLog {
     folder: PathBuf,
-    files: VecDeque<LogFile>,
-    ids: Ids,
+    files: VecDeque<Segment>,
+    ids: ReplicationIds,
     /// The offset after the last block. A write at this offset appends without inspecting the file.
     next: u64,
     /// Where the last read stopped, cached for sequential readers.
@@ -46,7 +46,7 @@ pub(super) struct Log {
 }
 
 #[derive(Debug)]
-struct LogFile {
+struct Segment {
     first: u64,
     bytes: u64,
     begun_at: Timestamp,
@@ -62,14 +62,14 @@ struct BlockPosition {
     position: u64,
 }
 
-impl Log {
+impl SegmentLog {
     /// Opens the log in a directory, creating it if necessary. Also returns the extent of the
     /// history that it contains, if any.
-    pub(super) fn open(folder: &Path, now: Timestamp) -> io::Result<(Self, Option<Extent>)> {
+    pub(super) fn open(folder: &Path, now: Timestamp) -> io::Result<(Self, Option<StreamExtent>)> {
         fs::create_dir_all(folder)?;
         let ids = match fs::read(folder.join(IDS)) {
             Ok(text) => serde_json::from_slice(&text).unwrap_or_default(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ids::default(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => ReplicationIds::default(),
             Err(error) => return Err(error),
         };
         let mut log = Self {
@@ -86,7 +86,7 @@ impl Log {
         names.sort_unstable();
         for first in names {
             let bytes = fs::metadata(log.path(first))?.len();
-            log.files.push_back(LogFile {
+            log.files.push_back(Segment {
                 first,
                 bytes,
                 begun_at: now,
@@ -100,7 +100,7 @@ impl Log {
         log.next = next;
         let first = log.files.front().map_or(next, |file| file.first);
         let ids = log.ids.clone();
-        let known = (!ids.id.is_empty()).then_some(Extent { ids, first, next });
+        let known = (!ids.id.is_empty()).then_some(StreamExtent { ids, first, next });
         if known.is_none() {
             log.clear()?;
         }
@@ -145,7 +145,7 @@ impl Log {
     /// offset. `first` is the history's first offset; nothing before it belongs to the history.
     pub(super) fn write(
         &mut self,
-        ids: &Ids,
+        ids: &ReplicationIds,
         (first, from): (u64, u64),
         parts: &[Bytes],
         now: Timestamp,
@@ -164,12 +164,12 @@ impl Log {
         }
         let mut parts = parts.iter().flat_map(|part| part.chunks(BLOCK_BYTES_MAX)).peekable();
         while parts.peek().is_some() {
-            let is_full = |file: &LogFile| {
+            let is_full = |file: &Segment| {
                 let is_old = now.0.saturating_sub(file.begun_at.0) >= FILE_MS_MAX;
                 file.bytes >= FILE_BYTES_MAX || (is_old && file.bytes > 0)
             };
             if self.files.back().is_none_or(is_full) {
-                self.files.push_back(LogFile {
+                self.files.push_back(Segment {
                     first: self.next,
                     bytes: 0,
                     begun_at: now,

@@ -11,52 +11,52 @@ use cfgserver_io::lock;
 use cfgserver_io::net::{Listener, Stream};
 use cfgserver_io::tasks::Tasks;
 use cfgserver_model::Address;
-use cfgserver_model::resp::{Decoder, Limits, Protocol, Reply, Request, encode};
+use cfgserver_model::resp::{Protocol, Reply, Request, RequestDecoder, RequestLimits, encode};
 use cfgserver_redis::{ResyncError, StreamLink};
-use cfgserver_state::keepers::Offer;
+use cfgserver_state::keepers::PsyncOffer;
 use tokio::io::{AsyncWriteExt, BufWriter};
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
-use super::kept::Kept;
+use super::kept::HostedGroup;
 use super::{Keeper, copy, source};
 
 /// The `REPLCONF` option with which a relay of joined pools names the group whose stream it
 /// requests.
 pub(super) const RELAY_OPTION: &str = "relay-of";
 /// Maximum time without data from a client before its PSYNC.
-const SILENCE: Duration = Duration::from_secs(60);
+const HANDSHAKE_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Poll interval while a replica that is ahead waits for the keeper to catch up.
-const CATCH_UP_LOOK: Duration = Duration::from_millis(5);
-const CATCH_UP_LOOKS: usize = 200;
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const CATCH_UP_POLLS_MAX: usize = 200;
 /// Lag above which a replica counts as having been disconnected for long.
 ///
 /// Its sub-replicas have then lost their link too. They retry every second and find only the newest
 /// megabyte in its backlog, so the stream is delayed to let them reconnect first.
 const AWAY_BYTES: u64 = 256 << 10;
-const COME_BACK: Duration = Duration::from_secs(2);
+const RECONNECT_GRACE: Duration = Duration::from_secs(2);
 /// Size of the buffer that coalesces small chunks.
-const TOGETHER_BYTES: usize = 16 << 10;
-const LIMITS: Limits = Limits {
+const WRITE_BUFFER_BYTES: usize = 16 << 10;
+const LIMITS: RequestLimits = RequestLimits {
     bulk_bytes_max: 1 << 10,
     elements_max: 64,
     line_bytes_max: 1 << 10,
     request_bytes_max: 16 << 10,
-    has_inline: true,
+    allow_inline: true,
 };
 
 /// The credentials and `REPLCONF` options that a replica sent before PSYNC.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Replica {
+pub(super) struct ReplicaHandshake {
     /// The replica's AUTH command, if it sent one.
-    pub(super) login: Option<Vec<Bytes>>,
+    pub(super) auth_request: Option<Vec<Bytes>>,
     /// `REPLCONF`: options and their last values.
     options: BTreeMap<String, String>,
     /// The values of all `REPLCONF capa` options.
     capabilities: BTreeSet<String>,
 }
 
-impl Replica {
+impl ReplicaHandshake {
     fn address(&self, peer: SocketAddr) -> Option<Address> {
         let port = self.options.get("listening-port")?.parse().ok()?;
         let announced = self.options.get("ip-address").and_then(|ip| ip.parse::<IpAddr>().ok());
@@ -91,13 +91,13 @@ pub(super) async fn serve(keeper: Arc<Keeper>, listener: Listener, tasks: Tasks)
 }
 
 async fn session(keeper: &Keeper, mut stream: Stream, peer: SocketAddr) -> std::io::Result<()> {
-    let (mut input, mut decoder) = (BytesMut::new(), Decoder::new(LIMITS));
-    let mut replica = Replica::default();
+    let (mut input, mut decoder) = (BytesMut::new(), RequestDecoder::new(LIMITS));
+    let mut replica = ReplicaHandshake::default();
     loop {
         let request = match decoder.decode(&mut input) {
             Ok(Some(Request(words))) => words,
             Ok(None) => {
-                let arrived = tokio::time::timeout(SILENCE, stream.receive(&mut input)).await;
+                let arrived = tokio::time::timeout(HANDSHAKE_IDLE_TIMEOUT, stream.receive(&mut input)).await;
                 if arrived.unwrap_or(Ok(0))? == 0 {
                     return Ok(());
                 }
@@ -112,7 +112,7 @@ async fn session(keeper: &Keeper, mut stream: Stream, peer: SocketAddr) -> std::
         let reply = match name.as_slice() {
             b"ping" => Reply::Simple("PONG".into()),
             b"auth" => {
-                replica.login = Some(request);
+                replica.auth_request = Some(request);
                 Reply::OK
             }
             b"replconf" => match configure(&mut replica, &request[1..]) {
@@ -131,7 +131,7 @@ async fn session(keeper: &Keeper, mut stream: Stream, peer: SocketAddr) -> std::
 }
 
 /// Records the options of a REPLCONF, and returns whether the replica expects a reply.
-fn configure(replica: &mut Replica, words: &[Bytes]) -> bool {
+fn configure(replica: &mut ReplicaHandshake, words: &[Bytes]) -> bool {
     let text = |word: &Bytes| String::from_utf8_lossy(word).into_owned();
     for pair in words.chunks(2) {
         let name = text(&pair[0]).to_ascii_lowercase();
@@ -162,56 +162,56 @@ async fn refuse(stream: &mut Stream, why: &str) -> std::io::Result<()> {
 }
 
 /// How a group's history can serve a replica's PSYNC.
-struct Offered {
-    offer: Offer,
+struct ResyncOffer {
+    offer: PsyncOffer,
     generation: u64,
     /// The history's current replication ID.
     id: String,
 }
 
-async fn find_offer(kept: &Kept, id: &str, offset: Option<u64>) -> Offered {
+async fn find_offer(kept: &HostedGroup, id: &str, offset: Option<u64>) -> ResyncOffer {
     let look = || {
         let history = kept.history();
-        Offered {
-            offer: offset.map_or(Offer::Nothing, |offset| history.extent().offer(id, offset)),
+        ResyncOffer {
+            offer: offset.map_or(PsyncOffer::Unavailable, |offset| history.extent().offer(id, offset)),
             generation: history.generation,
             id: history.extent().ids.id.clone(),
         }
     };
     let mut offered = look();
     // The replica has just copied the primary, and is some bytes ahead.
-    for _ in 0..CATCH_UP_LOOKS {
-        if offered.offer != Offer::Ahead {
+    for _ in 0..CATCH_UP_POLLS_MAX {
+        if offered.offer != PsyncOffer::Ahead {
             break;
         }
-        tokio::time::sleep(CATCH_UP_LOOK).await;
+        tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
         offered = look();
     }
     offered
 }
 
 /// Where and how a replica starts receiving the replication stream.
-pub(super) struct Begin {
+pub(super) struct StreamStart {
     pub(super) generation: u64,
     pub(super) from: u64,
     /// A stream from an instance that supplies the bytes older than the keeper's history.
     pub(super) earlier: Option<StreamLink>,
     /// Whether the stream must wait until the replica has acknowledged its full resync.
-    pub(super) after_copy: bool,
+    pub(super) awaits_rdb_ack: bool,
     /// Delay before sending, which lets the replica's sub-replicas reconnect first.
-    pub(super) pause: Duration,
+    pub(super) delay: Duration,
 }
 
 /// Returns how long to delay the stream for a replica that requests offset `from`.
-fn pause_of(kept: &Kept, from: u64) -> Duration {
-    let group = kept.wanted.borrow();
+fn pause_of(kept: &HostedGroup, from: u64) -> Duration {
+    let group = kept.desired.borrow();
     let elsewhere = group
         .instances
         .iter()
         .filter(|address| !group.sources.contains(address));
     let lacks = kept.history().extent().next.saturating_sub(from);
     match elsewhere.count() > 1 && lacks > AWAY_BYTES {
-        true => COME_BACK,
+        true => RECONNECT_GRACE,
         false => Duration::ZERO,
     }
 }
@@ -221,7 +221,7 @@ async fn synchronise(
     keeper: &Keeper,
     mut stream: Stream,
     peer: SocketAddr,
-    replica: &Replica,
+    replica: &ReplicaHandshake,
     request: &[Bytes],
 ) -> std::io::Result<()> {
     let text = |word: &Bytes| String::from_utf8_lossy(word).into_owned();
@@ -238,7 +238,7 @@ async fn synchronise(
             return refuse(&mut stream, &why).await;
         }
     };
-    if kept.wanted.borrow().login.tls && !stream.is_encrypted() {
+    if kept.desired.borrow().login.tls && !stream.is_encrypted() {
         let why = "its group speaks TLS: set tls-replication yes on the replica";
         return refuse(&mut stream, why).await;
     }
@@ -248,32 +248,32 @@ async fn synchronise(
     }
     let offered = find_offer(&kept, &id, offset).await;
     let earlier = match (offered.offer, offset) {
-        (Offer::Nothing, Some(offset)) => source::earlier(keeper, &kept, &id, offset).await,
+        (PsyncOffer::Unavailable, Some(offset)) => source::stream_before_history(keeper, &kept, &id, offset).await,
         _ => None,
     };
     let source = kept.source();
-    if source.is_counted {
+    if source.counts_as_replica {
         return refuse(&mut stream, "the primary needs all its replicas: follow it itself").await;
     }
     let begin = match (offered.offer, offset) {
-        (offer, Some(from)) if offer == Offer::Stream || earlier.is_some() => {
+        (offer, Some(from)) if offer == PsyncOffer::Continue || earlier.is_some() => {
             let reply = format!("+CONTINUE {}\r\n", offered.id);
             stream.write_all(reply.as_bytes()).await?;
             stream.flush().await?;
-            Begin {
+            StreamStart {
                 generation: offered.generation,
                 from,
                 earlier,
-                after_copy: false,
-                pause: pause_of(&kept, from),
+                awaits_rdb_ack: false,
+                delay: pause_of(&kept, from),
             }
         }
         // It may catch up, or learn the new name of its history.
         _ if source.connected.is_none() => {
             return refuse(&mut stream, "the keeper receives nothing at the moment").await;
         }
-        (Offer::Ahead, _) => return refuse(&mut stream, "the keeper has less yet").await,
-        _ => match copy::pass_on(keeper, &kept, address, replica, &mut stream).await {
+        (PsyncOffer::Ahead, _) => return refuse(&mut stream, "the keeper has less yet").await,
+        _ => match copy::forward_full_resync(keeper, &kept, address, replica, &mut stream).await {
             Ok(begin) => begin,
             Err(why) => {
                 warn!(target: "cfgserver::keeper", group = %kept.name, why, "no copy was passed on");
@@ -293,26 +293,26 @@ async fn synchronise(
 async fn serve_relay(
     keeper: &Keeper,
     mut stream: Stream,
-    replica: &Replica,
+    replica: &ReplicaHandshake,
     group: &str,
     (id, from): (&str, u64),
 ) -> std::io::Result<()> {
     let kept = lock(&keeper.groups)
         .named(group)
-        .filter(|kept| kept.wanted.borrow().is_joined);
+        .filter(|kept| kept.desired.borrow().is_joined);
     let Some(kept) = kept else {
         return refuse(&mut stream, &format!("it does not follow {group} as a joined group")).await;
     };
-    if kept.wanted.borrow().login.tls && !stream.is_encrypted() {
+    if kept.desired.borrow().login.tls && !stream.is_encrypted() {
         return refuse(&mut stream, "the group speaks TLS").await;
     }
-    if let Err(why) = keeper.check(&kept, replica).await {
+    if let Err(why) = keeper.check_credentials(&kept, replica).await {
         return refuse(&mut stream, &why).await;
     }
     let offered = find_offer(&kept, id, Some(from)).await;
-    let earlier = source::earlier(keeper, &kept, id, from).await;
-    if offered.offer != Offer::Stream && earlier.is_none() {
-        let (source, is_gone) = (kept.source(), kept.history().extent().began_behind(id, from));
+    let earlier = source::stream_before_history(keeper, &kept, id, from).await;
+    if offered.offer != PsyncOffer::Continue && earlier.is_none() {
+        let (source, is_gone) = (kept.source(), kept.history().extent().starts_after(id, from));
         let why = match (source.connected, source.fault) {
             (Some(_), _) if is_gone => return send(&mut stream, &Reply::error(ResyncError::GONE)).await,
             (None, Some(fault)) => format!("it receives nothing of {group}: {fault}"),
@@ -327,26 +327,26 @@ async fn serve_relay(
     pass_on(
         &kept,
         stream,
-        Begin {
+        StreamStart {
             generation: offered.generation,
             from,
             earlier,
-            after_copy: false,
-            pause: Duration::ZERO,
+            awaits_rdb_ack: false,
+            delay: Duration::ZERO,
         },
     )
     .await
 }
 
-async fn pass_on(kept: &Kept, mut stream: Stream, begin: Begin) -> std::io::Result<()> {
+async fn pass_on(kept: &HostedGroup, mut stream: Stream, begin: StreamStart) -> std::io::Result<()> {
     let (reading, mut writing) = stream.split();
     let (generation, loaded) = (begin.generation, Notify::new());
     let sending = async {
         let mut from = begin.from;
-        if begin.after_copy {
+        if begin.awaits_rdb_ack {
             loaded.notified().await;
         }
-        tokio::time::sleep(begin.pause).await;
+        tokio::time::sleep(begin.delay).await;
         if let Some(mut earlier) = begin.earlier {
             while from < kept.history().extent().first {
                 let bytes = earlier.next().await.map_err(std::io::Error::other)?;
@@ -362,7 +362,7 @@ async fn pass_on(kept: &Kept, mut stream: Stream, begin: Begin) -> std::io::Resu
             let bytes = parts.iter().map(|part| part.len()).sum::<usize>();
             from += bytes as u64;
             // Not kept between the rounds: there may be thousands of replicas. A single part fills it, and is not copied.
-            let mut together = BufWriter::with_capacity(bytes.min(TOGETHER_BYTES), &mut writing);
+            let mut together = BufWriter::with_capacity(bytes.min(WRITE_BUFFER_BYTES), &mut writing);
             for part in parts {
                 together.write_all(&part).await?;
             }
@@ -370,14 +370,14 @@ async fn pass_on(kept: &Kept, mut stream: Stream, begin: Begin) -> std::io::Resu
         }
     };
     // The kernel notices a replica that is gone.
-    let session = kept.acknowledged.session();
+    let session = kept.acknowledged.new_session();
     let hearing = async {
-        let (mut input, mut decoder) = (BytesMut::new(), Decoder::new(LIMITS));
+        let (mut input, mut decoder) = (BytesMut::new(), RequestDecoder::new(LIMITS));
         while reading.receive(&mut input).await? > 0 {
             while let Some(request) = decoder.decode(&mut input).map_err(std::io::Error::other)? {
                 if let Some(offset) = acknowledgement(&request.0) {
                     loaded.notify_one();
-                    kept.acknowledged.take(session, generation, offset);
+                    kept.acknowledged.record(session, generation, offset);
                 }
             }
         }
@@ -387,7 +387,7 @@ async fn pass_on(kept: &Kept, mut stream: Stream, begin: Begin) -> std::io::Resu
         ended = sending => ended,
         ended = hearing => ended,
     };
-    kept.acknowledged.end(session);
+    kept.acknowledged.end_session(session);
     ended
 }
 

@@ -7,38 +7,38 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_failover::detection::{first_in_backlog, parse_info};
+use cfgserver_failover::detection::{backlog_start_offset, parse_info};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tls::Tls;
 use cfgserver_model::Role;
 use cfgserver_model::resp::Reply;
-use cfgserver_redis::{Link, LinkError, ResyncError, StreamLink, Target, request};
-use cfgserver_state::keepers::{Backlog, FollowedPrimary, StreamRequest, counts_keepers};
+use cfgserver_redis::{InstanceTarget, Link, LinkError, ResyncError, StreamLink, request};
+use cfgserver_state::keepers::{Backlog, PsyncRequest, SourcePrimaryInfo, counts_keepers};
 use tracing::{info, warn};
 
 use super::Keeper;
-use super::history::History;
-use super::kept::{Kept, Source};
+use super::history::HistoryBuffer;
+use super::kept::{HostedGroup, UpstreamStatus};
 
 /// Timeout for connecting and for each reply.
-const REPLY_LIMIT: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between acknowledgements. Instances drop a replica that is quiet for `repl-timeout`: 60
 /// s by default, and rarely set below 10 s. With thousands of idle groups, acknowledging is most of
 /// a keeper's work.
-const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(3);
+const ACK_INTERVAL: Duration = Duration::from_secs(3);
 /// An instance that has sent nothing for this long is probed. Instances send PING every 10 s unless
 /// `repl-ping-replica-period` is longer.
-const SILENCE: Duration = Duration::from_secs(12);
+const IDLE_PROBE_AFTER: Duration = Duration::from_secs(12);
 /// How long sent data may stay undelivered, which detects a host that is gone.
-const UNRECEIVED: Duration = Duration::from_secs(5);
+const TCP_UNACKED_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that reading the stream pauses for a slow disk.
-const DISK_LIMIT: Duration = Duration::from_secs(3);
-const DISK_LOOK_EVERY: Duration = Duration::from_millis(10);
+const DISK_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
+const DISK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const RETRY: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// Failed rounds over all instances before a new history may be started. One of them may not
 /// replicate from the new primary yet.
-const PATIENCE: u32 = 10;
+const ROUNDS_BEFORE_NEW_HISTORY: u32 = 10;
 
 /// The encoded `REPLCONF GETACK *`, after which the primary sends nothing until it has
 /// acknowledgements.
@@ -49,10 +49,10 @@ const SHUTDOWN_PINGS_MAX: usize = 10;
 
 /// Why the keeper cannot replicate from an instance.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NoStream {
+pub(super) enum UpstreamError {
     /// The instance is a primary with `min-replicas-to-write`, and would count the keeper as a
     /// replica.
-    #[error("{}", COUNTS)]
+    #[error("{}", COUNTS_KEEPER_MESSAGE)]
     CountsKeeper,
     #[error("{}", Backlog::MISSING)]
     NoBacklog,
@@ -62,7 +62,7 @@ pub(super) enum NoStream {
     Link(#[from] LinkError),
 }
 
-impl From<&str> for NoStream {
+impl From<&str> for UpstreamError {
     fn from(fault: &str) -> Self {
         Self::Fault(fault.to_owned())
     }
@@ -70,21 +70,21 @@ impl From<&str> for NoStream {
 
 /// Replicates the group from the first usable instance, reconnecting as needed, until the task is
 /// dropped.
-pub(super) async fn follow(kept: Arc<Kept>, tls: Tls, followed: Followed, clock: Clock) {
-    let mut wanted = kept.wanted.subscribe();
+pub(super) async fn replicate(kept: Arc<HostedGroup>, tls: Tls, followed: PolledPrimaries, clock: Clock) {
+    let mut wanted = kept.desired.subscribe();
     let mut failures = 0_u32;
     loop {
         let group = wanted.borrow_and_update().clone();
         let mut faults: Vec<String> = Vec::new();
         for address in &group.sources {
-            let target = Target::new(*address, &group.login).with_tls(&tls);
-            let receiving = receive(&kept, &target, failures >= PATIENCE, &followed, clock);
+            let target = InstanceTarget::new(*address, &group.login).with_tls(&tls);
+            let receiving = receive(&kept, &target, failures >= ROUNDS_BEFORE_NEW_HISTORY, &followed, clock);
             let Err(why) = tokio::select! {
                 why = receiving => why,
                 // Another primary, or another password.
                 _ = wanted.wait_for(|now| now.sources != group.sources || now.login != group.login) => break,
             };
-            if matches!(why, NoStream::NoBacklog) && (group.is_joined || group.checked_until.is_some()) {
+            if matches!(why, UpstreamError::NoBacklog) && (group.is_joined || group.checked_until.is_some()) {
                 begin_backlog(&target).await;
             }
             let before = kept.source();
@@ -94,22 +94,22 @@ pub(super) async fn follow(kept: Arc<Kept>, tls: Tls, followed: Followed, clock:
                 failures = 0;
             }
             faults.push(format!("{address}: {why}"));
-            let counts_keeper = matches!(why, NoStream::CountsKeeper);
-            if counts_keeper && !before.is_counted {
-                kept.change(History::close);
+            let counts_keeper = matches!(why, UpstreamError::CountsKeeper);
+            if counts_keeper && !before.counts_as_replica {
+                kept.update_history(HistoryBuffer::invalidate_readers);
             }
-            kept.set_source(Source {
+            kept.set_source(UpstreamStatus {
                 connected: None,
                 idle_since: before.idle_since.or_else(|| Some(clock.now())),
                 fault: Some(faults.join("; ")),
-                is_counted: counts_keeper || before.is_counted,
+                counts_as_replica: counts_keeper || before.counts_as_replica,
                 is_left_out: counts_keeper && group.sources.len() == 1,
             });
             if had_connected {
                 break;
             }
         }
-        if failures == PATIENCE {
+        if failures == ROUNDS_BEFORE_NEW_HISTORY {
             let fault = if faults.is_empty() {
                 "no instance is known".to_owned()
             } else {
@@ -125,10 +125,10 @@ pub(super) async fn follow(kept: Arc<Kept>, tls: Tls, followed: Followed, clock:
 
 /// Makes a primary create its replication backlog, which it does only once a replica requests a
 /// full resync. Groups of joined pools may have no replica.
-async fn begin_backlog(target: &Target) {
-    if let Ok(mut link) = Link::connect(target, REPLY_LIMIT).await {
+async fn begin_backlog(target: &InstanceTarget) {
+    if let Ok(mut link) = Link::connect(target, REPLY_TIMEOUT).await {
         // With this capability the primary waits for further replicas before it forks, and this one is gone by then.
-        _ = link.call(&[request(["REPLCONF", "capa", "eof"])], REPLY_LIMIT).await;
+        _ = link.call(&[request(["REPLCONF", "capa", "eof"])], REPLY_TIMEOUT).await;
         // It is refused while a reply is on its way.
         _ = link.call(&[request(["PSYNC", "?", "-1"])], RETRY).await;
     }
@@ -136,41 +136,45 @@ async fn begin_backlog(target: &Target) {
 
 /// Receives the stream of one instance until it ends.
 async fn receive(
-    kept: &Arc<Kept>,
-    target: &Target,
+    kept: &Arc<HostedGroup>,
+    target: &InstanceTarget,
     may_begin: bool,
-    followed: &Followed,
+    followed: &PolledPrimaries,
     clock: Clock,
-) -> Result<Infallible, NoStream> {
+) -> Result<Infallible, UpstreamError> {
     let (mut link, is_primary) = connect(kept, target, may_begin, clock).await?;
-    kept.set_source(Source {
+    kept.set_source(UpstreamStatus {
         connected: Some((target.address, clock.now())),
-        ..Source::default()
+        ..UpstreamStatus::default()
     });
     info!(target: "cfgserver::keeper", group = %kept.name, instance = %target.address, "receiving its stream");
     tokio::select! {
         why = pass(kept, &mut link, target, is_primary) => why,
-        () = attend(kept, target, followed), if is_primary => Err(NoStream::CountsKeeper),
+        () = monitor_primary(kept, target, followed), if is_primary => Err(UpstreamError::CountsKeeper),
     }
 }
 
 /// Starts a partial resync from an instance and aligns the local history with it. Returns the
 /// stream, and whether the instance is a primary.
 async fn connect(
-    kept: &Arc<Kept>,
-    target: &Target,
+    kept: &Arc<HostedGroup>,
+    target: &InstanceTarget,
     may_begin: bool,
     clock: Clock,
-) -> Result<(StreamLink, bool), NoStream> {
+) -> Result<(StreamLink, bool), UpstreamError> {
     let name = &kept.name;
-    let (link, backlog) = ask(target).await?;
+    let (link, backlog) = query_backlog(target).await?;
     let has = kept.history().extent().clone();
-    let StreamRequest { by, from, begins_anew } = backlog.request(&has, may_begin)?;
-    let begun = tokio::time::timeout(REPLY_LIMIT, StreamLink::begin(link, &by, from)).await;
+    let PsyncRequest {
+        replid: by,
+        from,
+        starts_new_history: begins_anew,
+    } = backlog.request(&has, may_begin)?;
+    let begun = tokio::time::timeout(REPLY_TIMEOUT, StreamLink::begin(link, &by, from)).await;
     let link = match begun {
         Ok(Ok(link)) => link,
         Ok(Err(ResyncError::WholeCopy)) => return Err("its replication backlog is too short".into()),
-        Ok(Err(error)) => return Err(NoStream::Fault(error.to_string())),
+        Ok(Err(error)) => return Err(UpstreamError::Fault(error.to_string())),
         Err(_) => return Err("it does not reply to PSYNC".into()),
     };
     if link.replid.as_ref().is_some_and(|id| *id != backlog.id) {
@@ -184,16 +188,16 @@ async fn connect(
     }
     if !has.is_empty() && (begins_anew || from < has.next) {
         let (kept, now) = (kept.clone(), clock.wall());
-        let leaving = tokio::task::spawn_blocking(move || kept.leave_behind((!begins_anew).then_some(from), now));
+        let leaving = tokio::task::spawn_blocking(move || kept.archive((!begins_anew).then_some(from), now));
         if let Ok(Err(error)) = leaving.await {
             warn!(target: "cfgserver::keeper", group = %name, %error, "what the primary does not have cannot be kept");
         }
     }
-    kept.change(|history| {
+    kept.update_history(|history| {
         if begins_anew {
             history.begin(&backlog.id, from);
         } else {
-            history.cut(from);
+            history.truncate(from);
             history.rename(&backlog.id);
         }
     });
@@ -201,28 +205,28 @@ async fn connect(
 }
 
 /// Connects to an instance and queries the range of its replication backlog.
-pub(super) async fn ask(target: &Target) -> Result<(Link, Backlog), NoStream> {
-    let mut link = Link::connect(target, REPLY_LIMIT).await?;
+pub(super) async fn query_backlog(target: &InstanceTarget) -> Result<(Link, Backlog), UpstreamError> {
+    let mut link = Link::connect(target, REPLY_TIMEOUT).await?;
     let requests = [request(["INFO"]), request(["REPLCONF", "capa", "psync2"])];
-    let replies = link.call(&requests, REPLY_LIMIT).await?;
+    let replies = link.call(&requests, REPLY_TIMEOUT).await?;
     // A later refusal would come in the middle of the stream.
     if let Some(Reply::Error(error)) = replies.get(1) {
         let why = format!("its user may not follow it (+psync +replconf): {error}");
-        return Err(NoStream::Fault(why));
+        return Err(UpstreamError::Fault(why));
     }
     let text = match replies.first() {
         Some(Reply::Bulk(text)) => text,
-        Some(Reply::Error(error)) => return Err(NoStream::Fault(error.to_string())),
+        Some(Reply::Error(error)) => return Err(UpstreamError::Fault(error.to_string())),
         _ => return Err("its INFO cannot be read".into()),
     };
-    let facts = parse_info(text).map_err(|error| NoStream::Fault(error.to_string()))?;
+    let facts = parse_info(text).map_err(|error| UpstreamError::Fault(error.to_string()))?;
     if counts_keepers(&facts) {
-        return Err(NoStream::CountsKeeper);
+        return Err(UpstreamError::CountsKeeper);
     }
     let text = String::from_utf8_lossy(text);
-    let first = first_in_backlog(&text);
+    let first = backlog_start_offset(&text);
     if first.is_none() && facts.role == Role::Primary && facts.lineage.is_some() && !facts.loading {
-        return Err(NoStream::NoBacklog);
+        return Err(UpstreamError::NoBacklog);
     }
     let backlog = Backlog::read(&facts, first)?;
     let size = text
@@ -233,33 +237,43 @@ pub(super) async fn ask(target: &Target) -> Result<(Link, Backlog), NoStream> {
 
 /// Opens a stream from the upstream instance at an offset older than the keeper's history, if its
 /// backlog still has it. A freshly started keeper has less than that backlog.
-pub(super) async fn earlier(keeper: &Keeper, kept: &Kept, id: &str, offset: u64) -> Option<StreamLink> {
-    if !kept.history().extent().began_behind(id, offset) {
+pub(super) async fn stream_before_history(
+    keeper: &Keeper,
+    kept: &HostedGroup,
+    id: &str,
+    offset: u64,
+) -> Option<StreamLink> {
+    if !kept.history().extent().starts_after(id, offset) {
         return None;
     }
     let (source, _) = kept.source().connected?;
-    let target = Target::new(source, &kept.wanted.borrow().login).with_tls(&keeper.config.tls);
-    let (link, backlog) = ask(&target).await.ok()?;
-    if !backlog.reaches(offset) {
+    let target = InstanceTarget::new(source, &kept.desired.borrow().login).with_tls(&keeper.config.tls);
+    let (link, backlog) = query_backlog(&target).await.ok()?;
+    if !backlog.covers(offset) {
         return None;
     }
-    let begun = tokio::time::timeout(REPLY_LIMIT, StreamLink::begin(link, id, offset)).await;
+    let begun = tokio::time::timeout(REPLY_TIMEOUT, StreamLink::begin(link, id, offset)).await;
     begun.ok()?.ok()
 }
 
-async fn pass(kept: &Kept, link: &mut StreamLink, target: &Target, is_primary: bool) -> Result<Infallible, NoStream> {
-    link.limit_unreceived(UNRECEIVED)?;
-    let mut tick = tokio::time::interval(ACKNOWLEDGE_EVERY);
-    let mut news = kept.acknowledged.news.subscribe();
+async fn pass(
+    kept: &HostedGroup,
+    link: &mut StreamLink,
+    target: &InstanceTarget,
+    is_primary: bool,
+) -> Result<Infallible, UpstreamError> {
+    link.set_user_timeout(TCP_UNACKED_TIMEOUT)?;
+    let mut tick = tokio::time::interval(ACK_INTERVAL);
+    let mut news = kept.acknowledged.changed.subscribe();
     let mut silent = Duration::ZERO;
     loop {
         tokio::select! {
             biased;
             _ = tick.tick() => {
-                silent += ACKNOWLEDGE_EVERY;
-                if silent > SILENCE {
+                silent += ACK_INTERVAL;
+                if silent > IDLE_PROBE_AFTER {
                     // It may hang, or have no link to its primary.
-                    ask(target).await?;
+                    query_backlog(target).await?;
                     silent = Duration::ZERO;
                 }
             }
@@ -267,14 +281,14 @@ async fn pass(kept: &Kept, link: &mut StreamLink, target: &Target, is_primary: b
             bytes = link.next() => {
                 let bytes = bytes?;
                 silent = Duration::ZERO;
-                let (asked, is_ahead) = kept.change(|history| {
+                let (asked, is_ahead) = kept.update_history(|history| {
                     let has_waited = history.is_nearly_overrun();
                     history.append(bytes);
                     let asked = (is_primary && awaits_acknowledgement(history)).then(|| history.extent().next);
                     (asked, !has_waited && history.is_nearly_overrun())
                 });
                 if let Some(next) = asked {
-                    kept.acknowledged.asked.send_replace(next);
+                    kept.acknowledged.getack_offset.send_replace(next);
                 }
                 if is_ahead {
                     wait_for_disk(kept).await;
@@ -290,24 +304,24 @@ async fn pass(kept: &Kept, link: &mut StreamLink, target: &Target, is_primary: b
 
 /// Whether the stream ends with GETACK, possibly followed by PINGs, which a primary keeps sending
 /// while it shuts down.
-fn awaits_acknowledgement(history: &History) -> bool {
+fn awaits_acknowledgement(history: &HistoryBuffer) -> bool {
     let is_followed_by = |pings| history.ends_with(&[GETACK, &PING.repeat(pings)].concat());
     history.ends_with(GETACK) || history.ends_with(PING) && (1..=SHUTDOWN_PINGS_MAX).any(is_followed_by)
 }
 
 /// Applies backpressure until the disk catches up; otherwise a burst or a large value would cost
 /// the whole history. The instance buffers the unread data meanwhile.
-async fn wait_for_disk(kept: &Kept) {
+async fn wait_for_disk(kept: &HostedGroup) {
     let saved = async {
         while kept.history().is_nearly_overrun() {
-            tokio::time::sleep(DISK_LOOK_EVERY).await;
+            tokio::time::sleep(DISK_POLL_INTERVAL).await;
         }
     };
-    _ = tokio::time::timeout(DISK_LIMIT, saved).await;
+    _ = tokio::time::timeout(DISK_WAIT_TIMEOUT, saved).await;
 }
 
 /// Returns the offset to acknowledge to the instance, as the first byte not yet received.
-fn arrived(kept: &Kept, is_primary: bool) -> u64 {
+fn arrived(kept: &HostedGroup, is_primary: bool) -> u64 {
     let (next, generation) = {
         let history = kept.history();
         (history.extent().next, history.generation)
@@ -325,35 +339,35 @@ fn arrived(kept: &Kept, is_primary: bool) -> u64 {
 
 /// Interval for polling a primary, since its settings can change and `FAILOVER` can be issued at
 /// any time.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Minimum average spacing between polls across all primaries, which matters with thousands of
 /// groups.
-const LOOKS_APART: Duration = Duration::from_millis(1);
+const POLL_SPACING: Duration = Duration::from_millis(1);
 /// How long the stream must be idle after a GETACK to suggest a shutdown. A stopping primary pauses
 /// writes so that only PINGs follow, whereas much may follow a GETACK for `WAIT`.
 const QUIET: Duration = Duration::from_millis(30);
 
 /// Counts the primaries being polled, through one weak reference each, to scale the poll interval.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Followed(Arc<()>);
+pub(super) struct PolledPrimaries(Arc<()>);
 
-impl Followed {
+impl PolledPrimaries {
     fn pause(&self) -> Duration {
         let all = u32::try_from(Arc::weak_count(&self.0)).unwrap_or(u32::MAX);
-        LOOK_EVERY.max(LOOKS_APART.saturating_mul(all))
+        POLL_INTERVAL.max(POLL_SPACING.saturating_mul(all))
     }
 }
 
 /// Error message for a primary that would count the keeper towards `min-replicas-to-write`.
-pub(super) const COUNTS: &str = "it has min-replicas-to-write, and would count this keeper as a replica";
+pub(super) const COUNTS_KEEPER_MESSAGE: &str = "it has min-replicas-to-write, and would count this keeper as a replica";
 
 /// Polls the upstream primary: detects its shutdown, and aborts a `FAILOVER` that is waiting for
 /// the keeper. Returns when the keeper must stop replicating from it because of
 /// `min-replicas-to-write`.
-pub(super) async fn attend(kept: &Kept, target: &Target, followed: &Followed) {
+pub(super) async fn monitor_primary(kept: &HostedGroup, target: &InstanceTarget, followed: &PolledPrimaries) {
     let _counted = Arc::downgrade(&followed.0);
     kept.acknowledged.set_stopping(false);
-    let (mut link, mut asked) = (None, kept.acknowledged.asked.subscribe());
+    let (mut link, mut asked) = (None, kept.acknowledged.getack_offset.subscribe());
     let mut may_end_failover = true;
     let look = tokio::time::sleep(followed.pause());
     tokio::pin!(look);
@@ -377,7 +391,7 @@ pub(super) async fn attend(kept: &Kept, target: &Target, followed: &Followed) {
         let Ok(Reply::Bulk(info)) = call(&mut link, target, ["INFO", section]).await else {
             continue;
         };
-        let primary = FollowedPrimary::read(&info);
+        let primary = SourcePrimaryInfo::read(&info);
         if primary.counts_keeper {
             return;
         }
@@ -402,12 +416,12 @@ pub(super) async fn attend(kept: &Kept, target: &Target, followed: &Followed) {
 }
 
 /// Sends a request, opening the connection first if necessary.
-async fn call(link: &mut Option<Link>, target: &Target, words: [&str; 2]) -> Result<Reply, LinkError> {
+async fn call(link: &mut Option<Link>, target: &InstanceTarget, words: [&str; 2]) -> Result<Reply, LinkError> {
     let mut open = match link.take() {
         Some(open) => open,
-        None => Link::connect(target, REPLY_LIMIT).await?,
+        None => Link::connect(target, REPLY_TIMEOUT).await?,
     };
-    let mut replies = open.call(&[request(words)], REPLY_LIMIT).await?;
+    let mut replies = open.call(&[request(words)], REPLY_TIMEOUT).await?;
     *link = Some(open);
     replies.pop().ok_or(LinkError::Closed)
 }

@@ -4,17 +4,17 @@
 //! The replies are evaluated in `crate::planned_work`.
 
 use bytes::Bytes;
-use cfgserver_failover::detection::AskError;
+use cfgserver_failover::detection::QueryError;
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{Address, InstanceLogin};
+use cfgserver_model::{Address, InstanceConnectInfo};
 use futures_util::future::join;
 
-use crate::conversations::{ASK_LIMIT, LeaderContext, Request};
-use crate::planned_work::{Access, Admission, Joined};
+use crate::conversations::{LeaderContext, QUERY_TIMEOUT, Request};
+use crate::planned_work::{AccessConfig, AccessSetup, JoinTarget};
 
 /// Whether to also send trial commands that test what the nodes may change on the instance.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tries {
+pub(super) enum PermissionTrials {
     /// Send the trial commands: the instance is about to join a group.
     Yes,
     No,
@@ -23,35 +23,40 @@ pub(super) enum Tries {
 /// Sends `requests` to an instance. Returns their replies, and the instance's access configuration.
 pub(super) async fn ask(
     context: &dyn LeaderContext,
-    login: InstanceLogin,
+    login: InstanceConnectInfo,
     mut requests: Vec<Request>,
-    tries: Tries,
-) -> Result<(Vec<Reply>, Access), AskError> {
+    tries: PermissionTrials,
+) -> Result<(Vec<Reply>, AccessConfig), QueryError> {
     let stranger = login.clone().as_user("", "");
     let own = requests.len();
-    let trials = Access::TRIALS.into_iter().filter(|_| tries == Tries::Yes);
-    let questions = Access::QUESTIONS.into_iter().chain(trials);
+    let trials = AccessConfig::TRIALS
+        .into_iter()
+        .filter(|_| tries == PermissionTrials::Yes);
+    let questions = AccessConfig::QUERIES.into_iter().chain(trials);
     requests.extend(questions.map(|words| words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect()));
-    let as_stranger = context.links().ask(stranger, vec![request(["PING"])], ASK_LIMIT);
-    let (replies, as_stranger) = join(context.links().ask(login, requests, ASK_LIMIT), as_stranger).await;
+    let as_stranger = context.links().ask(stranger, vec![request(["PING"])], QUERY_TIMEOUT);
+    let (replies, as_stranger) = join(context.links().ask(login, requests, QUERY_TIMEOUT), as_stranger).await;
     let (mut replies, as_stranger) = (replies?, as_stranger?);
     let answers = replies.split_off(own.min(replies.len()));
-    Ok((replies, Access::read(&answers, as_stranger.first())))
+    Ok((replies, AccessConfig::read(&answers, as_stranger.first())))
 }
 
 /// Tests the credentials of `primary`'s replicas on an instance to which the nodes cannot copy that
 /// user. Records a failure in `access`.
 pub(super) async fn try_replica_login(
     context: &dyn LeaderContext,
-    login: InstanceLogin,
-    primary: &Access,
-    access: &mut Access,
+    login: InstanceConnectInfo,
+    primary: &AccessConfig,
+    access: &mut AccessConfig,
 ) {
     let Some((user, password)) = primary.unread_replica_login() else {
         return;
     };
     let replica = login.as_user(user, password);
-    let tried = context.links().ask(replica, vec![request(["PING"])], ASK_LIMIT).await;
+    let tried = context
+        .links()
+        .ask(replica, vec![request(["PING"])], QUERY_TIMEOUT)
+        .await;
     access.refuses_replicas = tried.err().map(|error| error.to_string());
 }
 
@@ -59,15 +64,15 @@ pub(super) async fn try_replica_login(
 /// member of the group.
 pub(super) async fn admission(
     context: &dyn LeaderContext,
-    group: Joined<'_>,
+    group: JoinTarget<'_>,
     newcomer: Address,
     source: Address,
-) -> Result<Admission, String> {
+) -> Result<AccessSetup, String> {
     try_admission(context, group, newcomer, source).await?
 }
 
 /// Returns why an instance cannot join. `None` if it can, or if it or the primary is unreachable.
-pub(super) async fn refusal(context: &dyn LeaderContext, group: Joined<'_>, newcomer: Address) -> Option<String> {
+pub(super) async fn refusal(context: &dyn LeaderContext, group: JoinTarget<'_>, newcomer: Address) -> Option<String> {
     try_admission(context, group, newcomer, group.primary).await.ok()?.err()
 }
 
@@ -75,27 +80,27 @@ pub(super) async fn refusal(context: &dyn LeaderContext, group: Joined<'_>, newc
 /// queried; the inner one is the blocker.
 async fn try_admission(
     context: &dyn LeaderContext,
-    group: Joined<'_>,
+    group: JoinTarget<'_>,
     newcomer: Address,
     source: Address,
-) -> Result<Result<Admission, String>, String> {
+) -> Result<Result<AccessSetup, String>, String> {
     let (primary, of_newcomer) = join(of(context, group, group.primary), of(context, group, newcomer)).await;
     let (primary, mut of_newcomer) = (primary?, of_newcomer?);
-    let login = InstanceLogin::new(newcomer, group.config);
+    let login = InstanceConnectInfo::new(newcomer, group.config);
     try_replica_login(context, login, &primary, &mut of_newcomer).await;
     let of_source = match source == group.primary {
         true => primary.clone(),
         false => of(context, group, source).await?,
     };
-    Ok(Admission::new(group, &primary, &of_source, &of_newcomer))
+    Ok(AccessSetup::new(group, &primary, &of_source, &of_newcomer))
 }
 
-async fn of(context: &dyn LeaderContext, group: Joined<'_>, address: Address) -> Result<Access, String> {
+async fn of(context: &dyn LeaderContext, group: JoinTarget<'_>, address: Address) -> Result<AccessConfig, String> {
     let asked = ask(
         context,
-        InstanceLogin::new(address, group.config),
+        InstanceConnectInfo::new(address, group.config),
         Vec::new(),
-        Tries::No,
+        PermissionTrials::No,
     )
     .await;
     asked

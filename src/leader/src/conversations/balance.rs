@@ -1,13 +1,13 @@
 //! Handles `CFG BALANCE` on the leader: runs the preflight checks and commits the placement goals
 //! to the log.
 
-use cfgserver_model::By;
+use cfgserver_model::RequestedBy;
 use cfgserver_state::Command;
 use tracing::info;
 
-use super::redis_clusters::fresh_pictures;
-use crate::conversations::checked_change::{Applied, CheckedChange};
-use crate::conversations::{LeaderContext, LeaderSees};
+use super::redis_clusters::fresh_snapshots;
+use crate::conversations::checked_change::{AppliedChange, CheckedChange};
+use crate::conversations::{LeaderContext, LeaderObservations};
 use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::{BalanceRequest, check_balance};
 
@@ -16,15 +16,15 @@ use crate::planned_work::{BalanceRequest, check_balance};
 pub(super) async fn balance(
     context: &dyn LeaderContext,
     request: &BalanceRequest,
-    by: By,
+    by: RequestedBy,
 ) -> Result<WriteReply, WriteError> {
     let mut checked = CheckedChange::new(context, by, "the fleet");
     loop {
         let (term, state) = checked.next_check()?;
-        let fresh = fresh_pictures(context, &state, state.redis_clusters().collect()).await;
-        let seen = LeaderSees {
+        let fresh = fresh_snapshots(context, &state, state.redis_clusters().collect()).await;
+        let seen = LeaderObservations {
             fresh,
-            ..LeaderSees::new(context, term, &state)
+            ..LeaderObservations::new(context, term, &state)
         };
         let times = state.times(context.times());
         let (plan, change) = check_balance(&state, request, &seen, times, seen.now);
@@ -35,7 +35,7 @@ pub(super) async fn balance(
             let reasons = plan.refused.join("; ");
             return Err(WriteError::RefusedWithCode(format!("CANNOTBALANCE {reasons}")));
         }
-        if let Some(Applied { revision, .. }) = checked.propose(Command::Planned { change }).await? {
+        if let Some(AppliedChange { revision, .. }) = checked.propose(Command::Planned { change }).await? {
             let (moves, reason) = (plan.moves.len(), &request.reason);
             info!(target: "cfgserver::control", revision, moves, reason, "primaries are spread");
             return WriteReply::document(&plan);

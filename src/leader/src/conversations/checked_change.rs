@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{By, Revision, Term};
-use cfgserver_state::{Command, Outcome, Rejection, State};
+use cfgserver_model::{RequestedBy, Revision, Term};
+use cfgserver_state::{Command, CommandOutcome, Rejection, State};
 
 use crate::conversations::LeaderContext;
 use crate::messages::{WriteError, WriteReply};
@@ -17,20 +17,20 @@ const TRIES: usize = 5;
 /// Retry state of one change requested by an operator.
 pub(super) struct CheckedChange<'a> {
     context: &'a dyn LeaderContext,
-    by: By,
+    by: RequestedBy,
     /// Subject of the check, such as "the fleet". Named in the error when the attempts run out.
     subject: &'static str,
     tries_left: usize,
 }
 
 /// Result of a change that has been committed and applied.
-pub(super) struct Applied {
-    pub(super) outcome: Outcome,
+pub(super) struct AppliedChange {
+    pub(super) outcome: CommandOutcome,
     pub(super) revision: Revision,
 }
 
 impl<'a> CheckedChange<'a> {
-    pub(super) fn new(context: &'a dyn LeaderContext, by: By, subject: &'static str) -> Self {
+    pub(super) fn new(context: &'a dyn LeaderContext, by: RequestedBy, subject: &'static str) -> Self {
         Self {
             context,
             by,
@@ -50,16 +50,16 @@ impl<'a> CheckedChange<'a> {
 
     /// Proposes a command that passed its check. Returns `None` if the fleet has changed since
     /// then, so that the check must be repeated.
-    pub(super) async fn propose(&self, command: Command) -> Result<Option<Applied>, WriteError> {
+    pub(super) async fn propose(&self, command: Command) -> Result<Option<AppliedChange>, WriteError> {
         match self.context.propose(command, self.by.clone()).await? {
             WriteReply::Outcome {
-                outcome: Outcome::Rejected(rejection),
+                outcome: CommandOutcome::Rejected(rejection),
                 ..
             } => match rejection {
                 Rejection::Moved | Rejection::NoSuchGroup | Rejection::AddressTaken(_) => Ok(None),
                 rejection => Err(WriteError::Refused(rejection.to_string())),
             },
-            WriteReply::Outcome { outcome, revision } => Ok(Some(Applied { outcome, revision })),
+            WriteReply::Outcome { outcome, revision } => Ok(Some(AppliedChange { outcome, revision })),
             // Commands have an outcome.
             WriteReply::Accepted | WriteReply::Told(_) => Err(WriteError::Unknown),
         }

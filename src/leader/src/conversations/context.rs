@@ -10,19 +10,19 @@ use cfgserver_failover::planner::Order;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{
-    Address, Age, By, ClusterPicture, Group, GroupId, HostName, Instant, NodeId, RedisClusterName, Revision, Sighting,
-    Sightings, Term, Times,
+    Address, ClockReading, DurationMs, Group, GroupId, HostName, Instant, NodeId, RedisClusterName,
+    RedisClusterSnapshot, RequestedBy, Revision, Sighting, Sightings, Term,
 };
-use cfgserver_redis_cluster::KnownClusters;
-use cfgserver_state::keepers::Keepers;
-use cfgserver_state::proxies::Registry;
+use cfgserver_redis_cluster::ObservedClusters;
+use cfgserver_state::keepers::KeeperRegistry;
+use cfgserver_state::proxies::ProxyRegistry;
 use cfgserver_state::{Command, State};
 use futures_util::future::BoxFuture;
 
 use crate::conversations::OrderLinks;
 use crate::messages::{WriteError, WriteReply};
-use crate::planned_work::Observed;
-use crate::rollout::KnownSettings;
+use crate::planned_work::FleetObservations;
+use crate::rollout::SettingsCache;
 
 /// Client hosts of each former primary, with the state revision at which the instance was queried.
 pub type FormerClients = BTreeMap<Address, (Revision, BTreeSet<IpAddr>)>;
@@ -39,16 +39,16 @@ pub trait LeaderContext: Send + Sync {
     fn sightings(&self) -> &dyn Sightings;
     /// Returns this node's sightings of all instances of a group.
     fn seen(&self, group: GroupId) -> BTreeMap<Address, Sighting>;
-    fn registry(&self) -> MutexGuard<'_, Registry>;
-    fn redis_settings(&self) -> MutexGuard<'_, KnownSettings>;
-    fn keepers(&self) -> MutexGuard<'_, Keepers>;
+    fn registry(&self) -> MutexGuard<'_, ProxyRegistry>;
+    fn redis_settings(&self) -> MutexGuard<'_, SettingsCache>;
+    fn keepers(&self) -> MutexGuard<'_, KeeperRegistry>;
     fn former_clients(&self) -> MutexGuard<'_, FormerClients>;
-    fn redis_clusters(&self) -> MutexGuard<'_, KnownClusters>;
+    fn redis_clusters(&self) -> MutexGuard<'_, ObservedClusters>;
     /// Returns the counter of in-flight requests that change instances.
     fn orders(&self) -> &AtomicUsize;
 
     fn now(&self) -> Instant;
-    fn times(&self) -> Times;
+    fn times(&self) -> ClockReading;
     fn sleep(&self, time: Duration) -> BoxFuture<'static, ()>;
 
     fn links(&self) -> &dyn OrderLinks;
@@ -56,7 +56,7 @@ pub trait LeaderContext: Send + Sync {
     fn resolve(&self, host: &HostName, limit: Duration) -> BoxFuture<'static, Result<Vec<IpAddr>, String>>;
     /// Proposes a command to the Raft log; `by` is the operator who requested it, if any. Resolves
     /// once it is applied on this node.
-    fn propose(&self, command: Command, by: By) -> BoxFuture<'static, Result<WriteReply, WriteError>>;
+    fn propose(&self, command: Command, by: RequestedBy) -> BoxFuture<'static, Result<WriteReply, WriteError>>;
     /// Makes the probe read INFO from a group's instances immediately.
     fn request_info(&self, group: GroupId);
     /// Schedules a group for replanning by the engine.
@@ -69,17 +69,17 @@ pub trait LeaderContext: Send + Sync {
 }
 
 /// The fleet as observed by the leader of one term at one point in time.
-pub struct LeaderSees<'a> {
+pub struct LeaderObservations<'a> {
     pub context: &'a dyn LeaderContext,
     pub term: Term,
     pub state: &'a State,
     pub now: Instant,
     /// Snapshots of the Redis Clusters that were just queried. For all others, the last cached
     /// snapshot is used.
-    pub fresh: BTreeMap<RedisClusterName, Arc<ClusterPicture>>,
+    pub fresh: BTreeMap<RedisClusterName, Arc<RedisClusterSnapshot>>,
 }
 
-impl<'a> LeaderSees<'a> {
+impl<'a> LeaderObservations<'a> {
     pub fn new(context: &'a dyn LeaderContext, term: Term, state: &'a State) -> Self {
         let now = context.now();
         Self {
@@ -91,8 +91,8 @@ impl<'a> LeaderSees<'a> {
         }
     }
 
-    fn registry<T>(&self, with: impl FnOnce(&mut Registry) -> T) -> T {
-        with(self.context.registry().of(self.term, self.now))
+    fn registry<T>(&self, with: impl FnOnce(&mut ProxyRegistry) -> T) -> T {
+        with(self.context.registry().for_term(self.term, self.now))
     }
 
     fn pools_of(&self, groups: &BTreeSet<GroupId>) -> BTreeSet<&PoolName> {
@@ -101,22 +101,22 @@ impl<'a> LeaderSees<'a> {
     }
 }
 
-impl Observed for LeaderSees<'_> {
+impl FleetObservations for LeaderObservations<'_> {
     fn sightings(&self, group: GroupId) -> BTreeMap<Address, Sighting> {
         self.context.seen(group)
     }
 
-    fn redis_cluster(&self, name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
-        let last = || self.context.redis_clusters().picture(name);
+    fn redis_cluster(&self, name: &RedisClusterName) -> Option<Arc<RedisClusterSnapshot>> {
+        let last = || self.context.redis_clusters().snapshot(name);
         self.fresh.get(name).cloned().or_else(last)
     }
 
     fn behind(&self, pool: &PoolName, version: Revision) -> Vec<String> {
-        self.registry(|registry| registry.behind(pool, version))
+        self.registry(|registry| registry.outdated(pool, version))
     }
 
     fn chars(&self, pool: &PoolName, ignored: &BTreeSet<String>) -> Option<CharSign> {
-        self.registry(|registry| registry.chars(pool, ignored))
+        self.registry(|registry| registry.char_sign(pool, ignored))
     }
 
     fn foreign_sentinel(&self, group: GroupId) -> Option<Address> {
@@ -133,7 +133,7 @@ impl Observed for LeaderSees<'_> {
         if pools.is_empty() {
             return BTreeMap::new();
         }
-        let rows = self.registry(|registry| registry.followers(&pools, self.state, self.now));
+        let rows = self.registry(|registry| registry.switch_status(&pools, self.state, self.now));
         let clients = self.context.former_clients();
         let uses_former = |host| {
             let mut groups = groups.iter().filter_map(|id| self.state.group(*id));
@@ -163,11 +163,11 @@ impl Observed for LeaderSees<'_> {
         self.registry(|registry| registry.restarting(&all, &other_ports))
     }
 
-    fn silent_proxies(&self, groups: &BTreeSet<GroupId>) -> BTreeMap<String, Age> {
+    fn silent_proxies(&self, groups: &BTreeSet<GroupId>) -> BTreeMap<String, DurationMs> {
         if groups.is_empty() {
             return BTreeMap::new();
         }
-        self.registry(|registry| registry.silent(&self.pools_of(groups), self.now))
+        self.registry(|registry| registry.unreachable(&self.pools_of(groups), self.now))
     }
 }
 
@@ -187,23 +187,23 @@ fn uses_former(state: &State, clients: &FormerClients, group: &Group, host: IpAd
 /// Whether an instance is a member of the group, is joining it, or was removed from it by planned
 /// work. Any other instance may serve unrelated clients and must not be sent the group's password.
 pub(super) fn is_of_group(state: &State, group: &Group, address: Address) -> bool {
-    group.members.contains_key(&address) || state.outsider(address) == Some(group.id)
+    group.members.contains_key(&address) || state.joining_or_left_group(address) == Some(group.id)
 }
 
 /// Guard that counts a request that changes an instance as in flight until the guard is dropped.
 ///
 /// Create it before calling `may_write`: a leadership handover first ends the lease, and then waits
 /// until nothing is in flight.
-pub struct UnderWay<'a>(&'a AtomicUsize);
+pub struct InFlightGuard<'a>(&'a AtomicUsize);
 
-impl<'a> UnderWay<'a> {
+impl<'a> InFlightGuard<'a> {
     pub fn new(context: &'a dyn LeaderContext) -> Self {
         context.orders().fetch_add(1, Ordering::SeqCst);
         Self(context.orders())
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }

@@ -8,15 +8,15 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, By, Group, GroupId, HostName, InstanceLogin, Node};
+use cfgserver_model::{Address, Group, GroupId, HostName, InstanceConnectInfo, Node, RequestedBy};
 use cfgserver_state::{Command, PlannedWorkChange, State};
 use tracing::info;
 
-use super::redis_clusters::fresh_pictures;
-use crate::conversations::checked_change::{Applied, CheckedChange};
-use crate::conversations::{ASK_LIMIT, LeaderContext, LeaderSees, all};
+use super::redis_clusters::fresh_snapshots;
+use crate::conversations::checked_change::{AppliedChange, CheckedChange};
+use crate::conversations::{LeaderContext, LeaderObservations, QUERY_TIMEOUT, all};
 use crate::messages::{WriteError, WriteReply};
-use crate::planned_work::{DrainRequest, InstanceSettings, Obstacle, ObstacleKind, check_drain};
+use crate::planned_work::{DrainBlocker, DrainBlockerKind, DrainRequest, InstanceSettings, check_drain};
 
 /// Delay between requesting fresh INFO and rechecking a drain that was blocked for lack of a
 /// healthy replica.
@@ -25,7 +25,7 @@ const SECOND_CHECK: Duration = Duration::from_millis(600);
 pub(super) async fn drain(
     context: &dyn LeaderContext,
     request: &DrainRequest,
-    by: By,
+    by: RequestedBy,
 ) -> Result<WriteReply, WriteError> {
     let mut checked = CheckedChange::new(context, by, "the fleet");
     let mut has_asked = false;
@@ -33,18 +33,26 @@ pub(super) async fn drain(
         let (term, state) = checked.next_check()?;
         let settings = settings_around(context, &state, request).await;
         let named = named_nodes(context, &state).await;
-        let fresh = fresh_pictures(context, &state, state.redis_clusters_on_any(&request.hosts).collect()).await;
-        let seen = LeaderSees {
+        let fresh = fresh_snapshots(context, &state, state.redis_clusters_on_any(&request.hosts).collect()).await;
+        let seen = LeaderObservations {
             fresh,
-            ..LeaderSees::new(context, term, &state)
+            ..LeaderObservations::new(context, term, &state)
         };
         let times = state.times(context.times());
         let (mut plan, new) = check_drain(&state, request, &seen, &settings, times, seen.now);
-        if !plan.refused.iter().any(|known| known.kind == ObstacleKind::Majority) {
+        if !plan
+            .refused
+            .iter()
+            .any(|known| known.kind == DrainBlockerKind::Majority)
+        {
             plan.refused.extend(lost_majority(&state, request, &named));
             plan.refused.sort_by_key(|obstacle| obstacle.kind);
         }
-        let lacks_copy = || plan.refused.iter().any(|known| known.kind == ObstacleKind::NoReplica);
+        let lacks_copy = || {
+            plan.refused
+                .iter()
+                .any(|known| known.kind == DrainBlockerKind::NoReplica)
+        };
         if !has_asked && lacks_copy() {
             // The last INFO can be older than the end of a copy, and a drain would be refused for a replica that is in sync.
             has_asked = true;
@@ -63,7 +71,7 @@ pub(super) async fn drain(
             )));
         }
         let change = PlannedWorkChange::Drain(Box::new(new));
-        if let Some(Applied { revision, .. }) = checked.propose(Command::Planned { change }).await? {
+        if let Some(AppliedChange { revision, .. }) = checked.propose(Command::Planned { change }).await? {
             let hosts = plan.hosts.join(",");
             info!(target: "cfgserver::control", revision, hosts, reason = request.reason, "drain begins");
             return WriteReply::document(&plan);
@@ -82,14 +90,14 @@ async fn named_nodes(context: &dyn LeaderContext, state: &State) -> NamedNodes {
         .collect();
     let resolved = names.into_iter().map(|(name, host)| async move {
         // One that does not resolve counts as being elsewhere.
-        (name, context.resolve(&host, ASK_LIMIT).await.unwrap_or_default())
+        (name, context.resolve(&host, QUERY_TIMEOUT).await.unwrap_or_default())
     });
     all(resolved).await
 }
 
 /// Returns a blocker that lists the nodes on the requested hosts, if Raft would lose its majority
 /// without all drained hosts. Includes nodes that are registered by host name.
-fn lost_majority(state: &State, request: &DrainRequest, named: &NamedNodes) -> Option<Obstacle> {
+fn lost_majority(state: &State, request: &DrainRequest, named: &NamedNodes) -> Option<DrainBlocker> {
     let places = |node: &Node| match node.host().parse::<IpAddr>() {
         Ok(ip) => vec![ip],
         Err(_) => named.get(node.host()).cloned().unwrap_or_default(),
@@ -107,8 +115,8 @@ fn lost_majority(state: &State, request: &DrainRequest, named: &NamedNodes) -> O
     let nodes = state.nodes().values().filter(|node| places(node).iter().any(is_wanted));
     let why = "a cfgserver node runs there, and without the drained hosts the others are no majority";
     let rows: Vec<(String, String)> = nodes.map(|node| (node.host().to_owned(), why.to_owned())).collect();
-    let kind = ObstacleKind::Majority;
-    (!rows.is_empty()).then_some(Obstacle { kind, rows })
+    let kind = DrainBlockerKind::Majority;
+    (!rows.is_empty()).then_some(DrainBlocker { kind, rows })
 }
 
 /// Reads the settings of all instances of the groups and Redis Clusters that have an instance on
@@ -120,24 +128,24 @@ async fn settings_around(
 ) -> BTreeMap<Address, InstanceSettings> {
     let groups: BTreeSet<GroupId> = wanted.hosts.iter().flat_map(|host| state.groups_on(*host)).collect();
     let groups = groups.iter().filter_map(|id| state.group(*id));
-    let mut instances: Vec<InstanceLogin> = groups.flat_map(|group| logins(group)).collect();
+    let mut instances: Vec<InstanceConnectInfo> = groups.flat_map(|group| logins(group)).collect();
     for cluster in state.redis_clusters_on_any(&wanted.hosts) {
         let config = state.config_of(&cluster.config);
         instances.extend(
             cluster
                 .nodes
                 .values()
-                .map(|node| InstanceLogin::new(node.address, &config)),
+                .map(|node| InstanceConnectInfo::new(node.address, &config)),
         );
     }
     read_settings(context, instances).await
 }
 
 /// Returns the address and credentials of each member of a group.
-pub(super) fn logins(group: &Group) -> Vec<InstanceLogin> {
+pub(super) fn logins(group: &Group) -> Vec<InstanceConnectInfo> {
     let members = group.members.keys();
     members
-        .map(|address| InstanceLogin::new(*address, &group.config))
+        .map(|address| InstanceConnectInfo::new(*address, &group.config))
         .collect()
 }
 
@@ -145,7 +153,7 @@ pub(super) fn logins(group: &Group) -> Vec<InstanceLogin> {
 /// reveal them.
 pub(super) async fn read_settings(
     context: &dyn LeaderContext,
-    instances: Vec<InstanceLogin>,
+    instances: Vec<InstanceConnectInfo>,
 ) -> BTreeMap<Address, InstanceSettings> {
     let asked = instances.into_iter().map(|login| async move {
         let mut requests = InstanceSettings::NAMES
@@ -154,7 +162,7 @@ pub(super) async fn read_settings(
         requests.push(request(["INFO", "replication"]));
         requests.push(request(["ACL", "LIST"]));
         let address = login.address;
-        let replies = context.links().ask(login, requests, ASK_LIMIT).await.ok()?;
+        let replies = context.links().ask(login, requests, QUERY_TIMEOUT).await.ok()?;
         Some((address, InstanceSettings::read(&replies, context.now())?))
     });
     let settings: Vec<Option<_>> = all(asked).await;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use cfgserver_failover::detection::{AskError, AskErrorKind, InfoError};
+use cfgserver_failover::detection::{InfoError, QueryError, QueryErrorKind};
 use cfgserver_model::RunId;
-use cfgserver_model::resp::AnswerError;
+use cfgserver_model::resp::ReplyDecodeError;
 
 /// Why a connection returned no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,21 +36,21 @@ pub enum LinkError {
     Other(String),
 }
 
-impl From<AnswerError> for LinkError {
-    fn from(error: AnswerError) -> Self {
+impl From<ReplyDecodeError> for LinkError {
+    fn from(error: ReplyDecodeError) -> Self {
         Self::Protocol(error.to_string())
     }
 }
 
-impl From<LinkError> for AskError {
+impl From<LinkError> for QueryError {
     fn from(error: LinkError) -> Self {
         let kind = match &error {
-            LinkError::Auth(reply) => return Self::of_reply(reply),
-            LinkError::Refused => AskErrorKind::ConnectionRefused,
-            LinkError::TimedOut => AskErrorKind::TimedOut,
-            LinkError::Certificate(_) => AskErrorKind::Denied,
+            LinkError::Auth(reply) => return Self::from_reply(reply),
+            LinkError::Refused => QueryErrorKind::ConnectionRefused,
+            LinkError::TimedOut => QueryErrorKind::TimedOut,
+            LinkError::Certificate(_) => QueryErrorKind::Denied,
             LinkError::Closed | LinkError::Protocol(_) | LinkError::OwnWant(_) | LinkError::Other(_) => {
-                AskErrorKind::Other
+                QueryErrorKind::Other
             }
         };
         Self::new(kind, error)
@@ -90,7 +90,7 @@ pub enum OrderError {
     Info(#[from] InfoError),
 }
 
-impl From<OrderError> for AskError {
+impl From<OrderError> for QueryError {
     fn from(error: OrderError) -> Self {
         match error {
             OrderError::Link(error) => error.into(),

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use cfgserver_failover::detection::explained;
+use cfgserver_failover::detection::with_rename_hint;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{InstanceInfo, RunId};
 use cfgserver_state::State;
 
-use crate::conversations::{InstanceConnection, LeaderContext, OrderError, Request, UnderWay};
+use crate::conversations::{InFlightGuard, InstanceConnection, LeaderContext, OrderError, Request};
 
 /// Preconditions for changing an instance. Right before each write, the fence checks that the
 /// connection leads to the expected process, that the change is still desired, that this cluster
@@ -20,21 +20,21 @@ pub struct Fence<'a> {
     pub process: &'a RunId,
     /// Whether the change is still desired, given the current state and the last INFO read on the
     /// connection.
-    pub is_wanted: &'a (dyn Fn(&State, &InstanceInfo) -> bool + Sync),
+    pub is_desired: &'a (dyn Fn(&State, &InstanceInfo) -> bool + Sync),
     /// Timeout for the replies to one write.
-    pub limit: Duration,
+    pub timeout: Duration,
 }
 
 impl Fence<'_> {
     /// Timeout for an order. Most orders include `CONFIG REWRITE`, which may wait for a slow disk.
-    pub const ORDER_LIMIT: Duration = Duration::from_secs(2);
+    pub const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
 
     /// Whether all preconditions hold right now, given the last INFO read on the connection.
     pub fn may_write(&self, facts: &InstanceInfo) -> bool {
         let state = self.context.state();
         let is_meant = facts.run_id == *self.process;
         let leads = || self.context.holds_lease() || defects::is_on(Mutation::OrderAfterLease);
-        is_meant && state.gives_orders() && (self.is_wanted)(&state, facts) && leads()
+        is_meant && state.may_send_orders() && (self.is_desired)(&state, facts) && leads()
     }
 
     /// Sends requests if the preconditions hold. The replies may include error replies.
@@ -44,9 +44,9 @@ impl Fence<'_> {
         requests: &[Request],
     ) -> Result<Vec<Reply>, OrderError> {
         self.check_process(connection)?;
-        let _under_way = UnderWay::new(self.context);
+        let _under_way = InFlightGuard::new(self.context);
         let may_write = |facts: &InstanceInfo| self.may_write(facts);
-        connection.send(requests, &may_write, self.limit).await
+        connection.send(requests, &may_write, self.timeout).await
     }
 
     /// Sends requests that must all succeed. Fails with the first error reply.
@@ -72,7 +72,7 @@ impl Fence<'_> {
 
 fn first_refusal(replies: &[Reply]) -> Option<String> {
     replies.iter().find_map(|reply| match reply {
-        Reply::Error(text) => Some(explained(text).into_owned()),
+        Reply::Error(text) => Some(with_rename_hint(text).into_owned()),
         _ => None,
     })
 }

@@ -5,35 +5,39 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_failover::detection::AskError;
+use cfgserver_failover::detection::QueryError;
 use cfgserver_failover::planner::needs_upgrade;
 use cfgserver_model::{
-    Address, Age, By, Group, GroupConfig, GroupId, GroupName, InstanceInfo, InstanceLogin, RedisClusterName, Term,
+    Address, DurationMs, Group, GroupConfig, GroupId, GroupName, InstanceConnectInfo, InstanceInfo, RedisClusterName,
+    RequestedBy, Term,
 };
-use cfgserver_state::proxies::Registry;
+use cfgserver_state::proxies::ProxyRegistry;
 use cfgserver_state::{Command, FleetChange, State};
 
-use super::redis_clusters::ask_seeds;
-use crate::conversations::checked_change::{Applied, CheckedChange};
-use crate::conversations::rollout::{ask_for_settings, due_for_settings, read_settings};
-use crate::conversations::{ASK_LIMIT, ASKED_AT_ONCE, LeaderContext, all, host_names, instance_changes, key_scan};
+use super::redis_clusters::query_seeds;
+use crate::conversations::checked_change::{AppliedChange, CheckedChange};
+use crate::conversations::rollout::{due_for_settings, read_settings, refresh_settings};
+use crate::conversations::{
+    LeaderContext, MAX_CONCURRENT_QUERIES, QUERY_TIMEOUT, all, host_names, instance_changes, key_scan,
+};
 use crate::fleet::{
-    self, FleetPlan, FleetRequest, GroupSample, InstanceFacts, JoinedInstance, SeenSeeds, SeenSentinels, Surroundings,
+    self, FleetPlan, FleetPlanInput, FleetRequest, GroupSample, InstancePlanInfo, JoinedInstance, ObservedSentinels,
+    SeedDiscovery,
 };
 use crate::messages::{WriteError, WriteReply};
-use crate::planned_work::Newcomers;
-use crate::rollout::SeenSettings;
+use crate::planned_work::JoiningInstances;
+use crate::rollout::ObservedSettings;
 
 /// Maximum age of cached instance settings in small fleets. The age allowed grows with the number
 /// of groups.
-const SETTINGS_MS_MIN: Age = 1_000;
-const SETTINGS_MS_PER_GROUP: Age = 5;
+const SETTINGS_MS_MIN: DurationMs = 1_000;
+const SETTINGS_MS_PER_GROUP: DurationMs = 5;
 
 /// Handles `CFG PLAN` and `CFG APPLY`.
 pub async fn apply_fleet(
     context: &dyn LeaderContext,
     request: &FleetRequest,
-    by: By,
+    by: RequestedBy,
 ) -> Result<WriteReply, WriteError> {
     let mut checked = CheckedChange::new(context, by, "the fleet");
     loop {
@@ -52,7 +56,7 @@ pub async fn apply_fleet(
             return WriteReply::document(&plan);
         }
         let change = Box::new(change);
-        if let Some(Applied { revision, .. }) = checked.propose(Command::ApplyFleet { change }).await? {
+        if let Some(AppliedChange { revision, .. }) = checked.propose(Command::ApplyFleet { change }).await? {
             plan.revision = revision;
             tracing::info!(
                 target: "cfgserver::control", revision, changes = plan.changes.len(), "fleet file applied"
@@ -63,24 +67,24 @@ pub async fn apply_fleet(
 }
 
 /// The instances' replies that a fleet plan is based on.
-struct Replies {
+struct PlanQueryResults {
     /// INFO of each instance of a new group, or the error.
-    facts: BTreeMap<Address, Result<InstanceInfo, AskError>>,
+    facts: BTreeMap<Address, Result<InstanceInfo, QueryError>>,
     /// Replies of joining instances and their primaries.
-    members: instance_changes::Asked,
+    members: instance_changes::JoinQueryResults,
     /// Key samples of the groups that are to be split.
     samples: BTreeMap<GroupName, Result<GroupSample, String>>,
     /// The Sentinels that monitor each instance.
-    sentinels: BTreeMap<Address, SeenSentinels>,
+    sentinels: BTreeMap<Address, ObservedSentinels>,
     /// The settings of the instances of new groups.
-    settings: BTreeMap<Address, SeenSettings>,
+    settings: BTreeMap<Address, ObservedSettings>,
     /// Replies of each Redis Cluster's seeds.
-    seeds: BTreeMap<RedisClusterName, SeenSeeds>,
+    seeds: BTreeMap<RedisClusterName, SeedDiscovery>,
     /// The instances of pools that are to be joined.
     joined: BTreeMap<Address, Result<JoinedInstance, String>>,
 }
 
-async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &FleetRequest) -> Replies {
+async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &FleetRequest) -> PlanQueryResults {
     let facts = ask_new_instances(context, term, state, request).await;
     let mut of_new_groups = ask_for_access(context, state, request).await;
     ask_for_wanted_settings(context, state, request).await;
@@ -88,13 +92,13 @@ async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &F
     let joining = joining.map(|(group, address)| (group.clone(), address)).collect();
     let mut members = instance_changes::ask(context, joining).await;
     members.newcomers.append(&mut of_new_groups);
-    Replies {
+    PlanQueryResults {
         facts,
         members,
         samples: sample_keys(context, state, request).await,
         sentinels: ask_for_sentinels(context, state, request).await,
         settings: settings_of_new_groups(context, state, request).await,
-        seeds: ask_seeds(context, state, request).await,
+        seeds: query_seeds(context, state, request).await,
         joined: super::joined::ask_instances(context, state, request).await,
     }
 }
@@ -104,45 +108,51 @@ fn make_plan(
     term: Term,
     state: &State,
     request: &FleetRequest,
-    replies: &Replies,
+    replies: &PlanQueryResults,
 ) -> (FleetPlan, FleetChange) {
     let keys = |group: &Group| {
         let sightings = context.seen(group.id);
-        let facts = sightings.get(&group.primary)?.facts.as_ref()?;
+        let facts = sightings.get(&group.primary)?.last_info.as_ref()?;
         Some(facts.keys)
     };
     let instance = |group: &Group, address: Address| {
         let (sightings, seen) = (context.sightings(), context.seen(group.id));
         let sighting = seen.get(&address).cloned().unwrap_or_default();
         let new = replies.facts.get(&address).and_then(|facts| facts.as_ref().ok());
-        let memory = sighting.facts.as_deref().or(new).map(|facts| facts.memory);
+        let memory = sighting.last_info.as_deref().or(new).map(|facts| facts.memory);
         // An apply rolls out what its plan has shown, also if the instance has missed the second question.
         let known = || match request.apply {
             true => context.redis_settings().last_values(address, context.now()).cloned(),
             false => context.redis_settings().get(address).cloned(),
         };
-        InstanceFacts {
+        InstancePlanInfo {
             settings: replies.settings.get(&address).cloned().or_else(known),
             memory: memory
                 .filter(|memory| memory.used > 0)
                 .map(|memory| (memory.used, memory.limit)),
-            info: sighting.info,
-            foreign: sightings.foreign_sentinels(group.id, context.now()).first().copied(),
+            info: sighting.raw_info,
+            foreign_sentinel: sightings.foreign_sentinels(group.id, context.now()).first().copied(),
             needs_upgrade: needs_upgrade(group, &seen, address).is_some(),
         }
     };
-    let proxies = |which: &dyn Fn(&Registry) -> Vec<String>| which(context.registry().of(term, context.now()));
-    let keepers = Vec::from_iter(context.keepers().present(context.now()).map(|keeper| keeper.address));
-    let around = Surroundings {
-        seen: &replies.facts,
+    let proxies =
+        |which: &dyn Fn(&ProxyRegistry) -> Vec<String>| which(context.registry().for_term(term, context.now()));
+    let keepers = Vec::from_iter(
+        context
+            .keepers()
+            .live_keepers(context.now())
+            .map(|keeper| keeper.address),
+    );
+    let around = FleetPlanInput {
+        new_instances: &replies.facts,
         keys: &keys,
-        newcomers: &replies.members.newcomers,
+        joining_instances: &replies.members.newcomers,
         data: &|group| replies.members.data_of(context, group),
         samples: &replies.samples,
-        old_proxies: &|pool| proxies(&|registry| registry.without_agent(pool)),
+        agentless_proxies: &|pool| proxies(&|registry| registry.without_agent(pool)),
         ejecting_proxies: &|pool| proxies(&|registry| registry.ejecting(pool)),
-        outrunning_proxies: &|pool, file| proxies(&|registry| registry.outrunning(state, pool, file)),
-        client_lists: &|pool| context.registry().of(term, context.now()).client_lists(pool),
+        proxies_with_newer_ring: &|pool, file| proxies(&|registry| registry.ahead_of_backup(state, pool, file)),
+        client_lists: &|pool| context.registry().for_term(term, context.now()).allowlist_support(pool),
         sentinels: &replies.sentinels,
         seeds: &replies.seeds,
         joined: &replies.joined,
@@ -158,7 +168,7 @@ async fn sample_keys(
     state: &State,
     request: &FleetRequest,
 ) -> BTreeMap<GroupName, Result<GroupSample, String>> {
-    let parted: BTreeSet<GroupName> = fleet::wanted_splits(state, request)
+    let parted: BTreeSet<GroupName> = fleet::desired_splits(state, request)
         .into_values()
         .map(|split| split.from)
         .collect();
@@ -174,7 +184,7 @@ async fn sample_keys(
 
 /// Refreshes the cached values of the file's Redis settings from the existing instances.
 async fn ask_for_wanted_settings(context: &dyn LeaderContext, state: &State, request: &FleetRequest) {
-    let asked = fleet::settings_to_ask(state, request);
+    let asked = fleet::settings_to_query(state, request);
     if asked.is_empty() {
         return;
     }
@@ -183,7 +193,7 @@ async fn ask_for_wanted_settings(context: &dyn LeaderContext, state: &State, req
     let is_open = state.rollout().is_some_and(|rollout| rollout.is_open());
     let is_waiting = request.files.is_empty() || is_open || !state.groups_with_planned_work().is_empty();
     let age_max = match is_waiting {
-        true => SETTINGS_MS_MIN.max(state.group_count() as Age * SETTINGS_MS_PER_GROUP),
+        true => SETTINGS_MS_MIN.max(state.group_count() as DurationMs * SETTINGS_MS_PER_GROUP),
         false => 0,
     };
     let due = due_for_settings(context, state, &|_| asked.clone(), age_max);
@@ -193,7 +203,7 @@ async fn ask_for_wanted_settings(context: &dyn LeaderContext, state: &State, req
         .filter_map(|(login, _)| Some(state.group_at(login.address)?.id))
         .collect();
     groups.into_iter().for_each(|group| context.request_info(group));
-    ask_for_settings(context, due, ASKED_AT_ONCE).await;
+    refresh_settings(context, due, MAX_CONCURRENT_QUERIES).await;
 }
 
 /// Reads the current values of the file's Redis settings from the instances of new groups.
@@ -201,8 +211,8 @@ async fn settings_of_new_groups(
     context: &dyn LeaderContext,
     state: &State,
     request: &FleetRequest,
-) -> BTreeMap<Address, SeenSettings> {
-    let wanted = &fleet::settings_to_ask(state, request);
+) -> BTreeMap<Address, ObservedSettings> {
+    let wanted = &fleet::settings_to_query(state, request);
     let new = match wanted.is_empty() {
         true => Vec::new(),
         false => new_instances(state, request, |_| true),
@@ -216,14 +226,17 @@ async fn settings_of_new_groups(
 
 /// Reads the access configuration of the instances of each new group that has more than one
 /// instance.
-async fn ask_for_access(context: &dyn LeaderContext, state: &State, request: &FleetRequest) -> Newcomers {
-    let groups = fleet::groups_to_make(state, request).into_iter();
+async fn ask_for_access(context: &dyn LeaderContext, state: &State, request: &FleetRequest) -> JoiningInstances {
+    let groups = fleet::groups_to_create(state, request).into_iter();
     let several = groups.filter(|(group, _)| group.instances.len() > 1);
     let free = several.flat_map(|(group, config)| logins(&group.instances, &config));
     let free = free.filter(|login| state.group_at(login.address).is_none());
     let asked = free.map(|login| async move {
         let address = login.address;
-        (address, instance_changes::look_at(context, login, None).await)
+        (
+            address,
+            instance_changes::inspect_joining_instance(context, login, None).await,
+        )
     });
     all(asked).await
 }
@@ -234,14 +247,14 @@ async fn ask_new_instances(
     term: Term,
     state: &State,
     request: &FleetRequest,
-) -> BTreeMap<Address, Result<InstanceInfo, AskError>> {
+) -> BTreeMap<Address, Result<InstanceInfo, QueryError>> {
     // Members of other groups are refused without a question.
     let is_free = |address| state.group_at(address).is_none_or(|group| group.unproven);
     let asked = new_instances(state, request, is_free)
         .into_iter()
         .map(|login| async move {
             let address = login.address;
-            let facts = match context.links().open(login, term, ASK_LIMIT).await {
+            let facts = match context.links().open(login, term, QUERY_TIMEOUT).await {
                 Ok(connection) => Ok(connection.facts().clone()),
                 Err(error) => Err(error.into()),
             };
@@ -256,12 +269,12 @@ async fn ask_for_sentinels(
     context: &dyn LeaderContext,
     state: &State,
     request: &FleetRequest,
-) -> BTreeMap<Address, SeenSentinels> {
-    let groups = fleet::instances_to_watch(state, request).into_iter();
+) -> BTreeMap<Address, ObservedSentinels> {
+    let groups = fleet::instances_to_check_for_sentinels(state, request).into_iter();
     let instances = groups.flat_map(|(instances, config)| logins(&instances, &config));
     let asked = instances.map(|login| async move {
         let address = login.address;
-        let found = context.links().sentinels(login, ASK_LIMIT).await.ok()?;
+        let found = context.links().sentinels(login, QUERY_TIMEOUT).await.ok()?;
         Some((address, found))
     });
     let found: Vec<Option<_>> = all(asked).await;
@@ -269,13 +282,17 @@ async fn ask_for_sentinels(
 }
 
 /// The instances of new groups that `is_asked` selects.
-fn new_instances(state: &State, request: &FleetRequest, is_asked: impl Fn(Address) -> bool) -> Vec<InstanceLogin> {
-    let groups = fleet::groups_to_make(state, request).into_iter();
+fn new_instances(
+    state: &State,
+    request: &FleetRequest,
+    is_asked: impl Fn(Address) -> bool,
+) -> Vec<InstanceConnectInfo> {
+    let groups = fleet::groups_to_create(state, request).into_iter();
     let instances = groups.flat_map(|(group, config)| logins(&group.instances, &config));
     instances.filter(|login| is_asked(login.address)).collect()
 }
 
-fn logins(instances: &[Address], config: &GroupConfig) -> Vec<InstanceLogin> {
-    let login = |address: &Address| InstanceLogin::new(*address, config);
+fn logins(instances: &[Address], config: &GroupConfig) -> Vec<InstanceConnectInfo> {
+    let login = |address: &Address| InstanceConnectInfo::new(*address, config);
     instances.iter().map(login).collect()
 }

@@ -4,17 +4,22 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use cfgserver_model::InstanceLogin;
+use cfgserver_model::InstanceConnectInfo;
 use cfgserver_model::resp::{ClientLine, Reply, request};
 
 use crate::conversations::context::is_of_group;
-use crate::conversations::{ASK_LIMIT, FormerClients, LeaderContext, all};
+use crate::conversations::{FormerClients, LeaderContext, QUERY_TIMEOUT, all};
 
 /// Reads `CLIENT LIST` from the former primaries of groups with planned work, if any Sentinel-aware
 /// proxies are known. Those do not report whether they have switched.
-pub async fn look_at_former_clients(context: &dyn LeaderContext) {
+pub async fn poll_former_clients(context: &dyn LeaderContext) {
     let state = context.state();
-    let has_old_proxies = |term| context.registry().of(term, context.now()).has_old_proxies();
+    let has_old_proxies = |term| {
+        context
+            .registry()
+            .for_term(term, context.now())
+            .has_sentinel_aware_proxies()
+    };
     let groups = match context.term() {
         Some(term) if has_old_proxies(term) => state.groups_with_planned_work(),
         _ => BTreeSet::new(),
@@ -22,7 +27,7 @@ pub async fn look_at_former_clients(context: &dyn LeaderContext) {
     let former = groups.iter().filter_map(|id| {
         let group = state.group(*id)?;
         let from = group.switches.last()?.from;
-        is_of_group(&state, group, from).then(|| InstanceLogin::new(from, &group.config))
+        is_of_group(&state, group, from).then(|| InstanceConnectInfo::new(from, &group.config))
     });
     let revision = state.revision();
     let asked = former.map(|login| async move {
@@ -30,7 +35,7 @@ pub async fn look_at_former_clients(context: &dyn LeaderContext) {
         // One that does not reply serves no client.
         let replies = context
             .links()
-            .ask(login, requests, ASK_LIMIT)
+            .ask(login, requests, QUERY_TIMEOUT)
             .await
             .unwrap_or_default();
         let hosts = match replies.first() {

@@ -6,29 +6,31 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use cfgserver_failover::detection::AskError;
+use cfgserver_failover::detection::QueryError;
 use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, By, Group, GroupName, InstanceInfo, InstanceLogin, Member, OldCopy, Term};
+use cfgserver_model::{
+    Address, Group, GroupName, InstanceConnectInfo, InstanceInfo, Member, RequestedBy, StaleReason, Term,
+};
 use cfgserver_state::{Command, HalfData, MembersChange, PlannedWorkChange, State};
 use tracing::{info, warn};
 
-use crate::conversations::checked_change::{Applied, CheckedChange};
+use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::settings::change_settings;
 use crate::conversations::standing::open_beside;
-use crate::conversations::visits::look;
-use crate::conversations::{Fence, LeaderContext, LeaderSees};
+use crate::conversations::visits::fetch_info;
+use crate::conversations::{Fence, LeaderContext, LeaderObservations};
 use crate::messages::{WriteError, WriteReply};
-use crate::planned_work::{Observed, StaleReads, is_former_primary};
+use crate::planned_work::{FleetObservations, StaleReads, is_former_primary};
 
 /// Makes the pre-split primary the failover candidate if the operator allows old data, and either
 /// names it or the half has lost its data. Returns `None` if the request is an ordinary failover to
 /// one of the group's replicas.
-pub async fn take_back(
+pub async fn fail_over_to_former_primary(
     context: &dyn LeaderContext,
     name: &GroupName,
     wish: FailoverOptions,
-    by: By,
+    by: RequestedBy,
 ) -> Option<Result<WriteReply, WriteError>> {
     let state = context.state();
     let group = state.group_named(name.as_str())?;
@@ -37,7 +39,7 @@ pub async fn take_back(
         Some(to) => to == former,
         None => has_no_copy(context, &state, group),
     };
-    if !is_meant || !wish.old_data {
+    if !is_meant || !wish.allow_old_data {
         return None;
     }
     Some(promote(context, name, former, by).await)
@@ -53,22 +55,22 @@ fn has_no_copy(context: &dyn LeaderContext, state: &State, group: &Group) -> boo
     is_lost
         && !group
             .replicas()
-            .any(|(_, member)| member.has_copy() && member.quarantine.is_none())
+            .any(|(_, member)| member.has_current_data() && member.quarantine.is_none())
 }
 
 async fn promote(
     context: &dyn LeaderContext,
     name: &GroupName,
     former: Address,
-    by: By,
+    by: RequestedBy,
 ) -> Result<WriteReply, WriteError> {
     let mut checked = CheckedChange::new(context, by, "the group");
     loop {
         let (term, state) = checked.next_check()?;
         let group = state.group_named(name.as_str()).ok_or(WriteError::NoSuchGroup)?;
-        let login = InstanceLogin::new(former, &group.config);
-        let facts = look(context, login.clone()).await;
-        let seen = LeaderSees::new(context, term, &state);
+        let login = InstanceConnectInfo::new(former, &group.config);
+        let facts = fetch_info(context, login.clone()).await;
+        let seen = LeaderObservations::new(context, term, &state);
         let groups = BTreeSet::from([group.id]);
         let mut faults: Vec<String> = against(&state, group, former, &facts).into_iter().collect();
         let late = seen.proxies(&groups).into_iter().filter(|(_, follows)| !follows);
@@ -87,7 +89,7 @@ async fn promote(
             lineage: facts.lineage.clone(),
             synced: true,
             non_empty: true,
-            old: Some(OldCopy::Since(parted)),
+            old: Some(StaleReason::Since(parted)),
             ..Member::default()
         };
         let change = PlannedWorkChange::Members {
@@ -97,7 +99,7 @@ async fn promote(
                 member: Box::new(member),
             },
         };
-        if let Some(Applied { revision, outcome }) = checked.propose(Command::Planned { change }).await? {
+        if let Some(AppliedChange { revision, outcome }) = checked.propose(Command::Planned { change }).await? {
             info!(target: "cfgserver::control", group = %name, address = %former, "the former primary is taken back");
             serve_stale_reads(context, login, term, &facts).await;
             return Ok(WriteReply::Outcome { outcome, revision });
@@ -107,7 +109,7 @@ async fn promote(
 
 /// Re-enables stale reads on an instance that served them before it was detached. Otherwise it
 /// would later refuse reads as a replica.
-async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceLogin, term: Term, facts: &InstanceInfo) {
+async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceConnectInfo, term: Term, facts: &InstanceInfo) {
     let served = facts.primary_host.parse() == Ok::<Ipv4Addr, _>(InstanceInfo::DETACHED_SERVED);
     if !served || !facts.is_detached() {
         return;
@@ -115,12 +117,12 @@ async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceLogin, te
     let fence = Fence {
         context,
         process: &facts.run_id,
-        is_wanted: &|_, _| true,
-        limit: Fence::ORDER_LIMIT,
+        is_desired: &|_, _| true,
+        timeout: Fence::ORDER_TIMEOUT,
     };
     let address = login.address;
     let set = [(StaleReads::SETTING.to_owned(), "yes".to_owned())];
-    let done = match open_beside(context, (login, term), Fence::ORDER_LIMIT).await {
+    let done = match open_beside(context, (login, term), Fence::ORDER_TIMEOUT).await {
         Ok(mut connection) => change_settings(&fence, connection.as_mut(), &set).await.map(|_| ()),
         Err(error) => Err(error),
     };
@@ -130,7 +132,7 @@ async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceLogin, te
 }
 
 /// Returns why the former primary cannot be promoted, if there is a blocker.
-fn against(state: &State, group: &Group, former: Address, facts: &Result<InstanceInfo, AskError>) -> Option<String> {
+fn against(state: &State, group: &Group, former: Address, facts: &Result<InstanceInfo, QueryError>) -> Option<String> {
     match facts {
         Err(error) => Some(format!("{former} is unknown: {error}")),
         Ok(facts) if facts.loading => Some(format!("{former} is loading its data")),

@@ -4,16 +4,16 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cfgserver_failover::planner::FoundHost;
-use cfgserver_model::{Address, By, Endpoint, Group, Host, HostName, InstanceInfo, InstanceLogin};
+use cfgserver_failover::planner::ResolvedHost;
+use cfgserver_model::{Address, Endpoint, Group, Host, HostName, InstanceConnectInfo, InstanceInfo, RequestedBy};
 use cfgserver_state::State;
 
 use crate::conversations::{LeaderContext, at_once, visits};
 use crate::fleet::FleetRequest;
-use crate::messages::{Monitoring, WriteError, WriteReply};
+use crate::messages::{MonitorByHostName, WriteError, WriteReply};
 
 /// Resolver timeout. Shorter than the timeout of a forwarded write.
-const RESOLVE_LIMIT: Duration = Duration::from_secs(3);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of concurrent lookups for a fleet file. More would time out while queuing for the
 /// resolver.
 const RESOLVED_AT_ONCE: usize = 8;
@@ -21,12 +21,12 @@ const RESOLVED_AT_ONCE: usize = 8;
 /// Resolves a host for a group. `known` is the recorded address of the member with this name. If
 /// the name no longer resolves to that address, or the host is an IP address, also reads INFO from
 /// the instance there.
-pub async fn look_for_host(
+pub async fn locate_host(
     context: &dyn LeaderContext,
     group: &Group,
     (host, port): (&Host, u16),
     known: Option<Address>,
-) -> Result<FoundHost, String> {
+) -> Result<ResolvedHost, String> {
     let (ips, is_asked) = match host {
         Host::Ip(ip) => (vec![*ip], true),
         Host::Name(name) => {
@@ -39,11 +39,11 @@ pub async fn look_for_host(
         Some(ip) => instance_at(context, group, *ip, port).await,
         None => None,
     };
-    Ok(FoundHost { ips, there })
+    Ok(ResolvedHost { ips, instance: there })
 }
 
 async fn resolve(context: &dyn LeaderContext, host: &HostName) -> Result<Vec<IpAddr>, String> {
-    let ips = context.resolve(host, RESOLVE_LIMIT).await?;
+    let ips = context.resolve(host, RESOLVE_TIMEOUT).await?;
     if ips.is_empty() {
         return Err("it has no address".to_owned());
     }
@@ -57,9 +57,9 @@ async fn instance_at(
     port: u16,
 ) -> Option<(Address, InstanceInfo)> {
     let address = Address::new(ip, port).ok()?;
-    let login = InstanceLogin::new(address, &group.config);
+    let login = InstanceConnectInfo::new(address, &group.config);
     // Not on an order connection: opening one would close that of the member that has the address on record.
-    Some((address, visits::look(context, login).await.ok()?))
+    Some((address, visits::fetch_info(context, login).await.ok()?))
 }
 
 /// Returns the address of an instance that an operator names: the one recorded in its group, or
@@ -100,14 +100,14 @@ pub(super) async fn locate_fleet(context: &dyn LeaderContext, state: &State, req
         .filter(|(_, wanted)| !wanted.hosts.is_empty());
     let located = groups.map(|(name, wanted)| async move {
         let group = state.group_named(name.as_str()).map(AsRef::as_ref);
-        let mut places = wanted.places();
+        let mut places = wanted.endpoints();
         for Endpoint { address, host } in &mut places {
             if let Some(host) = host {
                 let found = locate(context, state, group, host, address.port).await;
                 *address = found.unwrap_or_else(|| Address::unresolved(host.as_str(), address.port));
             }
         }
-        wanted.set_places(places);
+        wanted.set_endpoints(places);
     });
     let located: Vec<_> = located.collect();
     let () = at_once(RESOLVED_AT_ONCE, located).await;
@@ -116,7 +116,11 @@ pub(super) async fn locate_fleet(context: &dyn LeaderContext, state: &State, req
 
 /// Handles `MONITOR` with a host name. Skips the lookup if the group already has an address for
 /// that name.
-pub async fn monitor(context: &dyn LeaderContext, wanted: Monitoring, by: By) -> Result<WriteReply, WriteError> {
+pub async fn monitor(
+    context: &dyn LeaderContext,
+    wanted: MonitorByHostName,
+    by: RequestedBy,
+) -> Result<WriteReply, WriteError> {
     let state = context.state();
     if !state.header().shared.resolve_hostnames {
         return Err(WriteError::Unresolved);
@@ -138,7 +142,7 @@ pub async fn monitor(context: &dyn LeaderContext, wanted: Monitoring, by: By) ->
             }
         },
     };
-    let command = wanted.at(ip);
+    let command = wanted.into_command(ip);
     super::check_monitor(context, &command).await?;
     context.propose(command, by).await
 }

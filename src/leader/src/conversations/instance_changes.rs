@@ -6,27 +6,28 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_failover::detection::AskError;
+use cfgserver_failover::detection::QueryError;
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, By, Endpoint, Group, GroupId, InstanceLogin};
+use cfgserver_model::{Address, Endpoint, Group, GroupId, InstanceConnectInfo, RequestedBy};
 use cfgserver_state::{Command, MembersChange, PlannedWorkChange, State};
 use tracing::info;
 
-use crate::conversations::access::{self, Tries};
-use crate::conversations::checked_change::{Applied, CheckedChange};
+use crate::conversations::access::{self, PermissionTrials};
+use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::context::is_of_group;
 use crate::conversations::visits::read_info;
 use crate::conversations::{LeaderContext, all, host_names};
 use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::{
-    Access, GroupData, MemberWish, MembersRequest, NewcomerInfo, Newcomers, check_members, setting_value,
+    AccessConfig, JoinRequirements, JoiningInstanceInfo, JoiningInstances, MembersRequest, MembershipAction,
+    check_members, setting_value,
 };
 
 /// Checks a membership request and commits the group's desired instances.
 pub(super) async fn change(
     context: &dyn LeaderContext,
     request: &MembersRequest,
-    by: By,
+    by: RequestedBy,
 ) -> Result<WriteReply, WriteError> {
     let mut checked = CheckedChange::new(context, by, "the group");
     loop {
@@ -34,7 +35,7 @@ pub(super) async fn change(
         let group = state.group_named(request.group.as_str()).cloned();
         let group = group.ok_or(WriteError::NoSuchGroup)?;
         let request = &located(context, &state, &group, request).await?;
-        let (joining, leaving) = request.wanted(&state, &group);
+        let (joining, leaving) = request.desired_changes(&state, &group);
         let known = state.membership(group.id);
         let is_new = |address: &&Address| {
             let is_on_its_way = known.is_some_and(|known| known.joining.contains_key(*address));
@@ -56,13 +57,13 @@ pub(super) async fn change(
             let reasons = lines.join("; ").replace(":; ", ": ");
             WriteError::RefusedWithCode(format!("CANNOTJOIN {reasons}"))
         })?;
-        let host = request.host.clone().filter(|_| request.wish != MemberWish::Leave);
+        let host = request.host.clone().filter(|_| request.wish != MembershipAction::Leave);
         new.hosts.extend(host.map(|host| (request.address, host)));
         let change = PlannedWorkChange::Members {
             group: group.id,
             change: MembersChange::Want(new),
         };
-        if let Some(Applied { outcome, revision }) = checked.propose(Command::Planned { change }).await? {
+        if let Some(AppliedChange { outcome, revision }) = checked.propose(Command::Planned { change }).await? {
             let (group, address, wish) = (&group.name, request.address, request.wish);
             info!(target: "cfgserver::control", %group, %address, ?wish, "the instances of a group change");
             return Ok(WriteReply::Outcome { outcome, revision });
@@ -85,7 +86,7 @@ async fn located(
     let (address, host) = (request.address, request.host.clone());
     let place = Endpoint { address, host };
     match request.wish {
-        MemberWish::Leave if !is_of_group(state, group, address) => {
+        MembershipAction::Leave if !is_of_group(state, group, address) => {
             Err(WriteError::Refused(format!("{place} is no instance of {}", group.name)))
         }
         _ if address.is_unresolved() => Err(WriteError::RefusedWithCode(format!(
@@ -97,63 +98,70 @@ async fn located(
 }
 
 /// Replies collected before instances join their groups.
-pub(super) struct Asked {
+pub(super) struct JoinQueryResults {
     /// Replies of the joining instances.
-    pub(super) newcomers: Newcomers,
+    pub(super) newcomers: JoiningInstances,
     /// Access configuration of each affected group's primary, if it was reachable.
-    primaries: BTreeMap<GroupId, Access>,
+    primaries: BTreeMap<GroupId, AccessConfig>,
 }
 
-impl Asked {
+impl JoinQueryResults {
     /// Returns the data and access configuration that a group's joining instances must take on.
-    pub(super) fn data_of(&self, context: &dyn LeaderContext, group: &Group) -> GroupData {
-        GroupData {
+    pub(super) fn data_of(&self, context: &dyn LeaderContext, group: &Group) -> JoinRequirements {
+        JoinRequirements {
             access: self.primaries.get(&group.id).cloned(),
-            ..GroupData::of(context.seen(group.id).get(&group.primary))
+            ..JoinRequirements::of(context.seen(group.id).get(&group.primary))
         }
     }
 }
 
 /// Queries joining instances and the primaries of their groups. Avoids order connections, because
 /// opening one would close that of a running visit.
-pub(super) async fn ask(context: &dyn LeaderContext, joining: Vec<(Arc<Group>, Address)>) -> Asked {
+pub(super) async fn ask(context: &dyn LeaderContext, joining: Vec<(Arc<Group>, Address)>) -> JoinQueryResults {
     let groups: BTreeMap<GroupId, Arc<Group>> = joining.iter().map(|(group, _)| (group.id, group.clone())).collect();
     let primaries = groups.into_values().map(|group| async move {
-        let login = InstanceLogin::new(group.primary, &group.config);
-        let asked = access::ask(context, login, Vec::new(), Tries::No).await;
+        let login = InstanceConnectInfo::new(group.primary, &group.config);
+        let asked = access::ask(context, login, Vec::new(), PermissionTrials::No).await;
         Some((group.id, asked.ok()?.1))
     });
     let primaries: Vec<Option<_>> = all(primaries).await;
-    let primaries: BTreeMap<GroupId, Access> = primaries.into_iter().flatten().collect();
+    let primaries: BTreeMap<GroupId, AccessConfig> = primaries.into_iter().flatten().collect();
     let known = &primaries;
     let asked = joining.into_iter().map(|(group, address)| async move {
-        let login = InstanceLogin::new(address, &group.config);
-        (address, look_at(context, login, known.get(&group.id)).await)
+        let login = InstanceConnectInfo::new(address, &group.config);
+        (
+            address,
+            inspect_joining_instance(context, login, known.get(&group.id)).await,
+        )
     });
-    Asked {
+    JoinQueryResults {
         newcomers: all(asked).await,
         primaries,
     }
 }
 
 /// Reads the INFO, settings and access configuration needed to decide whether an instance can join.
-pub(super) async fn look_at(
+pub(super) async fn inspect_joining_instance(
     context: &dyn LeaderContext,
-    login: InstanceLogin,
-    primary: Option<&Access>,
-) -> Result<NewcomerInfo, AskError> {
+    login: InstanceConnectInfo,
+    primary: Option<&AccessConfig>,
+) -> Result<JoiningInstanceInfo, QueryError> {
     // By names that every version knows.
     let settings = ["maxmemory", "min-slaves-to-write", "slave-priority", "databases"];
     let settings = settings.map(|name| request(["CONFIG", "GET", name]));
     let requests = std::iter::once(request(["INFO"])).chain(settings).collect();
-    let tries = if primary.is_some() { Tries::Yes } else { Tries::No };
+    let tries = if primary.is_some() {
+        PermissionTrials::Yes
+    } else {
+        PermissionTrials::No
+    };
     let (replies, mut access) = access::ask(context, login.clone(), requests, tries).await?;
     if let Some(primary) = primary {
         access::try_replica_login(context, login, primary, &mut access).await;
     }
     let facts = read_info(replies.first())?;
     let number = |place: usize| replies.get(place).and_then(setting_value)?.parse::<u64>().ok();
-    Ok(NewcomerInfo {
+    Ok(JoiningInstanceInfo {
         // INFO has it too, since Redis 4. It may be one that CONFIG does not show to this user.
         max_memory: number(1).unwrap_or(facts.memory.limit),
         min_replicas: number(2).unwrap_or_default(),

@@ -6,20 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use cfgserver_model::pools::{PoolName, StreamCheck};
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, By, Timestamp};
+use cfgserver_model::{Address, RequestedBy, Timestamp};
 use cfgserver_relay::{JoinedAction, JoinedRequest, JoinedStatus, PERMISSIONS_SCRIPT};
 use cfgserver_state::{Command, JoinedChange, Regions, State};
 
 use super::checked_change::CheckedChange;
-use super::{ASK_LIMIT, LeaderContext, all};
+use super::{LeaderContext, QUERY_TIMEOUT, all};
 use crate::fleet::{FleetRequest, JoinedInstance, instances_to_be_joined};
 use crate::messages::{WriteError, WriteReply};
 
 /// Handles `CFG JOINED`: commits the requested change, if any, and returns the status.
-pub(super) async fn carry_out(
+pub(super) async fn handle_request(
     context: &dyn LeaderContext,
     wanted: &JoinedRequest,
-    by: By,
+    by: RequestedBy,
 ) -> Result<WriteReply, WriteError> {
     let mut checked = CheckedChange::new(context, by, "the fleet");
     loop {
@@ -114,7 +114,7 @@ pub(super) async fn ask_instances(
             ];
             let replies = context
                 .links()
-                .ask(login, vec![request(["INFO"]), script], ASK_LIMIT)
+                .ask(login, vec![request(["INFO"]), script], QUERY_TIMEOUT)
                 .await;
             (
                 address,

@@ -6,72 +6,72 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_model::resp::request;
-use cfgserver_model::{Age, Group, GroupId, GroupName, InstanceLogin, Instant, Term};
-use cfgserver_state::keepers::Counting;
+use cfgserver_model::{DurationMs, Group, GroupId, GroupName, InstanceConnectInfo, Instant, Term};
+use cfgserver_state::keepers::MinReplicasStatus;
 use cfgserver_state::{Command, Regions};
 use tracing::{info, warn};
 
-use crate::conversations::{ASK_LIMIT, LeaderContext, all};
+use crate::conversations::{LeaderContext, QUERY_TIMEOUT, all};
 use crate::planned_work::setting_value;
 
 /// Maximum number of keeper findings of one kind committed per round, since each is a log entry.
 /// The rest wait for later rounds.
 const COMMANDS_MAX: usize = 50;
 /// How long a primary's `min-replicas-to-write` is cached.
-const WANTED_MS: Age = 30_000;
+const WANTED_MS: DurationMs = 30_000;
 
 /// Interval between rounds. All keeper assignments that change within it share one log entry.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time allowed for keepers to report. A new leader knows no keeper until it has reported.
-const REPORTED: Duration = Duration::from_secs(5);
+const REPORT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Each primary's `min-replicas-to-write`, and when it was queried. `None` if it could not be read.
-type WantedReplicas = BTreeMap<GroupId, (Option<u64>, Instant)>;
+type MinReplicasCache = BTreeMap<GroupId, (Option<u64>, Instant)>;
 
 /// Periodically evaluates keeper reports and commits the resulting changes, until this term's
 /// leadership ends.
 pub async fn watch_keepers(context: &dyn LeaderContext, term: Term) {
-    context.sleep(REPORTED).await;
-    let mut wanted = WantedReplicas::new();
+    context.sleep(REPORT_GRACE_PERIOD).await;
+    let mut wanted = MinReplicasCache::new();
     while context.term() == Some(term) {
         count(context, &mut wanted).await;
         look(context).await;
         let looked_at = context.now();
-        context.sleep(LOOK_EVERY).await;
+        context.sleep(POLL_INTERVAL).await;
         // A node that has stood still has heard nobody: that does not make the keepers silent.
-        if Duration::from_millis(context.now().since(looked_at)) > 2 * LOOK_EVERY {
-            context.sleep(REPORTED).await;
+        if Duration::from_millis(context.now().since(looked_at)) > 2 * POLL_INTERVAL {
+            context.sleep(REPORT_GRACE_PERIOD).await;
         }
     }
 }
 
 /// Finds the groups whose remote replicas must replicate directly from the primary, to satisfy its
 /// `min-replicas-to-write`.
-async fn count(context: &dyn LeaderContext, wanted: &mut WantedReplicas) {
+async fn count(context: &dyn LeaderContext, wanted: &mut MinReplicasCache) {
     let (state, now) = (context.state(), context.now());
     let keepers: Vec<IpAddr> = {
         let keepers = context.keepers();
-        keepers.present(now).map(|keeper| keeper.address.ip).collect()
+        keepers.live_keepers(now).map(|keeper| keeper.address.ip).collect()
     };
     let regions = Regions::of(&state).filter(|_| !keepers.is_empty());
-    let counting: Vec<(&Arc<Group>, Counting)> = regions.map_or_else(Vec::new, |regions| {
+    let counting: Vec<(&Arc<Group>, MinReplicasStatus)> = regions.map_or_else(Vec::new, |regions| {
         let with_keepers: BTreeSet<&str> = keepers.iter().map(|keeper| regions.of_ip(*keeper)).collect();
         let groups = state
             .groups()
             .filter(|group| with_keepers.contains(regions.of_ip(group.primary.ip)));
         let seen = |group| context.seen(group);
         groups
-            .filter_map(|group| Some((group, Counting::of(group, regions, seen, now)?)))
+            .filter_map(|group| Some((group, MinReplicasStatus::of(group, regions, seen, now)?)))
             .collect()
     });
     let ids: BTreeSet<GroupId> = counting.iter().map(|(group, _)| group.id).collect();
     wanted.retain(|group, (_, at)| ids.contains(group) && now.since(*at) < WANTED_MS);
     let unknown = counting.iter().filter(|(group, _)| !wanted.contains_key(&group.id));
     let asked = unknown.map(|(group, _)| {
-        let login = InstanceLogin::new(group.primary, &group.config);
+        let login = InstanceConnectInfo::new(group.primary, &group.config);
         // By the name that every version knows.
         let asked = vec![request(["CONFIG", "GET", "min-slaves-to-write"])];
-        let replies = context.links().ask(login, asked, ASK_LIMIT);
+        let replies = context.links().ask(login, asked, QUERY_TIMEOUT);
         let id = group.id;
         async move {
             let replies = replies.await.unwrap_or_default();
@@ -84,12 +84,12 @@ async fn count(context: &dyn LeaderContext, wanted: &mut WantedReplicas) {
     });
     let asked: Vec<_> = all(asked).await;
     wanted.extend(asked);
-    let needs_others = |(group, counting): &(&Arc<Group>, Counting)| {
+    let needs_others = |(group, counting): &(&Arc<Group>, MinReplicasStatus)| {
         let wanted = wanted.get(&group.id).and_then(|(wanted, _)| *wanted);
-        counting.needs_others(wanted).then(|| group.name.clone())
+        counting.needs_remote_replicas(wanted).then(|| group.name.clone())
     };
     let counted: BTreeSet<GroupName> = counting.iter().filter_map(needs_others).collect();
-    context.keepers().count(counted);
+    context.keepers().set_direct_groups(counted);
 }
 
 async fn look(context: &dyn LeaderContext) {
@@ -98,7 +98,7 @@ async fn look(context: &dyn LeaderContext) {
         let (mut keepers, now) = (context.keepers(), context.now());
         let losses = keepers.losses(&state, now).into_iter();
         let losses = losses.map(|(group, lost)| Command::LoseWrites { group, lost });
-        let found = keepers.found(&state, now).into_iter();
+        let found = keepers.discover_members(&state, now).into_iter();
         let joined = keepers.joined_changes(&state, now, state.times(context.times()).log);
         let news = found.take(COMMANDS_MAX).chain(losses.take(COMMANDS_MAX));
         joined.into_iter().map(Command::Joined).chain(news).collect()
@@ -113,7 +113,7 @@ async fn look(context: &dyn LeaderContext) {
     }
     let state = context.state();
     let known = context.keepers().clone();
-    let keepers = known.changes(&state, context.now());
+    let keepers = known.assignment_changes(&state, context.now());
     if keepers.is_empty() || !context.holds_lease() {
         return;
     }

@@ -4,41 +4,43 @@
 //! `crate::planned_work` decides which keys are deleted and when a batch is scanned.
 
 use bytes::Bytes;
-use cfgserver_failover::detection::databases;
+use cfgserver_failover::detection::keys_per_database;
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{Group, InstanceInfo, InstanceLogin, Term};
+use cfgserver_model::{Group, InstanceConnectInfo, InstanceInfo, Term};
 use cfgserver_state::State;
 
 use crate::conversations::drain::{logins, read_settings};
 use crate::conversations::standing::open_beside;
-use crate::conversations::{ASK_LIMIT, Fence, InstanceConnection, LeaderContext, OrderError, Request, may_act};
+use crate::conversations::{
+    Fence, InstanceConnection, LeaderContext, OrderError, QUERY_TIMEOUT, Request, may_send_orders,
+};
 use crate::fleet::GroupSample;
-use crate::planned_work::{CleanOrder, Cleaned, KeyFate, ScanPlace, key_fate, may_delete};
+use crate::planned_work::{CleanupBatch, CleanupResult, KeyFate, ScanPosition, key_fate, may_delete};
 
 const OTHER_PROCESS: &str = "another process runs there now";
 
 /// The connection kept between batches of a scan. A scan cursor is meaningless in another process.
-pub type KeptScan = Option<Box<dyn InstanceConnection>>;
+pub type ScanConnection = Option<Box<dyn InstanceConnection>>;
 
 /// Scans one batch of a group's keys, and deletes those that belong to another group. Uses a single
 /// connection, so that keys are deleted in the process in which they were found.
-pub async fn clean(
+pub async fn clean_up_batch(
     context: &dyn LeaderContext,
     term: Term,
-    order: &CleanOrder,
-    kept: &mut KeptScan,
-) -> Result<Cleaned, String> {
+    order: &CleanupBatch,
+    kept: &mut ScanConnection,
+) -> Result<CleanupResult, String> {
     let state = context.state();
     let group = state.group(order.group).ok_or("the group is gone")?;
     let process = order.process.as_ref().ok_or("the group has no known primary")?;
     let connection = match kept {
         Some(connection) if connection.facts().run_id == *process => connection,
         _ => {
-            if !may_act(context, group).await {
+            if !may_send_orders(context, group).await {
                 return Err("this cluster only watches".to_owned());
             }
-            let login = InstanceLogin::new(group.primary, &group.config);
-            let opened = open_beside(context, (login, term), ASK_LIMIT).await;
+            let login = InstanceConnectInfo::new(group.primary, &group.config);
+            let opened = open_beside(context, (login, term), QUERY_TIMEOUT).await;
             kept.insert(opened.map_err(|error| error.to_string())?)
         }
     };
@@ -46,9 +48,9 @@ pub async fn clean(
     if connection.facts().run_id != *process {
         return Err(OTHER_PROCESS.to_owned());
     }
-    let found = scan(&mut Way::On(connection), order.from.as_ref(), order.keys).await?;
-    let Some(Found { place, keys, next }) = found else {
-        return Ok(Cleaned::default());
+    let found = scan(&mut ScanTransport::On(connection), order.from.as_ref(), order.keys).await?;
+    let Some(ScanBatch { place, keys, next }) = found else {
+        return Ok(CleanupResult::default());
     };
     // The pool may have changed while the keys were read.
     let state = context.state();
@@ -69,8 +71,8 @@ pub async fn clean(
         let fence = Fence {
             context,
             process,
-            is_wanted: &is_wanted,
-            limit: ASK_LIMIT,
+            is_desired: &is_wanted,
+            timeout: QUERY_TIMEOUT,
         };
         let requests = [request(["SELECT", &place.database.to_string()]), unlink];
         deleted = match fence.send(connection, &requests).await {
@@ -83,38 +85,38 @@ pub async fn clean(
             Err(error) => return Err(error.to_string()),
         };
     }
-    Ok(Cleaned {
+    Ok(CleanupResult {
         next,
-        seen: keys.len() as u64,
+        scanned: keys.len() as u64,
         deleted,
         unsure,
     })
 }
 
 /// One batch of keys returned by `SCAN`.
-pub(super) struct Found {
-    place: ScanPlace,
+pub(super) struct ScanBatch {
+    place: ScanPosition,
     pub(super) keys: Vec<Bytes>,
     /// Where the scan continues; `None` if it is complete.
-    pub(super) next: Option<ScanPlace>,
+    pub(super) next: Option<ScanPosition>,
 }
 
 /// How queries reach the primary.
-enum Way<'a> {
+enum ScanTransport<'a> {
     /// A new connection for each query.
     Apart(&'a dyn LeaderContext, &'a Group),
     On(&'a mut dyn InstanceConnection),
 }
 
-impl Way<'_> {
+impl ScanTransport<'_> {
     async fn ask(&mut self, requests: Vec<Request>) -> Result<Vec<Reply>, String> {
         let replies = match self {
             Self::Apart(context, group) => {
-                let login = InstanceLogin::new(group.primary, &group.config);
-                context.links().ask(login, requests, ASK_LIMIT).await
+                let login = InstanceConnectInfo::new(group.primary, &group.config);
+                context.links().ask(login, requests, QUERY_TIMEOUT).await
             }
             // It changes nothing.
-            Self::On(connection) => connection.send(&requests, &|_| true, ASK_LIMIT).await,
+            Self::On(connection) => connection.send(&requests, &|_| true, QUERY_TIMEOUT).await,
         };
         replies.map_err(|error| error.to_string())
     }
@@ -122,11 +124,15 @@ impl Way<'_> {
 
 /// Scans about `keys` keys of a primary, starting at `from`. Returns `None` if a new scan finds no
 /// database with keys.
-async fn scan(way: &mut Way<'_>, from: Option<&ScanPlace>, keys: u64) -> Result<Option<Found>, String> {
+async fn scan(
+    way: &mut ScanTransport<'_>,
+    from: Option<&ScanPosition>,
+    keys: u64,
+) -> Result<Option<ScanBatch>, String> {
     let databases = read_databases(way.ask(vec![request(["INFO", "keyspace"])]).await?.first())?;
     let first = || {
         let cursor = Bytes::from_static(b"0");
-        databases.first().map(|database| ScanPlace {
+        databases.first().map(|database| ScanPosition {
             database: *database,
             cursor,
         })
@@ -151,18 +157,18 @@ async fn scan(way: &mut Way<'_>, from: Option<&ScanPlace>, keys: u64) -> Result<
     };
     let next = if &cursor[..] == b"0" {
         let later = databases.iter().find(|database| **database > place.database);
-        later.map(|database| ScanPlace {
+        later.map(|database| ScanPosition {
             database: *database,
             cursor: cursor.clone(),
         })
     } else {
-        Some(ScanPlace {
+        Some(ScanPosition {
             cursor: cursor.clone(),
             ..place
         })
     };
     let keys = found.iter().filter_map(key).collect();
-    Ok(Some(Found { place, keys, next }))
+    Ok(Some(ScanBatch { place, keys, next }))
 }
 
 /// Returns a sample of a group's keys, and the highest `min-replicas-to-write` of its instances.
@@ -170,7 +176,7 @@ async fn scan(way: &mut Way<'_>, from: Option<&ScanPlace>, keys: u64) -> Result<
 pub(super) async fn sample(context: &dyn LeaderContext, group: &Group, keys: u64) -> Result<GroupSample, String> {
     // Deletes nothing: it shows whether this user may.
     let unlink = request(["UNLINK", "cfgserver:no-such-key"]);
-    let mut way = Way::Apart(context, group);
+    let mut way = ScanTransport::Apart(context, group);
     if let Some(refused @ Reply::Error(_)) = way.ask(vec![unlink]).await?.first() {
         return Err(refusal("UNLINK", Some(refused)));
     }
@@ -194,5 +200,5 @@ fn read_databases(info: Option<&Reply>) -> Result<Vec<u32>, String> {
     let Some(Reply::Bulk(info) | Reply::Verbatim(info)) = info else {
         return Err(refusal("INFO", info));
     };
-    Ok(databases(&String::from_utf8_lossy(info)).into_keys().collect())
+    Ok(keys_per_database(&String::from_utf8_lossy(info)).into_keys().collect())
 }

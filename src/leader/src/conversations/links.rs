@@ -6,13 +6,14 @@ use bytes::Bytes;
 use cfgserver_failover::planner::Order;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{
-    Fork, Group, InstanceInfo, InstanceLogin, LossCount, Reception, RunId, SavedWrites, Term, Timestamp,
+    Fork, Group, InstanceAccess, InstanceConnectInfo, InstanceInfo, LossCount, NodeLostWritesFile, RunId, Term,
+    Timestamp,
 };
 use futures_util::future::BoxFuture;
 
 use crate::conversations::{LinkError, OrderError};
-use crate::fleet::SeenSentinels;
-use crate::leadership::Others;
+use crate::fleet::ObservedSentinels;
+use crate::leadership::OtherClusterNodes;
 
 /// A Redis command as a list of args.
 pub type Request = Vec<Bytes>;
@@ -23,7 +24,7 @@ pub trait OrderLinks: Send + Sync + 'static {
     /// INFO.
     fn open(
         &self,
-        to: InstanceLogin,
+        to: InstanceConnectInfo,
         term: Term,
         limit: Duration,
     ) -> BoxFuture<'static, Result<Box<dyn OrderConnection>, OrderError>>;
@@ -32,7 +33,7 @@ pub trait OrderLinks: Send + Sync + 'static {
     /// Borrows the probe's long-lived connection, which must be returned soon.
     fn borrow(
         &self,
-        _to: InstanceLogin,
+        _to: InstanceConnectInfo,
         _term: Term,
         _limit: Duration,
     ) -> BoxFuture<'static, Result<Box<dyn OrderConnection>, OrderError>> {
@@ -43,7 +44,7 @@ pub trait OrderLinks: Send + Sync + 'static {
     /// changes settings or keys.
     fn open_beside(
         &self,
-        _to: InstanceLogin,
+        _to: InstanceConnectInfo,
         _term: Term,
         _limit: Duration,
     ) -> BoxFuture<'static, Result<Box<dyn InstanceConnection>, OrderError>> {
@@ -53,7 +54,7 @@ pub trait OrderLinks: Send + Sync + 'static {
     /// Sends read-only requests. The replies may include error replies.
     fn ask(
         &self,
-        _to: InstanceLogin,
+        _to: InstanceConnectInfo,
         _requests: Vec<Request>,
         _limit: Duration,
     ) -> BoxFuture<'static, Result<Vec<Reply>, OrderError>> {
@@ -63,49 +64,60 @@ pub trait OrderLinks: Send + Sync + 'static {
     /// Opens a persistent connection for repeated read-only queries.
     fn open_for_questions(
         &self,
-        _to: InstanceLogin,
+        _to: InstanceConnectInfo,
         _limit: Duration,
-    ) -> BoxFuture<'static, Result<Box<dyn QuestionConnection>, OrderError>> {
+    ) -> BoxFuture<'static, Result<Box<dyn QueryConnection>, OrderError>> {
         Box::pin(async { Err(LinkError::Refused.into()) })
     }
 
     /// Returns the nodes of other cfgserver clusters that manage an instance.
-    fn others(&self, _to: InstanceLogin, _limit: Duration) -> BoxFuture<'static, Result<Others, OrderError>> {
-        Box::pin(async { Ok(Others::default()) })
+    fn others(
+        &self,
+        _to: InstanceConnectInfo,
+        _limit: Duration,
+    ) -> BoxFuture<'static, Result<OtherClusterNodes, OrderError>> {
+        Box::pin(async { Ok(OtherClusterNodes::default()) })
     }
 
     /// Returns the Sentinels that monitor an instance.
-    fn sentinels(&self, _to: InstanceLogin, _limit: Duration) -> BoxFuture<'static, Result<SeenSentinels, OrderError>> {
-        Box::pin(async { Ok(SeenSentinels::None) })
+    fn sentinels(
+        &self,
+        _to: InstanceConnectInfo,
+        _limit: Duration,
+    ) -> BoxFuture<'static, Result<ObservedSentinels, OrderError>> {
+        Box::pin(async { Ok(ObservedSentinels::None) })
     }
 
     /// Checks which commands an instance refuses and, if `_with_logins`, which users it has. `None`
     /// if that cannot be determined now.
     fn reception(
         &self,
-        _to: InstanceLogin,
+        _to: InstanceConnectInfo,
         _with_logins: bool,
         _limit: Duration,
-    ) -> BoxFuture<'static, Result<Option<Reception>, OrderError>> {
-        Box::pin(async { Ok(Some(Reception::default())) })
+    ) -> BoxFuture<'static, Result<Option<InstanceAccess>, OrderError>> {
+        Box::pin(async { Ok(Some(InstanceAccess::default())) })
     }
 
     /// Counts an instance's writes since it diverged from the primary, and saves them if this node
     /// has a lost-writes directory.
-    fn own_writes(&self, _leaver: Leaver) -> BoxFuture<'static, (Result<LossCount, String>, Option<SavedWrites>)> {
+    fn own_writes(
+        &self,
+        _leaver: LostWritesQuery,
+    ) -> BoxFuture<'static, (Result<LossCount, String>, Option<NodeLostWritesFile>)> {
         Box::pin(async { (Err(LinkError::TimedOut.to_string()), None) })
     }
 }
 
 /// Parameters for counting an instance's writes that the current primary lacks.
 #[derive(Clone, Debug)]
-pub struct Leaver {
+pub struct LostWritesQuery {
     pub group: std::sync::Arc<Group>,
-    pub login: InstanceLogin,
+    pub login: InstanceConnectInfo,
     /// The point at which its replication history diverges from the current primary's.
     pub fork: Fork,
     /// The current primary, which is queried for which keys have expired.
-    pub primary: InstanceLogin,
+    pub primary: InstanceConnectInfo,
     pub now: Timestamp,
 }
 
@@ -113,7 +125,7 @@ pub struct Leaver {
 pub type MayWrite<'a> = &'a (dyn Fn(&InstanceInfo) -> bool + Sync);
 
 /// A connection for read-only queries. Unusable after an error.
-pub trait QuestionConnection: Send + Sync {
+pub trait QueryConnection: Send + Sync {
     /// Sends requests. The replies may include error replies.
     fn ask<'a>(&'a mut self, requests: &'a [Request], limit: Duration)
     -> BoxFuture<'a, Result<Vec<Reply>, OrderError>>;

@@ -12,55 +12,60 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_failover::detection::{data_requests_in, number_in};
-use cfgserver_failover::planner::{Surplus, effective_fork, own_writes, surplus_of_replica};
+use cfgserver_failover::detection::{count_data_requests, info_number};
+use cfgserver_failover::planner::{ReplicaSurplus, diverged_writes, effective_fork, surplus_of_replica};
 use cfgserver_model::resp::request;
 use cfgserver_model::text::count;
 use cfgserver_model::{
-    Address, Age, Aof, Fork, Group, InstanceInfo, InstanceLogin, Loss, LossCount, LostWrites, Role, RunId, SavedWrites,
+    Address, AofState, DurationMs, Fork, Group, InstanceConnectInfo, InstanceInfo, LossCount, LostWrites,
+    NodeLostWritesFile, Role, RunId, WriteLoss,
 };
 use cfgserver_state::{Command, EVIDENCE_LEVEL, FORKS_LEVEL};
 
-use crate::conversations::{Fence, Leaver, OrderConnection, OrderError, within};
+use crate::conversations::{Fence, LostWritesQuery, OrderConnection, OrderError, within};
 
-const REQUEST_LIMIT: Duration = Duration::from_millis(200);
-const COMMIT_LIMIT: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
+const COMMIT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Duration of the write pause. Outlasts the read and the order, and expires on its own if the
 /// leader dies.
-const HOLD_MS: Age = 10_000;
+const HOLD_MS: DurationMs = 10_000;
 
 /// Whether writes are held back, and have to go on after the order.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Writes {
-    Held,
-    GoOn,
+pub(super) enum WritePause {
+    Paused,
+    NotPaused,
 }
 
 /// An instance that is about to copy the primary.
-pub(super) struct Leaving<'a> {
+pub(super) struct PendingResync<'a> {
     pub(super) group: &'a Arc<Group>,
     pub(super) address: Address,
     /// That of the order which is to follow.
     pub(super) fence: Fence<'a>,
 }
 
-impl Leaving<'_> {
+impl PendingResync<'_> {
     /// Finds out what the instance has alone by the last INFO on `connection`, and commits it.
-    pub(super) async fn account(&self, connection: &mut dyn OrderConnection) -> Writes {
+    pub(super) async fn record_lost_writes(&self, connection: &mut dyn OrderConnection) -> WritePause {
         let context = self.fence.context;
         let facts = connection.facts().clone();
         let is_kept = context.state().header().level >= FORKS_LEVEL;
         if !self.fence.may_write(&facts) {
-            return Writes::GoOn;
+            return WritePause::NotPaused;
         }
         if self.is_new() || !is_kept {
             // Nothing is recorded. The pause still keeps clients from writing between the fence's check and the order.
-            let may_pause = facts.role == Role::Primary && facts.release.pauses_writes();
+            let may_pause = facts.role == Role::Primary && facts.release.supports_write_pause();
             let is_held = may_pause && self.hold(connection).await.is_ok();
-            return if is_held { Writes::Held } else { Writes::GoOn };
+            return if is_held {
+                WritePause::Paused
+            } else {
+                WritePause::NotPaused
+            };
         }
         let primary = context.sightings().sighting(self.group.id, self.group.primary);
-        let primary = primary.and_then(|sighting| sighting.facts);
+        let primary = primary.and_then(|sighting| sighting.last_info);
         if facts.role == Role::Replica {
             // A member that it is linked to has all that it has, and is accounted for in its turn. A keeper is reset without that.
             let is_covered = facts.primary_link_up && facts.primary.is_none_or(|source| self.group.has_address(source));
@@ -68,9 +73,9 @@ impl Leaving<'_> {
             if let Some(surplus) = surplus.filter(|_| !is_covered) {
                 self.report_surplus(surplus).await;
             }
-            return Writes::GoOn;
+            return WritePause::NotPaused;
         }
-        let own = own_writes(
+        let own = diverged_writes(
             self.group,
             self.address,
             &facts,
@@ -78,14 +83,18 @@ impl Leaving<'_> {
             context.times().wall,
         );
         let is_settled = own.is_settled(self.group, self.address);
-        let held = match facts.release.pauses_writes() {
+        let held = match facts.release.supports_write_pause() {
             true => self.hold(connection).await.map_err(|error| {
                 let refused = "it does not hold its writes back";
                 format!("{refused}: {error}")
             }),
             false => Err("Redis before 6.2 cannot hold its writes back".to_owned()),
         };
-        let writes = if held.is_ok() { Writes::Held } else { Writes::GoOn };
+        let writes = if held.is_ok() {
+            WritePause::Paused
+        } else {
+            WritePause::NotPaused
+        };
         let facts = connection.facts();
         let effective = own.from.as_ref().ok();
         let effective = effective.and_then(|fork| effective_fork(self.group, fork, primary.as_deref()));
@@ -97,8 +106,8 @@ impl Leaving<'_> {
                 (Err(why), _) => {
                     // Requests are counted from the start of the process, not from the fork.
                     let changed = match facts.aof {
-                        Aof::Off => self.changed(&why).await,
-                        Aof::Created | Aof::InUse => None,
+                        AofState::Off => self.changed(&why).await,
+                        AofState::Created | AofState::InUse => None,
                     };
                     (changed.unwrap_or_else(|| unknown(&why, bytes_max(facts, fork))), None)
                 }
@@ -107,7 +116,7 @@ impl Leaving<'_> {
             (Err(why), held) => {
                 let since = Fork::of(facts).filter(|_| held.is_ok());
                 match self.read_since_start(why, since.as_ref()).await {
-                    None if is_settled && writes == Writes::Held => return writes,
+                    None if is_settled && writes == WritePause::Paused => return writes,
                     None => (unknown(why, None), None),
                     Some(found) => found,
                 }
@@ -127,7 +136,7 @@ impl Leaving<'_> {
     }
 
     /// Commits a report on data that a replica received and the new primary did not.
-    async fn report_surplus(&self, Surplus { switch, bytes }: Surplus) {
+    async fn report_surplus(&self, ReplicaSurplus { switch, bytes }: ReplicaSurplus) {
         // The report about a former primary or its keeper covers these writes, and says more.
         let last = self
             .group
@@ -159,34 +168,38 @@ impl Leaving<'_> {
 
     /// Reports the writes accepted since startup by a process that replaced the one the group knew,
     /// whose data is gone. `None` if there are none.
-    async fn read_since_start(&self, why: &str, start: Option<&Fork>) -> Option<(Loss, Option<SavedWrites>)> {
+    async fn read_since_start(
+        &self,
+        why: &str,
+        start: Option<&Fork>,
+    ) -> Option<(WriteLoss, Option<NodeLostWritesFile>)> {
         // With its data it has loaded the end of the history that it goes on from.
         if let Some(start) = start
-            && let (Ok(Loss::Counted(count)), saved) = self.read(start).await
+            && let (Ok(WriteLoss::Counted(count)), saved) = self.read(start).await
         {
             let count = LossCount {
                 at_least: true,
                 ..count
             };
-            return (count.writes > 0).then_some((Loss::Counted(count), saved));
+            return (count.writes > 0).then_some((WriteLoss::Counted(count), saved));
         }
         self.changed(why).await.map(|loss| (loss, None))
     }
 
     /// Estimates from INFO counters how much a process has written when its stream cannot be read.
     /// `None` if it wrote nothing or the counters are unavailable.
-    async fn changed(&self, why: &str) -> Option<Loss> {
+    async fn changed(&self, why: &str) -> Option<WriteLoss> {
         let asked = ["persistence", "commandstats"].map(|section| request(["INFO", section]));
         let links = self.fence.context.links();
         let replies = links
-            .ask(self.login(self.address), asked.into(), REQUEST_LIMIT)
+            .ask(self.login(self.address), asked.into(), REQUEST_TIMEOUT)
             .await
             .ok()?;
         let info = replies.first()?.as_text()?;
         // The changes since the last save include those that were read from an append-only file.
-        let (taken, what) = match number_in(info, "aof_enabled")? {
-            0 => (number_in(info, "rdb_changes_since_last_save")?, "write"),
-            _ => (data_requests_in(replies.get(1)?.as_text()?), "request"),
+        let (taken, what) = match info_number(info, "aof_enabled")? {
+            0 => (info_number(info, "rdb_changes_since_last_save")?, "write"),
+            _ => (count_data_requests(replies.get(1)?.as_text()?), "request"),
         };
         let why = format!("{why}, and has taken {} since", count(taken, what));
         (taken > 0).then(|| unknown(&why, None))
@@ -204,7 +217,7 @@ impl Leaving<'_> {
     /// rereads INFO.
     async fn hold(&self, connection: &mut dyn OrderConnection) -> Result<(), OrderError> {
         let fence = Fence {
-            limit: REQUEST_LIMIT,
+            timeout: REQUEST_TIMEOUT,
             ..self.fence
         };
         let pause = [request(["CLIENT", "PAUSE", &HOLD_MS.to_string(), "WRITE"])];
@@ -215,13 +228,13 @@ impl Leaving<'_> {
             Ok(()) | Err(OrderError::Refused(_)) => {}
             Err(error) => return Err(error),
         }
-        connection.refresh(REQUEST_LIMIT).await.map(|_| ())
+        connection.refresh(REQUEST_TIMEOUT).await.map(|_| ())
     }
 
     /// Counts the writes since `fork`, and saves them if this node has a lost-writes directory.
-    async fn read(&self, fork: &Fork) -> (Result<Loss, String>, Option<SavedWrites>) {
+    async fn read(&self, fork: &Fork) -> (Result<WriteLoss, String>, Option<NodeLostWritesFile>) {
         let context = self.fence.context;
-        let leaver = Leaver {
+        let leaver = LostWritesQuery {
             group: self.group.clone(),
             login: self.login(self.address),
             fork: fork.clone(),
@@ -232,20 +245,20 @@ impl Leaving<'_> {
         (count.and_then(loss), saved)
     }
 
-    fn login(&self, address: Address) -> InstanceLogin {
-        InstanceLogin::new(address, &self.group.config)
+    fn login(&self, address: Address) -> InstanceConnectInfo {
+        InstanceConnectInfo::new(address, &self.group.config)
     }
 
     async fn commit(&self, lost: LostWrites) {
         let (group, address) = (&self.group.name, self.address);
-        let text = cfgserver_model::text::lost(&lost.loss);
+        let text = cfgserver_model::text::format_loss(&lost.loss);
         tracing::info!(target: "cfgserver::control", %group, %address, loss = text, "an instance is about to copy the primary");
         let command = Command::LoseWrites {
             group: self.group.id,
             lost,
         };
         let context = self.fence.context;
-        let committed = within(context, COMMIT_LIMIT, context.propose(command, None)).await;
+        let committed = within(context, COMMIT_TIMEOUT, context.propose(command, None)).await;
         if !matches!(committed, Some(Ok(_))) {
             tracing::warn!(target: "cfgserver::control", %group, %address, loss = text, "the history lacks what was lost");
         }
@@ -253,39 +266,39 @@ impl Leaving<'_> {
 }
 
 /// Lets clients write again. They find a replica, unless the order failed.
-pub(super) async fn let_go_on(connection: &mut dyn OrderConnection, process: &RunId) {
+pub(super) async fn unpause_writes(connection: &mut dyn OrderConnection, process: &RunId) {
     if connection.facts().run_id == *process {
         // The pause ends by itself.
         let unpause = [request(["CLIENT", "UNPAUSE"])];
-        _ = connection.send(&unpause, &|_| true, REQUEST_LIMIT).await;
+        _ = connection.send(&unpause, &|_| true, REQUEST_TIMEOUT).await;
     }
 }
 
 /// The loss if the primary may also lack writes from before the fork.
-fn as_lower_bound(loss: Loss) -> Loss {
+fn as_lower_bound(loss: WriteLoss) -> WriteLoss {
     match loss {
-        Loss::Counted(LossCount { writes: 0, .. }) => {
+        WriteLoss::Counted(LossCount { writes: 0, .. }) => {
             unknown("the primary has restarted since, and may have less", None)
         }
-        Loss::Counted(count) => Loss::Counted(LossCount {
+        WriteLoss::Counted(count) => WriteLoss::Counted(LossCount {
             at_least: true,
             ..count
         }),
-        Loss::Unknown { .. } => loss,
+        WriteLoss::Unknown { .. } => loss,
     }
 }
 
-fn unknown(why: &str, bytes_max: Option<u64>) -> Loss {
+fn unknown(why: &str, bytes_max: Option<u64>) -> WriteLoss {
     let why = why.into();
-    Loss::Unknown { why, bytes_max }
+    WriteLoss::Unknown { why, bytes_max }
 }
 
 /// Converts a count into a loss. Fails if it contains only deletions that may be key expirations.
-fn loss(count: LossCount) -> Result<Loss, String> {
+fn loss(count: LossCount) -> Result<WriteLoss, String> {
     if count.writes == 0 && count.at_least {
         return Err("it has deleted keys that may have expired".to_owned());
     }
-    Ok(Loss::Counted(count))
+    Ok(WriteLoss::Counted(count))
 }
 
 /// Returns an upper bound on the bytes written since `fork`. Includes replication pings.

@@ -6,56 +6,58 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::settings::{self, MODE};
-use cfgserver_model::{Group, GroupName, InstanceLogin, Mode, Setting};
+use cfgserver_model::{Group, GroupMode, GroupName, InstanceConnectInfo, Setting};
 use cfgserver_state::{Command, State};
 
-use crate::conversations::{ASK_LIMIT, LeaderContext, all};
-use crate::fleet::{SeenSentinels, two_managers};
+use crate::conversations::{LeaderContext, QUERY_TIMEOUT, all};
+use crate::fleet::{ObservedSentinels, sentinel_conflict_warning};
 use crate::messages::WriteError;
 
 /// Returns the group that a command switches from mode `observe` to `manage`. Returns `None` if the
 /// mode is given twice, which overrides the guard.
-pub fn to_be_managed(state: &State, command: &Command) -> Option<GroupName> {
+pub fn group_to_be_managed(state: &State, command: &Command) -> Option<GroupName> {
     let (Command::Set { name, settings } | Command::Configure { name, settings, .. }) = command else {
         return None;
     };
     let group = state.group_named(name.as_str())?;
-    let mut modes = settings.iter().filter(|setting| settings::is_of(&MODE, setting));
+    let mut modes = settings
+        .iter()
+        .filter(|setting| settings::belongs_to_row(&MODE, setting));
     let (mode, None) = (modes.next()?, modes.next()) else {
         return None;
     };
     let is_managed = match mode {
-        Setting::Mode(mode) => *mode == Mode::Manage,
-        _ => state.inherited(group).mode == Mode::Manage,
+        Setting::Mode(mode) => *mode == GroupMode::Manage,
+        _ => state.inherited(group).mode == GroupMode::Manage,
     };
-    (group.config.mode == Mode::Observe && is_managed).then(|| name.clone())
+    (group.config.mode == GroupMode::Observe && is_managed).then(|| name.clone())
 }
 
 /// Fails if foreign Sentinels monitor the group.
-pub async fn check_managers(context: &dyn LeaderContext, name: &GroupName) -> Result<(), WriteError> {
+pub async fn check_no_foreign_sentinels(context: &dyn LeaderContext, name: &GroupName) -> Result<(), WriteError> {
     let state = context.state();
     let Some(group) = state.group_named(name.as_str()) else {
         return Ok(());
     };
     let hosts = match sentinels_of(context, group).await {
-        SeenSentinels::From(hosts) => hosts,
+        ObservedSentinels::From(hosts) => hosts,
         // An instance that does not show its clients decides nothing.
-        SeenSentinels::None | SeenSentinels::Hidden => return Ok(()),
+        ObservedSentinels::None | ObservedSentinels::Hidden => return Ok(()),
     };
-    let watched = two_managers(&BTreeMap::from([(name.clone(), hosts)])).unwrap_or_default();
+    let watched = sentinel_conflict_warning(&BTreeMap::from([(name.clone(), hosts)])).unwrap_or_default();
     Err(WriteError::RefusedWithCode(format!(
         "WATCHED {watched} To let both act, say it twice: SENTINEL SET {name} mode manage mode manage"
     )))
 }
 
-async fn sentinels_of(context: &dyn LeaderContext, group: &Arc<Group>) -> SeenSentinels {
+async fn sentinels_of(context: &dyn LeaderContext, group: &Arc<Group>) -> ObservedSentinels {
     let asked = group.members.keys().map(|address| {
-        let login = InstanceLogin::new(*address, &group.config);
-        context.links().sentinels(login, ASK_LIMIT)
+        let login = InstanceConnectInfo::new(*address, &group.config);
+        context.links().sentinels(login, QUERY_TIMEOUT)
     });
-    let seen: Vec<Result<SeenSentinels, _>> = all(asked).await;
+    let seen: Vec<Result<ObservedSentinels, _>> = all(asked).await;
     let seen = seen.iter().flatten();
-    seen.fold(SeenSentinels::None, SeenSentinels::and)
+    seen.fold(ObservedSentinels::None, ObservedSentinels::merge)
 }
 
 #[cfg(test)]
@@ -75,18 +77,22 @@ mod tests {
             primary: "10.0.0.1:6379".parse().unwrap(),
             host: None,
             quorum: 1,
-            settings: vec![Setting::Mode(Mode::Observe)],
+            settings: vec![Setting::Mode(GroupMode::Observe)],
         };
-        let managed = |state: &State, modes: &[Mode]| {
+        let managed = |state: &State, modes: &[GroupMode]| {
             let settings = modes.iter().map(|mode| Setting::Mode(*mode)).collect();
             let name = name.clone();
-            to_be_managed(state, &Command::Set { name, settings })
+            group_to_be_managed(state, &Command::Set { name, settings })
         };
-        assert_eq!(managed(&state, &[Mode::Manage]), None, "there is no such group");
+        assert_eq!(managed(&state, &[GroupMode::Manage]), None, "there is no such group");
         apply(&mut state, &Entry::new(monitor, Timestamp(1)));
-        assert_eq!(managed(&state, &[Mode::Manage]), Some(name.clone()));
-        assert_eq!(managed(&state, &[Mode::Manage, Mode::Manage]), None, "it insists");
-        assert_eq!(managed(&state, &[Mode::Observe]), None);
+        assert_eq!(managed(&state, &[GroupMode::Manage]), Some(name.clone()));
+        assert_eq!(
+            managed(&state, &[GroupMode::Manage, GroupMode::Manage]),
+            None,
+            "it insists"
+        );
+        assert_eq!(managed(&state, &[GroupMode::Observe]), None);
         assert_eq!(managed(&state, &[]), None);
     }
 }

@@ -6,39 +6,46 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cfgserver_failover::planner::{LinkFault, Order, OrderFault, Read, still_stands};
-use cfgserver_model::{Address, Group, InstanceInfo, InstanceLogin, Role, RunId, Sighting, Term};
+use cfgserver_failover::planner::{Order, OrderCheckInput, OrderFailure, OrderLinkError, is_order_still_valid};
+use cfgserver_model::{Address, Group, InstanceConnectInfo, InstanceInfo, Role, RunId, Sighting, Term};
 use cfgserver_state::State;
 use tracing::{debug, info, warn};
 
-use crate::conversations::lost_writes::{Leaving, Writes, let_go_on};
-use crate::conversations::{Fence, LeaderContext, LinkError, OrderConnection, OrderError, UnderWay, give_way, may_act};
-use crate::leadership::{ConnectionId, Job, News, Owner};
+use crate::conversations::lost_writes::{PendingResync, WritePause, unpause_writes};
+use crate::conversations::{
+    Fence, InFlightGuard, LeaderContext, LinkError, OrderConnection, OrderError, may_send_orders,
+    yield_to_later_generation,
+};
+use crate::leadership::{ConnectionEvent, ConnectionId, ConnectionJob, ConnectionOwner};
 
 /// Timeout for opening a connection, including its first INFO.
-const OPEN_LIMIT: Duration = Duration::from_millis(1_000);
+const OPEN_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Timeout for INFO on an open connection.
-const READ_LIMIT: Duration = Duration::from_millis(500);
+const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The result of a job, and its connection.
 pub struct JobDone {
     pub id: ConnectionId,
     /// `None` if the connection could not be opened or has failed.
     pub connection: Option<Box<dyn OrderConnection>>,
-    pub news: News,
+    pub event: ConnectionEvent,
 }
 
 impl JobDone {
-    fn new(id: ConnectionId, connection: Option<Box<dyn OrderConnection>>, news: News) -> Self {
+    fn new(id: ConnectionId, connection: Option<Box<dyn OrderConnection>>, news: ConnectionEvent) -> Self {
         let connection = connection.filter(|_| news.keeps_connection());
-        Self { id, connection, news }
+        Self {
+            id,
+            connection,
+            event: news,
+        }
     }
 
     /// Returns who owns the connection: the probe if it is borrowed, otherwise the leader.
-    pub fn owner(&self) -> Owner {
+    pub fn owner(&self) -> ConnectionOwner {
         match &self.connection {
-            Some(connection) if connection.is_borrowed() => Owner::Probe,
-            _ => Owner::Leader,
+            Some(connection) if connection.is_borrowed() => ConnectionOwner::Probe,
+            _ => ConnectionOwner::Leader,
         }
     }
 }
@@ -52,14 +59,14 @@ pub async fn open_for_orders(
     group: &Group,
     may_borrow: bool,
 ) -> JobDone {
-    let login = InstanceLogin::new(id.address, &group.config);
-    let mut opened = context.links().open(login.clone(), term, OPEN_LIMIT).await;
+    let login = InstanceConnectInfo::new(id.address, &group.config);
+    let mut opened = context.links().open(login.clone(), term, OPEN_TIMEOUT).await;
     let not_let_in = matches!(opened, Err(OrderError::Full | OrderError::Link(LinkError::OwnWant(_))));
     if may_borrow && not_let_in {
-        opened = context.links().borrow(login, term, OPEN_LIMIT).await;
+        opened = context.links().borrow(login, term, OPEN_TIMEOUT).await;
     }
     if let Err(OrderError::Replaced { others, generation }) = &opened {
-        give_way(context, others.clone(), *generation).await;
+        yield_to_later_generation(context, others.clone(), *generation).await;
     }
     let (connection, facts) = match opened {
         Ok(connection) => {
@@ -68,24 +75,24 @@ pub async fn open_for_orders(
         }
         Err(error) => (None, Err(link_fault(id, &error))),
     };
-    JobDone::new(id, connection, News::Opened(facts))
+    JobDone::new(id, connection, ConnectionEvent::Opened(facts))
 }
 
 /// Runs a job on an open order connection.
-pub async fn do_job(
+pub async fn run_job(
     context: &dyn LeaderContext,
     term: Term,
     id: ConnectionId,
     mut connection: Box<dyn OrderConnection>,
-    job: Job,
+    job: ConnectionJob,
 ) -> JobDone {
     let news = match job {
-        Job::Read => {
-            let read = connection.refresh(READ_LIMIT).await;
-            News::Read(read.map_err(|error| link_fault(id, &error)))
+        ConnectionJob::Read => {
+            let read = connection.refresh(READ_TIMEOUT).await;
+            ConnectionEvent::Read(read.map_err(|error| link_fault(id, &error)))
         }
-        Job::Order { run_id, order } => {
-            News::Answered(give(context, term, id, connection.as_mut(), &run_id, order).await)
+        ConnectionJob::Order { run_id, order } => {
+            ConnectionEvent::Answered(give(context, term, id, connection.as_mut(), &run_id, order).await)
         }
     };
     JobDone::new(id, Some(connection), news)
@@ -98,22 +105,28 @@ async fn give(
     connection: &mut dyn OrderConnection,
     run_id: &RunId,
     order: Order,
-) -> Result<Option<InstanceInfo>, OrderFault> {
-    // A hand-over of leadership also waits for the entry that `may_act` may commit.
-    let _under_way = UnderWay::new(context);
+) -> Result<Option<InstanceInfo>, OrderFailure> {
+    // A hand-over of leadership also waits for the entry that `may_send_orders` may commit.
+    let _under_way = InFlightGuard::new(context);
     let state = context.state();
-    let group = state.group(id.group).ok_or(OrderFault::LeaseLost)?;
-    if !may_act(context, group).await {
-        return Err(OrderFault::LeaseLost);
+    let group = state.group(id.group).ok_or(OrderFailure::LeaseLost)?;
+    if !may_send_orders(context, group).await {
+        return Err(OrderFailure::LeaseLost);
     }
     let fence = Fence {
         context,
         process: run_id,
-        is_wanted: &|state, facts| {
+        is_desired: &|state, facts| {
             let (sightings, wall) = (context.seen(id.group), context.times().wall);
-            is_wanted(state, &sightings, Read { facts, wall }, id, (run_id, &order))
+            is_wanted(
+                state,
+                &sightings,
+                OrderCheckInput { info: facts, wall },
+                id,
+                (run_id, &order),
+            )
         },
-        limit: Fence::ORDER_LIMIT,
+        timeout: Fence::ORDER_TIMEOUT,
     };
     let sent = send_order(fence, term, (group, id.address), connection, &order).await;
     sent.map_err(|error| order_fault(&error))
@@ -132,20 +145,24 @@ pub(super) async fn send_order(
 ) -> Result<Option<InstanceInfo>, OrderError> {
     let (context, run_id) = (fence.context, fence.process);
     // A hand-over of leadership waits for all of this, until clients can write again.
-    let _under_way = UnderWay::new(context);
+    let _under_way = InFlightGuard::new(context);
     // The revision on which the order was planned, to look it up in the history.
     let (name, revision) = (&group.name, group.version);
     info!(target: "cfgserver::control", group = %name, revision, %address, %order, "order");
     // Role and keys may have changed since the last INFO. A former primary gets its order even if INFO fails.
-    if matches!(order, Order::Follow { .. } | Order::Hold)
-        && let Err(error) = connection.refresh(READ_LIMIT).await
+    if matches!(order, Order::ReplicaOf { .. } | Order::Hold)
+        && let Err(error) = connection.refresh(READ_TIMEOUT).await
         && order.is_for_replicas()
     {
         return Err(error);
     }
     let writes = match order {
-        Order::Follow { .. } => Leaving { group, address, fence }.account(connection).await,
-        _ => Writes::GoOn,
+        Order::ReplicaOf { .. } => {
+            PendingResync { group, address, fence }
+                .record_lost_writes(connection)
+                .await
+        }
+        _ => WritePause::NotPaused,
     };
     let given = AtomicBool::new(false);
     let may_leave = |facts: &InstanceInfo| {
@@ -157,9 +174,9 @@ pub(super) async fn send_order(
         }
         may_write
     };
-    let result = connection.execute(order, run_id, &may_leave, fence.limit).await;
-    if writes == Writes::Held {
-        let_go_on(connection, run_id).await;
+    let result = connection.execute(order, run_id, &may_leave, fence.timeout).await;
+    if writes == WritePause::Paused {
+        unpause_writes(connection, run_id).await;
     }
     match &result {
         Ok(_) => {
@@ -178,33 +195,33 @@ pub(super) async fn send_order(
 fn is_wanted(
     state: &State,
     sightings: &BTreeMap<Address, Sighting>,
-    read: Read<'_>,
+    read: OrderCheckInput<'_>,
     id: ConnectionId,
     (run_id, order): (&RunId, &Order),
 ) -> bool {
     // The replica was promoted after the order was planned. No other instance has the writes that it accepted since.
-    if order.is_for_replicas() && read.facts.role == Role::Primary {
+    if order.is_for_replicas() && read.info.role == Role::Primary {
         return false;
     }
     let group = state.group(id.group);
-    group.is_some_and(|group| still_stands(group, sightings, id.address, read, run_id, order))
+    group.is_some_and(|group| is_order_still_valid(group, sightings, id.address, read, run_id, order))
 }
 
-fn link_fault(id: ConnectionId, error: &OrderError) -> LinkFault {
+fn link_fault(id: ConnectionId, error: &OrderError) -> OrderLinkError {
     debug!(target: "cfgserver::control", group = %id.group, address = %id.address, %error, "order link failed");
     match error {
-        OrderError::Link(LinkError::Refused) => LinkFault::Refused,
-        _ => LinkFault::Failed,
+        OrderError::Link(LinkError::Refused) => OrderLinkError::Refused,
+        _ => OrderLinkError::Failed,
     }
 }
 
-fn order_fault(error: &OrderError) -> OrderFault {
+fn order_fault(error: &OrderError) -> OrderFailure {
     match error {
-        OrderError::OtherProcess { .. } => OrderFault::OtherProcess,
-        OrderError::LeaseLost | OrderError::Replaced { .. } => OrderFault::LeaseLost,
-        OrderError::Refused(text) => OrderFault::Refused(text.as_str().into()),
-        OrderError::Link(LinkError::Refused) => OrderFault::Unreachable,
-        OrderError::Link(_) | OrderError::Full | OrderError::Info(_) => OrderFault::Unknown,
+        OrderError::OtherProcess { .. } => OrderFailure::OtherProcess,
+        OrderError::LeaseLost | OrderError::Replaced { .. } => OrderFailure::LeaseLost,
+        OrderError::Refused(text) => OrderFailure::Refused(text.as_str().into()),
+        OrderError::Link(LinkError::Refused) => OrderFailure::Unreachable,
+        OrderError::Link(_) | OrderError::Full | OrderError::Info(_) => OrderFailure::Unknown,
     }
 }
 
@@ -237,7 +254,7 @@ mod tests {
         };
         let facts = parse_info(b"run_id:a\r\nrole:master\r\n").unwrap();
         let wants = |state: &State, order: &Order| {
-            let read = Read { facts: &facts, wall };
+            let read = OrderCheckInput { info: &facts, wall };
             is_wanted(state, &BTreeMap::new(), read, id, (&facts.run_id, order))
         };
         assert!(wants(&state, &Order::Unpause));

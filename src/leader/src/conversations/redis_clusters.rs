@@ -26,6 +26,6 @@ mod survey;
 mod watch;
 
 pub use requests::check_monitor;
-pub(super) use requests::{fresh_pictures, request};
-pub(super) use seeds::ask_seeds;
+pub(super) use requests::{fresh_snapshots, request};
+pub(super) use seeds::query_seeds;
 pub use watch::ClusterWatch;

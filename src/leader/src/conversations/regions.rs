@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::{By, InstanceLogin};
+use cfgserver_model::{InstanceConnectInfo, RequestedBy};
 use cfgserver_state::{Command, JoinedChange, PlannedWorkChange, Regions, State};
 use tracing::info;
 
-use crate::conversations::checked_change::{Applied, CheckedChange};
+use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::drain::{logins, read_settings};
-use crate::conversations::{LeaderContext, LeaderSees};
+use crate::conversations::{LeaderContext, LeaderObservations};
 use crate::messages::{WriteError, WriteReply};
 use crate::planned_work::{SwitchRequest, TakeoverRequest, check_switch, check_takeover};
 
@@ -18,13 +18,16 @@ use crate::planned_work::{SwitchRequest, TakeoverRequest, check_switch, check_ta
 pub(super) async fn switch(
     context: &dyn LeaderContext,
     request: &SwitchRequest,
-    by: By,
+    by: RequestedBy,
 ) -> Result<WriteReply, WriteError> {
     let mut checked = CheckedChange::new(context, by, "the fleet");
     loop {
         let (term, state) = checked.next_check()?;
         let settings = read_settings(context, moving(&state, request)).await;
-        let (seen, times) = (LeaderSees::new(context, term, &state), state.times(context.times()));
+        let (seen, times) = (
+            LeaderObservations::new(context, term, &state),
+            state.times(context.times()),
+        );
         let (plan, mut groups) = check_switch(&state, request, &seen, &settings, times, seen.now);
         if request.check || (plan.refused.is_empty() && plan.does_nothing()) {
             return WriteReply::document(&plan);
@@ -51,7 +54,7 @@ pub(super) async fn switch(
             continue;
         }
         let change = PlannedWorkChange::Wish { groups };
-        if let Some(Applied { revision, .. }) = checked.propose(Command::Planned { change }).await? {
+        if let Some(AppliedChange { revision, .. }) = checked.propose(Command::Planned { change }).await? {
             let (moves, reason) = (plan.moves, &request.reason);
             let to = if request.home { "home" } else { &request.to };
             info!(target: "cfgserver::control", revision, moves, to, reason, "primaries move to another region");
@@ -71,7 +74,7 @@ async fn decide(checked: &CheckedChange<'_>, names: &BTreeSet<PoolName>, region:
 }
 
 /// Returns the primaries of all groups that may move, and their replicas in the target region.
-fn moving(state: &State, request: &SwitchRequest) -> Vec<InstanceLogin> {
+fn moving(state: &State, request: &SwitchRequest) -> Vec<InstanceConnectInfo> {
     let Some(regions) = Regions::of(state) else {
         return Vec::new();
     };
@@ -81,7 +84,8 @@ fn moving(state: &State, request: &SwitchRequest) -> Vec<InstanceLogin> {
         let Some(to) = to.filter(|to| regions.of_ip(group.primary.ip) != *to) else {
             continue;
         };
-        let is_asked = |login: &InstanceLogin| login.address == group.primary || regions.of_ip(login.address.ip) == to;
+        let is_asked =
+            |login: &InstanceConnectInfo| login.address == group.primary || regions.of_ip(login.address.ip) == to;
         asked.extend(logins(group).into_iter().filter(is_asked));
     }
     asked
@@ -91,12 +95,15 @@ fn moving(state: &State, request: &SwitchRequest) -> Vec<InstanceLogin> {
 pub(super) async fn take_over(
     context: &dyn LeaderContext,
     request: &TakeoverRequest,
-    by: By,
+    by: RequestedBy,
 ) -> Result<WriteReply, WriteError> {
     let mut checked = CheckedChange::new(context, by, "the fleet");
     loop {
         let (term, state) = checked.next_check()?;
-        let (seen, times) = (LeaderSees::new(context, term, &state), state.times(context.times()));
+        let (seen, times) = (
+            LeaderObservations::new(context, term, &state),
+            state.times(context.times()),
+        );
         let (plan, takeover) = check_takeover(&state, request, &seen, times, seen.now);
         if request.check {
             return WriteReply::document(&plan);
@@ -110,7 +117,7 @@ pub(super) async fn take_over(
         }
         let lost = request.lost.clone();
         let change = PlannedWorkChange::TakeOver { lost, takeover };
-        if let Some(Applied { revision, .. }) = checked.propose(Command::Planned { change }).await? {
+        if let Some(AppliedChange { revision, .. }) = checked.propose(Command::Planned { change }).await? {
             let (groups, to, lost, reason) = (plan.groups, &request.to, &request.lost, &request.reason);
             info!(target: "cfgserver::control", revision, groups, to, lost, reason, "a region takes over");
             // Their failovers waited for this.

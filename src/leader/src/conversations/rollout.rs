@@ -6,31 +6,33 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_model::{Age, Group, InstanceLogin, Instant, Term};
-use cfgserver_state::{Command, Outcome, RolloutNews, RolloutStage, State};
+use cfgserver_model::{DurationMs, Group, InstanceConnectInfo, Instant, Term};
+use cfgserver_state::{Command, CommandOutcome, RolloutStage, RolloutUpdate, State};
 use tracing::{info, warn};
 
 use crate::conversations::settings::{read_replies, requests_for, unanswered};
-use crate::conversations::{ASK_LIMIT, ASKED_AT_ONCE, LeaderContext, at_once, rollout_change};
+use crate::conversations::{LeaderContext, MAX_CONCURRENT_QUERIES, QUERY_TIMEOUT, at_once, rollout_change};
 use crate::messages::WriteReply;
-use crate::rollout::{KnownSettings, RolloutEngine, RolloutStep, RolloutView, SeenSettings, WantedSettings, wanted};
+use crate::rollout::{
+    DesiredSettings, ObservedSettings, RolloutEngine, RolloutStep, RolloutView, SettingsCache, desired_settings,
+};
 
 /// Interval between checks for a new rollout.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Backoff after a failed commit.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Interval at which each instance is checked for drift while no rollout is open.
-const DRIFT_MS: Age = 300_000;
+const DRIFT_MS: DurationMs = 300_000;
 const DRIFT_AT_ONCE: usize = 8;
 /// Interval between searches for instances that are due for a drift check.
-const DRIFT_EVERY_MS: Age = 10_000;
+const DRIFT_EVERY_MS: DurationMs = 10_000;
 /// Polling interval while waiting for this node to apply a committed step.
 const APPLIED_EVERY: Duration = Duration::from_millis(5);
 
 /// Rollout state kept for the duration of one leadership.
 #[derive(Default)]
-struct Turns {
+struct RolloutLoopState {
     engine: RolloutEngine,
     drift_at: Instant,
 }
@@ -38,30 +40,34 @@ struct Turns {
 /// Runs the loop that applies the desired settings to instances, until this term's leadership ends.
 pub async fn roll_out(context: &dyn LeaderContext, term: Term) {
     // Another leader may have changed instances since.
-    *context.redis_settings() = KnownSettings::default();
-    let mut turns = Turns::default();
+    *context.redis_settings() = SettingsCache::default();
+    let mut turns = RolloutLoopState::default();
     while context.term() == Some(term) {
         take_turn(context, term, &mut turns).await;
     }
 }
 
 /// Takes the next step of the open rollout, or checks some instances for drift.
-async fn take_turn(context: &dyn LeaderContext, term: Term, turns: &mut Turns) {
+async fn take_turn(context: &dyn LeaderContext, term: Term, turns: &mut RolloutLoopState) {
     let state = context.state();
-    let due = |age_max| due_for_settings(context, &state, &|group| wanted(&state, group), age_max);
-    match look_at_settings(context, &state, |look| turns.engine.next(look)) {
+    let due = |age_max| due_for_settings(context, &state, &|group| desired_settings(&state, group), age_max);
+    match with_rollout_view(context, &state, |look| turns.engine.next(look)) {
         RolloutStep::Idle => {
             if context.now() >= turns.drift_at {
-                ask_for_settings(context, due(DRIFT_MS), DRIFT_AT_ONCE).await;
+                refresh_settings(context, due(DRIFT_MS), DRIFT_AT_ONCE).await;
                 turns.drift_at = context.now().plus(DRIFT_EVERY_MS);
             }
-            context.sleep(LOOK_EVERY).await;
+            context.sleep(POLL_INTERVAL).await;
         }
-        RolloutStep::Ask(age_max) => ask_for_settings(context, due(age_max), ASKED_AT_ONCE).await,
+        RolloutStep::Ask(age_max) => refresh_settings(context, due(age_max), MAX_CONCURRENT_QUERIES).await,
         RolloutStep::Note(news) => note(context, &mut turns.engine, news).await,
         // Nothing could be sent, and the same step would follow at once.
-        RolloutStep::Change(_) if state.only_watches() || !context.holds_lease() => context.sleep(RETRY_PAUSE).await,
-        RolloutStep::Change(groups) => rollout_change::groups(context, term, &mut turns.engine, &state, &groups).await,
+        RolloutStep::Change(_) if state.is_observe_only() || !context.holds_lease() => {
+            context.sleep(RETRY_BACKOFF).await
+        }
+        RolloutStep::Change(groups) => {
+            rollout_change::change_groups(context, term, &mut turns.engine, &state, &groups).await
+        }
         RolloutStep::Wait(ms, groups) => {
             groups.into_iter().for_each(|group| context.request_info(group));
             context.sleep(Duration::from_millis(ms)).await;
@@ -70,12 +76,12 @@ async fn take_turn(context: &dyn LeaderContext, term: Term, turns: &mut Turns) {
 }
 
 /// Commits the rollout's progress, and waits until this node has applied it.
-async fn note(context: &dyn LeaderContext, engine: &mut RolloutEngine, news: RolloutNews) {
+async fn note(context: &dyn LeaderContext, engine: &mut RolloutEngine, news: RolloutUpdate) {
     let stage = news.stage.clone();
     match context.propose(Command::RollOut(news), None).await {
         Ok(WriteReply::Outcome { outcome, revision }) => {
-            if matches!(outcome, Outcome::Done { .. }) {
-                engine.noted();
+            if matches!(outcome, CommandOutcome::Done { .. }) {
+                engine.on_progress_committed();
                 log(&stage);
             }
             while context.state().revision() < revision {
@@ -84,7 +90,7 @@ async fn note(context: &dyn LeaderContext, engine: &mut RolloutEngine, news: Rol
         }
         result => {
             warn!(target: "cfgserver::control", ?result, "progress of the roll-out was not committed");
-            context.sleep(RETRY_PAUSE).await;
+            context.sleep(RETRY_BACKOFF).await;
         }
     }
 }
@@ -103,15 +109,15 @@ fn log(stage: &RolloutStage) {
 }
 
 /// Calls `with` on a view of the desired settings, the observed settings and the instances' health.
-pub(super) fn look_at_settings<T>(
+pub(super) fn with_rollout_view<T>(
     context: &dyn LeaderContext,
     state: &State,
     with: impl FnOnce(&RolloutView<'_>) -> T,
 ) -> T {
     with(&RolloutView {
         state,
-        wanted: &|group| wanted(state, group),
-        known: &context.redis_settings(),
+        desired: &|group| desired_settings(state, group),
+        observed: &context.redis_settings(),
         sightings: context.sightings(),
         times: state.times(context.times()),
         now: context.now(),
@@ -119,22 +125,23 @@ pub(super) fn look_at_settings<T>(
 }
 
 /// Instances that are due for a query, each with its desired settings.
-type Due = Vec<(InstanceLogin, Arc<WantedSettings>)>;
+type DueInstances = Vec<(InstanceConnectInfo, Arc<DesiredSettings>)>;
 
 /// Returns the instances whose settings must be queried, except those queried within `age_max`.
 pub(super) fn due_for_settings(
     context: &dyn LeaderContext,
     state: &State,
-    wanted: &dyn Fn(&Group) -> WantedSettings,
-    age_max: Age,
-) -> Due {
+    wanted: &dyn Fn(&Group) -> DesiredSettings,
+    age_max: DurationMs,
+) -> DueInstances {
     let due = context.redis_settings().due(state, wanted, age_max, context.now());
-    let login = |(address, group, wanted): (_, &Arc<Group>, _)| (InstanceLogin::new(address, &group.config), wanted);
+    let login =
+        |(address, group, wanted): (_, &Arc<Group>, _)| (InstanceConnectInfo::new(address, &group.config), wanted);
     due.into_iter().map(login).collect()
 }
 
 /// Queries the instances' settings, `number` instances at a time, and caches the results.
-pub(super) async fn ask_for_settings(context: &dyn LeaderContext, due: Due, number: usize) {
+pub(super) async fn refresh_settings(context: &dyn LeaderContext, due: DueInstances, number: usize) {
     let asked = due.into_iter().map(|(login, wanted)| async move {
         let address = login.address;
         let seen = read_settings(context, login, &wanted).await;
@@ -146,10 +153,10 @@ pub(super) async fn ask_for_settings(context: &dyn LeaderContext, due: Due, numb
 /// Reads an instance's current values of the desired settings.
 pub(super) async fn read_settings(
     context: &dyn LeaderContext,
-    login: InstanceLogin,
-    wanted: &WantedSettings,
-) -> SeenSettings {
-    match context.links().ask(login, requests_for(wanted), ASK_LIMIT).await {
+    login: InstanceConnectInfo,
+    wanted: &DesiredSettings,
+) -> ObservedSettings {
+    match context.links().ask(login, requests_for(wanted), QUERY_TIMEOUT).await {
         Ok(replies) => read_replies(wanted, replies),
         Err(error) => unanswered(&error),
     }

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cfgserver_failover::detection::{AskError, AskErrorKind};
-use cfgserver_model::redis_settings::{DECISIVE, Stop, begun, stopped_now};
+use cfgserver_failover::detection::{QueryError, QueryErrorKind};
+use cfgserver_model::redis_settings::{
+    DISRUPTIVE_SETTINGS, SettingDisruption, disruptions_from_replies, new_disruptions,
+};
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, Group, GroupId, InstanceInfo, InstanceLogin, Revision, RunId, Term};
+use cfgserver_model::{Address, Group, GroupId, InstanceConnectInfo, InstanceInfo, Revision, RunId, Term};
 use cfgserver_state::State;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -17,15 +19,20 @@ use tracing::{info, warn};
 
 use crate::conversations::settings::{change_settings, read_replies, requests_for, unanswered};
 use crate::conversations::standing::open_beside;
-use crate::conversations::{ASK_LIMIT, Fence, InstanceConnection, LeaderContext, OrderError, Request, may_act};
-use crate::rollout::{Changed, Difference, RolloutEngine, SeenSettings, WantedSettings, instances, may_change, wanted};
+use crate::conversations::{
+    Fence, InstanceConnection, LeaderContext, OrderError, QUERY_TIMEOUT, Request, may_send_orders,
+};
+use crate::rollout::{
+    DesiredSettings, ObservedSettings, RolloutEngine, SettingMismatch, SettingsUpdateResult, desired_settings,
+    instances, may_change,
+};
 
 /// Timeout for a settings change. `CONFIG REWRITE` may wait for a slow disk.
-const CHANGE_LIMIT: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Changes the groups concurrently, and the instances of each group one at a time. After a failure,
 /// no further instance is started.
-pub(super) async fn groups(
+pub(super) async fn change_groups(
     context: &dyn LeaderContext,
     term: Term,
     engine: &mut RolloutEngine,
@@ -44,7 +51,7 @@ pub(super) async fn groups(
                 if failed.load(Ordering::Relaxed) {
                     break;
                 }
-                let change = Change {
+                let change = InstanceSettingsUpdate {
                     context,
                     term,
                     begun,
@@ -52,7 +59,7 @@ pub(super) async fn groups(
                     address,
                 };
                 if let Some(changed) = change.carry_out().await {
-                    let has_failed = !matches!(changed, Changed::Set(_) | Changed::NotSent);
+                    let has_failed = !matches!(changed, SettingsUpdateResult::Set(_) | SettingsUpdateResult::NotSent);
                     failed.fetch_or(has_failed, Ordering::Relaxed);
                     results.push((address, changed));
                 }
@@ -62,13 +69,13 @@ pub(super) async fn groups(
         .collect();
     while let Some((group, results)) = changing.next().await {
         for (address, changed) in results {
-            engine.changed(group, address, changed, context.now());
+            engine.on_update_result(group, address, changed, context.now());
         }
     }
 }
 
 /// The settings change of one instance.
-struct Change<'a> {
+struct InstanceSettingsUpdate<'a> {
     context: &'a dyn LeaderContext,
     term: Term,
     begun: Revision,
@@ -76,32 +83,34 @@ struct Change<'a> {
     address: Address,
 }
 
-impl Change<'_> {
+impl InstanceSettingsUpdate<'_> {
     /// Applies the desired settings. Returns `None` if the instance is not known to need a change.
-    async fn carry_out(&self) -> Option<Changed> {
+    async fn carry_out(&self) -> Option<SettingsUpdateResult> {
         let (context, group, address) = (self.context, self.group, self.address);
         let state = context.state();
-        let wanted = wanted(&state, group);
+        let wanted = desired_settings(&state, group);
         let rollout = state.rollout();
         let is_unsaved = rollout.is_some_and(|rollout| rollout.unsaved.contains(&address));
         let unsure = rollout.map(|rollout| rollout.wanted.unsure.clone()).unwrap_or_default();
-        let lacks = |seen: &SeenSettings| [seen.differences(&wanted), seen.unsure(&wanted, &unsure)].concat();
+        let lacks = |seen: &ObservedSettings| [seen.differences(&wanted), seen.unsure(&wanted, &unsure)].concat();
         let known = context.redis_settings().get(address).cloned();
         if !is_unsaved && known.is_none_or(|known| lacks(&known).is_empty()) {
             return None;
         }
-        if !may_act(context, group).await {
-            return Some(Changed::NotSent);
+        if !may_send_orders(context, group).await {
+            return Some(SettingsUpdateResult::NotSent);
         }
-        let login = InstanceLogin::new(address, &group.config);
-        let mut connection = match open_beside(context, (login, self.term), ASK_LIMIT).await {
+        let login = InstanceConnectInfo::new(address, &group.config);
+        let mut connection = match open_beside(context, (login, self.term), QUERY_TIMEOUT).await {
             Ok(connection) => connection,
             Err(error) => return Some(self.unreachable(unanswered(&error))),
         };
         // One that is not on record yet may be a stranger at this address.
         let recorded = group.members.get(&address).and_then(|member| member.run_id.as_ref());
         let Some(process) = recorded.filter(|recorded| **recorded == connection.facts().run_id) else {
-            return Some(self.unreachable(SeenSettings::Silent(AskError::other("another process runs there now"))));
+            return Some(self.unreachable(ObservedSettings::Unreachable(QueryError::other(
+                "another process runs there now",
+            ))));
         };
         let connection = connection.as_mut();
         let seen = match self.read(connection, &wanted).await {
@@ -115,7 +124,7 @@ impl Change<'_> {
         }
         let settings = differences
             .iter()
-            .map(|one| (one.setting.first_name.to_owned(), one.wanted.clone()));
+            .map(|one| (one.setting.wire_name.to_owned(), one.desired.clone()));
         let settings: Vec<(String, String)> = settings.collect();
         let before = self.stopped().await;
         info!(target: "cfgserver::control", group = %group.name, %address, ?settings, "order to change settings");
@@ -125,24 +134,26 @@ impl Change<'_> {
         }
         let saved = match result {
             Ok(saved) => saved,
-            Err(OrderError::LeaseLost) => return Some(Changed::NotSent),
-            Err(OrderError::Refused(text)) => return Some(Changed::Refused(text)),
-            Err(error) => return Some(Changed::Silent(error.to_string())),
+            Err(OrderError::LeaseLost) => return Some(SettingsUpdateResult::NotSent),
+            Err(OrderError::Refused(text)) => return Some(SettingsUpdateResult::Refused(text)),
+            Err(error) => return Some(SettingsUpdateResult::Unreachable(error.to_string())),
         };
         let seen = match self.read(connection, &wanted).await {
             Ok(seen) => seen,
-            Err(error) => return Some(Changed::Silent(error.to_string())),
+            Err(error) => return Some(SettingsUpdateResult::Unreachable(error.to_string())),
         };
         let left = seen.differences(&wanted);
         self.know(seen);
-        let begun = begun(&before, &self.stopped().await);
+        let begun = new_disruptions(&before, &self.stopped().await);
         if let Some(stop) = begun.into_iter().find(|stop| stop.refuses_clients()) {
             return Some(self.take_back(connection, process, &wanted, &differences, stop).await);
         }
         Some(match left.first() {
             // Otherwise it would be changed for ever.
-            Some(one) => Changed::Refused(format!("it has {} {} after CONFIG SET", one.setting.name, one.present)),
-            None => Changed::Set(saved),
+            Some(one) => {
+                SettingsUpdateResult::Refused(format!("it has {} {} after CONFIG SET", one.setting.name, one.current))
+            }
+            None => SettingsUpdateResult::Set(saved),
         })
     }
 
@@ -150,9 +161,9 @@ impl Change<'_> {
     async fn read(
         &self,
         connection: &mut dyn InstanceConnection,
-        wanted: &WantedSettings,
-    ) -> Result<SeenSettings, OrderError> {
-        let replies = connection.send(&requests_for(wanted), &|_| true, ASK_LIMIT).await?;
+        wanted: &DesiredSettings,
+    ) -> Result<ObservedSettings, OrderError> {
+        let replies = connection.send(&requests_for(wanted), &|_| true, QUERY_TIMEOUT).await?;
         Ok(read_replies(wanted, replies))
     }
 
@@ -175,22 +186,22 @@ impl Change<'_> {
         let fence = Fence {
             context,
             process,
-            is_wanted: &is_wanted,
-            limit: CHANGE_LIMIT,
+            is_desired: &is_wanted,
+            timeout: CHANGE_TIMEOUT,
         };
         change_settings(&fence, connection, settings).await
     }
 
     /// Returns the ways in which the instance currently restricts its clients, as observed on a new
     /// connection.
-    async fn stopped(&self) -> BTreeSet<Stop> {
-        let settings = DECISIVE.iter().map(|name| request(["CONFIG", "GET", name]));
+    async fn stopped(&self) -> BTreeSet<SettingDisruption> {
+        let settings = DISRUPTIVE_SETTINGS.iter().map(|name| request(["CONFIG", "GET", name]));
         let requests: Vec<Request> = std::iter::once(request(["INFO"])).chain(settings).collect();
-        let login = InstanceLogin::new(self.address, &self.group.config);
-        let replies = self.context.links().ask(login, requests, ASK_LIMIT).await;
-        match replies.map_err(AskError::from) {
-            Ok(replies) => stopped_now(&replies),
-            Err(error) if error.kind == AskErrorKind::Full => BTreeSet::from([Stop::Clients]),
+        let login = InstanceConnectInfo::new(self.address, &self.group.config);
+        let replies = self.context.links().ask(login, requests, QUERY_TIMEOUT).await;
+        match replies.map_err(QueryError::from) {
+            Ok(replies) => disruptions_from_replies(&replies),
+            Err(error) if error.kind == QueryErrorKind::Full => BTreeSet::from([SettingDisruption::Clients]),
             Err(_) => BTreeSet::new(),
         }
     }
@@ -201,13 +212,13 @@ impl Change<'_> {
         &self,
         connection: &mut dyn InstanceConnection,
         process: &RunId,
-        wanted: &WantedSettings,
-        differences: &[Difference],
-        stop: Stop,
-    ) -> Changed {
+        wanted: &DesiredSettings,
+        differences: &[SettingMismatch],
+        stop: SettingDisruption,
+    ) -> SettingsUpdateResult {
         let former = differences
             .iter()
-            .map(|one| (one.setting.first_name.to_owned(), one.present.clone()));
+            .map(|one| (one.setting.wire_name.to_owned(), one.current.clone()));
         let restored = self.change(connection, process, &former.collect::<Vec<_>>()).await;
         if let Ok(seen) = self.read(connection, wanted).await {
             self.know(seen);
@@ -215,20 +226,20 @@ impl Change<'_> {
         let (group, address) = (&self.group.name, self.address);
         warn!(target: "cfgserver::control", %group, %address, ?stop, ?restored, "clients were refused after a change of settings");
         let [refuses, _] = stop.verbs();
-        let what = stop.what();
-        Changed::RefusedClients(match restored {
+        let what = stop.description();
+        SettingsUpdateResult::RefusedClients(match restored {
             Ok(_) => format!("with the new values it {refuses} {what}. It has its former values again"),
             Err(error) => format!("since its change it {refuses} {what}. Its former values could not be set: {error}"),
         })
     }
 
     /// Records the instance as unreachable. It is skipped until it is queried again.
-    fn unreachable(&self, seen: SeenSettings) -> Changed {
+    fn unreachable(&self, seen: ObservedSettings) -> SettingsUpdateResult {
         self.know(seen);
-        Changed::NotSent
+        SettingsUpdateResult::NotSent
     }
 
-    fn know(&self, seen: SeenSettings) {
+    fn know(&self, seen: ObservedSettings) {
         self.context
             .redis_settings()
             .put(self.address, seen, self.context.now());

@@ -1,27 +1,27 @@
 //! Reads and changes settings of an instance.
 
-use cfgserver_failover::detection::{explained, says_out_of_memory};
+use cfgserver_failover::detection::{is_oom_error, with_rename_hint};
 use cfgserver_model::resp::{Reply, request};
 
 use crate::conversations::{Fence, InstanceConnection, OrderError, Request};
-use crate::rollout::{SeenSettings, WantedSettings, asked_for};
+use crate::rollout::{DesiredSettings, ObservedSettings, queried_settings};
 
 /// The settings that match one pattern, with their values; or the error text of the instance.
 pub(super) type ConfigReply = Result<Vec<(String, String)>, String>;
 
 /// Builds the `CONFIG GET` requests for the desired settings.
-pub(super) fn requests_for(wanted: &WantedSettings) -> Vec<Request> {
+pub(super) fn requests_for(wanted: &DesiredSettings) -> Vec<Request> {
     let get = |name| request(["CONFIG", "GET", name]);
-    asked_for(wanted).map(|setting| get(setting.first_name)).collect()
+    queried_settings(wanted).map(|setting| get(setting.wire_name)).collect()
 }
 
 /// Parses an instance's `CONFIG GET` replies into its observed settings.
-pub(super) fn read_replies(wanted: &WantedSettings, replies: Vec<Reply>) -> SeenSettings {
-    SeenSettings::read(wanted, replies.into_iter().map(pairs).collect())
+pub(super) fn read_replies(wanted: &DesiredSettings, replies: Vec<Reply>) -> ObservedSettings {
+    ObservedSettings::read(wanted, replies.into_iter().map(pairs).collect())
 }
 
-pub(super) fn unanswered(error: &OrderError) -> SeenSettings {
-    SeenSettings::Silent(error.clone().into())
+pub(super) fn unanswered(error: &OrderError) -> ObservedSettings {
+    ObservedSettings::Unreachable(error.clone().into())
 }
 
 pub(super) fn pairs(reply: Reply) -> ConfigReply {
@@ -34,7 +34,7 @@ pub(super) fn pairs(reply: Reply) -> ConfigReply {
             .chunks_exact(2)
             .map(|pair| (text(&pair[0]), text(&pair[1])))
             .collect()),
-        Reply::Error(error) => Err(explained(&error).into_owned()),
+        Reply::Error(error) => Err(with_rename_hint(&error).into_owned()),
         _ => Err("its reply to CONFIG GET is no list".to_owned()),
     }
 }
@@ -47,24 +47,24 @@ pub(super) async fn change_settings(
     connection: &mut dyn InstanceConnection,
     settings: &[(String, String)],
 ) -> Result<Result<(), String>, OrderError> {
-    let (mut unsaved, mut way) = (None, Way::Transaction);
+    let (mut unsaved, mut way) = (None, SettingsSendMode::Transaction);
     loop {
         let replies = fence
             .send(connection, &requests(settings, unsaved.is_none(), way))
             .await?;
         match outcome(&replies, settings.len(), way) {
-            Outcome::Set(saved) => return Ok(unsaved.map_or(saved, Err)),
-            Outcome::Refused(text) => return Err(OrderError::Refused(text)),
-            Outcome::OutOfMemory => way = Way::OneByOne,
-            Outcome::NotSaved(text) if settings.is_empty() => return Ok(Err(text)),
-            Outcome::NotSaved(text) => unsaved = Some(text),
+            ConfigSetOutcome::Set(saved) => return Ok(unsaved.map_or(saved, Err)),
+            ConfigSetOutcome::Refused(text) => return Err(OrderError::Refused(text)),
+            ConfigSetOutcome::OutOfMemory => way = SettingsSendMode::OneByOne,
+            ConfigSetOutcome::NotSaved(text) if settings.is_empty() => return Ok(Err(text)),
+            ConfigSetOutcome::NotSaved(text) => unsaved = Some(text),
         }
     }
 }
 
 /// How setting changes are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum SettingsSendMode {
     /// In one `MULTI`/`EXEC` transaction.
     Transaction,
     /// As separate commands. An instance that is out of memory refuses transactions, even those
@@ -74,7 +74,7 @@ enum Way {
 
 /// Result of a settings change.
 #[derive(Debug, PartialEq, Eq)]
-enum Outcome {
+enum ConfigSetOutcome {
     /// The settings are in effect. Holds the result of `CONFIG REWRITE`.
     Set(Result<(), String>),
     Refused(String),
@@ -84,47 +84,49 @@ enum Outcome {
     OutOfMemory,
 }
 
-fn requests(settings: &[(String, String)], saves: bool, way: Way) -> Vec<Request> {
+fn requests(settings: &[(String, String)], saves: bool, way: SettingsSendMode) -> Vec<Request> {
     let set = settings
         .iter()
         .map(|(name, value)| request(["CONFIG", "SET", name, value]));
     let rewrite = saves.then(|| request(["CONFIG", "REWRITE"]));
     let changes = set.chain(rewrite);
     match way {
-        Way::Transaction => {
+        SettingsSendMode::Transaction => {
             let begin = std::iter::once(request(["MULTI"]));
             begin.chain(changes).chain([request(["EXEC"])]).collect()
         }
-        Way::OneByOne => changes.collect(),
+        SettingsSendMode::OneByOne => changes.collect(),
     }
 }
 
 /// The outcome of a change of `count` settings.
-fn outcome(replies: &[Reply], count: usize, way: Way) -> Outcome {
+fn outcome(replies: &[Reply], count: usize, way: SettingsSendMode) -> ConfigSetOutcome {
     let error = |reply: &Reply| match reply {
-        Reply::Error(text) => Some(explained(text).into_owned()),
+        Reply::Error(text) => Some(with_rename_hint(text).into_owned()),
         _ => None,
     };
     let results = match (way, replies) {
-        (Way::OneByOne, results) => results,
-        (Way::Transaction, [_, .., Reply::Array(results)]) => results,
+        (SettingsSendMode::OneByOne, results) => results,
+        (SettingsSendMode::Transaction, [_, .., Reply::Array(results)]) => results,
         // Without a transaction they were carried out one by one.
-        (Way::Transaction, [Reply::Error(_), results @ .., _]) => results,
-        (Way::Transaction, [_, queued @ .., exec]) => {
+        (SettingsSendMode::Transaction, [Reply::Error(_), results @ .., _]) => results,
+        (SettingsSendMode::Transaction, [_, queued @ .., exec]) => {
             let refused = queued.iter().take(count).find_map(error);
             let not_saved = queued.get(count).and_then(error);
             return match (refused, not_saved) {
-                _ if queued.iter().any(says_out_of_memory) => Outcome::OutOfMemory,
-                (Some(text), _) => Outcome::Refused(text),
-                (None, Some(text)) => Outcome::NotSaved(text),
-                (None, None) => Outcome::Refused(error(exec).unwrap_or_else(|| "EXEC has no result".to_owned())),
+                _ if queued.iter().any(is_oom_error) => ConfigSetOutcome::OutOfMemory,
+                (Some(text), _) => ConfigSetOutcome::Refused(text),
+                (None, Some(text)) => ConfigSetOutcome::NotSaved(text),
+                (None, None) => {
+                    ConfigSetOutcome::Refused(error(exec).unwrap_or_else(|| "EXEC has no result".to_owned()))
+                }
             };
         }
-        (Way::Transaction, _) => return Outcome::Refused("replies are missing".to_owned()),
+        (SettingsSendMode::Transaction, _) => return ConfigSetOutcome::Refused("replies are missing".to_owned()),
     };
     match results.iter().take(count).find_map(error) {
-        Some(text) => Outcome::Refused(text),
-        None => Outcome::Set(results.get(count).and_then(error).map_or(Ok(()), Err)),
+        Some(text) => ConfigSetOutcome::Refused(text),
+        None => ConfigSetOutcome::Set(results.get(count).and_then(error).map_or(Ok(()), Err)),
     }
 }
 
@@ -141,8 +143,8 @@ mod tests {
     }
 
     /// The outcome of a transaction with one setting.
-    fn transacted(replies: &[Reply]) -> Outcome {
-        outcome(replies, 1, Way::Transaction)
+    fn transacted(replies: &[Reply]) -> ConfigSetOutcome {
+        outcome(replies, 1, SettingsSendMode::Transaction)
     }
 
     /// Otherwise no instance that is full could ever get more memory.
@@ -150,10 +152,10 @@ mod tests {
     fn a_full_instance_gets_the_changes_one_by_one() {
         let full = || error("OOM command not allowed when used memory > 'maxmemory'.");
         let refused = [Reply::OK, full(), full(), error("EXECABORT")];
-        assert_eq!(transacted(&refused), Outcome::OutOfMemory);
+        assert_eq!(transacted(&refused), ConfigSetOutcome::OutOfMemory);
         let settings = [("maxmemory".to_owned(), "1".to_owned())];
         let saves = true;
-        let sent = requests(&settings, saves, Way::OneByOne);
+        let sent = requests(&settings, saves, SettingsSendMode::OneByOne);
         assert_eq!(
             sent,
             [
@@ -161,13 +163,13 @@ mod tests {
                 request(["CONFIG", "REWRITE"])
             ]
         );
-        let one_by_one = |replies: &[Reply]| outcome(replies, 1, Way::OneByOne);
-        assert_eq!(one_by_one(&[Reply::OK, Reply::OK]), Outcome::Set(Ok(())));
+        let one_by_one = |replies: &[Reply]| outcome(replies, 1, SettingsSendMode::OneByOne);
+        assert_eq!(one_by_one(&[Reply::OK, Reply::OK]), ConfigSetOutcome::Set(Ok(())));
         let unsaved = one_by_one(&[Reply::OK, error("ERR no file")]);
-        assert_eq!(unsaved, Outcome::Set(Err("ERR no file".to_owned())));
+        assert_eq!(unsaved, ConfigSetOutcome::Set(Err("ERR no file".to_owned())));
         assert_eq!(
             one_by_one(&[error("ERR x"), Reply::OK]),
-            Outcome::Refused("ERR x".to_owned())
+            ConfigSetOutcome::Refused("ERR x".to_owned())
         );
     }
 
@@ -178,7 +180,7 @@ mod tests {
             ("save".to_owned(), String::new()),
         ];
         let saves = true;
-        let requests = requests(&settings, saves, Way::Transaction);
+        let requests = requests(&settings, saves, SettingsSendMode::Transaction);
         let shown = |words: &Request| {
             words
                 .iter()
@@ -202,11 +204,11 @@ mod tests {
     #[test]
     fn a_refused_setting_is_told_from_a_file_that_cannot_be_written() {
         let exec = |first: Reply, second: Reply| [Reply::OK, queued(), queued(), Reply::Array(vec![first, second])];
-        assert_eq!(transacted(&exec(Reply::OK, Reply::OK)), Outcome::Set(Ok(())));
+        assert_eq!(transacted(&exec(Reply::OK, Reply::OK)), ConfigSetOutcome::Set(Ok(())));
         let no_file = transacted(&exec(Reply::OK, error("ERR no file")));
-        assert_eq!(no_file, Outcome::Set(Err("ERR no file".to_owned())));
+        assert_eq!(no_file, ConfigSetOutcome::Set(Err("ERR no file".to_owned())));
         let refused = transacted(&exec(error("ERR invalid"), Reply::OK));
-        assert_eq!(refused, Outcome::Refused("ERR invalid".to_owned()));
+        assert_eq!(refused, ConfigSetOutcome::Refused("ERR invalid".to_owned()));
     }
 
     #[test]
@@ -214,19 +216,25 @@ mod tests {
         let aborted = |set: Reply, rewrite: Reply| transacted(&[Reply::OK, set, rewrite, error("EXECABORT")]);
         assert_eq!(
             aborted(queued(), error("NOPERM")),
-            Outcome::NotSaved("NOPERM".to_owned())
+            ConfigSetOutcome::NotSaved("NOPERM".to_owned())
         );
         assert_eq!(
             aborted(error("NOPERM"), error("NOPERM")),
-            Outcome::Refused("NOPERM".to_owned())
+            ConfigSetOutcome::Refused("NOPERM".to_owned())
         );
-        assert_eq!(aborted(queued(), queued()), Outcome::Refused("EXECABORT".to_owned()));
+        assert_eq!(
+            aborted(queued(), queued()),
+            ConfigSetOutcome::Refused("EXECABORT".to_owned())
+        );
         let one_by_one = [
             error("ERR unknown"),
             Reply::OK,
             error("ERR no file"),
             error("ERR unknown"),
         ];
-        assert_eq!(transacted(&one_by_one), Outcome::Set(Err("ERR no file".to_owned())));
+        assert_eq!(
+            transacted(&one_by_one),
+            ConfigSetOutcome::Set(Err("ERR no file".to_owned()))
+        );
     }
 }

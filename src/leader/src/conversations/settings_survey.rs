@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use cfgserver_model::InstanceLogin;
+use cfgserver_model::InstanceConnectInfo;
 use cfgserver_model::resp::request;
 
-use crate::conversations::rollout::look_at_settings;
+use crate::conversations::rollout::with_rollout_view;
 use crate::conversations::settings::pairs;
 use crate::conversations::{LeaderContext, all};
-use crate::rollout::{ConfigSurvey, FleetConfig, SettingPlace, SettingsReport, instances};
+use crate::rollout::{ConfigSurvey, FleetConfig, SettingsReport, SurveyedInstance, instances};
 
 /// Timeout for reading all settings of an instance.
-const READ_LIMIT: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the rollout's progress, and the instances that differ from the desired settings.
 pub fn report_settings(context: &dyn LeaderContext) -> SettingsReport {
-    look_at_settings(context, &context.state(), SettingsReport::new)
+    with_rollout_view(context, &context.state(), SettingsReport::new)
 }
 
 /// Queries all instances for the settings that match a pattern.
@@ -23,26 +23,26 @@ pub async fn survey_settings(context: &dyn LeaderContext, pattern: &str) -> Flee
     let state = context.state();
     let places = state.groups().flat_map(|group| {
         let place = |address| {
-            let place = SettingPlace {
+            let place = SurveyedInstance {
                 address,
                 group: group.name.clone(),
             };
-            (place, InstanceLogin::new(address, &group.config))
+            (place, InstanceConnectInfo::new(address, &group.config))
         };
         instances(group).into_iter().map(place)
     });
     let asked = places.map(|(place, login)| async move {
         let asked = vec![request(["CONFIG", "GET", pattern])];
-        (place, context.links().ask(login, asked, READ_LIMIT).await)
+        (place, context.links().ask(login, asked, READ_TIMEOUT).await)
     });
     let replies: Vec<_> = all(asked).await;
     let mut survey = ConfigSurvey::default();
     for (place, replies) in replies {
         match replies.map(|replies| replies.into_iter().next().map(pairs)) {
             Ok(Some(Ok(settings))) => survey.add(&place, settings),
-            Ok(Some(Err(refusal))) => survey.add_silent(&place, &refusal),
-            Ok(None) => survey.add_silent(&place, "its reply is empty"),
-            Err(error) => survey.add_silent(&place, &error.to_string()),
+            Ok(Some(Err(refusal))) => survey.add_failure(&place, &refusal),
+            Ok(None) => survey.add_failure(&place, "its reply is empty"),
+            Err(error) => survey.add_failure(&place, &error.to_string()),
         }
     }
     survey.finish()

@@ -9,31 +9,31 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_model::{Address, Age, Group, InstanceLogin, Instant, Role, Standing, Term, Verdict};
+use cfgserver_model::{Address, DurationMs, Group, InstanceConnectInfo, Instant, OrderAuthority, Role, Term, Verdict};
 use cfgserver_state::{Command, State};
 use futures_util::{StreamExt, stream};
 use tracing::{info, warn};
 
 use crate::conversations::{InstanceConnection, LeaderContext, OrderError};
-use crate::leadership::Others;
+use crate::leadership::OtherClusterNodes;
 
 /// Interval between polls while this cluster only observes.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between polls once no other cluster is active. Only a few instances are queried then.
-const LOOK_AGAIN_EVERY: Duration = Duration::from_secs(10);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 const ASKED_AGAIN: usize = 4;
 /// Timeout for `CLIENT LIST`.
-const LIMIT: Duration = Duration::from_secs(1);
+const CLIENT_LIST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of instances that are queried concurrently.
-const ASKED_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_QUERIES: usize = 16;
 /// How long no node of another cluster must have been observed. A restarting node is back sooner.
-const GONE_MS: Age = 10_000;
+const GONE_MS: DurationMs = 10_000;
 /// How long to wait for an instance's first verdict before ignoring it.
-const SETTLED_MS: Age = 3_000;
+const SETTLED_MS: DurationMs = 3_000;
 
 /// State of one leadership's search for nodes of other cfgserver clusters.
 #[derive(Default)]
-pub struct StandingLooks {
+pub struct OtherClusterSearch {
     /// The instance on which other nodes were last observed. Queried first, so that one query is
     /// enough while they remain.
     seen_at: Option<Address>,
@@ -43,12 +43,12 @@ pub struct StandingLooks {
 
 /// Searches for nodes of other clusters, and commits any resulting change in whether this cluster
 /// may send orders. Returns the interval until the next poll, or `None` while none is needed.
-pub async fn look_for_others(context: &dyn LeaderContext, looks: &mut StandingLooks) -> Option<Duration> {
+pub async fn poll_other_clusters(context: &dyn LeaderContext, looks: &mut OtherClusterSearch) -> Option<Duration> {
     let state = context.state();
     let pause = match state.header().standing {
-        Standing::Watches { .. } => LOOK_EVERY,
-        Standing::Ready => LOOK_AGAIN_EVERY,
-        Standing::Acts | Standing::Replaced { .. } => return None,
+        OrderAuthority::Watches { .. } => POLL_INTERVAL,
+        OrderAuthority::Ready => RECHECK_INTERVAL,
+        OrderAuthority::Acts | OrderAuthority::Replaced { .. } => return None,
     };
     context.term()?;
     if let Some(next) = looks.next(context, &state).await {
@@ -57,20 +57,20 @@ pub async fn look_for_others(context: &dyn LeaderContext, looks: &mut StandingLo
     Some(pause)
 }
 
-impl StandingLooks {
+impl OtherClusterSearch {
     /// Polls the instances, and returns the cluster's new status if it changes.
-    async fn next(&mut self, context: &dyn LeaderContext, state: &State) -> Option<Standing> {
+    async fn next(&mut self, context: &dyn LeaderContext, state: &State) -> Option<OrderAuthority> {
         let standing = &state.header().standing;
         let mut instances = answering(context, state.groups().map(AsRef::as_ref))?;
         for cluster in state.redis_clusters() {
             let (picture, config) = (
-                context.redis_clusters().picture(&cluster.name)?,
+                context.redis_clusters().snapshot(&cluster.name)?,
                 state.config_of(&cluster.config),
             );
-            let first = picture.answering().next();
-            instances.extend(first.map(|(node, _)| InstanceLogin::new(node.address, &config)));
+            let first = picture.reachable_nodes().next();
+            instances.extend(first.map(|(node, _)| InstanceConnectInfo::new(node.address, &config)));
         }
-        if *standing == Standing::Ready {
+        if *standing == OrderAuthority::Ready {
             self.rounds += 1;
             let skipped = self.rounds * ASKED_AGAIN % instances.len().max(1);
             instances.rotate_left(skipped);
@@ -81,12 +81,14 @@ impl StandingLooks {
         if let Some((at, others)) = found {
             (self.seen_at, self.gone_since) = (Some(at), None);
             let others = others.text();
-            return Some(Standing::Watches { others }).filter(|next| next != standing);
+            return Some(OrderAuthority::Watches { others }).filter(|next| next != standing);
         }
         let gone_since = *self.gone_since.get_or_insert(context.now());
         match standing {
-            Standing::Watches { others } if others.is_empty() => Some(Standing::Ready),
-            Standing::Watches { .. } => (context.now().since(gone_since) >= GONE_MS).then_some(Standing::Ready),
+            OrderAuthority::Watches { others } if others.is_empty() => Some(OrderAuthority::Ready),
+            OrderAuthority::Watches { .. } => {
+                (context.now().since(gone_since) >= GONE_MS).then_some(OrderAuthority::Ready)
+            }
             _ => None,
         }
     }
@@ -94,7 +96,10 @@ impl StandingLooks {
 
 /// Returns the groups' reachable instances, replicas first because they have fewer clients. `None`
 /// while some still await a verdict, or if none is reachable.
-fn answering<'a>(context: &dyn LeaderContext, groups: impl Iterator<Item = &'a Group>) -> Option<Vec<InstanceLogin>> {
+fn answering<'a>(
+    context: &dyn LeaderContext,
+    groups: impl Iterator<Item = &'a Group>,
+) -> Option<Vec<InstanceConnectInfo>> {
     let (mut instances, mut has_groups) = (Vec::new(), false);
     for group in groups {
         has_groups = true;
@@ -106,24 +111,31 @@ fn answering<'a>(context: &dyn LeaderContext, groups: impl Iterator<Item = &'a G
             }
             if sighting.verdict == Verdict::Up {
                 let role = group.recorded_role(*address);
-                instances.push((role == Role::Primary, InstanceLogin::new(*address, &group.config)));
+                instances.push((role == Role::Primary, InstanceConnectInfo::new(*address, &group.config)));
             }
         }
     }
     instances.sort_by_key(|(is_primary, _)| *is_primary);
-    let instances: Vec<InstanceLogin> = instances.into_iter().map(|(_, login)| login).collect();
+    let instances: Vec<InstanceConnectInfo> = instances.into_iter().map(|(_, login)| login).collect();
     (!instances.is_empty() || !has_groups).then_some(instances)
 }
 
 /// Returns the first instance that nodes of other clusters manage, and those nodes.
-async fn find_others(context: &dyn LeaderContext, instances: Vec<InstanceLogin>) -> Option<(Address, Others)> {
+async fn find_others(
+    context: &dyn LeaderContext,
+    instances: Vec<InstanceConnectInfo>,
+) -> Option<(Address, OtherClusterNodes)> {
     let asked = instances.into_iter().map(|login| async move {
         let address = login.address;
         // An instance that refuses CLIENT LIST shows nothing.
-        let others = context.links().others(login, LIMIT).await.unwrap_or_default();
+        let others = context
+            .links()
+            .others(login, CLIENT_LIST_TIMEOUT)
+            .await
+            .unwrap_or_default();
         (address, others)
     });
-    let mut found = pin!(stream::iter(asked.collect::<Vec<_>>()).buffered(ASKED_AT_ONCE));
+    let mut found = pin!(stream::iter(asked.collect::<Vec<_>>()).buffered(MAX_CONCURRENT_QUERIES));
     while let Some((address, others)) = found.next().await {
         if !others.is_empty() {
             return Some((address, others));
@@ -134,8 +146,8 @@ async fn find_others(context: &dyn LeaderContext, instances: Vec<InstanceLogin>)
 
 /// Whether this cluster may send orders to a group's instances. Before its first order it checks
 /// once more for other clusters, and commits that it is active.
-pub async fn may_act(context: &dyn LeaderContext, group: &Group) -> bool {
-    may_act_on(context, || {
+pub async fn may_send_orders(context: &dyn LeaderContext, group: &Group) -> bool {
+    may_send_orders_to(context, || {
         answering(context, std::iter::once(group)).unwrap_or_default()
     })
     .await
@@ -143,45 +155,48 @@ pub async fn may_act(context: &dyn LeaderContext, group: &Group) -> bool {
 
 /// Whether this cluster may send orders. Before its first order it checks `instances` once more for
 /// other clusters.
-pub(super) async fn may_act_on(context: &dyn LeaderContext, instances: impl FnOnce() -> Vec<InstanceLogin>) -> bool {
+pub(super) async fn may_send_orders_to(
+    context: &dyn LeaderContext,
+    instances: impl FnOnce() -> Vec<InstanceConnectInfo>,
+) -> bool {
     let state = context.state();
     match state.header().standing {
-        Standing::Acts => return true,
-        Standing::Watches { .. } | Standing::Replaced { .. } => return false,
-        Standing::Ready => {}
+        OrderAuthority::Acts => return true,
+        OrderAuthority::Watches { .. } | OrderAuthority::Replaced { .. } => return false,
+        OrderAuthority::Ready => {}
     }
     let next = match find_others(context, instances()).await {
-        Some((_, others)) => Standing::Watches { others: others.text() },
-        None => Standing::Acts,
+        Some((_, others)) => OrderAuthority::Watches { others: others.text() },
+        None => OrderAuthority::Acts,
     };
     stand(context, &state, next).await;
-    context.state().header().standing == Standing::Acts
+    context.state().header().standing == OrderAuthority::Acts
 }
 
 /// Opens a connection for changing settings or keys. Stops this cluster from sending orders if the
 /// instance reveals a later generation of it.
 pub(super) async fn open_beside(
     context: &dyn LeaderContext,
-    (login, term): (InstanceLogin, Term),
+    (login, term): (InstanceConnectInfo, Term),
     limit: Duration,
 ) -> Result<Box<dyn InstanceConnection>, OrderError> {
     let opened = context.links().open_beside(login, term, limit).await;
     if let Err(OrderError::Replaced { others, generation }) = &opened {
-        give_way(context, others.clone(), *generation).await;
+        yield_to_later_generation(context, others.clone(), *generation).await;
     }
     opened
 }
 
 /// Commits that a later generation has replaced this cluster, which sends no orders from now on.
-pub async fn give_way(context: &dyn LeaderContext, others: Arc<str>, generation: u64) {
+pub async fn yield_to_later_generation(context: &dyn LeaderContext, others: Arc<str>, generation: u64) {
     let state = context.state();
-    if !state.header().standing.only_watches() {
-        stand(context, &state, Standing::Replaced { others, generation }).await;
+    if !state.header().standing.is_observe_only() {
+        stand(context, &state, OrderAuthority::Replaced { others, generation }).await;
     }
 }
 
 /// Commits whether the cluster may send orders, unless that has changed since `state`.
-async fn stand(context: &dyn LeaderContext, state: &State, next: Standing) {
+async fn stand(context: &dyn LeaderContext, state: &State, next: OrderAuthority) {
     let on = state.header().standing.clone();
     let text = format!("this cluster {next}");
     match context.propose(Command::Stand { on, next }, None).await {

@@ -6,40 +6,40 @@
 
 use std::time::Duration;
 
-use cfgserver_failover::detection::{AskError, parse_info};
+use cfgserver_failover::detection::{QueryError, parse_info};
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{InstanceInfo, InstanceLogin, Term};
+use cfgserver_model::{InstanceConnectInfo, InstanceInfo, Term};
 use cfgserver_state::State;
 
 use crate::conversations::orders::send_order;
 use crate::conversations::rollout::read_settings;
-use crate::conversations::{Fence, LeaderContext, OrderConnection, OrderError, Request, access, may_act};
-use crate::planned_work::{Admission, StaleReads, Visit, VisitOrder, may_order, setting_value};
-use crate::rollout::{Difference, wanted};
+use crate::conversations::{Fence, LeaderContext, OrderConnection, OrderError, Request, access, may_send_orders};
+use crate::planned_work::{AccessSetup, StaleReads, Visit, VisitOrder, may_order, setting_value};
+use crate::rollout::{SettingMismatch, desired_settings};
 
 /// Timeout for connecting, and for INFO.
-const LOOK_LIMIT: Duration = Duration::from_millis(1_000);
+const VISIT_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// Polls, attaches or detaches a non-member instance, as `visit` specifies. Returns the instance's
 /// INFO.
-pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Result<InstanceInfo, AskError> {
+pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Result<InstanceInfo, QueryError> {
     let Some(group) = context.state().group(visit.group).cloned() else {
-        return Err(AskError::other("its group is gone"));
+        return Err(QueryError::other("its group is gone"));
     };
-    let login = InstanceLogin::new(visit.address, &group.config);
-    if visit.order != VisitOrder::Look && !may_act(context, &group).await {
-        return Err(AskError::other("this cluster only watches"));
+    let login = InstanceConnectInfo::new(visit.address, &group.config);
+    if visit.order != VisitOrder::Look && !may_send_orders(context, &group).await {
+        return Err(QueryError::other("this cluster only watches"));
     }
     let admission = match &visit.order {
-        VisitOrder::Look => return look(context, login).await,
+        VisitOrder::Look => return fetch_info(context, login).await,
         VisitOrder::Copy { from, .. } => access::admission(context, group.as_ref().into(), visit.address, *from).await,
-        VisitOrder::Detach { .. } => Ok(Admission::default()),
+        VisitOrder::Detach { .. } => Ok(AccessSetup::default()),
     };
     let done = match admission {
         Ok(admission) => turn(context, term, login, visit, &admission)
             .await
-            .map_err(AskError::from),
-        Err(reason) => Err(AskError::other(reason)),
+            .map_err(QueryError::from),
+        Err(reason) => Err(QueryError::other(reason)),
     };
     if let Err(error) = &done {
         let (group, address) = (&group.name, visit.address);
@@ -49,17 +49,20 @@ pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Re
 }
 
 /// Reads an instance's INFO on a separate connection.
-pub(super) async fn look(context: &dyn LeaderContext, login: InstanceLogin) -> Result<InstanceInfo, AskError> {
-    let replies = context.links().ask(login, vec![request(["INFO"])], LOOK_LIMIT).await;
+pub(super) async fn fetch_info(
+    context: &dyn LeaderContext,
+    login: InstanceConnectInfo,
+) -> Result<InstanceInfo, QueryError> {
+    let replies = context.links().ask(login, vec![request(["INFO"])], VISIT_TIMEOUT).await;
     read_info(replies?.first())
 }
 
 /// Parses an INFO reply.
-pub(super) fn read_info(reply: Option<&Reply>) -> Result<InstanceInfo, AskError> {
+pub(super) fn read_info(reply: Option<&Reply>) -> Result<InstanceInfo, QueryError> {
     match reply {
-        Some(Reply::Bulk(info) | Reply::Verbatim(info)) => parse_info(info).map_err(AskError::other),
-        Some(Reply::Error(refusal)) => Err(AskError::of_reply(refusal)),
-        _ => Err(AskError::other("it sent no INFO")),
+        Some(Reply::Bulk(info) | Reply::Verbatim(info)) => parse_info(info).map_err(QueryError::other),
+        Some(Reply::Error(refusal)) => Err(QueryError::from_reply(refusal)),
+        _ => Err(QueryError::other("it sent no INFO")),
     }
 }
 
@@ -69,11 +72,11 @@ pub(super) fn read_info(reply: Option<&Reply>) -> Result<InstanceInfo, AskError>
 async fn turn(
     context: &dyn LeaderContext,
     term: Term,
-    login: InstanceLogin,
+    login: InstanceConnectInfo,
     visit: &Visit,
-    admission: &Admission,
+    admission: &AccessSetup,
 ) -> Result<InstanceInfo, OrderError> {
-    let Some(process) = visit.order.turns() else {
+    let Some(process) = visit.order.target_process() else {
         return Err(OrderError::LeaseLost);
     };
     let (group, address) = (visit.group, login.address);
@@ -85,8 +88,8 @@ async fn turn(
     let fence = Fence {
         context,
         process,
-        is_wanted: &is_wanted,
-        limit: Fence::ORDER_LIMIT,
+        is_desired: &is_wanted,
+        timeout: Fence::ORDER_TIMEOUT,
     };
     let settings = wanted_settings(context, visit, login.clone()).await;
     let mut connection = open(context, login.clone(), term, &fence).await?;
@@ -128,11 +131,11 @@ async fn turn(
 /// current state.
 async fn open(
     context: &dyn LeaderContext,
-    login: InstanceLogin,
+    login: InstanceConnectInfo,
     term: Term,
     fence: &Fence<'_>,
 ) -> Result<Box<dyn OrderConnection>, OrderError> {
-    let connection = context.links().open(login, term, LOOK_LIMIT).await?;
+    let connection = context.links().open(login, term, VISIT_TIMEOUT).await?;
     if fence.may_write(connection.facts()) {
         Ok(connection)
     } else {
@@ -142,22 +145,26 @@ async fn open(
 
 /// Builds the requests that give a joining instance its group's desired Redis settings, before it
 /// serves clients.
-async fn wanted_settings(context: &dyn LeaderContext, visit: &Visit, login: InstanceLogin) -> Vec<Request> {
+async fn wanted_settings(context: &dyn LeaderContext, visit: &Visit, login: InstanceConnectInfo) -> Vec<Request> {
     let state = context.state();
     let group = state
         .group(visit.group)
         .filter(|_| matches!(visit.order, VisitOrder::Copy { .. }));
-    let wanted = group.map(|group| wanted(&state, group)).unwrap_or_default();
+    let wanted = group.map(|group| desired_settings(&state, group)).unwrap_or_default();
     if wanted.is_empty() {
         return Vec::new();
     }
     let lacks = read_settings(context, login, &wanted).await.differences(&wanted);
-    let set = |one: &Difference| request(["CONFIG", "SET", one.setting.first_name, &one.wanted]);
+    let set = |one: &SettingMismatch| request(["CONFIG", "SET", one.setting.wire_name, &one.desired]);
     lacks.iter().map(set).collect()
 }
 
-async fn stale_reads(context: &dyn LeaderContext, login: InstanceLogin) -> StaleReads {
+async fn stale_reads(context: &dyn LeaderContext, login: InstanceConnectInfo) -> StaleReads {
     let asked = vec![request(["CONFIG", "GET", StaleReads::SETTING])];
-    let replies = context.links().ask(login, asked, LOOK_LIMIT).await.unwrap_or_default();
+    let replies = context
+        .links()
+        .ask(login, asked, VISIT_TIMEOUT)
+        .await
+        .unwrap_or_default();
     StaleReads::of(replies.first().and_then(setting_value))
 }

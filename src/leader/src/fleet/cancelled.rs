@@ -7,12 +7,12 @@ use cfgserver_model::{Address, GroupName, ValueChange};
 use cfgserver_state::{AppliedFile, BEGUN_SPLITS_LEVEL};
 
 use super::groups::texts;
-use super::plan::Draft;
-use super::{RefusalCode, WantedSplit};
+use super::plan::FleetPlanDraft;
+use super::{DesiredSplit, RefusalCode};
 
 /// Removes the cancelled splits from a draft and lists them as left alone. `--overwrite` restarts
 /// them.
-pub(super) fn leave_alone(draft: &mut Draft<'_>) -> BTreeMap<GroupName, WantedSplit> {
+pub(super) fn leave_alone(draft: &mut FleetPlanDraft<'_>) -> BTreeMap<GroupName, DesiredSplit> {
     let last = draft.state.header().fleet.clone();
     let Some(last) = last.filter(|_| !draft.request.overwrite) else {
         return BTreeMap::new();
@@ -26,7 +26,7 @@ pub(super) fn leave_alone(draft: &mut Draft<'_>) -> BTreeMap<GroupName, WantedSp
         let wanted = draft.request.fleet.groups.get(name).map(|group| &group.instances);
         let (wanted, begun) = (set(wanted), set(last.splits.get(name)));
         let holds_keys = |address: &&Address| {
-            let found = draft.around.newcomers.get(*address);
+            let found = draft.input.joining_instances.get(*address);
             found.is_some_and(|found| found.as_ref().is_ok_and(|found| found.facts.keys > 0))
         };
         let holding: Vec<Address> = wanted.iter().filter(holds_keys).copied().collect();
@@ -61,7 +61,7 @@ pub fn discard_options(holding: &[Address]) -> String {
 
 /// Returns the splits started by this and earlier applies, each with its instances. Drops those
 /// that the file no longer has.
-pub(super) fn begun(draft: &Draft<'_>, last: &AppliedFile) -> BTreeMap<GroupName, Vec<Address>> {
+pub(super) fn begun(draft: &FleetPlanDraft<'_>, last: &AppliedFile) -> BTreeMap<GroupName, Vec<Address>> {
     if draft.state.header().level < BEGUN_SPLITS_LEVEL {
         return last.splits.clone();
     }

@@ -3,28 +3,28 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::pools::{Clients, PoolName};
+use cfgserver_model::pools::{PoolAllowlist, PoolName};
 use cfgserver_state::State;
-use cfgserver_state::proxies::ClientLists;
+use cfgserver_state::proxies::AllowlistSupport;
 
-use super::effects::few;
-use super::plan::Draft;
+use super::effects::abbreviate_names;
+use super::plan::FleetPlanDraft;
 
 /// Adds warnings to the plan where `clients` has no effect. `after` is the state with the whole
 /// change applied.
-pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
+pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let request = draft.request;
     let pools = request.fleet.pools.keys().filter(|pool| request.covers_pool(pool));
     let changes = |pool: &PoolName| clients_of(draft.state, pool) != clients_of(after, pool);
     let (listed, others): (Vec<&PoolName>, Vec<&PoolName>) = pools.partition(|pool| clients_of(after, pool).is_some());
-    let lists: Vec<(&PoolName, ClientLists)> = listed
+    let lists: Vec<(&PoolName, AllowlistSupport)> = listed
         .iter()
-        .map(|pool| (*pool, (draft.around.client_lists)(pool)))
+        .map(|pool| (*pool, (draft.input.client_lists)(pool)))
         .collect();
-    let open: BTreeSet<&String> = lists.iter().flat_map(|(_, lists)| &lists.open).collect();
+    let open: BTreeSet<&String> = lists.iter().flat_map(|(_, lists)| &lists.unenforced).collect();
     let mut lines = Vec::new();
     if !open.is_empty() {
-        let proxies = few(open.into_iter().cloned());
+        let proxies = abbreviate_names(open.into_iter().cloned());
         lines.push(format!(
             "clients protects nothing behind {proxies}: only BDRP refuses others."
         ));
@@ -38,7 +38,7 @@ pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
         .map(ToString::to_string)
         .collect();
     if !former.is_empty() {
-        let pools = few(former.into_iter());
+        let pools = abbreviate_names(former.into_iter());
         lines.push(format!(
             "BDRP keeps its last list of clients for {pools} until it runs without -w."
         ));
@@ -47,13 +47,13 @@ pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
 }
 
 /// Returns a pool's client allowlist, or `None` if it has none.
-fn clients_of<'a>(state: &'a State, pool: &PoolName) -> Option<&'a Clients> {
+fn clients_of<'a>(state: &'a State, pool: &PoolName) -> Option<&'a PoolAllowlist> {
     let pool = state.pool(pool.as_str())?;
     Some(&pool.config.clients).filter(|clients| !clients.is_empty())
 }
 
 /// Returns warnings for pools that share a BDRP process but have different allowlists.
-fn in_one_process(lists: &[(&PoolName, ClientLists)], after: &State) -> BTreeSet<String> {
+fn in_one_process(lists: &[(&PoolName, AllowlistSupport)], after: &State) -> BTreeSet<String> {
     let shared = lists
         .iter()
         .flat_map(|(pool, lists)| lists.shared.iter().map(move |(other, proxy)| (*pool, other, proxy)));

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::settings::{self, Row, TABLE};
-use cfgserver_model::text::{count, count_that, have};
-use cfgserver_model::{Group, GroupConfig, GroupName, Mode, OwnSettings, ValueChange};
-use cfgserver_state::{Command, Entry, LEVEL, Outcome, Source, State, apply};
+use cfgserver_model::settings::{self, SettingSpec, TABLE};
+use cfgserver_model::text::{count, count_have, count_with_verb};
+use cfgserver_model::{Group, GroupConfig, GroupMode, GroupName, SettingOverrides, ValueChange};
+use cfgserver_state::{Command, CommandOutcome, Entry, LEVEL, SettingSource, State, apply};
 
-use super::plan::{Draft, FleetPlanLine};
+use super::plan::{FleetPlanDraft, FleetPlanLine};
 use super::settings::{rows, text};
 use super::{RefusalCode, clients, homes, joined, newcomers, quorum, redis, regions, sentinels};
 
@@ -17,9 +17,9 @@ use super::{RefusalCode, clients, homes, joined, newcomers, quorum, redis, regio
 const NAMED_MAX: usize = 2;
 
 /// Adds the changes of group settings, and the related warnings, to the plan.
-pub(super) fn describe(draft: &mut Draft<'_>) {
+pub(super) fn describe(draft: &mut FleetPlanDraft<'_>) {
     let Some(mut after) = applied(draft) else { return };
-    if quorum::give_back(draft, &after) {
+    if quorum::restore_majority(draft, &after) {
         match applied(draft) {
             Some(complete) => after = complete,
             None => return,
@@ -34,7 +34,9 @@ pub(super) fn describe(draft: &mut Draft<'_>) {
         for (place, row) in TABLE.iter().enumerate().filter(|(_, row)| differs(row, before, group)) {
             let (from, to) = (text(row, &before.config), text(row, &group.config));
             match cause(draft, &after, before, group, row) {
-                Source::Own | Source::BuiltIn => own.entry((place, from, to)).or_default().push(group.name.clone()),
+                SettingSource::Own | SettingSource::BuiltIn => {
+                    own.entry((place, from, to)).or_default().push(group.name.clone())
+                }
                 passed => passed_on.entry((passed.to_string(), place)).or_insert((from, to, 0)).2 += 1,
             }
         }
@@ -64,13 +66,13 @@ pub(super) fn describe(draft: &mut Draft<'_>) {
 }
 
 /// Returns a copy of the state with the change applied, or `None` if it is rejected.
-fn applied(draft: &mut Draft<'_>) -> Option<State> {
+fn applied(draft: &mut FleetPlanDraft<'_>) -> Option<State> {
     let mut after = draft.state.clone();
     let at = after.header().now;
     let change = Box::new(draft.change.clone());
     // What needs a higher level raises it.
     for command in [Command::Raise { level: LEVEL }, Command::ApplyFleet { change }] {
-        if let Outcome::Rejected(rejection) = apply(&mut after, &Entry::new(command, at)).outcome {
+        if let CommandOutcome::Rejected(rejection) = apply(&mut after, &Entry::new(command, at)).outcome {
             if draft.plan.refused.is_empty() {
                 draft.refuse(RefusalCode::Invalid, &[], vec![rejection.to_string()]);
             }
@@ -81,7 +83,7 @@ fn applied(draft: &mut Draft<'_>) -> Option<State> {
 }
 
 /// Warns about easily overlooked effects, such as values that revert because the file omits them.
-fn warn(draft: &mut Draft<'_>, after: &State) {
+fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let (mut managed, mut locked_out, mut by_tls) = (0, 0, 0);
     outvoted(draft, after);
     for (id, group) in after.groups_changed_since(draft.state) {
@@ -89,22 +91,22 @@ fn warn(draft: &mut Draft<'_>, after: &State) {
             continue;
         };
         let (old, new) = (&before.config, &group.config);
-        managed += u64::from((old.mode, new.mode) == (Mode::Observe, Mode::Manage));
+        managed += u64::from((old.mode, new.mode) == (GroupMode::Observe, GroupMode::Manage));
         locked_out += u64::from(!old.auth_pass.is_none() && new.auth_pass.is_none());
         by_tls += u64::from(!old.tls && new.tls);
     }
     if by_tls > 0 {
-        let groups_use = count_that(by_tls, "group", ["uses", "use"]);
+        let groups_use = count_with_verb(by_tls, "group", ["uses", "use"]);
         let line = format!("{groups_use} TLS then: an instance that does not speak it on this port counts as down.");
         draft.plan.mind.push(line);
     }
     if managed > 0 {
-        let groups_leave = count_that(managed, "group", ["leaves", "leave"]);
+        let groups_leave = count_with_verb(managed, "group", ["leaves", "leave"]);
         let line = format!("{groups_leave} mode observe: the nodes send orders then. No other Sentinel may do that.");
         draft.plan.mind.push(line);
     }
     if locked_out > 0 {
-        let groups_have = have(locked_out, "group");
+        let groups_have = count_have(locked_out, "group");
         let line = format!("{groups_have} no auth-pass then, as in an exported file: can the nodes still log in?");
         draft.plan.mind.push(line);
     }
@@ -112,12 +114,12 @@ fn warn(draft: &mut Draft<'_>, after: &State) {
 
 /// Warns about groups whose quorum exceeds the number of voting nodes, so that they cannot fail
 /// over. Warns even if the plan changes nothing, since all would otherwise seem healthy.
-fn outvoted(draft: &mut Draft<'_>, after: &State) {
+fn outvoted(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let electorate = after.electorate().count();
     let asks_for_more = |group: &&Arc<Group>| group.config.quorum as usize > electorate && electorate > 0;
     let mut groups = after.groups_by_name().filter(asks_for_more);
     let Some(first) = groups.next() else { return };
-    let groups_ask = count_that(1 + groups.count() as u64, "group", ["asks", "ask"]);
+    let groups_ask = count_with_verb(1 + groups.count() as u64, "group", ["asks", "ask"]);
     let nodes = count(electorate as u64, "node");
     let line = format!(
         "{groups_ask} for more votes (quorum) than there are: {nodes}. No dead primary is replaced there, such as that of {}.",
@@ -126,40 +128,44 @@ fn outvoted(draft: &mut Draft<'_>, after: &State) {
     draft.plan.mind.push(line);
 }
 
-fn differs(row: &Row, before: &Group, after: &Group) -> bool {
+fn differs(row: &SettingSpec, before: &Group, after: &Group) -> bool {
     match row.is_secret {
         // All secrets look the same.
-        true => settings::of_row(&before.config, row) != settings::of_row(&after.config, row),
+        true => settings::settings_of_row(&before.config, row) != settings::settings_of_row(&after.config, row),
         false => {
-            let accepted = |group: &Group| text(row, &settings::accepted(&group.config));
+            let accepted = |group: &Group| text(row, &settings::clamp_to_minimums(&group.config));
             text(row, &before.config) != text(row, &after.config) && accepted(before) != accepted(after)
         }
     }
 }
 
 /// Returns the level (group, pool or defaults) that causes a setting's change.
-fn cause(draft: &Draft<'_>, after: &State, before: &Group, group: &Group, row: &Row) -> Source {
+fn cause(draft: &FleetPlanDraft<'_>, after: &State, before: &Group, group: &Group, row: &SettingSpec) -> SettingSource {
     let own = draft.change.settings.get(&group.name);
-    let is_changed = own.is_some_and(|own| own.settings.iter().any(|setting| settings::is_of(row, setting)));
+    let is_changed = own.is_some_and(|own| {
+        own.settings
+            .iter()
+            .any(|setting| settings::belongs_to_row(row, setting))
+    });
     let is_own = is_changed && [before, group].iter().any(|group| group.own.has(row.name));
     match after.source(group, row) {
-        _ if is_own => Source::Own,
+        _ if is_own => SettingSource::Own,
         // A level that sets it no longer.
-        Source::BuiltIn => draft.state.source(before, row),
+        SettingSource::BuiltIn => draft.state.source(before, row),
         source => source,
     }
 }
 
 /// Adds changed and new defaults to the plan even if no group inherits them yet: future groups
 /// will.
-fn replaced_defaults(draft: &Draft<'_>, passed_on: &mut BTreeMap<(String, usize), (String, String, usize)>) {
+fn replaced_defaults(draft: &FleetPlanDraft<'_>, passed_on: &mut BTreeMap<(String, usize), (String, String, usize)>) {
     let (Some(before), Some(file)) = (draft.state.defaults(), &draft.change.file) else {
         return;
     };
     let (old, new) = (rows(&before.settings), rows(&file.defaults.settings));
-    let shown = |defaults: &OwnSettings, row: &Row| {
+    let shown = |defaults: &SettingOverrides, row: &SettingSpec| {
         let mut all = defaults.settings.iter();
-        if row.name == settings::QUORUM.name && !all.any(|setting| settings::is_of(row, setting)) {
+        if row.name == settings::QUORUM.name && !all.any(|setting| settings::belongs_to_row(row, setting)) {
             // That of a majority, which depends on the number of nodes.
             return String::new();
         }
@@ -169,7 +175,9 @@ fn replaced_defaults(draft: &Draft<'_>, passed_on: &mut BTreeMap<(String, usize)
     for (place, row) in TABLE.iter().enumerate() {
         if old.get(row.name) != new.get(row.name) {
             let values = (shown(before, row), shown(&file.defaults, row), 0);
-            passed_on.entry((Source::Defaults.to_string(), place)).or_insert(values);
+            passed_on
+                .entry((SettingSource::Defaults.to_string(), place))
+                .or_insert(values);
         }
     }
 }
@@ -183,10 +191,11 @@ fn groups_change(count: usize) -> String {
 }
 
 /// Describes the groups that override a setting with a different value.
-fn keepers(after: &State, of: &str, row: &Row, to: &str) -> String {
+fn keepers(after: &State, of: &str, row: &SettingSpec, to: &str) -> String {
     let is_in = |group: &Group| {
         let mut pools = after.pools_of(&group.name).iter();
-        of == Source::Defaults.to_string() || pools.any(|pool| Source::Pool(pool.clone()).to_string() == of)
+        of == SettingSource::Defaults.to_string()
+            || pools.any(|pool| SettingSource::Pool(pool.clone()).to_string() == of)
     };
     let keeps = |group: &&Arc<Group>| group.own.has(row.name) && text(row, &group.config) != to && is_in(group);
     let keepers: Vec<_> = after.groups_by_name().filter(keeps).collect();
@@ -196,13 +205,13 @@ fn keepers(after: &State, of: &str, row: &Row, to: &str) -> String {
     let value = text(row, &first.config);
     let is_one = keepers.iter().all(|group| text(row, &group.config) == value);
     let value = if is_one { value } else { "their own".to_owned() };
-    let names = few(keepers.iter().map(|group| group.name.to_string()));
+    let names = abbreviate_names(keepers.iter().map(|group| group.name.to_string()));
     let verb = if keepers.len() == 1 { "keeps" } else { "keep" };
     format!("; {} {verb} {value} (set in {names})", keepers.len())
 }
 
 /// Formats the first few names, followed by a count of the rest.
-pub(super) fn few(mut names: impl Iterator<Item = String>) -> String {
+pub(super) fn abbreviate_names(mut names: impl Iterator<Item = String>) -> String {
     let mut shown: Vec<String> = names.by_ref().take(NAMED_MAX).collect();
     let rest = names.count();
     if rest > 0 {

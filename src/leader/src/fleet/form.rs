@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_failover::detection::AskError;
+use cfgserver_failover::detection::QueryError;
 use cfgserver_model::{Address, InstanceInfo, RedisCluster, Role, RunId};
 
 /// The primary and the instances of a new group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Formed {
+pub struct InitialTopology {
     pub primary: Address,
     /// All instances, in file order, with the run id of each that has yet to be made a replica.
     pub instances: Vec<(Address, Option<RunId>)>,
@@ -18,10 +18,10 @@ pub struct Formed {
 
 /// Determines a new group's primary from the INFO of its instances. Returns the blockers if there
 /// is no clear primary.
-pub fn form(
+pub fn infer_topology(
     instances: &[Address],
-    seen: &BTreeMap<Address, Result<InstanceInfo, AskError>>,
-) -> Result<Formed, Vec<String>> {
+    seen: &BTreeMap<Address, Result<InstanceInfo, QueryError>>,
+) -> Result<InitialTopology, Vec<String>> {
     let mut faults = Vec::new();
     let mut known: Vec<(Address, &InstanceInfo)> = Vec::new();
     for address in instances {
@@ -84,7 +84,7 @@ pub fn form(
         let process = joins(facts, *address).then(|| facts.run_id.clone());
         (*address, process)
     });
-    Ok(Formed {
+    Ok(InitialTopology {
         primary,
         instances: instances.collect(),
     })
@@ -97,13 +97,13 @@ fn has_history_of(replica: &InstanceInfo, primary: &InstanceInfo) -> bool {
 }
 
 fn is_same_process(one: &InstanceInfo, other: &InstanceInfo) -> bool {
-    one.run_id.is_drawn() && one.run_id == other.run_id
+    one.run_id.is_real() && one.run_id == other.run_id
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_model::testing::{ADDRESSES, facts};
+    use cfgserver_model::testing::{ADDRESSES, healthy_info};
 
     use super::*;
 
@@ -112,14 +112,14 @@ mod tests {
     const C: Address = ADDRESSES[2];
 
     /// An instance: `master`, `master KEYS`, `of PRIMARY`.
-    fn seen(instances: &[(Address, Option<Address>, u64)]) -> BTreeMap<Address, Result<InstanceInfo, AskError>> {
+    fn seen(instances: &[(Address, Option<Address>, u64)]) -> BTreeMap<Address, Result<InstanceInfo, QueryError>> {
         let one = |(address, follows, keys): &(Address, Option<Address>, u64)| {
             let role = if follows.is_some() {
                 Role::Replica
             } else {
                 Role::Primary
             };
-            let mut facts = facts(&address.to_string(), role);
+            let mut facts = healthy_info(&address.to_string(), role);
             (facts.primary, facts.keys) = (*follows, *keys);
             facts.replicas.clear();
             if let Some(lineage) = &mut facts.lineage {
@@ -135,7 +135,7 @@ mod tests {
 
     fn formed(instances: &[(Address, Option<Address>, u64)]) -> Result<(Address, Vec<Address>), String> {
         let order: Vec<Address> = instances.iter().map(|(address, ..)| *address).collect();
-        let formed = form(&order, &seen(instances)).map_err(|faults| faults.join("; "))?;
+        let formed = infer_topology(&order, &seen(instances)).map_err(|faults| faults.join("; "))?;
         let joining = formed.instances.iter().filter(|(_, process)| process.is_some());
         Ok((formed.primary, joining.map(|(address, _)| *address).collect()))
     }
@@ -181,12 +181,12 @@ mod tests {
             facts.lineage.as_mut().unwrap().replid = A.to_string().into();
             facts.primary_link_up = false;
         }
-        assert_eq!(form(&[A, B], &instances).map(|formed| formed.primary), Ok(A));
+        assert_eq!(infer_topology(&[A, B], &instances).map(|formed| formed.primary), Ok(A));
         if let Some(Ok(facts)) = instances.get_mut(&A) {
             let lineage = facts.lineage.as_mut().unwrap();
             lineage.replid2 = Some(std::mem::replace(&mut lineage.replid, "promoted since".into()));
         }
-        assert_eq!(form(&[A, B], &instances).map(|formed| formed.primary), Ok(A));
+        assert_eq!(infer_topology(&[A, B], &instances).map(|formed| formed.primary), Ok(A));
     }
 
     #[test]
@@ -195,14 +195,14 @@ mod tests {
         if let Some(Ok(facts)) = instances.get_mut(&A) {
             facts.loading = true;
         }
-        instances.insert(C, Err(AskError::other("connection refused")));
-        let faults = form(&[A, B, C], &instances).unwrap_err();
+        instances.insert(C, Err(QueryError::other("connection refused")));
+        let faults = infer_topology(&[A, B, C], &instances).unwrap_err();
         assert_eq!(faults.len(), 2, "{faults:?}");
         assert!(
             faults[0].contains("loading") && faults[1].contains("connection refused"),
             "{faults:?}"
         );
-        let twice = form(
+        let twice = infer_topology(
             &[A, B],
             &BTreeMap::from([(A, instances[&B].clone()), (B, instances[&B].clone())]),
         );

@@ -3,22 +3,25 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::settings::{self, Kind, Row};
+use cfgserver_model::settings::{self, SettingSpec, SettingValueKind};
 use cfgserver_model::text::closest;
-use cfgserver_model::{Address, Group, GroupConfig, GroupName, Mode, Quarantine, QuarantineKind, RedisCluster};
+use cfgserver_model::{Address, Group, GroupConfig, GroupMode, GroupName, Quarantine, QuarantineKind, RedisCluster};
 use cfgserver_state::{AppliedGroup, NewGroup, State};
 
-use super::plan::{Draft, FleetPlanLine};
+use super::plan::{FleetPlanDraft, FleetPlanLine};
 use super::settings::{FileSettings, own_of, plan_group};
-use super::{FleetGroup, FleetRequest, Formed, RefusalCode, form, instances, sentinels, splits, wanted_splits};
+use super::{
+    FleetGroup, FleetRequest, InitialTopology, RefusalCode, desired_splits, infer_topology, instances, sentinels,
+    splits,
+};
 
 /// Returns the groups that have yet to be created, each with the configuration for connecting to
 /// its instances. Their INFO decides which one is the primary.
-pub fn groups_to_make<'a>(state: &State, request: &'a FleetRequest) -> Vec<(&'a FleetGroup, GroupConfig)> {
+pub fn groups_to_create<'a>(state: &State, request: &'a FleetRequest) -> Vec<(&'a FleetGroup, GroupConfig)> {
     if request.is_about_settings() {
         return Vec::new();
     }
-    let splits = wanted_splits(state, request);
+    let splits = desired_splits(state, request);
     let is_new = |(name, wanted): &(&GroupName, &FleetGroup)| {
         let known = state.group_named(name.as_str());
         let is_part = splits.contains_key(*name) || state.group_before_split(name.as_str()).is_some();
@@ -37,7 +40,7 @@ fn lacks_instances(group: &Group, wanted: &FleetGroup) -> bool {
     group.unproven && wanted.instances.iter().any(|address| !group.has_address(*address))
 }
 
-pub(super) fn plan(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
+pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>) {
     let request = draft.request;
     let mut owners: BTreeMap<Address, &GroupName> = BTreeMap::new();
     let groups = request.fleet.groups.iter();
@@ -49,7 +52,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
             continue;
         }
         let unresolved = wanted
-            .places()
+            .endpoints()
             .into_iter()
             .filter(|place| place.address.is_unresolved());
         let lines: Vec<String> = unresolved.map(|place| draft.state.why_unresolved(&place)).collect();
@@ -80,11 +83,11 @@ pub(super) fn plan(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
 
 /// Whether a setting is allowed in the fleet file. Scripts are not, because the nodes that run them
 /// control those. Neither is disabling automatic failover, which is only temporary.
-pub fn may_be_in_file(row: &Row) -> bool {
-    !matches!(row.kind, Kind::Program { .. } | Kind::Automatic)
+pub fn may_be_in_file(row: &SettingSpec) -> bool {
+    !matches!(row.kind, SettingValueKind::Program { .. } | SettingValueKind::Automatic)
 }
 
-fn new(draft: &mut Draft<'_>, file: &FileSettings<'_>, name: &GroupName, wanted: &FleetGroup) {
+fn new(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, name: &GroupName, wanted: &FleetGroup) {
     if wanted.instances.is_empty() {
         let mut lines = vec![format!("the cluster has no group {name}: add its instances")];
         let known = draft.state.groups_by_name().map(|group| group.name.as_str());
@@ -101,10 +104,11 @@ fn new(draft: &mut Draft<'_>, file: &FileSettings<'_>, name: &GroupName, wanted:
         ))
     });
     let taken: Vec<String> = taken.collect();
-    let lacks_password = |address| matches!(draft.around.seen.get(address), Some(Err(error)) if error.lacks_password);
+    let lacks_password =
+        |address| matches!(draft.input.new_instances.get(address), Some(Err(error)) if error.lacks_password);
     let asks_for_password = taken.is_empty() && wanted.instances.iter().any(lacks_password);
     let formed = if taken.is_empty() {
-        form(&wanted.instances, draft.around.seen)
+        infer_topology(&wanted.instances, draft.input.new_instances)
     } else {
         Err(taken)
     };
@@ -162,11 +166,11 @@ fn new(draft: &mut Draft<'_>, file: &FileSettings<'_>, name: &GroupName, wanted:
 
 /// Returns blockers for instances whose authentication differs from the primary's: after the next
 /// switch, clients would be locked out, or anyone could connect.
-fn strangers(draft: &Draft<'_>, formed: &Formed) -> Vec<String> {
+fn strangers(draft: &FleetPlanDraft<'_>, formed: &InitialTopology) -> Vec<String> {
     let access = |address: &Address| {
         draft
-            .around
-            .newcomers
+            .input
+            .joining_instances
             .get(address)?
             .as_ref()
             .ok()
@@ -190,7 +194,7 @@ fn strangers(draft: &Draft<'_>, formed: &Formed) -> Vec<String> {
     formed.instances.iter().filter_map(fault).collect()
 }
 
-fn existing(draft: &mut Draft<'_>, file: &FileSettings<'_>, group: &Arc<Group>, wanted: &FleetGroup) {
+fn existing(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, group: &Arc<Group>, wanted: &FleetGroup) {
     let last = draft.state.applied(group.id).cloned();
     let mut applied = last.as_deref().cloned().unwrap_or_default();
     if !wanted.instances.is_empty() && !draft.request.is_about_settings() {
@@ -220,7 +224,7 @@ fn existing(draft: &mut Draft<'_>, file: &FileSettings<'_>, group: &Arc<Group>, 
 /// Sentinels counts as set by the last file: a file that specifies a mode changes it, and one that
 /// does not leaves it alone.
 fn plan_settings(
-    draft: &mut Draft<'_>,
+    draft: &mut FleetPlanDraft<'_>,
     file: &FileSettings<'_>,
     group: &Arc<Group>,
     wanted: &FleetGroup,
@@ -230,7 +234,7 @@ fn plan_settings(
     applied.observed = sentinels::stays_observed(draft, file, group, &wanted.own, last.as_ref());
     if let Some(last) = &mut last
         && last.observed
-        && group.config.mode == Mode::Observe
+        && group.config.mode == GroupMode::Observe
     {
         last.own = sentinels::observing(&last.own);
     }
@@ -243,7 +247,7 @@ fn plan_settings(
     applied
         .own
         .settings
-        .retain(|setting| !settings::is_of(&settings::MODE, setting));
+        .retain(|setting| !settings::belongs_to_row(&settings::MODE, setting));
 }
 
 pub(super) fn texts<'a>(addresses: impl IntoIterator<Item = &'a Address>) -> String {

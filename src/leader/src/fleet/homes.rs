@@ -4,18 +4,18 @@
 use std::collections::BTreeSet;
 
 use cfgserver_model::pools::Pool;
-use cfgserver_model::text::count_that;
+use cfgserver_model::text::count_with_verb;
 use cfgserver_state::{Regions, State};
 
 use super::RefusalCode;
-use super::plan::Draft;
+use super::plan::FleetPlanDraft;
 
 /// Refuses invalid homes, and warns about the groups that a new home affects. `after` is the state
 /// with the whole change applied.
-pub(super) fn check(draft: &mut Draft<'_>, after: &State) {
+pub(super) fn check(draft: &mut FleetPlanDraft<'_>, after: &State) {
     for pool in after.pools().filter(|pool| !pool.config.home.is_empty()) {
         let (name, home) = (&pool.name, &pool.config.home);
-        let regions = match Regions::with(after, home) {
+        let regions = match Regions::containing(after, home) {
             Ok(regions) => regions,
             Err(why) => {
                 draft.refuse(
@@ -58,7 +58,7 @@ fn away(state: &State, regions: Regions<'_>, pool: &Pool) -> Vec<String> {
         .partition(|group| group.members.keys().any(|member| regions.of_ip(member.ip) == home));
     let mut lines = Vec::new();
     if !may_return.is_empty() {
-        let groups_have = count_that(
+        let groups_have = count_with_verb(
             may_return.len() as u64,
             "group",
             ["has its primary", "have their primaries"],
@@ -68,7 +68,7 @@ fn away(state: &State, regions: Regions<'_>, pool: &Pool) -> Vec<String> {
         ));
     }
     if !cannot.is_empty() {
-        let groups_have = count_that(cannot.len() as u64, "group", ["has", "have"]);
+        let groups_have = count_with_verb(cannot.len() as u64, "group", ["has", "have"]);
         lines.push(format!("Pool {name}: {groups_have} no instance in {home}, its home."));
     }
     lines

@@ -9,9 +9,9 @@ use cfgserver_model::{Address, Group, ValueChange};
 use cfgserver_state::{AppliedGroup, State};
 
 use super::groups::texts;
-use super::plan::{Draft, FleetPlanLine, Unfinished};
-use super::{FleetRequest, RefusalCode, ValueVerdict, compare, wanted_splits};
-use crate::planned_work::{Objections, check_members};
+use super::plan::{FleetPlanDraft, FleetPlanLine, PendingInstanceChange};
+use super::{FleetRequest, RefusalCode, ValueVerdict, compare, desired_splits};
+use crate::planned_work::{MembershipBlockers, check_members};
 
 /// Returns the instances that are to join existing groups, which must be queried before planning.
 /// Skips those that are already joining.
@@ -24,7 +24,7 @@ pub fn instances_to_join<'a>(
         .groups
         .iter()
         .filter(|(name, _)| request.covers_group(name));
-    let parts = wanted_splits(state, request).into_iter().flat_map(|(name, split)| {
+    let parts = desired_splits(state, request).into_iter().flat_map(|(name, split)| {
         let group = state.group_named(split.from.as_str());
         let instances = request.fleet.groups.get(&name).map(|wanted| wanted.instances.clone());
         let pairs = group.into_iter().flat_map(move |group| {
@@ -71,7 +71,7 @@ fn present(state: &State, group: &Group) -> BTreeSet<Address> {
 /// Plans a group's membership. Members that were never in a file stay, since replicas may be
 /// attached by hand. So a group is up to date when it has all instances of the file, and none that
 /// were removed from it.
-pub(super) fn plan(draft: &mut Draft<'_>, group: &Group, file: &[Address], last: Option<&AppliedGroup>) {
+pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &[Address], last: Option<&AppliedGroup>) {
     let file: BTreeSet<Address> = file.iter().copied().collect();
     let last = last.map(|last| last.instances.iter().copied().collect::<BTreeSet<Address>>());
     let last = last.filter(|last| !last.is_empty());
@@ -123,26 +123,26 @@ fn knows_changes(file: &BTreeSet<Address>, present: &BTreeSet<Address>, last: Op
     changed.all(|address| file.contains(address) == present.contains(address))
 }
 
-fn change(draft: &mut Draft<'_>, group: &Group, file: &BTreeSet<Address>, last: BTreeSet<Address>) {
+fn change(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &BTreeSet<Address>, last: BTreeSet<Address>) {
     let is_member = |address: &Address| group.members.contains_key(address);
     let is_new = |address: &&Address| !group.has_address(**address);
     let joining: BTreeSet<Address> = file.iter().filter(is_new).copied().collect();
-    let stays: BTreeSet<Address> = file.iter().map(|address| group.counted_at(*address)).collect();
+    let stays: BTreeSet<Address> = file.iter().map(|address| group.canonical_address(*address)).collect();
     let known = draft.state.membership(group.id);
     let before = last.iter().chain(known.iter().flat_map(|known| &known.leaving));
-    let leaving = before.map(|address| group.counted_at(*address));
+    let leaving = before.map(|address| group.canonical_address(*address));
     let leaving: BTreeSet<Address> = leaving
         .filter(|address| is_member(address) && !stays.contains(address))
         .collect();
     let discard: BTreeSet<Address> = draft.request.discard_data.iter().copied().collect();
     let discard: BTreeSet<Address> = discard.intersection(&joining).copied().collect();
-    let data = (draft.around.data)(group);
+    let data = (draft.input.data)(group);
     let checked = check_members(
         draft.state,
         group,
         (&joining, &discard),
         &leaving,
-        draft.around.newcomers,
+        draft.input.joining_instances,
         &data,
     );
     match checked {
@@ -156,7 +156,7 @@ fn change(draft: &mut Draft<'_>, group: &Group, file: &BTreeSet<Address>, last: 
             });
             draft.change.members.insert(group.name.clone(), new);
         }
-        Err(Objections { mut lines, with_keys }) => {
+        Err(MembershipBlockers { mut lines, with_keys }) => {
             lines.push("Correct the address or the instance.".to_owned());
             if let Some(address) = with_keys.first() {
                 lines.push(format!("To delete the data of an instance: --discard-data {address}"));
@@ -168,14 +168,14 @@ fn change(draft: &mut Draft<'_>, group: &Group, file: &BTreeSet<Address>, last: 
 
 /// Adds to the plan the instances that an earlier `apply` changed and that have not finished
 /// joining, syncing or leaving.
-pub(super) fn unfinished(draft: &mut Draft<'_>, group: &Group, file: &[Address]) {
+pub(super) fn unfinished(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &[Address]) {
     // The primary itself has nothing to follow.
     let copies = |address: &&Address| {
         let member = group.members.get(*address);
-        let is_old = || (draft.around.instance)(group, **address).needs_upgrade;
+        let is_old = || (draft.input.instance)(group, **address).needs_upgrade;
         **address != group.primary && member.is_some_and(|member| !member.synced) && !is_old()
     };
-    let instance = |address: &Address, leaves| Unfinished {
+    let instance = |address: &Address, leaves| PendingInstanceChange {
         group: group.name.clone(),
         instance: *address,
         leaves,

@@ -3,17 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_failover::detection::{databases, parse_info};
-use cfgserver_model::pools::{Joined, Pool, PoolConfig, PoolName, PoolServer};
+use cfgserver_failover::detection::{keys_per_database, parse_info};
+use cfgserver_model::pools::{JoinedPair, Pool, PoolConfig, PoolName, PoolServer};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::{count, data_size};
-use cfgserver_model::{Address, Group, GroupName, InstanceInfo, InstanceLogin};
+use cfgserver_model::{Address, Group, GroupName, InstanceConnectInfo, InstanceInfo};
 use cfgserver_relay::has_expired_events;
 use cfgserver_state::keepers::EXAMPLES_MAX;
 use cfgserver_state::{AppliedJoined, Regions, State};
 
-use super::effects::few;
-use super::plan::{Draft, FleetPlanLine};
+use super::effects::abbreviate_names;
+use super::plan::{FleetPlanDraft, FleetPlanLine};
 use super::settings::FileSettings;
 use super::{FleetRequest, RefusalCode};
 
@@ -97,7 +97,7 @@ fn groups_of(config: &PoolConfig) -> BTreeSet<&GroupName> {
 }
 
 /// Returns the instances of the pools that the file newly joins.
-pub fn instances_to_be_joined(state: &State, request: &FleetRequest) -> Vec<InstanceLogin> {
+pub fn instances_to_be_joined(state: &State, request: &FleetRequest) -> Vec<InstanceConnectInfo> {
     let sections = request.fleet.joined.iter();
     let new = sections.filter(|(name, pools)| is_covered(request, pools) && is_new(state, name, pools));
     let configs = Vec::from_iter(
@@ -121,13 +121,13 @@ pub fn instances_to_be_joined(state: &State, request: &FleetRequest) -> Vec<Inst
         logins.extend(
             instances(state, request, name)
                 .into_iter()
-                .map(|address| InstanceLogin::new(address, &config)),
+                .map(|address| InstanceConnectInfo::new(address, &config)),
         );
     }
     logins
 }
 
-fn refuse(draft: &mut Draft<'_>, name: &PoolName, why: impl std::fmt::Display) {
+fn refuse(draft: &mut FleetPlanDraft<'_>, name: &PoolName, why: impl std::fmt::Display) {
     draft.refuse(
         RefusalCode::CannotJoin,
         &[&"joined", name],
@@ -137,7 +137,7 @@ fn refuse(draft: &mut Draft<'_>, name: &PoolName, why: impl std::fmt::Display) {
 
 /// Adds the file's `[joined]` sections to the change. `after` is the state with the rest of the
 /// change applied; only that has the regions of new groups.
-pub(super) fn plan(draft: &mut Draft<'_>, after: &State) {
+pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let (state, request) = (draft.state, draft.request);
     let mut all = BTreeMap::from_iter(after.joins().pools.iter().map(|(name, joined)| (name, &joined.pools)));
     all.extend(
@@ -194,7 +194,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, after: &State) {
     }
 }
 
-pub(super) fn remove(draft: &mut Draft<'_>, name: &PoolName, joined: &Joined) {
+pub(super) fn remove(draft: &mut FleetPlanDraft<'_>, name: &PoolName, joined: &JoinedPair) {
     let ended = AppliedJoined {
         on: joined.changed,
         sides: None,
@@ -284,7 +284,7 @@ fn ring_fault(one: &Pool, other: &Pool) -> Option<String> {
         .keys()
         .chain(others.keys())
         .filter(|name| own.contains_key(*name) != others.contains_key(*name));
-    let alone = few(alone.map(ToString::to_string));
+    let alone = abbreviate_names(alone.map(ToString::to_string));
     if !alone.is_empty() {
         return Some(format!(
             "{names} need servers of the same names, and only one has {alone}"
@@ -319,15 +319,20 @@ fn region<'a>(state: &State, regions: Regions<'a>, groups: &[&Group]) -> Result<
 /// Returns a blocker if the desired `notify-keyspace-events` lacks expiry events. Keepers enable
 /// those, and a rollout would disable them again.
 fn events_fault(state: &State, group: &Group) -> Option<String> {
-    let (events, source) = state.wanted_redis(group).remove("notify-keyspace-events")?;
+    let (events, source) = state.desired_redis_settings(group).remove("notify-keyspace-events")?;
     (!has_expired_events(events)).then(|| {
         format!("notify-keyspace-events in {source} needs E and x: expiries are told from deletions by their events")
     })
 }
 
 /// Checks the instances of newly joined pools. Returns the side that receives the initial sync.
-fn check_new(draft: &mut Draft<'_>, after: &State, name: &PoolName, sides: [(&Pool, &str); 2]) -> Option<usize> {
-    let (state, request, around) = (draft.state, draft.request, draft.around);
+fn check_new(
+    draft: &mut FleetPlanDraft<'_>,
+    after: &State,
+    name: &PoolName,
+    sides: [(&Pool, &str); 2],
+) -> Option<usize> {
+    let (state, request, around) = (draft.state, draft.request, draft.input);
     let (mut reasons, mut seen) = (Vec::new(), [Vec::new(), Vec::new()]);
     for (side, (pool, region)) in sides.into_iter().enumerate() {
         let is_there = |keeper: &Address| Regions::of(after).is_some_and(|regions| regions.of_ip(keeper.ip) == region);
@@ -389,10 +394,10 @@ fn check_new(draft: &mut Draft<'_>, after: &State, name: &PoolName, sides: [(&Po
 
 /// Returns a blocker if paired groups run Redis versions that cannot load each other's data. Keys
 /// are copied in both directions.
-fn release_fault(draft: &Draft<'_>, sides: [(&Pool, &str); 2]) -> Option<String> {
+fn release_fault(draft: &FleetPlanDraft<'_>, sides: [(&Pool, &str); 2]) -> Option<String> {
     let releases = |server: &PoolServer| {
         let all = instances(draft.state, draft.request, &server.group).into_iter();
-        Vec::from_iter(all.filter_map(|address| Some(&draft.around.joined.get(&address)?.as_ref().ok()?.facts.release)))
+        Vec::from_iter(all.filter_map(|address| Some(&draft.input.joined.get(&address)?.as_ref().ok()?.facts.release)))
     };
     let twins = BTreeMap::from_iter(sides[1].0.config.servers.iter().map(|server| (&server.name, server)));
     sides[0].0.config.servers.iter().find_map(|server| {
@@ -419,11 +424,12 @@ fn warnings(
         sides[fill.map_or(0, |fill| 1 - fill)].0.name
     )];
     let mut warn = |is: &dyn Fn(&JoinedInstance) -> bool, text: &str| {
-        let which = few(seen
-            .iter()
-            .flatten()
-            .filter(|(_, its)| is(its))
-            .map(|(address, _)| address.to_string()));
+        let which = abbreviate_names(
+            seen.iter()
+                .flatten()
+                .filter(|(_, its)| is(its))
+                .map(|(address, _)| address.to_string()),
+        );
         lines.extend((!which.is_empty()).then(|| format!("{which}: {text}")));
     };
     let evicts =
@@ -432,7 +438,7 @@ fn warnings(
         &evicts,
         "maxmemory-policy is not noeviction. A key that one region evicts is deleted in both.",
     );
-    let has_others = |its: &JoinedInstance| databases(&its.info).into_keys().any(|database| database != 0);
+    let has_others = |its: &JoinedInstance| keys_per_database(&its.info).into_keys().any(|database| database != 0);
     warn(&has_others, "keys in other databases than 0 are not passed on.");
     let backlog = |its: &JoinedInstance| its.field("repl_backlog_size").and_then(|size| size.parse::<u64>().ok());
     let is_short = |its: &JoinedInstance| backlog(its).is_some_and(|bytes| bytes < BACKLOG_BYTES_MIN);

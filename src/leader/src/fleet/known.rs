@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::settings::{self, TABLE};
-use cfgserver_model::{Endpoint, GroupConfig, GroupName, OwnSettings, Setting};
+use cfgserver_model::{Endpoint, GroupConfig, GroupName, Setting, SettingOverrides};
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
 
 use super::present::without_secrets;
 use super::settings::{rows, text, with};
-use super::{Fleet, FleetGroup, may_be_in_file, present};
+use super::{Fleet, FleetGroup, current_fleet, may_be_in_file};
 
 /// The live fleet and the last applied fleet. Together they distinguish an edit of the file from a
 /// change of the live fleet.
@@ -29,7 +29,7 @@ pub struct KnownFleet {
 impl KnownFleet {
     /// Builds both fleets from the replicated state. Passwords are left out.
     pub fn of(state: &State) -> Self {
-        let present = present(state);
+        let present = current_fleet(state);
         let file = state.header().fleet.as_deref();
         let groups = state.groups().filter_map(|group| {
             let applied = state.applied(group.id)?;
@@ -58,13 +58,13 @@ impl KnownFleet {
     }
 
     /// Three-way merge of the file, the last apply and the live fleet.
-    pub fn wanted(&self, file: &Fleet) -> Fleet {
+    pub fn desired_state(&self, file: &Fleet) -> Fleet {
         self.merge(file, self.edited_since(file))
     }
 
     /// Whether the file has edits that are not applied yet.
     pub fn has_edits(&self, file: &Fleet) -> bool {
-        self.edited_since(file).is_some() && self.wanted(file) != self.merge(file, None)
+        self.edited_since(file).is_some() && self.desired_state(file) != self.merge(file, None)
     }
 
     fn merge(&self, file: &Fleet, applied: Option<&Fleet>) -> Fleet {
@@ -137,11 +137,11 @@ fn merge_group(
     known: &FleetGroup,
     last: Option<&FleetGroup>,
 ) -> FleetGroup {
-    let (in_file, now) = (file.places(), known.places());
+    let (in_file, now) = (file.endpoints(), known.endpoints());
     let is_same = |last: Vec<Endpoint>| {
         last.iter().all(|place| now.contains(place)) && now.iter().all(|place| last.contains(place))
     };
-    let is_edit = last.map(FleetGroup::places).is_some_and(is_same);
+    let is_edit = last.map(FleetGroup::endpoints).is_some_and(is_same);
     let places = match in_file.is_empty() || is_edit {
         true => in_file,
         false => in_place(&in_file, &now),
@@ -177,7 +177,7 @@ fn merge_group(
             };
         }
     }
-    FleetGroup::new(places, OwnSettings { settings, redis })
+    FleetGroup::new(places, SettingOverrides { settings, redis })
 }
 
 /// Returns the levels of settings that a group inherits. Later levels take precedence.
@@ -208,7 +208,7 @@ fn in_place(file: &[Endpoint], present: &[Endpoint]) -> Vec<Endpoint> {
 }
 
 /// Returns the live settings plus the file's passwords, which the cluster does not reveal.
-fn with_secrets_of(file: &OwnSettings, mut present: OwnSettings) -> OwnSettings {
+fn with_secrets_of(file: &SettingOverrides, mut present: SettingOverrides) -> SettingOverrides {
     let secrets = file.settings.iter().filter(|setting| settings::row(setting).is_secret);
     present.settings.extend(secrets.cloned());
     present
@@ -226,7 +226,7 @@ mod tests {
 
     /// A fleet with one group.
     fn fleet(instances: &[Address], settings: &[Setting]) -> Fleet {
-        let own = OwnSettings::from(settings.to_vec());
+        let own = SettingOverrides::from(settings.to_vec());
         let places = instances.iter().copied().map(Endpoint::from);
         let mut fleet = Fleet::default();
         let name = GroupName::new(NAME).unwrap();
@@ -248,7 +248,7 @@ mod tests {
         let applied = fleet(&[a, b], &[Setting::DownAfterMs(3_000), Setting::ParallelSyncs(1)]);
         let present = fleet(&[b, c], &[Setting::DownAfterMs(60_000), Setting::ParallelSyncs(1)]);
         let known_fleet = known(&present, Some(&applied));
-        let taken = known_fleet.wanted(&applied);
+        let taken = known_fleet.desired_state(&applied);
         assert_eq!(
             taken,
             fleet(&[c, b], &[Setting::DownAfterMs(60_000), Setting::ParallelSyncs(1)])
@@ -256,22 +256,26 @@ mod tests {
         assert!(!known_fleet.has_edits(&applied));
 
         let edited = fleet(&[a, b], &[Setting::DownAfterMs(3_000), Setting::ParallelSyncs(2)]);
-        let taken = known_fleet.wanted(&edited);
+        let taken = known_fleet.desired_state(&edited);
         assert_eq!(
             taken,
             fleet(&[c, b], &[Setting::DownAfterMs(60_000), Setting::ParallelSyncs(2)])
         );
         assert!(known_fleet.has_edits(&edited));
-        assert_eq!(known_fleet.wanted(&taken), taken, "a second time changes nothing");
+        assert_eq!(
+            known_fleet.desired_state(&taken),
+            taken,
+            "a second time changes nothing"
+        );
     }
 
     #[test]
     fn without_an_apply_the_file_gets_all_that_is_there() {
         let file = fleet(&[ADDRESSES[0]], &[Setting::DownAfterMs(3_000)]);
         let present = fleet(&[ADDRESSES[0]], &[Setting::DownAfterMs(5_000)]);
-        assert_eq!(known(&present, None).wanted(&file), present);
-        assert_eq!(known(&Fleet::default(), None).wanted(&file), Fleet::default());
-        assert_eq!(known(&present, None).wanted(&Fleet::default()), present);
+        assert_eq!(known(&present, None).desired_state(&file), present);
+        assert_eq!(known(&Fleet::default(), None).desired_state(&file), Fleet::default());
+        assert_eq!(known(&present, None).desired_state(&Fleet::default()), present);
     }
 
     #[test]
@@ -281,15 +285,15 @@ mod tests {
         let mut edited = Fleet::default();
         let name = GroupName::new("new").unwrap();
         edited.groups.insert(name, FleetGroup::default());
-        assert_eq!(known.wanted(&edited), edited);
+        assert_eq!(known.desired_state(&edited), edited);
     }
 
     #[test]
     fn a_value_that_a_group_has_anyway_is_not_written() {
         let mut file = fleet(&[ADDRESSES[0]], &[]);
-        file.defaults = OwnSettings::from(vec![Setting::DownAfterMs(5_000)]);
+        file.defaults = SettingOverrides::from(vec![Setting::DownAfterMs(5_000)]);
         let mut present = fleet(&[ADDRESSES[0]], &[Setting::DownAfterMs(5_000)]);
         present.defaults = file.defaults.clone();
-        assert_eq!(known(&present, None).wanted(&file), file);
+        assert_eq!(known(&present, None).desired_state(&file), file);
     }
 }

@@ -5,14 +5,14 @@ use cfgserver_model::Address;
 use cfgserver_model::text::count;
 use cfgserver_state::State;
 
-use super::plan::Draft;
+use super::plan::FleetPlanDraft;
 
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 const PRIORITY: &str = "replica-priority";
 
 /// Adds warnings for joining instances that could not serve as primaries. `after` is the state with
 /// the whole change applied.
-pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
+pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let (mut refusing, mut never) = (Vec::new(), Vec::new());
     for (name, new) in &draft.change.members {
         let Some(group) = after.group_named(name.as_str()) else {
@@ -20,9 +20,9 @@ pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
         };
         let stay = group.members.keys().filter(|address| !new.leaving.contains(address));
         let replicas = (stay.count() + new.joining.len()).saturating_sub(1) as u64;
-        let wanted = after.wanted_redis(group);
+        let wanted = after.desired_redis_settings(group);
         for address in new.joining.keys() {
-            let Some(Ok(found)) = draft.around.newcomers.get(address) else {
+            let Some(Ok(found)) = draft.input.joining_instances.get(address) else {
                 continue;
             };
             if found.min_replicas > replicas && !wanted.contains_key(MIN_REPLICAS) {

@@ -3,12 +3,12 @@
 use cfgserver_model::pools::PoolName;
 use cfgserver_state::ObjectKind;
 
-use super::plan::Draft;
+use super::plan::FleetPlanDraft;
 use super::{ALLOW_REVERT, RefusalCode};
 
 /// Refuses a file that was applied before and has since been superseded, so that it cannot revert
 /// the fleet.
-pub(super) fn check_age(draft: &mut Draft<'_>) {
+pub(super) fn check_age(draft: &mut FleetPlanDraft<'_>) {
     let (request, last) = (draft.request, draft.state.header().fleet.as_deref());
     let digests = last.map_or(&[][..], |last| last.digests.as_slice());
     let digest = request.fleet.digest();
@@ -26,7 +26,7 @@ pub(super) fn check_age(draft: &mut Draft<'_>) {
 
 /// Implements `--revision`: refuses the plan if anything that it touches has changed since that
 /// revision.
-pub(super) fn check_revision(draft: &mut Draft<'_>) {
+pub(super) fn check_revision(draft: &mut FleetPlanDraft<'_>) {
     let Some(revision) = draft.request.revision else {
         return;
     };
@@ -75,7 +75,7 @@ pub(super) fn check_revision(draft: &mut Draft<'_>) {
 
 /// Returns the inherited settings (the defaults, and those of pools) that a plan changes. Only the
 /// history records when they last changed.
-fn passed_on(draft: &Draft<'_>) -> Vec<(ObjectKind, String)> {
+fn passed_on(draft: &FleetPlanDraft<'_>) -> Vec<(ObjectKind, String)> {
     let (state, change) = (draft.state, &draft.change);
     let is_there = |name: &&PoolName| !change.pools.contains_key(*name) && state.pool(name.as_str()).is_some();
     let pools = change.pool_settings.keys().filter(is_there);

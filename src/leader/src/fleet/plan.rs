@@ -5,20 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::net::IpAddr;
 
-use cfgserver_failover::detection::AskError;
+use cfgserver_failover::detection::QueryError;
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
-use cfgserver_model::{Address, Author, Group, GroupName, InstanceInfo, Mode, RedisClusterName, Revision, ValueChange};
-use cfgserver_state::proxies::ClientLists;
+use cfgserver_model::{
+    Address, Author, Group, GroupMode, GroupName, InstanceInfo, RedisClusterName, Revision, ValueChange,
+};
+use cfgserver_state::proxies::AllowlistSupport;
 use cfgserver_state::{AppliedFile, FleetChange, ObjectKind, State};
 use serde::{Deserialize, Serialize};
 
-use super::redis_clusters::{self, SeenSeeds};
+use super::redis_clusters::{self, SeedDiscovery};
 use super::settings::{FileSettings, plan_pools};
 use super::{
-    FleetRequest, GroupSample, InstanceFacts, JoinedInstance, RefusalCode, SeenSentinels, WantedSplit, cancelled,
-    effects, groups, outdated, pools, prune, regions, sentinels, splits, wanted_splits,
+    DesiredSplit, FleetRequest, GroupSample, InstancePlanInfo, JoinedInstance, ObservedSentinels, RefusalCode,
+    cancelled, desired_splits, effects, groups, outdated, pools, prune, regions, sentinels, splits,
 };
-use crate::planned_work::{GroupData, Newcomers};
+use crate::planned_work::{JoinRequirements, JoiningInstances};
 
 /// Maximum size of one `apply` in the Raft log. Ten thousand groups in a thousand pools take about
 /// a quarter of it. Nodes must receive the entry within the election timeout.
@@ -29,36 +31,36 @@ const ENTRY_BYTES_MAX: usize = 8 << 20;
 const AUTHORS_MAX: usize = 100;
 
 /// The observations that a fleet plan needs besides the replicated state.
-pub struct Surroundings<'a> {
+pub struct FleetPlanInput<'a> {
     /// INFO of each instance of a new group, or the error.
-    pub seen: &'a BTreeMap<Address, Result<InstanceInfo, AskError>>,
+    pub new_instances: &'a BTreeMap<Address, Result<InstanceInfo, QueryError>>,
     /// How many keys a group has, if this node knows.
     pub keys: &'a dyn Fn(&Group) -> Option<u64>,
     /// Query results for the instances that are to join groups, and for those of new groups.
-    pub newcomers: &'a Newcomers,
+    pub joining_instances: &'a JoiningInstances,
     /// The data and access configuration that a group's joining instances must take on.
-    pub data: &'a dyn Fn(&Group) -> GroupData,
+    pub data: &'a dyn Fn(&Group) -> JoinRequirements,
     /// Key samples of the groups that are to be split.
     pub samples: &'a BTreeMap<GroupName, Result<GroupSample, String>>,
     /// The proxies without an agent that may use a pool.
-    pub old_proxies: &'a dyn Fn(&PoolName) -> Vec<String>,
+    pub agentless_proxies: &'a dyn Fn(&PoolName) -> Vec<String>,
     /// The proxies of a pool that remap keys on their own, by ejecting failed servers.
     pub ejecting_proxies: &'a dyn Fn(&PoolName) -> Vec<String>,
     /// The proxies whose ring for a pool is newer than the restored backup, and differs from the
     /// file's.
-    pub outrunning_proxies: &'a dyn Fn(&Pool, &PoolConfig) -> Vec<String>,
+    pub proxies_with_newer_ring: &'a dyn Fn(&Pool, &PoolConfig) -> Vec<String>,
     /// Whether and how the proxies of a pool can enforce its client allowlist.
-    pub client_lists: &'a dyn Fn(&PoolName) -> ClientLists,
+    pub client_lists: &'a dyn Fn(&PoolName) -> AllowlistSupport,
     /// The Sentinels found among the clients of each queried instance.
-    pub sentinels: &'a BTreeMap<Address, SeenSentinels>,
+    pub sentinels: &'a BTreeMap<Address, ObservedSentinels>,
     /// The seeds of Redis Clusters that are new or have changed.
-    pub seeds: &'a BTreeMap<RedisClusterName, SeenSeeds>,
+    pub seeds: &'a BTreeMap<RedisClusterName, SeedDiscovery>,
     /// Query results for the instances of pools that are to be joined.
     pub joined: &'a BTreeMap<Address, Result<JoinedInstance, String>>,
     /// Addresses of the live keepers.
     pub keepers: &'a [Address],
     /// Returns the observations of an instance of an existing group.
-    pub instance: &'a dyn Fn(&Group, Address) -> InstanceFacts,
+    pub instance: &'a dyn Fn(&Group, Address) -> InstancePlanInfo,
 }
 
 /// The plan of an `apply`, for both display and JSON output.
@@ -90,13 +92,13 @@ pub struct FleetPlan {
     /// Blockers. If there are any, nothing is applied.
     pub refused: Vec<FleetRefusal>,
     /// Values that were changed since the last `apply`, and are left alone.
-    pub kept: Vec<Kept>,
+    pub kept: Vec<KeptDrift>,
     /// Instances of cancelled splits that still hold data. Restarting these splits requires naming
     /// them with `--discard-data`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub holding: Vec<Address>,
     /// Instance changes from an earlier `apply` that are still in progress.
-    pub unfinished: Vec<Unfinished>,
+    pub unfinished: Vec<PendingInstanceChange>,
     /// Pools and groups that were applied before but are no longer in the file. They stay unless
     /// `--prune` is given.
     pub unlisted: Vec<String>,
@@ -127,7 +129,7 @@ pub enum FleetPlanLine {
         replicas: Vec<Address>,
         /// Whether the nodes manage it.
         #[serde(default)]
-        mode: Mode,
+        mode: GroupMode,
     },
     /// Instances join and leave a group; its data moves with them.
     ChangeInstances {
@@ -178,7 +180,7 @@ pub enum FleetPlanLine {
         shards: usize,
         nodes: usize,
         spares: usize,
-        mode: Mode,
+        mode: GroupMode,
     },
     ChangeRedisCluster {
         name: RedisClusterName,
@@ -237,7 +239,7 @@ pub struct FleetRefusal {
 /// A value that was changed outside the file since the last `apply`, and that the plan leaves
 /// alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Kept {
+pub struct KeptDrift {
     /// Name of the pool or group.
     pub of: String,
     /// The change since the last `apply`.
@@ -250,7 +252,7 @@ pub struct Kept {
 
 /// An instance that has not yet reached the state requested by the last `apply`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unfinished {
+pub struct PendingInstanceChange {
     pub group: GroupName,
     pub instance: Address,
     /// Whether the instance is leaving the group, as opposed to joining it.
@@ -266,17 +268,17 @@ impl FleetRefusal {
 }
 
 /// A fleet plan under construction, and the state change that implements it.
-pub(super) struct Draft<'a> {
+pub(super) struct FleetPlanDraft<'a> {
     pub(super) state: &'a State,
     pub(super) request: &'a FleetRequest,
-    pub(super) around: &'a Surroundings<'a>,
+    pub(super) input: &'a FleetPlanInput<'a>,
     pub(super) plan: FleetPlan,
     pub(super) change: FleetChange,
     /// Servers that get groups of their own.
-    pub(super) splits: BTreeMap<GroupName, WantedSplit>,
+    pub(super) splits: BTreeMap<GroupName, DesiredSplit>,
 }
 
-impl Draft<'_> {
+impl FleetPlanDraft<'_> {
     pub(super) fn refuse(&mut self, code: RefusalCode, place: &[&dyn Display], lines: Vec<String>) {
         self.plan.refused.push(FleetRefusal {
             code,
@@ -312,7 +314,7 @@ impl Draft<'_> {
             let why = why.filter(|why| !why.is_empty()).map(|why| format!("{why:?}"));
             by.into_iter().chain([when]).chain(why).collect::<Vec<_>>().join(", ")
         });
-        self.plan.kept.push(Kept {
+        self.plan.kept.push(KeptDrift {
             of: group.to_string(),
             value,
             author: author.unwrap_or_default(),
@@ -327,12 +329,12 @@ impl Draft<'_> {
 
 /// Compares the file with the state, and returns the plan and the change. Apply the change only if
 /// the plan has no blockers.
-pub fn plan(state: &State, request: &FleetRequest, around: &Surroundings<'_>) -> (FleetPlan, FleetChange) {
+pub fn plan(state: &State, request: &FleetRequest, around: &FleetPlanInput<'_>) -> (FleetPlan, FleetChange) {
     let cluster = state.header().cluster.as_ref();
-    let mut draft = Draft {
+    let mut draft = FleetPlanDraft {
         state,
         request,
-        around,
+        input: around,
         plan: FleetPlan {
             cluster: cluster.map(ToString::to_string).unwrap_or_default(),
             revision: state.revision(),
@@ -340,7 +342,7 @@ pub fn plan(state: &State, request: &FleetRequest, around: &Surroundings<'_>) ->
             ..FleetPlan::default()
         },
         change: FleetChange::default(),
-        splits: wanted_splits(state, request),
+        splits: desired_splits(state, request),
     };
     if is_for_another_cluster(&mut draft) {
         return (draft.plan, FleetChange::default());
@@ -374,7 +376,7 @@ pub fn plan(state: &State, request: &FleetRequest, around: &Surroundings<'_>) ->
     (draft.plan, draft.change)
 }
 
-fn is_for_another_cluster(draft: &mut Draft<'_>) -> bool {
+fn is_for_another_cluster(draft: &mut FleetPlanDraft<'_>) -> bool {
     let Some(wanted) = &draft.request.fleet.cluster else {
         return false;
     };
@@ -392,7 +394,7 @@ fn short(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
 
-fn check_names(draft: &mut Draft<'_>) {
+fn check_names(draft: &mut FleetPlanDraft<'_>) {
     let (state, fleet) = (draft.state, &draft.request.fleet);
     for name in draft.request.names() {
         let has_pool = fleet.pools.keys().any(|pool| pool.as_str() == name);
@@ -426,7 +428,7 @@ fn check_names(draft: &mut Draft<'_>) {
 
 /// Plans the zones, the regions and the record of applied files. A partial apply changes none of
 /// these.
-fn plan_file(draft: &mut Draft<'_>) {
+fn plan_file(draft: &mut FleetPlanDraft<'_>) {
     let last = draft.state.header().fleet.as_deref().cloned();
     if draft.request.is_partial() {
         // Only what it has begun: an operator may cancel that.

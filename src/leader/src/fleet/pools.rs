@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::pools::{self, Pool, PoolConfig, PoolName, PoolServer, ServerName};
-use cfgserver_model::ring::{self, Share};
+use cfgserver_model::ring::{self, KeyFraction};
 use cfgserver_model::text::closest;
 use cfgserver_model::{GroupName, ValueChange};
 use cfgserver_state::PoolChange;
 
-use super::plan::{Draft, FleetPlanLine};
+use super::plan::{FleetPlanDraft, FleetPlanLine};
 use super::{RefusalCode, splits};
 
-pub(super) fn plan(draft: &mut Draft<'_>) {
+pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
     let request = draft.request;
     for (name, wanted) in request.fleet.pools.iter().filter(|(name, _)| request.covers_pool(name)) {
         if !is_possible(draft, name, wanted) {
@@ -34,12 +34,12 @@ pub(super) fn plan(draft: &mut Draft<'_>) {
     }
 }
 
-fn put(draft: &mut Draft<'_>, name: &PoolName, on: u64, config: PoolConfig) {
+fn put(draft: &mut FleetPlanDraft<'_>, name: &PoolName, on: u64, config: PoolConfig) {
     let config = Some(Arc::new(config));
     draft.change.pools.insert(name.clone(), PoolChange { on, config });
 }
 
-fn is_possible(draft: &mut Draft<'_>, name: &PoolName, wanted: &PoolConfig) -> bool {
+fn is_possible(draft: &mut FleetPlanDraft<'_>, name: &PoolName, wanted: &PoolConfig) -> bool {
     if let Err(fault) = wanted.check() {
         let line = format!("pool {name}: {fault}");
         match fault.server() {
@@ -70,12 +70,12 @@ fn is_possible(draft: &mut Draft<'_>, name: &PoolName, wanted: &PoolConfig) -> b
     missing.is_empty()
 }
 
-fn existing(draft: &mut Draft<'_>, pool: &Arc<Pool>, wanted: &PoolConfig) {
+fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfig) {
     // Only apply changes pools, so nothing can have changed since the last one.
     let (present, mut config) = (&pool.config, wanted.clone());
     // Until a server has its own group, it has the one that has its keys.
     splits::before_splits(draft, &mut config);
-    let outrunning = (draft.around.outrunning_proxies)(pool, wanted);
+    let outrunning = (draft.input.proxies_with_newer_ring)(pool, wanted);
     let parts_with_more = splits::add_servers(draft, pool, wanted);
     if config == **present && outrunning.is_empty() && !parts_with_more {
         return;
@@ -85,7 +85,7 @@ fn existing(draft: &mut Draft<'_>, pool: &Arc<Pool>, wanted: &PoolConfig) {
         return refuse_older(draft, pool, &outrunning);
     }
     // Shown with the groups that they are to have.
-    let mut values = pools::differences(&pool.wanted(), wanted);
+    let mut values = pools::differences(&pool.desired_config(), wanted);
     if values.is_empty() && !outrunning.is_empty() {
         values.push(ValueChange::new(
             "ring",
@@ -94,14 +94,14 @@ fn existing(draft: &mut Draft<'_>, pool: &Arc<Pool>, wanted: &PoolConfig) {
         ));
     }
     let (old, new) = (present.ring(), config.ring());
-    let share = ring::moved(old, new, |one, other| {
+    let share = ring::moved_fraction(old, new, |one, other| {
         present.servers[one].group == config.servers[other].group
     });
     let tags_differ = present.rules.hash_tag != config.rules.hash_tag;
-    if (tags_differ || !share.is_none()) && !allowed {
+    if (tags_differ || !share.is_zero()) && !allowed {
         return refuse_moves(draft, pool, &config, share);
     }
-    let keys = match (share.is_none(), tags_differ) {
+    let keys = match (share.is_zero(), tags_differ) {
         (true, false) => String::new(),
         (_, true) => format!("{share}, and those with a hash tag"),
         _ => share.to_string(),
@@ -116,7 +116,7 @@ fn existing(draft: &mut Draft<'_>, pool: &Arc<Pool>, wanted: &PoolConfig) {
 
 /// Refuses a pool whose proxies run a newer ring than the restored backup. Only the file can
 /// confirm which ring is right.
-fn refuse_older(draft: &mut Draft<'_>, pool: &Pool, proxies: &[String]) {
+fn refuse_older(draft: &mut FleetPlanDraft<'_>, pool: &Pool, proxies: &[String]) {
     let (name, first) = (&pool.name, proxies.first().map_or("", String::as_str));
     let (more, verb) = match proxies.len() {
         1 => (String::new(), "runs"),
@@ -136,7 +136,7 @@ fn by_name(config: &PoolConfig) -> BTreeMap<&ServerName, &PoolServer> {
 }
 
 /// The part of a pool change that remaps keys, phrased for the error message.
-struct Cause {
+struct KeyMoveCause {
     /// The subject of the sentence, and its verb.
     subject: String,
     verb: &'static str,
@@ -146,7 +146,7 @@ struct Cause {
     advice: &'static str,
 }
 
-impl Cause {
+impl KeyMoveCause {
     fn singular(subject: &str, server: Option<&ServerName>, advice: &'static str) -> Self {
         Self {
             subject: subject.to_owned(),
@@ -167,7 +167,7 @@ impl Cause {
     }
 }
 
-fn cause(before: &PoolConfig, after: &PoolConfig) -> Cause {
+fn cause(before: &PoolConfig, after: &PoolConfig) -> KeyMoveCause {
     const LARGER: &str = "To get more memory, give the same servers larger instances: no key moves.";
     const MOVE: &str = "To move the data of a server, change the instances of its group: no key moves.";
     let (old, new) = (by_name(before), by_name(after));
@@ -194,52 +194,56 @@ fn cause(before: &PoolConfig, after: &PoolConfig) -> Cause {
     };
     if let Some(rule) = rules {
         const AGREE: &str = "Proxies and clients have to agree on the ring: leave it as it is.";
-        return Cause::singular(rule, None, AGREE);
+        return KeyMoveCause::singular(rule, None, AGREE);
     }
     if let ([name, ..], [_, ..]) = (added.as_slice(), removed.as_slice()) {
         const KEEP: &str = "The name of a server places its keys: keep it when the instances change.";
-        return Cause::singular("another name for a server", Some(name), KEEP);
+        return KeyMoveCause::singular("another name for a server", Some(name), KEEP);
     }
     let removal = || {
         const REPLACE: &str = "To replace its instances, change them in its group: no key moves.";
-        let servers = Cause::of_servers(&removed, "server {}", "{} servers", REPLACE)?.subject;
-        Some(Cause::singular(&format!("the removal of {servers}"), None, REPLACE))
+        let servers = KeyMoveCause::of_servers(&removed, "server {}", "{} servers", REPLACE)?.subject;
+        Some(KeyMoveCause::singular(
+            &format!("the removal of {servers}"),
+            None,
+            REPLACE,
+        ))
     };
-    Cause::of_servers(
+    KeyMoveCause::of_servers(
         &regrouped,
         "another group for server {}",
         "other groups for {} servers",
         MOVE,
     )
-    .or_else(|| Cause::of_servers(&added, "a new server", "{} new servers", LARGER))
+    .or_else(|| KeyMoveCause::of_servers(&added, "a new server", "{} new servers", LARGER))
     .or_else(removal)
     .or_else(|| {
-        Cause::of_servers(
+        KeyMoveCause::of_servers(
             &weighed,
             "another weight of server {}",
             "other weights of {} servers",
             LARGER,
         )
     })
-    .unwrap_or_else(|| Cause::singular("this change", None, LARGER))
+    .unwrap_or_else(|| KeyMoveCause::singular("this change", None, LARGER))
 }
 
-fn refuse_moves(draft: &mut Draft<'_>, pool: &Pool, config: &PoolConfig, share: Share) {
-    let Cause {
+fn refuse_moves(draft: &mut FleetPlanDraft<'_>, pool: &Pool, config: &PoolConfig, share: KeyFraction) {
+    let KeyMoveCause {
         subject,
         verb,
         server,
         advice,
     } = cause(&pool.config, config);
     let name = &pool.name;
-    let share_text = match share.is_none() {
+    let share_text = match share.is_zero() {
         true => "the keys that have one".to_owned(),
         false => format!("{share} of its keys"),
     };
     let mut lines = vec![format!(
         "{subject} in pool {name} {verb} {share_text} to a server that does not have them."
     )];
-    if let Some(keys) = keys_of(draft, &pool.config).filter(|_| !share.is_none()) {
+    if let Some(keys) = keys_of(draft, &pool.config).filter(|_| !share.is_zero()) {
         lines.push(format!(
             "About {} keys would be missing for clients. While proxies restart, some use the old ring and some the new one.",
             out_of(u128::from(keys) * u128::from(share.millionths) / 1_000_000, keys)
@@ -257,9 +261,9 @@ fn refuse_moves(draft: &mut Draft<'_>, pool: &Pool, config: &PoolConfig, share: 
 }
 
 /// Returns the total number of keys in a pool, if it is known for all of its groups.
-fn keys_of(draft: &Draft<'_>, config: &PoolConfig) -> Option<u64> {
+fn keys_of(draft: &FleetPlanDraft<'_>, config: &PoolConfig) -> Option<u64> {
     let groups: BTreeSet<&GroupName> = config.servers.iter().map(|server| &server.group).collect();
-    let keys = |group: &GroupName| (draft.around.keys)(draft.state.group_named(group.as_str())?);
+    let keys = |group: &GroupName| (draft.input.keys)(draft.state.group_named(group.as_str())?);
     groups
         .into_iter()
         .map(keys)

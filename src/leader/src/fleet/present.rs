@@ -1,18 +1,18 @@
 //! Exports the live fleet in the form of a fleet file.
 
-use cfgserver_model::{Address, Endpoint, Group, OwnSettings, Setting, settings};
-use cfgserver_state::{Source, State};
+use cfgserver_model::{Address, Endpoint, Group, Setting, SettingOverrides, settings};
+use cfgserver_state::{SettingSource, State};
 
 use super::{Fleet, FleetGroup, may_be_in_file};
 
 /// Returns the live fleet in the form of a fleet file. Passwords are left out.
-pub fn present(state: &State) -> Fleet {
+pub fn current_fleet(state: &State) -> Fleet {
     let pools = state
         .pools()
         .map(|pool| (pool.name.clone(), pool.config.as_ref().clone()));
     let groups = state.groups().map(|group| (group.name.clone(), group_of(state, group)));
     let clusters = state.redis_clusters().map(|cluster| {
-        let mut config = cluster.present_config();
+        let mut config = cluster.current_config();
         config.settings = without_secrets(config.settings.into()).settings;
         (cluster.name.clone(), config)
     });
@@ -28,7 +28,7 @@ pub fn present(state: &State) -> Fleet {
         defaults: without_secrets(state.defaults().cloned().unwrap_or_default()),
         pools: pools.collect(),
         pool_settings: passed_on
-            .map(|pool| (pool.name.clone(), without_secrets(OwnSettings::clone(&pool.own))))
+            .map(|pool| (pool.name.clone(), without_secrets(SettingOverrides::clone(&pool.own))))
             .collect(),
         groups: groups.collect(),
         redis_clusters: clusters.collect(),
@@ -51,9 +51,9 @@ fn group_of(state: &State, group: &Group) -> FleetGroup {
     };
     let mut instances: Vec<Address> = group.members.keys().copied().collect();
     instances.sort_by_key(place);
-    let config = settings::accepted(&group.config);
+    let config = settings::clamp_to_minimums(&group.config);
     let is_own = |setting: &Setting| group.own.has(settings::row(setting).name);
-    let has_quorum = state.passed_on(group, &settings::QUORUM) != Source::BuiltIn;
+    let has_quorum = state.inherited_source(group, &settings::QUORUM) != SettingSource::BuiltIn;
     let mut settings = match group.own.names {
         // It inherits nothing, but the file has to say so only where that makes a difference.
         None => {
@@ -66,13 +66,13 @@ fn group_of(state: &State, group: &Group) -> FleetGroup {
     };
     if !settings
         .iter()
-        .any(|setting| settings::is_of(&settings::QUORUM, setting))
+        .any(|setting| settings::belongs_to_row(&settings::QUORUM, setting))
         && !has_quorum
     {
         // A new group would get a majority.
         settings.insert(0, Setting::Quorum(config.quorum));
     }
-    let own = without_secrets(OwnSettings {
+    let own = without_secrets(SettingOverrides {
         settings,
         redis: group.own.redis.clone(),
     });
@@ -90,7 +90,7 @@ fn group_of(state: &State, group: &Group) -> FleetGroup {
     FleetGroup::new(instances.into_iter().map(as_written), own)
 }
 
-pub(super) fn without_secrets(mut own: OwnSettings) -> OwnSettings {
+pub(super) fn without_secrets(mut own: SettingOverrides) -> SettingOverrides {
     own.settings.retain(|setting| {
         let row = settings::row(setting);
         !row.is_secret && may_be_in_file(row)

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use cfgserver_model::{Group, GroupName, text};
 use cfgserver_state::PoolChange;
 
-use super::plan::{Draft, FleetPlanLine};
+use super::plan::{FleetPlanDraft, FleetPlanLine};
 use super::{RefusalCode, joined, redis_clusters};
 
-pub(super) fn plan(draft: &mut Draft<'_>) {
+pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
     let (state, request) = (draft.state, draft.request);
     if request.is_partial() {
         if request.prune.is_some() {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use cfgserver_model::settings::QUORUM;
 use cfgserver_model::{Group, Setting};
-use cfgserver_state::{OwnChange, Source, State};
+use cfgserver_state::{OwnSettingsChange, SettingSource, State};
 
-use super::plan::Draft;
+use super::plan::FleetPlanDraft;
 
 pub(super) fn majority(state: &State) -> u32 {
     state.electorate().count() as u32 / 2 + 1
@@ -16,19 +16,19 @@ pub(super) fn majority(state: &State) -> u32 {
 /// Resets to the majority quorum the groups whose quorum was removed from the file; they would
 /// otherwise keep the old value. Returns whether there are any. `after` is the state with the rest
 /// of the plan applied.
-pub(super) fn give_back(draft: &mut Draft<'_>, after: &State) -> bool {
+pub(super) fn restore_majority(draft: &mut FleetPlanDraft<'_>, after: &State) -> bool {
     let (state, quorum) = (draft.state, majority(after));
     let has_lost = |group: &&Arc<Group>| {
-        let had = |before: &Arc<Group>| state.source(before, &QUORUM) != Source::BuiltIn;
+        let had = |before: &Arc<Group>| state.source(before, &QUORUM) != SettingSource::BuiltIn;
         group.config.quorum != quorum
-            && after.source(group, &QUORUM) == Source::BuiltIn
+            && after.source(group, &QUORUM) == SettingSource::BuiltIn
             && state.group(group.id).is_some_and(had)
     };
     let mut is_any = false;
     for group in after.groups().filter(has_lost) {
         let on = state.group(group.id).map_or(0, |before| before.own.changed);
         let change = draft.change.settings.entry(group.name.clone());
-        let change = change.or_insert_with(|| OwnChange {
+        let change = change.or_insert_with(|| OwnSettingsChange {
             on,
             settings: Vec::new(),
             redis: None,

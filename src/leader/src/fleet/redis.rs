@@ -3,15 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::redis_settings::{self, DECISIVE, Effect, RedisSetting, Stop, begun, info_of_new_group, stops};
-use cfgserver_model::text::{are, count, count_that};
-use cfgserver_model::{Address, Group, GroupName, OwnSettings, ValueChange};
-use cfgserver_state::{NewRollout, Source, State};
+use cfgserver_model::redis_settings::{
+    self, DISRUPTIVE_SETTINGS, RedisSetting, SettingDisruption, SettingSideEffect, disruptions, info_of_new_group,
+    new_disruptions,
+};
+use cfgserver_model::text::{count, count_are, count_with_verb};
+use cfgserver_model::{Address, Group, GroupName, SettingOverrides, ValueChange};
+use cfgserver_state::{RolloutOptions, SettingSource, State};
 
 use super::RefusalCode;
-use super::effects::few;
-use super::plan::{Draft, FleetPlanLine};
-use crate::rollout::{self, Difference, Permit, SeenSettings, WantedSettings, instances, is_meant, of_group};
+use super::effects::abbreviate_names;
+use super::plan::{FleetPlanDraft, FleetPlanLine};
+use crate::rollout::{
+    self, DesiredSettings, ObservedSettings, RolloutPermit, SettingMismatch, instances, is_selected, permit_for_group,
+};
 
 /// Memory usage, in percent of `maxmemory`, at which an instance will soon evict keys or refuse
 /// writes.
@@ -19,21 +24,21 @@ const FULL_PERCENT: u64 = 95;
 
 /// The observations of one instance that a fleet plan uses.
 #[derive(Clone, Debug, Default)]
-pub struct InstanceFacts {
-    pub settings: Option<SeenSettings>,
+pub struct InstancePlanInfo {
+    pub settings: Option<ObservedSettings>,
     /// Used memory and memory limit, in bytes. A limit of 0 means unlimited.
     pub memory: Option<(u64, u64)>,
     /// The text of the instance's last INFO.
     pub info: Option<Arc<[u8]>>,
     /// A foreign Sentinel that monitors the instance's group.
-    pub foreign: Option<Address>,
+    pub foreign_sentinel: Option<Address>,
     /// Whether the instance must be upgraded before it can load its primary's data.
     pub needs_upgrade: bool,
 }
 
-impl InstanceFacts {
+impl InstancePlanInfo {
     /// Returns the instance's restrictions under its current settings, and under `values`.
-    fn stops(&self, seen: &SeenSettings, values: &WantedSettings) -> [BTreeSet<Stop>; 2] {
+    fn stops(&self, seen: &ObservedSettings, values: &DesiredSettings) -> [BTreeSet<SettingDisruption>; 2] {
         let info = self.info.as_deref().unwrap_or_default();
         let present = |name: &str| seen.value(redis_settings::find(name)?.name).map(str::to_owned);
         let wanted = |name: &str| {
@@ -42,18 +47,18 @@ impl InstanceFacts {
         };
         match info {
             [] => Default::default(),
-            info => [stops(&present, info), stops(&wanted, info)],
+            info => [disruptions(&present, info), disruptions(&wanted, info)],
         }
     }
 }
 
 /// Returns the Redis settings to query before planning: those in the file, and those that are
 /// already desired.
-pub fn settings_to_ask(state: &State, request: &super::FleetRequest) -> WantedSettings {
+pub fn settings_to_query(state: &State, request: &super::FleetRequest) -> DesiredSettings {
     let fleet = &request.fleet;
     let passed_on = std::iter::once(&fleet.defaults).chain(fleet.pool_settings.values());
     let own = fleet.groups.values().map(|group| &group.own);
-    let mut asked: WantedSettings = passed_on.chain(own).flat_map(|own| own.redis.clone()).collect();
+    let mut asked: DesiredSettings = passed_on.chain(own).flat_map(|own| own.redis.clone()).collect();
     let present = state
         .defaults()
         .into_iter()
@@ -61,7 +66,7 @@ pub fn settings_to_ask(state: &State, request: &super::FleetRequest) -> WantedSe
     asked.extend(present.flat_map(|own| own.redis.clone()));
     asked.extend(state.groups().flat_map(|group| group.own.redis.clone()));
     // The one decides what the other does.
-    let decisive = || DECISIVE.iter().filter_map(|name| redis_settings::find(name));
+    let decisive = || DISRUPTIVE_SETTINGS.iter().filter_map(|name| redis_settings::find(name));
     if decisive().any(|setting| asked.contains_key(setting.name)) {
         for setting in decisive() {
             asked.entry(setting.name.to_owned()).or_default();
@@ -71,7 +76,7 @@ pub fn settings_to_ask(state: &State, request: &super::FleetRequest) -> WantedSe
 }
 
 /// Refuses Redis setting values that are invalid or not in normal form.
-pub(super) fn check(draft: &mut Draft<'_>) {
+pub(super) fn check(draft: &mut FleetPlanDraft<'_>) {
     let fleet = &draft.request.fleet;
     let named = |of: &str, name: &str| vec![of.to_owned(), name.to_owned()];
     let defaults = std::iter::once((vec!["defaults".to_owned()], &fleet.defaults));
@@ -83,7 +88,7 @@ pub(super) fn check(draft: &mut Draft<'_>) {
         .groups
         .iter()
         .map(|(name, group)| (named("groups", name.as_str()), &group.own));
-    let all: Vec<(Vec<String>, &OwnSettings)> = defaults.chain(pools).chain(groups).collect();
+    let all: Vec<(Vec<String>, &SettingOverrides)> = defaults.chain(pools).chain(groups).collect();
     for (place, own) in all {
         for (name, value) in &own.redis {
             let fault = match redis_settings::check(name, value) {
@@ -100,11 +105,11 @@ pub(super) fn check(draft: &mut Draft<'_>) {
 /// Returns a Redis setting on which a group's pools disagree, and which the group does not set
 /// itself.
 pub(super) fn disagreement<'a>(
-    pools: impl Iterator<Item = Option<&'a OwnSettings>>,
-    own: Option<&WantedSettings>,
+    pools: impl Iterator<Item = Option<&'a SettingOverrides>>,
+    own: Option<&DesiredSettings>,
 ) -> Option<String> {
-    let none = WantedSettings::new();
-    let levels: Vec<&WantedSettings> = pools.map(|pool| pool.map_or(&none, |pool| &pool.redis)).collect();
+    let none = DesiredSettings::new();
+    let levels: Vec<&DesiredSettings> = pools.map(|pool| pool.map_or(&none, |pool| &pool.redis)).collect();
     let mut names = levels.iter().flat_map(|level| level.keys());
     let is_open = |name: &&String| {
         let differs = levels.iter().any(|level| level.get(*name) != levels[0].get(*name));
@@ -115,7 +120,7 @@ pub(super) fn disagreement<'a>(
 
 /// The instances and groups that receive one setting value from one source.
 #[derive(Default)]
-struct Changing {
+struct SettingImpact {
     /// Number of changing instances, by their current value.
     from: BTreeMap<String, u64>,
     groups: BTreeSet<GroupName>,
@@ -123,36 +128,38 @@ struct Changing {
 
 /// The impact of each change, keyed by the source of the value, the setting's name and its new
 /// value.
-type AllChanging = BTreeMap<(Source, &'static str, String), Changing>;
+type SettingImpacts = BTreeMap<(SettingSource, &'static str, String), SettingImpact>;
 
 /// Records the changes to one instance of a group. `wanted` holds the desired values and their
 /// sources.
 fn note_changes(
-    changing: &mut AllChanging,
+    changing: &mut SettingImpacts,
     group: &Group,
-    wanted: &BTreeMap<&str, (&str, Source)>,
-    differences: Vec<Difference>,
+    wanted: &BTreeMap<&str, (&str, SettingSource)>,
+    differences: Vec<SettingMismatch>,
 ) {
     for one in differences {
         let Some((_, source)) = wanted.get(one.setting.name) else {
             continue;
         };
         let row = changing
-            .entry((source.clone(), one.setting.name, one.wanted))
+            .entry((source.clone(), one.setting.name, one.desired))
             .or_default();
-        *row.from.entry(one.setting.kind.shown(&one.present)).or_default() += 1;
+        *row.from
+            .entry(one.setting.kind.display_value(&one.current))
+            .or_default() += 1;
         row.groups.insert(group.name.clone());
     }
 }
 
 /// Returns the changes assumed for an instance whose current settings are unknown.
-fn unseen(before: &WantedSettings, values: &WantedSettings) -> Vec<Difference> {
+fn unseen(before: &DesiredSettings, values: &DesiredSettings) -> Vec<SettingMismatch> {
     let is_new = |(name, value): &(&String, &String)| before.get(*name) != Some(*value);
     let difference = |(name, value): (&String, &String)| {
-        Some(Difference {
+        Some(SettingMismatch {
             setting: redis_settings::find(name)?,
-            wanted: value.clone(),
-            present: before.get(name).map_or("unknown", String::as_str).to_owned(),
+            desired: value.clone(),
+            current: before.get(name).map_or("unknown", String::as_str).to_owned(),
         })
     };
     values.iter().filter(is_new).filter_map(difference).collect()
@@ -160,9 +167,9 @@ fn unseen(before: &WantedSettings, values: &WantedSettings) -> Vec<Difference> {
 
 /// Collects the plan's warnings about instances that a settings change affects.
 #[derive(Default)]
-struct Minded {
+struct RolloutWarnings {
     changing: BTreeSet<GroupName>,
-    stops: BTreeMap<Stop, BTreeSet<GroupName>>,
+    stops: BTreeMap<SettingDisruption, BTreeSet<GroupName>>,
     deleting: u64,
     refusing: u64,
     silent: Vec<Address>,
@@ -172,16 +179,16 @@ struct Minded {
 
 /// Adds the changing instances to the plan, and starts a rollout if there are any. `after` is the
 /// state with the whole change applied.
-pub(super) fn describe(draft: &mut Draft<'_>, after: &State) {
+pub(super) fn describe(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let only: Vec<String> = draft.request.names().map(str::to_owned).collect();
-    let mut changing = AllChanging::new();
-    let mut minded = Minded::default();
+    let mut changing = SettingImpacts::new();
+    let mut minded = RolloutWarnings::default();
     let unsaved = draft.state.rollout().map(|rollout| &rollout.unsaved);
     let (mut has_work, mut is_changed) = (false, false);
     let mut sent = BTreeSet::new();
-    for group in after.groups_by_name().filter(|group| is_meant(after, &only, group)) {
-        let wanted = after.wanted_redis(group);
-        let values: WantedSettings = wanted
+    for group in after.groups_by_name().filter(|group| is_selected(after, &only, group)) {
+        let wanted = after.desired_redis_settings(group);
+        let values: DesiredSettings = wanted
             .iter()
             .map(|(name, (value, _))| ((*name).to_owned(), (*value).to_owned()))
             .collect();
@@ -189,12 +196,12 @@ pub(super) fn describe(draft: &mut Draft<'_>, after: &State) {
             // What its instances do not do now is not known.
             let value = |name: &str| values.get(redis_settings::find(name)?.name).cloned();
             let info = info_of_new_group(group.members.len().saturating_sub(1));
-            minded.note_stops(group, stops(&value, info.as_bytes()));
+            minded.note_stops(group, disruptions(&value, info.as_bytes()));
             has_work |= !values.is_empty();
             is_changed |= !values.is_empty();
             for address in instances(group) {
-                let facts = (draft.around.instance)(group, address);
-                let Some(seen @ SeenSettings::Values(_)) = &facts.settings else {
+                let facts = (draft.input.instance)(group, address);
+                let Some(seen @ ObservedSettings::Values(_)) = &facts.settings else {
                     continue;
                 };
                 let differences = seen.differences(&values);
@@ -203,27 +210,27 @@ pub(super) fn describe(draft: &mut Draft<'_>, after: &State) {
             }
             continue;
         };
-        let before = rollout::wanted(draft.state, before);
+        let before = rollout::desired_settings(draft.state, before);
         is_changed |= values != before;
         for address in instances(group) {
             minded.unsaved += u64::from(unsaved.is_some_and(|unsaved| unsaved.contains(&address)));
             if values.is_empty() {
                 continue;
             }
-            let facts = (draft.around.instance)(group, address);
-            let Some(seen @ SeenSettings::Values(_)) = &facts.settings else {
+            let facts = (draft.input.instance)(group, address);
+            let Some(seen @ ObservedSettings::Values(_)) = &facts.settings else {
                 minded.silent.push(address);
                 note_changes(&mut changing, group, &wanted, unseen(&before, &values));
                 continue;
             };
             let mut differences = seen.differences(&values);
             // What was never wanted counts as set if it looks so.
-            let is_new = |one: &Difference| match before.get(one.setting.name) {
-                Some(before) => *before != one.wanted,
-                None => one.setting.kind.shown(&one.present) != one.setting.kind.shown(&one.wanted),
+            let is_new = |one: &SettingMismatch| match before.get(one.setting.name) {
+                Some(before) => *before != one.desired,
+                None => one.setting.kind.display_value(&one.current) != one.setting.kind.display_value(&one.desired),
             };
             let unsure = seen.unsure(&values, &values.keys().cloned().collect());
-            let unsure: Vec<Difference> = unsure.into_iter().filter(is_new).collect();
+            let unsure: Vec<SettingMismatch> = unsure.into_iter().filter(is_new).collect();
             sent.extend(unsure.iter().map(|one| one.setting.name.to_owned()));
             differences.extend(unsure);
             if differences.is_empty() {
@@ -231,11 +238,13 @@ pub(super) fn describe(draft: &mut Draft<'_>, after: &State) {
             }
             minded.changing.insert(group.name.clone());
             let [stopped, stops] = facts.stops(seen, &values);
-            if !stops.contains(&Stop::Full) {
+            if !stops.contains(&SettingDisruption::Full) {
                 minded.note_memory(&facts, seen, &values, differences.iter().map(|one| one.setting));
             }
-            minded.note_stops(group, begun(&stopped, &stops));
-            if let Permit::Refused(reason) = of_group(group, facts.foreign, draft.state.header().now) {
+            minded.note_stops(group, new_disruptions(&stopped, &stops));
+            if let RolloutPermit::Refused(reason) =
+                permit_for_group(group, facts.foreign_sentinel, draft.state.header().now)
+            {
                 *minded.left_alone.entry(reason).or_default() += 1;
             }
             note_changes(&mut changing, group, &wanted, differences);
@@ -250,14 +259,21 @@ pub(super) fn describe(draft: &mut Draft<'_>, after: &State) {
     // One that is under way does the same, and its first group is not to wait again.
     let open = draft.state.rollout().filter(|rollout| rollout.is_open());
     let goes_on = !is_changed && open.is_some_and(|open| open.wanted.only.is_empty() || open.wanted.only == only);
-    draft.change.rollout = (has_work && !goes_on).then_some(NewRollout {
+    draft.change.rollout = (has_work && !goes_on).then_some(RolloutOptions {
         soak_ms: draft.request.soak_ms,
         only,
         unsure: sent,
     });
 }
 
-fn put(draft: &mut Draft<'_>, after: &State, source: &Source, name: &str, to: &str, row: Changing) {
+fn put(
+    draft: &mut FleetPlanDraft<'_>,
+    after: &State,
+    source: &SettingSource,
+    name: &str,
+    to: &str,
+    row: SettingImpact,
+) {
     let Some(setting) = redis_settings::find(name) else {
         return;
     };
@@ -265,16 +281,16 @@ fn put(draft: &mut Draft<'_>, after: &State, source: &Source, name: &str, to: &s
     let value = ValueChange {
         name: format!("redis.{name}"),
         from: most.map(|(value, _)| value.clone()).unwrap_or_default(),
-        to: setting.kind.shown(to),
+        to: setting.kind.display_value(to),
     };
-    if *source == Source::Own {
+    if *source == SettingSource::Own {
         let groups = row.groups.into_iter().collect();
         return draft.plan.changes.push(FleetPlanLine::ChangeGroups { groups, value });
     }
     let instances: u64 = row.from.values().sum();
     let note = format!(
         "{}{}",
-        count_that(instances, "instance", ["changes", "change"]),
+        count_with_verb(instances, "instance", ["changes", "change"]),
         keepers(after, source, setting, to)
     );
     let of = source.to_string();
@@ -285,18 +301,18 @@ fn put(draft: &mut Draft<'_>, after: &State, source: &Source, name: &str, to: &s
 }
 
 /// Describes the instances that get a different value from another level.
-fn keepers(after: &State, of: &Source, setting: &RedisSetting, to: &str) -> String {
+fn keepers(after: &State, of: &SettingSource, setting: &RedisSetting, to: &str) -> String {
     let is_in = |group: &Group| match of {
-        Source::Pool(pool) => after.pools_of(&group.name).contains(pool),
+        SettingSource::Pool(pool) => after.pools_of(&group.name).contains(pool),
         _ => true,
     };
     let (mut values, mut names, mut number) = (BTreeSet::new(), BTreeSet::new(), 0);
     for group in after.groups_by_name().filter(|group| is_in(group)) {
-        match after.wanted_redis(group).get(setting.name) {
+        match after.desired_redis_settings(group).get(setting.name) {
             Some((value, source)) if source != of && *value != to => {
-                values.insert(setting.kind.shown(value));
+                values.insert(setting.kind.display_value(value));
                 names.insert(match source {
-                    Source::Own => group.name.to_string(),
+                    SettingSource::Own => group.name.to_string(),
                     other => other.to_string(),
                 });
                 number += instances(group).len();
@@ -312,11 +328,14 @@ fn keepers(after: &State, of: &Source, setting: &RedisSetting, to: &str) -> Stri
         _ => "their own values".to_owned(),
     };
     let verb = if number == 1 { "keeps" } else { "keep" };
-    format!("; {number} {verb} {value} (set in {})", few(names.into_iter()))
+    format!(
+        "; {number} {verb} {value} (set in {})",
+        abbreviate_names(names.into_iter())
+    )
 }
 
-impl Minded {
-    fn note_stops(&mut self, group: &Group, stops: BTreeSet<Stop>) {
+impl RolloutWarnings {
+    fn note_stops(&mut self, group: &Group, stops: BTreeSet<SettingDisruption>) {
         for stop in stops {
             self.stops.entry(stop).or_default().insert(group.name.clone());
         }
@@ -325,13 +344,13 @@ impl Minded {
     /// Counts an instance that would evict keys or refuse writes because of the change.
     fn note_memory(
         &mut self,
-        facts: &InstanceFacts,
-        seen: &SeenSettings,
-        wanted: &WantedSettings,
+        facts: &InstancePlanInfo,
+        seen: &ObservedSettings,
+        wanted: &DesiredSettings,
         mut changed: impl Iterator<Item = &'static RedisSetting>,
     ) {
         let Some((used, limit)) = facts.memory else { return };
-        if !changed.any(|setting| setting.effect == Effect::DeletesKeys) {
+        if !changed.any(|setting| setting.effect == SettingSideEffect::DeletesKeys) {
             return;
         }
         let then = |name: &str| {
@@ -351,19 +370,19 @@ impl Minded {
         }
     }
 
-    fn tell(&self, draft: &mut Draft<'_>, after: &State) {
+    fn tell(&self, draft: &mut FleetPlanDraft<'_>, after: &State) {
         let mind = &mut draft.plan.mind;
         let stops = self.stops.iter().map(|(stop, groups)| {
-            let number = count_that(groups.len() as u64, "group", stop.verbs());
-            let names = few(groups.iter().map(ToString::to_string));
-            format!("{number} {}: {names}.", stop.what())
+            let number = count_with_verb(groups.len() as u64, "group", stop.verbs());
+            let names = abbreviate_names(groups.iter().map(ToString::to_string));
+            format!("{number} {}: {names}.", stop.description())
         });
         // What clients notice stands first.
         mind.splice(0..0, stops);
         let use_much = |number| {
             format!(
                 "{} more than {FULL_PERCENT} % of their maxmemory",
-                count_that(number, "instance", ["uses", "use"])
+                count_with_verb(number, "instance", ["uses", "use"])
             )
         };
         if self.deleting > 0 {
@@ -382,10 +401,10 @@ impl Minded {
             mind.push(format!("{pool}A pause after the first group: --soak 10m."));
         }
         for (reason, number) in &self.left_alone {
-            mind.push(format!("{} left alone: {reason}.", are(*number, "instance")));
+            mind.push(format!("{} left alone: {reason}.", count_are(*number, "instance")));
         }
         if let Some(first) = self.silent.first() {
-            let instances_do = count_that(self.silent.len() as u64, "instance", ["does", "do"]);
+            let instances_do = count_with_verb(self.silent.len() as u64, "instance", ["does", "do"]);
             mind.push(format!(
                 "{instances_do} not answer CONFIG GET, such as {first}: see cfgserver config."
             ));

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, ClusterPicture, GroupConfig, HostPort, Mode, NodeAnswers, RedisCluster, RedisClusterConfig,
-    RedisClusterName, SlotGoal, Times, ValueChange, settings,
+    Address, ClockReading, ClusterNodeReport, GroupConfig, GroupMode, HostPort, RedisCluster, RedisClusterConfig,
+    RedisClusterName, RedisClusterSnapshot, SlotGoal, ValueChange, settings,
 };
-use cfgserver_redis_cluster::{ClusterScene, PlannedSlots, spare_fault};
+use cfgserver_redis_cluster::{ClusterInput, PlannedSlots, spare_blocker};
 use cfgserver_state::{AppliedRedisCluster, State};
 
 use super::RefusalCode;
-use super::plan::{Draft, FleetPlanLine, Kept};
+use super::plan::{FleetPlanDraft, FleetPlanLine, KeptDrift};
 use super::request::FleetRequest;
 use super::settings::{text, with};
 
@@ -22,10 +22,10 @@ const SECTION: &str = "redis-clusters";
 /// The replies of a section's seeds, and the Redis Cluster discovered through the first seed that
 /// knows any slots.
 #[derive(Clone, Debug)]
-pub struct SeenSeeds {
-    pub seeds: BTreeMap<String, Result<(Address, Arc<NodeAnswers>), String>>,
+pub struct SeedDiscovery {
+    pub seeds: BTreeMap<String, Result<(Address, Arc<ClusterNodeReport>), String>>,
     pub cluster: RedisCluster,
-    pub picture: ClusterPicture,
+    pub picture: RedisClusterSnapshot,
     /// The plan for reaching the section's `shards` and `replicas`, if those are new.
     pub reshaping: Option<(SlotGoal, PlannedSlots)>,
 }
@@ -33,7 +33,7 @@ pub struct SeenSeeds {
 /// Returns the sections whose seeds must be queried, with their connection settings. Unchanged
 /// sections are skipped, so that a nightly `apply` does not fail on a seed that is down or was
 /// replaced.
-pub fn seeds_to_ask<'a>(
+pub fn seeds_to_query<'a>(
     state: &State,
     request: &'a FleetRequest,
 ) -> Vec<(&'a RedisClusterName, RedisClusterConfig, GroupConfig)> {
@@ -77,7 +77,7 @@ fn wanted<'a, 'b>(
     })
 }
 
-pub(super) fn plan(draft: &mut Draft<'_>) {
+pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
     refuse_taken_names(draft);
     refuse_shared_spares(draft);
     for (name, wanted) in wanted(draft.state, draft.request) {
@@ -85,7 +85,7 @@ pub(super) fn plan(draft: &mut Draft<'_>) {
             continue;
         }
         let known = draft.state.redis_cluster(name.as_str()).cloned();
-        let (seen, shape) = (draft.around.seeds.get(name), wanted.shape);
+        let (seen, shape) = (draft.input.seeds.get(name), wanted.shape);
         match (&known, seen) {
             (None, Some(seen)) => new(draft, wanted, seen, 0),
             (Some(known), Some(seen)) => existing(draft, known, wanted, seen),
@@ -93,8 +93,8 @@ pub(super) fn plan(draft: &mut Draft<'_>) {
         }
         // A change that was cancelled or given up does not begin again with the next `apply`.
         if let Some(known) = known.filter(|known| !draft.request.overwrite && known.config.shape == shape) {
-            let values = known.config.differences(&known.present_config()).into_iter();
-            draft.plan.kept.extend(values.map(|value| Kept {
+            let values = known.config.differences(&known.current_config()).into_iter();
+            draft.plan.kept.extend(values.map(|value| KeptDrift {
                 of: format!("redis cluster {name}"),
                 value,
                 author: known.work.halted.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -104,7 +104,7 @@ pub(super) fn plan(draft: &mut Draft<'_>) {
 }
 
 /// Adds the change of shards and replicas to the plan. Returns the work that it starts.
-fn reshape(draft: &mut Draft<'_>, seen: &SeenSeeds) -> Option<(SlotGoal, BTreeSet<Address>)> {
+fn reshape(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) -> Option<(SlotGoal, BTreeSet<Address>)> {
     let (name, (goal, planned)) = (&seen.cluster.name, seen.reshaping.as_ref()?);
     let (shape, founds) = (seen.cluster.config.shape, *goal == SlotGoal::Found);
     if !planned.refused.is_empty() {
@@ -119,7 +119,7 @@ fn reshape(draft: &mut Draft<'_>, seen: &SeenSeeds) -> Option<(SlotGoal, BTreeSe
     if planned.plan.is_empty() && !founds {
         return None;
     }
-    let is_observed = config(draft.request, &seen.cluster.config).mode == Mode::Observe;
+    let is_observed = config(draft.request, &seen.cluster.config).mode == GroupMode::Observe;
     let observed =
         is_observed.then(|| format!("{name} is in mode observe: its shards and replicas change when that ends."));
     draft.plan.mind.extend(observed);
@@ -137,7 +137,7 @@ fn reshape(draft: &mut Draft<'_>, seen: &SeenSeeds) -> Option<(SlotGoal, BTreeSe
 }
 
 /// Refuses a change that would leave slots open.
-fn refuse_if_busy(draft: &mut Draft<'_>, known: &RedisCluster) -> bool {
+fn refuse_if_busy(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster) -> bool {
     let (name, Some(slots)) = (&known.name, &known.work.slots) else {
         return false;
     };
@@ -150,7 +150,7 @@ fn refuse_if_busy(draft: &mut Draft<'_>, known: &RedisCluster) -> bool {
 }
 
 /// Refuses a Redis Cluster named like a pool or group, which would make `status NAME` ambiguous.
-fn refuse_taken_names(draft: &mut Draft<'_>) {
+fn refuse_taken_names(draft: &mut FleetPlanDraft<'_>) {
     let (state, fleet) = (draft.state, &draft.request.fleet);
     let known = state.redis_clusters().map(|cluster| &cluster.name);
     let known = known.filter(|name| !fleet.redis_clusters.contains_key(*name));
@@ -167,7 +167,7 @@ fn refuse_taken_names(draft: &mut Draft<'_>) {
     }
 }
 
-fn refuse_shared_spares(draft: &mut Draft<'_>) {
+fn refuse_shared_spares(draft: &mut FleetPlanDraft<'_>) {
     let (state, fleet) = (draft.state, &draft.request.fleet);
     let mut owners: BTreeMap<Address, String> = BTreeMap::new();
     if fleet.redis_clusters.values().any(|wanted| !wanted.spares.is_empty()) {
@@ -201,7 +201,7 @@ fn refuse_shared_spares(draft: &mut Draft<'_>) {
 
 /// Validates a section, and refuses it if no fleet file could contain it. The CLI never sends such
 /// a section, but other clients may.
-fn is_possible(draft: &mut Draft<'_>, name: &RedisClusterName, wanted: &RedisClusterConfig) -> bool {
+fn is_possible(draft: &mut FleetPlanDraft<'_>, name: &RedisClusterName, wanted: &RedisClusterConfig) -> bool {
     let mut rows = wanted.settings.iter().map(settings::row);
     let foreign = rows.find(|row| !RedisClusterConfig::SETTINGS.contains(&row.name));
     let fault = match (
@@ -213,7 +213,7 @@ fn is_possible(draft: &mut Draft<'_>, name: &RedisClusterName, wanted: &RedisClu
         (None, None) if wanted.seeds.is_empty() && wanted.shape.shards.is_none() => {
             format!("{name} needs seeds: the addresses of some of its nodes")
         }
-        (None, None) if wanted.shape.shards == Some(0) || wanted.shape.nodes() > RedisCluster::NODES_MAX => {
+        (None, None) if wanted.shape.shards == Some(0) || wanted.shape.min_nodes() > RedisCluster::NODES_MAX => {
             format!("{name} can have from 1 shard to {} nodes", RedisCluster::NODES_MAX)
         }
         (None, None) if wanted.seeds.len().max(wanted.spares.len()) > RedisCluster::NODES_MAX => {
@@ -227,7 +227,7 @@ fn is_possible(draft: &mut Draft<'_>, name: &RedisClusterName, wanted: &RedisClu
 
 /// Returns why a seed does not belong to `cluster`. A known node that is merely down is not an
 /// error.
-fn seed_fault(seen: &SeenSeeds, seed: &String, cluster: &RedisCluster) -> Option<String> {
+fn seed_fault(seen: &SeedDiscovery, seed: &String, cluster: &RedisCluster) -> Option<String> {
     match seen.seeds.get(seed)? {
         Ok((_, answers)) if cluster.nodes.contains_key(&answers.view.id) => None,
         Ok((_, answers)) if !answers.view.knows_slots() => {
@@ -243,7 +243,7 @@ fn seed_fault(seen: &SeenSeeds, seed: &String, cluster: &RedisCluster) -> Option
     }
 }
 
-fn refuse_seeds(draft: &mut Draft<'_>, name: &RedisClusterName, mut lines: Vec<String>, advice: &str) -> bool {
+fn refuse_seeds(draft: &mut FleetPlanDraft<'_>, name: &RedisClusterName, mut lines: Vec<String>, advice: &str) -> bool {
     if lines.is_empty() {
         return false;
     }
@@ -252,7 +252,7 @@ fn refuse_seeds(draft: &mut Draft<'_>, name: &RedisClusterName, mut lines: Vec<S
     true
 }
 
-fn new(draft: &mut Draft<'_>, wanted: RedisClusterConfig, seen: &SeenSeeds, on: u64) {
+fn new(draft: &mut FleetPlanDraft<'_>, wanted: RedisClusterConfig, seen: &SeedDiscovery, on: u64) {
     let (found, name) = (&seen.cluster, &seen.cluster.name);
     let mut faults: Vec<String> = wanted
         .seeds
@@ -262,7 +262,7 @@ fn new(draft: &mut Draft<'_>, wanted: RedisClusterConfig, seen: &SeenSeeds, on: 
     let is_unseen = faults.is_empty() && found.nodes.is_empty();
     faults.extend(is_unseen.then(|| format!("{name} has no seeds, and no spare that is empty")));
     let recorded = draft.state.redis_clusters().map(Arc::as_ref);
-    let planned = draft.around.seeds.values().map(|seen| &seen.cluster);
+    let planned = draft.input.seeds.values().map(|seen| &seen.cluster);
     let mut others = recorded
         .chain(planned.filter(|other| other.name < *name))
         .filter(|other| other.name != *name);
@@ -300,7 +300,7 @@ fn new(draft: &mut Draft<'_>, wanted: RedisClusterConfig, seen: &SeenSeeds, on: 
     draft.change.redis_clusters.insert(name.clone(), applied);
 }
 
-fn existing(draft: &mut Draft<'_>, known: &RedisCluster, wanted: RedisClusterConfig, seen: &SeenSeeds) {
+fn existing(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster, wanted: RedisClusterConfig, seen: &SeedDiscovery) {
     let (name, found) = (&known.name, &seen.cluster.nodes);
     let is_another = !found.is_empty() && !found.keys().any(|id| known.nodes.contains_key(id));
     if is_another && draft.request.overwrite {
@@ -350,15 +350,15 @@ fn existing(draft: &mut Draft<'_>, known: &RedisCluster, wanted: RedisClusterCon
     draft.change.redis_clusters.insert(name.clone(), applied);
 }
 
-fn mind_spares(draft: &mut Draft<'_>, seen: &SeenSeeds) {
-    let scene = ClusterScene {
+fn mind_spares(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) {
+    let scene = ClusterInput {
         state: draft.state,
         cluster: &seen.cluster,
-        picture: &seen.picture,
-        times: Times::default(),
+        snapshot: &seen.picture,
+        times: ClockReading::default(),
     };
     for spare in seen.cluster.spares() {
-        let fault = spare_fault(&scene, spare, None);
+        let fault = spare_blocker(&scene, spare, None);
         let name = &seen.cluster.name;
         draft
             .plan
@@ -368,7 +368,7 @@ fn mind_spares(draft: &mut Draft<'_>, seen: &SeenSeeds) {
 }
 
 /// Removes the record of a Redis Cluster that is no longer in any file.
-pub(super) fn remove(draft: &mut Draft<'_>, cluster: &RedisCluster) {
+pub(super) fn remove(draft: &mut FleetPlanDraft<'_>, cluster: &RedisCluster) {
     if refuse_if_busy(draft, cluster) {
         return;
     }

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::FailoverRegion;
-use cfgserver_model::text::count_that;
+use cfgserver_model::text::count_with_verb;
 use cfgserver_state::{Regions, State};
 
 use super::RefusalCode;
-use super::plan::Draft;
+use super::plan::FleetPlanDraft;
 
 /// Refuses invalid regions: unknown zones, a zone in two regions, or a region named after a zone
 /// outside it.
-pub(super) fn check(draft: &mut Draft<'_>) {
+pub(super) fn check(draft: &mut FleetPlanDraft<'_>) {
     let fleet = &draft.request.fleet;
     let mut owners: BTreeMap<&str, &str> = BTreeMap::new();
     let mut refused = Vec::new();
@@ -38,7 +38,7 @@ pub(super) fn check(draft: &mut Draft<'_>) {
 
 /// Warns how changed zones or regions affect automatic failovers. `after` is the state with the
 /// whole change applied.
-pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
+pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let lists = |state: &State| {
         let file = state.header().fleet.as_ref();
         file.map(|file| (file.zones.clone(), file.regions.clone()))
@@ -63,12 +63,12 @@ pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
         }
     }
     if stay > 0 {
-        let groups_stay = count_that(stay, "group", ["stays", "stay"]);
+        let groups_stay = count_with_verb(stay, "group", ["stays", "stay"]);
         let line = format!("{groups_stay} in the region of the primary in an automatic failover (failover-region).");
         draft.plan.mind.push(line);
     }
     if leave > 0 {
-        let groups_have = count_that(leave, "group", ["has", "have"]);
+        let groups_have = count_with_verb(leave, "group", ["has", "have"]);
         draft.plan.mind.push(format!(
             "{groups_have} no other instance there, and may fail over to another region."
         ));

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::pools::{PoolConfig, PoolName};
 use cfgserver_model::{
-    Address, Age, Endpoint, GroupName, HostName, OwnSettings, Password, RedisClusterConfig, RedisClusterName, Revision,
-    Setting, is_default,
+    Address, DurationMs, Endpoint, GroupName, HostName, Password, RedisClusterConfig, RedisClusterName, Revision,
+    Setting, SettingOverrides, is_default,
 };
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
@@ -26,12 +26,12 @@ pub struct Fleet {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub regions: BTreeMap<String, Vec<String>>,
     /// Settings that all groups inherit.
-    #[serde(skip_serializing_if = "OwnSettings::is_empty")]
-    pub defaults: OwnSettings,
+    #[serde(skip_serializing_if = "SettingOverrides::is_empty")]
+    pub defaults: SettingOverrides,
     pub pools: BTreeMap<PoolName, PoolConfig>,
     /// Settings that the groups of each pool inherit.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub pool_settings: BTreeMap<PoolName, OwnSettings>,
+    pub pool_settings: BTreeMap<PoolName, SettingOverrides>,
     pub groups: BTreeMap<GroupName, FleetGroup>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub redis_clusters: BTreeMap<RedisClusterName, RedisClusterConfig>,
@@ -52,19 +52,19 @@ pub struct FleetGroup {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<(Address, HostName)>,
     /// The group's own settings, as opposed to inherited ones.
-    #[serde(skip_serializing_if = "OwnSettings::is_empty")]
-    pub own: OwnSettings,
+    #[serde(skip_serializing_if = "SettingOverrides::is_empty")]
+    pub own: SettingOverrides,
 }
 
 impl FleetGroup {
-    pub fn new(places: impl IntoIterator<Item = Endpoint>, own: OwnSettings) -> Self {
+    pub fn new(places: impl IntoIterator<Item = Endpoint>, own: SettingOverrides) -> Self {
         let mut group = Self { own, ..Self::default() };
-        group.set_places(places);
+        group.set_endpoints(places);
         group
     }
 
     /// Returns the instances as the file gives them: by host name or by address.
-    pub fn places(&self) -> Vec<Endpoint> {
+    pub fn endpoints(&self) -> Vec<Endpoint> {
         let place = |address: &Address| {
             let named = self.hosts.iter().find(|(named, _)| named == address);
             let (address, host) = (*address, named.map(|(_, host)| host.clone()));
@@ -74,7 +74,7 @@ impl FleetGroup {
     }
 
     /// Replaces the instances and their host names.
-    pub fn set_places(&mut self, places: impl IntoIterator<Item = Endpoint>) {
+    pub fn set_endpoints(&mut self, places: impl IntoIterator<Item = Endpoint>) {
         (self.instances, self.hosts) = Default::default();
         for Endpoint { address, host } in places {
             self.instances.push(address);
@@ -109,7 +109,7 @@ pub struct FleetRequest {
     pub allow_key_moves: Vec<PoolName>,
     /// Soak time: how long the first group runs with new Redis settings before the others get them.
     #[serde(skip_serializing_if = "is_default")]
-    pub soak_ms: Age,
+    pub soak_ms: DurationMs,
     /// Whether the file also overwrites values that were changed since the last `apply`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub overwrite: bool,
@@ -150,7 +150,7 @@ impl Fleet {
         };
         let mut fleet = self.clone();
         for group in fleet.groups.values_mut() {
-            group.set_places(group.places().into_iter().map(as_written));
+            group.set_endpoints(group.endpoints().into_iter().map(as_written));
         }
         let content = serde_json::to_vec(&fleet).unwrap_or_default();
         Md5::digest(content).iter().map(|byte| format!("{byte:02x}")).collect()

@@ -8,11 +8,11 @@ use std::net::{IpAddr, SocketAddr};
 use cfgserver_model::resp::{ClientLine, Reply};
 use cfgserver_model::settings::{self, MODE};
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, Group, GroupConfig, GroupName, Mode, OwnSettings, Setting};
+use cfgserver_model::{Address, Group, GroupConfig, GroupMode, GroupName, Setting, SettingOverrides};
 use cfgserver_state::{AppliedGroup, State};
 
-use super::groups::groups_to_make;
-use super::plan::Draft;
+use super::groups::groups_to_create;
+use super::plan::FleetPlanDraft;
 use super::settings::FileSettings;
 use super::{BESIDE_SENTINELS, FleetRequest, RefusalCode};
 
@@ -24,7 +24,7 @@ const HOSTS_MAX: usize = 3;
 
 /// The Sentinels found among an instance's clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SeenSentinels {
+pub enum ObservedSentinels {
     None,
     /// Sentinels connect from these hosts. Empty if the instance does not reveal their addresses.
     From(BTreeSet<IpAddr>),
@@ -32,7 +32,7 @@ pub enum SeenSentinels {
     Hidden,
 }
 
-impl SeenSentinels {
+impl ObservedSentinels {
     /// Parses the replies to `PUBSUB NUMSUB __sentinel__:hello` and `CLIENT LIST`. A Sentinel that
     /// may not name its connections is detected by its subscription, and one that may not subscribe
     /// by its connection names.
@@ -70,7 +70,7 @@ impl SeenSentinels {
     }
 
     /// Combines the observations from two instances of a group.
-    pub fn and(self, other: &Self) -> Self {
+    pub fn merge(self, other: &Self) -> Self {
         match (self, other) {
             (Self::From(mut hosts), Self::From(others)) => {
                 hosts.extend(others);
@@ -86,8 +86,8 @@ impl SeenSentinels {
 
 /// Returns the instances to check for Sentinels, with each group's connection settings: those of
 /// new groups, and of groups that may leave mode `observe`.
-pub fn instances_to_watch(state: &State, request: &FleetRequest) -> Vec<(Vec<Address>, GroupConfig)> {
-    let new = groups_to_make(state, request).into_iter();
+pub fn instances_to_check_for_sentinels(state: &State, request: &FleetRequest) -> Vec<(Vec<Address>, GroupConfig)> {
+    let new = groups_to_create(state, request).into_iter();
     let mut instances: Vec<_> = new.map(|(group, config)| (group.instances.clone(), config)).collect();
     let file = FileSettings::new(state, request);
     let leaving = state.groups().filter(|group| may_leave(state, request, &file, group));
@@ -98,12 +98,12 @@ pub fn instances_to_watch(state: &State, request: &FleetRequest) -> Vec<(Vec<Add
 /// Whether a group may leave mode `observe`. Other groups are not queried, because a waiting
 /// `apply` replans repeatedly.
 fn may_leave(state: &State, request: &FleetRequest, file: &FileSettings<'_>, group: &Group) -> bool {
-    if group.config.mode != Mode::Observe {
+    if group.config.mode != GroupMode::Observe {
         return false;
     }
     let name = &group.name;
     let in_file = request.fleet.groups.get(name).filter(|_| request.covers_group(name));
-    let none = OwnSettings::default();
+    let none = SettingOverrides::default();
     let own = in_file.map_or(&none, |wanted| &wanted.own);
     let is_changed = |last: &AppliedGroup| file.has_mode(name, own) || has_mode(&last.own);
     let stays = match in_file {
@@ -111,37 +111,44 @@ fn may_leave(state: &State, request: &FleetRequest, file: &FileSettings<'_>, gro
         None => true,
         Some(_) => !request.overwrite && state.applied(group.id).is_some_and(|last| !is_changed(last)),
     };
-    !stays && file.config(name, own).mode == Mode::Manage
+    !stays && file.config(name, own).mode == GroupMode::Manage
 }
 
-fn has_mode(own: &OwnSettings) -> bool {
-    own.settings.iter().any(|setting| settings::is_of(&MODE, setting))
+fn has_mode(own: &SettingOverrides) -> bool {
+    own.settings
+        .iter()
+        .any(|setting| settings::belongs_to_row(&MODE, setting))
 }
 
 /// Returns the settings with the mode set to `observe`.
-pub(super) fn observing(own: &OwnSettings) -> OwnSettings {
+pub(super) fn observing(own: &SettingOverrides) -> SettingOverrides {
     let mut own = own.clone();
-    own.settings.retain(|setting| !settings::is_of(&MODE, setting));
-    own.settings.push(Setting::Mode(Mode::Observe));
+    own.settings.retain(|setting| !settings::belongs_to_row(&MODE, setting));
+    own.settings.push(Setting::Mode(GroupMode::Observe));
     own
 }
 
 /// Whether a new group starts in mode `observe` because Sentinels monitor it and the file sets no
 /// mode.
-pub(super) fn begins_observed(draft: &Draft<'_>, file: &FileSettings<'_>, name: &GroupName, own: &OwnSettings) -> bool {
+pub(super) fn begins_observed(
+    draft: &FleetPlanDraft<'_>,
+    file: &FileSettings<'_>,
+    name: &GroupName,
+    own: &SettingOverrides,
+) -> bool {
     !file.has_mode(name, own) && draft.plan.sentinels.contains_key(name)
 }
 
 /// Whether a group stays in mode `observe` although no file says so, because Sentinels monitored it
 /// at its first apply. They may come back, so only an operator can declare them gone.
 pub(super) fn stays_observed(
-    draft: &Draft<'_>,
+    draft: &FleetPlanDraft<'_>,
     file: &FileSettings<'_>,
     group: &Group,
-    own: &OwnSettings,
+    own: &SettingOverrides,
     last: Option<&AppliedGroup>,
 ) -> bool {
-    let is_observed = group.config.mode == Mode::Observe && group.own.has(MODE.name);
+    let is_observed = group.config.mode == GroupMode::Observe && group.own.has(MODE.name);
     let is_watched = || draft.plan.sentinels.contains_key(&group.name);
     is_observed
         && !file.has_mode(&group.name, own)
@@ -150,8 +157,8 @@ pub(super) fn stays_observed(
 }
 
 /// Records the detected Sentinels in the plan, by group.
-pub(super) fn note(draft: &mut Draft<'_>) {
-    let (state, seen) = (draft.state, draft.around.sentinels);
+pub(super) fn note(draft: &mut FleetPlanDraft<'_>) {
+    let (state, seen) = (draft.state, draft.input.sentinels);
     if seen.is_empty() {
         return;
     }
@@ -163,25 +170,29 @@ pub(super) fn note(draft: &mut Draft<'_>) {
         .map(|group| (&group.name, of(seen, group.members.keys())));
     for (name, found) in new.chain(present) {
         match found {
-            SeenSentinels::None => {}
-            SeenSentinels::From(hosts) => _ = draft.plan.sentinels.insert(name.clone(), hosts),
-            SeenSentinels::Hidden => draft.plan.unseen_sentinels.push(name.clone()),
+            ObservedSentinels::None => {}
+            ObservedSentinels::From(hosts) => _ = draft.plan.sentinels.insert(name.clone(), hosts),
+            ObservedSentinels::Hidden => draft.plan.unseen_sentinels.push(name.clone()),
         }
     }
 }
 
-fn of<'a>(seen: &BTreeMap<Address, SeenSentinels>, instances: impl IntoIterator<Item = &'a Address>) -> SeenSentinels {
+fn of<'a>(
+    seen: &BTreeMap<Address, ObservedSentinels>,
+    instances: impl IntoIterator<Item = &'a Address>,
+) -> ObservedSentinels {
     let found = instances.into_iter().filter_map(|address| seen.get(address));
-    found.fold(SeenSentinels::None, SeenSentinels::and)
+    found.fold(ObservedSentinels::None, ObservedSentinels::merge)
 }
 
 /// Refuses to manage groups that Sentinels monitor, unless `--beside-sentinels` is given.
-pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
+pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let mut watched = BTreeMap::new();
     let mut unseen = Vec::new();
     for (id, group) in after.groups_changed_since(draft.state) {
         let before = draft.state.group(id).map(|before| before.config.mode);
-        let Some(group) = group.filter(|group| group.config.mode == Mode::Manage && before != Some(Mode::Manage))
+        let Some(group) =
+            group.filter(|group| group.config.mode == GroupMode::Manage && before != Some(GroupMode::Manage))
         else {
             continue;
         };
@@ -191,7 +202,7 @@ pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
             unseen.push(group.name.clone());
         }
     }
-    if let Some(line) = two_managers(&watched) {
+    if let Some(line) = sentinel_conflict_warning(&watched) {
         if draft.request.beside_sentinels {
             draft.plan.mind.push(line);
         } else {
@@ -199,22 +210,22 @@ pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
             draft.refuse_without(BESIDE_SENTINELS, RefusalCode::Watched, &[], lines);
         }
     }
-    draft.plan.mind.extend(unknown_managers(&unseen));
+    draft.plan.mind.extend(hidden_sentinels_warning(&unseen));
 }
 
 /// Formats a warning about Sentinels that would manage groups alongside the nodes. `None` if there
 /// are none.
-pub fn two_managers(watched: &BTreeMap<GroupName, BTreeSet<IpAddr>>) -> Option<String> {
+pub fn sentinel_conflict_warning(watched: &BTreeMap<GroupName, BTreeSet<IpAddr>>) -> Option<String> {
     (!watched.is_empty()).then(|| {
         format!(
             "{}. Sentinels and nodes can replace a primary by two different ones: stop every Sentinel.",
-            watching(watched)
+            describe_sentinels(watched)
         )
     })
 }
 
 /// Formats a warning about groups that cannot be checked for Sentinels. `None` if there are none.
-pub fn unknown_managers(groups: &[GroupName]) -> Option<String> {
+pub fn hidden_sentinels_warning(groups: &[GroupName]) -> Option<String> {
     let groups = named(groups.iter())?;
     Some(format!(
         "Whether a Sentinel watches {groups} cannot be seen: the nodes' user may use neither PUBSUB NUMSUB nor CLIENT LIST."
@@ -222,7 +233,7 @@ pub fn unknown_managers(groups: &[GroupName]) -> Option<String> {
 }
 
 /// Formats which Sentinels monitor which groups, such as `A Sentinel at 10.0.0.1 watches orders`.
-pub fn watching(watched: &BTreeMap<GroupName, BTreeSet<IpAddr>>) -> String {
+pub fn describe_sentinels(watched: &BTreeMap<GroupName, BTreeSet<IpAddr>>) -> String {
     let hosts: BTreeSet<String> = watched.values().flatten().map(ToString::to_string).collect();
     let shown: Vec<&str> = hosts.iter().take(HOSTS_MAX).map(String::as_str).collect();
     let shown = shown.join(", ");
@@ -253,12 +264,12 @@ mod tests {
         Reply::Array(vec![Reply::bulk("__sentinel__:hello"), Reply::Integer(number)])
     }
 
-    fn seen(number: i64, list: &str) -> SeenSentinels {
-        SeenSentinels::read(Some(&subscribers(number)), Some(&Reply::bulk(list)))
+    fn seen(number: i64, list: &str) -> ObservedSentinels {
+        ObservedSentinels::read(Some(&subscribers(number)), Some(&Reply::bulk(list)))
     }
 
-    fn from(hosts: &[&str]) -> SeenSentinels {
-        SeenSentinels::From(hosts.iter().filter_map(|host| host.parse().ok()).collect())
+    fn from(hosts: &[&str]) -> ObservedSentinels {
+        ObservedSentinels::From(hosts.iter().filter_map(|host| host.parse().ok()).collect())
     }
 
     #[test]
@@ -271,26 +282,32 @@ mod tests {
         let may_not_name_itself = "id=4 addr=10.0.0.9:2 name= idle=0 cmd=ping\n";
         assert_eq!(seen(1, may_not_name_itself), from(&[]));
         let nodes = "id=3 addr=10.0.0.7:1 name=cfgserver-0123abcd/10.0.0.1:6379-leader-4 idle=0\n";
-        assert_eq!(seen(0, nodes), SeenSentinels::None);
+        assert_eq!(seen(0, nodes), ObservedSentinels::None);
     }
 
     #[test]
     fn a_sentinel_whose_host_died_is_none() {
         let list = "id=3 addr=10.0.0.9:1 name=sentinel-0123abcd-pubsub idle=60\n\
                     id=4 addr=10.0.0.9:2 name=sentinel-0123abcd-cmd idle=61\n";
-        assert_eq!(seen(1, list), SeenSentinels::None);
+        assert_eq!(seen(1, list), ObservedSentinels::None);
     }
 
     #[test]
     fn an_instance_may_hide_its_clients() {
         let refused = Reply::error("NOPERM this user has no permissions");
         let (none, two) = (subscribers(0), subscribers(2));
-        let read = |subscribers, clients| SeenSentinels::read(Some(subscribers), Some(clients));
-        assert_eq!(read(&refused, &refused), SeenSentinels::Hidden);
-        assert_eq!(read(&none, &refused), SeenSentinels::None);
+        let read = |subscribers, clients| ObservedSentinels::read(Some(subscribers), Some(clients));
+        assert_eq!(read(&refused, &refused), ObservedSentinels::Hidden);
+        assert_eq!(read(&none, &refused), ObservedSentinels::None);
         assert_eq!(read(&two, &refused), from(&[]));
-        assert_eq!(SeenSentinels::Hidden.and(&SeenSentinels::None), SeenSentinels::Hidden);
-        assert_eq!(SeenSentinels::Hidden.and(&from(&["10.0.0.9"])), from(&["10.0.0.9"]));
+        assert_eq!(
+            ObservedSentinels::Hidden.merge(&ObservedSentinels::None),
+            ObservedSentinels::Hidden
+        );
+        assert_eq!(
+            ObservedSentinels::Hidden.merge(&from(&["10.0.0.9"])),
+            from(&["10.0.0.9"])
+        );
     }
 
     #[test]
@@ -314,7 +331,7 @@ mod tests {
                 "Sentinels at 10.0.0.0, 10.0.0.1, 10.0.0.2 and 2 more hosts watch a",
             ),
         ] {
-            assert_eq!(watching(&watched(groups, hosts)), expected);
+            assert_eq!(describe_sentinels(&watched(groups, hosts)), expected);
         }
     }
 }

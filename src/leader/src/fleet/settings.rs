@@ -4,21 +4,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::settings::{self, Row, TABLE};
-use cfgserver_model::{Group, GroupConfig, GroupName, OwnSettings, Setting, Timestamp, ValueChange};
-use cfgserver_state::{AppliedGroup, OwnChange, State};
+use cfgserver_model::settings::{self, SettingSpec, TABLE};
+use cfgserver_model::{Group, GroupConfig, GroupName, Setting, SettingOverrides, Timestamp, ValueChange};
+use cfgserver_state::{AppliedGroup, OwnSettingsChange, State};
 
-use super::plan::Draft;
+use super::plan::FleetPlanDraft;
 use super::{Fleet, FleetRequest, RefusalCode, ValueVerdict, compare, groups, quorum, redis};
 
 /// Normalized settings, keyed by the name of their row in the settings table.
-type Rows = BTreeMap<&'static str, Vec<Setting>>;
+type SettingsByRow = BTreeMap<&'static str, Vec<Setting>>;
 
 /// The inheritable settings of a fleet file: defaults and pool settings.
 pub(super) struct FileSettings<'a> {
     fleet: &'a Fleet,
     /// For a partial apply: the file's defaults that the cluster does not have yet.
-    carried: OwnSettings,
+    carried: SettingOverrides,
     pools_of: BTreeMap<&'a GroupName, Vec<&'a PoolName>>,
 }
 
@@ -34,7 +34,7 @@ impl<'a> FileSettings<'a> {
                 }
             }
         }
-        let none = OwnSettings::default();
+        let none = SettingOverrides::default();
         let carried = match request.is_partial() {
             true => difference(&fleet.defaults, state.defaults().unwrap_or(&none)),
             false => none,
@@ -61,35 +61,35 @@ impl<'a> FileSettings<'a> {
     }
 
     /// Returns the configuration of a group that has yet to be created.
-    pub(super) fn config(&self, group: &GroupName, own: &OwnSettings) -> GroupConfig {
+    pub(super) fn config(&self, group: &GroupName, own: &SettingOverrides) -> GroupConfig {
         with(&self.inherited(group, &GroupConfig::default()), &own.settings)
     }
 
     /// Whether the file sets the group's mode, at any level.
-    pub(super) fn has_mode(&self, group: &GroupName, own: &OwnSettings) -> bool {
+    pub(super) fn has_mode(&self, group: &GroupName, own: &SettingOverrides) -> bool {
         self.has(&settings::MODE, group, own)
     }
 
     /// Returns a new group's quorum. Defaults to a majority, so that a single partitioned node
     /// cannot start a failover.
-    pub(super) fn quorum(&self, state: &State, group: &GroupName, own: &OwnSettings) -> u32 {
+    pub(super) fn quorum(&self, state: &State, group: &GroupName, own: &SettingOverrides) -> u32 {
         match self.has(&settings::QUORUM, group, own) {
             true => self.config(group, own).quorum,
             false => quorum::majority(state),
         }
     }
 
-    fn has(&self, row: &Row, group: &GroupName, own: &OwnSettings) -> bool {
+    fn has(&self, row: &SettingSpec, group: &GroupName, own: &SettingOverrides) -> bool {
         let mut all = self.levels(group).flatten().chain(&own.settings);
-        all.any(|setting| settings::is_of(row, setting))
+        all.any(|setting| settings::belongs_to_row(row, setting))
     }
 }
 
 /// Plans the settings that pools pass on to their groups. Only `apply` changes those, so they
 /// cannot have drifted.
-pub(super) fn plan_pools(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
+pub(super) fn plan_pools(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>) {
     let request = draft.request;
-    let none = OwnSettings::default();
+    let none = SettingOverrides::default();
     for name in request.fleet.pools.keys().filter(|name| request.covers_pool(name)) {
         let present = draft.state.pool(name.as_str()).map(|pool| pool.own.clone());
         if present.is_none() && request.is_about_settings() {
@@ -108,7 +108,7 @@ pub(super) fn plan_pools(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
 
 /// Refuses settings that no fleet file may contain. The CLI never sends them, but another client
 /// could otherwise make the nodes run a script without their consent.
-fn refuse_programs(draft: &mut Draft<'_>) {
+fn refuse_programs(draft: &mut FleetPlanDraft<'_>) {
     let fleet = &draft.request.fleet;
     let pools = fleet.pool_settings.iter().map(|(name, own)| (name.as_str(), own));
     for (of, own) in std::iter::once(("defaults", &fleet.defaults)).chain(pools) {
@@ -122,14 +122,14 @@ fn refuse_programs(draft: &mut Draft<'_>) {
 
 /// Refuses a group whose pools disagree on a setting, so that the result never depends on pool
 /// precedence.
-fn refuse_contradictions(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
+fn refuse_contradictions(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>) {
     let request = draft.request;
     for (group, pools) in file.pools_of.iter().filter(|(_, pools)| pools.len() > 1) {
         let own = request.fleet.groups.get(*group).map(|group| rows(&group.own.settings));
         let levels = pools
             .iter()
             .filter_map(|pool| Some((*pool, request.fleet.pool_settings.get(*pool)?)));
-        let levels: Vec<(&PoolName, Rows)> = levels.map(|(pool, own)| (pool, rows(&own.settings))).collect();
+        let levels: Vec<(&PoolName, SettingsByRow)> = levels.map(|(pool, own)| (pool, rows(&own.settings))).collect();
         let own_redis = request.fleet.groups.get(*group).map(|group| &group.own.redis);
         let of_pools = pools.iter().map(|pool| request.fleet.pool_settings.get(*pool));
         if let Some(name) = redis::disagreement(of_pools, own_redis) {
@@ -166,19 +166,19 @@ fn contradiction(group: &GroupName, pools: &[&PoolName], name: &str) -> String {
 /// Plans an existing group's own settings. Returns the settings from the file, for the next
 /// three-way comparison.
 pub(super) fn plan_group(
-    draft: &mut Draft<'_>,
+    draft: &mut FleetPlanDraft<'_>,
     file: &FileSettings<'_>,
     group: &Group,
-    own: &OwnSettings,
+    own: &SettingOverrides,
     last: Option<&AppliedGroup>,
-) -> OwnSettings {
+) -> SettingOverrides {
     let own = own_of(draft, file, &group.name, own);
-    let mut change = OwnChange {
+    let mut change = OwnSettingsChange {
         on: group.own.changed,
         settings: Vec::new(),
         redis: (own.redis != group.own.redis).then(|| own.redis.clone()),
     };
-    let config = settings::accepted(&group.config);
+    let config = settings::clamp_to_minimums(&group.config);
     let (wanted, present) = (rows(&own.settings), in_config(&config));
     let last = last.map(|last| rows(&last.own.settings));
     let inherited = file.inherited(&group.name, &config);
@@ -234,7 +234,12 @@ pub(super) fn plan_group(
 
 /// Returns a group's own settings. If the group is applied without its pool, they include the
 /// file's defaults that the cluster lacks, since the pool cannot pass them on.
-pub(super) fn own_of(draft: &Draft<'_>, file: &FileSettings<'_>, group: &GroupName, own: &OwnSettings) -> OwnSettings {
+pub(super) fn own_of(
+    draft: &FleetPlanDraft<'_>,
+    file: &FileSettings<'_>,
+    group: &GroupName,
+    own: &SettingOverrides,
+) -> SettingOverrides {
     let is_by_itself = draft.request.is_partial() && !is_in_covered_pool(draft, file, group);
     if is_by_itself {
         over(&file.carried, own)
@@ -243,14 +248,14 @@ pub(super) fn own_of(draft: &Draft<'_>, file: &FileSettings<'_>, group: &GroupNa
     }
 }
 
-fn is_in_covered_pool(draft: &Draft<'_>, file: &FileSettings<'_>, group: &GroupName) -> bool {
+fn is_in_covered_pool(draft: &FleetPlanDraft<'_>, file: &FileSettings<'_>, group: &GroupName) -> bool {
     let mut pools = file.pools_of.get(group).into_iter().flatten();
     pools.any(|pool| draft.request.covers_pool(pool))
 }
 
 /// Returns the settings that undo command renames which are no longer desired, by renaming each
 /// command to its original name.
-fn forgotten(row: &Row, present: Option<&Vec<Setting>>, wanted: &[Setting]) -> Vec<Setting> {
+fn forgotten(row: &SettingSpec, present: Option<&Vec<Setting>>, wanted: &[Setting]) -> Vec<Setting> {
     let renamed = |settings: &[Setting]| -> BTreeSet<String> {
         let command = |setting: &Setting| match setting {
             Setting::RenameCommand { command, .. } => Some(command.clone()),
@@ -270,7 +275,7 @@ fn forgotten(row: &Row, present: Option<&Vec<Setting>>, wanted: &[Setting]) -> V
     usual.collect()
 }
 
-pub(super) fn text(row: &Row, config: &GroupConfig) -> String {
+pub(super) fn text(row: &SettingSpec, config: &GroupConfig) -> String {
     (row.value)(config, Timestamp(0)).to_string()
 }
 
@@ -279,18 +284,18 @@ pub(super) fn with(config: &GroupConfig, wanted: &[Setting]) -> GroupConfig {
     let mut config = config.clone();
     if wanted
         .iter()
-        .any(|setting| settings::is_of(&settings::RENAME_COMMAND, setting))
+        .any(|setting| settings::belongs_to_row(&settings::RENAME_COMMAND, setting))
     {
         config.renamed.clear();
     }
     for setting in wanted {
-        _ = settings::put(&mut config, setting);
+        _ = settings::apply(&mut config, setting);
     }
     config
 }
 
 /// Normalizes settings, so that equal values compare equal however they were written.
-pub(super) fn rows(settings: &[Setting]) -> Rows {
+pub(super) fn rows(settings: &[Setting]) -> SettingsByRow {
     let mut all = in_config(&with(&GroupConfig::default(), settings));
     all.retain(|name, _| settings.iter().any(|setting| settings::row(setting).name == *name));
     // Nothing is renamed, and that is said.
@@ -300,8 +305,8 @@ pub(super) fn rows(settings: &[Setting]) -> Rows {
     all
 }
 
-fn in_config(config: &GroupConfig) -> Rows {
-    let mut rows = Rows::new();
+fn in_config(config: &GroupConfig) -> SettingsByRow {
+    let mut rows = SettingsByRow::new();
     rows.insert(settings::RENAME_COMMAND.name, Vec::new());
     for setting in settings::all(config) {
         rows.entry(settings::row(&setting).name).or_default().push(setting);
@@ -312,7 +317,7 @@ fn in_config(config: &GroupConfig) -> Rows {
 /// Returns the settings of `wanted` that differ from `present`. Removed settings revert to their
 /// built-in defaults, except the quorum: with its default, a single partitioned node could start a
 /// failover.
-fn difference(wanted: &OwnSettings, present: &OwnSettings) -> OwnSettings {
+fn difference(wanted: &SettingOverrides, present: &SettingOverrides) -> SettingOverrides {
     let (new, old) = (rows(&wanted.settings), rows(&present.settings));
     let built_in = in_config(&GroupConfig::default());
     let names: BTreeSet<_> = new.keys().chain(old.keys()).copied().collect();
@@ -323,23 +328,23 @@ fn difference(wanted: &OwnSettings, present: &OwnSettings) -> OwnSettings {
         .redis
         .iter()
         .filter(|(name, value)| present.redis.get(*name) != Some(value));
-    OwnSettings {
+    SettingOverrides {
         settings: values.flatten().cloned().collect(),
         redis: redis.map(|(name, value)| (name.clone(), value.clone())).collect(),
     }
 }
 
 /// Overlays `own` on `below`.
-fn over(below: &OwnSettings, own: &OwnSettings) -> OwnSettings {
+fn over(below: &SettingOverrides, own: &SettingOverrides) -> SettingOverrides {
     let is_replaced = |setting: &Setting| {
         own.settings
             .iter()
-            .any(|other| settings::is_of(settings::row(setting), other))
+            .any(|other| settings::belongs_to_row(settings::row(setting), other))
     };
     let kept = below.settings.iter().filter(|setting| !is_replaced(setting));
     let mut redis = below.redis.clone();
     redis.extend(own.redis.clone());
-    OwnSettings {
+    SettingOverrides {
         settings: kept.chain(&own.settings).cloned().collect(),
         redis,
     }
@@ -353,15 +358,15 @@ mod tests {
     fn a_part_of_the_file_brings_the_defaults_that_the_cluster_lacks() {
         let own = |ms, syncs: Option<u32>| {
             let syncs = syncs.map(Setting::ParallelSyncs);
-            OwnSettings::from([Setting::DownAfterMs(ms)].into_iter().chain(syncs).collect::<Vec<_>>())
+            SettingOverrides::from([Setting::DownAfterMs(ms)].into_iter().chain(syncs).collect::<Vec<_>>())
         };
         assert!(difference(&own(1, Some(2)), &own(1, Some(2))).is_empty());
         assert_eq!(difference(&own(1, None), &own(2, None)), own(1, None));
         let without = difference(&own(1, None), &own(1, Some(2)));
         assert_eq!(without.settings, [Setting::ParallelSyncs(1)], "the built-in value");
-        let quorum = OwnSettings::from(vec![Setting::Quorum(2)]);
+        let quorum = SettingOverrides::from(vec![Setting::Quorum(2)]);
         assert!(
-            difference(&OwnSettings::default(), &quorum).is_empty(),
+            difference(&SettingOverrides::default(), &quorum).is_empty(),
             "no group gets a quorum of 1"
         );
         assert_eq!(

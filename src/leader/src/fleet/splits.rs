@@ -10,14 +10,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cfgserver_failover::planner::FleetLookup;
 use cfgserver_model::pools::{KeyOwner, Pool, PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage};
-use cfgserver_model::ring::{self, Share};
+use cfgserver_model::ring::{self, KeyFraction};
 use cfgserver_model::{Address, FailoverRegion, Group, GroupName};
 use cfgserver_state::State;
 
-use super::plan::{Draft, FleetPlanLine, Unfinished};
+use super::plan::{FleetPlanDraft, FleetPlanLine, PendingInstanceChange};
 use super::settings::{FileSettings, own_of};
 use super::{FleetGroup, FleetRequest, RefusalCode, discard_options};
-use crate::planned_work::{GroupData, Waits, check_members, waits_for_group};
+use crate::planned_work::{JoinRequirements, WaitReason, check_members, group_wait_reason};
 
 /// Number of keys sampled from a group before it is split.
 pub const SAMPLED_KEYS: u64 = 10_000;
@@ -33,17 +33,17 @@ pub struct GroupSample {
 
 /// A part of a group that the file turns into a new group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WantedSplit {
+pub struct DesiredSplit {
     pub pool: PoolName,
     /// The group that currently holds the keys.
     pub from: GroupName,
     pub(super) servers: BTreeSet<ServerName>,
     /// The share of the pool's keys that go to new groups.
-    pub(super) keys: Share,
+    pub(super) keys: KeyFraction,
 }
 
 /// Returns the splits that a file requests, keyed by the name of the new group.
-pub fn wanted_splits(state: &State, request: &FleetRequest) -> BTreeMap<GroupName, WantedSplit> {
+pub fn desired_splits(state: &State, request: &FleetRequest) -> BTreeMap<GroupName, DesiredSplit> {
     let mut splits = BTreeMap::new();
     if request.is_about_settings() {
         return splits;
@@ -52,11 +52,11 @@ pub fn wanted_splits(state: &State, request: &FleetRequest) -> BTreeMap<GroupNam
         let is_possible = wanted.check().is_ok();
         if let Some(pool) = state.pool(name.as_str()).filter(|_| is_possible) {
             let new = new_groups(state, request, wanted);
-            let present = pool.wanted();
+            let present = pool.desired_config();
             let of_pool = of_pool(&present, wanted, &new).unwrap_or_default();
             let keys = match of_pool.is_empty() {
-                true => Share::default(),
-                false => ring::moved(present.ring(), wanted.ring(), |one, other| {
+                true => KeyFraction::default(),
+                false => ring::moved_fraction(present.ring(), wanted.ring(), |one, other| {
                     present.servers[one].group == wanted.servers[other].group
                 }),
             };
@@ -66,7 +66,7 @@ pub fn wanted_splits(state: &State, request: &FleetRequest) -> BTreeMap<GroupNam
                 .filter(|part| !request.allow_key_moves.contains(name) || has_keys(part));
             splits.extend(of_pool.map(|(group, (from, servers))| {
                 let pool = name.clone();
-                let split = WantedSplit {
+                let split = DesiredSplit {
                     pool,
                     from,
                     servers,
@@ -108,20 +108,20 @@ fn new_groups<'a>(state: &State, request: &FleetRequest, wanted: &'a PoolConfig)
 }
 
 /// The source group and the servers of each new group.
-type Parts = BTreeMap<GroupName, (GroupName, BTreeSet<ServerName>)>;
+type SplitSources = BTreeMap<GroupName, (GroupName, BTreeSet<ServerName>)>;
 
 /// Returns the new groups that get all their keys from a single existing group. `None` if any keys
 /// would move in another way.
-fn of_pool(present: &PoolConfig, wanted: &PoolConfig, new: &BTreeSet<&GroupName>) -> Option<Parts> {
+fn of_pool(present: &PoolConfig, wanted: &PoolConfig, new: &BTreeSet<&GroupName>) -> Option<SplitSources> {
     if new.is_empty() || present.rules != wanted.rules {
         return None;
     }
     let ways = RefCell::new(BTreeSet::new());
-    ring::moved(present.ring(), wanted.ring(), |one, other| {
+    ring::moved_fraction(present.ring(), wanted.ring(), |one, other| {
         ways.borrow_mut().insert((one, other));
         true
     });
-    let mut parts = Parts::new();
+    let mut parts = SplitSources::new();
     for (one, other) in ways.into_inner() {
         let (from, server) = (&present.servers[one].group, &wanted.servers[other]);
         if *from == server.group {
@@ -142,7 +142,7 @@ fn of_pool(present: &PoolConfig, wanted: &PoolConfig, new: &BTreeSet<&GroupName>
 }
 
 /// Points servers that are about to be split off at the groups that currently hold their keys.
-pub(super) fn before_splits(draft: &Draft<'_>, config: &mut PoolConfig) {
+pub(super) fn before_splits(draft: &FleetPlanDraft<'_>, config: &mut PoolConfig) {
     for server in &mut config.servers {
         let pending = draft
             .state
@@ -157,7 +157,7 @@ pub(super) fn before_splits(draft: &Draft<'_>, config: &mut PoolConfig) {
 
 /// Adds to pending splits the servers that the file has since assigned to their new groups. Returns
 /// whether there are any.
-pub(super) fn add_servers(draft: &mut Draft<'_>, pool: &Pool, wanted: &PoolConfig) -> bool {
+pub(super) fn add_servers(draft: &mut FleetPlanDraft<'_>, pool: &Pool, wanted: &PoolConfig) -> bool {
     let mut has_more = false;
     for (name, split) in pool.splits.iter().filter(|(_, split)| split.is_pending()) {
         // One that parts with another group has its writes soon.
@@ -187,7 +187,7 @@ pub(super) fn add_servers(draft: &mut Draft<'_>, pool: &Pool, wanted: &PoolConfi
 
 /// Plans a group whose split is in progress. Its instances are already replicating, so they cannot
 /// be changed until the split is done.
-pub(super) fn unfinished(draft: &mut Draft<'_>, name: &GroupName, wanted: &FleetGroup) {
+pub(super) fn unfinished(draft: &mut FleetPlanDraft<'_>, name: &GroupName, wanted: &FleetGroup) {
     let others = draft.state.pending_split(name.as_str()).filter(|split| {
         let file: BTreeSet<&Address> = wanted.instances.iter().collect();
         !file.is_empty() && file != split.instances.iter().collect()
@@ -204,7 +204,7 @@ pub(super) fn unfinished(draft: &mut Draft<'_>, name: &GroupName, wanted: &Fleet
         ];
         return draft.refuse(RefusalCode::CannotSplit, &[&"groups", name], lines);
     }
-    let instance = |address: &Address| Unfinished {
+    let instance = |address: &Address| PendingInstanceChange {
         group: name.clone(),
         instance: *address,
         leaves: false,
@@ -213,8 +213,8 @@ pub(super) fn unfinished(draft: &mut Draft<'_>, name: &GroupName, wanted: &Fleet
 }
 
 /// Plans all splits, handling all parts of a source group together.
-pub(super) fn plan(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
-    let mut parted: BTreeMap<GroupName, Vec<(GroupName, WantedSplit)>> = BTreeMap::new();
+pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>) {
+    let mut parted: BTreeMap<GroupName, Vec<(GroupName, DesiredSplit)>> = BTreeMap::new();
     for (name, split) in &draft.splits {
         let parts = parted.entry(split.from.clone()).or_default();
         parts.push((name.clone(), split.clone()));
@@ -226,7 +226,12 @@ pub(super) fn plan(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
     }
 }
 
-fn plan_group(draft: &mut Draft<'_>, file: &FileSettings<'_>, group: &Arc<Group>, parts: &[(GroupName, WantedSplit)]) {
+fn plan_group(
+    draft: &mut FleetPlanDraft<'_>,
+    file: &FileSettings<'_>,
+    group: &Arc<Group>,
+    parts: &[(GroupName, DesiredSplit)],
+) {
     let instances = |name: &GroupName| {
         draft
             .request
@@ -242,14 +247,14 @@ fn plan_group(draft: &mut Draft<'_>, file: &FileSettings<'_>, group: &Arc<Group>
         .filter(|address| !group.has_address(**address))
         .copied()
         .collect();
-    let data = (draft.around.data)(group);
+    let data = (draft.input.data)(group);
     let Some((_, first)) = parts.first() else {
         return;
     };
     let mut faults = against(draft, group, &parting, first, &data);
     let discard: BTreeSet<Address> = draft.request.discard_data.iter().copied().collect();
     let discard = discard.intersection(&joining).copied().collect();
-    let newcomers = draft.around.newcomers;
+    let newcomers = draft.input.joining_instances;
     match check_members(
         draft.state,
         group,
@@ -311,7 +316,7 @@ fn plan_group(draft: &mut Draft<'_>, file: &FileSettings<'_>, group: &Arc<Group>
 }
 
 /// Returns advice on the options that let non-empty instances join anyway.
-fn ways_out(draft: &Draft<'_>, pool: &PoolName, with_keys: &[Address]) -> Vec<String> {
+fn ways_out(draft: &FleetPlanDraft<'_>, pool: &PoolName, with_keys: &[Address]) -> Vec<String> {
     if with_keys.is_empty() {
         return Vec::new();
     }
@@ -330,11 +335,11 @@ fn ways_out(draft: &Draft<'_>, pool: &PoolName, with_keys: &[Address]) -> Vec<St
 /// Returns the blockers for splitting a group, apart from the join checks of the new instances.
 /// `parting` holds the instances of the new halves.
 fn against(
-    draft: &Draft<'_>,
+    draft: &FleetPlanDraft<'_>,
     group: &Group,
     parting: &BTreeSet<Address>,
-    split: &WantedSplit,
-    data: &GroupData,
+    split: &DesiredSplit,
+    data: &JoinRequirements,
 ) -> Vec<String> {
     let (state, name) = (draft.state, &group.name);
     let mut faults = Vec::new();
@@ -374,13 +379,14 @@ fn against(
             "the file also changes the instances of {name}: apply that first"
         ));
     }
-    if !data.release.pauses_writes() {
+    if !data.release.supports_write_pause() {
         faults.push(format!(
             "its primary runs {}, and cannot hold writes back: Redis 6.2 can",
             data.release
         ));
     }
-    if let Some(why) = waits_for_group(group, None, state.header().now).filter(|why| *why != Waits::FailoverOpen) {
+    if let Some(why) = group_wait_reason(group, None, state.header().now).filter(|why| *why != WaitReason::FailoverOpen)
+    {
         faults.push(why.to_string());
     }
     let proxies = |all: Vec<String>| {
@@ -392,18 +398,18 @@ fn against(
         };
         some.into_iter().next().map(|first| (first, more))
     };
-    if let Some((first, more)) = proxies((draft.around.old_proxies)(&split.pool)) {
+    if let Some((first, more)) = proxies((draft.input.agentless_proxies)(&split.pool)) {
         faults.push(format!(
             "proxy {first}{more} has no agent, so nobody knows its ring: give it one, or --ignore-proxy {first}"
         ));
     }
-    if let Some((first, more)) = proxies((draft.around.ejecting_proxies)(&split.pool)) {
+    if let Some((first, more)) = proxies((draft.input.ejecting_proxies)(&split.pool)) {
         faults.push(format!(
             "proxy {first}{more} has auto_eject_hosts, and sends keys to other servers when one fails: set it to false in its file"
         ));
     }
     faults.extend(parting.iter().find_map(|address| lacks_replicas(draft, *address)));
-    match draft.around.samples.get(name) {
+    match draft.input.samples.get(name) {
         Some(Ok(sample)) => {
             faults.extend(foreign(draft, split, name, &sample.keys));
             // The old primary is out of service, and another one of them is the primary.
@@ -424,10 +430,10 @@ fn against(
 
 /// Returns a blocker if a new instance would refuse writes as the primary of its half, because of
 /// `min-replicas-to-write`.
-fn lacks_replicas(draft: &Draft<'_>, address: Address) -> Option<String> {
+fn lacks_replicas(draft: &FleetPlanDraft<'_>, address: Address) -> Option<String> {
     let mut halves = draft.request.fleet.groups.values();
     let half = halves.find(|half| half.instances.contains(&address))?;
-    let (needed, replicas) = match draft.around.newcomers.get(&address)? {
+    let (needed, replicas) = match draft.input.joining_instances.get(&address)? {
         Ok(found) => (found.min_replicas, half.instances.len().saturating_sub(1) as u64),
         Err(_) => return None,
     };
@@ -438,7 +444,7 @@ fn lacks_replicas(draft: &Draft<'_>, address: Address) -> Option<String> {
 
 /// Returns a blocker if the sample has keys that the pool maps to other groups. After the split
 /// both halves would hold them.
-fn foreign(draft: &Draft<'_>, split: &WantedSplit, group: &GroupName, keys: &[Bytes]) -> Option<String> {
+fn foreign(draft: &FleetPlanDraft<'_>, split: &DesiredSplit, group: &GroupName, keys: &[Bytes]) -> Option<String> {
     let pool = draft
         .state
         .pool(split.pool.as_str())

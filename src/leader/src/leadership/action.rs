@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use cfgserver_failover::planner::{LinkFault, Order, OrderFault};
+use cfgserver_failover::planner::{Order, OrderFailure, OrderLinkError};
 use cfgserver_model::{Address, Group, GroupId, Host, InstanceInfo, RunId};
 use cfgserver_state::Command;
 
 use crate::messages::{WriteError, WriteReply};
-use crate::planned_work::{CleanOrder, Visit};
+use crate::planned_work::{CleanupBatch, Visit};
 
 /// An action for the driver to carry out, in the order emitted. `R` is the handle for replying to
 /// an operator.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LeaderAction<R> {
     /// Proposes a command to the log. The result goes to
-    /// [`LeaderEngine::proposed`](super::LeaderEngine::proposed).
+    /// [`LeaderEngine::on_proposal_result`](super::LeaderEngine::on_proposal_result).
     Propose {
         /// The affected group, as it was when the command was planned.
         group: Arc<Group>,
@@ -24,7 +24,7 @@ pub enum LeaderAction<R> {
     /// shows it.
     Commit(Command),
     /// Opens an order connection and reads INFO on it. The result goes to
-    /// [`LeaderEngine::done`](super::LeaderEngine::done).
+    /// [`LeaderEngine::on_job_done`](super::LeaderEngine::on_job_done).
     Connect {
         /// The id of the new connection.
         id: ConnectionId,
@@ -35,13 +35,13 @@ pub enum LeaderAction<R> {
         may_borrow: bool,
     },
     /// Runs a job on an open connection. The result goes to
-    /// [`LeaderEngine::done`](super::LeaderEngine::done).
-    Run { id: ConnectionId, job: Job },
+    /// [`LeaderEngine::on_job_done`](super::LeaderEngine::on_job_done).
+    Run { id: ConnectionId, job: ConnectionJob },
     /// Closes a connection that has no job in flight.
     Close(ConnectionId),
     /// Resolves a host. Also reads INFO there if the result differs from the member's address, or
     /// the host is an IP address. The result goes to
-    /// [`LeaderEngine::looked`](super::LeaderEngine::looked).
+    /// [`LeaderEngine::on_host_resolved`](super::LeaderEngine::on_host_resolved).
     Look {
         /// The group that uses the host name.
         group: Arc<Group>,
@@ -52,11 +52,11 @@ pub enum LeaderAction<R> {
         known: Option<Address>,
     },
     /// Polls or reconfigures a non-member instance. The result goes to
-    /// [`LeaderEngine::visited`](super::LeaderEngine::visited).
+    /// [`LeaderEngine::on_visit_result`](super::LeaderEngine::on_visit_result).
     Visit(Visit),
     /// Deletes keys that belong to another group after a split. The result goes to
-    /// [`LeaderEngine::cleaned`](super::LeaderEngine::cleaned).
-    Clean(CleanOrder),
+    /// [`LeaderEngine::on_cleanup_result`](super::LeaderEngine::on_cleanup_result).
+    Clean(CleanupBatch),
     /// Makes the probe read INFO from all members of a group immediately.
     RefreshInfo(GroupId),
     /// Sends the result of a request to the operator.
@@ -81,7 +81,7 @@ pub struct ConnectionId {
 
 /// The owner of a connection that the leader uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Owner {
+pub enum ConnectionOwner {
     /// The leader opened the connection itself.
     Leader,
     /// The connection is borrowed from the probe, which is waiting to get it back.
@@ -90,7 +90,7 @@ pub enum Owner {
 
 /// A job to run on an order connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Job {
+pub enum ConnectionJob {
     /// Rereads INFO.
     Read,
     /// Sends an order to one specific process.
@@ -103,24 +103,24 @@ pub enum Job {
 
 /// The result of opening an order connection, or of running a job on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum News {
+pub enum ConnectionEvent {
     /// Result of opening the connection and reading INFO.
-    Opened(Result<InstanceInfo, LinkFault>),
+    Opened(Result<InstanceInfo, OrderLinkError>),
     /// Result of rereading INFO.
-    Read(Result<InstanceInfo, LinkFault>),
+    Read(Result<InstanceInfo, OrderLinkError>),
     /// Result of an order, with the INFO after it if that could be read.
-    Answered(Result<Option<InstanceInfo>, OrderFault>),
+    Answered(Result<Option<InstanceInfo>, OrderFailure>),
 }
 
-impl News {
+impl ConnectionEvent {
     /// Whether the connection is still usable. If not, the driver drops it.
     pub fn keeps_connection(&self) -> bool {
         match self {
             Self::Opened(result) | Self::Read(result) => result.is_ok(),
             Self::Answered(Ok(facts)) => facts.is_some(),
             Self::Answered(Err(fault)) => match fault {
-                OrderFault::LeaseLost | OrderFault::Refused(_) => true,
-                OrderFault::OtherProcess | OrderFault::Unreachable | OrderFault::Unknown => false,
+                OrderFailure::LeaseLost | OrderFailure::Refused(_) => true,
+                OrderFailure::OtherProcess | OrderFailure::Unreachable | OrderFailure::Unknown => false,
             },
         }
     }

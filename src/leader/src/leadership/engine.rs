@@ -9,28 +9,28 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::VoteTable;
 use cfgserver_failover::planner::{
-    self, Action, FailoverOptions, FailoverPlan, FoundHost, OrderFault, PlannerInput, PlannerState, Voices,
-    plan_manual_failover,
+    self, Action, FailoverOptions, FailoverPlan, OrderFailure, PlannerInput, PlannerState, ResolvedHost,
+    VerdictsByNode, plan_manual_failover,
 };
-use cfgserver_model::{Address, Age, Group, GroupId, Host, Instant, NodeId, Revision};
+use cfgserver_model::{Address, DurationMs, Group, GroupId, Host, Instant, NodeId, Revision};
 use cfgserver_state::{Command, Rejection, State};
 
 use crate::leadership::order_connections::OrderConnections;
 use crate::leadership::requests::{self, FailoverRequest};
 use crate::leadership::timers::Timers;
-use crate::leadership::{ConnectionId, Job, LeaderAction, News, Owner};
+use crate::leadership::{ConnectionEvent, ConnectionId, ConnectionJob, ConnectionOwner, LeaderAction};
 use crate::messages::{WriteError, WriteReply};
-use crate::planned_work::PlannedWatch;
+use crate::planned_work::PlannedWorkReconciler;
 
 /// Minimum interval between scans of the state for changed groups. The leader's own proposals do
 /// not wait for a scan.
-const SCAN_EVERY_MS: Age = 5;
+const SCAN_EVERY_MS: DurationMs = 5;
 /// Maximum sleep, as a safety net against a missed wakeup.
-const SLEEP_MS_MAX: Age = 1_000;
+const SLEEP_MS_MAX: DurationMs = 1_000;
 /// Backoff before a group is replanned after a failed or rejected proposal.
-const FAILED_PROPOSAL_MS: Age = 100;
+const FAILED_PROPOSAL_MS: DurationMs = 100;
 /// Backoff after a proposal that was rejected because the group had changed.
-const MOVED_PROPOSAL_MS: Age = 5;
+const MOVED_PROPOSAL_MS: DurationMs = 5;
 
 /// The leader's scheduling state for one term. `R` is the handle for replying to an operator.
 ///
@@ -38,7 +38,7 @@ const MOVED_PROPOSAL_MS: Age = 5;
 #[derive(Debug)]
 pub struct LeaderEngine<R> {
     since: Instant,
-    memories: BTreeMap<GroupId, PlannerState>,
+    planner_states: BTreeMap<GroupId, PlannerState>,
     /// The state that was last scanned for changes.
     scanned: Arc<State>,
     scanned_at: Instant,
@@ -55,8 +55,8 @@ pub struct LeaderEngine<R> {
     held_until: BTreeMap<GroupId, Instant>,
     requests: BTreeMap<GroupId, VecDeque<FailoverRequest<R>>>,
     connections: OrderConnections,
-    hand_over: HandOver,
-    work: PlannedWatch,
+    hand_over: LeadershipTransfer,
+    work: PlannedWorkReconciler,
     actions: Vec<LeaderAction<R>>,
 }
 
@@ -69,7 +69,7 @@ struct Proposal<R> {
 
 /// Progress of a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum HandOver {
+enum LeadershipTransfer {
     No,
     /// This other node reaches more instances. In-flight orders must finish first.
     Wanted(NodeId),
@@ -80,9 +80,9 @@ enum HandOver {
 /// A plan and its context before any action is started, for logging and checks.
 #[derive(Debug)]
 pub struct PlanContext<'a> {
-    pub memory: &'a PlannerState,
+    pub planner_state: &'a PlannerState,
     /// Since when automatic failover had been blocked, as of the previous plan.
-    pub held_back_before: Option<Instant>,
+    pub previously_blocked_since: Option<Instant>,
     /// Options of the failover request; `None` if the leader acts on its own.
     pub options: Option<FailoverOptions>,
     /// Whether planned work made the request, as opposed to an operator.
@@ -96,7 +96,7 @@ impl<R> LeaderEngine<R> {
     pub fn new(now: Instant) -> Self {
         Self {
             since: now,
-            memories: BTreeMap::new(),
+            planner_states: BTreeMap::new(),
             scanned: Arc::default(),
             scanned_at: Instant::default(),
             scan: true,
@@ -108,8 +108,8 @@ impl<R> LeaderEngine<R> {
             held_until: BTreeMap::new(),
             requests: BTreeMap::new(),
             connections: OrderConnections::default(),
-            hand_over: HandOver::No,
-            work: PlannedWatch::new(now),
+            hand_over: LeadershipTransfer::No,
+            work: PlannedWorkReconciler::new(now),
             actions: Vec::new(),
         }
     }
@@ -121,12 +121,12 @@ impl<R> LeaderEngine<R> {
 
     /// Schedules groups for replanning because their sightings, votes or refused commands have
     /// changed.
-    pub fn mark(&mut self, groups: impl IntoIterator<Item = GroupId>) {
+    pub fn mark_dirty(&mut self, groups: impl IntoIterator<Item = GroupId>) {
         self.dirty.extend(groups);
     }
 
     /// Notifies the engine that this node has applied the log up to revision `applied`.
-    pub fn log_moved(&mut self, applied: Revision) {
+    pub fn on_log_applied(&mut self, applied: Revision) {
         self.scan = true;
         let arrived = self.awaited.iter().filter(|(_, awaited)| **awaited <= applied);
         self.dirty.extend(arrived.map(|(id, _)| *id));
@@ -135,7 +135,7 @@ impl<R> LeaderEngine<R> {
 
     /// Takes the groups that must be planned now, because they are dirty or their timer has
     /// expired.
-    pub fn due(&mut self, state: &Arc<State>, votes: &mut VoteTable, now: Instant) -> BTreeSet<GroupId> {
+    pub fn take_due(&mut self, state: &Arc<State>, votes: &mut VoteTable, now: Instant) -> BTreeSet<GroupId> {
         if self.scan && self.scanned_at.plus(SCAN_EVERY_MS) <= now {
             self.look_for_changes(state);
             (self.scan, self.scanned_at) = (false, now);
@@ -144,8 +144,8 @@ impl<R> LeaderEngine<R> {
         self.dirty.extend(votes.expire(now));
         self.votes_expire_at = votes.next_expiry(now);
         match self.hand_over {
-            HandOver::No => std::mem::take(&mut self.dirty),
-            HandOver::Wanted(_) | HandOver::Offered => BTreeSet::new(),
+            LeadershipTransfer::No => std::mem::take(&mut self.dirty),
+            LeadershipTransfer::Wanted(_) | LeadershipTransfer::Offered => BTreeSet::new(),
         }
     }
 
@@ -165,8 +165,8 @@ impl<R> LeaderEngine<R> {
     /// Returns when the engine must run again if no event arrives first.
     pub fn wake_at(&self, now: Instant) -> Instant {
         let scan_at = self.scan.then(|| self.scanned_at.plus(SCAN_EVERY_MS));
-        let has_news = self.hand_over == HandOver::No && !self.dirty.is_empty();
-        let work_at = self.work.look_at(&self.scanned);
+        let has_news = self.hand_over == LeadershipTransfer::No && !self.dirty.is_empty();
+        let work_at = self.work.next_poll_at(&self.scanned);
         let moments = [self.timers.next(), self.votes_expire_at, scan_at, work_at];
         let wake_at = moments.into_iter().flatten().chain(has_news.then_some(now)).min();
         let latest = now.plus(SLEEP_MS_MAX);
@@ -193,7 +193,7 @@ impl<R> LeaderEngine<R> {
     }
 
     fn forget(&mut self, id: GroupId) {
-        self.memories.remove(&id);
+        self.planner_states.remove(&id);
         self.awaited.remove(&id);
         self.held_until.remove(&id);
         self.connections.close_all_of(id, &mut self.actions);
@@ -218,32 +218,32 @@ impl<R> LeaderEngine<R> {
     ) {
         let id = group.id;
         let mut memory = self
-            .memories
+            .planner_states
             .remove(&id)
             .unwrap_or_else(|| PlannerState::new(self.since));
         for address in self.connections.close_outdated(group, &mut self.actions) {
             memory.link_closed(address);
         }
-        let held_back_before = memory.held_back_since();
+        let held_back_before = memory.blocked_since();
         memory.observe(scene, now);
         let (plan, request) = self.decide(scene, &memory, now);
         note(&PlanContext {
-            memory: &memory,
-            held_back_before,
+            planner_state: &memory,
+            previously_blocked_since: held_back_before,
             options: request.as_ref().map(|request| request.options),
             is_planned_work: request.as_ref().is_some_and(|request| request.reply.is_none()),
             plan: &plan,
             now,
         });
         for action in &plan.actions {
-            memory.started(scene, action, now);
+            memory.on_action_started(scene, action, now);
         }
-        let at_rest = memory.at_rest();
+        let at_rest = memory.is_idle();
         let wanted = |address| memory.has_link(address);
         let closed = self.connections.close_idle(id, at_rest, now, wanted, &mut self.actions);
         closed.into_iter().for_each(|address| memory.link_closed(address));
         let idle_at = self.connections.next_end(id, at_rest);
-        self.memories.insert(id, memory);
+        self.planner_states.insert(id, memory);
         self.start(group, plan.actions, request, now);
         let wake_at = plan.wake_at.into_iter().chain(idle_at).min();
         self.timers.set(id, wake_at.map(|at| at.max(now.plus(1))));
@@ -268,7 +268,7 @@ impl<R> LeaderEngine<R> {
                 }
                 Err(refusal) => match (requests::refused(refusal), request.reply) {
                     (why, Some(reply)) => self.refuse(reply, why),
-                    (why, None) => self.work.refused(scene.group.id, requests::in_words(&why), now),
+                    (why, None) => self.work.on_move_refused(scene.group.id, requests::in_words(&why), now),
                 },
             }
         }
@@ -303,7 +303,7 @@ impl<R> LeaderEngine<R> {
                     self.proposing.insert(id, Proposal { command, request });
                 }
                 Action::Order { address, run_id, order } => {
-                    let job = Job::Order { run_id, order };
+                    let job = ConnectionJob::Order { run_id, order };
                     if !self.connections.enqueue((id, address), job, &mut self.actions) {
                         self.order_lost(id, address, now);
                     }
@@ -314,16 +314,17 @@ impl<R> LeaderEngine<R> {
                     }
                 }
                 Action::ReadInfo(address) => {
-                    self.connections.enqueue((id, address), Job::Read, &mut self.actions);
+                    self.connections
+                        .enqueue((id, address), ConnectionJob::Read, &mut self.actions);
                 }
-                Action::Look { host, port, known } => self.actions.push(LeaderAction::Look {
+                Action::ResolveHost { host, port, known } => self.actions.push(LeaderAction::Look {
                     group: group.clone(),
                     host,
                     port,
                     known,
                 }),
                 Action::RefreshInfo => self.actions.push(LeaderAction::RefreshInfo(id)),
-                Action::HandOver(node) => self.hand_over = HandOver::Wanted(node),
+                Action::HandOver(node) => self.hand_over = LeadershipTransfer::Wanted(node),
             }
         }
     }
@@ -331,8 +332,8 @@ impl<R> LeaderEngine<R> {
     /// Reports an order's outcome as unknown, because the connection that it was planned on is
     /// gone.
     fn order_lost(&mut self, id: GroupId, address: Address, now: Instant) {
-        if let Some(memory) = self.memories.get_mut(&id) {
-            memory.answered(address, Err(OrderFault::Unknown), now);
+        if let Some(memory) = self.planner_states.get_mut(&id) {
+            memory.on_order_reply(address, Err(OrderFailure::Unknown), now);
         }
         self.dirty.insert(id);
     }
@@ -353,7 +354,13 @@ impl<R> LeaderEngine<R> {
 
     /// Handles the result of a proposal. `applied` is the revision up to which this node has
     /// applied the log.
-    pub fn proposed(&mut self, id: GroupId, result: Result<WriteReply, WriteError>, applied: Revision, now: Instant) {
+    pub fn on_proposal_result(
+        &mut self,
+        id: GroupId,
+        result: Result<WriteReply, WriteError>,
+        applied: Revision,
+        now: Instant,
+    ) {
         let Some(proposal) = self.proposing.remove(&id) else {
             return;
         };
@@ -374,7 +381,7 @@ impl<R> LeaderEngine<R> {
             Err(_) => Some(FAILED_PROPOSAL_MS),
         };
         if let Some(pause_ms) = pause_ms {
-            if let Some(memory) = self.memories.get_mut(&id) {
+            if let Some(memory) = self.planner_states.get_mut(&id) {
                 memory.proposal_failed();
             }
             self.held_until.insert(id, now.plus(pause_ms));
@@ -399,17 +406,17 @@ impl<R> LeaderEngine<R> {
     }
 
     /// Handles the result of opening an order connection, or of a job on one.
-    pub fn done(&mut self, id: ConnectionId, news: News, owner: Owner, now: Instant) {
+    pub fn on_job_done(&mut self, id: ConnectionId, news: ConnectionEvent, owner: ConnectionOwner, now: Instant) {
         let all = self.connections.done(id, news, owner, now, &mut self.actions);
-        let Some(memory) = self.memories.get_mut(&id.group) else {
+        let Some(memory) = self.planner_states.get_mut(&id.group) else {
             // The group was removed meanwhile.
             return self.connections.close_all_of(id.group, &mut self.actions);
         };
         for news in all {
             match news {
-                News::Opened(result) => memory.link_opened(id.address, result, now),
-                News::Read(result) => memory.info_read(id.address, result, now),
-                News::Answered(result) => memory.answered(id.address, result, now),
+                ConnectionEvent::Opened(result) => memory.link_opened(id.address, result, now),
+                ConnectionEvent::Read(result) => memory.info_read(id.address, result, now),
+                ConnectionEvent::Answered(result) => memory.on_order_reply(id.address, result, now),
             }
             self.dirty.insert(id.group);
         }
@@ -417,12 +424,19 @@ impl<R> LeaderEngine<R> {
 
     /// Handles the result of resolving a host name; `found` is `None` on failure. Returns whether
     /// it differs from the previous result.
-    pub fn looked(&mut self, id: GroupId, host: &Host, port: u16, found: Option<FoundHost>, now: Instant) -> bool {
-        let Some(memory) = self.memories.get_mut(&id) else {
+    pub fn on_host_resolved(
+        &mut self,
+        id: GroupId,
+        host: &Host,
+        port: u16,
+        found: Option<ResolvedHost>,
+        now: Instant,
+    ) -> bool {
+        let Some(memory) = self.planner_states.get_mut(&id) else {
             return false;
         };
         self.dirty.insert(id);
-        memory.looked(host, port, found, now)
+        memory.on_host_resolved(host, port, found, now)
     }
 }
 
@@ -444,16 +458,16 @@ impl<R> LeaderEngine<R> {
     }
 
     /// Handles `CFG EXPLAIN`: describes a group as the next plan would evaluate it.
-    pub fn explain(&self, scene: &PlannerInput<'_>, voices: &Voices, now: Instant) -> Vec<String> {
-        let known = self.memories.get(&scene.group.id).cloned();
+    pub fn explain(&self, scene: &PlannerInput<'_>, voices: &VerdictsByNode, now: Instant) -> Vec<String> {
+        let known = self.planner_states.get(&scene.group.id).cloned();
         let mut memory = known.unwrap_or_else(|| PlannerState::new(self.since));
         memory.observe(scene, now);
         planner::explain(scene, &memory, Some(voices), now)
     }
 
     /// Returns the planner's state for a group.
-    pub fn memory(&self, id: GroupId) -> Option<&PlannerState> {
-        self.memories.get(&id)
+    pub fn planner_state(&self, id: GroupId) -> Option<&PlannerState> {
+        self.planner_states.get(&id)
     }
 
     /// Whether any order is in flight or queued.
@@ -464,28 +478,28 @@ impl<R> LeaderEngine<R> {
     /// Returns the node that leadership will be transferred to once no order is in flight.
     pub fn successor(&self) -> Option<NodeId> {
         match self.hand_over {
-            HandOver::Wanted(node) => Some(node),
-            HandOver::No | HandOver::Offered => None,
+            LeadershipTransfer::Wanted(node) => Some(node),
+            LeadershipTransfer::No | LeadershipTransfer::Offered => None,
         }
     }
 
     /// *Leadership follows reach*: returns the node to offer leadership to now. The driver first
-    /// closes all order connections, and calls [`leads_on`](Self::leads_on) if this node remains
+    /// closes all order connections, and calls [`resume_leadership`](Self::resume_leadership) if this node remains
     /// the leader anyway.
     pub fn hand_over(&mut self, now: Instant) -> Option<NodeId> {
         let to = self.successor().filter(|_| !self.has_orders())?;
-        self.hand_over = HandOver::Offered;
+        self.hand_over = LeadershipTransfer::Offered;
         self.connections.clear();
-        for memory in self.memories.values_mut() {
+        for memory in self.planner_states.values_mut() {
             memory.leadership_offered(now);
         }
         Some(to)
     }
 
     /// Resumes planning after an offer of leadership has timed out without a transfer.
-    pub fn leads_on(&mut self) {
-        self.hand_over = HandOver::No;
-        self.dirty.extend(self.memories.keys());
+    pub fn resume_leadership(&mut self) {
+        self.hand_over = LeadershipTransfer::No;
+        self.dirty.extend(self.planner_states.keys());
     }
 
     /// Consumes the engine when leadership ends. Returns the error replies for the operators that

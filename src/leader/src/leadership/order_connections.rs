@@ -4,20 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use cfgserver_failover::planner::{LinkFault, OrderFault};
-use cfgserver_model::{Address, Age, Group, GroupId, Instant};
+use cfgserver_failover::planner::{OrderFailure, OrderLinkError};
+use cfgserver_model::{Address, DurationMs, Group, GroupId, Instant};
 
-use crate::leadership::{ConnectionId, Job, LeaderAction, News, Owner};
+use crate::leadership::{ConnectionEvent, ConnectionId, ConnectionJob, ConnectionOwner, LeaderAction};
 
 /// Idle timeout of an order connection.
-const IDLE_MS: Age = 10_000;
+const IDLE_MS: DurationMs = 10_000;
 /// Idle timeout of a connection borrowed from the probe. Until it is returned, this node cannot
 /// observe the instance.
-const BORROWED_IDLE_MS: Age = 100;
+const BORROWED_IDLE_MS: DurationMs = 100;
 
 #[derive(Debug, Default)]
 pub(super) struct OrderConnections {
-    slots: BTreeMap<(GroupId, Address), Slot>,
+    slots: BTreeMap<(GroupId, Address), ConnectionEntry>,
     last_serial: u64,
     /// Serials of connections that were replaced while an order was in flight on them.
     replaced: BTreeSet<u64>,
@@ -25,26 +25,26 @@ pub(super) struct OrderConnections {
 
 /// State and job queue of one order connection.
 #[derive(Debug)]
-struct Slot {
+struct ConnectionEntry {
     serial: u64,
     /// The group as it was when the connection was opened, to detect changed credentials.
     group: Arc<Group>,
     /// Whether a job is in flight, or the connection is being opened.
     busy: bool,
-    owner: Owner,
+    owner: ConnectionOwner,
     /// Jobs waiting behind the one in flight.
-    queue: VecDeque<Job>,
+    queue: VecDeque<ConnectionJob>,
     used_at: Instant,
     /// Number of orders in flight or queued.
     orders: u32,
 }
 
-impl Slot {
+impl ConnectionEntry {
     /// Returns the idle deadline of the connection. `None` while its group is not at rest.
     fn ends_at(&self, at_rest: bool) -> Option<Instant> {
         match self.owner {
-            Owner::Probe if !self.busy => Some(self.used_at.plus(BORROWED_IDLE_MS)),
-            Owner::Probe | Owner::Leader => at_rest.then(|| self.used_at.plus(IDLE_MS)),
+            ConnectionOwner::Probe if !self.busy => Some(self.used_at.plus(BORROWED_IDLE_MS)),
+            ConnectionOwner::Probe | ConnectionOwner::Leader => at_rest.then(|| self.used_at.plus(IDLE_MS)),
         }
     }
 
@@ -84,11 +84,11 @@ impl OrderConnections {
         actions: &mut Vec<LeaderAction<R>>,
     ) -> bool {
         self.last_serial += 1;
-        let slot = Slot {
+        let slot = ConnectionEntry {
             serial: self.last_serial,
             group: group.clone(),
             busy: true,
-            owner: Owner::Leader,
+            owner: ConnectionOwner::Leader,
             queue: VecDeque::new(),
             used_at: now,
             orders: 0,
@@ -126,7 +126,7 @@ impl OrderConnections {
     pub(super) fn enqueue<R>(
         &mut self,
         place: (GroupId, Address),
-        job: Job,
+        job: ConnectionJob,
         actions: &mut Vec<LeaderAction<R>>,
     ) -> bool {
         let Some(slot) = self.slots.get_mut(&place) else {
@@ -143,13 +143,13 @@ impl OrderConnections {
     pub(super) fn done<R>(
         &mut self,
         id: ConnectionId,
-        news: News,
-        owner: Owner,
+        news: ConnectionEvent,
+        owner: ConnectionOwner,
         now: Instant,
         actions: &mut Vec<LeaderAction<R>>,
-    ) -> Vec<News> {
+    ) -> Vec<ConnectionEvent> {
         let place = (id.group, id.address);
-        let (usable, answered) = (news.keeps_connection(), matches!(news, News::Answered(_)));
+        let (usable, answered) = (news.keeps_connection(), matches!(news, ConnectionEvent::Answered(_)));
         let Some(slot) = self.slots.get_mut(&place).filter(|slot| slot.serial == id.serial) else {
             // Replaced or closed meanwhile: only the fate of an order still matters.
             self.replaced.remove(&id.serial);
@@ -166,8 +166,8 @@ impl OrderConnections {
         }
         let waiting = self.slots.remove(&place).map(|slot| slot.queue).unwrap_or_default();
         let lost = waiting.into_iter().map(|job| match job {
-            Job::Read => News::Read(Err(LinkFault::Failed)),
-            Job::Order { .. } => News::Answered(Err(OrderFault::Unknown)),
+            ConnectionJob::Read => ConnectionEvent::Read(Err(OrderLinkError::Failed)),
+            ConnectionJob::Order { .. } => ConnectionEvent::Answered(Err(OrderFailure::Unknown)),
         });
         std::iter::once(news).chain(lost).collect()
     }
@@ -179,7 +179,7 @@ impl OrderConnections {
             group.id,
             |_, slot| {
                 let (old, new) = (&slot.group.config, &group.config);
-                (old.access(), &old.renamed) != (new.access(), &new.renamed)
+                (old.connection_params(), &old.renamed) != (new.connection_params(), &new.renamed)
             },
             actions,
         )
@@ -199,7 +199,7 @@ impl OrderConnections {
         wanted: impl Fn(Address) -> bool,
         actions: &mut Vec<LeaderAction<R>>,
     ) -> Vec<Address> {
-        let ended = |slot: &Slot| slot.ends_at(at_rest).is_some_and(|at| at <= now);
+        let ended = |slot: &ConnectionEntry| slot.ends_at(at_rest).is_some_and(|at| at <= now);
         self.close(group, |address, slot| !wanted(address) || ended(slot), actions)
     }
 
@@ -210,7 +210,7 @@ impl OrderConnections {
         idle.filter_map(|(_, slot)| slot.ends_at(at_rest)).min()
     }
 
-    fn of(&self, group: GroupId) -> impl Iterator<Item = (Address, &Slot)> {
+    fn of(&self, group: GroupId) -> impl Iterator<Item = (Address, &ConnectionEntry)> {
         let slots = self.slots.range((group, Address::MIN)..);
         let own = slots.take_while(move |((id, _), _)| *id == group);
         own.map(|((_, address), slot)| (*address, slot))
@@ -219,7 +219,7 @@ impl OrderConnections {
     fn close<R>(
         &mut self,
         group: GroupId,
-        which: impl Fn(Address, &Slot) -> bool,
+        which: impl Fn(Address, &ConnectionEntry) -> bool,
         actions: &mut Vec<LeaderAction<R>>,
     ) -> Vec<Address> {
         let without_orders = self.of(group).filter(|(_, slot)| slot.orders == 0);
@@ -239,8 +239,8 @@ impl OrderConnections {
     }
 }
 
-fn is_order(job: &Job) -> bool {
-    matches!(job, Job::Order { .. })
+fn is_order(job: &ConnectionJob) -> bool {
+    matches!(job, ConnectionJob::Order { .. })
 }
 
 #[cfg(test)]
@@ -279,20 +279,20 @@ mod tests {
         parse_info(b"run_id:a\r\nrole:master\r\n").unwrap()
     }
 
-    fn order() -> Job {
-        Job::Order {
+    fn order() -> ConnectionJob {
+        ConnectionJob::Order {
             run_id: RunId::new("a"),
             order: Order::Promote,
         }
     }
 
-    fn opened(group: &Arc<Group>, owner: Owner) -> (OrderConnections, ConnectionId) {
+    fn opened(group: &Arc<Group>, owner: ConnectionOwner) -> (OrderConnections, ConnectionId) {
         let (mut connections, mut actions) = (OrderConnections::default(), Actions::new());
         assert!(!connections.open(group, address(), NOW, &mut actions));
         let Some(LeaderAction::Connect { id, .. }) = actions.pop() else {
             panic!("it is not opened");
         };
-        connections.done(id, News::Opened(Ok(facts())), owner, NOW, &mut actions);
+        connections.done(id, ConnectionEvent::Opened(Ok(facts())), owner, NOW, &mut actions);
         assert_eq!(actions, []);
         (connections, id)
     }
@@ -300,13 +300,25 @@ mod tests {
     #[test]
     fn jobs_on_a_connection_are_done_one_after_the_other() {
         let group = group(Vec::new());
-        let (mut connections, id) = opened(&group, Owner::Leader);
+        let (mut connections, id) = opened(&group, ConnectionOwner::Leader);
         let (place, mut actions) = ((group.id, address()), Actions::new());
-        assert!(connections.enqueue(place, Job::Read, &mut actions));
+        assert!(connections.enqueue(place, ConnectionJob::Read, &mut actions));
         assert!(connections.enqueue(place, order(), &mut actions));
-        assert_eq!(actions, [LeaderAction::Run { id, job: Job::Read }]);
+        assert_eq!(
+            actions,
+            [LeaderAction::Run {
+                id,
+                job: ConnectionJob::Read
+            }]
+        );
         actions.clear();
-        connections.done(id, News::Read(Ok(facts())), Owner::Leader, NOW, &mut actions);
+        connections.done(
+            id,
+            ConnectionEvent::Read(Ok(facts())),
+            ConnectionOwner::Leader,
+            NOW,
+            &mut actions,
+        );
         assert_eq!(actions, [LeaderAction::Run { id, job: order() }]);
         assert!(connections.have_orders());
     }
@@ -314,13 +326,19 @@ mod tests {
     #[test]
     fn what_waits_behind_a_job_fails_with_the_connection() {
         let group = group(Vec::new());
-        let (mut connections, id) = opened(&group, Owner::Leader);
+        let (mut connections, id) = opened(&group, ConnectionOwner::Leader);
         let (place, mut actions) = ((group.id, address()), Actions::new());
-        connections.enqueue(place, Job::Read, &mut actions);
+        connections.enqueue(place, ConnectionJob::Read, &mut actions);
         connections.enqueue(place, order(), &mut actions);
-        let news = connections.done(id, News::Read(Err(LinkFault::Failed)), Owner::Leader, NOW, &mut actions);
-        let lost = News::Answered(Err(OrderFault::Unknown));
-        assert_eq!(news, [News::Read(Err(LinkFault::Failed)), lost]);
+        let news = connections.done(
+            id,
+            ConnectionEvent::Read(Err(OrderLinkError::Failed)),
+            ConnectionOwner::Leader,
+            NOW,
+            &mut actions,
+        );
+        let lost = ConnectionEvent::Answered(Err(OrderFailure::Unknown));
+        assert_eq!(news, [ConnectionEvent::Read(Err(OrderLinkError::Failed)), lost]);
         assert!(!connections.have_orders());
         assert!(
             !connections.enqueue(place, order(), &mut actions),
@@ -332,15 +350,15 @@ mod tests {
     #[test]
     fn an_order_on_a_connection_that_was_replaced_still_counts() {
         let group = group(Vec::new());
-        let (mut connections, id) = opened(&group, Owner::Leader);
+        let (mut connections, id) = opened(&group, ConnectionOwner::Leader);
         let mut actions = Actions::new();
         connections.enqueue((group.id, address()), order(), &mut actions);
         assert!(!connections.open(&group, address(), NOW, &mut actions), "none waited");
         assert!(connections.have_orders());
         actions.clear();
-        let answer = News::Answered(Ok(Some(facts())));
+        let answer = ConnectionEvent::Answered(Ok(Some(facts())));
         assert_eq!(
-            connections.done(id, answer.clone(), Owner::Leader, NOW, &mut actions),
+            connections.done(id, answer.clone(), ConnectionOwner::Leader, NOW, &mut actions),
             [answer]
         );
         assert_eq!(actions, [LeaderAction::Close(id)]);
@@ -357,12 +375,12 @@ mod tests {
             !closed.is_empty()
         };
         let (at_rest, busy) = (true, false);
-        assert!(closes(Owner::Leader, at_rest, IDLE_MS));
-        assert!(!closes(Owner::Leader, at_rest, IDLE_MS - 1));
-        assert!(!closes(Owner::Leader, busy, IDLE_MS));
-        assert!(closes(Owner::Probe, busy, BORROWED_IDLE_MS));
-        assert!(!closes(Owner::Probe, at_rest, BORROWED_IDLE_MS - 1));
-        let (connections, _) = opened(&group, Owner::Leader);
+        assert!(closes(ConnectionOwner::Leader, at_rest, IDLE_MS));
+        assert!(!closes(ConnectionOwner::Leader, at_rest, IDLE_MS - 1));
+        assert!(!closes(ConnectionOwner::Leader, busy, IDLE_MS));
+        assert!(closes(ConnectionOwner::Probe, busy, BORROWED_IDLE_MS));
+        assert!(!closes(ConnectionOwner::Probe, at_rest, BORROWED_IDLE_MS - 1));
+        let (connections, _) = opened(&group, ConnectionOwner::Leader);
         assert_eq!(connections.next_end(group.id, at_rest), Some(NOW.plus(IDLE_MS)));
         assert_eq!(connections.next_end(group.id, busy), None);
     }
@@ -371,12 +389,18 @@ mod tests {
     fn a_connection_with_another_login_is_closed_when_no_order_is_on_it() {
         let group = group(Vec::new());
         let changed = self::group(vec![Setting::AuthUser("other".to_owned())]);
-        let (mut connections, id) = opened(&group, Owner::Leader);
+        let (mut connections, id) = opened(&group, ConnectionOwner::Leader);
         let mut actions = Actions::new();
         assert_eq!(connections.close_outdated(&group, &mut actions), []);
         connections.enqueue((group.id, address()), order(), &mut actions);
         assert_eq!(connections.close_outdated(&changed, &mut actions), []);
-        connections.done(id, News::Answered(Ok(Some(facts()))), Owner::Leader, NOW, &mut actions);
+        connections.done(
+            id,
+            ConnectionEvent::Answered(Ok(Some(facts()))),
+            ConnectionOwner::Leader,
+            NOW,
+            &mut actions,
+        );
         assert_eq!(connections.close_outdated(&changed, &mut actions), [address()]);
         assert_eq!(actions.pop(), Some(LeaderAction::Close(id)));
     }

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cfgserver_model::resp::ClientLine;
-use cfgserver_model::{OwnCluster, Side, Term};
+use cfgserver_model::{ClusterTag, OwnCluster, Term};
 
 /// Idle time after which a node counts as gone. Nodes send requests every few seconds, but a host
 /// may die without closing its connections.
@@ -28,13 +28,13 @@ pub struct NodeConnection<'a> {
     /// The leader's term if this is an order connection; `None` for a probe connection.
     pub term: Option<Term>,
     host: &'a str,
-    side: Option<Side>,
+    side: Option<ClusterTag>,
     idle_s: u64,
 }
 
 /// The cluster that a node's connection belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whose {
+pub enum ConnectionOrigin {
     /// A node of this cluster.
     Own,
     /// A node of an earlier generation.
@@ -62,7 +62,7 @@ impl<'a> NodeConnection<'a> {
             place,
             term,
             host: line.field("addr").unwrap_or_default(),
-            side: place.split('/').skip(1).find_map(Side::parse),
+            side: place.split('/').skip(1).find_map(ClusterTag::parse),
             idle_s: line.field("idle").and_then(|idle| idle.parse().ok()).unwrap_or(0),
         })
     }
@@ -73,16 +73,16 @@ impl<'a> NodeConnection<'a> {
     }
 
     /// Classifies the connection relative to this cluster.
-    pub fn whose(&self, own: &OwnCluster) -> Whose {
+    pub fn origin(&self, own: &OwnCluster) -> ConnectionOrigin {
         match &self.side {
-            Some(side) if side.cluster != own.side.cluster => Whose::Other,
-            Some(side) if side.generation < own.side.generation => Whose::Earlier,
-            Some(side) if side.generation > own.side.generation => Whose::Later,
-            Some(_) => Whose::Own,
-            None if own.nodes.contains(self.node()) => Whose::Own,
+            Some(side) if side.cluster != own.side.cluster => ConnectionOrigin::Other,
+            Some(side) if side.generation < own.side.generation => ConnectionOrigin::Earlier,
+            Some(side) if side.generation > own.side.generation => ConnectionOrigin::Later,
+            Some(_) => ConnectionOrigin::Own,
+            None if own.nodes.contains(self.node()) => ConnectionOrigin::Own,
             // Nodes of released versions cannot join a later generation.
-            None if own.side.generation > 0 => Whose::Earlier,
-            None => Whose::Other,
+            None if own.side.generation > 0 => ConnectionOrigin::Earlier,
+            None => ConnectionOrigin::Other,
         }
     }
 
@@ -95,28 +95,28 @@ impl<'a> NodeConnection<'a> {
 
 /// Nodes of other cfgserver clusters that manage an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Others {
+pub struct OtherClusterNodes {
     hosts: BTreeSet<String>,
     /// Hosts of later generations of this cluster. `generation` is the highest of these.
     later: BTreeSet<String>,
     generation: u64,
 }
 
-impl Others {
+impl OtherClusterNodes {
     /// Collects the active nodes of other clusters from a `CLIENT LIST` reply.
-    pub fn in_list(list: &[u8], own: &OwnCluster) -> Self {
+    pub fn from_client_list(list: &[u8], own: &OwnCluster) -> Self {
         let mut found = Self::default();
         for link in NodeConnection::all(list).filter(NodeConnection::acts) {
             let host = link.host.parse::<SocketAddr>();
             let host = host.map_or_else(|_| link.host.to_owned(), |place| place.ip().to_canonical().to_string());
-            match link.whose(own) {
-                Whose::Own => continue,
-                Whose::Later => {
+            match link.origin(own) {
+                ConnectionOrigin::Own => continue,
+                ConnectionOrigin::Later => {
                     found.later.insert(host.clone());
                     let generation = link.side.map_or(0, |side| side.generation);
                     found.generation = found.generation.max(generation);
                 }
-                Whose::Earlier | Whose::Other => {}
+                ConnectionOrigin::Earlier | ConnectionOrigin::Other => {}
             }
             found.hosts.insert(host);
         }
@@ -133,7 +133,7 @@ impl Others {
     }
 
     /// Returns the hosts and the number of a later generation of this cluster, if one was found.
-    pub fn later(&self) -> Option<(Arc<str>, u64)> {
+    pub fn later_generation(&self) -> Option<(Arc<str>, u64)> {
         (!self.later.is_empty()).then(|| (text(&self.later), self.generation))
     }
 }
@@ -153,7 +153,7 @@ mod tests {
 
     fn own(generation: u64) -> OwnCluster {
         OwnCluster {
-            side: Side {
+            side: ClusterTag {
                 cluster: "c1".into(),
                 generation,
                 acts: true,
@@ -164,10 +164,10 @@ mod tests {
     }
 
     fn found(list: &str, generation: u64) -> (String, Option<u64>) {
-        let others = Others::in_list(list.as_bytes(), &own(generation));
+        let others = OtherClusterNodes::from_client_list(list.as_bytes(), &own(generation));
         (
             others.text().to_string(),
-            others.later().map(|(_, generation)| generation),
+            others.later_generation().map(|(_, generation)| generation),
         )
     }
 

@@ -10,20 +10,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::pools::{Fitness, Pool, PoolName, fitness};
+use cfgserver_model::pools::{Pool, PoolName, ReadEligibility, read_eligibility};
 use cfgserver_model::{Address, GroupId, GroupName, Instant, Sighting, Timestamp};
 use cfgserver_state::State;
 
 /// Tracks the replicas that are waiting to serve reads again. A new leader restarts the wait.
 #[derive(Debug, Default)]
-pub struct ReadWatch {
+pub struct ReadReplicaTracker {
     /// Since when each waiting replica has been eligible.
     fit_since: BTreeMap<PoolName, BTreeMap<Address, Instant>>,
 }
 
 /// Preference among fallback replicas, best first. Ties are broken by replication lag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum FallbackRank {
     /// Eligible, but not yet for long enough.
     Fit,
     /// Lagging, but currently serving reads.
@@ -40,12 +40,12 @@ enum ReadRole {
     Out,
     /// Serves reads only if there are too few others. Holds the rank (lowest first) and the lag in
     /// bytes.
-    Spare(Rank, u64),
+    Spare(FallbackRank, u64),
 }
 
-impl ReadWatch {
+impl ReadReplicaTracker {
     /// Returns the pool's groups whose set of read replicas changes, each with its new set.
-    pub fn look(
+    pub fn poll(
         &mut self,
         state: &State,
         pool: &Pool,
@@ -63,30 +63,34 @@ impl ReadWatch {
             let (committed, seen) = (pool.readable.of(&group.name), sightings(group.id));
             let (mut serving, mut spares) = (BTreeSet::new(), BTreeSet::new());
             for (address, member) in group.replicas() {
-                let decided = member.reads.as_ref().filter(|reads| reads.holds(wall));
+                let decided = member.reads.as_ref().filter(|reads| reads.is_active(wall));
                 let serves = committed.is_some_and(|committed| committed.contains(address));
                 let place = match (
                     decided.map(|reads| reads.serves),
-                    fitness(group, *address, rules, &seen),
+                    read_eligibility(group, *address, rules, &seen),
                 ) {
-                    (Some(false), _) | (_, Fitness::Useless(_)) => ReadRole::Out,
+                    (Some(false), _) | (_, ReadEligibility::Unusable(_)) => ReadRole::Out,
                     (Some(true), _) => ReadRole::In,
                     // The first look waits until all can be judged.
-                    (None, Fitness::Unknown) if committed.is_none() => continue 'groups,
-                    (None, Fitness::Fit) if serves || committed.is_none() => ReadRole::In,
-                    (None, Fitness::Fit) => {
+                    (None, ReadEligibility::Unknown) if committed.is_none() => continue 'groups,
+                    (None, ReadEligibility::Eligible) if serves || committed.is_none() => ReadRole::In,
+                    (None, ReadEligibility::Eligible) => {
                         let since = known_since.get(address).copied().unwrap_or(now);
                         fit_since.insert(*address, since);
                         if now.since(since) >= rules.read_return_after_seconds.saturating_mul(1_000) {
                             ReadRole::In
                         } else {
-                            ReadRole::Spare(Rank::Fit, 0)
+                            ReadRole::Spare(FallbackRank::Fit, 0)
                         }
                     }
-                    (None, Fitness::Unknown) if serves => ReadRole::In,
-                    (None, Fitness::Unknown) => ReadRole::Out,
-                    (None, Fitness::Behind(bytes)) => {
-                        let rank = if serves { Rank::Serving } else { Rank::Unfit };
+                    (None, ReadEligibility::Unknown) if serves => ReadRole::In,
+                    (None, ReadEligibility::Unknown) => ReadRole::Out,
+                    (None, ReadEligibility::Lagging(bytes)) => {
+                        let rank = if serves {
+                            FallbackRank::Serving
+                        } else {
+                            FallbackRank::Unfit
+                        };
                         ReadRole::Spare(rank, bytes.unwrap_or(u64::MAX))
                     }
                 };
@@ -115,8 +119,8 @@ mod tests {
     use std::sync::Arc;
 
     use cfgserver_model::pools::{PoolConfig, PoolServer, ServerName};
-    use cfgserver_model::ring::Rules;
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member};
+    use cfgserver_model::ring::RingConfig;
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
     use cfgserver_model::{InstanceInfo, ReadOverride, ReplicaLine, Role, Verdict};
     use cfgserver_state::{Command, Entry, FleetChange, NewGroup, PoolChange, apply};
 
@@ -130,7 +134,7 @@ mod tests {
     /// A group with two replicas in a pool, and what the leader sees of them.
     struct Watched {
         state: State,
-        watch: ReadWatch,
+        watch: ReadReplicaTracker,
         seen: BTreeMap<Address, Sighting>,
         now: u64,
     }
@@ -138,7 +142,7 @@ mod tests {
     fn up(facts: InstanceInfo) -> Sighting {
         Sighting {
             verdict: Verdict::Up,
-            facts: Some(Arc::new(facts)),
+            last_info: Some(Arc::new(facts)),
             ..Sighting::default()
         }
     }
@@ -152,7 +156,7 @@ mod tests {
                 weight: 1,
                 group: name.clone(),
             };
-            let mut config = PoolConfig::new(Rules::default(), vec![server]);
+            let mut config = PoolConfig::new(RingConfig::default(), vec![server]);
             config.reads.read_replicas = true;
             let new = NewGroup {
                 primary: PRIMARY,
@@ -168,10 +172,10 @@ mod tests {
             });
             let mut watched = Self {
                 state: State::default(),
-                watch: ReadWatch::default(),
+                watch: ReadReplicaTracker::default(),
                 seen: BTreeMap::from([
-                    (FIRST, up(facts("b", Role::Replica))),
-                    (SECOND, up(facts("c", Role::Replica))),
+                    (FIRST, up(healthy_info("b", Role::Replica))),
+                    (SECOND, up(healthy_info("c", Role::Replica))),
                 ]),
                 now: 1_000,
             };
@@ -189,7 +193,7 @@ mod tests {
             let at = Timestamp(self.now);
             let applied = apply(&mut self.state, &Entry::new(command, at));
             assert!(
-                !matches!(applied.outcome, cfgserver_state::Outcome::Rejected(_)),
+                !matches!(applied.outcome, cfgserver_state::CommandOutcome::Rejected(_)),
                 "{applied:?}"
             );
         }
@@ -200,7 +204,7 @@ mod tests {
                 address,
                 offset: mb << 20,
             };
-            let mut primary = facts("a", Role::Primary);
+            let mut primary = healthy_info("a", Role::Primary);
             primary.primary_offset = 100 << 20;
             primary.replicas = [(FIRST, first_mb), (SECOND, second_mb)].map(line).into();
             self.seen.insert(PRIMARY, up(primary));
@@ -215,7 +219,7 @@ mod tests {
         fn look(&mut self) -> Vec<Address> {
             let pool = self.state.pools().next().unwrap().clone();
             let (wall, now) = (Timestamp(self.now), Instant(self.now));
-            let changes = self.watch.look(&self.state, &pool, |_| self.seen.clone(), wall, now);
+            let changes = self.watch.poll(&self.state, &pool, |_| self.seen.clone(), wall, now);
             if !changes.is_empty() {
                 let pools = BTreeMap::from([(pool.name.clone(), changes)]);
                 self.apply(Command::SetReadable { pools });
@@ -280,7 +284,7 @@ mod tests {
         let mut watched = Watched::new();
         watched.look();
         watched.dies(PRIMARY);
-        let mut cut_off = facts("b", Role::Replica);
+        let mut cut_off = healthy_info("b", Role::Replica);
         cut_off.primary_link_up = false;
         watched.seen.insert(FIRST, up(cut_off));
         assert_eq!(watched.look(), [FIRST, SECOND]);

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use cfgserver_failover::detection::Tally;
-use cfgserver_failover::planner::{PlannerInput, unreachable};
+use cfgserver_failover::planner::{PlannerInput, replicas_to_forget};
 use cfgserver_model::resp::glob_matches;
-use cfgserver_model::{Address, Failover, Group, GroupId, Instant, NodeId, Sighting, Times};
+use cfgserver_model::{Address, ClockReading, Failover, Group, GroupId, Instant, NodeId, Sighting};
 use cfgserver_state::{Command, Rejection, ResetGroup, State};
 
 use crate::messages::{WriteError, WriteReply};
@@ -15,12 +15,12 @@ const ATTEMPTS: u32 = 5;
 
 /// A pending `SENTINEL RESET`, with its remaining attempts.
 #[derive(Debug)]
-pub struct Reset {
+pub struct ResetRequest {
     pattern: Vec<u8>,
     attempts_left: u32,
 }
 
-impl Reset {
+impl ResetRequest {
     /// Creates a reset of the groups whose names match a glob pattern.
     pub fn new(pattern: Vec<u8>) -> Self {
         Self {
@@ -35,7 +35,7 @@ impl Reset {
         state: &State,
         sightings: impl Fn(GroupId) -> BTreeMap<Address, Sighting>,
         node: NodeId,
-        times: Times,
+        times: ClockReading,
         now: Instant,
     ) -> Result<Command, WriteError> {
         let Some(left) = self.attempts_left.checked_sub(1) else {
@@ -52,11 +52,11 @@ impl Reset {
                 group,
                 sightings: &sightings(group.id),
                 tally: &Tally::default(),
-                elsewhere: state,
+                fleet: state,
                 node,
                 times,
             };
-            let mut forget = unreachable(&scene, now);
+            let mut forget = replicas_to_forget(&scene, now);
             forget.retain(|address| !is_on_record(state, group, *address));
             groups.push(ResetGroup {
                 group: group.id,
@@ -99,26 +99,34 @@ mod tests {
 
     use cfgserver_model::testing::{ADDRESSES, group, member};
     use cfgserver_model::{Timestamp, Verdict};
-    use cfgserver_state::{Entry, MembersChange, NewMembers, Outcome, PlannedWorkChange, apply};
+    use cfgserver_state::{CommandOutcome, DesiredMembers, Entry, MembersChange, PlannedWorkChange, apply};
 
     use super::*;
 
     fn rejected(rejection: Rejection) -> Result<WriteReply, WriteError> {
-        let outcome = Outcome::Rejected(rejection);
+        let outcome = CommandOutcome::Rejected(rejection);
         Ok(WriteReply::Outcome { outcome, revision: 1 })
     }
 
     #[test]
     fn a_reset_is_planned_again_when_groups_moved_on_but_not_for_ever() {
-        let mut reset = Reset::new(b"*".to_vec());
-        let mut plan = || reset.plan(&State::default(), |_| BTreeMap::new(), 1, Times::default(), Instant(0));
+        let mut reset = ResetRequest::new(b"*".to_vec());
+        let mut plan = || {
+            reset.plan(
+                &State::default(),
+                |_| BTreeMap::new(),
+                1,
+                ClockReading::default(),
+                Instant(0),
+            )
+        };
         for _ in 0..ATTEMPTS {
             assert_eq!(plan(), Ok(Command::Reset { groups: Vec::new() }));
         }
         assert!(matches!(plan(), Err(WriteError::Refused(_))));
-        assert_eq!(Reset::answer(rejected(Rejection::Moved)), None);
+        assert_eq!(ResetRequest::answer(rejected(Rejection::Moved)), None);
         let in_progress = Some(Err(WriteError::InProgress));
-        assert_eq!(Reset::answer(rejected(Rejection::InProgress)), in_progress);
+        assert_eq!(ResetRequest::answer(rejected(Rejection::InProgress)), in_progress);
     }
 
     /// A member that is to leave, or whose host is rebooted, would come back as a stranger.
@@ -128,7 +136,7 @@ mod tests {
         let mut state = State::default();
         let mut done = |command| {
             let applied = apply(&mut state, &Entry::new(command, Timestamp(1)));
-            assert!(matches!(applied.outcome, Outcome::Done { .. }), "{applied:?}");
+            assert!(matches!(applied.outcome, CommandOutcome::Done { .. }), "{applied:?}");
             state.clone()
         };
         let before = done(Command::Monitor {
@@ -141,9 +149,9 @@ mod tests {
         let (group, on) = before.groups().map(|group| (group.id, group.version)).next().unwrap();
         let members = BTreeMap::from([(primary, member("a")), (leaving, member("b")), (lost, member("c"))]);
         done(Command::Learn { group, on, members });
-        let new = NewMembers {
+        let new = DesiredMembers {
             leaving: BTreeSet::from([leaving]),
-            ..NewMembers::default()
+            ..DesiredMembers::default()
         };
         let change = MembersChange::Want(new);
         let change = PlannedWorkChange::Members { group, change };
@@ -153,8 +161,9 @@ mod tests {
             ..Sighting::default()
         };
         let sightings = |_| BTreeMap::from([(leaving, down.clone()), (lost, down.clone())]);
-        let mut reset = Reset::new(b"*".to_vec());
-        let Ok(Command::Reset { groups }) = reset.plan(&state, sightings, 1, Times::default(), Instant(60_000)) else {
+        let mut reset = ResetRequest::new(b"*".to_vec());
+        let Ok(Command::Reset { groups }) = reset.plan(&state, sightings, 1, ClockReading::default(), Instant(60_000))
+        else {
             panic!("nothing speaks against it");
         };
         assert_eq!(groups[0].forget, BTreeSet::from([lost]));

@@ -1,10 +1,10 @@
 //! The votes that the leader of one term has received.
 
 use cfgserver_failover::detection::VoteTable;
-use cfgserver_model::{Age, Term};
+use cfgserver_model::{DurationMs, Term};
 
 /// A node's votes no longer count when it has not refreshed them for this long.
-const VOTES_EXPIRE_MS: Age = 1_500;
+const VOTES_EXPIRE_MS: DurationMs = 1_500;
 
 /// The votes that the leader of one term has received. A new term begins with none.
 #[derive(Debug)]

@@ -13,10 +13,11 @@ use std::net::IpAddr;
 use cfgserver_failover::planner::FleetLookup;
 use cfgserver_model::text::count;
 use cfgserver_model::{
-    Address, GroupId, Instant, PrimaryWish, RedisClusterName, ShardNumber, ShardWish, Times, is_default,
+    Address, ClockReading, DesiredPrimary, DesiredShardPrimary, GroupId, Instant, RedisClusterName, ShardNumber,
+    is_default,
 };
-use cfgserver_redis_cluster::ClusterScene;
-use cfgserver_state::{PlannedWorkChange, ShardWishes, State, Zones};
+use cfgserver_redis_cluster::ClusterInput;
+use cfgserver_state::{PlannedWorkChange, ShardGoalUpdates, State, Zones};
 use serde::{Deserialize, Serialize};
 pub use shards::spread_shards;
 use spread::{Movable, spread};
@@ -26,9 +27,9 @@ pub(super) use steps::balance_row;
 use super::instances::GroupView;
 use super::placement::may_lead;
 use super::plan::in_redis_clusters;
-use super::watch::fleet::Reasons;
-use super::wishes::{check_group, refusals, wishes_end};
-use super::{MOVES_AT_ONCE, Observed};
+use super::watch::fleet::GroupedReasons;
+use super::wishes::{check_group, goal_deadline, refusals};
+use super::{FleetObservations, MOVES_AT_ONCE};
 use crate::planned_work::plan::{by_restarts, proxies_follow};
 
 /// Maximum number of hosts listed in the summary.
@@ -91,7 +92,7 @@ impl PrimaryMove {
 
 /// The group or shard whose primary may move.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Owner {
+enum PrimaryOwner {
     Group(GroupId),
     Shard(RedisClusterName, ShardNumber),
 }
@@ -101,8 +102,8 @@ enum Owner {
 pub fn check_balance(
     state: &State,
     request: &BalanceRequest,
-    seen: &dyn Observed,
-    times: Times,
+    seen: &dyn FleetObservations,
+    times: ClockReading,
     now: Instant,
 ) -> (BalancePlan, PlannedWorkChange) {
     let mut plan = BalancePlan::default();
@@ -113,7 +114,7 @@ pub fn check_balance(
         let look = GroupView::new(state, group, &sightings, times, now);
         match candidates(look, seen.foreign_sentinel(group.id)) {
             Ok(others) => movable.push(Movable {
-                group: Owner::Group(group.id),
+                group: PrimaryOwner::Group(group.id),
                 primary: group.primary,
                 others,
             }),
@@ -126,16 +127,16 @@ pub fn check_balance(
     let pictures: Vec<_> = pictures.collect();
     let mut evened = counts.clone();
     for (cluster, picture) in &pictures {
-        let scene = ClusterScene {
+        let scene = ClusterInput {
             state,
             cluster,
-            picture,
+            snapshot: picture,
             times,
         };
         picture
             .primaries()
             .for_each(|(.., node)| *counts.entry(node.address.ip).or_default() += 1);
-        if let Some(why) = state.only_observes(cluster).or_else(|| scene.unrest()) {
+        if let Some(why) = state.observe_only_reason(cluster).or_else(|| scene.instability()) {
             picture
                 .primaries()
                 .for_each(|(.., node)| *evened.entry(node.address.ip).or_default() += 1);
@@ -144,32 +145,32 @@ pub fn check_balance(
         }
         for Movable { group, primary, others } in shards::evened_out(&scene) {
             *evened.entry(primary.ip).or_default() += 1;
-            let group = Owner::Shard(cluster.name.clone(), group);
+            let group = PrimaryOwner::Shard(cluster.name.clone(), group);
             movable.push(Movable { group, primary, others });
         }
     }
     let zones = Zones::of(state);
     let (moved, mut then) = spread(&movable, evened, |host| zones.of_ip(host));
     counts.keys().for_each(|host| _ = then.entry(*host).or_default());
-    let until = wishes_end(times);
-    let (mut wishes, mut shards) = (BTreeMap::new(), ShardWishes::new());
+    let until = goal_deadline(times);
+    let (mut wishes, mut shards) = (BTreeMap::new(), ShardGoalUpdates::new());
     for one in &movable {
         let to = moved.get(&one.group).map_or(one.primary, |(_, to)| *to);
         match &one.group {
-            Owner::Group(id) if to != one.primary => {
+            PrimaryOwner::Group(id) if to != one.primary => {
                 let reason = request.reason.as_str().into();
-                wishes.insert(*id, Some(PrimaryWish { to, until, reason }));
+                wishes.insert(*id, Some(DesiredPrimary { to, until, reason }));
                 let moved = state
                     .group(*id)
                     .map(|group| PrimaryMove::new(&group.name, one.primary, to));
                 plan.moves.extend(moved);
             }
-            Owner::Group(_) => {}
-            Owner::Shard(name, shard) => {
+            PrimaryOwner::Group(_) => {}
+            PrimaryOwner::Shard(name, shard) => {
                 let picture = pictures.iter().find(|(cluster, _)| cluster.name == *name);
                 let ends = picture.and_then(|(_, picture)| picture.primary(*shard).zip(picture.node_at(to)));
                 if let Some(((_, from), (id, _))) = ends.filter(|((_, from), _)| from.address != to) {
-                    let wish = ShardWish {
+                    let wish = DesiredShardPrimary {
                         to: id.clone(),
                         until,
                         spreads: true,
@@ -192,14 +193,14 @@ pub fn check_balance(
     plan.proxies = seen.proxies(&groups).len() as u64;
     plan.restarts = seen.restarting_proxies(&groups);
     plan.refused = refusals(state, &groups, seen, times.wall);
-    (plan, PlannedWorkChange::wishes(wishes, shards))
+    (plan, PlannedWorkChange::placement_goals(wishes, shards))
 }
 
 /// Returns the replicas that are eligible to become the primary, or why the primary must stay.
 fn candidates(look: GroupView<'_>, foreign: Option<Address>) -> Result<Vec<Address>, String> {
     let (state, group) = (look.state, look.group);
     check_group(look, foreign)?;
-    let mut fit = look.successors().fit;
+    let mut fit = look.successors().eligible;
     let home = state.region(group.primary);
     fit.retain(|address| may_lead(state, group, *address) && state.region(*address) == home);
     // The present primary stays where it is, and has to follow.
@@ -235,7 +236,7 @@ impl BalancePlan {
             line += &format!("; {follow} in {steps}{}", by_restarts(self.restarts));
         }
         lines.push(line + &in_redis_clusters(self.shard_moves));
-        let left_alone = Reasons(self.left_alone.clone()).lines().into_iter();
+        let left_alone = GroupedReasons(self.left_alone.clone()).lines().into_iter();
         lines.extend(left_alone.map(|line| format!("  stays: {line}")));
         lines
     }

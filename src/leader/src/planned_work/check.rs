@@ -5,23 +5,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use cfgserver_failover::planner::{Hindrance, hindrance};
+use cfgserver_failover::planner::{PromotionRisk, promotion_risk};
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::text::span;
-use cfgserver_model::{Address, Age, Group, GroupId, Instant, PlannedWork, Sighting, Times, Timestamp, Verdict};
-use cfgserver_redis_cluster::ClusterScene;
+use cfgserver_model::text::format_duration;
+use cfgserver_model::{
+    Address, ClockReading, DurationMs, Group, GroupId, Instant, PlannedWorkMode, Sighting, Timestamp, Verdict,
+};
+use cfgserver_redis_cluster::ClusterInput;
 use cfgserver_state::{NewDrain, State};
 use serde::{Deserialize, Serialize};
 
 use super::instances::GroupView;
 use super::settings::{InstanceSettings, info_field};
 use super::shards::ShardCheck;
-use super::{DrainPlan, MOVES_AT_ONCE, Observed, Obstacle, ObstacleKind, Waits, waits_for_group};
+use super::{
+    DrainBlocker, DrainBlockerKind, DrainPlan, FleetObservations, MOVES_AT_ONCE, WaitReason, group_wait_reason,
+};
 
 /// Assumed duration of a reboot. A backlog that covers less runs out before the host is back.
-const REBOOT_MS: Age = 5 * 60_000;
+const REBOOT_MS: DurationMs = 5 * 60_000;
 /// Minimum interval between two offset readings for estimating the write rate.
-const RATE_MS_MIN: Age = 500;
+const RATE_MS_MIN: DurationMs = 500;
 
 /// Arguments of `CFG DRAIN`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +33,7 @@ const RATE_MS_MIN: Age = 500;
 pub struct DrainRequest {
     pub hosts: BTreeSet<IpAddr>,
     /// How long the hosts are expected to be away.
-    pub for_ms: Age,
+    pub for_ms: DurationMs,
     pub reason: String,
     /// Dry run: only return the plan.
     pub check: bool,
@@ -44,16 +48,16 @@ pub struct DrainRequest {
 }
 
 /// Accumulates the plan and the blockers while all groups are checked.
-struct Check<'a> {
+struct DrainCheck<'a> {
     state: &'a State,
     request: &'a DrainRequest,
     settings: &'a BTreeMap<Address, InstanceSettings>,
-    times: Times,
+    times: ClockReading,
     now: Instant,
     plan: DrainPlan,
     copies: BTreeMap<GroupId, BTreeSet<Address>>,
     /// Blockers by kind, each as subject and reason.
-    found: BTreeMap<ObstacleKind, Vec<(String, String)>>,
+    found: BTreeMap<DrainBlockerKind, Vec<(String, String)>>,
 }
 
 /// Runs the preflight checks of a drain. Returns the plan with all blockers, and the record that
@@ -61,12 +65,12 @@ struct Check<'a> {
 pub fn check_drain(
     state: &State,
     request: &DrainRequest,
-    seen: &dyn Observed,
+    seen: &dyn FleetObservations,
     settings: &BTreeMap<Address, InstanceSettings>,
-    times: Times,
+    times: ClockReading,
     now: Instant,
 ) -> (DrainPlan, NewDrain) {
-    let mut check = Check {
+    let mut check = DrainCheck {
         state,
         request,
         settings,
@@ -95,13 +99,13 @@ pub fn check_drain(
     for (proxy, silent_ms) in seen.silent_proxies(&groups.into_iter().filter(moving).collect()) {
         if !request.ignored_proxies.contains(&proxy) {
             check.note(
-                ObstacleKind::SilentProxy,
+                DrainBlockerKind::SilentProxy,
                 proxy,
-                format!("its agent has been silent for {}", span(silent_ms)),
+                format!("its agent has been silent for {}", format_duration(silent_ms)),
             );
         }
     }
-    let Check {
+    let DrainCheck {
         mut plan,
         copies,
         found,
@@ -110,7 +114,7 @@ pub fn check_drain(
     plan.refused = found
         .into_iter()
         .filter(|(kind, _)| !kind.is_accepted(request))
-        .map(|(kind, rows)| Obstacle { kind, rows })
+        .map(|(kind, rows)| DrainBlocker { kind, rows })
         .collect();
     let new = NewDrain {
         hosts: request.hosts.clone(),
@@ -124,7 +128,7 @@ pub fn check_drain(
     (plan, new)
 }
 
-impl Check<'_> {
+impl DrainCheck<'_> {
     fn is_away(&self, host: IpAddr) -> bool {
         let is_drained = self.state.is_drained(host) && !defects::is_on(Mutation::LastCopyDrained);
         self.request.hosts.contains(&host) || is_drained
@@ -132,10 +136,10 @@ impl Check<'_> {
 
     /// Whether a member is on a host that is being drained or already drained.
     fn takes_away(&self, group: &Group, member: Address) -> bool {
-        group.is_on(member, |host| self.is_away(host))
+        group.is_on_host(member, |host| self.is_away(host))
     }
 
-    fn note(&mut self, kind: ObstacleKind, what: impl ToString, why: impl ToString) {
+    fn note(&mut self, kind: DrainBlockerKind, what: impl ToString, why: impl ToString) {
         self.found
             .entry(kind)
             .or_default()
@@ -145,10 +149,10 @@ impl Check<'_> {
     /// Runs the checks that concern the whole cluster instead of one group.
     fn cluster(&mut self) {
         match self.state.header().planned_work.at(self.times.wall) {
-            PlannedWork::On => {}
-            PlannedWork::Off => self.note(ObstacleKind::PlannedWork, "", Waits::Off),
-            PlannedWork::Paused | PlannedWork::PausedUntil(_) => {
-                self.note(ObstacleKind::PlannedWork, "", Waits::Paused)
+            PlannedWorkMode::On => {}
+            PlannedWorkMode::Off => self.note(DrainBlockerKind::PlannedWork, "", WaitReason::Off),
+            PlannedWorkMode::Paused | PlannedWorkMode::PausedUntil(_) => {
+                self.note(DrainBlockerKind::PlannedWork, "", WaitReason::Paused)
             }
         }
         let runs_node = |host: &IpAddr| {
@@ -157,7 +161,7 @@ impl Check<'_> {
         };
         let nodes: Vec<IpAddr> = self.request.hosts.iter().copied().filter(runs_node).collect();
         if !self.state.keeps_majority(|host| self.is_away(host)) {
-            let drained = self.state.drains().filter(|(_, drain)| drain.is_in_force());
+            let drained = self.state.drains().filter(|(_, drain)| drain.is_active());
             let drained: Vec<String> = drained.map(|(host, _)| host.to_string()).collect();
             for host in &nodes {
                 let why = match drained.as_slice() {
@@ -167,7 +171,7 @@ impl Check<'_> {
                         hosts.join(", ")
                     ),
                 };
-                self.note(ObstacleKind::Majority, host, why);
+                self.note(DrainBlockerKind::Majority, host, why);
             }
         }
         for host in &self.request.hosts {
@@ -175,23 +179,27 @@ impl Check<'_> {
             let has_shards =
                 self.state.redis_clusters_on(*host).next().is_some() || spares.any(|spare| spare.ip == *host);
             if self.state.groups_on(*host).is_empty() && !nodes.contains(host) && !has_shards {
-                self.note(ObstacleKind::UnknownHost, host, "no instance and no node runs there");
+                self.note(
+                    DrainBlockerKind::UnknownHost,
+                    host,
+                    "no instance and no node runs there",
+                );
             }
         }
     }
 
-    fn redis_clusters(&mut self, seen: &dyn Observed) {
+    fn redis_clusters(&mut self, seen: &dyn FleetObservations) {
         let (state, hosts, times) = (self.state, &self.request.hosts, self.times);
         for cluster in state.redis_clusters_on_any(hosts) {
             let Some(picture) = seen.redis_cluster(&cluster.name) else {
-                self.note(ObstacleKind::NoReplica, &cluster.name, "it was not seen yet");
+                self.note(DrainBlockerKind::NoReplica, &cluster.name, "it was not seen yet");
                 continue;
             };
             let check = ShardCheck {
-                scene: ClusterScene {
+                scene: ClusterInput {
                     state,
                     cluster,
-                    picture: &picture,
+                    snapshot: &picture,
                     times,
                 },
                 hosts,
@@ -216,7 +224,7 @@ impl Check<'_> {
         let members = group.members.keys().copied();
         let away: BTreeSet<Address> = members.filter(|member| self.takes_away(group, *member)).collect();
         let stays = |address: &Address| !away.contains(address);
-        let mut copies: BTreeSet<Address> = look.copies().into_iter().filter(stays).collect();
+        let mut copies: BTreeSet<Address> = look.healthy_replicas().into_iter().filter(stays).collect();
         let moves = away.contains(&primary);
         if !moves && up(&primary) {
             copies.insert(primary);
@@ -224,7 +232,7 @@ impl Check<'_> {
         let here = group
             .members
             .keys()
-            .filter(|address| group.is_on(**address, |ip| self.request.hosts.contains(&ip)));
+            .filter(|address| group.is_on_host(**address, |ip| self.request.hosts.contains(&ip)));
         let here: Vec<Address> = here.copied().collect();
         self.plan.instances += here.len() as u64;
         self.plan.primaries += u64::from(here.contains(&primary));
@@ -236,23 +244,23 @@ impl Check<'_> {
             Some(primary)
         };
         if copies.is_empty() || next.is_none() {
-            let elsewhere = successors.unfit.iter().filter(|(address, _)| stays(address));
+            let elsewhere = successors.ineligible.iter().filter(|(address, _)| stays(address));
             let against: Vec<String> = elsewhere.map(|(address, why)| format!("{address} {why}")).collect();
             let why = match against.as_slice() {
                 _ if !moves => "its primary is not seen up".to_owned(),
                 [] => "has no replica elsewhere".to_owned(),
                 against => against.join("; "),
             };
-            self.note(ObstacleKind::NoReplica, &group.name, why);
+            self.note(DrainBlockerKind::NoReplica, &group.name, why);
         } else if moves {
             self.plan.moves += 1;
-            if let Some(why) = waits_for_group(group, foreign, self.times.wall) {
-                self.note(ObstacleKind::LeftAlone, &group.name, why);
+            if let Some(why) = group_wait_reason(group, foreign, self.times.wall) {
+                self.note(DrainBlockerKind::LeftAlone, &group.name, why);
             }
-            let facts = seen.get(&primary).and_then(|sighting| sighting.facts.as_ref());
-            if let Some(facts) = facts.filter(|facts| !facts.release.pauses_writes()) {
+            let facts = seen.get(&primary).and_then(|sighting| sighting.last_info.as_ref());
+            if let Some(facts) = facts.filter(|facts| !facts.release.supports_write_pause()) {
                 let why = format!("{primary} runs {}, which cannot hold writes back", facts.release);
-                self.note(ObstacleKind::OldRedis, &group.name, why);
+                self.note(DrainBlockerKind::OldRedis, &group.name, why);
             }
         }
         let next = next
@@ -273,28 +281,28 @@ impl Check<'_> {
         let Some(settings) = self.settings.get(&next) else {
             return self.unread_settings(group, (next, copies), seen);
         };
-        for (kind, why) in settings.against_leading(self.settings.get(&group.primary), copies) {
+        for (kind, why) in settings.promotion_blockers(self.settings.get(&group.primary), copies) {
             self.note(kind, &group.name, format!("{next} {why}"));
         }
-        let facts = |address: &Address| seen.get(address)?.facts.as_deref();
-        let found = facts(&next).and_then(|its| hindrance(its, facts(&group.primary)));
-        if let Some(why) = found.filter(|found| *found == Hindrance::Snapshot && settings.saves) {
-            self.note(ObstacleKind::FailedSnapshot, &group.name, format!("{next} {why}"));
+        let facts = |address: &Address| seen.get(address)?.last_info.as_deref();
+        let found = facts(&next).and_then(|its| promotion_risk(its, facts(&group.primary)));
+        if let Some(why) = found.filter(|found| *found == PromotionRisk::SnapshotFailed && settings.saves) {
+            self.note(DrainBlockerKind::FailedSnapshot, &group.name, format!("{next} {why}"));
         }
         let Some(lasts_ms) = self.backlog_ms(group, settings, copies, seen) else {
             return;
         };
         self.plan.backlog_ms = Some(self.plan.backlog_ms.map_or(lasts_ms, |least| least.min(lasts_ms)));
         if lasts_ms < REBOOT_MS {
-            let why = format!("the backlog of {next} lasts {}", span(lasts_ms));
-            self.note(ObstacleKind::FullCopies, &group.name, why);
+            let why = format!("the backlog of {next} lasts {}", format_duration(lasts_ms));
+            self.note(DrainBlockerKind::FullCopies, &group.name, why);
         }
     }
 
     /// Checks a next primary whose settings cannot be read. INFO shows whether
     /// `min-replicas-to-write` is set, but not its value.
     fn unread_settings(&mut self, group: &Group, (next, copies): (Address, u64), seen: &BTreeMap<Address, Sighting>) {
-        let info = seen.get(&next).and_then(|sighting| sighting.info.as_deref());
+        let info = seen.get(&next).and_then(|sighting| sighting.raw_info.as_deref());
         let Some(good) = info.and_then(|info| info_field(info, "min_slaves_good_slaves")) else {
             return;
         };
@@ -302,7 +310,7 @@ impl Check<'_> {
         let is_kept = next == group.primary && good.parse::<u64>().is_ok_and(|good| good < copies);
         if !is_kept {
             let why = format!("{next} has a min-replicas-to-write that cannot be read");
-            self.note(ObstacleKind::UnreadSettings, &group.name, why);
+            self.note(DrainBlockerKind::UnreadSettings, &group.name, why);
         }
     }
 
@@ -313,14 +321,14 @@ impl Check<'_> {
         settings: &InstanceSettings,
         copies: u64,
         seen: &BTreeMap<Address, Sighting>,
-    ) -> Option<Age> {
+    ) -> Option<DurationMs> {
         // Without any replica the backlog is freed after this time.
         let freed_ms = match settings.backlog_ttl_s {
             0 => None,
             seconds => (copies == 1).then_some(seconds.saturating_mul(1_000)),
         };
         let sighting = seen.get(&group.primary)?;
-        let (before, at) = (sighting.facts.as_ref()?.primary_offset, sighting.facts_at?);
+        let (before, at) = (sighting.last_info.as_ref()?.primary_offset, sighting.last_info_at?);
         let (offset, read_at) = self.settings.get(&group.primary)?.offset?;
         let ms = read_at.since(at);
         let written = offset
@@ -333,9 +341,9 @@ impl Check<'_> {
     /// Adds a blocker if an instance would need a full resync after a restart.
     fn restart(&mut self, group: &Group, address: Address, seen: &BTreeMap<Address, Sighting>) {
         let sighting = seen.get(&address);
-        let facts = sighting.and_then(|sighting| sighting.facts.as_ref());
+        let facts = sighting.and_then(|sighting| sighting.last_info.as_ref());
         let info = sighting
-            .and_then(|sighting| sighting.info.as_deref())
+            .and_then(|sighting| sighting.raw_info.as_deref())
             .unwrap_or_default();
         self.plan.data_bytes += facts.map_or(0, |facts| facts.memory.used);
         let why = match self.settings.get(&address) {
@@ -349,6 +357,6 @@ impl Check<'_> {
             }
             Some(_) => return,
         };
-        self.note(ObstacleKind::FullCopies, address, format!("{why} ({})", group.name));
+        self.note(DrainBlockerKind::FullCopies, address, format!("{why} ({})", group.name));
     }
 }

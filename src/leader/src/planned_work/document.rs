@@ -3,9 +3,9 @@
 
 use std::net::IpAddr;
 
-use cfgserver_model::text::{count, span, until};
-use cfgserver_model::{Age, Drain, DrainStage, PlannedWork, Timestamp, is_default};
-use cfgserver_redis_cluster::Pictures;
+use cfgserver_model::text::{count, format_duration, until};
+use cfgserver_model::{Drain, DrainStage, DurationMs, PlannedWorkMode, Timestamp, is_default};
+use cfgserver_redis_cluster::ClusterSnapshotLookup;
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
 
@@ -13,20 +13,20 @@ use super::balance::balance_row;
 use super::shards::{ClusterRow, cluster_rows};
 use super::split::split_rows;
 use super::{
-    BalanceRow, MembersPhase, MembersRow, SplitPhase, SplitRow, UnusedRow, Waits, group_lines, members_rows,
+    BalanceRow, MembersPhase, MembersRow, SplitPhase, SplitRow, UnusedRow, WaitReason, group_lines, members_rows,
     unused_rows,
 };
 
 /// Time without progress after which planned work is shown as `HELD` and needs an operator's
 /// attention.
-pub const HELD_MS: Age = 60_000;
+pub const STUCK_AFTER_MS: DurationMs = 60_000;
 
 /// Status of all unfinished planned work.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct PlannedStatus {
     /// Whether planned work is on, paused or off.
-    pub planned_work: PlannedWork,
+    pub planned_work: PlannedWorkMode,
     /// Hosts of another cluster's nodes that manage the instances. Set while this cluster, after a
     /// restore or recovery, only observes.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -50,7 +50,7 @@ pub struct PlannedStatus {
     pub groups: Vec<MembersRow>,
     /// Estimated time for the remaining full resyncs; `None` until one has been measured.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub copies_left_ms: Option<Age>,
+    pub copies_left_ms: Option<DurationMs>,
     /// Instances that have left their groups, and still use memory until their owner stops them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unused: Vec<UnusedRow>,
@@ -78,9 +78,9 @@ pub struct DrainRow {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
     /// Time since the last progress.
-    pub waits_ms: Age,
+    pub waits_ms: DurationMs,
     /// The longest write pause caused by one of the moves; 0 while unknown.
-    pub longest_pause_ms: Age,
+    pub longest_pause_ms: DurationMs,
 }
 
 impl DrainRow {
@@ -128,24 +128,24 @@ pub trait PlannedRow {
     /// Formats the row as one line of text.
     fn line(&self, wall: Timestamp) -> String;
     /// Returns why the next step is waiting, and the time since the last progress.
-    fn waits(&self) -> (&[String], Age);
+    fn waits(&self) -> (&[String], DurationMs);
     /// Removes the figures that change continuously, so that rows can be compared.
     fn without_progress(&mut self);
 
     /// Whether the work has been stuck for long enough to need an operator's attention.
     fn is_held(&self) -> bool {
         let (waits, waits_ms) = self.waits();
-        waits_ms >= HELD_MS && !waits.is_empty()
+        waits_ms >= STUCK_AFTER_MS && !waits.is_empty()
     }
 
     /// Returns the waiting time rounded down to either 0 or the threshold for being stuck.
-    fn rounded_wait(&self) -> Age {
-        if self.is_held() { HELD_MS } else { 0 }
+    fn rounded_wait(&self) -> DurationMs {
+        if self.is_held() { STUCK_AFTER_MS } else { 0 }
     }
 }
 
 impl PlannedRow for DrainRow {
-    fn waits(&self) -> (&[String], Age) {
+    fn waits(&self) -> (&[String], DurationMs) {
         (&self.waits, self.waits_ms)
     }
 
@@ -173,7 +173,7 @@ impl PlannedRow for DrainRow {
         };
         let end = match self.phase {
             DrainPhase::Returning => String::new(),
-            _ if self.until_ms < wall => format!(", expected back {} ago", span(wall.0 - self.until_ms.0)),
+            _ if self.until_ms < wall => format!(", expected back {} ago", format_duration(wall.0 - self.until_ms.0)),
             _ => format!(", {}", until(self.until_ms, wall)),
         };
         let reason = match self.reason.as_str() {
@@ -243,7 +243,7 @@ impl PlannedStatus {
 
     /// Adds the leader's observations of Redis Clusters.
     #[must_use]
-    pub fn with_pictures(mut self, state: &State, pictures: Pictures<'_>) -> Self {
+    pub fn with_snapshots(mut self, state: &State, pictures: ClusterSnapshotLookup<'_>) -> Self {
         let rows = state
             .redis_clusters()
             .map(|cluster| ClusterRow::of(cluster, pictures(&cluster.name).as_deref()));
@@ -254,7 +254,7 @@ impl PlannedStatus {
     /// Returns a copy without the figures that change continuously. While that stays equal, no step
     /// has been taken.
     #[must_use]
-    pub fn steps(&self) -> Self {
+    pub fn without_progress_counters(&self) -> Self {
         let mut steps = self.clone();
         steps.copies_left_ms = None;
         let drains = steps.drains.iter_mut().map(|row| row as &mut dyn PlannedRow);
@@ -270,7 +270,7 @@ impl PlannedStatus {
     }
 
     /// Whether any joining instance is in a full resync.
-    pub fn copies(&self) -> bool {
+    pub fn has_running_resync(&self) -> bool {
         self.groups.iter().any(|row| row.phase == MembersPhase::Copying)
     }
 
@@ -290,9 +290,9 @@ impl PlannedStatus {
 
     /// Formats the status as text, at wall-clock time `wall`.
     pub fn lines(&self, wall: Timestamp) -> Vec<String> {
-        let mut lines: Vec<String> = paused(self.planned_work, wall).into_iter().collect();
-        if self.planned_work == PlannedWork::Off {
-            lines.push(Waits::Off.to_string());
+        let mut lines: Vec<String> = pause_notice(self.planned_work, wall).into_iter().collect();
+        if self.planned_work == PlannedWorkMode::Off {
+            lines.push(WaitReason::Off.to_string());
         }
         for row in self.rows() {
             lines.push(row.line(wall));
@@ -307,9 +307,9 @@ impl PlannedStatus {
     }
 }
 
-fn waiting_lines((waits, waits_ms): (&[String], Age)) -> impl Iterator<Item = String> {
-    let mark = match waits_ms >= HELD_MS {
-        true => format!("HELD {}", span(waits_ms)),
+fn waiting_lines((waits, waits_ms): (&[String], DurationMs)) -> impl Iterator<Item = String> {
+    let mark = match waits_ms >= STUCK_AFTER_MS {
+        true => format!("HELD {}", format_duration(waits_ms)),
         false => "waits".to_owned(),
     };
     waits.iter().map(move |why| format!("  {mark}: {why}"))
@@ -332,7 +332,7 @@ pub(super) fn drain_rows(state: &State) -> Vec<DrainRow> {
             until_ms: drain.until,
             reason: drain.reason.to_string(),
             primaries: (taken
-                + if drain.is_in_force() {
+                + if drain.is_active() {
                     state.shard_primaries_on(*host)
                 } else {
                     0
@@ -345,11 +345,11 @@ pub(super) fn drain_rows(state: &State) -> Vec<DrainRow> {
 }
 
 /// Formats a notice that planned work is paused, and how to resume it. `None` if it is not paused.
-pub fn paused(planned_work: PlannedWork, wall: Timestamp) -> Option<String> {
+pub fn pause_notice(planned_work: PlannedWorkMode, wall: Timestamp) -> Option<String> {
     let end = match planned_work.at(wall) {
-        PlannedWork::Off | PlannedWork::On => return None,
-        PlannedWork::Paused => String::new(),
-        PlannedWork::PausedUntil(end) => format!(" {}", until(end, wall)),
+        PlannedWorkMode::Off | PlannedWorkMode::On => return None,
+        PlannedWorkMode::Paused => String::new(),
+        PlannedWorkMode::PausedUntil(end) => format!(" {}", until(end, wall)),
     };
     Some(format!("planned work is paused{end}: cfgserver changes resume"))
 }

@@ -5,39 +5,39 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{
-    FleetLookup, PlannerInput, PlannerState, Purpose, Unfit, hindrance, left_behind, missing_keys, needs_upgrade,
-    replica_fault, select,
+    FleetLookup, Ineligible, PlannerInput, PlannerState, SelectionPurpose, missing_keys, needs_upgrade,
+    promotion_blocker, promotion_risk, select, stranded_replica,
 };
-use cfgserver_model::{Address, Group, InstanceInfo, Instant, Member, Role, Sighting, Times, Verdict};
+use cfgserver_model::{Address, ClockReading, Group, InstanceInfo, Instant, Member, Role, Sighting, Verdict};
 use cfgserver_state::State;
 
-use crate::planned_work::Observed;
-use crate::planned_work::placement::Seen;
+use crate::planned_work::FleetObservations;
+use crate::planned_work::placement::GroupSightings;
 
 /// Maximum replication lag of a switchover target. Clients wait while it catches up.
-const BEHIND_BYTES_MAX: u64 = 64 << 20;
+const LAG_BYTES_MAX: u64 = 64 << 20;
 
 /// A group's replicas, divided by their eligibility for a switchover.
 #[derive(Debug, Default)]
 pub(super) struct Successors {
     /// The eligible replicas, best first.
-    pub(super) fit: Vec<Address>,
+    pub(super) eligible: Vec<Address>,
     /// The ineligible replicas, each with the reason.
-    pub(super) unfit: BTreeMap<Address, String>,
+    pub(super) ineligible: BTreeMap<Address, String>,
 }
 
 impl Successors {
     /// Returns the best eligible replica that matches the predicate.
     pub(super) fn best_of(&self, is_wanted: impl Fn(&Address) -> bool) -> Option<Address> {
-        self.fit.iter().copied().find(is_wanted)
+        self.eligible.iter().copied().find(is_wanted)
     }
 
     /// Formats why the ineligible replicas cannot take over.
-    pub(super) fn against(&self) -> String {
-        if self.unfit.is_empty() {
+    pub(super) fn describe_ineligible(&self) -> String {
+        if self.ineligible.is_empty() {
             return "has no replica elsewhere".to_owned();
         }
-        let each = self.unfit.iter().map(|(address, why)| format!("{address} {why}"));
+        let each = self.ineligible.iter().map(|(address, why)| format!("{address} {why}"));
         each.collect::<Vec<_>>().join("; ")
     }
 }
@@ -48,15 +48,21 @@ pub(crate) struct GroupView<'a> {
     pub(super) state: &'a State,
     pub(super) group: &'a Group,
     pub(super) seen: &'a BTreeMap<Address, Sighting>,
-    pub(super) times: Times,
+    pub(super) times: ClockReading,
     pub(super) now: Instant,
     /// Source of the users that instances lack, if missing users are to count as a blocker.
-    logins: Option<&'a dyn Observed>,
-    purpose: Purpose,
+    logins: Option<&'a dyn FleetObservations>,
+    purpose: SelectionPurpose,
 }
 
 impl<'a> GroupView<'a> {
-    pub(super) fn new(state: &'a State, group: &'a Group, seen: &'a Seen, times: Times, now: Instant) -> Self {
+    pub(super) fn new(
+        state: &'a State,
+        group: &'a Group,
+        seen: &'a GroupSightings,
+        times: ClockReading,
+        now: Instant,
+    ) -> Self {
         Self {
             state,
             group,
@@ -64,21 +70,21 @@ impl<'a> GroupView<'a> {
             times,
             now,
             logins: None,
-            purpose: Purpose::Coordinated,
+            purpose: SelectionPurpose::Coordinated,
         }
     }
 
     /// Returns a view for choosing the primary of the half that a split creates.
     pub(super) fn for_twin(self) -> Self {
         Self {
-            purpose: Purpose::Twin,
+            purpose: SelectionPurpose::Twin,
             ..self
         }
     }
 
     /// Returns a view that also requires clients to be able to authenticate at the next primary.
     /// Used for moves that no operator has just requested.
-    pub(super) fn minding_logins(self, seen: &'a dyn Observed) -> Self {
+    pub(super) fn with_user_check(self, seen: &'a dyn FleetObservations) -> Self {
         Self {
             logins: Some(seen),
             ..self
@@ -96,16 +102,19 @@ impl<'a> GroupView<'a> {
 
     /// Classifies the replicas by the rules of a switchover that loses no write.
     pub(super) fn successors(self) -> Successors {
-        let selection = self.with_scene(|scene, memory| select(scene, memory, self.purpose, self.now));
-        let unfit = selection.unfit.iter().map(|(address, why)| (*address, why.to_string()));
+        let selection = self.with_planner_input(|scene, memory| select(scene, memory, self.purpose, self.now));
+        let unfit = selection
+            .ineligible
+            .iter()
+            .map(|(address, why)| (*address, why.to_string()));
         let mut successors = Successors {
-            unfit: unfit.collect(),
+            ineligible: unfit.collect(),
             ..Successors::default()
         };
-        for address in selection.fit {
+        for address in selection.eligible {
             match self.lag(address).or_else(|| self.lacks_users(address)) {
-                Some(why) => _ = successors.unfit.insert(address, why),
-                None => successors.fit.push(address),
+                Some(why) => _ = successors.ineligible.insert(address, why),
+                None => successors.eligible.push(address),
             }
         }
         successors
@@ -113,26 +122,26 @@ impl<'a> GroupView<'a> {
 
     /// Returns the replicas that have the data, in any region, including those that would refuse
     /// writes as the primary.
-    pub(super) fn copies(self) -> BTreeSet<Address> {
+    pub(super) fn healthy_replicas(self) -> BTreeSet<Address> {
         let replicas = self.group.replicas().map(|(address, _)| *address);
-        let is_whole = |address| self.fault(address).is_none_or(|fault| fault.is_good_copy());
+        let is_whole = |address| self.fault(address).is_none_or(|fault| fault.has_good_data());
         let has_copy = |address: &Address| is_whole(*address) && self.lag(*address).is_none();
         replicas.filter(has_copy).collect()
     }
 
     /// Returns an eligible replica in a remote region, if none of the replicas matching the
     /// predicate is in the primary's region. The group then moves as a whole.
-    pub(super) fn abroad(self, is_wanted: impl Fn(&Address) -> bool) -> Option<Address> {
+    pub(super) fn remote_successor(self, is_wanted: impl Fn(&Address) -> bool) -> Option<Address> {
         let home = self.state.region(self.group.primary);
         let mut wanted: Vec<Address> = self.group.replicas().map(|(address, _)| *address).collect();
         wanted.retain(is_wanted);
         let is_leaving = wanted.iter().all(|address| self.state.region(*address) != home);
-        wanted.retain(|address| self.against(*address).is_none());
+        wanted.retain(|address| self.blocker(*address).is_none());
         wanted.first().copied().filter(|_| is_leaving)
     }
 
     /// Returns why a specific replica cannot take over, regardless of its region.
-    pub(super) fn against(self, address: Address) -> Option<String> {
+    pub(super) fn blocker(self, address: Address) -> Option<String> {
         let fault = self.fault(address).map(|fault| fault.to_string());
         fault
             .or_else(|| self.lag(address))
@@ -142,24 +151,24 @@ impl<'a> GroupView<'a> {
     /// Returns a blocker if another instance, including the current primary, runs too old a release
     /// to replicate from this replica.
     pub(super) fn left_behind(self, address: Address) -> Option<String> {
-        let (other, _) = left_behind(self.group, self.seen, address, |other| !self.state.is_drained(other.ip))?;
+        let (other, _) = stranded_replica(self.group, self.seen, address, |other| !self.state.is_drained(other.ip))?;
         Some(format!(
             "{other} runs an older release than {address}, and could not follow it: upgrade {other} first"
         ))
     }
 
     /// Returns why the failover planner considers a replica ineligible.
-    fn fault(self, address: Address) -> Option<Unfit> {
-        self.with_scene(|scene, memory| replica_fault(scene, memory, self.purpose, address, self.now))
+    fn fault(self, address: Address) -> Option<Ineligible> {
+        self.with_planner_input(|scene, memory| promotion_blocker(scene, memory, self.purpose, address, self.now))
     }
 
     /// Calls `look` with the failover planner's input for this group, and a fresh planner state.
-    pub(super) fn with_scene<T>(self, look: impl FnOnce(&PlannerInput<'_>, &PlannerState) -> T) -> T {
+    pub(super) fn with_planner_input<T>(self, look: impl FnOnce(&PlannerInput<'_>, &PlannerState) -> T) -> T {
         let scene = PlannerInput {
             group: self.group,
             sightings: self.seen,
             tally: &Tally::default(),
-            elsewhere: self.state,
+            fleet: self.state,
             node: 0,
             times: self.times,
         };
@@ -168,22 +177,22 @@ impl<'a> GroupView<'a> {
 
     /// Returns why a replica would refuse writes as the primary, if that is certain.
     pub(super) fn hindrance(self, address: Address) -> Option<String> {
-        let facts = |address: &Address| self.seen.get(address)?.facts.as_deref();
-        let found = hindrance(facts(&address)?, facts(&self.group.primary))?;
+        let facts = |address: &Address| self.seen.get(address)?.last_info.as_deref();
+        let found = promotion_risk(facts(&address)?, facts(&self.group.primary))?;
         found.is_certain().then(|| found.to_string())
     }
 
     /// Returns a blocker if a replica is disconnected or lags too far behind.
     fn lag(self, address: Address) -> Option<String> {
-        let facts = self.seen.get(&address)?.facts.as_ref()?;
+        let facts = self.seen.get(&address)?.last_info.as_ref()?;
         if !facts.primary_link_up {
             let link = || "its link to the primary is down".to_owned();
             return Some(needs_upgrade(self.group, self.seen, address).unwrap_or_else(link));
         }
         let behind = self
             .group
-            .behind(address, |address| self.seen.get(&address)?.facts.as_deref())?;
-        (behind > BEHIND_BYTES_MAX).then(|| format!("is {} MiB behind", behind >> 20))
+            .replication_lag_bytes(address, |address| self.seen.get(&address)?.last_info.as_deref())?;
+        (behind > LAG_BYTES_MAX).then(|| format!("is {} MiB behind", behind >> 20))
     }
 }
 
@@ -200,7 +209,7 @@ pub(super) fn out_of_sync(
 
 /// Returns why an instance does not hold the group's full data: it is out of sync, or has dropped
 /// keys.
-pub(super) fn is_no_copy(
+pub(super) fn incomplete_data_reason(
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
     address: Address,
@@ -208,7 +217,7 @@ pub(super) fn is_no_copy(
     out_of_sync(group, seen, address).or_else(|| {
         let facts = seen
             .get(&address)?
-            .facts
+            .last_info
             .as_ref()
             .filter(|_| address != group.primary)?;
         missing_keys(group, seen, address, facts).map(|missing| missing.to_string().into())
@@ -218,7 +227,7 @@ pub(super) fn is_no_copy(
 /// Returns why an out-of-sync instance blocks the drain of its host. One that needs an upgrade to
 /// load the primary's data does not block: it cannot sync before that, and the drain may be for
 /// that upgrade.
-pub(super) fn holds_host(
+pub(super) fn drain_blocker(
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
     address: Address,
@@ -230,23 +239,23 @@ pub(super) fn holds_host(
 /// Whether an instance is down. One that rejects the nodes' credentials does not count: it answers,
 /// and may well serve other clients.
 pub(super) fn is_dead(sighting: &Sighting) -> bool {
-    sighting.verdict.is_down() && !sighting.locked
+    sighting.verdict.is_down() && !sighting.locked_out
 }
 
 fn fault(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) -> Option<&'static str> {
     let sighting = seen.get(&address);
     match sighting.map(|sighting| sighting.verdict) {
-        _ if sighting.is_some_and(|sighting| sighting.locked) => {
+        _ if sighting.is_some_and(|sighting| sighting.locked_out) => {
             return Some(Sighting::LOCKED);
         }
         Some(Verdict::Up) => {}
         Some(Verdict::Down { .. }) => return Some("down"),
         Some(Verdict::Unknown) | None => return Some("not seen yet"),
     }
-    let Some(facts) = sighting.and_then(|sighting| sighting.facts.as_ref()) else {
+    let Some(facts) = sighting.and_then(|sighting| sighting.last_info.as_ref()) else {
         return Some("no INFO reply yet");
     };
-    let named = group.with_names_found(facts);
+    let named = group.canonicalize_info(facts);
     let facts = named.as_ref().unwrap_or(facts);
     if facts.loading {
         Some("loading its data")
@@ -258,7 +267,7 @@ fn fault(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) ->
         Some("does not follow the primary yet")
     } else if facts.sync_in_progress {
         Some("copies the data of the primary")
-    } else if !group.is_linked(facts, |address| seen.get(&address)?.facts.as_deref()) {
+    } else if !group.is_linked(facts, |address| seen.get(&address)?.last_info.as_deref()) {
         Some("its link to the primary is down")
     } else {
         None
@@ -267,11 +276,16 @@ fn fault(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) ->
 
 /// Whether a bridge is still needed: another replica replicates from it, and could take its place.
 /// Without a bridge, the region needs a full resync.
-pub(super) fn passes_on(state: &State, group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) -> bool {
+pub(super) fn is_needed_as_bridge(
+    state: &State,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+    address: Address,
+) -> bool {
     let follows = |(other, member): (&Address, &Member)| {
         let facts = seen.get(other).filter(|sighting| sighting.verdict == Verdict::Up);
-        let follows = facts.and_then(|sighting| group.followed_replica(sighting.facts.as_ref()?)) == Some(address);
-        follows && member.has_copy() && member.quarantine.is_none() && !state.is_drained(other.ip)
+        let follows = facts.and_then(|sighting| group.upstream_replica(sighting.last_info.as_ref()?)) == Some(address);
+        follows && member.has_current_data() && member.quarantine.is_none() && !state.is_drained(other.ip)
     };
     !group.bridges.is_empty() && group.replicas().any(follows)
 }

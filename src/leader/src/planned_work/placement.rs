@@ -19,7 +19,7 @@ use super::instances::GroupView;
 
 /// A reason to move a group's primary. Variants are ordered by priority, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Wish {
+pub(super) enum PlacementGoal {
     /// Move off an instance that is leaving the group.
     Leave,
     /// Move off a drained host.
@@ -30,18 +30,18 @@ pub(super) enum Wish {
     Spread(Address),
 }
 
-impl Wish {
+impl PlacementGoal {
     /// Returns a group's open goal of highest priority; `None` if its primary is where it should
     /// be.
-    pub(super) fn strongest(state: &State, group: &Group) -> Option<Self> {
+    pub(super) fn highest_priority(state: &State, group: &Group) -> Option<Self> {
         let primary = group.primary;
         if leaves(state, group.id, primary) {
             return Some(Self::Leave);
         }
-        if state.has_drained(group, primary) {
+        if state.is_on_drained_host(group, primary) {
             return Some(Self::Drain);
         }
-        let returning = state.drains().filter(|(_, drain)| !drain.is_in_force());
+        let returning = state.drains().filter(|(_, drain)| !drain.is_active());
         let mut taken = returning.filter_map(|(_, drain)| drain.primaries.get(&group.id));
         let back = taken.find(|taken| taken.address != primary);
         let wish = || group.wish.as_ref().map(|wish| Self::Spread(wish.to));
@@ -52,33 +52,33 @@ impl Wish {
     pub(super) fn destination(self, look: GroupView<'_>) -> Result<Address, String> {
         let (state, group) = (look.state, look.group);
         let successors = look.successors();
-        let is_free = |address: &Address| !state.has_drained(group, *address);
+        let is_free = |address: &Address| !state.is_on_drained_host(group, *address);
         let stays = |address: &Address| !leaves(state, group.id, *address);
         let found = match self {
             Self::Leave => {
                 let best = successors.best_of(|address| stays(address) && is_free(address));
                 // The group may move to another region.
-                best.or_else(|| look.abroad(|address| stays(address) && is_free(address)))
+                best.or_else(|| look.remote_successor(|address| stays(address) && is_free(address)))
             }
             // A drained host is emptied even if only an instance that leaves can take over.
             Self::Drain => {
                 let best = successors.best_of(|address| stays(address) && is_free(address));
                 best.or_else(|| successors.best_of(is_free))
             }
-            Self::Return(to) | Self::Spread(to) => match look.against(to) {
+            Self::Return(to) | Self::Spread(to) => match look.blocker(to) {
                 Some(why) => return Err(format!("{to} {why}")),
                 None if !may_lead(state, group, to) => return Err(format!("{to} is to have no primary now")),
                 None => Some(to),
             },
         };
-        found.ok_or_else(|| successors.against())
+        found.ok_or_else(|| successors.describe_ineligible())
     }
 }
 
 /// Whether an instance may become the primary for a lower-priority goal: it is neither leaving the
 /// group nor on a drained host.
 pub(super) fn may_lead(state: &State, group: &Group, address: Address) -> bool {
-    !leaves(state, group.id, address) && !state.has_drained(group, address)
+    !leaves(state, group.id, address) && !state.is_on_drained_host(group, address)
 }
 
 /// Whether an instance is to leave its group.
@@ -88,4 +88,4 @@ fn leaves(state: &State, group: GroupId, address: Address) -> bool {
 }
 
 /// One node's sightings of a group's instances.
-pub(super) type Seen = BTreeMap<Address, Sighting>;
+pub(super) type GroupSightings = BTreeMap<Address, Sighting>;

@@ -1,7 +1,7 @@
 //! The reply to `CFG DRAIN`: a drain's moves and impact, or its blockers, and their text form.
 
-use cfgserver_model::text::{amount, count, count_that, have, span};
-use cfgserver_model::{Age, is_default};
+use cfgserver_model::text::{count, count_have, count_with_verb, format_duration, format_large_size};
+use cfgserver_model::{DurationMs, is_default};
 use serde::{Deserialize, Serialize};
 
 use super::DrainRequest;
@@ -15,7 +15,7 @@ const ROWS_SHOWN: usize = 10;
 pub struct DrainPlan {
     pub hosts: Vec<String>,
     /// Blockers that the operator has not overridden.
-    pub refused: Vec<Obstacle>,
+    pub refused: Vec<DrainBlocker>,
     /// Number of instances on the hosts.
     pub instances: u64,
     /// Number of primaries on the hosts.
@@ -37,7 +37,7 @@ pub struct DrainPlan {
     /// How many of these proxies restart for a new primary.
     pub restarts: u64,
     /// How long the shortest-lasting replication backlog covers the writes; `None` if unknown.
-    pub backlog_ms: Option<Age>,
+    pub backlog_ms: Option<DurationMs>,
     /// Memory used by the instances on the hosts, which is what full resyncs would transfer.
     pub data_bytes: u64,
     /// The plan as text, if added later. The reply to `CFG DRAIN` omits it.
@@ -48,8 +48,8 @@ pub struct DrainPlan {
 /// All blockers of one kind that prevent a drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Obstacle {
-    pub kind: ObstacleKind,
+pub struct DrainBlocker {
+    pub kind: DrainBlockerKind,
     /// The subject and the reason of each blocker.
     pub rows: Vec<(String, String)>,
 }
@@ -57,7 +57,7 @@ pub struct Obstacle {
 /// Kinds of drain blockers, most severe first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum ObstacleKind {
+pub enum DrainBlockerKind {
     /// Planned work is off or paused.
     PlannedWork,
     /// No known instance or node runs on the host.
@@ -87,7 +87,7 @@ pub enum ObstacleKind {
     FullCopies,
 }
 
-impl ObstacleKind {
+impl DrainBlockerKind {
     /// Whether the request overrides this kind of blocker.
     pub(super) fn is_accepted(self, request: &DrainRequest) -> bool {
         match self {
@@ -131,64 +131,64 @@ impl DrainPlan {
         lines.join("; ")
     }
 
-    fn headline(&self, kind: ObstacleKind, number: u64) -> String {
+    fn headline(&self, kind: DrainBlockerKind, number: u64) -> String {
         let hosts = self.hosts.join(", ");
         let is = |noun| count(number, noun);
         let why = match kind {
-            ObstacleKind::PlannedWork => "planned work is off or paused.".to_owned(),
-            ObstacleKind::UnknownHost => "the cluster does not know it.".to_owned(),
-            ObstacleKind::Majority => "the nodes of cfgserver would lose their majority.".to_owned(),
-            ObstacleKind::ShardMajority => format!("{} would have no majority.", is("Redis Cluster")),
-            ObstacleKind::NoReplica if self.primaries >= number => {
+            DrainBlockerKind::PlannedWork => "planned work is off or paused.".to_owned(),
+            DrainBlockerKind::UnknownHost => "the cluster does not know it.".to_owned(),
+            DrainBlockerKind::Majority => "the nodes of cfgserver would lose their majority.".to_owned(),
+            DrainBlockerKind::ShardMajority => format!("{} would have no majority.", is("Redis Cluster")),
+            DrainBlockerKind::NoReplica if self.primaries >= number => {
                 let verb = if number == 1 { "has" } else { "have" };
                 let all = count(self.primaries, "primary");
                 format!("{number} of its {all} {verb} no replica that can take over.")
             }
-            ObstacleKind::NoReplica => format!("{} would have no primary.", is("group")),
-            ObstacleKind::LeftAlone => format!("planned work leaves {} alone.", is("group")),
-            ObstacleKind::MinReplicas | ObstacleKind::FailedSnapshot => {
+            DrainBlockerKind::NoReplica => format!("{} would have no primary.", is("group")),
+            DrainBlockerKind::LeftAlone => format!("planned work leaves {} alone.", is("group")),
+            DrainBlockerKind::MinReplicas | DrainBlockerKind::FailedSnapshot => {
                 format!("{} would refuse writes.", is("group"))
             }
-            ObstacleKind::MissingUsers => format!("{} would refuse clients.", is("group")),
-            ObstacleKind::UnreadSettings => format!("{} could refuse writes.", is("group")),
-            ObstacleKind::SilentProxy => format!("{} would not follow.", is("proxy")),
-            ObstacleKind::OldRedis => format!("{} could lose acknowledged writes.", is("group")),
-            ObstacleKind::FullCopies => format!("{} would need a full copy after a reboot.", is("instance")),
+            DrainBlockerKind::MissingUsers => format!("{} would refuse clients.", is("group")),
+            DrainBlockerKind::UnreadSettings => format!("{} could refuse writes.", is("group")),
+            DrainBlockerKind::SilentProxy => format!("{} would not follow.", is("proxy")),
+            DrainBlockerKind::OldRedis => format!("{} could lose acknowledged writes.", is("group")),
+            DrainBlockerKind::FullCopies => format!("{} would need a full copy after a reboot.", is("instance")),
         };
         format!("{hosts} cannot be drained: {why}")
     }
 
-    fn way_out(&self, kind: ObstacleKind) -> Option<String> {
+    fn way_out(&self, kind: DrainBlockerKind) -> Option<String> {
         let text = match kind {
-            ObstacleKind::PlannedWork => "To let it go on: cfgserver changes resume",
-            ObstacleKind::UnknownHost | ObstacleKind::ShardMajority => return None,
-            ObstacleKind::Majority => {
+            DrainBlockerKind::PlannedWork => "To let it go on: cfgserver changes resume",
+            DrainBlockerKind::UnknownHost | DrainBlockerKind::ShardMajority => return None,
+            DrainBlockerKind::Majority => {
                 "Without a majority nothing fails over anywhere. Wait until the other host is back, or add a node elsewhere \
                  first (CFG NODE ADD)."
             }
-            ObstacleKind::NoReplica | ObstacleKind::LeftAlone if self.moves == 0 => return None,
-            ObstacleKind::NoReplica | ObstacleKind::LeftAlone => {
+            DrainBlockerKind::NoReplica | DrainBlockerKind::LeftAlone if self.moves == 0 => return None,
+            DrainBlockerKind::NoReplica | DrainBlockerKind::LeftAlone => {
                 let others = count(self.moves, "primary");
                 return Some(format!(
                     "{others} can move: --partly. The host must not be rebooted then."
                 ));
             }
-            ObstacleKind::MinReplicas => "Lower min-replicas-to-write of these instances first.",
-            ObstacleKind::FailedSnapshot => {
+            DrainBlockerKind::MinReplicas => "Lower min-replicas-to-write of these instances first.",
+            DrainBlockerKind::FailedSnapshot => {
                 "Give their disks some space, then BGSAVE on these instances. Or: CONFIG SET stop-writes-on-bgsave-error no"
             }
-            ObstacleKind::MissingUsers => {
+            DrainBlockerKind::MissingUsers => {
                 "Redis replicates neither users nor requirepass: set both on all instances (ACL SETUSER, CONFIG SET), or delete users that \
                  are not needed."
             }
-            ObstacleKind::UnreadSettings => {
+            DrainBlockerKind::UnreadSettings => {
                 "Allow +config|get to the user of the nodes on these instances, or set min-replicas-to-write to 0 there."
             }
-            ObstacleKind::SilentProxy => {
+            DrainBlockerKind::SilentProxy => {
                 "Start its agent. If the proxy is gone: cfgserver forget-proxy ADDRESS. To drain all the same: --ignore-proxy ADDRESS"
             }
-            ObstacleKind::OldRedis => "If the last writes may be lost: --allow-write-loss",
-            ObstacleKind::FullCopies => "If they may copy all their data: --full-copies",
+            DrainBlockerKind::OldRedis => "If the last writes may be lost: --allow-write-loss",
+            DrainBlockerKind::FullCopies => "If they may copy all their data: --full-copies",
         };
         Some(text.to_owned())
     }
@@ -220,19 +220,22 @@ impl DrainPlan {
         match self.one_copy {
             0 => {}
             1 => lines.push("  1 group has one copy until the host is back".to_owned()),
-            some => lines.push(format!("  {} one copy until the host is back", have(some, "group"))),
+            some => lines.push(format!(
+                "  {} one copy until the host is back",
+                count_have(some, "group")
+            )),
         }
         if self.one_copy_shards > 0 {
             lines.push(format!(
                 "  {} one copy until the host is back",
-                have(self.one_copy_shards, "shard")
+                count_have(self.one_copy_shards, "shard")
             ));
         }
         if let Some(ms) = self.backlog_ms {
-            let size = amount(self.data_bytes).map_or_else(String::new, |size| format!(" ({size})"));
+            let size = format_large_size(self.data_bytes).map_or_else(String::new, |size| format!(" ({size})"));
             lines.push(format!(
                 "  the backlogs last about {}; if it takes longer, {instances} copy all their data{size}",
-                span(ms)
+                format_duration(ms)
             ));
         }
         lines
@@ -248,7 +251,7 @@ pub(super) fn in_redis_clusters(moves: u64) -> String {
 
 /// Formats a count such as `2 proxies follow`.
 pub(super) fn proxies_follow(proxies: u64) -> String {
-    count_that(proxies, "proxy", ["follows", "follow"])
+    count_with_verb(proxies, "proxy", ["follows", "follow"])
 }
 
 /// Formats a sentence suffix that says how many proxies restart, making their clients reconnect.

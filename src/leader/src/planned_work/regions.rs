@@ -9,16 +9,16 @@ mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::pools::{Joined, PoolName};
+use cfgserver_model::pools::{JoinedPair, PoolName};
 use cfgserver_state::State;
 pub use switch::{SwitchPlan, SwitchRequest, check_switch};
 pub use takeover::{TakeoverPlan, TakeoverRequest, check_takeover};
 
 /// Groups that do not move, keyed by reason.
-pub type Staying = BTreeMap<String, Vec<String>>;
+pub type StayingGroups = BTreeMap<String, Vec<String>>;
 
 /// Returns the selected joined pools that have a side in `region` which is not yet the decider.
-fn turning_to(state: &State, region: &str, is_meant: impl Fn(&PoolName, &Joined) -> bool) -> BTreeSet<PoolName> {
+fn turning_to(state: &State, region: &str, is_meant: impl Fn(&PoolName, &JoinedPair) -> bool) -> BTreeSet<PoolName> {
     let all = state.joins().pools.iter();
     let turning =
         all.filter(|(name, joined)| joined.side_in(region) == Some(1 - joined.decider) && is_meant(name, joined));

@@ -1,9 +1,9 @@
 //! The Redis settings that determine the impact of rebooting an instance.
 
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Instant, Logins};
+use cfgserver_model::{InstanceUsers, Instant};
 
-use super::plan::ObstacleKind;
+use super::plan::DrainBlockerKind;
 
 /// The settings read from an instance before its host is drained.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct InstanceSettings {
     /// `master_repl_offset`, and when it was read.
     pub offset: Option<(u64, Instant)>,
     /// The instance's ACL users; `None` if the nodes may not read them.
-    pub logins: Option<Logins>,
+    pub logins: Option<InstanceUsers>,
 }
 
 impl InstanceSettings {
@@ -29,10 +29,10 @@ impl InstanceSettings {
     /// instance would let anyone in. `None` also if the nodes may not read the users.
     pub fn lacks_users(&self, primary: &Self) -> Option<String> {
         let (own, wanted) = self.logins.as_ref().zip(primary.logins.as_ref())?;
-        let is_open = own.let_everybody_in() && !wanted.let_everybody_in();
+        let is_open = own.allows_unauthenticated() && !wanted.allows_unauthenticated();
         let users = own
-            .lacks(wanted)
-            .filter(|user| !is_open || *user != Logins::DEFAULT_USER);
+            .missing_from(wanted)
+            .filter(|user| !is_open || *user != InstanceUsers::DEFAULT_USER);
         let users = users.collect::<Vec<_>>().join(", ");
         let open = is_open.then(|| "lets everybody in, and the primary asks for a login".to_owned());
         let lacks = (!users.is_empty())
@@ -43,15 +43,15 @@ impl InstanceSettings {
 
     /// Returns why the instance would refuse writes or clients as the primary. `copies` is the
     /// number of healthy instances, including this one.
-    pub(super) fn against_leading(&self, primary: Option<&Self>, copies: u64) -> Vec<(ObstacleKind, String)> {
+    pub(super) fn promotion_blockers(&self, primary: Option<&Self>, copies: u64) -> Vec<(DrainBlockerKind, String)> {
         let (wanted, left) = (self.min_replicas_to_write, copies.saturating_sub(1));
         let too_few =
             (wanted >= copies).then(|| format!("has min-replicas-to-write {wanted}, and {left} would be left"));
-        let too_few = too_few.map(|why| (ObstacleKind::MinReplicas, why));
+        let too_few = too_few.map(|why| (DrainBlockerKind::MinReplicas, why));
         let users = primary.and_then(|primary| self.lacks_users(primary));
         too_few
             .into_iter()
-            .chain(users.map(|why| (ObstacleKind::MissingUsers, why)))
+            .chain(users.map(|why| (DrainBlockerKind::MissingUsers, why)))
             .collect()
     }
 
@@ -84,7 +84,7 @@ impl InstanceSettings {
             backlog_ttl_s: number(ttl)?,
             offset: offset.map(|offset| (offset, now)),
             logins: match users {
-                Reply::Array(lines) => Some(Logins::read(lines.iter().filter_map(Reply::as_text))),
+                Reply::Array(lines) => Some(InstanceUsers::parse(lines.iter().filter_map(Reply::as_text))),
                 _ => None,
             },
         })

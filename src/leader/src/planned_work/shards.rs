@@ -7,32 +7,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, Age, ClusterPicture, PictureNode, RedisCluster, ShardNumber, Timestamp};
-use cfgserver_redis_cluster::{ClusterScene, Purpose, reasons, successors};
+use cfgserver_model::{
+    Address, DurationMs, ObservedClusterNode, RedisCluster, RedisClusterSnapshot, ShardNumber, Timestamp,
+};
+use cfgserver_redis_cluster::{ClusterInput, ShardMovePurpose, describe_blockers, ranked_candidates};
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
 
 use super::document::PlannedRow;
-use super::plan::{DrainPlan, ObstacleKind};
+use super::plan::{DrainBlockerKind, DrainPlan};
 use super::settings::InstanceSettings;
 
 /// Drain preflight check of one Redis Cluster that has nodes on the drained hosts.
 pub(super) struct ShardCheck<'a> {
-    pub(super) scene: ClusterScene<'a>,
+    pub(super) scene: ClusterInput<'a>,
     pub(super) hosts: &'a BTreeSet<IpAddr>,
     pub(super) settings: &'a BTreeMap<Address, InstanceSettings>,
     pub(super) plan: &'a mut DrainPlan,
-    pub(super) found: Vec<(ObstacleKind, String, String)>,
+    pub(super) found: Vec<(DrainBlockerKind, String, String)>,
 }
 
 impl ShardCheck<'_> {
-    fn is_away(&self, node: &PictureNode) -> bool {
+    fn is_away(&self, node: &ObservedClusterNode) -> bool {
         self.hosts.contains(&node.address.ip) || self.scene.state.is_drained(node.address.ip)
     }
 
     /// Adds the impact to the plan, and returns the blockers as kind, subject and reason.
-    pub(super) fn run(mut self) -> Vec<(ObstacleKind, String, String)> {
-        let (picture, name) = (self.scene.picture, &self.scene.cluster.name);
+    pub(super) fn run(mut self) -> Vec<(DrainBlockerKind, String, String)> {
+        let (picture, name) = (self.scene.snapshot, &self.scene.cluster.name);
         let here = picture
             .nodes
             .iter()
@@ -40,22 +42,22 @@ impl ShardCheck<'_> {
         let (mut shards, mut primaries) = (BTreeSet::new(), 0);
         for (id, node) in here {
             self.plan.instances += 1;
-            self.plan.data_bytes += node.facts().map_or(0, |facts| facts.memory.used);
+            self.plan.data_bytes += node.info().map_or(0, |facts| facts.memory.used);
             primaries += u64::from(picture.is_primary(id));
             shards.extend(node.shard);
         }
         self.plan.primaries += primaries;
         let stuck: BTreeSet<ShardNumber> = shards.into_iter().filter(|shard| !self.shard(*shard)).collect();
-        let is_lost = |shard: ShardNumber, primary: &PictureNode| {
+        let is_lost = |shard: ShardNumber, primary: &ObservedClusterNode| {
             let can_move = || {
-                successors(&self.scene, shard, Purpose::Leave)
+                ranked_candidates(&self.scene, shard, ShardMovePurpose::Leave)
                     .iter()
                     .any(|(_, node, why)| why.is_none() && !self.is_away(node))
             };
             stuck.contains(&shard) || !primary.is_up() || self.is_away(primary) && !can_move()
         };
         if !picture.has_majority_without(is_lost) {
-            let drained = self.scene.state.drains().filter(|(_, drain)| drain.is_in_force());
+            let drained = self.scene.state.drains().filter(|(_, drain)| drain.is_active());
             let away: BTreeSet<String> = drained
                 .map(|(host, _)| host)
                 .chain(self.hosts)
@@ -63,27 +65,28 @@ impl ShardCheck<'_> {
                 .collect();
             let away = Vec::from_iter(away).join(" and ");
             let why = format!("without {away} it would have no majority of primaries");
-            self.found.push((ObstacleKind::ShardMajority, name.to_string(), why));
+            self.found
+                .push((DrainBlockerKind::ShardMajority, name.to_string(), why));
         }
         let left_alone = self
             .scene
             .state
-            .only_observes(self.scene.cluster)
+            .observe_only_reason(self.scene.cluster)
             .filter(|_| primaries > 0);
         self.found
-            .extend(left_alone.map(|why| (ObstacleKind::LeftAlone, name.to_string(), why)));
+            .extend(left_alone.map(|why| (DrainBlockerKind::LeftAlone, name.to_string(), why)));
         self.found
     }
 
     /// Returns whether the shard has a primary while the hosts are away.
     fn shard(&mut self, shard: ShardNumber) -> bool {
-        let (scene, picture) = (self.scene, self.scene.picture);
+        let (scene, picture) = (self.scene, self.scene.snapshot);
         let Some((_, primary)) = picture.primary(shard) else {
             return true;
         };
         let what = format!("{} shard {shard}", scene.cluster.name);
         let moves = self.is_away(primary);
-        let replicas = successors(&scene, shard, Purpose::Leave);
+        let replicas = ranked_candidates(&scene, shard, ShardMovePurpose::Leave);
         let elsewhere: Vec<_> = replicas
             .into_iter()
             .filter(|(_, node, _)| !self.is_away(node))
@@ -92,22 +95,26 @@ impl ShardCheck<'_> {
             _ if !primary.is_up() => Err("its primary is not seen up".to_owned()),
             _ if !moves => Ok(primary),
             Some((_, next, None)) => Ok(*next),
-            Some(_) => Err(reasons(&elsewhere)),
+            Some(_) => Err(describe_blockers(&elsewhere)),
             None => Err("has no replica elsewhere".to_owned()),
         };
         let next = match next {
             Ok(next) => next,
             Err(why) => {
-                self.found.push((ObstacleKind::NoReplica, what, why));
+                self.found.push((DrainBlockerKind::NoReplica, what, why));
                 return false;
             }
         };
-        let copies = picture.copies(shard).filter(|(_, node)| !self.is_away(node)).count() as u64 + u64::from(!moves);
+        let copies = picture
+            .in_sync_replicas(shard)
+            .filter(|(_, node)| !self.is_away(node))
+            .count() as u64
+            + u64::from(!moves);
         self.plan.one_copy_shards += u64::from(copies == 1);
         self.plan.shard_moves += u64::from(moves);
         self.plan.moves += u64::from(moves);
         let settings = self.settings.get(&next.address);
-        let against = settings.map(|its| its.against_leading(self.settings.get(&primary.address), copies));
+        let against = settings.map(|its| its.promotion_blockers(self.settings.get(&primary.address), copies));
         let against = against.into_iter().flatten();
         self.found
             .extend(against.map(|(kind, why)| (kind, what.clone(), format!("{} {why}", next.address))));
@@ -126,7 +133,7 @@ pub struct ClusterRow {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
     /// Time since the last progress.
-    pub waits_ms: Age,
+    pub waits_ms: DurationMs,
 }
 
 impl PlannedRow for ClusterRow {
@@ -134,7 +141,7 @@ impl PlannedRow for ClusterRow {
         format!("redis cluster {}: {}", self.name, self.work.join("; "))
     }
 
-    fn waits(&self) -> (&[String], Age) {
+    fn waits(&self) -> (&[String], DurationMs) {
         (&self.waits, self.waits_ms)
     }
 
@@ -146,7 +153,7 @@ impl PlannedRow for ClusterRow {
 impl ClusterRow {
     /// Builds the row from the cluster record and, if available, the leader's snapshot. `None` if
     /// no work is left.
-    pub fn of(cluster: &RedisCluster, picture: Option<&ClusterPicture>) -> Option<Self> {
+    pub fn of(cluster: &RedisCluster, picture: Option<&RedisClusterSnapshot>) -> Option<Self> {
         let place = |id| {
             cluster
                 .nodes
@@ -183,7 +190,10 @@ impl ClusterRow {
         );
         work.extend(cluster.work.slots.iter().map(|slots| {
             // In steps of ten percent: a terminal prints each change of this line.
-            let (moved, all) = (slots.moved.count(), slots.moved.count() + slots.left().count());
+            let (moved, all) = (
+                slots.moved.count(),
+                slots.moved.count() + slots.remaining_slots().count(),
+            );
             match (&slots.ends, moved * 10 / all.max(1) * 10) {
                 (Some(_), _) => format!("the {} ends, and closes its slots", slots.goal),
                 (None, percent) if moved < all => {
@@ -193,7 +203,7 @@ impl ClusterRow {
             }
         }));
         // The last step of a replacement is not on record: it is left while a node lists the old one.
-        let mut views = picture.into_iter().flat_map(ClusterPicture::answering);
+        let mut views = picture.into_iter().flat_map(RedisClusterSnapshot::reachable_nodes);
         let is_listed = views.any(|(_, answers)| answers.view.others.keys().any(|id| cluster.work.is_retired(id)));
         work.extend(is_listed.then(|| "the nodes forget one that was replaced".to_owned()));
         (!work.is_empty()).then(|| Self {

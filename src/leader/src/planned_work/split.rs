@@ -14,11 +14,11 @@ mod steps;
 
 use cfgserver_model::pools::SplitStage;
 use cfgserver_model::text::count;
-use cfgserver_model::{Age, Timestamp, is_default};
+use cfgserver_model::{DurationMs, Timestamp, is_default};
 use cfgserver_state::State;
-pub use cleaning::{CleanOrder, Cleaned, KeyFate, ScanPlace, key_fate, may_delete};
+pub use cleaning::{CleanupBatch, CleanupResult, KeyFate, ScanPosition, key_fate, may_delete};
 use serde::{Deserialize, Serialize};
-pub(super) use steps::Splitting;
+pub(super) use steps::SplitTracker;
 
 use super::document::PlannedRow;
 
@@ -36,7 +36,7 @@ pub struct SplitRow {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
     /// Time since the last progress.
-    pub waits_ms: Age,
+    pub waits_ms: DurationMs,
     /// Number of keys scanned in both halves. `keys_deleted` counts those that were deleted.
     #[serde(skip_serializing_if = "is_default")]
     pub keys_seen: u64,
@@ -65,7 +65,7 @@ pub enum SplitPhase {
 }
 
 impl PlannedRow for SplitRow {
-    fn waits(&self) -> (&[String], Age) {
+    fn waits(&self) -> (&[String], DurationMs) {
         (&self.waits, self.waits_ms)
     }
 

@@ -20,38 +20,38 @@ use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{
-    Address, Age, ClusterPicture, Drain, DrainStage, Group, GroupId, Instant, Member, RedisClusterName, Revision,
-    Sighting, Times,
+    Address, ClockReading, Drain, DrainStage, DurationMs, Group, GroupId, Instant, Member, RedisClusterName,
+    RedisClusterSnapshot, Revision, Sighting,
 };
 use cfgserver_redis_cluster::HostShards;
 use cfgserver_state::{Command, PlannedWorkChange, State};
-use fleet::{Fleet, Reasons, begin_move};
-use given_up::GivenUpMoves;
-pub(super) use last::Last;
+use fleet::{GroupedReasons, ReconcilePass, begin_move};
+use given_up::AbortedMoves;
+pub(super) use last::LastValues;
 
-use super::instances::{holds_host, is_no_copy, out_of_sync, passes_on};
-use super::placement::Wish;
-use super::split::Splitting;
-use super::{BalanceRow, CleanOrder, DrainRow, PlannedStatus, Visit, drain_rows, waits};
+use super::instances::{drain_blocker, incomplete_data_reason, is_needed_as_bridge, out_of_sync};
+use super::placement::PlacementGoal;
+use super::split::SplitTracker;
+use super::{BalanceRow, CleanupBatch, DrainRow, PlannedStatus, Visit, drain_rows, wait_reason};
 
 /// Maximum number of concurrent switchovers. Proxies that restart for a change do so once for all
 /// of them.
 pub const MOVES_AT_ONCE: usize = 4;
 /// Polling interval while work is in progress.
-const LOOK_EVERY_MS: Age = 50;
+const POLL_EVERY_MS: DurationMs = 50;
 /// Polling interval while idle, such as while a drained host is away.
-const LOOK_IDLE_MS: Age = 500;
+const POLL_IDLE_MS: DurationMs = 500;
 /// Maximum average number of groups polled per millisecond. Failovers are planned on the same
 /// thread.
-const LOOKS_PER_MS: Age = 20;
+const POLLS_PER_MS: DurationMs = 20;
 /// Grace period in which a new leader moves nothing, so that the nodes can report their proxies.
-const PROXIES_KNOWN_MS: Age = 2_000;
+const PROXIES_KNOWN_MS: DurationMs = 2_000;
 /// Backoff after a move that was refused or aborted.
-const REFUSED_MS: Age = 2_000;
+const REFUSED_MS: DurationMs = 2_000;
 /// Delay before a step that had no effect is committed again.
-const COMMIT_AGAIN_MS: Age = 1_000;
+const COMMIT_AGAIN_MS: DurationMs = 1_000;
 /// Interval between INFO requests while an instance is not in sync.
-const REFRESH_EVERY_MS: Age = 300;
+const REFRESH_EVERY_MS: DurationMs = 300;
 
 /// Wait reason for a proxy that has not switched to the current primary yet.
 const LAGS: &str = "still sends requests to a former primary";
@@ -59,7 +59,7 @@ const LAGS: &str = "still sends requests to a former primary";
 pub(super) const SILENT: &str = "its agent is silent (if the proxy is gone: cfgserver forget-proxy ADDRESS)";
 
 /// The leader's observations of instances and proxies, as planned work needs them.
-pub trait Observed {
+pub trait FleetObservations {
     fn sightings(&self, group: GroupId) -> BTreeMap<Address, Sighting>;
     /// Returns the proxies that run an older version of a pool, or whose version is unknown.
     fn behind(&self, _pool: &PoolName, _version: Revision) -> Vec<String> {
@@ -71,7 +71,7 @@ pub trait Observed {
         None
     }
     /// Returns the last snapshot of a Redis Cluster.
-    fn redis_cluster(&self, _name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
+    fn redis_cluster(&self, _name: &RedisClusterName) -> Option<Arc<RedisClusterSnapshot>> {
         None
     }
 
@@ -94,7 +94,7 @@ pub trait Observed {
     }
     /// Returns these groups' proxies that would miss a switch because their agents are unreachable,
     /// and for how long they have been.
-    fn silent_proxies(&self, _groups: &BTreeSet<GroupId>) -> BTreeMap<String, Age> {
+    fn silent_proxies(&self, _groups: &BTreeSet<GroupId>) -> BTreeMap<String, DurationMs> {
         BTreeMap::new()
     }
 }
@@ -111,44 +111,44 @@ pub enum PlannedStep {
     },
     /// Splits a group in two, by promoting both instances at the same time.
     Part { group: GroupId, to: Address, twin: Address },
-    /// Deletes keys that belong to another group. The result goes to [`PlannedWatch::cleaned`].
-    Clean(CleanOrder),
+    /// Deletes keys that belong to another group. The result goes to [`PlannedWorkReconciler::on_cleanup_result`].
+    Clean(CleanupBatch),
     /// Proposes a command to the log. Its effect shows in the state.
     Commit(Command),
     /// Reads INFO from a group's instances immediately.
     Refresh(GroupId),
-    /// Polls or reconfigures a non-member instance. The result goes to [`PlannedWatch::visited`].
+    /// Polls or reconfigures a non-member instance. The result goes to [`PlannedWorkReconciler::on_visit_result`].
     Visit(Visit),
 }
 
 /// Computes the next steps of planned work, and holds its volatile state for one leadership.
 #[derive(Debug, Default)]
-pub struct PlannedWatch {
+pub struct PlannedWorkReconciler {
     since: Instant,
-    pub(super) look_at: Instant,
+    pub(super) poll_at: Instant,
     /// Why a move was refused, and when.
     refused: BTreeMap<GroupId, (String, Instant)>,
-    given_up: GivenUpMoves,
+    given_up: AbortedMoves,
     /// Duration of the write pause in each group's last move.
-    pauses: BTreeMap<GroupId, Age>,
+    pauses: BTreeMap<GroupId, DurationMs>,
     /// Each drain's last progress, and since when.
-    reached: Last<IpAddr, (Revision, u64)>,
+    reached: LastValues<IpAddr, (Revision, u64)>,
     /// Each drain's last committed step, and when.
-    committed: Last<IpAddr, Revision>,
+    committed: LastValues<IpAddr, Revision>,
     refreshed: BTreeMap<GroupId, Instant>,
     rows: Vec<DrainRow>,
     /// Status of the rebalance or region switch in progress.
     balance: Option<BalanceRow>,
     /// Number of primaries left in that rebalance or switch, and since when.
-    spreading: Last<(), u64>,
-    wishes_committed: Last<(), Revision>,
+    spreading: LastValues<(), u64>,
+    wishes_committed: LastValues<(), Revision>,
     /// Groups that recently started moving for a placement goal, and when.
-    pub(super) last_wishes: BTreeMap<GroupId, Instant>,
-    outsiders: instance_changes::Outsiders,
-    pub(super) splitting: Splitting,
+    pub(super) recent_goal_moves: BTreeMap<GroupId, Instant>,
+    outsiders: instance_changes::NonMemberTracker,
+    pub(super) splitting: SplitTracker,
 }
 
-impl PlannedWatch {
+impl PlannedWorkReconciler {
     /// Creates the state for a leadership that starts at `now`.
     pub fn new(now: Instant) -> Self {
         Self {
@@ -158,30 +158,30 @@ impl PlannedWatch {
     }
 
     /// Returns the time of the next poll; `None` while there is no planned work.
-    pub fn look_at(&self, state: &State) -> Option<Instant> {
-        state.has_planned_work().then_some(self.look_at)
+    pub fn next_poll_at(&self, state: &State) -> Option<Instant> {
+        state.has_planned_work().then_some(self.poll_at)
     }
 
     /// Whether a poll is due now.
     pub fn is_due(&self, state: &State, now: Instant) -> bool {
-        self.has_parted(state) || self.look_at(state).is_some_and(|at| at <= now)
+        self.has_new_cutover(state) || self.next_poll_at(state).is_some_and(|at| at <= now)
     }
 
     /// Records that a group's move was refused or aborted.
-    pub fn refused(&mut self, group: GroupId, why: String, now: Instant) {
+    pub fn on_move_refused(&mut self, group: GroupId, why: String, now: Instant) {
         self.refused.insert(group, (why, now));
     }
 
     /// Clears a group's backoff because an operator has resumed it, however many moves were
     /// aborted.
-    pub fn resumed(&mut self, state: &State, group: GroupId) {
+    pub fn on_resumed(&mut self, state: &State, group: GroupId) {
         self.refused.remove(&group);
         self.given_up.resume(group, state.header().now);
-        self.look_at = Instant::default();
+        self.poll_at = Instant::default();
     }
 
     /// Records that a primary has moved, with a write pause of `pause_ms`.
-    pub fn moved(&mut self, group: GroupId, pause_ms: Age) {
+    pub fn on_moved(&mut self, group: GroupId, pause_ms: DurationMs) {
         self.pauses.insert(group, pause_ms);
     }
 
@@ -205,17 +205,17 @@ impl PlannedWatch {
 
     /// Compares the desired and observed state, and returns the next steps. `is_busy` says whether
     /// a group has a pending failover request.
-    pub fn look(
+    pub fn poll(
         &mut self,
         state: &State,
-        seen: &dyn Observed,
+        seen: &dyn FleetObservations,
         is_busy: &dyn Fn(GroupId) -> bool,
-        times: Times,
+        times: ClockReading,
         now: Instant,
     ) -> Vec<PlannedStep> {
         // A new leader that stalls has not heard the other nodes meanwhile.
-        let was_new = self.look_at > self.since && !self.knows_proxies(self.look_at);
-        if was_new && now.since(self.look_at) >= PROXIES_KNOWN_MS {
+        let was_new = self.poll_at > self.since && !self.knows_proxies(self.poll_at);
+        if was_new && now.since(self.poll_at) >= PROXIES_KNOWN_MS {
             self.since = now;
         }
         let concerned = state.groups_with_planned_work();
@@ -225,14 +225,14 @@ impl PlannedWatch {
         self.refreshed.retain(|_, at| now.since(*at) < REFRESH_EVERY_MS);
         self.reached.retain(|host| state.drain(*host).is_some());
         self.committed.retain(|host| state.drain(*host).is_some());
-        let is_moving = |id: &GroupId| is_busy(*id) || state.group(*id).is_some_and(|group| moves_by_plan(group));
+        let is_moving = |id: &GroupId| is_busy(*id) || state.group(*id).is_some_and(|group| is_switching_over(group));
         let waits_for_last = !self.knows_proxies(now) || concerned.iter().any(is_moving);
-        let mut fleet = Fleet {
+        let mut fleet = ReconcilePass {
             state,
             seen,
             times,
             now,
-            room: if waits_for_last { 0 } else { MOVES_AT_ONCE },
+            move_budget: if waits_for_last { 0 } else { MOVES_AT_ONCE },
             steps: Vec::new(),
         };
         let mut rows = drain_rows(state);
@@ -249,12 +249,12 @@ impl PlannedWatch {
             row.down = fleet.is_down(*host, &shards);
         }
         self.rows = rows;
-        is_idle &= self.look_at_members(&mut fleet);
-        self.balance = self.look_at_wishes(&mut fleet);
+        is_idle &= self.poll_members(&mut fleet);
+        self.balance = self.poll_placement_goals(&mut fleet);
         is_idle &= self.balance.is_none();
-        is_idle &= self.look_at_splits(&mut fleet);
-        let every_ms = if is_idle { LOOK_IDLE_MS } else { LOOK_EVERY_MS };
-        self.look_at = now.plus(every_ms.max(concerned.len() as Age / LOOKS_PER_MS));
+        is_idle &= self.poll_splits(&mut fleet);
+        let every_ms = if is_idle { POLL_IDLE_MS } else { POLL_EVERY_MS };
+        self.poll_at = now.plus(every_ms.max(concerned.len() as DurationMs / POLLS_PER_MS));
         fleet.steps
     }
 
@@ -262,24 +262,24 @@ impl PlannedWatch {
     /// primaries left to move.
     fn look_at_host(
         &mut self,
-        fleet: &mut Fleet<'_>,
+        fleet: &mut ReconcilePass<'_>,
         (host, drain): (IpAddr, &Drain),
         shards: &HostShards,
-    ) -> (Reasons, u64) {
+    ) -> (GroupedReasons, u64) {
         let groups = fleet.state.groups_of_drain(host, drain);
         let mut reasons = fleet.lagging_proxies(&groups, &drain.ignored_proxies);
         let proxies_follow = reasons.is_empty() && self.knows_proxies(fleet.now);
-        let moving = match drain.is_in_force() {
+        let moving = match drain.is_active() {
             true => fleet.state.primaries_on(host).map(|group| group.id).collect(),
             false => drain.primaries.keys().copied().collect(),
         };
-        let is_any_silent = fleet.add_silent_proxies(&moving, &drain.ignored_proxies, &mut reasons);
+        let is_any_silent = fleet.add_unreachable_proxies(&moving, &drain.ignored_proxies, &mut reasons);
         let may_move = proxies_follow && !is_any_silent;
-        let room = fleet.room;
+        let room = fleet.move_budget;
         if !may_move {
-            fleet.room = 0;
+            fleet.move_budget = 0;
         }
-        let left = if drain.is_in_force() {
+        let left = if drain.is_active() {
             let mut left = 0;
             for group in fleet.state.primaries_on(host) {
                 self.move_away(fleet, group, drain, &mut reasons);
@@ -290,16 +290,16 @@ impl PlannedWatch {
             }
             left
         } else {
-            self.give_back(fleet, (host, drain), shards, &mut reasons);
+            self.return_primaries(fleet, (host, drain), shards, &mut reasons);
             drain.primaries.len()
         };
         if !may_move {
-            fleet.room = room;
+            fleet.move_budget = room;
         }
-        if shards.left > 0 || !matches!(drain.stage, DrainStage::Ready { .. }) {
-            shards.waits.iter().for_each(|(what, why)| reasons.add(what, why));
+        if shards.remaining > 0 || !matches!(drain.stage, DrainStage::Ready { .. }) {
+            shards.blockers.iter().for_each(|(what, why)| reasons.add(what, why));
         }
-        (reasons, left as u64 + shards.left)
+        (reasons, left as u64 + shards.remaining)
     }
 
     /// Whether this leader has been in office long enough for the nodes to have reported their
@@ -309,9 +309,9 @@ impl PlannedWatch {
     }
 
     /// Returns why a group's primary cannot move now.
-    pub(super) fn held_back(&self, fleet: &Fleet<'_>, group: &Group) -> Option<String> {
+    pub(super) fn move_blocker(&self, fleet: &ReconcilePass<'_>, group: &Group) -> Option<String> {
         let foreign = fleet.seen.foreign_sentinel(group.id);
-        let waits = waits(fleet.state, group, foreign, fleet.times.wall);
+        let waits = wait_reason(fleet.state, group, foreign, fleet.times.wall);
         let waits = waits.filter(|_| !defects::is_on(Mutation::PlannedWorkNeverWaits));
         let refused = || self.refused.get(&group.id).map(|(why, _)| why.clone());
         let waits = waits.map(|waits| waits.to_string()).or_else(refused);
@@ -319,16 +319,16 @@ impl PlannedWatch {
         waits.or_else(|| given_up().map(|given_up| given_up.to_string()))
     }
 
-    fn move_away(&self, fleet: &mut Fleet<'_>, group: &Group, drain: &Drain, reasons: &mut Reasons) {
-        if let Some(why) = self.held_back(fleet, group) {
+    fn move_away(&self, fleet: &mut ReconcilePass<'_>, group: &Group, drain: &Drain, reasons: &mut GroupedReasons) {
+        if let Some(why) = self.move_blocker(fleet, group) {
             // Its own move is no reason to wait.
-            if !moves_by_plan(group) {
+            if !is_switching_over(group) {
                 reasons.add(&group.name, why);
             }
             return;
         }
         let seen = fleet.seen.sightings(group.id);
-        match Wish::Drain.destination(fleet.look(group, &seen)) {
+        match PlacementGoal::Drain.destination(fleet.view(group, &seen)) {
             Ok(to) => begin_move(fleet, group.id, to, drain.write_loss),
             Err(why) => reasons.add(&group.name, why),
         }
@@ -338,13 +338,13 @@ impl PlannedWatch {
     /// back.
     fn look_at_instances(
         &mut self,
-        fleet: &mut Fleet<'_>,
+        fleet: &mut ReconcilePass<'_>,
         (host, drain): (IpAddr, &Drain),
         (proxies_follow, shards): (bool, &HostShards),
-        reasons: &mut Reasons,
+        reasons: &mut GroupedReasons,
     ) {
         let (mut is_ready, mut is_back, mut instances) = (
-            proxies_follow && shards.waits.is_empty(),
+            proxies_follow && shards.blockers.is_empty(),
             shards.back == shards.nodes,
             shards.nodes,
         );
@@ -353,7 +353,7 @@ impl PlannedWatch {
             let seen = fleet.seen.sightings(group.id);
             for (address, member) in own_on(group, host) {
                 let fault = out_of_sync(group, &seen, *address);
-                let facts = seen.get(address).and_then(|sighting| sighting.facts.as_ref());
+                let facts = seen.get(address).and_then(|sighting| sighting.last_info.as_ref());
                 let run_id = facts.map(|facts| &facts.run_id);
                 let is_down = seen.get(address).is_some_and(|sighting| sighting.verdict.is_down());
                 let is_new = match &drain.stage {
@@ -368,12 +368,12 @@ impl PlannedWatch {
                     self.refresh(fleet, group.id);
                 }
                 // One that is off already is no obstacle.
-                let fault = holds_host(group, &seen, *address).filter(|_| !is_down);
+                let fault = drain_blocker(group, &seen, *address).filter(|_| !is_down);
                 let is_unknown = !is_down && run_id != member.run_id.as_ref();
                 let fault = fault.or(is_unknown.then_some("a new process".into()));
                 let fault = fault.or(group.failover.is_some().then_some("a failover is in progress".into()));
-                let fault =
-                    fault.or(passes_on(state, group, &seen, *address).then_some("other replicas copy it".into()));
+                let fault = fault
+                    .or(is_needed_as_bridge(state, group, &seen, *address).then_some("other replicas copy it".into()));
                 let Some(fault) = fault else { continue };
                 is_ready = false;
                 if drain.stage == DrainStage::Moving {
@@ -392,18 +392,18 @@ impl PlannedWatch {
     }
 
     /// Returns how long the number of primaries left to move has been `left`.
-    pub(super) fn spreads_for(&mut self, left: u64, now: Instant) -> Age {
+    pub(super) fn time_without_progress(&mut self, left: u64, now: Instant) -> DurationMs {
         now.since(self.spreading.since((), left, now))
     }
 
     /// Commits a change of placement goals once, and retries later if it had no effect.
-    pub(super) fn commit_wishes(&mut self, fleet: &mut Fleet<'_>, change: PlannedWorkChange) {
+    pub(super) fn commit_goals(&mut self, fleet: &mut ReconcilePass<'_>, change: PlannedWorkChange) {
         if self.wishes_committed.is_due((), fleet.state.revision(), fleet.now) {
             fleet.steps.push(PlannedStep::Commit(Command::Planned { change }));
         }
     }
 
-    pub(super) fn refresh(&mut self, fleet: &mut Fleet<'_>, group: GroupId) {
+    pub(super) fn refresh(&mut self, fleet: &mut ReconcilePass<'_>, group: GroupId) {
         // Each look asks for it: that must not put off the next time.
         if let Entry::Vacant(entry) = self.refreshed.entry(group) {
             entry.insert(fleet.now);
@@ -412,7 +412,7 @@ impl PlannedWatch {
     }
 
     /// Commits a change once, and retries later if it had no effect.
-    fn commit(&mut self, fleet: &mut Fleet<'_>, (host, on): (IpAddr, Revision), change: PlannedWorkChange) {
+    fn commit(&mut self, fleet: &mut ReconcilePass<'_>, (host, on): (IpAddr, Revision), change: PlannedWorkChange) {
         if self.committed.is_due(host, on, fleet.now) {
             fleet.steps.push(PlannedStep::Commit(Command::Planned { change }));
         }
@@ -424,12 +424,12 @@ fn own_on(group: &Group, host: IpAddr) -> impl Iterator<Item = (&Address, &Membe
     let members = group
         .members
         .iter()
-        .filter(move |(address, _)| group.is_on(**address, |ip| ip == host));
+        .filter(move |(address, _)| group.is_on_host(**address, |ip| ip == host));
     members.filter(|(_, member)| member.quarantine.is_none())
 }
 
 /// Whether a switchover is in progress and has not changed the primary yet.
-pub(super) fn moves_by_plan(group: &Group) -> bool {
+pub(super) fn is_switching_over(group: &Group) -> bool {
     let failover = group.failover.as_ref();
     failover.is_some_and(|open| open.kind.is_planned() && open.is_undecided())
 }

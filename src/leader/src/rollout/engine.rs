@@ -7,30 +7,32 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Age, Group, GroupId, GroupName, Instant, Revision, Role, Sightings, Times, Timestamp};
-use cfgserver_state::{FirstGroup, Rollout, RolloutNews, RolloutStage, State};
+use cfgserver_model::{
+    Address, ClockReading, DurationMs, Group, GroupId, GroupName, Instant, Revision, Role, Sightings, Timestamp,
+};
+use cfgserver_state::{CanaryGroup, Rollout, RolloutStage, RolloutUpdate, State};
 
-use super::{KnownSettings, Permit, WantedSettings, is_paused, of_group};
+use super::{DesiredSettings, RolloutPermit, SettingsCache, is_paused, permit_for_group};
 
 /// Maximum number of groups that are changed concurrently.
 const GROUPS_AT_ONCE: usize = 32;
 /// Maximum age of the observed settings at the start of a pass over all groups.
-const KNOWN_MS_MAX: Age = 60_000;
+const KNOWN_MS_MAX: DurationMs = 60_000;
 /// A changed instance counts as healthy only by an INFO read at least this long after the change.
-const SETTLE_MS: Age = 1_000;
-const LOOK_AGAIN_MS: Age = 200;
-const LATER_MS: Age = 1_000;
+const SETTLE_MS: DurationMs = 1_000;
+const LOOK_AGAIN_MS: DurationMs = 200;
+const LATER_MS: DurationMs = 1_000;
 
 /// The inputs of a rollout decision at one point in time.
 pub struct RolloutView<'a> {
     pub state: &'a State,
     /// Returns the desired settings of a group's instances.
-    pub wanted: &'a dyn Fn(&Group) -> WantedSettings,
+    pub desired: &'a dyn Fn(&Group) -> DesiredSettings,
     /// The instances' observed settings.
-    pub known: &'a KnownSettings,
+    pub observed: &'a SettingsCache,
     pub sightings: &'a dyn Sightings,
     /// Wall-clock and log time. The log time is never behind the state.
-    pub times: Times,
+    pub times: ClockReading,
     pub now: Instant,
 }
 
@@ -39,18 +41,18 @@ pub struct RolloutView<'a> {
 pub enum RolloutStep {
     Idle,
     /// Queries the instances' settings, except those queried within this many milliseconds.
-    Ask(Age),
+    Ask(DurationMs),
     /// Commits the rollout's progress.
-    Note(RolloutNews),
+    Note(RolloutUpdate),
     /// Applies the desired settings to these groups concurrently.
     Change(Vec<GroupId>),
     /// Waits this many milliseconds, while the probe reads INFO from these groups.
-    Wait(Age, BTreeSet<GroupId>),
+    Wait(DurationMs, BTreeSet<GroupId>),
 }
 
 /// Result of changing one instance's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Changed {
+pub enum SettingsUpdateResult {
     /// The settings are in effect. Holds the error text if `CONFIG REWRITE` failed.
     Set(Result<(), String>),
     /// The instance refused a setting, or reports another value than it was given.
@@ -59,14 +61,14 @@ pub enum Changed {
     /// description.
     RefusedClients(String),
     /// The instance did not reply to the change.
-    Silent(String),
+    Unreachable(String),
     /// Nothing was sent.
     NotSent,
 }
 
 /// A changed instance that has not been observed healthy since.
 #[derive(Clone, Copy, Debug)]
-struct Watched {
+struct UnconfirmedChange {
     group: GroupId,
     primary: Address,
     since: Instant,
@@ -74,7 +76,7 @@ struct Watched {
 
 /// A group's status in a rollout.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum SettingPlace {
+enum GroupRolloutStatus {
     /// There is nothing to change.
     Done,
     /// The group can be changed now.
@@ -85,10 +87,10 @@ enum SettingPlace {
     Left,
 }
 
-enum Health {
-    Well,
+enum RolloutHealth {
+    Healthy,
     Unknown,
-    Ill(&'static str),
+    Unhealthy(&'static str),
 }
 
 /// Rollout state machine of one leadership.
@@ -102,7 +104,7 @@ pub struct RolloutEngine {
     after: Option<GroupName>,
     /// Instances that were healthy before their change.
     well: BTreeSet<Address>,
-    watched: BTreeMap<Address, Watched>,
+    watched: BTreeMap<Address, UnconfirmedChange>,
     /// Instances that this leadership has tried to change.
     tried: BTreeSet<Address>,
     /// The failure that stops the rollout.
@@ -163,10 +165,10 @@ impl RolloutEngine {
     }
 
     /// Records the result of changing an instance.
-    pub fn changed(&mut self, group: &Group, address: Address, changed: Changed, now: Instant) {
+    pub fn on_update_result(&mut self, group: &Group, address: Address, changed: SettingsUpdateResult, now: Instant) {
         self.tried.insert(address);
         let reason = match changed {
-            Changed::Set(saved) => {
+            SettingsUpdateResult::Set(saved) => {
                 let saved = if saved.is_ok() {
                     &mut self.saved
                 } else {
@@ -174,7 +176,7 @@ impl RolloutEngine {
                 };
                 saved.insert(address);
                 if self.well.remove(&address) {
-                    let watched = Watched {
+                    let watched = UnconfirmedChange {
                         group: group.id,
                         primary: group.primary,
                         since: now,
@@ -183,16 +185,16 @@ impl RolloutEngine {
                 }
                 return;
             }
-            Changed::NotSent => return,
-            Changed::Refused(text) => format!("refused: {text}"),
-            Changed::RefusedClients(text) => text,
-            Changed::Silent(text) => format!("did not reply: {text}"),
+            SettingsUpdateResult::NotSent => return,
+            SettingsUpdateResult::Refused(text) => format!("refused: {text}"),
+            SettingsUpdateResult::RefusedClients(text) => text,
+            SettingsUpdateResult::Unreachable(text) => format!("did not reply: {text}"),
         };
         self.fault.get_or_insert(stopped(group, address, &reason));
     }
 
     fn note(&self, stage: RolloutStage) -> RolloutStep {
-        RolloutStep::Note(RolloutNews {
+        RolloutStep::Note(RolloutUpdate {
             begun: self.begun,
             stage,
             unsaved: self.unsaved.clone(),
@@ -201,7 +203,7 @@ impl RolloutEngine {
     }
 
     /// Clears the pending progress after it has been committed.
-    pub fn noted(&mut self) {
+    pub fn on_progress_committed(&mut self) {
         self.unsaved.clear();
         self.saved.clear();
     }
@@ -212,14 +214,14 @@ impl RolloutEngine {
         let (mut chosen, mut later) = (None, false);
         for group in look.state.groups_by_name() {
             match self.place(look, rollout, group) {
-                SettingPlace::Ready => {
+                GroupRolloutStatus::Ready => {
                     let health = |address: &Address| health(look, group, *address, Instant::default());
                     let is_well = group
                         .members
                         .keys()
-                        .all(|address| matches!(health(address), Health::Well));
-                    let is_ill = |address: &&Address| matches!(health(address), Health::Ill(_));
-                    let first = || FirstGroup {
+                        .all(|address| matches!(health(address), RolloutHealth::Healthy));
+                    let is_ill = |address: &&Address| matches!(health(address), RolloutHealth::Unhealthy(_));
+                    let first = || CanaryGroup {
                         group: group.name.clone(),
                         ill: group.members.keys().filter(is_ill).copied().collect(),
                     };
@@ -229,8 +231,8 @@ impl RolloutEngine {
                     }
                     chosen.get_or_insert_with(first);
                 }
-                SettingPlace::Later => later = true,
-                SettingPlace::Done | SettingPlace::Left => {}
+                GroupRolloutStatus::Later => later = true,
+                GroupRolloutStatus::Done | GroupRolloutStatus::Left => {}
             }
         }
         match chosen {
@@ -240,22 +242,22 @@ impl RolloutEngine {
         }
     }
 
-    fn change_first(&mut self, look: &RolloutView<'_>, rollout: &Rollout, first: &FirstGroup) -> RolloutStep {
+    fn change_first(&mut self, look: &RolloutView<'_>, rollout: &Rollout, first: &CanaryGroup) -> RolloutStep {
         let Some(group) = look.state.group_named(first.group.as_str()) else {
             return self.note(RolloutStage::Begun);
         };
         match self.place(look, rollout, group) {
-            SettingPlace::Ready => return self.change(look, vec![group.id]),
-            SettingPlace::Later => return RolloutStep::Wait(LATER_MS, BTreeSet::new()),
-            SettingPlace::Left => return self.note(RolloutStage::Begun),
-            SettingPlace::Done => {}
+            GroupRolloutStatus::Ready => return self.change(look, vec![group.id]),
+            GroupRolloutStatus::Later => return RolloutStep::Wait(LATER_MS, BTreeSet::new()),
+            GroupRolloutStatus::Left => return self.note(RolloutStage::Begun),
+            GroupRolloutStatus::Done => {}
         }
         if let Some((address, reason)) = ill(look, group, first) {
             return self.note(stopped(group, address, reason));
         }
         let is_unknown = |address: &Address| {
             let health = health(look, group, *address, Instant::default());
-            matches!(health, Health::Unknown) && !first.ill.contains(address)
+            matches!(health, RolloutHealth::Unknown) && !first.ill.contains(address)
         };
         if !self.watched.is_empty() || group.members.keys().any(is_unknown) {
             return RolloutStep::Wait(LOOK_AGAIN_MS, BTreeSet::from([group.id]));
@@ -282,9 +284,9 @@ impl RolloutEngine {
                 continue;
             }
             match self.place(look, rollout, group) {
-                SettingPlace::Ready => ready.push(group.id),
-                SettingPlace::Later => later = true,
-                SettingPlace::Done | SettingPlace::Left => {}
+                GroupRolloutStatus::Ready => ready.push(group.id),
+                GroupRolloutStatus::Later => later = true,
+                GroupRolloutStatus::Done | GroupRolloutStatus::Left => {}
             }
             if ready.len() == GROUPS_AT_ONCE {
                 self.after = Some(group.name.clone());
@@ -306,20 +308,24 @@ impl RolloutEngine {
 
     fn change(&mut self, look: &RolloutView<'_>, groups: Vec<GroupId>) -> RolloutStep {
         for group in groups.iter().filter_map(|id| look.state.group(*id)) {
-            let is_well =
-                |address: &&Address| matches!(health(look, group, **address, Instant::default()), Health::Well);
+            let is_well = |address: &&Address| {
+                matches!(
+                    health(look, group, **address, Instant::default()),
+                    RolloutHealth::Healthy
+                )
+            };
             self.well.extend(group.members.keys().filter(is_well));
         }
         RolloutStep::Change(groups)
     }
 
-    fn place(&self, look: &RolloutView<'_>, rollout: &Rollout, group: &Group) -> SettingPlace {
-        if !is_meant(look.state, &rollout.wanted.only, group) {
-            return SettingPlace::Done;
+    fn place(&self, look: &RolloutView<'_>, rollout: &Rollout, group: &Group) -> GroupRolloutStatus {
+        if !is_selected(look.state, &rollout.wanted.only, group) {
+            return GroupRolloutStatus::Done;
         }
-        let wanted = (look.wanted)(group);
+        let wanted = (look.desired)(group);
         let has_work = |address: &Address| {
-            let seen = look.known.get(*address);
+            let seen = look.observed.get(*address);
             // Once with each roll-out: those that could not save their settings, and those that may lack a part of a value.
             let is_unsure = || seen.is_some_and(|seen| !seen.unsure(&wanted, &rollout.wanted.unsure).is_empty());
             let has_once = || rollout.unsaved.contains(address) || is_unsure();
@@ -327,7 +333,7 @@ impl RolloutEngine {
                 || !self.tried.contains(address) && has_once()
         };
         if !instances(group).iter().any(has_work) {
-            return SettingPlace::Done;
+            return GroupRolloutStatus::Done;
         }
         // A replica that makes its first copy would pass for one that its new settings have cut off.
         let mut copies = group.members.iter().filter(|(_, member)| member.joining);
@@ -336,13 +342,13 @@ impl RolloutEngine {
             sighting.is_some_and(|sighting| !sighting.verdict.is_down())
         };
         if copies.any(|(address, _)| is_up(address)) {
-            return SettingPlace::Later;
+            return GroupRolloutStatus::Later;
         }
         let foreign = look.sightings.foreign_sentinels(group.id, look.now);
-        match of_group(group, foreign.first().copied(), look.times.wall) {
-            Permit::Granted => SettingPlace::Ready,
-            Permit::Later => SettingPlace::Later,
-            Permit::Refused(_) => SettingPlace::Left,
+        match permit_for_group(group, foreign.first().copied(), look.times.wall) {
+            RolloutPermit::Granted => GroupRolloutStatus::Ready,
+            RolloutPermit::Later => GroupRolloutStatus::Later,
+            RolloutPermit::Refused(_) => GroupRolloutStatus::Left,
         }
     }
 
@@ -364,11 +370,11 @@ impl RolloutEngine {
                 sighting.is_some_and(|sighting| sighting.verdict.is_down())
             };
             match health(look, group, *address, watched.since.plus(SETTLE_MS)) {
-                Health::Well => return false,
+                RolloutHealth::Healthy => return false,
                 // Replicas connect to a new primary.
                 _ if group.primary != watched.primary && !is_down() => return false,
-                Health::Unknown => {}
-                Health::Ill(reason) => {
+                RolloutHealth::Unknown => {}
+                RolloutHealth::Unhealthy(reason) => {
                     fallen.get_or_insert(stopped(group, *address, reason));
                 }
             }
@@ -380,7 +386,7 @@ impl RolloutEngine {
 
 /// Whether `only` selects a group, by its name or that of one of its pools. An empty list selects
 /// all.
-pub fn is_meant(state: &State, only: &[String], group: &Group) -> bool {
+pub fn is_selected(state: &State, only: &[String], group: &Group) -> bool {
     let is_named = |name: &str| only.iter().any(|only| only == name);
     let mut pools = state.pools_of(&group.name).iter();
     only.is_empty() || is_named(group.name.as_str()) || pools.any(|pool| is_named(pool.as_str()))
@@ -405,8 +411,8 @@ pub fn instances(group: &Group) -> Vec<Address> {
 pub fn may_change(state: &State, begun: Revision, planned: &Group, foreign: Option<Address>, wall: Timestamp) -> bool {
     let is_open = |rollout: &Arc<Rollout>| rollout.is_open() && rollout.begun == begun;
     let group = state.group(planned.id).filter(|group| group.primary == planned.primary);
-    let permit = group.map(|group| of_group(group, foreign, wall));
-    state.rollout().is_some_and(is_open) && permit == Some(Permit::Granted) && !is_paused(state, wall)
+    let permit = group.map(|group| permit_for_group(group, foreign, wall));
+    state.rollout().is_some_and(is_open) && permit == Some(RolloutPermit::Granted) && !is_paused(state, wall)
 }
 
 fn stopped(group: &Group, instance: Address, reason: &str) -> RolloutStage {
@@ -419,32 +425,32 @@ fn stopped(group: &Group, instance: Address, reason: &str) -> RolloutStage {
 
 /// Returns an instance of the canary group that has become unhealthy. Ignores the group during a
 /// failover, which has causes of its own.
-fn ill(look: &RolloutView<'_>, group: &Group, first: &FirstGroup) -> Option<(Address, &'static str)> {
+fn ill(look: &RolloutView<'_>, group: &Group, first: &CanaryGroup) -> Option<(Address, &'static str)> {
     if group.failover.is_some() {
         return None;
     }
     let mut members = group.members.keys().filter(|address| !first.ill.contains(address));
     members.find_map(|address| match health(look, group, *address, Instant::default()) {
-        Health::Ill(reason) => Some((*address, reason)),
-        Health::Well | Health::Unknown => None,
+        RolloutHealth::Unhealthy(reason) => Some((*address, reason)),
+        RolloutHealth::Healthy | RolloutHealth::Unknown => None,
     })
 }
 
 /// Returns an instance's health, judging by an INFO that is no older than `since`.
-fn health(look: &RolloutView<'_>, group: &Group, address: Address, since: Instant) -> Health {
+fn health(look: &RolloutView<'_>, group: &Group, address: Address, since: Instant) -> RolloutHealth {
     let Some(sighting) = look.sightings.sighting(group.id, address) else {
-        return Health::Unknown;
+        return RolloutHealth::Unknown;
     };
     if sighting.verdict.is_down() {
-        return Health::Ill("does not answer any more");
+        return RolloutHealth::Unhealthy("does not answer any more");
     }
-    let is_new = sighting.facts_at.is_some_and(|at| at >= since);
-    match sighting.facts.filter(|_| is_new) {
-        None => Health::Unknown,
+    let is_new = sighting.last_info_at.is_some_and(|at| at >= since);
+    match sighting.last_info.filter(|_| is_new) {
+        None => RolloutHealth::Unknown,
         Some(facts) if facts.role == Role::Replica && !facts.primary_link_up => {
-            Health::Ill("does not replicate any more")
+            RolloutHealth::Unhealthy("does not replicate any more")
         }
-        Some(_) => Health::Well,
+        Some(_) => RolloutHealth::Healthy,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::redis_settings::{find, is_of_one_instance, is_secret};
+use cfgserver_model::redis_settings::{find, is_per_instance, is_secret};
 use cfgserver_model::{Address, GroupName};
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
@@ -44,12 +44,12 @@ pub struct ValueRow {
     /// Number of instances with this value.
     pub instances: u64,
     /// A sample of the instances with this value.
-    pub places: Vec<SettingPlace>,
+    pub places: Vec<SurveyedInstance>,
 }
 
 /// An instance and its group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct SettingPlace {
+pub struct SurveyedInstance {
     pub address: Address,
     pub group: GroupName,
 }
@@ -64,7 +64,7 @@ pub struct ConfigSurvey {
 
 impl ConfigSurvey {
     /// Adds one instance's settings.
-    pub fn add(&mut self, place: &SettingPlace, settings: Vec<(String, String)>) {
+    pub fn add(&mut self, place: &SurveyedInstance, settings: Vec<(String, String)>) {
         self.instances += 1;
         // Redis replies with each name that a setting has.
         let own: BTreeMap<String, String> = settings.into_iter().filter_map(readable).collect();
@@ -82,7 +82,7 @@ impl ConfigSurvey {
     }
 
     /// Adds an instance that was unreachable or refused the query.
-    pub fn add_silent(&mut self, place: &SettingPlace, reason: &str) {
+    pub fn add_failure(&mut self, place: &SurveyedInstance, reason: &str) {
         self.silent
             .push(format!("{} ({}): {reason}", place.address, place.group));
     }
@@ -117,7 +117,7 @@ impl ConfigSurvey {
 /// instance. Of a secret only a digest is kept, to detect differences.
 fn readable((name, value): (String, String)) -> Option<(String, String)> {
     let name = name.to_ascii_lowercase();
-    if is_of_one_instance(&name) {
+    if is_per_instance(&name) {
         return None;
     }
     if is_secret(&name) {
@@ -131,7 +131,7 @@ fn readable((name, value): (String, String)) -> Option<(String, String)> {
 fn shown(name: &str, value: &str) -> String {
     match find(name) {
         _ if is_secret(name) => HIDDEN.to_owned(),
-        Some(setting) => setting.kind.shown(value),
+        Some(setting) => setting.kind.display_value(value),
         None if value.is_empty() => "(empty)".to_owned(),
         None => value.to_owned(),
     }
@@ -142,8 +142,8 @@ fn shown(name: &str, value: &str) -> String {
 mod tests {
     use super::*;
 
-    fn place(port: u16) -> SettingPlace {
-        SettingPlace {
+    fn place(port: u16) -> SurveyedInstance {
+        SurveyedInstance {
             address: Address::new([10, 0, 0, 1].into(), port).unwrap(),
             group: GroupName::new("orders").unwrap(),
         }

@@ -1,13 +1,13 @@
 //! Decides whether a rollout may proceed now, cluster-wide and in one group.
 
-use cfgserver_model::{Address, Group, LeftAlone, PlannedWork, Timestamp};
+use cfgserver_model::{Address, Group, PlannedWorkMode, Timestamp, UnmanagedReason};
 use cfgserver_state::State;
 
-use crate::planned_work::{Waits, waits_for_group};
+use crate::planned_work::{WaitReason, group_wait_reason};
 
 /// Whether a rollout may change a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Permit {
+pub enum RolloutPermit {
     /// The group may be changed now.
     Granted,
     /// A failover must finish first.
@@ -20,20 +20,20 @@ pub enum Permit {
 /// to be enabled, but a pause still blocks it.
 pub fn is_paused(state: &State, wall: Timestamp) -> bool {
     let planned_work = state.header().planned_work.at(wall);
-    matches!(planned_work, PlannedWork::Paused | PlannedWork::PausedUntil(_))
+    matches!(planned_work, PlannedWorkMode::Paused | PlannedWorkMode::PausedUntil(_))
 }
 
 /// Decides whether a rollout may change a group. `foreign` is a foreign Sentinel that monitors it.
-pub fn of_group(group: &Group, foreign: Option<Address>, wall: Timestamp) -> Permit {
+pub fn permit_for_group(group: &Group, foreign: Option<Address>, wall: Timestamp) -> RolloutPermit {
     if group.failover.is_some() {
-        return Permit::Later;
+        return RolloutPermit::Later;
     }
-    Permit::Refused(match waits_for_group(group, foreign, wall) {
-        None => return Permit::Granted,
-        Some(Waits::LeftAlone(LeftAlone::Observed)) => "mode observe".to_owned(),
-        Some(Waits::LeftAlone(LeftAlone::FailoverOff(_))) => "its failover is switched off".to_owned(),
-        Some(Waits::ForeignSentinel(sentinel)) => format!("a Sentinel at {sentinel} watches it too"),
-        Some(Waits::Outage) => "its primary is down".to_owned(),
+    RolloutPermit::Refused(match group_wait_reason(group, foreign, wall) {
+        None => return RolloutPermit::Granted,
+        Some(WaitReason::LeftAlone(UnmanagedReason::Observed)) => "mode observe".to_owned(),
+        Some(WaitReason::LeftAlone(UnmanagedReason::FailoverOff(_))) => "its failover is switched off".to_owned(),
+        Some(WaitReason::ForeignSentinel(sentinel)) => format!("a Sentinel at {sentinel} watches it too"),
+        Some(WaitReason::Outage) => "its primary is down".to_owned(),
         Some(other) => other.to_string(),
     })
 }

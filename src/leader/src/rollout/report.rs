@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Age};
+use cfgserver_model::{Address, DurationMs};
 use cfgserver_state::{Rollout, RolloutStage};
 use serde::{Deserialize, Serialize};
 
-use super::{Permit, RolloutView, SeenSettings, instances, is_paused, of_group};
+use super::{ObservedSettings, RolloutPermit, RolloutView, instances, is_paused, permit_for_group};
 
 /// Maximum number of examples per row.
 const NAMES_MAX: usize = 20;
@@ -22,7 +22,7 @@ pub struct SettingsReport {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
     /// Remaining soak time of the canary group.
-    pub soak_left_ms: Age,
+    pub soak_left_ms: DurationMs,
     /// Number of instances that have desired settings.
     pub instances: u64,
     /// Number of instances that match all their desired settings.
@@ -30,7 +30,7 @@ pub struct SettingsReport {
     /// The settings that differ.
     pub settings: Vec<SettingDifference>,
     /// Instances that differ, or may differ, but that no rollout can change now, grouped by reason.
-    pub left_alone: Vec<LeftAlone>,
+    pub left_alone: Vec<SkippedInstances>,
     /// Instances that run with the desired settings, but would lose them on a restart.
     pub unsaved: Vec<Address>,
 }
@@ -47,12 +47,12 @@ pub struct SettingDifference {
 }
 
 /// A count, and the first few examples.
-type Counted = (u64, Vec<String>);
+type CountWithExamples = (u64, Vec<String>);
 
 /// Instances that a rollout skips for the same reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct LeftAlone {
+pub struct SkippedInstances {
     pub reason: String,
     pub instances: u64,
     /// Some of the skipped instances, each with its group.
@@ -67,8 +67,8 @@ impl SettingsReport {
             paused: is_paused(look.state, look.times.wall),
             ..Self::default()
         };
-        let mut settings: BTreeMap<&str, Counted> = BTreeMap::new();
-        let mut left_alone: BTreeMap<String, Counted> = BTreeMap::new();
+        let mut settings: BTreeMap<&str, CountWithExamples> = BTreeMap::new();
+        let mut left_alone: BTreeMap<String, CountWithExamples> = BTreeMap::new();
         // They are listed once.
         let were_unsaved = report
             .rollout
@@ -80,30 +80,30 @@ impl SettingsReport {
             report
                 .unsaved
                 .extend(all.iter().filter(|address| were_unsaved.contains(address)));
-            let wanted = (look.wanted)(group);
+            let wanted = (look.desired)(group);
             if wanted.is_empty() {
                 continue;
             }
             let foreign = look.sightings.foreign_sentinels(group.id, look.now);
-            let permit = of_group(group, foreign.first().copied(), look.times.wall);
+            let permit = permit_for_group(group, foreign.first().copied(), look.times.wall);
             for address in all {
                 report.instances += 1;
                 let place = format!("{address} ({})", group.name);
-                let reason = match look.known.get(address) {
+                let reason = match look.observed.get(address) {
                     None => Some("was not asked yet".to_owned()),
-                    Some(SeenSettings::Silent(error)) => Some(error.predicate()),
-                    Some(SeenSettings::Refuses(error)) => Some(format!("refuses CONFIG: {error}")),
+                    Some(ObservedSettings::Unreachable(error)) => Some(error.predicate()),
+                    Some(ObservedSettings::Refuses(error)) => Some(format!("refuses CONFIG: {error}")),
                     Some(seen) => {
                         let differences = seen.differences(&wanted);
                         report.as_wanted += u64::from(differences.is_empty());
                         for one in &differences {
-                            let shown = |value: &str| one.setting.kind.shown(value);
+                            let shown = |value: &str| one.setting.kind.display_value(value);
                             let example =
-                                format!("{place} has {}, wanted is {}", shown(&one.present), shown(&one.wanted));
+                                format!("{place} has {}, wanted is {}", shown(&one.current), shown(&one.desired));
                             count(settings.entry(one.setting.name).or_default(), example);
                         }
                         match &permit {
-                            Permit::Refused(why) if !differences.is_empty() => Some(why.clone()),
+                            RolloutPermit::Refused(why) if !differences.is_empty() => Some(why.clone()),
                             _ => None,
                         }
                     }
@@ -113,13 +113,13 @@ impl SettingsReport {
                 }
             }
         }
-        let setting = |(setting, (instances, examples)): (&str, Counted)| SettingDifference {
+        let setting = |(setting, (instances, examples)): (&str, CountWithExamples)| SettingDifference {
             setting: setting.to_owned(),
             instances,
             examples,
         };
         report.settings = settings.into_iter().map(setting).collect();
-        let left = |(reason, (instances, examples)): (String, Counted)| LeftAlone {
+        let left = |(reason, (instances, examples)): (String, CountWithExamples)| SkippedInstances {
             reason,
             instances,
             examples,
@@ -132,7 +132,7 @@ impl SettingsReport {
     }
 }
 
-fn count((number, examples): &mut Counted, example: String) {
+fn count((number, examples): &mut CountWithExamples, example: String) {
     *number += 1;
     if examples.len() < NAMES_MAX {
         examples.push(example);

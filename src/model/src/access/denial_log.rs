@@ -2,14 +2,14 @@
 
 use std::collections::VecDeque;
 
-use crate::{Age, Instant};
+use crate::{DurationMs, Instant};
 
 /// Maximum number of entries, as in Redis.
 const ENTRIES_MAX: usize = 128;
 /// Number of recent entries searched for a duplicate.
 const SEARCHED_MAX: usize = 10;
 /// Window within which a duplicate increments the existing entry instead of adding a new one.
-const SAME_MS: Age = 60_000;
+const SAME_MS: DurationMs = 60_000;
 /// Length at which names and channels are truncated.
 const TEXT_BYTES_MAX: usize = 128;
 
@@ -17,7 +17,7 @@ named_enum! {
     /// Why a request was denied. Later variants are more specific: they are only reached once the
     /// earlier ones are ruled out.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-    pub enum Reason {
+    pub enum DenialReason {
         /// The user may not send this command.
         Command = "command",
         /// The password is wrong, or there is no such user.
@@ -33,7 +33,7 @@ named_enum! {
 /// A request or authentication attempt that the ACL denied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denial {
-    pub reason: Reason,
+    pub reason: DenialReason,
     /// The denied command or channel, or the command with which the client tried to authenticate.
     pub object: String,
     /// The user, or the name under which the client tried to authenticate.
@@ -44,7 +44,7 @@ pub struct Denial {
 
 impl Denial {
     /// Creates a denial, truncating `object` and `user` to the stored length.
-    pub fn new(reason: Reason, object: &[u8], user: &[u8], client: String) -> Self {
+    pub fn new(reason: DenialReason, object: &[u8], user: &[u8], client: String) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]).into_owned();
         Self {
             reason,
@@ -71,7 +71,7 @@ pub struct DenialLog(VecDeque<LoggedDenial>);
 
 impl DenialLog {
     /// Adds a denial, or increments the count of a recent identical entry.
-    pub fn note(&mut self, denial: Denial, now: Instant) {
+    pub fn record(&mut self, denial: Denial, now: Instant) {
         let same = |LoggedDenial { denial: known, at, .. }: &LoggedDenial| {
             now.since(*at) <= SAME_MS
                 && (known.reason, &known.object, &known.user) == (denial.reason, &denial.object, &denial.user)
@@ -99,14 +99,14 @@ mod tests {
     use super::*;
 
     fn denial(object: &str) -> Denial {
-        Denial::new(Reason::Command, object.as_bytes(), b"joe", "id=1".to_owned())
+        Denial::new(DenialReason::Command, object.as_bytes(), b"joe", "id=1".to_owned())
     }
 
     #[test]
     fn the_same_within_a_minute_is_counted_and_comes_first() {
         let mut log = DenialLog::default();
         for (object, at) in [("a", 1), ("b", 2), ("a", 3), ("a", 60_003), ("a", 120_004)] {
-            log.note(denial(object), Instant(at));
+            log.record(denial(object), Instant(at));
         }
         let shown: Vec<_> = log
             .latest(9)
@@ -123,7 +123,7 @@ mod tests {
     fn the_log_and_its_texts_are_bounded() {
         let mut log = DenialLog::default();
         for number in 0..1_000 {
-            log.note(denial(&format!("{number:0>200}")), Instant(number * SAME_MS * 2));
+            log.record(denial(&format!("{number:0>200}")), Instant(number * SAME_MS * 2));
         }
         assert_eq!(log.latest(usize::MAX).len(), ENTRIES_MAX);
         assert_eq!(log.latest(1)[0].denial.object.len(), TEXT_BYTES_MAX);

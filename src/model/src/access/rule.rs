@@ -11,11 +11,11 @@ use super::PasswordHash;
 /// `#hash`, and `<password` becomes `!hash`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String")]
-pub struct Rule(Arc<str>);
+pub struct AclRule(Arc<str>);
 
 /// Why an ACL rule was rejected. The messages are those of Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RuleFault {
+pub enum AclRuleError {
     /// No such rule, or a pattern with a space.
     #[error("Syntax error")]
     Syntax,
@@ -45,14 +45,14 @@ pub enum RuleFault {
     ArgumentOfSubcommand,
 }
 
-impl Rule {
+impl AclRule {
     /// Converts an `ACL SETUSER` argument to a rule, hashing any cleartext password.
-    pub fn new(argument: &[u8]) -> Result<Self, RuleFault> {
+    pub fn new(argument: &[u8]) -> Result<Self, AclRuleError> {
         match argument {
             [b'>', password @ ..] => Ok(Self::hashed('#', password)),
             [b'<', password @ ..] => Ok(Self::hashed('!', password)),
             _ => {
-                let text = std::str::from_utf8(argument).map_err(|_| RuleFault::Syntax)?;
+                let text = std::str::from_utf8(argument).map_err(|_| AclRuleError::Syntax)?;
                 Ok(Self(text.into()))
             }
         }
@@ -76,13 +76,13 @@ impl Rule {
     }
 }
 
-impl From<String> for Rule {
+impl From<String> for AclRule {
     fn from(text: String) -> Self {
         Self::new(text.as_bytes()).unwrap_or_else(|_| Self(text.into()))
     }
 }
 
-impl fmt::Debug for Rule {
+impl fmt::Debug for AclRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.masked())
     }
@@ -90,10 +90,10 @@ impl fmt::Debug for Rule {
 
 /// Error for a selector `(...)` that is never closed. Holds the argument that opened it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unmatched(pub Vec<u8>);
+pub struct UnclosedSelector(pub Vec<u8>);
 
 /// Joins each selector such as `(~a +ping)` into one argument; clients may send it as several.
-pub fn merge(arguments: &[impl AsRef<[u8]>]) -> Result<Vec<Vec<u8>>, Unmatched> {
+pub fn merge_selectors(arguments: &[impl AsRef<[u8]>]) -> Result<Vec<Vec<u8>>, UnclosedSelector> {
     let mut merged = Vec::new();
     let mut open: Option<(Vec<u8>, &[u8])> = None;
     for argument in arguments {
@@ -114,13 +114,13 @@ pub fn merge(arguments: &[impl AsRef<[u8]>]) -> Result<Vec<Vec<u8>>, Unmatched> 
         }
     }
     match open {
-        Some((_, start)) => Err(Unmatched(start.to_vec())),
+        Some((_, start)) => Err(UnclosedSelector(start.to_vec())),
         None => Ok(merged),
     }
 }
 
 /// The commands and categories that ACL rules can refer to.
-pub trait Vocabulary {
+pub trait AclVocabulary {
     /// Looks up a command by its lowercase name, such as `ping`, `client` or `client|kill`.
     fn command(&self, name: &str) -> Option<CommandKind>;
     /// Whether there is a category of this name, in lower case and without `@`.
@@ -139,9 +139,9 @@ pub enum CommandKind {
 
 /// A vocabulary that accepts every name, since other versions may know other commands. The node
 /// that received a rule has already validated it against its own command table.
-pub struct AnyVersion;
+pub struct PermissiveVocabulary;
 
-impl Vocabulary for AnyVersion {
+impl AclVocabulary for PermissiveVocabulary {
     fn command(&self, name: &str) -> Option<CommandKind> {
         Some(if name.contains('|') {
             CommandKind::Subcommand
@@ -156,21 +156,21 @@ impl Vocabulary for AnyVersion {
 }
 
 /// Checks `+name` or `-name`; both in lower case, `name` without the sign.
-pub(super) fn check_command(sign: &str, name: &str, vocabulary: &dyn Vocabulary) -> Result<(), RuleFault> {
-    let known = |name: &str| vocabulary.command(name).ok_or(RuleFault::UnknownCommand);
+pub(super) fn check_command(sign: &str, name: &str, vocabulary: &dyn AclVocabulary) -> Result<(), AclRuleError> {
+    let known = |name: &str| vocabulary.command(name).ok_or(AclRuleError::UnknownCommand);
     if let Some(category) = name.strip_prefix('@') {
         return if vocabulary.has_category(category) {
             Ok(())
         } else {
-            Err(RuleFault::UnknownCommand)
+            Err(AclRuleError::UnknownCommand)
         };
     }
     let Some((container, word)) = name.rsplit_once('|').filter(|_| sign == "+") else {
         return known(name).map(|_| ());
     };
     match known(container)? {
-        CommandKind::Subcommand => Err(RuleFault::ArgumentOfSubcommand),
-        _ if word.is_empty() => Err(RuleFault::Syntax),
+        CommandKind::Subcommand => Err(AclRuleError::ArgumentOfSubcommand),
+        _ if word.is_empty() => Err(AclRuleError::Syntax),
         CommandKind::Container => known(name).map(|_| ()),
         CommandKind::Plain => Ok(()),
     }
@@ -185,27 +185,31 @@ mod tests {
     fn a_rule_never_holds_a_cleartext_password() {
         let hash = PasswordHash::of(b"hush");
         for (argument, sign) in [(">hush", '#'), ("<hush", '!')] {
-            let rule = Rule::new(argument.as_bytes()).unwrap();
+            let rule = AclRule::new(argument.as_bytes()).unwrap();
             assert_eq!(rule.as_str(), format!("{sign}{}", hash.as_str()));
             assert_eq!(format!("{rule:?}"), "******");
-            assert_eq!(Rule::from(argument.to_owned()), rule);
+            assert_eq!(AclRule::from(argument.to_owned()), rule);
         }
-        assert_eq!(Rule::new(b"#hush").unwrap().masked(), "******", "a password by mistake");
         assert_eq!(
-            Rule::new(b">\xff").unwrap().as_str().len(),
+            AclRule::new(b"#hush").unwrap().masked(),
+            "******",
+            "a password by mistake"
+        );
+        assert_eq!(
+            AclRule::new(b">\xff").unwrap().as_str().len(),
             65,
             "passwords may be binary"
         );
-        assert_eq!(Rule::new(b"&\xff"), Err(RuleFault::Syntax));
+        assert_eq!(AclRule::new(b"&\xff"), Err(AclRuleError::Syntax));
     }
 
     #[test]
     fn the_arguments_of_a_selector_are_joined() {
-        let merged = |line: &str| merge(&line.split(' ').collect::<Vec<_>>());
+        let merged = |line: &str| merge_selectors(&line.split(' ').collect::<Vec<_>>());
         let texts = |texts: &[&str]| Ok(texts.iter().map(|text| text.as_bytes().to_vec()).collect());
         assert_eq!(merged("on (+ping) off"), texts(&["on", "(+ping)", "off"]));
         assert_eq!(merged("on ( +ping ~a ) off"), texts(&["on", "( +ping ~a )", "off"]));
         assert_eq!(merged("(+ping (~a )"), texts(&["(+ping (~a )"]), "nothing is dropped");
-        assert_eq!(merged("on (+ping ~a"), Err(Unmatched(b"(+ping".to_vec())));
+        assert_eq!(merged("on (+ping ~a"), Err(UnclosedSelector(b"(+ping".to_vec())));
     }
 }

@@ -6,8 +6,8 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Reason;
-use super::rule::{RuleFault, Vocabulary, check_command};
+use super::DenialReason;
+use super::rule::{AclRuleError, AclVocabulary, check_command};
 use crate::resp::{glob_matches, split_line};
 
 const ALL_COMMANDS: &str = "+@all";
@@ -64,7 +64,7 @@ pub struct CommandSpec<'a> {
 
 /// The parts of a request that ACL rules are checked against.
 #[derive(Clone, Copy, Debug)]
-pub struct Subject<'a> {
+pub struct AclRequest<'a> {
     pub command: CommandSpec<'a>,
     /// The first argument after the command name.
     pub argument: Option<&'a Bytes>,
@@ -106,17 +106,17 @@ impl Selector {
         }
     }
 
-    pub(super) fn parse(inside: &str, vocabulary: &dyn Vocabulary) -> Result<Self, RuleFault> {
+    pub(super) fn parse(inside: &str, vocabulary: &dyn AclVocabulary) -> Result<Self, AclRuleError> {
         let mut selector = Self::default();
-        for rule in split_line(inside.as_bytes()).map_err(|_| RuleFault::Syntax)? {
-            let rule = std::str::from_utf8(&rule).map_err(|_| RuleFault::Syntax)?;
+        for rule in split_line(inside.as_bytes()).map_err(|_| AclRuleError::Syntax)? {
+            let rule = std::str::from_utf8(&rule).map_err(|_| AclRuleError::Syntax)?;
             selector.apply(rule, vocabulary)?;
         }
         Ok(selector)
     }
 
     /// Applies a rule about keys, channels or commands.
-    pub(super) fn apply(&mut self, rule: &str, vocabulary: &dyn Vocabulary) -> Result<(), RuleFault> {
+    pub(super) fn apply(&mut self, rule: &str, vocabulary: &dyn AclVocabulary) -> Result<(), AclRuleError> {
         let lower = rule.to_ascii_lowercase();
         match lower.as_str() {
             "allkeys" | "~*" => self.keys = Patterns::All,
@@ -129,22 +129,22 @@ impl Selector {
                 Some(b'~' | b'%') => self.add_keys(rule)?,
                 Some(b'&') => self.add_channels(&rule[1..])?,
                 Some(b'+' | b'-') => self.change_commands(lower, vocabulary)?,
-                _ => return Err(RuleFault::Syntax),
+                _ => return Err(AclRuleError::Syntax),
             },
         }
         Ok(())
     }
 
-    fn add_keys(&mut self, rule: &str) -> Result<(), RuleFault> {
+    fn add_keys(&mut self, rule: &str) -> Result<(), AclRuleError> {
         let Patterns::Only(known) = &mut self.keys else {
-            return Err(RuleFault::KeyAfterAll);
+            return Err(AclRuleError::KeyAfterAll);
         };
-        let (letters, pattern) = rule.split_once('~').ok_or(RuleFault::Syntax)?;
+        let (letters, pattern) = rule.split_once('~').ok_or(AclRuleError::Syntax)?;
         let access = match letters.to_ascii_lowercase().as_str() {
             "" | "%rw" | "%wr" => KeyAccess::All,
             "%r" => KeyAccess::Read,
             "%w" => KeyAccess::Write,
-            _ => return Err(RuleFault::Syntax),
+            _ => return Err(AclRuleError::Syntax),
         };
         let pattern = checked(pattern)?;
         match known.iter_mut().find(|one| one.pattern == pattern) {
@@ -155,9 +155,9 @@ impl Selector {
         Ok(())
     }
 
-    fn add_channels(&mut self, pattern: &str) -> Result<(), RuleFault> {
+    fn add_channels(&mut self, pattern: &str) -> Result<(), AclRuleError> {
         let Patterns::Only(known) = &mut self.channels else {
-            return Err(RuleFault::ChannelAfterAll);
+            return Err(AclRuleError::ChannelAfterAll);
         };
         let pattern = checked(pattern)?;
         if !known.contains(&pattern) {
@@ -168,7 +168,7 @@ impl Selector {
 
     /// Appends a command rule and removes the rules that it supersedes: those for the same name and
     /// for its subcommands.
-    fn change_commands(&mut self, rule: String, vocabulary: &dyn Vocabulary) -> Result<(), RuleFault> {
+    fn change_commands(&mut self, rule: String, vocabulary: &dyn AclVocabulary) -> Result<(), AclRuleError> {
         let (sign, name) = rule.split_at(1);
         check_command(sign, name, vocabulary)?;
         let is_void = |known: &String| {
@@ -182,15 +182,15 @@ impl Selector {
 
     /// Checks whether this selector allows the whole request. The error holds the reason and the
     /// index of the denied channel or pattern.
-    pub(super) fn check(&self, subject: &Subject<'_>) -> Result<(), (Reason, usize)> {
+    pub(super) fn check(&self, subject: &AclRequest<'_>) -> Result<(), (DenialReason, usize)> {
         if !self.allows_command(subject) {
-            return Err((Reason::Command, 0));
+            return Err((DenialReason::Command, 0));
         }
         let channel = |channel: &Bytes| !self.allows_channel(channel);
         let pattern = |pattern: &Bytes| !self.allows_pattern(pattern);
         let denied = subject.channels.iter().position(channel);
         match denied.or_else(|| subject.patterns.iter().position(pattern)) {
-            Some(index) => Err((Reason::Channel, index)),
+            Some(index) => Err((DenialReason::Channel, index)),
             None => Ok(()),
         }
     }
@@ -205,7 +205,7 @@ impl Selector {
         self.channels.allow(|known| known.as_bytes() == pattern)
     }
 
-    fn allows_command(&self, subject: &Subject<'_>) -> bool {
+    fn allows_command(&self, subject: &AclRequest<'_>) -> bool {
         let CommandSpec { name, categories } = subject.command;
         let container = name.split_once('|').map(|(container, _)| container);
         let (mut allowed, mut arguments) = (false, Vec::new());
@@ -281,10 +281,10 @@ fn joined(parts: impl Iterator<Item = String>) -> String {
 
 /// Rejects a pattern with whitespace or control characters: it must remain one token in the user's
 /// ACL line.
-fn checked(pattern: &str) -> Result<String, RuleFault> {
+fn checked(pattern: &str) -> Result<String, AclRuleError> {
     let odd = |letter: char| letter.is_whitespace() || letter.is_control();
     if pattern.contains(odd) {
-        Err(RuleFault::Syntax)
+        Err(AclRuleError::Syntax)
     } else {
         Ok(pattern.to_owned())
     }

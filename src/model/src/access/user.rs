@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::rule::{RuleFault, Vocabulary};
-use super::{PasswordHash, Reason, Rule, Selector, Subject};
+use super::rule::{AclRuleError, AclVocabulary};
+use super::{AclRequest, AclRule, DenialReason, PasswordHash, Selector};
 use crate::Revision;
 
 /// An ACL user. `default()` is what `ACL SETUSER` creates for a new name: disabled, with no
@@ -18,8 +18,8 @@ pub struct User {
     /// Whether any password is accepted.
     pub nopass: bool,
     /// Redis's payload sanitization flag. Stored, but has no effect in cfgserver.
-    #[serde(skip_serializing_if = "Payload::is_unset")]
-    pub payload: Payload,
+    #[serde(skip_serializing_if = "PayloadSanitization::is_unset")]
+    pub payload: PayloadSanitization,
     /// Password hashes, in the order in which they were added.
     pub passwords: Vec<PasswordHash>,
     pub root: Selector,
@@ -34,7 +34,7 @@ pub struct User {
 /// The ACL flags `sanitize-payload` and `skip-sanitize-payload`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Payload {
+pub enum PayloadSanitization {
     #[default]
     Unset,
     /// `skip-sanitize-payload`
@@ -43,7 +43,7 @@ pub enum Payload {
     Sanitize,
 }
 
-impl Payload {
+impl PayloadSanitization {
     fn is_unset(&self) -> bool {
         *self == Self::Unset
     }
@@ -51,7 +51,7 @@ impl Payload {
 
 impl User {
     /// Returns the default user in its initial state: no password and all permissions.
-    pub fn unlimited() -> Self {
+    pub fn unrestricted() -> Self {
         Self {
             enabled: true,
             nopass: true,
@@ -68,25 +68,25 @@ impl User {
 
     /// Whether a client can authenticate with this password. Timing reveals nothing about the
     /// password.
-    pub fn accepts(&self, password: &[u8]) -> bool {
+    pub fn accepts_password(&self, password: &[u8]) -> bool {
         let known = PasswordHash::of(password).is_among(&self.passwords);
         self.enabled & (self.nopass | known)
     }
 
-    pub fn apply(&mut self, rule: &Rule, vocabulary: &dyn Vocabulary) -> Result<(), RuleFault> {
+    pub fn apply(&mut self, rule: &AclRule, vocabulary: &dyn AclVocabulary) -> Result<(), AclRuleError> {
         let rule = rule.as_str();
         match rule.to_ascii_lowercase().as_str() {
             "" => {}
             "on" => self.enabled = true,
             "off" => self.enabled = false,
-            "skip-sanitize-payload" => self.payload = Payload::Skip,
-            "sanitize-payload" => self.payload = Payload::Sanitize,
+            "skip-sanitize-payload" => self.payload = PayloadSanitization::Skip,
+            "sanitize-payload" => self.payload = PayloadSanitization::Sanitize,
             "nopass" => (self.nopass, self.passwords) = (true, Vec::new()),
             "resetpass" => (self.nopass, self.passwords) = (false, Vec::new()),
             "clearselectors" => self.selectors.clear(),
             "reset" => {
                 *self = Self {
-                    payload: Payload::Sanitize,
+                    payload: PayloadSanitization::Sanitize,
                     created: self.created,
                     ..Self::default()
                 };
@@ -96,8 +96,8 @@ impl User {
         Ok(())
     }
 
-    fn apply_other(&mut self, rule: &str, vocabulary: &dyn Vocabulary) -> Result<(), RuleFault> {
-        let hash = |digits| PasswordHash::parse(digits).ok_or(RuleFault::NotAHash);
+    fn apply_other(&mut self, rule: &str, vocabulary: &dyn AclVocabulary) -> Result<(), AclRuleError> {
+        let hash = |digits| PasswordHash::parse(digits).ok_or(AclRuleError::NotAHash);
         let inside = rule.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
         if let Some(digits) = rule.strip_prefix('#') {
             let hash = hash(digits)?;
@@ -110,7 +110,7 @@ impl User {
             let before = self.passwords.len();
             self.passwords.retain(|known| *known != hash);
             if self.passwords.len() == before {
-                return Err(RuleFault::NoSuchPassword);
+                return Err(AclRuleError::NoSuchPassword);
             }
         } else if let Some(inside) = inside {
             self.selectors.push(Selector::parse(inside, vocabulary)?);
@@ -126,8 +126,8 @@ impl User {
 
     /// Checks whether any one selector allows the whole request. The error holds the most specific
     /// reason and the index of the denied channel or pattern.
-    pub fn check(&self, subject: &Subject<'_>) -> Result<(), (Reason, usize)> {
-        let mut denied = (Reason::Command, 0);
+    pub fn check(&self, subject: &AclRequest<'_>) -> Result<(), (DenialReason, usize)> {
+        let mut denied = (DenialReason::Command, 0);
         for selector in self.all() {
             match selector.check(subject) {
                 Ok(()) => return Ok(()),
@@ -138,12 +138,12 @@ impl User {
     }
 
     /// Whether a connection of this user may keep a subscription to a channel.
-    pub fn may_hear(&self, channel: &[u8]) -> bool {
+    pub fn may_subscribe(&self, channel: &[u8]) -> bool {
         self.all().any(|selector| selector.allows_channel(channel))
     }
 
     /// Whether a connection of this user may keep a subscription to a pattern of channels.
-    pub fn may_hear_pattern(&self, pattern: &[u8]) -> bool {
+    pub fn may_psubscribe(&self, pattern: &[u8]) -> bool {
         self.all().any(|selector| selector.allows_pattern(pattern))
     }
 
@@ -152,9 +152,9 @@ impl User {
         let mut flags = vec![if self.enabled { "on" } else { "off" }];
         flags.extend(self.nopass.then_some("nopass"));
         flags.extend(match self.payload {
-            Payload::Unset => None,
-            Payload::Skip => Some("skip-sanitize-payload"),
-            Payload::Sanitize => Some("sanitize-payload"),
+            PayloadSanitization::Unset => None,
+            PayloadSanitization::Skip => Some("skip-sanitize-payload"),
+            PayloadSanitization::Sanitize => Some("sanitize-payload"),
         });
         flags
     }

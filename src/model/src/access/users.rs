@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use super::rule::{RuleFault, Vocabulary};
-use super::{Rule, User, UserName};
+use super::rule::{AclRuleError, AclVocabulary};
+use super::{AclRule, User, UserName};
 
 /// Maximum number of users, far more than any fleet needs. The whole set is cloned on each change.
 const USERS_MAX: usize = 4_096;
@@ -12,7 +12,7 @@ const USERS_MAX: usize = 4_096;
 /// patterns.
 const USER_BYTES_MAX: usize = 1 << 16;
 
-static UNLIMITED: LazyLock<Arc<User>> = LazyLock::new(|| Arc::new(User::unlimited()));
+static UNLIMITED: LazyLock<Arc<User>> = LazyLock::new(|| Arc::new(User::unrestricted()));
 
 /// The ACL users that were explicitly configured. The default user exists even without a record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,13 +20,13 @@ pub struct Users(BTreeMap<UserName, Arc<User>>);
 
 /// Why `ACL SETUSER` was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AclRefusal {
+pub enum SetUserError {
     /// A rule is invalid; none of the rules took effect.
     #[error("Error in ACL SETUSER modifier '{rule}': {fault}")]
     Rule {
         /// The rule, with any possible password redacted.
         rule: String,
-        fault: RuleFault,
+        fault: AclRuleError,
     },
     /// The rules of one user are too long.
     #[error("The rules of a user are limited to {USER_BYTES_MAX} bytes")]
@@ -69,23 +69,28 @@ impl Users {
     }
 
     /// Returns the user that applying all of `rules` would produce, without modifying `self`.
-    pub fn after(&self, name: &UserName, rules: &[Rule], vocabulary: &dyn Vocabulary) -> Result<User, AclRefusal> {
+    pub fn preview_rules(
+        &self,
+        name: &UserName,
+        rules: &[AclRule],
+        vocabulary: &dyn AclVocabulary,
+    ) -> Result<User, SetUserError> {
         let known = self.get(name.as_str());
         if known.is_none() && self.0.len() >= USERS_MAX {
-            return Err(AclRefusal::TooMany);
+            return Err(SetUserError::TooMany);
         }
         if rules.iter().map(|rule| rule.as_str().len() + 1).sum::<usize>() > USER_BYTES_MAX {
-            return Err(AclRefusal::TooLong);
+            return Err(SetUserError::TooLong);
         }
         let mut user = known.map(|user| user.as_ref().clone()).unwrap_or_default();
         for rule in rules {
-            user.apply(rule, vocabulary).map_err(|fault| AclRefusal::Rule {
+            user.apply(rule, vocabulary).map_err(|fault| SetUserError::Rule {
                 rule: rule.masked().to_owned(),
                 fault,
             })?;
         }
         if user.size() > USER_BYTES_MAX {
-            return Err(AclRefusal::TooLong);
+            return Err(SetUserError::TooLong);
         }
         Ok(user)
     }
@@ -95,7 +100,7 @@ impl Users {
     }
 
     /// Removes a user. Removing the default user restores its initial, unrestricted permissions.
-    pub fn take(&mut self, name: &UserName) -> Option<Arc<User>> {
+    pub fn remove(&mut self, name: &UserName) -> Option<Arc<User>> {
         self.0.remove(name)
     }
 }

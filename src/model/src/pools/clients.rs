@@ -16,7 +16,7 @@ use crate::{Network, NetworkError};
 /// clients are served.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Clients(BTreeMap<ClientRange, Rights>);
+pub struct PoolAllowlist(BTreeMap<ClientRange, ClientRights>);
 
 /// An IPv4 CIDR range such as `10.1.0.0/24`, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -30,7 +30,7 @@ pub struct ClientRange {
 named_enum! {
     /// Whether a client may read, write, or both.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-    pub enum Rights {
+    pub enum ClientRights {
         #[serde(rename = "r")]
         Read = "r",
         #[serde(rename = "w")]
@@ -56,19 +56,19 @@ pub enum ClientRangeError {
 
 /// Why BDRP could not enforce an allowlist correctly.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ClientsFault {
+pub enum AllowlistError {
     #[error("{inner} is a part of {outer}, which has other rights: an address has one of r, w and rw")]
     Overlap { outer: ClientRange, inner: ClientRange },
     #[error(
         "with {largest} these are {total} addresses, and BDRP takes {}: the largest range that fits is a /{}, with {}",
-        Clients::ADDRESSES_MAX, ClientRange::LARGEST.prefix, ClientRange::LARGEST.size()
+        PoolAllowlist::ADDRESSES_MAX, ClientRange::LARGEST.prefix, ClientRange::LARGEST.size()
     )]
     TooMany { total: u64, largest: ClientRange },
     #[error("{} are too far apart: BDRP finds all clients only if they are within half of the address space", listed(.0))]
     FarApart(Vec<ClientRange>),
 }
 
-impl ClientsFault {
+impl AllowlistError {
     /// Returns the offending range.
     pub fn range(&self) -> Option<ClientRange> {
         match self {
@@ -87,9 +87,9 @@ fn listed(ranges: &[ClientRange]) -> String {
     }
 }
 
-impl Rights {
+impl ClientRights {
     /// Parses `r`, `w` or `rw`. As in BDRP, `wr` is accepted too.
-    pub fn named(word: &str) -> Option<Self> {
+    pub fn from_name(word: &str) -> Option<Self> {
         let word = if word == "wr" { "rw" } else { word };
         Self::ALL.into_iter().find(|rights| rights.word() == word)
     }
@@ -99,7 +99,7 @@ impl ClientRange {
     /// The largest range that fits in an allowlist.
     const LARGEST: Self = Self {
         first: Ipv4Addr::UNSPECIFIED,
-        prefix: 32 - Clients::ADDRESSES_MAX.ilog2(),
+        prefix: 32 - PoolAllowlist::ADDRESSES_MAX.ilog2(),
     };
 
     fn last(self) -> Ipv4Addr {
@@ -149,12 +149,12 @@ impl fmt::Display for ClientRange {
     }
 }
 
-impl Clients {
+impl PoolAllowlist {
     /// Number of addresses that BDRP reads; it ignores the rest (`WHITELIST_MAX_NUMS`).
     const ADDRESSES_MAX: u64 = 10_000;
 
     /// Adds a range; returns whether it is new.
-    pub fn put(&mut self, range: ClientRange, rights: Rights) -> bool {
+    pub fn put(&mut self, range: ClientRange, rights: ClientRights) -> bool {
         self.0.insert(range, rights).is_none()
     }
 
@@ -163,17 +163,17 @@ impl Clients {
     }
 
     /// The ranges in the order of their addresses.
-    pub fn iter(&self) -> impl Iterator<Item = (ClientRange, Rights)> {
+    pub fn iter(&self) -> impl Iterator<Item = (ClientRange, ClientRights)> {
         self.0.iter().map(|(range, rights)| (*range, *rights))
     }
 
-    pub fn get(&self, range: ClientRange) -> Option<Rights> {
+    pub fn get(&self, range: ClientRange) -> Option<ClientRights> {
         self.0.get(&range).copied()
     }
 
     /// Expands the ranges into individual addresses. Call only on a [validated](Self::check) list:
     /// an arbitrary range can hold billions.
-    pub fn addresses(&self) -> BTreeMap<Ipv4Addr, Rights> {
+    pub fn addresses(&self) -> BTreeMap<Ipv4Addr, ClientRights> {
         let all = self.iter().flat_map(|(range, rights)| {
             let addresses = range.first.to_bits()..=range.last().to_bits();
             addresses.map(move |address| (Ipv4Addr::from_bits(address), rights))
@@ -183,14 +183,14 @@ impl Clients {
 
     /// Validates that BDRP can enforce this list: no conflicting overlaps, not too many addresses,
     /// and not too far apart.
-    pub fn check(&self) -> Result<(), ClientsFault> {
+    pub fn check(&self) -> Result<(), AllowlistError> {
         // Of two ranges that overlap, one has the other one, and comes first.
-        let mut apart: Vec<(ClientRange, Rights)> = Vec::new();
+        let mut apart: Vec<(ClientRange, ClientRights)> = Vec::new();
         for (inner, rights) in self.iter() {
             match apart.last() {
                 Some((outer, known)) if inner.first <= outer.last() => {
                     if *known != rights {
-                        return Err(ClientsFault::Overlap { outer: *outer, inner });
+                        return Err(AllowlistError::Overlap { outer: *outer, inner });
                     }
                 }
                 _ => apart.push((inner, rights)),
@@ -200,7 +200,7 @@ impl Clients {
         let total = ranges.iter().map(|range| range.size()).sum();
         let largest = ranges.iter().min_by_key(|range| range.prefix);
         match largest {
-            Some(largest) if total > Self::ADDRESSES_MAX => Err(ClientsFault::TooMany {
+            Some(largest) if total > Self::ADDRESSES_MAX => Err(AllowlistError::TooMany {
                 total,
                 largest: *largest,
             }),
@@ -213,7 +213,7 @@ impl Clients {
 /// its list by the signed 32-bit difference of two addresses and binary-searches it. Otherwise that
 /// order is cyclic, and BDRP rejects clients that are in the list. `ranges` must be sorted and must
 /// not contain one another.
-fn check_distances(ranges: &[ClientRange]) -> Result<(), ClientsFault> {
+fn check_distances(ranges: &[ClientRange]) -> Result<(), AllowlistError> {
     const HALF: u32 = 1 << 31;
     let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else {
         return Ok(());
@@ -230,7 +230,7 @@ fn check_distances(ranges: &[ClientRange]) -> Result<(), ClientsFault> {
         .filter_map(|at| ranges.get(*at).copied())
         .collect();
     apart.dedup();
-    Err(ClientsFault::FarApart(apart))
+    Err(AllowlistError::FarApart(apart))
 }
 
 #[cfg(test)]
@@ -238,11 +238,11 @@ fn check_distances(ranges: &[ClientRange]) -> Result<(), ClientsFault> {
 mod tests {
     use super::*;
 
-    fn clients(entries: &[(&str, &str)]) -> Clients {
-        let mut clients = Clients::default();
+    fn clients(entries: &[(&str, &str)]) -> PoolAllowlist {
+        let mut clients = PoolAllowlist::default();
         for (range, rights) in entries {
             assert!(
-                clients.put(range.parse().unwrap(), Rights::named(rights).unwrap()),
+                clients.put(range.parse().unwrap(), ClientRights::from_name(rights).unwrap()),
                 "{range}"
             );
         }

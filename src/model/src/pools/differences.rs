@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ValueChange;
-use crate::pools::{ClientRange, PoolConfig, PoolServer, Rights, ServerName};
+use crate::pools::{ClientRange, ClientRights, PoolConfig, PoolServer, ServerName};
 
 /// Lists the values that differ between two configurations. If none does, reports a change in the
 /// order of the servers.
@@ -70,7 +70,7 @@ pub fn differences(before: &PoolConfig, after: &PoolConfig) -> Vec<ValueChange> 
             .collect::<BTreeSet<ClientRange>>()
     };
     for range in clients(before).union(&clients(after)) {
-        let rights = |config: &PoolConfig| config.clients.get(*range).map_or("", Rights::word).to_owned();
+        let rights = |config: &PoolConfig| config.clients.get(*range).map_or("", ClientRights::word).to_owned();
         value(&format!("clients {range}"), rights(before), rights(after));
     }
     if values.is_empty() {

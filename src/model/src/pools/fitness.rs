@@ -8,26 +8,26 @@ use crate::{Address, Group, InstanceInfo, Role, Sighting, Verdict};
 
 /// Whether a replica is eligible to serve reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fitness {
+pub enum ReadEligibility {
     /// The replica is in sync, and its replication lag is within the pool's limit.
-    Fit,
+    Eligible,
     /// The replica responds, but its data is stale. Holds the lag in bytes, or `None` if its link
     /// is down or it is resyncing.
-    Behind(Option<u64>),
+    Lagging(Option<u64>),
     /// Reads would fail or return the wrong data, for the given reason.
-    Useless(&'static str),
+    Unusable(&'static str),
     /// Eligibility cannot be determined now, for example because the primary is down. The previous
     /// decision stands: without a primary, no replica falls further behind.
     Unknown,
 }
 
-impl fmt::Display for Fitness {
+impl fmt::Display for ReadEligibility {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Fit => f.write_str("in sync"),
-            Self::Behind(Some(bytes)) => write!(f, "{bytes} bytes behind its primary"),
-            Self::Behind(None) => f.write_str("cut off from its primary"),
-            Self::Useless(why) => f.write_str(why),
+            Self::Eligible => f.write_str("in sync"),
+            Self::Lagging(Some(bytes)) => write!(f, "{bytes} bytes behind its primary"),
+            Self::Lagging(None) => f.write_str("cut off from its primary"),
+            Self::Unusable(why) => f.write_str(why),
             Self::Unknown => f.write_str("not known now"),
         }
     }
@@ -35,56 +35,65 @@ impl fmt::Display for Fitness {
 
 /// Decides whether the replica at `address` may serve reads under `rules`. `sightings` are those of
 /// its group.
-pub fn fitness(group: &Group, address: Address, rules: &ReadRules, sightings: &BTreeMap<Address, Sighting>) -> Fitness {
+pub fn read_eligibility(
+    group: &Group,
+    address: Address,
+    rules: &ReadRules,
+    sightings: &BTreeMap<Address, Sighting>,
+) -> ReadEligibility {
     let Some(member) = group.members.get(&address) else {
-        return Fitness::Useless("not in the group");
+        return ReadEligibility::Unusable("not in the group");
     };
     if member.quarantine.is_some() {
-        return Fitness::Useless("quarantined");
+        return ReadEligibility::Unusable("quarantined");
     }
     if !member.synced {
-        return Fitness::Useless("never in sync with the group");
+        return ReadEligibility::Unusable("never in sync with the group");
     }
     let Some(seen) = sightings.get(&address) else {
-        return Fitness::Unknown;
+        return ReadEligibility::Unknown;
     };
     match seen.verdict {
         Verdict::Up => {}
-        Verdict::Unknown => return Fitness::Unknown,
-        Verdict::Down { .. } if seen.locked => return Fitness::Useless(Sighting::LOCKED),
-        Verdict::Down { .. } => return Fitness::Useless("down"),
+        Verdict::Unknown => return ReadEligibility::Unknown,
+        Verdict::Down { .. } if seen.locked_out => return ReadEligibility::Unusable(Sighting::LOCKED),
+        Verdict::Down { .. } => return ReadEligibility::Unusable("down"),
     }
-    let Some(facts) = &seen.facts else {
-        return Fitness::Unknown;
+    let Some(facts) = &seen.last_info else {
+        return ReadEligibility::Unknown;
     };
     if facts.loading {
-        return Fitness::Useless("loading its data");
+        return ReadEligibility::Unusable("loading its data");
     }
     if facts.role == Role::Primary {
-        return Fitness::Useless("a master");
+        return ReadEligibility::Unusable("a master");
     }
     let primary = sightings.get(&group.primary).filter(|seen| seen.verdict == Verdict::Up);
-    let primary = primary.and_then(|seen| seen.facts.as_ref());
+    let primary = primary.and_then(|seen| seen.last_info.as_ref());
     if primary.is_none_or(|facts| facts.role != Role::Primary) {
-        return Fitness::Unknown;
+        return ReadEligibility::Unknown;
     }
-    let facts_of = |address| sightings.get(&address)?.facts.as_deref();
+    let facts_of = |address| sightings.get(&address)?.last_info.as_deref();
     if facts.sync_in_progress || !group.is_linked(facts, facts_of) {
-        return Fitness::Behind(None);
+        return ReadEligibility::Lagging(None);
     }
-    let behind = group.behind(address, facts_of);
+    let behind = group.replication_lag_bytes(address, facts_of);
     match behind.or_else(|| behind_keeper(group, facts, seen, sightings.get(&group.primary)?)) {
-        None => Fitness::Unknown,
-        Some(behind) if behind > rules.max_replica_lag_bytes => Fitness::Behind(Some(behind)),
-        Some(_) => Fitness::Fit,
+        None => ReadEligibility::Unknown,
+        Some(behind) if behind > rules.max_replica_lag_bytes => ReadEligibility::Lagging(Some(behind)),
+        Some(_) => ReadEligibility::Eligible,
     }
 }
 
 /// Returns the lag in bytes of a replica that replicates from the keeper, and so is not listed by
 /// the primary. Compares its offset with the primary's offset at the time of its INFO.
 fn behind_keeper(group: &Group, facts: &InstanceInfo, seen: &Sighting, primary: &Sighting) -> Option<u64> {
-    let replid = &facts.lineage.as_ref().filter(|_| group.follows_keeper(facts))?.replid;
-    let written = primary.written.until(replid, seen.facts_at?)?;
+    let replid = &facts
+        .lineage
+        .as_ref()
+        .filter(|_| group.replicates_from_keeper(facts))?
+        .replid;
+    let written = primary.offset_history.offset_at(replid, seen.last_info_at?)?;
     Some(written.saturating_sub(facts.replica_offset))
 }
 
@@ -94,7 +103,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::testing::{ADDRESSES, facts, group, member};
+    use crate::testing::{ADDRESSES, group, healthy_info, member};
     use crate::{Instant, Member, StreamHistory};
 
     const KEEPER: Address = ADDRESSES[2];
@@ -109,26 +118,26 @@ mod tests {
         group.members.insert(ADDRESSES[1], copy);
         group.members.remove(&KEEPER);
         group.keeper = Some(KEEPER);
-        let mut of_primary = facts("a", Role::Primary);
+        let mut of_primary = healthy_info("a", Role::Primary);
         let mut written = StreamHistory::default();
         for (at, offset) in [(10_000, 5_000), (20_000, 9_000)] {
             of_primary.primary_offset = offset;
-            written.note(&of_primary, Instant(at));
+            written.record(&of_primary, Instant(at));
         }
         let up = |facts: InstanceInfo, at: u64| Sighting {
             verdict: Verdict::Up,
-            facts: Some(Arc::new(facts)),
-            facts_at: Some(Instant(at)),
+            last_info: Some(Arc::new(facts)),
+            last_info_at: Some(Instant(at)),
             ..Sighting::default()
         };
         let judged = |offset: u64| {
-            let mut of_replica = facts("b", Role::Replica);
+            let mut of_replica = healthy_info("b", Role::Replica);
             of_replica.lineage.clone_from(&of_primary.lineage);
             of_replica.replica_offset = offset;
             (of_replica.primary_host, of_replica.primary_port) = (KEEPER.ip.to_string(), KEEPER.port);
             of_replica.primary = Some(KEEPER);
             let primary = Sighting {
-                written: Arc::new(written.clone()),
+                offset_history: Arc::new(written.clone()),
                 ..up(of_primary.clone(), 20_000)
             };
             let seen = BTreeMap::from([(ADDRESSES[0], primary), (ADDRESSES[1], up(of_replica, 15_000))]);
@@ -136,13 +145,13 @@ mod tests {
                 max_replica_lag_bytes: 100,
                 ..ReadRules::default()
             };
-            fitness(&group, ADDRESSES[1], &rules, &seen)
+            read_eligibility(&group, ADDRESSES[1], &rules, &seen)
         };
         assert_eq!(
             judged(5_000),
-            Fitness::Fit,
+            ReadEligibility::Eligible,
             "what was written since its INFO does not count"
         );
-        assert_eq!(judged(4_000), Fitness::Behind(Some(1_000)));
+        assert_eq!(judged(4_000), ReadEligibility::Lagging(Some(1_000)));
     }
 }

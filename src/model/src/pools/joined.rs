@@ -11,11 +11,11 @@ use crate::{Address, Revision, Timestamp, is_default};
 /// All replicated state about joined pools. Relay progress is stored in Redis, not here.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Joins {
+pub struct JoinedPoolsRecord {
     /// The joined pairs, keyed by the name of their fleet file section, which is not the name of
     /// any pool.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub pools: BTreeMap<PoolName, Joined>,
+    pub pools: BTreeMap<PoolName, JoinedPair>,
     /// The keepers that currently report to the leader; tracked only while there are joined pools.
     /// Each relay runs on one of them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -26,7 +26,7 @@ pub struct Joins {
 
 /// Two pools that are joined for active-active replication.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Joined {
+pub struct JoinedPair {
     /// The two pools, in fleet file order. A "side" is an index into this array.
     pub pools: [PoolName; 2],
     pub regions: [String; 2],
@@ -57,7 +57,7 @@ pub struct StreamCheck {
     pub until: Timestamp,
 }
 
-impl Joined {
+impl JoinedPair {
     pub fn side_of(&self, pool: &PoolName) -> Option<usize> {
         self.pools.iter().position(|own| own == pool)
     }

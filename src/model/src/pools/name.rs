@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{GroupName, NameError};
+use crate::{GroupName, GroupNameError};
 
 /// The name of a pool. Follows the rules for group names, because groups are named after pools.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -17,8 +17,8 @@ pub struct PoolName(GroupName);
 #[error("the name of a pool is 1 to 255 bytes of printable ASCII without space and comma")]
 pub struct PoolNameError;
 
-impl From<NameError> for PoolNameError {
-    fn from(_: NameError) -> Self {
+impl From<GroupNameError> for PoolNameError {
+    fn from(_: GroupNameError) -> Self {
         Self
     }
 }
@@ -33,7 +33,7 @@ impl PoolName {
     }
 
     /// Returns the name of the group created for one of this pool's servers: `POOL-SERVER`.
-    pub fn group_of(&self, server: &ServerName) -> Result<GroupName, NameError> {
+    pub fn group_name_for(&self, server: &ServerName) -> Result<GroupName, GroupNameError> {
         GroupName::new(format!("{self}-{server}"))
     }
 }

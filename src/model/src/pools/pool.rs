@@ -7,9 +7,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::defects::{self, Mutation};
-use crate::pools::{Clients, ClientsFault, Lazy, PoolName, Readable, ServerName, Split};
-use crate::ring::{CharSign, Distribution, Ring, RingServer, Rules};
-use crate::{Address, GroupName, OwnSettings, Revision, is_default};
+use crate::pools::{AllowlistError, Lazy, PoolAllowlist, PoolName, ReadReplicaSet, ServerName, Split};
+use crate::ring::{CharSign, Distribution, Ring, RingConfig, RingServer};
+use crate::{Address, GroupName, Revision, SettingOverrides, is_default};
 
 /// The replicated state of a pool: a keyspace that proxies shard across groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,11 +26,11 @@ pub struct Pool {
     #[serde(default, skip_serializing_if = "is_default")]
     pub moved: Revision,
     /// Which replicas may serve reads.
-    #[serde(default, skip_serializing_if = "Readable::is_unknown")]
-    pub readable: Readable,
+    #[serde(default, skip_serializing_if = "ReadReplicaSet::is_unknown")]
+    pub readable: ReadReplicaSet,
     /// Settings that its groups inherit.
-    #[serde(default, skip_serializing_if = "OwnSettings::is_empty")]
-    pub own: Arc<OwnSettings>,
+    #[serde(default, skip_serializing_if = "SettingOverrides::is_empty")]
+    pub own: Arc<SettingOverrides>,
     /// Splits in progress, keyed by the name of the new group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub splits: Arc<BTreeMap<GroupName, Split>>,
@@ -48,7 +48,7 @@ impl Pool {
             version: revision,
             changed: revision,
             moved: 0,
-            readable: Readable::default(),
+            readable: ReadReplicaSet::default(),
             own: Arc::default(),
             splits: Arc::default(),
             document: Lazy::default(),
@@ -56,7 +56,7 @@ impl Pool {
     }
 
     /// Returns the pool with a new configuration and version.
-    pub fn configured(&self, config: Arc<PoolConfig>, revision: Revision) -> Self {
+    pub fn with_config(&self, config: Arc<PoolConfig>, revision: Revision) -> Self {
         Self {
             moved: self.moved,
             own: self.own.clone(),
@@ -83,7 +83,7 @@ impl Pool {
 
     /// Returns the pool with a new version, for when data outside the pool that appears in its
     /// topology document has changed.
-    pub fn renewed(&self, revision: Revision) -> Self {
+    pub fn with_version(&self, revision: Revision) -> Self {
         Self {
             version: revision,
             ..self.clone()
@@ -91,7 +91,7 @@ impl Pool {
     }
 
     /// Returns the configuration that the pool will have once its pending splits complete.
-    pub fn wanted(&self) -> Arc<PoolConfig> {
+    pub fn desired_config(&self) -> Arc<PoolConfig> {
         let pending = || self.splits.iter().filter(|(_, split)| split.is_pending());
         if pending().next().is_none() {
             return self.config.clone();
@@ -121,7 +121,7 @@ impl Pool {
 
     /// Returns the pool after the primary of `group` changed address. The cost does not grow with
     /// the pool's size, because a failed host may hold a thousand primaries.
-    pub fn after_move(&self, group: &GroupName, primary: Address, revision: Revision) -> Self {
+    pub fn after_primary_change(&self, group: &GroupName, primary: Address, revision: Revision) -> Self {
         let mut pool = Self {
             version: revision,
             moved: revision,
@@ -142,7 +142,7 @@ impl Pool {
 #[serde(default)]
 pub struct PoolConfig {
     /// Hash function, distribution and hash tag of the ring.
-    pub rules: Rules,
+    pub rules: RingConfig,
     /// The pool's servers. Their order does not matter to proxies.
     pub servers: Vec<PoolServer>,
     /// Maps each part to the server whose keys it shares. Only `ketama` needs parts: there, a new
@@ -157,8 +157,8 @@ pub struct PoolConfig {
     #[serde(skip_serializing_if = "is_default")]
     pub requests_per_second: u64,
     /// The client allowlist, for proxies that support one.
-    #[serde(skip_serializing_if = "Clients::is_empty")]
-    pub clients: Clients,
+    #[serde(skip_serializing_if = "PoolAllowlist::is_empty")]
+    pub clients: PoolAllowlist,
     /// The home region of the pool's primaries; empty for none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub home: String,
@@ -222,7 +222,7 @@ impl Default for ReadRules {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PoolFault {
+pub enum PoolConfigError {
     #[error("a pool needs a server: add one, or leave the pool out")]
     NoServers,
     #[error("server '{0}' is there twice: give the second one a name of its own")]
@@ -239,10 +239,10 @@ pub enum PoolFault {
     #[error("the weights add up to more than {}: write smaller ones", i32::MAX)]
     TooHeavy,
     #[error("clients: {0}")]
-    Clients(#[from] ClientsFault),
+    Clients(#[from] AllowlistError),
 }
 
-impl PoolFault {
+impl PoolConfigError {
     /// Returns the offending server, if the error concerns one.
     pub fn server(&self) -> Option<&ServerName> {
         match self {
@@ -258,7 +258,7 @@ impl PoolFault {
 
 impl PoolConfig {
     /// Creates a configuration with defaults for all other settings.
-    pub fn new(rules: Rules, servers: Vec<PoolServer>) -> Self {
+    pub fn new(rules: RingConfig, servers: Vec<PoolServer>) -> Self {
         Self {
             rules,
             servers,
@@ -273,38 +273,38 @@ impl PoolConfig {
         regrouped.for_each(|server| server.group = group.clone());
     }
 
-    pub fn check(&self) -> Result<(), PoolFault> {
+    pub fn check(&self) -> Result<(), PoolConfigError> {
         if self.servers.is_empty() {
-            return Err(PoolFault::NoServers);
+            return Err(PoolConfigError::NoServers);
         }
         let mut names = BTreeSet::new();
         for server in &self.servers {
             if server.weight == 0 {
-                return Err(PoolFault::NoWeight(server.name.clone()));
+                return Err(PoolConfigError::NoWeight(server.name.clone()));
             }
             if !names.insert(&server.name) {
-                return Err(PoolFault::SameName(server.name.clone()));
+                return Err(PoolConfigError::SameName(server.name.clone()));
             }
         }
         for (part, whole) in &self.parts {
             if self.rules.distribution != Distribution::Ketama {
-                return Err(PoolFault::NeedsNoParts(part.clone()));
+                return Err(PoolConfigError::NeedsNoParts(part.clone()));
             }
             if !names.contains(whole) || self.parts.contains_key(whole) {
-                return Err(PoolFault::NoWhole(part.clone(), whole.clone()));
+                return Err(PoolConfigError::NoWhole(part.clone(), whole.clone()));
             }
             if self
                 .servers
                 .iter()
                 .any(|server| server.name == *part && server.weight != 1)
             {
-                return Err(PoolFault::WeighedPart(part.clone()));
+                return Err(PoolConfigError::WeighedPart(part.clone()));
             }
         }
         let total: u64 = self.servers.iter().map(|server| u64::from(server.weight)).sum();
         // The proxies read a weight as a signed number.
         if total > i32::MAX as u64 {
-            return Err(PoolFault::TooHeavy);
+            return Err(PoolConfigError::TooHeavy);
         }
         Ok(self.clients.check()?)
     }
@@ -368,25 +368,25 @@ mod tests {
             weight: *weight,
             group: GroupName::new(format!("p-{name}")).unwrap(),
         };
-        PoolConfig::new(Rules::default(), servers.iter().map(server).collect())
+        PoolConfig::new(RingConfig::default(), servers.iter().map(server).collect())
     }
 
     #[test]
     fn a_pool_that_no_proxy_could_have_is_refused() {
         let name = |text| ServerName::new(text).unwrap();
         assert_eq!(config(&[("a", 1), ("b", 2)]).check(), Ok(()));
-        assert_eq!(config(&[]).check(), Err(PoolFault::NoServers));
+        assert_eq!(config(&[]).check(), Err(PoolConfigError::NoServers));
         assert_eq!(
             config(&[("a", 1), ("a", 1)]).check(),
-            Err(PoolFault::SameName(name("a")))
+            Err(PoolConfigError::SameName(name("a")))
         );
         assert_eq!(
             config(&[("a", 1), ("b", 0)]).check(),
-            Err(PoolFault::NoWeight(name("b")))
+            Err(PoolConfigError::NoWeight(name("b")))
         );
         assert_eq!(
             config(&[("a", 1), ("b", i32::MAX as u32)]).check(),
-            Err(PoolFault::TooHeavy)
+            Err(PoolConfigError::TooHeavy)
         );
     }
 

@@ -12,7 +12,7 @@ use crate::{Address, GroupName, Revision};
 /// The replicas that may serve a pool's reads. Versioned separately from the pool, so that proxies
 /// that read only from primaries need not restart when it changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Readable {
+pub struct ReadReplicaSet {
     /// The revision of the last change; 0 if the leader has committed nothing yet.
     pub version: Revision,
     /// The read replicas of each group. A group is absent until the leader has observed all of its
@@ -20,7 +20,7 @@ pub struct Readable {
     groups: OrdMap<GroupName, Arc<BTreeSet<Address>>>,
 }
 
-impl Readable {
+impl ReadReplicaSet {
     /// Whether nothing has been committed yet.
     pub(super) fn is_unknown(&self) -> bool {
         self.version == 0
@@ -50,7 +50,7 @@ impl Readable {
 
     /// Removes instances that have left `group`. Their new group stays absent until the leader has
     /// observed it.
-    pub fn parted(&mut self, group: &GroupName, instances: &[Address], revision: Revision) {
+    pub fn remove_instances(&mut self, group: &GroupName, instances: &[Address], revision: Revision) {
         if let Some(replicas) = self.of(group) {
             let left = replicas.iter().filter(|address| !instances.contains(address));
             let left = left.copied().collect();

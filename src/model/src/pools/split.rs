@@ -12,7 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::pools::ServerName;
-use crate::{Address, GroupName, OwnSettings, Revision, Timestamp};
+use crate::{Address, GroupName, Revision, SettingOverrides, Timestamp};
 
 /// The record of a split: servers that are moving to a new group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,8 +28,8 @@ pub struct Split {
     /// Down votes needed for a failover of the new group, at least 1.
     pub quorum: u32,
     /// The new group's setting overrides.
-    #[serde(default, skip_serializing_if = "OwnSettings::is_empty")]
-    pub own: OwnSettings,
+    #[serde(default, skip_serializing_if = "SettingOverrides::is_empty")]
+    pub own: SettingOverrides,
     /// The pool version that introduced the server names. Proxies running an earlier version do not
     /// know them.
     #[serde(default)]

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::pools::{Clients, PoolName, ServerName};
-use crate::ring::Rules;
+use crate::pools::{PoolAllowlist, PoolName, ServerName};
+use crate::ring::RingConfig;
 use crate::{Address, GroupName, Network, Revision, is_default};
 
 /// The document by which a pool's proxies route requests. A version always identifies the same
@@ -23,12 +23,12 @@ pub struct Topology {
     pub moved: Revision,
     /// How keys are mapped to servers.
     #[serde(flatten)]
-    pub rules: Rules,
+    pub rules: RingConfig,
     /// The servers, in the order of the pool.
     pub servers: Vec<TopologyServer>,
     /// The client allowlist; empty allows all clients.
-    #[serde(default, skip_serializing_if = "Clients::is_empty")]
-    pub clients: Clients,
+    #[serde(default, skip_serializing_if = "PoolAllowlist::is_empty")]
+    pub clients: PoolAllowlist,
     /// Which replicas may serve reads, in pools with `read-replicas yes`, once that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reads: Option<TopologyReads>,
@@ -66,7 +66,7 @@ pub struct RegionNetworks {
 
 /// Maps the name of a joined pair to its pools: a proxy uses the pool of its own region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sides {
+pub struct JoinedPoolRouting {
     /// The pool of each region.
     pub pools: BTreeMap<String, PoolName>,
     pub regions: Vec<RegionNetworks>,
@@ -89,7 +89,7 @@ impl TopologyReads {
 
     /// Returns, for each server, the replicas that a proxy in region `home` reads from: those in
     /// that region, or all if it has none or `home` is empty.
-    pub fn near(&self, home: &str) -> BTreeMap<ServerName, BTreeSet<Address>> {
+    pub fn nearest_replicas(&self, home: &str) -> BTreeMap<ServerName, BTreeSet<Address>> {
         let is_near = |replica: &ReadReplica| !home.is_empty() && replica.region == home;
         let near = |replicas: &BTreeSet<ReadReplica>| {
             let has_near = replicas.iter().any(is_near);
@@ -130,7 +130,7 @@ mod tests {
         "regions":[{"region":"bj","networks":["10.1.0.0/16","fd01::/16"]},{"region":"nj","networks":["10.9.0.0/16"]}]}"#;
 
     fn near(reads: &TopologyReads, home: &str) -> Vec<String> {
-        let servers = reads.near(home);
+        let servers = reads.nearest_replicas(home);
         servers
             .values()
             .flatten()

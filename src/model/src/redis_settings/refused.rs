@@ -1,7 +1,7 @@
 //! Redis settings that cannot be managed fleet-wide, with advice on what to do instead.
 
 /// Settings that intentionally differ from one instance to the next.
-const OF_ONE_INSTANCE: &[&str] = &[
+const PER_INSTANCE: &[&str] = &[
     "aclfile",
     "aof_rewrite_cpulist",
     "appenddirname",
@@ -91,7 +91,7 @@ pub(super) fn instead(name: &str) -> Option<&'static str> {
             "a password is changed on the instances and in the groups together, as the manual's page on security says",
         );
     }
-    if is_of_one_instance(name) {
+    if is_per_instance(name) {
         return Some("it belongs to one instance. Set it there, in redis.conf");
     }
     if ONLY_AT_START.contains(&name) {
@@ -109,8 +109,8 @@ pub(super) fn instead(name: &str) -> Option<&'static str> {
 }
 
 /// Whether the setting intentionally differs between instances.
-pub fn is_of_one_instance(name: &str) -> bool {
-    OF_ONE_INSTANCE.contains(&name)
+pub fn is_per_instance(name: &str) -> bool {
+    PER_INSTANCE.contains(&name)
 }
 
 /// Whether the setting's value must be hidden. Matches on the name's suffix, because forks use

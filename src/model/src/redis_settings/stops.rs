@@ -18,7 +18,7 @@ const REPLICA_CLASS: usize = 1;
 
 /// A disruption caused by an instance's settings. Variants are ordered by severity, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stop {
+pub enum SettingDisruption {
     /// Writes are rejected: fewer replicas are in sync than `min-replicas-to-write`.
     TooFewReplicas,
     /// Writes are rejected: memory use exceeds `maxmemory`, and no keys can be evicted.
@@ -42,7 +42,7 @@ pub enum Stop {
     WritesAfterFailover,
 }
 
-impl Stop {
+impl SettingDisruption {
     /// Whether clients get errors immediately.
     pub fn refuses_clients(self) -> bool {
         self <= Self::StaleReads
@@ -61,7 +61,7 @@ impl Stop {
     }
 
     /// Returns the text that follows the verb: what is affected, and the cause.
-    pub fn what(self) -> String {
+    pub fn description(self) -> String {
         let text = match self {
             Self::TooFewReplicas => "all writes: fewer replicas are in sync than min-replicas-to-write",
             Self::Full => "writes: more than maxmemory is used, and no key may be deleted",
@@ -93,7 +93,7 @@ impl Stop {
 }
 
 /// The settings that can cause a disruption, under the names that every Redis version knows.
-pub const DECISIVE: [&str; 15] = [
+pub const DISRUPTIVE_SETTINGS: [&str; 15] = [
     "min-slaves-to-write",
     "min-slaves-max-lag",
     "maxmemory",
@@ -112,15 +112,18 @@ pub const DECISIVE: [&str; 15] = [
 ];
 
 /// Returns the disruptions in `after` that `before` did not already imply.
-pub fn begun(before: &BTreeSet<Stop>, after: &BTreeSet<Stop>) -> BTreeSet<Stop> {
-    let is_new = |stop: &&Stop| !before.iter().any(|before| stop.follows_from(*before));
+pub fn new_disruptions(
+    before: &BTreeSet<SettingDisruption>,
+    after: &BTreeSet<SettingDisruption>,
+) -> BTreeSet<SettingDisruption> {
+    let is_new = |stop: &&SettingDisruption| !before.iter().any(|before| stop.follows_from(*before));
     after.iter().filter(is_new).copied().collect()
 }
 
 /// Returns the disruptions that an instance's settings cause. `value` looks up a setting by any of
 /// its names; `info` is the instance's INFO reply.
-pub fn stops(value: &dyn Fn(&str) -> Option<String>, info: &[u8]) -> BTreeSet<Stop> {
-    let info = Info(info);
+pub fn disruptions(value: &dyn Fn(&str) -> Option<String>, info: &[u8]) -> BTreeSet<SettingDisruption> {
+    let info = RawInfo(info);
     let number = |name: &str| value(name)?.parse::<u64>().ok();
     let size = |name: &str| value(name).and_then(|text| bytes(&text));
     let is_yes = |name: &str| value(name).as_deref() == Some("yes");
@@ -137,8 +140,11 @@ pub fn stops(value: &dyn Fn(&str) -> Option<String>, info: &[u8]) -> BTreeSet<St
         .filter(|_| is_primary && max_lag > 0)
         .unwrap_or(0);
     let replicas = info.replicas(max_lag);
-    note(Stop::TooFewReplicas, replicas < min_replicas);
-    note(Stop::WritesAfterFailover, min_replicas > 0 && replicas == min_replicas);
+    note(SettingDisruption::TooFewReplicas, replicas < min_replicas);
+    note(
+        SettingDisruption::WritesAfterFailover,
+        min_replicas > 0 && replicas == min_replicas,
+    );
 
     let limit = size("maxmemory").unwrap_or(0);
     let used = info
@@ -149,23 +155,26 @@ pub fn stops(value: &dyn Fn(&str) -> Option<String>, info: &[u8]) -> BTreeSet<St
         "noeviction" => false,
         policy => !policy.starts_with("volatile") || info.has_expiring_keys(),
     };
-    note(Stop::Full, is_primary && limit > 0 && used > limit && !may_delete);
+    note(
+        SettingDisruption::Full,
+        is_primary && limit > 0 && used > limit && !may_delete,
+    );
 
     let saves = value("save").is_some_and(|points| !points.is_empty());
     let has_failed = info.field("rdb_last_bgsave_status") == Some("err");
     note(
-        Stop::FailedSave,
+        SettingDisruption::FailedSave,
         is_primary && has_failed && saves && is_yes("stop-writes-on-bgsave-error"),
     );
 
     let connections = info.number("connected_clients") + info.number("connected_slaves");
     note(
-        Stop::Clients,
+        SettingDisruption::Clients,
         number("maxclients").is_some_and(|most| most <= connections),
     );
     let is_cut_off = !is_primary && info.field("master_link_status") == Some("down");
     note(
-        Stop::StaleReads,
+        SettingDisruption::StaleReads,
         is_cut_off && value("slave-serve-stale-data").as_deref() == Some("no"),
     );
 
@@ -181,15 +190,15 @@ pub fn stops(value: &dyn Fn(&str) -> Option<String>, info: &[u8]) -> BTreeSet<St
         || is_exceeded("client-query-buffer-limit")
         || is_exceeded("proto-max-bulk-len")
         || (1..=info.number("mem_clients_normal")).contains(&of_clients);
-    note(Stop::LargeClients, has_large_clients);
-    note(Stop::ReplicaBuffer, is_small(REPLICA_CLASS));
+    note(SettingDisruption::LargeClients, has_large_clients);
+    note(SettingDisruption::ReplicaBuffer, is_small(REPLICA_CLASS));
 
     let period = number("repl-ping-slave-period").unwrap_or(PING_PERIOD_S);
     let replicates = !is_primary || info.number("connected_slaves") > 0;
     let is_short = number("repl-timeout").is_some_and(|timeout| timeout <= period);
-    note(Stop::ReplicaTimeout, replicates && is_short);
+    note(SettingDisruption::ReplicaTimeout, replicates && is_short);
     if let Some(seconds @ 1..) = number("timeout") {
-        note(Stop::IdleClients(seconds), true);
+        note(SettingDisruption::IdleClients(seconds), true);
     }
     found
 }
@@ -205,9 +214,9 @@ pub fn info_of_new_group(replicas: usize) -> String {
 
 /// The raw text of an INFO reply.
 #[derive(Clone, Copy)]
-struct Info<'a>(&'a [u8]);
+struct RawInfo<'a>(&'a [u8]);
 
-impl<'a> Info<'a> {
+impl<'a> RawInfo<'a> {
     fn lines(self) -> impl Iterator<Item = (&'a str, &'a str)> {
         info_fields(self.0).map(|(field, value)| (field, value.trim_end()))
     }
@@ -246,19 +255,19 @@ impl<'a> Info<'a> {
 }
 
 /// Returns the current disruptions, given the replies to INFO and to `CONFIG GET` for each of
-/// [`DECISIVE`].
-pub fn stopped_now(replies: &[Reply]) -> BTreeSet<Stop> {
+/// [`DISRUPTIVE_SETTINGS`].
+pub fn disruptions_from_replies(replies: &[Reply]) -> BTreeSet<SettingDisruption> {
     let Some((Reply::Bulk(info), settings)) = replies.split_first() else {
         return BTreeSet::new();
     };
     let value = |name: &str| {
-        let place = DECISIVE.iter().position(|known| *known == name)?;
+        let place = DISRUPTIVE_SETTINGS.iter().position(|known| *known == name)?;
         match settings.get(place)? {
             Reply::Array(pair) => pair.get(1)?.as_text().map(str::to_owned),
             _ => None,
         }
     };
-    stops(&value, info)
+    disruptions(&value, info)
 }
 
 #[cfg(test)]
@@ -270,53 +279,65 @@ mod tests {
                            slave1:ip=10.0.0.3,port=1,state=wait_bgsave,offset=0,lag=0\r\ndb0:keys=5,expires=0,avg_ttl=0\r\n";
     const REPLICA: &str = "role:slave\r\nmaster_link_status:down\r\nconnected_clients:3\r\n";
 
-    fn found(info: &str, settings: &[(&str, &str)]) -> Vec<Stop> {
+    fn found(info: &str, settings: &[(&str, &str)]) -> Vec<SettingDisruption> {
         let value = |name: &str| {
             let setting = settings.iter().find(|(known, _)| *known == name);
             setting.map(|(_, value)| (*value).to_owned())
         };
-        stops(&value, info.as_bytes()).into_iter().collect()
+        disruptions(&value, info.as_bytes()).into_iter().collect()
     }
 
     #[test]
     fn each_setting_stops_what_it_stops_in_redis() {
         for (info, settings, stop) in [
-            (PRIMARY, &[("min-slaves-to-write", "2")][..], Stop::TooFewReplicas),
-            (PRIMARY, &[("min-slaves-to-write", "1")], Stop::WritesAfterFailover),
+            (
+                PRIMARY,
+                &[("min-slaves-to-write", "2")][..],
+                SettingDisruption::TooFewReplicas,
+            ),
+            (
+                PRIMARY,
+                &[("min-slaves-to-write", "1")],
+                SettingDisruption::WritesAfterFailover,
+            ),
             (
                 PRIMARY,
                 &[("maxmemory", "1000000"), ("maxmemory-policy", "noeviction")],
-                Stop::Full,
+                SettingDisruption::Full,
             ),
             (
                 PRIMARY,
                 &[("maxmemory", "1000000"), ("maxmemory-policy", "volatile-lru")],
-                Stop::Full,
+                SettingDisruption::Full,
             ),
             (
                 PRIMARY,
                 &[("stop-writes-on-bgsave-error", "yes"), ("save", "60 1")],
-                Stop::FailedSave,
+                SettingDisruption::FailedSave,
             ),
-            (PRIMARY, &[("maxclients", "31")], Stop::Clients),
-            (REPLICA, &[("slave-serve-stale-data", "no")], Stop::StaleReads),
+            (PRIMARY, &[("maxclients", "31")], SettingDisruption::Clients),
+            (
+                REPLICA,
+                &[("slave-serve-stale-data", "no")],
+                SettingDisruption::StaleReads,
+            ),
             (
                 PRIMARY,
                 &[("client-output-buffer-limit", "normal 1kb 0 0")],
-                Stop::LargeClients,
+                SettingDisruption::LargeClients,
             ),
             (
                 PRIMARY,
                 &[("client-output-buffer-limit", "replica 0 64kb 1")],
-                Stop::ReplicaBuffer,
+                SettingDisruption::ReplicaBuffer,
             ),
-            (PRIMARY, &[("repl-timeout", "5")], Stop::ReplicaTimeout),
+            (PRIMARY, &[("repl-timeout", "5")], SettingDisruption::ReplicaTimeout),
             (
                 REPLICA,
                 &[("repl-timeout", "3"), ("repl-ping-slave-period", "3")],
-                Stop::ReplicaTimeout,
+                SettingDisruption::ReplicaTimeout,
             ),
-            (PRIMARY, &[("timeout", "5")], Stop::IdleClients(5)),
+            (PRIMARY, &[("timeout", "5")], SettingDisruption::IdleClients(5)),
         ] {
             assert_eq!(found(info, settings), [stop], "{settings:?}");
         }
@@ -354,14 +375,18 @@ mod tests {
 
     #[test]
     fn only_what_a_change_begins_to_stop_counts() {
-        let before = BTreeSet::from([Stop::Full, Stop::IdleClients(300)]);
-        let after = BTreeSet::from([Stop::Full, Stop::IdleClients(5), Stop::Clients]);
+        let before = BTreeSet::from([SettingDisruption::Full, SettingDisruption::IdleClients(300)]);
+        let after = BTreeSet::from([
+            SettingDisruption::Full,
+            SettingDisruption::IdleClients(5),
+            SettingDisruption::Clients,
+        ]);
         assert_eq!(
-            begun(&before, &after),
-            BTreeSet::from([Stop::Clients, Stop::IdleClients(5)])
+            new_disruptions(&before, &after),
+            BTreeSet::from([SettingDisruption::Clients, SettingDisruption::IdleClients(5)])
         );
         assert_eq!(
-            begun(&after, &before),
+            new_disruptions(&after, &before),
             BTreeSet::new(),
             "idle clients may stay for longer"
         );

@@ -5,7 +5,7 @@ use std::fmt;
 
 /// The value type of a Redis setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum RedisValueKind {
     /// `yes` or `no`.
     Switch,
     /// A whole number.
@@ -39,7 +39,7 @@ const OTHER_EVENTS: &str = "KEmnoc";
 /// Redis 6.2 and 5.0.
 const HIDDEN_EVENTS: &str = "nocdt";
 
-impl Kind {
+impl RedisValueKind {
     /// Validates a value and returns the canonical form in which it is compared and sent.
     pub(super) fn normal(self, value: &str) -> Result<String, String> {
         let value = value.trim();
@@ -115,16 +115,16 @@ impl Kind {
     }
 
     /// Formats a value for display, showing an empty one as `(empty)`.
-    pub fn shown(self, value: &str) -> String {
+    pub fn display_value(self, value: &str) -> String {
         match value {
             "" => "(empty)".to_owned(),
-            value => self.written(value),
+            value => self.format_value(value),
         }
     }
 
     /// Formats a value as a user would write it: sizes use the largest unit that divides them
     /// evenly.
-    pub fn written(self, value: &str) -> String {
+    pub fn format_value(self, value: &str) -> String {
         let has_unit = matches!(self, Self::Size { .. } | Self::Memory | Self::SizeOrShare);
         match value.parse::<u64>() {
             Ok(bytes) if has_unit && bytes > 0 => {
@@ -137,14 +137,18 @@ impl Kind {
 }
 
 /// Describes the accepted values, for error messages.
-impl fmt::Display for Kind {
+impl fmt::Display for RedisValueKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Switch => f.write_str("yes or no"),
             Self::Number { min, max } if *max >= i64::from(i32::MAX) => write!(f, "a number from {min}"),
             Self::Number { min, max } => write!(f, "a number from {min} to {max}"),
             Self::Size { min: 0 | 1 } => f.write_str("a size such as 64mb"),
-            Self::Size { min } => write!(f, "a size such as 64mb, at least {}", self.shown(&min.to_string())),
+            Self::Size { min } => write!(
+                f,
+                "a size such as 64mb, at least {}",
+                self.display_value(&min.to_string())
+            ),
             Self::Memory => f.write_str("a size such as 12gb, or 0 for no limit"),
             Self::SizeOrShare => f.write_str("a size such as 1gb, or a share of maxmemory such as 5%"),
             Self::Choice(words) => f.write_str(&words.join(", ")),
@@ -240,7 +244,7 @@ mod tests {
 
     #[test]
     fn sizes_are_read_as_redis_reads_them() {
-        let size = Kind::Size { min: 0 };
+        let size = RedisValueKind::Size { min: 0 };
         for (text, bytes) in [
             ("1gb", "1073741824"),
             ("1 GB", "1073741824"),
@@ -255,23 +259,23 @@ mod tests {
         for wrong in ["", "gb", "1.5gb", "-1", "1tb", "10%", "99999999999gb"] {
             assert!(size.normal(wrong).is_err(), "{wrong}");
         }
-        assert_eq!(size.shown("13421772800"), "12800mb");
-        assert_eq!(size.shown("1000"), "1000");
-        assert_eq!(size.shown("0"), "0");
+        assert_eq!(size.display_value("13421772800"), "12800mb");
+        assert_eq!(size.display_value("1000"), "1000");
+        assert_eq!(size.display_value("0"), "0");
     }
 
     #[test]
     fn a_maxmemory_that_forgot_its_unit_is_refused() {
-        let fault = Kind::Memory.normal("12").unwrap_err();
+        let fault = RedisValueKind::Memory.normal("12").unwrap_err();
         assert!(fault.contains("did you mean 12gb?"), "{fault}");
-        assert_eq!(Kind::Memory.normal("0").unwrap(), "0");
-        assert_eq!(Kind::SizeOrShare.normal("5 %").unwrap(), "5%");
-        assert!(Kind::SizeOrShare.normal("101%").is_err());
+        assert_eq!(RedisValueKind::Memory.normal("0").unwrap(), "0");
+        assert_eq!(RedisValueKind::SizeOrShare.normal("5 %").unwrap(), "5%");
+        assert!(RedisValueKind::SizeOrShare.normal("101%").is_err());
     }
 
     #[test]
     fn save_points_mean_the_same_in_any_order() {
-        let save = Kind::SavePoints;
+        let save = RedisValueKind::SavePoints;
         let normal = save.normal("300 100  3600 1").unwrap();
         assert_eq!(normal, "3600 1 300 100");
         assert!(save.holds(&normal, "3600 1 300 100") && !save.holds(&normal, "3600 1"));
@@ -283,7 +287,7 @@ mod tests {
 
     #[test]
     fn limits_of_other_classes_of_clients_do_not_matter() {
-        let limits = Kind::BufferLimits;
+        let limits = RedisValueKind::BufferLimits;
         let wanted = limits.normal("replica 1gb 256mb 60").unwrap();
         assert_eq!(wanted, "slave 1073741824 268435456 60");
         assert!(limits.holds(
@@ -301,7 +305,7 @@ mod tests {
 
     #[test]
     fn letters_of_events_have_one_order() {
-        let events = Kind::KeyspaceEvents;
+        let events = RedisValueKind::KeyspaceEvents;
         assert_eq!(events.normal("KEA").unwrap(), "AKE");
         assert_eq!(events.normal("Ex").unwrap(), "xE");
         assert_eq!(events.normal("Kg$lshzxetd").unwrap(), "AK");
@@ -311,7 +315,7 @@ mod tests {
 
     #[test]
     fn events_that_redis_does_not_show_are_no_difference() {
-        let events = Kind::KeyspaceEvents;
+        let events = RedisValueKind::KeyspaceEvents;
         for (wanted, present, holds, is_unsure) in [
             ("AKEn", "AKE", true, true),
             ("AKE", "AKE", true, true),

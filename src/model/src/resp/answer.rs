@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use redis_protocol::resp2::decode::decode_bytes;
 use redis_protocol::resp2::types::BytesFrame;
 
-use super::boundary::{AnswerError, AnswerLimits, Boundary};
+use super::boundary::{Boundary, ReplyDecodeError, ReplyLimits};
 use super::reply::Reply;
 
 /// Bulk strings from this size on stay in the read buffer; smaller ones are copied, so that they do not keep the buffer
@@ -13,14 +13,14 @@ const COPY_BELOW: usize = 16 << 10;
 
 /// A resumable decoder of RESP2 replies; one per connection.
 #[derive(Debug)]
-pub struct AnswerDecoder {
-    limits: AnswerLimits,
+pub struct ReplyDecoder {
+    limits: ReplyLimits,
     boundary: Boundary,
-    failed: Option<AnswerError>,
+    failed: Option<ReplyDecodeError>,
 }
 
-impl AnswerDecoder {
-    pub fn new(limits: AnswerLimits) -> Self {
+impl ReplyDecoder {
+    pub fn new(limits: ReplyLimits) -> Self {
         Self {
             limits,
             boundary: Boundary::new(limits),
@@ -31,7 +31,7 @@ impl AnswerDecoder {
     /// Takes the next reply out of `buffer`; `None` when more bytes are needed. Only this decoder may remove bytes from
     /// the buffer; others may append. After an error the decoder returns errors only. Both nulls of RESP2 are
     /// [`Reply::Null`].
-    pub fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Reply>, AnswerError> {
+    pub fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Reply>, ReplyDecodeError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
@@ -42,7 +42,7 @@ impl AnswerDecoder {
         answer
     }
 
-    fn take(&mut self, buffer: &mut BytesMut) -> Result<Option<Reply>, AnswerError> {
+    fn take(&mut self, buffer: &mut BytesMut) -> Result<Option<Reply>, ReplyDecodeError> {
         let Some(length) = self.boundary.advance(buffer)? else {
             return Ok(None);
         };
@@ -50,10 +50,10 @@ impl AnswerDecoder {
         let bytes = buffer.split_to(length).freeze();
         match decode_bytes(&bytes) {
             Ok(Some((frame, used))) if used == length => Ok(Some(reply(frame))),
-            Ok(_) => Err(AnswerError::Malformed(
+            Ok(_) => Err(ReplyDecodeError::Malformed(
                 "its end is not where its lengths say".to_owned(),
             )),
-            Err(error) => Err(AnswerError::Malformed(error.to_string())),
+            Err(error) => Err(ReplyDecodeError::Malformed(error.to_string())),
         }
     }
 }
@@ -85,16 +85,16 @@ mod tests {
 
     use super::*;
 
-    const SMALL: AnswerLimits = AnswerLimits {
+    const SMALL: ReplyLimits = ReplyLimits {
         depth_max: 4,
         elements_max: 100,
         line_bytes_max: 64,
         bulk_bytes_max: 1000,
-        answer_bytes_max: 2000,
+        reply_bytes_max: 2000,
     };
 
-    fn all(limits: AnswerLimits, pieces: &[&[u8]]) -> (Vec<Reply>, Option<AnswerError>, usize) {
-        let mut decoder = AnswerDecoder::new(limits);
+    fn all(limits: ReplyLimits, pieces: &[&[u8]]) -> (Vec<Reply>, Option<ReplyDecodeError>, usize) {
+        let mut decoder = ReplyDecoder::new(limits);
         let mut buffer = BytesMut::new();
         let mut replies = Vec::new();
         for piece in pieces {
@@ -110,7 +110,7 @@ mod tests {
         (replies, None, buffer.len())
     }
 
-    fn fails(input: &[u8]) -> AnswerError {
+    fn fails(input: &[u8]) -> ReplyDecodeError {
         all(SMALL, &[input]).1.expect("an error")
     }
 
@@ -134,10 +134,10 @@ mod tests {
 
     #[test]
     fn deep_nesting_is_refused_without_a_stack_overflow() {
-        assert_eq!(fails(&b"*1\r\n".repeat(100_000)), AnswerError::TooDeep);
+        assert_eq!(fails(&b"*1\r\n".repeat(100_000)), ReplyDecodeError::TooDeep);
         assert_eq!(
-            all(AnswerLimits::PEER, &[&b"*1\r\n".repeat(100_000)]).1,
-            Some(AnswerError::TooDeep)
+            all(ReplyLimits::PEER, &[&b"*1\r\n".repeat(100_000)]).1,
+            Some(ReplyDecodeError::TooDeep)
         );
         let (replies, error, _) = all(SMALL, &[&[&b"*1\r\n".repeat(4)[..], b":1\r\n"].concat()]);
         assert_eq!((replies.len(), error), (1, None));
@@ -145,32 +145,32 @@ mod tests {
 
     #[test]
     fn lengths_beyond_the_limits_are_refused_at_the_header() {
-        assert_eq!(fails(b"*1000000000\r\n"), AnswerError::TooManyElements);
-        assert_eq!(fails(b"*60\r\n*60\r\n"), AnswerError::TooManyElements);
-        assert_eq!(fails(b"$1001\r\n"), AnswerError::TooBig);
-        assert_eq!(fails(b"$9223372036854775807\r\n"), AnswerError::TooBig);
-        assert_eq!(fails(&[b'+'; 100]), AnswerError::LineTooLong);
+        assert_eq!(fails(b"*1000000000\r\n"), ReplyDecodeError::TooManyElements);
+        assert_eq!(fails(b"*60\r\n*60\r\n"), ReplyDecodeError::TooManyElements);
+        assert_eq!(fails(b"$1001\r\n"), ReplyDecodeError::TooBig);
+        assert_eq!(fails(b"$9223372036854775807\r\n"), ReplyDecodeError::TooBig);
+        assert_eq!(fails(&[b'+'; 100]), ReplyDecodeError::LineTooLong);
         let large = [
             &b"*3\r\n"[..],
             &[&b"$900\r\n"[..], &[b'x'; 900], b"\r\n"].concat().repeat(3),
         ]
         .concat();
-        assert_eq!(fails(&large), AnswerError::TooBig);
+        assert_eq!(fails(&large), ReplyDecodeError::TooBig);
     }
 
     #[test]
     fn bytes_that_are_not_resp2_are_refused() {
-        assert_eq!(fails(b"%1\r\n"), AnswerError::Type(b'%'));
-        assert_eq!(fails(b"$+4\r\nPING\r\n"), AnswerError::Length);
-        assert_eq!(fails(b"*0001\r\n:1\r\n"), AnswerError::Length);
-        assert_eq!(fails(b"$-2\r\n"), AnswerError::Length);
-        assert_eq!(fails(b"$1\r\nabc"), AnswerError::BulkEnd);
-        assert!(matches!(fails(b":x\r\n"), AnswerError::Malformed(_)));
+        assert_eq!(fails(b"%1\r\n"), ReplyDecodeError::Type(b'%'));
+        assert_eq!(fails(b"$+4\r\nPING\r\n"), ReplyDecodeError::Length);
+        assert_eq!(fails(b"*0001\r\n:1\r\n"), ReplyDecodeError::Length);
+        assert_eq!(fails(b"$-2\r\n"), ReplyDecodeError::Length);
+        assert_eq!(fails(b"$1\r\nabc"), ReplyDecodeError::BulkEnd);
+        assert!(matches!(fails(b":x\r\n"), ReplyDecodeError::Malformed(_)));
     }
 
     #[test]
     fn an_error_is_final() {
-        let mut decoder = AnswerDecoder::new(SMALL);
+        let mut decoder = ReplyDecoder::new(SMALL);
         let mut buffer = BytesMut::from(&b"!\r\n"[..]);
         assert!(decoder.decode(&mut buffer).is_err());
         buffer.clear();
@@ -214,7 +214,7 @@ mod tests {
                 rest = &rest[used..];
             }
             let pieces: Vec<&[u8]> = input.chunks(size).collect();
-            prop_assert_eq!(all(AnswerLimits::PEER, &pieces), (expected, None, rest.len()));
+            prop_assert_eq!(all(ReplyLimits::PEER, &pieces), (expected, None, rest.len()));
         }
 
         #[test]

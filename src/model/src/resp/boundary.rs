@@ -8,7 +8,7 @@ use super::number::parse_number;
 
 /// Size and nesting limits for one decoded reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AnswerLimits {
+pub struct ReplyLimits {
     /// Depth of nested arrays.
     pub depth_max: usize,
     /// Elements of all arrays together.
@@ -17,24 +17,24 @@ pub struct AnswerLimits {
     pub line_bytes_max: usize,
     pub bulk_bytes_max: usize,
     /// Bytes of the whole reply.
-    pub answer_bytes_max: usize,
+    pub reply_bytes_max: usize,
 }
 
-impl AnswerLimits {
+impl ReplyLimits {
     /// Limits for replies from Redis instances. `CLIENT LIST` may be longer, and is read in pieces.
     pub const INSTANCE: Self = Self {
         depth_max: 32,
         elements_max: 1 << 16,
         line_bytes_max: 64 << 10,
         bulk_bytes_max: 16 << 20,
-        answer_bytes_max: 16 << 20,
+        reply_bytes_max: 16 << 20,
     };
 
     /// Limits for replies that carry application values or key lists.
     pub const DATA: Self = Self {
         elements_max: 1 << 20,
         bulk_bytes_max: 512 << 20,
-        answer_bytes_max: 1 << 30,
+        reply_bytes_max: 1 << 30,
         ..Self::INSTANCE
     };
 
@@ -44,13 +44,13 @@ impl AnswerLimits {
         elements_max: 1 << 20,
         line_bytes_max: 64 << 10,
         bulk_bytes_max: 64 << 20,
-        answer_bytes_max: 72 << 20,
+        reply_bytes_max: 72 << 20,
     };
 }
 
 /// A protocol error in a reply. The connection is unusable afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AnswerError {
+pub enum ReplyDecodeError {
     #[error("unknown type '{}'", .0.escape_ascii())]
     Type(u8),
     #[error("invalid length")]
@@ -74,7 +74,7 @@ pub enum AnswerError {
 /// A resumable scanner that finds the end of one reply.
 #[derive(Debug)]
 pub(super) struct Boundary {
-    limits: AnswerLimits,
+    limits: ReplyLimits,
     /// Everything before this is checked.
     position: usize,
     /// There is no line end between `position` and this.
@@ -85,7 +85,7 @@ pub(super) struct Boundary {
 }
 
 impl Boundary {
-    pub(super) fn new(limits: AnswerLimits) -> Self {
+    pub(super) fn new(limits: ReplyLimits) -> Self {
         Self {
             limits,
             position: 0,
@@ -97,13 +97,13 @@ impl Boundary {
 
     /// Continues the scan. `bytes` start with the reply and have only grown since the last call. Returns the length of
     /// the reply once it is complete.
-    pub(super) fn advance(&mut self, bytes: &[u8]) -> Result<Option<usize>, AnswerError> {
+    pub(super) fn advance(&mut self, bytes: &[u8]) -> Result<Option<usize>, ReplyDecodeError> {
         loop {
             let Some(end) = self.element(bytes)? else {
                 return Ok(None);
             };
-            if end > self.limits.answer_bytes_max {
-                return Err(AnswerError::TooBig);
+            if end > self.limits.reply_bytes_max {
+                return Err(ReplyDecodeError::TooBig);
             }
             self.position = end;
             self.scanned = end;
@@ -114,12 +114,12 @@ impl Boundary {
     }
 
     /// Scans one element, and opens it if it is an array. Returns its end.
-    fn element(&mut self, bytes: &[u8]) -> Result<Option<usize>, AnswerError> {
+    fn element(&mut self, bytes: &[u8]) -> Result<Option<usize>, ReplyDecodeError> {
         let Some(kind) = bytes.get(self.position) else {
             return Ok(None);
         };
         if !matches!(kind, b'+' | b'-' | b':' | b'$' | b'*') {
-            return Err(AnswerError::Type(*kind));
+            return Err(ReplyDecodeError::Type(*kind));
         }
         let Some(line_end) = self.line_end(bytes)? else {
             return Ok(None);
@@ -139,13 +139,18 @@ impl Boundary {
         }
     }
 
-    fn bulk_end(&mut self, bytes: &[u8], start: usize, length: Option<usize>) -> Result<Option<usize>, AnswerError> {
+    fn bulk_end(
+        &mut self,
+        bytes: &[u8],
+        start: usize,
+        length: Option<usize>,
+    ) -> Result<Option<usize>, ReplyDecodeError> {
         let Some(length) = length else {
             self.close();
             return Ok(Some(start));
         };
-        if length > self.limits.bulk_bytes_max || start + length > self.limits.answer_bytes_max {
-            return Err(AnswerError::TooBig);
+        if length > self.limits.bulk_bytes_max || start + length > self.limits.reply_bytes_max {
+            return Err(ReplyDecodeError::TooBig);
         }
         let end = start + length;
         match (bytes.get(end), bytes.get(end + 1)) {
@@ -154,12 +159,12 @@ impl Boundary {
                 Ok(Some(end + 2))
             }
             (None, _) | (Some(b'\r'), None) => Ok(None),
-            _ => Err(AnswerError::BulkEnd),
+            _ => Err(ReplyDecodeError::BulkEnd),
         }
     }
 
     /// Opens an array of `length` elements; a null or empty one ends at once.
-    fn open(&mut self, length: Option<usize>) -> Result<(), AnswerError> {
+    fn open(&mut self, length: Option<usize>) -> Result<(), ReplyDecodeError> {
         let length = length.unwrap_or(0);
         if length == 0 {
             self.close();
@@ -167,10 +172,10 @@ impl Boundary {
         }
         self.elements = self.elements.saturating_add(length);
         if self.elements > self.limits.elements_max {
-            return Err(AnswerError::TooManyElements);
+            return Err(ReplyDecodeError::TooManyElements);
         }
         if self.open.len() >= self.limits.depth_max {
-            return Err(AnswerError::TooDeep);
+            return Err(ReplyDecodeError::TooDeep);
         }
         self.open.push(length);
         Ok(())
@@ -188,7 +193,7 @@ impl Boundary {
     }
 
     /// The position of the CR LF of the line that starts at `position`.
-    fn line_end(&mut self, bytes: &[u8]) -> Result<Option<usize>, AnswerError> {
+    fn line_end(&mut self, bytes: &[u8]) -> Result<Option<usize>, ReplyDecodeError> {
         let last = bytes.len().min(self.position + self.limits.line_bytes_max + 2);
         let found = bytes[self.scanned..last].windows(2).position(|pair| pair == b"\r\n");
         if let Some(offset) = found {
@@ -196,7 +201,7 @@ impl Boundary {
             return Ok(Some(self.scanned));
         }
         if bytes.len() >= self.position + self.limits.line_bytes_max + 2 {
-            return Err(AnswerError::LineTooLong);
+            return Err(ReplyDecodeError::LineTooLong);
         }
         // The last byte may be the first half of the line end.
         self.scanned = last.saturating_sub(1).max(self.scanned);
@@ -205,10 +210,10 @@ impl Boundary {
 }
 
 /// Parses a length; `None` for -1, which stands for null.
-fn parse_length(line: &[u8]) -> Result<Option<usize>, AnswerError> {
+fn parse_length(line: &[u8]) -> Result<Option<usize>, ReplyDecodeError> {
     match parse_number(line) {
         Some(-1) => Ok(None),
-        Some(number) => usize::try_from(number).map(Some).map_err(|_| AnswerError::Length),
-        None => Err(AnswerError::Length),
+        Some(number) => usize::try_from(number).map(Some).map_err(|_| ReplyDecodeError::Length),
+        None => Err(ReplyDecodeError::Length),
     }
 }

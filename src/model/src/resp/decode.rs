@@ -10,23 +10,23 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::inline::split_line;
 use super::number::parse_number;
-use super::words::Words;
+use super::words::ArgAllocator;
 
 /// Size limits for one decoded request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct RequestLimits {
     pub bulk_bytes_max: usize,
     /// Arguments of one request, its name included.
     pub elements_max: usize,
     /// Bytes of an inline command, or of a header line, without its line end.
     pub line_bytes_max: usize,
-    /// Bytes of one request; every argument counts [`Limits::ARGUMENT_BYTES`] more than its length.
+    /// Bytes of one request; every argument counts [`RequestLimits::ARGUMENT_BYTES`] more than its length.
     pub request_bytes_max: usize,
     /// Whether inline commands are accepted.
-    pub has_inline: bool,
+    pub allow_inline: bool,
 }
 
-impl Limits {
+impl RequestLimits {
     /// Overhead of an argument in memory.
     pub const ARGUMENT_BYTES: usize = 64;
 
@@ -37,17 +37,17 @@ impl Limits {
         elements_max: 1 << 20,
         line_bytes_max: 64 << 10,
         request_bytes_max: 4 << 20,
-        has_inline: true,
+        allow_inline: true,
     };
 
     /// Limits for clients that still have to authenticate. `AUTH` is short, and any number of
     /// unknown clients may connect.
-    pub const BEFORE_LOGIN: Self = Self {
+    pub const UNAUTHENTICATED: Self = Self {
         bulk_bytes_max: 16 << 10,
         elements_max: 1 << 10,
         line_bytes_max: 16 << 10,
         request_bytes_max: 64 << 10,
-        has_inline: true,
+        allow_inline: true,
     };
 
     /// Limits for authenticated nodes of the cluster.
@@ -56,7 +56,7 @@ impl Limits {
         elements_max: 1 << 10,
         line_bytes_max: 64 << 10,
         request_bytes_max: 72 << 20,
-        has_inline: true,
+        allow_inline: true,
     };
 }
 
@@ -117,10 +117,10 @@ const WHOLE_ARGUMENTS_MAX: usize = 8;
 
 /// A resumable decoder of requests; one per connection.
 #[derive(Debug)]
-pub struct Decoder {
-    limits: Limits,
-    progress: Progress,
-    words: Words,
+pub struct RequestDecoder {
+    limits: RequestLimits,
+    progress: RequestDecoderState,
+    words: ArgAllocator,
     arguments: Vec<Bytes>,
     /// How much the arguments so far count against `request_bytes_max`.
     counted_bytes: usize,
@@ -129,7 +129,7 @@ pub struct Decoder {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Progress {
+enum RequestDecoderState {
     /// Between two requests.
     Start,
     /// The header of an argument comes next; `missing` arguments are left.
@@ -140,19 +140,19 @@ enum Progress {
     Failed(ProtocolError),
 }
 
-enum Step {
+enum RequestDecodeStep {
     /// More bytes are needed.
     Starved,
     Advanced,
     Complete(Request),
 }
 
-impl Decoder {
-    pub fn new(limits: Limits) -> Self {
+impl RequestDecoder {
+    pub fn new(limits: RequestLimits) -> Self {
         Self {
             limits,
-            progress: Progress::Start,
-            words: Words::Own,
+            progress: RequestDecoderState::Start,
+            words: ArgAllocator::Own,
             arguments: Vec::new(),
             counted_bytes: 0,
             scanned: 0,
@@ -161,14 +161,14 @@ impl Decoder {
 
     /// Creates a decoder for high-volume streams whose requests are dropped roughly in order. Short
     /// arguments share allocations.
-    pub fn for_stream(limits: Limits) -> Self {
+    pub fn for_stream(limits: RequestLimits) -> Self {
         Self {
-            words: Words::Shared(BytesMut::new()),
+            words: ArgAllocator::Shared(BytesMut::new()),
             ..Self::new(limits)
         }
     }
 
-    pub fn set_limits(&mut self, limits: Limits) {
+    pub fn set_limits(&mut self, limits: RequestLimits) {
         self.limits = limits;
     }
 
@@ -180,26 +180,26 @@ impl Decoder {
         }
         loop {
             match self.step(buffer) {
-                Ok(Step::Advanced) => {}
-                Ok(Step::Starved) => return Ok(None),
-                Ok(Step::Complete(request)) => return Ok(Some(request)),
+                Ok(RequestDecodeStep::Advanced) => {}
+                Ok(RequestDecodeStep::Starved) => return Ok(None),
+                Ok(RequestDecodeStep::Complete(request)) => return Ok(Some(request)),
                 Err(error) => {
-                    self.progress = Progress::Failed(error);
+                    self.progress = RequestDecoderState::Failed(error);
                     return Err(error);
                 }
             }
         }
     }
 
-    /// Whether a request is incomplete, given what [`Decoder::decode`] has left in `buffer`.
+    /// Whether a request is incomplete, given what [`RequestDecoder::decode`] has left in `buffer`.
     pub fn is_partial(&self, buffer: &BytesMut) -> bool {
-        !buffer.is_empty() || !matches!(self.progress, Progress::Start)
+        !buffer.is_empty() || !matches!(self.progress, RequestDecoderState::Start)
     }
 
     /// Fast path for the most frequent requests: small, complete and valid. `None` for all others, which take the
     /// normal path.
     fn take_whole(&mut self, buffer: &mut BytesMut) -> Option<Request> {
-        if !matches!(self.progress, Progress::Start) || self.scanned > 0 {
+        if !matches!(self.progress, RequestDecoderState::Start) || self.scanned > 0 {
             return None;
         }
         let head = &buffer[..buffer.len().min(WHOLE_BYTES_MAX)];
@@ -213,7 +213,7 @@ impl Decoder {
             let (place, end) = bulk_end(head, at)?;
             (*argument, at) = (&head[place], end);
         }
-        let cost = at + count * Limits::ARGUMENT_BYTES;
+        let cost = at + count * RequestLimits::ARGUMENT_BYTES;
         if cost > self.limits.request_bytes_max {
             return None;
         }
@@ -223,74 +223,81 @@ impl Decoder {
         Some(request)
     }
 
-    fn step(&mut self, buffer: &mut BytesMut) -> Result<Step, ProtocolError> {
+    fn step(&mut self, buffer: &mut BytesMut) -> Result<RequestDecodeStep, ProtocolError> {
         match self.progress {
-            Progress::Failed(error) => Err(error),
-            Progress::Start => match buffer.first() {
-                None => Ok(Step::Starved),
+            RequestDecoderState::Failed(error) => Err(error),
+            RequestDecoderState::Start => match buffer.first() {
+                None => Ok(RequestDecodeStep::Starved),
                 Some(b'*') => self.take_count(buffer),
-                Some(_) if self.limits.has_inline => self.take_inline(buffer),
+                Some(_) if self.limits.allow_inline => self.take_inline(buffer),
                 Some(other) => Err(ProtocolError::NoCommand(*other)),
             },
-            Progress::Header { missing } => match buffer.first() {
-                None => Ok(Step::Starved),
+            RequestDecoderState::Header { missing } => match buffer.first() {
+                None => Ok(RequestDecodeStep::Starved),
                 Some(b'$') => self.take_length(buffer, missing),
                 Some(other) => Err(ProtocolError::ExpectedBulk(*other)),
             },
-            Progress::Bulk { missing, length } => self.take_bulk(buffer, missing, length),
+            RequestDecoderState::Bulk { missing, length } => self.take_bulk(buffer, missing, length),
         }
     }
 
     /// `*<n>`: 0 and negative counts are skipped, as by Redis.
-    fn take_count(&mut self, buffer: &mut BytesMut) -> Result<Step, ProtocolError> {
+    fn take_count(&mut self, buffer: &mut BytesMut) -> Result<RequestDecodeStep, ProtocolError> {
         let too_big = ProtocolError::MultibulkCountTooBig;
         let Some(number) = self.take_header(buffer, too_big, ProtocolError::MultibulkLength)? else {
-            return Ok(Step::Starved);
+            return Ok(RequestDecodeStep::Starved);
         };
         if number <= 0 {
-            return Ok(Step::Advanced);
+            return Ok(RequestDecodeStep::Advanced);
         }
         let missing = usize::try_from(number).map_err(|_| ProtocolError::MultibulkLength)?;
         if missing > self.limits.elements_max {
             return Err(ProtocolError::MultibulkLength);
         }
-        self.progress = Progress::Header { missing };
-        Ok(Step::Advanced)
+        self.progress = RequestDecoderState::Header { missing };
+        Ok(RequestDecodeStep::Advanced)
     }
 
     /// `$<n>`
-    fn take_length(&mut self, buffer: &mut BytesMut, missing: usize) -> Result<Step, ProtocolError> {
+    fn take_length(&mut self, buffer: &mut BytesMut, missing: usize) -> Result<RequestDecodeStep, ProtocolError> {
         let too_big = ProtocolError::BulkCountTooBig;
         let Some(number) = self.take_header(buffer, too_big, ProtocolError::BulkLength)? else {
-            return Ok(Step::Starved);
+            return Ok(RequestDecodeStep::Starved);
         };
         let length = usize::try_from(number).map_err(|_| ProtocolError::BulkLength)?;
         if length > self.limits.bulk_bytes_max {
             return Err(ProtocolError::BulkLength);
         }
-        self.counted_bytes += length + Limits::ARGUMENT_BYTES;
+        self.counted_bytes += length + RequestLimits::ARGUMENT_BYTES;
         if self.counted_bytes > self.limits.request_bytes_max {
             return Err(ProtocolError::RequestTooBig);
         }
-        self.progress = Progress::Bulk { missing, length };
-        Ok(Step::Advanced)
+        self.progress = RequestDecoderState::Bulk { missing, length };
+        Ok(RequestDecodeStep::Advanced)
     }
 
-    fn take_bulk(&mut self, buffer: &mut BytesMut, missing: usize, length: usize) -> Result<Step, ProtocolError> {
+    fn take_bulk(
+        &mut self,
+        buffer: &mut BytesMut,
+        missing: usize,
+        length: usize,
+    ) -> Result<RequestDecodeStep, ProtocolError> {
         match (buffer.get(length), buffer.get(length + 1)) {
             (Some(b'\r'), Some(b'\n')) => {}
-            (None, _) | (Some(b'\r'), None) => return Ok(Step::Starved),
+            (None, _) | (Some(b'\r'), None) => return Ok(RequestDecodeStep::Starved),
             _ => return Err(ProtocolError::BulkEnd),
         }
         self.arguments.push(self.words.take(buffer, length));
         buffer.advance(2);
         if missing > 1 {
-            self.progress = Progress::Header { missing: missing - 1 };
-            return Ok(Step::Advanced);
+            self.progress = RequestDecoderState::Header { missing: missing - 1 };
+            return Ok(RequestDecodeStep::Advanced);
         }
-        self.progress = Progress::Start;
+        self.progress = RequestDecoderState::Start;
         self.counted_bytes = 0;
-        Ok(Step::Complete(Request(std::mem::take(&mut self.arguments))))
+        Ok(RequestDecodeStep::Complete(Request(std::mem::take(
+            &mut self.arguments,
+        ))))
     }
 
     /// Removes a header line and returns its number. `None` when the line is incomplete.
@@ -315,9 +322,9 @@ impl Decoder {
     }
 
     /// An inline command. Blank lines are skipped.
-    fn take_inline(&mut self, buffer: &mut BytesMut) -> Result<Step, ProtocolError> {
+    fn take_inline(&mut self, buffer: &mut BytesMut) -> Result<RequestDecodeStep, ProtocolError> {
         let Some(length) = self.find(buffer, b'\n', ProtocolError::InlineTooBig)? else {
-            return Ok(Step::Starved);
+            return Ok(RequestDecodeStep::Starved);
         };
         let line = &buffer[..length];
         let arguments = split_line(line.strip_suffix(b"\r").unwrap_or(line));
@@ -325,9 +332,9 @@ impl Decoder {
         buffer.advance(length + 1);
         self.scanned = 0;
         if arguments.is_empty() {
-            return Ok(Step::Advanced);
+            return Ok(RequestDecodeStep::Advanced);
         }
-        Ok(Step::Complete(Request(arguments)))
+        Ok(RequestDecodeStep::Complete(Request(arguments)))
     }
 
     /// The position of `end`, which must be within the line limit. Continues where the last search stopped.

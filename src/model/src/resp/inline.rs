@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 /// The quotes of a line are unbalanced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unbalanced;
+pub struct UnbalancedQuotesError;
 
 /// Splits a line, given without its terminator, into arguments. A blank line yields none.
-pub fn split_line(line: &[u8]) -> Result<Vec<Bytes>, Unbalanced> {
+pub fn split_line(line: &[u8]) -> Result<Vec<Bytes>, UnbalancedQuotesError> {
     let mut arguments = Vec::new();
     let mut rest = line;
     loop {
@@ -26,7 +26,7 @@ pub fn split_line(line: &[u8]) -> Result<Vec<Bytes>, Unbalanced> {
 }
 
 /// Takes the argument at the start of `rest`; also returns the text behind it.
-fn take_argument(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), Unbalanced> {
+fn take_argument(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), UnbalancedQuotesError> {
     let mut argument = Vec::new();
     loop {
         match rest {
@@ -42,17 +42,17 @@ fn take_argument(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), Unbalanced> {
 }
 
 /// A closing quote ends its argument: a space or nothing must follow.
-fn finish(rest: &[u8], argument: Vec<u8>) -> Result<(Vec<u8>, &[u8]), Unbalanced> {
+fn finish(rest: &[u8], argument: Vec<u8>) -> Result<(Vec<u8>, &[u8]), UnbalancedQuotesError> {
     match rest.first() {
-        Some(byte) if !is_space(*byte) => Err(Unbalanced),
+        Some(byte) if !is_space(*byte) => Err(UnbalancedQuotesError),
         _ => Ok((argument, rest)),
     }
 }
 
-fn take_double_quoted<'a>(mut rest: &'a [u8], argument: &mut Vec<u8>) -> Result<&'a [u8], Unbalanced> {
+fn take_double_quoted<'a>(mut rest: &'a [u8], argument: &mut Vec<u8>) -> Result<&'a [u8], UnbalancedQuotesError> {
     loop {
         rest = match rest {
-            [] => return Err(Unbalanced),
+            [] => return Err(UnbalancedQuotesError),
             [b'"', left @ ..] => return Ok(left),
             [b'\\', b'x', high, low, left @ ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
                 argument.push(hex_value(*high) << 4 | hex_value(*low));
@@ -70,10 +70,10 @@ fn take_double_quoted<'a>(mut rest: &'a [u8], argument: &mut Vec<u8>) -> Result<
     }
 }
 
-fn take_single_quoted<'a>(mut rest: &'a [u8], argument: &mut Vec<u8>) -> Result<&'a [u8], Unbalanced> {
+fn take_single_quoted<'a>(mut rest: &'a [u8], argument: &mut Vec<u8>) -> Result<&'a [u8], UnbalancedQuotesError> {
     loop {
         rest = match rest {
-            [] => return Err(Unbalanced),
+            [] => return Err(UnbalancedQuotesError),
             [b'\'', left @ ..] => return Ok(left),
             [b'\\', b'\'', left @ ..] => {
                 argument.push(b'\'');
@@ -115,7 +115,7 @@ fn is_space(byte: u8) -> bool {
 mod tests {
     use super::*;
 
-    fn split(line: &str) -> Result<Vec<Vec<u8>>, Unbalanced> {
+    fn split(line: &str) -> Result<Vec<Vec<u8>>, UnbalancedQuotesError> {
         split_line(line.as_bytes()).map(|arguments| arguments.iter().map(|a| a.to_vec()).collect())
     }
 
@@ -142,14 +142,14 @@ mod tests {
 
     #[test]
     fn a_quote_may_open_inside_an_argument() {
-        assert_eq!(split(r#"a"b c"'"#), Err(Unbalanced));
+        assert_eq!(split(r#"a"b c"'"#), Err(UnbalancedQuotesError));
         assert_eq!(split(r#"a"b c" d"#), Ok(vec![b"ab c".to_vec(), b"d".to_vec()]));
     }
 
     #[test]
     fn unbalanced_quotes_are_refused() {
         for line in [r#"""#, r#""a"#, r#"'a"#, r#""a"b"#, r#"'a'b"#, r#""a\"#, r#""a\""#, "'"] {
-            assert_eq!(split(line), Err(Unbalanced), "{line}");
+            assert_eq!(split(line), Err(UnbalancedQuotesError), "{line}");
         }
     }
 }

@@ -11,18 +11,18 @@ use super::encode::{put_bulk, put_ip, put_number};
 
 /// Field names and values, already encoded as bulk strings, in insertion order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Record {
+pub struct EncodedMap {
     fields: usize,
     encoded: BytesMut,
 }
 
 /// A type that can be encoded as the value of a field.
-pub trait Value {
+pub trait BulkValue {
     /// Appends the value as a bulk string.
     fn put(&self, out: &mut BytesMut);
 }
 
-impl Record {
+impl EncodedMap {
     /// An empty record with room for `bytes` bytes.
     pub fn with_capacity(bytes: usize) -> Self {
         Self {
@@ -31,7 +31,7 @@ impl Record {
         }
     }
 
-    pub fn put(&mut self, name: &'static str, value: impl Value) {
+    pub fn put(&mut self, name: &'static str, value: impl BulkValue) {
         self.fields += 1;
         put_bulk(name.as_bytes(), &mut self.encoded);
         value.put(&mut self.encoded);
@@ -63,32 +63,32 @@ fn take_bulk<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(text)
 }
 
-impl<T: Value + ?Sized> Value for &T {
+impl<T: BulkValue + ?Sized> BulkValue for &T {
     fn put(&self, out: &mut BytesMut) {
         (**self).put(out);
     }
 }
 
-impl Value for str {
+impl BulkValue for str {
     fn put(&self, out: &mut BytesMut) {
         put_bulk(self.as_bytes(), out);
     }
 }
 
-impl Value for String {
+impl BulkValue for String {
     fn put(&self, out: &mut BytesMut) {
         self.as_str().put(out);
     }
 }
 
-impl Value for IpAddr {
+impl BulkValue for IpAddr {
     fn put(&self, out: &mut BytesMut) {
         put_ip(*self, out);
     }
 }
 
 /// Other values, by `format_args!`.
-impl Value for fmt::Arguments<'_> {
+impl BulkValue for fmt::Arguments<'_> {
     fn put(&self, out: &mut BytesMut) {
         match self.as_str() {
             Some(text) => text.put(out),
@@ -99,7 +99,7 @@ impl Value for fmt::Arguments<'_> {
 
 macro_rules! numbers {
     ($($number:ty),*) => {
-        $(impl Value for $number {
+        $(impl BulkValue for $number {
             fn put(&self, out: &mut BytesMut) {
                 match u64::try_from(*self) {
                     Ok(number) => put_number(number, out),
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_record_is_a_map_of_bulk_strings() {
-        let mut record = Record::default();
+        let mut record = EncodedMap::default();
         record.put("name", "a\r\nb");
         record.put("ip", IpAddr::from([10, 0, 0, 1]));
         record.put("least", i64::MIN);

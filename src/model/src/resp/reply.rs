@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 
-use super::record::Record;
+use super::record::EncodedMap;
 
 /// Which version of RESP a connection speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub enum Reply {
     /// `%n`, or a flat array of twice the length in RESP2.
     Map(Vec<(Reply, Reply)>),
     /// A map of texts that is encoded while it is built.
-    Record(Record),
+    Record(EncodedMap),
     /// `>n`, or an array in RESP2.
     Push(Vec<Reply>),
     /// `=n txt:`, or a bulk string in RESP2.

@@ -22,7 +22,7 @@ const USUAL: [&[u8]; 6] = [
 
 /// The allocation strategy for request arguments.
 #[derive(Debug)]
-pub(super) enum Words {
+pub(super) enum ArgAllocator {
     /// Each argument has its own allocation.
     Own,
     /// Short arguments share blocks, and each keeps its whole block alive. Holds the unused rest of
@@ -30,7 +30,7 @@ pub(super) enum Words {
     Shared(BytesMut),
 }
 
-impl Words {
+impl ArgAllocator {
     /// Copies an argument. `unread` is the number of bytes in the read buffer, including this
     /// argument, so a quiet stream gets small blocks.
     pub(super) fn copy(&mut self, text: &[u8], unread: usize) -> Bytes {
@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn words_that_share_blocks_keep_their_bytes() {
         let texts = Vec::from_iter((0..2 * SHARED_BYTES_MAX).map(|length| vec![length as u8; length]));
-        let mut words = Words::Shared(BytesMut::new());
+        let mut words = ArgAllocator::Shared(BytesMut::new());
         for unread in [|length| length, |_| usize::MAX] as [fn(usize) -> usize; 2] {
             let copies = Vec::from_iter(texts.iter().map(|text| words.copy(text, unread(text.len()))));
             assert_eq!(copies, texts);

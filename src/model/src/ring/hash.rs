@@ -51,7 +51,7 @@ pub enum CharSign {
 
 impl CharSign {
     /// The signedness of `char` on this machine.
-    pub const OWN: Self = match std::ffi::c_char::MIN {
+    pub const NATIVE: Self = match std::ffi::c_char::MIN {
         0 => Self::Unsigned,
         _ => Self::Signed,
     };
@@ -73,7 +73,7 @@ impl TryFrom<String> for KeyHash {
     type Error = HashNameError;
 
     fn try_from(name: String) -> Result<Self, HashNameError> {
-        Self::named(&name).ok_or(HashNameError(name))
+        Self::from_name(&name).ok_or(HashNameError(name))
     }
 }
 
@@ -84,7 +84,7 @@ impl From<KeyHash> for &'static str {
 }
 
 impl KeyHash {
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
 

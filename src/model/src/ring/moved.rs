@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::ketama::Point;
-use super::{Ring, Table};
+use super::{Ring, RingLookupTable};
 use crate::ring::{Distribution, KeyHash, SLOTS};
 
 /// Maximum number of hashes to enumerate for an exact result.
@@ -17,12 +17,12 @@ const STEP: u32 = 0x9e37_79b9;
 
 /// A fraction of a pool's keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Share {
+pub struct KeyFraction {
     /// Parts per million, rounded up so that a non-zero fraction never becomes zero.
     pub millionths: u64,
 }
 
-impl Share {
+impl KeyFraction {
     pub const ALL: Self = Self { millionths: 1_000_000 };
 
     fn of(part: u64, whole: u64) -> Self {
@@ -32,13 +32,13 @@ impl Share {
         }
     }
 
-    pub fn is_none(self) -> bool {
+    pub fn is_zero(self) -> bool {
         self.millionths == 0
     }
 }
 
 /// Formats as a percentage, with one decimal place below 10 %.
-impl fmt::Display for Share {
+impl fmt::Display for KeyFraction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.millionths {
             0 => f.write_str("0 %"),
@@ -57,7 +57,7 @@ impl fmt::Display for Share {
 ///
 /// Exact if both rings use the same hash function and have a short enough period; otherwise
 /// sampled. Does not count the additional keys that a changed hash tag moves.
-pub fn moved(before: &Ring, after: &Ring, same: impl Fn(usize, usize) -> bool) -> Share {
+pub fn moved_fraction(before: &Ring, after: &Ring, same: impl Fn(usize, usize) -> bool) -> KeyFraction {
     let differ = |one: u32, other: u32| match (before.server_at(one), after.server_at(other)) {
         (Some(one), Some(other)) => !same(one, other),
         // Keys that had no place have nothing to lose.
@@ -67,7 +67,7 @@ pub fn moved(before: &Ring, after: &Ring, same: impl Fn(usize, usize) -> bool) -
         let moved = (0..count as u32)
             .map(hashes)
             .filter(|(one, other)| differ(*one, *other));
-        Share::of(moved.count() as u64, count)
+        KeyFraction::of(moved.count() as u64, count)
     };
     if before.rules.hash != after.rules.hash {
         return count(SAMPLES, &|turn| {
@@ -82,7 +82,7 @@ pub fn moved(before: &Ring, after: &Ring, same: impl Fn(usize, usize) -> bool) -
         return count(period, &|hash| (hash, hash));
     }
     match (&before.table, &after.table) {
-        (Table::Points(one), Table::Points(other)) => {
+        (RingLookupTable::Points(one), RingLookupTable::Points(other)) => {
             let parts = before.parts.values().chain(after.parts.values());
             let turn = parts.fold(1, |turn, parts| common_multiple(turn, parts.len() as u64));
             between_points(one, other, (hash, turn.min(TURN_MAX)), differ)
@@ -104,9 +104,9 @@ fn scattered(hash: u32) -> u32 {
 /// Returns the number of hashes after which both rings repeat.
 fn period(before: &Ring, after: &Ring) -> Option<u64> {
     let period = |ring: &Ring| match &ring.table {
-        Table::Weights(_) if ring.rules.distribution == Distribution::Slot => Some(u64::from(SLOTS)),
-        Table::Weights(sums) => sums.last().map(|sum| u64::from(*sum)),
-        Table::Points(_) | Table::Anywhere => None,
+        RingLookupTable::Weights(_) if ring.rules.distribution == Distribution::Slot => Some(u64::from(SLOTS)),
+        RingLookupTable::Weights(sums) => sums.last().map(|sum| u64::from(*sum)),
+        RingLookupTable::Points(_) | RingLookupTable::Anywhere => None,
     };
     Some(common_multiple(period(before)?, period(after)?))
 }
@@ -126,7 +126,7 @@ fn between_points(
     other: &[Point],
     (hash, turn): (KeyHash, u64),
     differ: impl Fn(u32, u32) -> bool,
-) -> Share {
+) -> KeyFraction {
     let mut ends: Vec<u32> = one.iter().chain(other).map(|point| point.value).collect();
     ends.push(u32::MAX);
     ends.sort_unstable();
@@ -142,17 +142,17 @@ fn between_points(
         }
         start = next.max(start);
     }
-    Share::of(moved, values)
+    KeyFraction::of(moved, values)
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::ring::Rules;
+    use crate::ring::RingConfig;
 
     fn ring(hash: KeyHash, distribution: Distribution, servers: &[(&str, u32)]) -> Ring {
-        let rules = Rules {
+        let rules = RingConfig {
             hash,
             distribution,
             hash_tag: None,
@@ -179,14 +179,14 @@ mod tests {
             (Distribution::Ketama, Distribution::Modula),
         ] {
             let (before, after) = (ring(KeyHash::Murmur, one, &few), ring(KeyHash::Murmur, other, &more));
-            let share = moved(&before, &after, |one, other| one == other).millionths;
+            let share = moved_fraction(&before, &after, |one, other| one == other).millionths;
             let expected = sampled(&before, &after);
             assert!(
                 share.abs_diff(expected) < 5_000,
                 "{one:?} {other:?}: {share} {expected}"
             );
-            let none = moved(&before, &before, |one, other| one == other);
-            assert!(none.is_none(), "{one:?}: {none}");
+            let none = moved_fraction(&before, &before, |one, other| one == other);
+            assert!(none.is_zero(), "{one:?}: {none}");
         }
     }
 
@@ -196,7 +196,7 @@ mod tests {
         let servers: Vec<(&str, u32)> = names.iter().map(|name| (name.as_str(), 1)).collect();
         let before = ring(KeyHash::Fnv64a, Distribution::Ketama, &servers[..120]);
         let after = ring(KeyHash::Fnv64a, Distribution::Ketama, &servers);
-        let share = moved(&before, &after, |one, other| one == other);
+        let share = moved_fraction(&before, &after, |one, other| one == other);
         assert!((5_000..12_000).contains(&share.millionths), "{share}");
     }
 
@@ -205,7 +205,7 @@ mod tests {
         let servers = [("a", 1), ("b", 1), ("c", 1), ("d", 1)];
         let before = ring(KeyHash::Fnv64a, Distribution::Ketama, &servers);
         let after = ring(KeyHash::Murmur, Distribution::Ketama, &servers);
-        let share = moved(&before, &after, |one, other| one == other);
+        let share = moved_fraction(&before, &after, |one, other| one == other);
         assert!((700_000..800_000).contains(&share.millionths), "{share}");
     }
 
@@ -220,9 +220,9 @@ mod tests {
             (754_999, "75 %"),
             (1_000_000, "100 %"),
         ] {
-            assert_eq!(Share { millionths }.to_string(), text);
+            assert_eq!(KeyFraction { millionths }.to_string(), text);
         }
-        assert_eq!(Share::of(1, 1 << 32).millionths, 1);
-        assert_eq!(Share::of(7, 7), Share::ALL);
+        assert_eq!(KeyFraction::of(1, 1 << 32).millionths, 1);
+        assert_eq!(KeyFraction::of(7, 7), KeyFraction::ALL);
     }
 }

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use super::{
     ACCEPT_LOSS_AFTER, AUTH_PASS, AUTH_USER, CLIENT_RECONFIG_SCRIPT, DOWN_AFTER, FAILOVER, FAILOVER_REGION,
-    FAILOVER_TIMEOUT, IDENTITY, Kind, MASK, MODE, NOTIFICATION_SCRIPT, OTHER_AUTH_PASS, PARALLEL_SYNCS, QUORUM,
-    REBOOT_DOWN_AFTER, REFUSED_AFTER, RENAME_COMMAND, REPLICAS_LISTED, Row, Shown, TLS, TLS_NAME, find,
+    FAILOVER_TIMEOUT, IDENTITY, MASK, MODE, NOTIFICATION_SCRIPT, OTHER_AUTH_PASS, PARALLEL_SYNCS, QUORUM,
+    REBOOT_DOWN_AFTER, REFUSED_AFTER, RENAME_COMMAND, REPLICAS_LISTED, SettingDisplayValue, SettingSpec,
+    SettingValueKind, TLS, TLS_NAME, find,
 };
 use crate::{GroupConfig, Setting, Timestamp};
 
@@ -26,7 +27,7 @@ macro_rules! table {
         $($later_row:ident: $later_change:ident($later_field:ident),)*
     ) => {
         /// All settings, in the order of CFG GROUPS.
-        pub static TABLE: &[&Row] = &[$(&$row,)* &$renames, $(&$later_row,)*];
+        pub static TABLE: &[&SettingSpec] = &[$(&$row,)* &$renames, $(&$later_row,)*];
 
         /// Returns every value of `config` as a setting change.
         pub fn all(config: &GroupConfig) -> Vec<Setting> {
@@ -43,7 +44,7 @@ macro_rules! table {
         }
 
         /// Returns the table row that describes `setting`.
-        pub fn row(setting: &Setting) -> &'static Row {
+        pub fn row(setting: &Setting) -> &'static SettingSpec {
             match setting {
                 $(Setting::$change(_) => &$row,)*
                 $(Setting::$later_change(_) => &$later_row,)*
@@ -97,13 +98,14 @@ pub fn changes(config: &GroupConfig) -> Vec<Setting> {
 
 /// Returns `config` with each duration raised to its accepted minimum. Older versions accepted
 /// smaller values, which behave like the minimum, so a file with the raised value changes nothing.
-pub fn accepted(config: &GroupConfig) -> GroupConfig {
+pub fn clamp_to_minimums(config: &GroupConfig) -> GroupConfig {
     let mut config = config.clone();
     for row in TABLE {
-        if let (Kind::Ms { least, set }, Shown::Number(ms)) = (&row.kind, (row.value)(&config, Timestamp(0)))
+        if let (SettingValueKind::Ms { least, set }, SettingDisplayValue::Number(ms)) =
+            (&row.kind, (row.value)(&config, Timestamp(0)))
             && ms < *least
         {
-            put(&mut config, &set(*least));
+            apply(&mut config, &set(*least));
         }
     }
     config
@@ -119,22 +121,22 @@ pub fn level(setting: &Setting) -> u32 {
 }
 
 /// Returns the rows whose values differ between two configurations.
-pub fn differing(before: &GroupConfig, after: &GroupConfig) -> Vec<&'static Row> {
+pub fn differing(before: &GroupConfig, after: &GroupConfig) -> Vec<&'static SettingSpec> {
     if before == after {
         return Vec::new();
     }
     let (before, after) = (all(before), all(after));
-    let lacks = |one: &[Setting], other: &[Setting], wanted: &Row| {
+    let lacks = |one: &[Setting], other: &[Setting], wanted: &SettingSpec| {
         let mut own = one.iter().filter(|setting| std::ptr::eq(row(setting), wanted));
         own.any(|setting| !other.contains(setting))
     };
-    let differs = |row: &&'static Row| lacks(&before, &after, row) || lacks(&after, &before, row);
+    let differs = |row: &&'static SettingSpec| lacks(&before, &after, row) || lacks(&after, &before, row);
     TABLE.iter().copied().filter(differs).collect()
 }
 
 /// Applies a setting to `config`. Returns its value as published to subscribers, or `None` if the
 /// value is invalid.
-pub fn put(config: &mut GroupConfig, setting: &Setting) -> Option<String> {
+pub fn apply(config: &mut GroupConfig, setting: &Setting) -> Option<String> {
     match setting {
         Setting::Quorum(0) | Setting::DownAfterMs(0) | Setting::FailoverTimeoutMs(0) | Setting::ParallelSyncs(0) => {
             None

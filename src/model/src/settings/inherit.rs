@@ -1,11 +1,15 @@
 //! Setting inheritance: computes a group's configuration from fleet, pool and group settings.
 
-use super::{RENAME_COMMAND, Row, change, put, row};
-use crate::{GroupConfig, GroupOwn, Setting};
+use super::{RENAME_COMMAND, SettingSpec, apply, change, row};
+use crate::{GroupConfig, GroupOverrides, Setting};
 
 /// Returns a group's effective configuration: its overrides from `config`, and everything else from
 /// `levels`. Later levels take precedence.
-pub fn inherit<'a>(config: &GroupConfig, own: &GroupOwn, levels: impl Iterator<Item = &'a [Setting]>) -> GroupConfig {
+pub fn inherit<'a>(
+    config: &GroupConfig,
+    own: &GroupOverrides,
+    levels: impl Iterator<Item = &'a [Setting]>,
+) -> GroupConfig {
     // One down vote is never enough by default: without a quorum to inherit, a group keeps the one that it has.
     let mut inherited = GroupConfig {
         quorum: config.quorum,
@@ -26,30 +30,30 @@ pub fn inherit<'a>(config: &GroupConfig, own: &GroupOwn, levels: impl Iterator<I
 /// Returns the configuration of a group with no overrides. If no level sets a quorum, that of
 /// `known` is used.
 pub fn inherited<'a>(known: &GroupConfig, levels: impl Iterator<Item = &'a [Setting]>) -> GroupConfig {
-    inherit(known, &GroupOwn::nothing(), levels)
+    inherit(known, &GroupOverrides::inherit_all(), levels)
 }
 
 /// Applies one level's settings. A level that renames commands replaces all renames of earlier
 /// levels, like any other value.
 fn put_level(config: &mut GroupConfig, level: &[Setting]) {
-    if level.iter().any(|setting| is_of(&RENAME_COMMAND, setting)) {
+    if level.iter().any(|setting| belongs_to_row(&RENAME_COMMAND, setting)) {
         config.renamed.clear();
     }
     for setting in level {
         // What no group can have is refused where it is set.
-        _ = put(config, setting);
+        _ = apply(config, setting);
     }
 }
 
 /// Whether `setting` is a value of the row `wanted`.
-pub fn is_of(wanted: &Row, setting: &Setting) -> bool {
+pub fn belongs_to_row(wanted: &SettingSpec, setting: &Setting) -> bool {
     std::ptr::eq(row(setting), wanted)
 }
 
 /// Returns one row's settings from a configuration: a single one, or one per renamed command.
-pub fn of_row(config: &GroupConfig, wanted: &Row) -> Vec<Setting> {
+pub fn settings_of_row(config: &GroupConfig, wanted: &SettingSpec) -> Vec<Setting> {
     let mut settings = change::all(config);
-    settings.retain(|setting| is_of(wanted, setting));
+    settings.retain(|setting| belongs_to_row(wanted, setting));
     settings
 }
 
@@ -67,9 +71,9 @@ mod tests {
 
     #[test]
     fn the_nearest_level_that_sets_a_value_counts() {
-        let own = |names: &[&str]| GroupOwn {
+        let own = |names: &[&str]| GroupOverrides {
             names: Some(names.iter().map(|name| (*name).into()).collect()),
-            ..GroupOwn::default()
+            ..GroupOverrides::default()
         };
         let config = GroupConfig {
             quorum: 3,
@@ -80,7 +84,7 @@ mod tests {
             vec![Setting::DownAfterMs(1_000), Setting::ParallelSyncs(2), rename("config")],
             vec![Setting::DownAfterMs(2_000), rename("debug")],
         ];
-        let with = |own: &GroupOwn| inherit(&config, own, levels.iter().map(Vec::as_slice));
+        let with = |own: &GroupOverrides| inherit(&config, own, levels.iter().map(Vec::as_slice));
         let inherited = with(&own(&[]));
         assert_eq!(
             (inherited.quorum, inherited.down_after_ms, inherited.parallel_syncs),
@@ -93,7 +97,7 @@ mod tests {
             "its own value is: none"
         );
         assert_eq!(
-            with(&GroupOwn::default()),
+            with(&GroupOverrides::default()),
             config,
             "a group from before inherits nothing"
         );

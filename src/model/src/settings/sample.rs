@@ -1,21 +1,21 @@
 //! Sample settings for tests, including those of other crates.
 
-use crate::settings::{Kind, Row, TABLE, put};
-use crate::{Automatic, GroupConfig, Setting};
+use crate::settings::{SettingSpec, SettingValueKind, TABLE, apply};
+use crate::{AutoFailover, GroupConfig, Setting};
 
 /// A change to a value that is not the default.
-pub fn change_of(row: &Row) -> Setting {
+pub fn change_of(row: &SettingSpec) -> Setting {
     match &row.kind {
-        Kind::Ms { set, .. } => set(12_345),
-        Kind::MsOrNever(set) => set(None),
-        Kind::Count(set) => set(7),
-        Kind::Text(set) | Kind::Program { set, .. } => set("/bin/sample".to_owned()),
-        Kind::Choice(words) => words.last().expect("a choice").1.clone(),
-        Kind::Renamed => Setting::RenameCommand {
+        SettingValueKind::Ms { set, .. } => set(12_345),
+        SettingValueKind::MsOrNever(set) => set(None),
+        SettingValueKind::Count(set) => set(7),
+        SettingValueKind::Text(set) | SettingValueKind::Program { set, .. } => set("/bin/sample".to_owned()),
+        SettingValueKind::Choice(words) => words.last().expect("a choice").1.clone(),
+        SettingValueKind::Renamed => Setting::RenameCommand {
             command: "config".to_owned(),
             to: "hidden".to_owned(),
         },
-        Kind::Automatic => Setting::Automatic(Automatic::Off),
+        SettingValueKind::Automatic => Setting::Automatic(AutoFailover::Off),
     }
 }
 
@@ -23,7 +23,7 @@ pub fn change_of(row: &Row) -> Setting {
 pub fn everything_changed() -> GroupConfig {
     let mut config = GroupConfig::default();
     for row in TABLE {
-        put(&mut config, &change_of(row)).expect("a good value");
+        apply(&mut config, &change_of(row)).expect("a good value");
     }
     config
 }

@@ -8,7 +8,7 @@ fn every_row_changes_its_own_setting_and_is_found_by_its_names() {
     for row in TABLE {
         let mut config = GroupConfig::default();
         let change = change_of(row);
-        put(&mut config, &change).expect("a good value");
+        apply(&mut config, &change).expect("a good value");
         assert_eq!(super::row(&change).name, row.name);
         assert_ne!((row.value)(&config, Timestamp(0)), row.default_value(), "{row:?}");
         assert_eq!(changes(&config), [change]);
@@ -24,7 +24,7 @@ fn every_row_changes_its_own_setting_and_is_found_by_its_names() {
 fn every_field_of_a_configuration_has_a_row_in_the_table() {
     let mut config = GroupConfig::default();
     for setting in change::all(&everything_changed()) {
-        put(&mut config, &setting).expect("a good value");
+        apply(&mut config, &setting).expect("a good value");
         let row = row(&setting);
         assert!(TABLE.iter().any(|known| known.name == row.name), "{row:?}");
     }

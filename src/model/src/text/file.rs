@@ -84,7 +84,7 @@ fn is_comment(begin: &[u8]) -> bool {
 
 /// Returns a likely, easily overlooked reason why a line fails to parse: an invisible or look-alike
 /// character, a code fence, or a placeholder. The message never contains a value from the line.
-pub fn overlooked(line: &str) -> Option<String> {
+pub fn diagnose_line(line: &str) -> Option<String> {
     if line.trim_start().starts_with("```") {
         return Some("the line is a code fence of Markdown: delete it".to_owned());
     }
@@ -194,11 +194,11 @@ mod tests {
             ("port {{ port }}", "a placeholder"),
             ("port <%= port %>", "a placeholder"),
         ] {
-            let found = overlooked(line).unwrap();
+            let found = diagnose_line(line).unwrap();
             assert!(found.contains(part), "{found}");
         }
         for line in ["port 1", "a {} ${} $x {{}}", "caf\u{e9}", "} ${ a"] {
-            assert_eq!(overlooked(line), None, "{line}");
+            assert_eq!(diagnose_line(line), None, "{line}");
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Human-readable formatting of counts, durations, sizes and times.
 
-use crate::{Age, DAY_MS, Loss, LossCount, Timestamp};
+use crate::{DAY_MS, DurationMs, LossCount, Timestamp, WriteLoss};
 
 /// Truncates `text` to at most `bytes_max` bytes, at a character boundary.
-pub fn shortened(text: &str, bytes_max: usize) -> &str {
+pub fn truncate(text: &str, bytes_max: usize) -> &str {
     let mut end = text.len().min(bytes_max);
     while !text.is_char_boundary(end) {
         end -= 1;
@@ -12,7 +12,7 @@ pub fn shortened(text: &str, bytes_max: usize) -> &str {
 }
 
 /// Formats a duration: `350 ms`, `3.1 s`, `12 s`, `2 min 55 s`, `3 h 5 min`, `4 d 2 h`.
-pub fn span(ms: Age) -> String {
+pub fn format_duration(ms: DurationMs) -> String {
     let seconds = ms / 1_000;
     let (minutes, hours) = (seconds / 60, seconds / 3_600);
     match seconds {
@@ -45,26 +45,26 @@ pub fn count(number: u64, noun: &str) -> String {
 }
 
 /// Formats a count with its noun and a matching verb: `1 instance changes`, `2 instances change`.
-pub fn count_that(number: u64, noun: &str, [one, several]: [&str; 2]) -> String {
+pub fn count_with_verb(number: u64, noun: &str, [one, several]: [&str; 2]) -> String {
     let verb = if number == 1 { one } else { several };
     format!("{} {verb}", count(number, noun))
 }
 
 /// Formats a count with "is" or "are": `1 node is`, `2 nodes are`.
-pub fn are(number: u64, noun: &str) -> String {
-    count_that(number, noun, ["is", "are"])
+pub fn count_are(number: u64, noun: &str) -> String {
+    count_with_verb(number, noun, ["is", "are"])
 }
 
 /// Formats a count with "has" or "have": `1 group has`, `2 groups have`.
-pub fn have(number: u64, noun: &str) -> String {
-    count_that(number, noun, ["has", "have"])
+pub fn count_have(number: u64, noun: &str) -> String {
+    count_with_verb(number, noun, ["has", "have"])
 }
 
 /// Describes the writes lost in a switch: `7 writes to 5 keys were lost (924 bytes)`.
-pub fn lost(loss: &Loss) -> String {
+pub fn format_loss(loss: &WriteLoss) -> String {
     match loss {
-        Loss::Counted(LossCount { writes: 0, .. }) => "no write was lost".to_owned(),
-        Loss::Counted(LossCount {
+        WriteLoss::Counted(LossCount { writes: 0, .. }) => "no write was lost".to_owned(),
+        WriteLoss::Counted(LossCount {
             writes,
             keys,
             bytes,
@@ -78,7 +78,7 @@ pub fn lost(loss: &Loss) -> String {
                 count(*bytes, "byte")
             )
         }
-        Loss::Unknown { why, bytes_max } => {
+        WriteLoss::Unknown { why, bytes_max } => {
             let most = bytes_max.map_or_else(String::new, |bytes| format!(", at most {}", count(bytes, "byte")));
             format!("what was lost is unknown{most}: {why}")
         }
@@ -86,7 +86,7 @@ pub fn lost(loss: &Loss) -> String {
 }
 
 /// Formats a size in whole MiB or GiB: `212 MiB`, `12 GiB`. Returns `None` below 1 MiB.
-pub fn amount(bytes: u64) -> Option<String> {
+pub fn format_large_size(bytes: u64) -> Option<String> {
     match bytes >> 20 {
         0 => None,
         mib @ 1..10_240 => Some(format!("{mib} MiB")),
@@ -95,7 +95,7 @@ pub fn amount(bytes: u64) -> Option<String> {
 }
 
 /// Formats a part and its whole in one unit: `1.2 of 2.5 TiB`.
-pub fn part_of(part: u64, whole: u64) -> String {
+pub fn format_size_progress(part: u64, whole: u64) -> String {
     let (unit, name) = unit_for(part.max(whole));
     format!("{} of {} {name}", in_units(part, unit), in_units(whole, unit))
 }
@@ -161,7 +161,7 @@ mod tests {
             (11_100_000, "3 h 5 min"),
             (352_800_000, "4 d 2 h"),
         ] {
-            assert_eq!(span(ms), text);
+            assert_eq!(format_duration(ms), text);
         }
     }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 /// The effect of one command in a replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect<'a> {
+pub enum CommandEffect<'a> {
     /// Replication housekeeping (`PING`, `REPLCONF`) that no client requested.
     Upkeep,
     /// `SELECT`, `MULTI` or `EXEC`.
@@ -18,7 +18,7 @@ pub enum Effect<'a> {
 
 /// Which arguments of a command are the keys that it modifies.
 #[derive(Clone, Copy)]
-enum Keys {
+enum KeyPositions {
     None,
     /// The argument at this index.
     At(usize),
@@ -35,40 +35,40 @@ enum Keys {
 }
 
 /// The commands that do not simply modify the key in their first argument.
-const EXCEPTIONS: [(&str, Keys); 30] = [
-    ("ACL", Keys::None),
-    ("BITOP", Keys::At(2)),
-    ("BLMOVE", Keys::FirstTwo),
-    ("BRPOPLPUSH", Keys::FirstTwo),
-    ("CONFIG", Keys::None),
-    ("COPY", Keys::At(2)),
-    ("DEL", Keys::Every(1)),
-    ("EVAL", Keys::Counted),
-    ("EVALSHA", Keys::Counted),
-    ("FCALL", Keys::Counted),
-    ("FLUSHALL", Keys::None),
-    ("FLUSHDB", Keys::None),
-    ("FUNCTION", Keys::None),
-    ("GEORADIUS", Keys::Stored),
-    ("GEORADIUSBYMEMBER", Keys::Stored),
-    ("JSON.MSET", Keys::Every(3)),
-    ("LMOVE", Keys::FirstTwo),
-    ("MODULE", Keys::None),
-    ("MSET", Keys::Every(2)),
-    ("MSETEX", Keys::CountedPairs),
-    ("MSETNX", Keys::Every(2)),
-    ("RENAME", Keys::FirstTwo),
-    ("RENAMENX", Keys::FirstTwo),
-    ("RPOPLPUSH", Keys::FirstTwo),
-    ("SCRIPT", Keys::None),
-    ("SMOVE", Keys::FirstTwo),
-    ("SORT", Keys::Stored),
-    ("SWAPDB", Keys::None),
-    ("UNLINK", Keys::Every(1)),
-    ("XGROUP", Keys::At(2)),
+const EXCEPTIONS: [(&str, KeyPositions); 30] = [
+    ("ACL", KeyPositions::None),
+    ("BITOP", KeyPositions::At(2)),
+    ("BLMOVE", KeyPositions::FirstTwo),
+    ("BRPOPLPUSH", KeyPositions::FirstTwo),
+    ("CONFIG", KeyPositions::None),
+    ("COPY", KeyPositions::At(2)),
+    ("DEL", KeyPositions::Every(1)),
+    ("EVAL", KeyPositions::Counted),
+    ("EVALSHA", KeyPositions::Counted),
+    ("FCALL", KeyPositions::Counted),
+    ("FLUSHALL", KeyPositions::None),
+    ("FLUSHDB", KeyPositions::None),
+    ("FUNCTION", KeyPositions::None),
+    ("GEORADIUS", KeyPositions::Stored),
+    ("GEORADIUSBYMEMBER", KeyPositions::Stored),
+    ("JSON.MSET", KeyPositions::Every(3)),
+    ("LMOVE", KeyPositions::FirstTwo),
+    ("MODULE", KeyPositions::None),
+    ("MSET", KeyPositions::Every(2)),
+    ("MSETEX", KeyPositions::CountedPairs),
+    ("MSETNX", KeyPositions::Every(2)),
+    ("RENAME", KeyPositions::FirstTwo),
+    ("RENAMENX", KeyPositions::FirstTwo),
+    ("RPOPLPUSH", KeyPositions::FirstTwo),
+    ("SCRIPT", KeyPositions::None),
+    ("SMOVE", KeyPositions::FirstTwo),
+    ("SORT", KeyPositions::Stored),
+    ("SWAPDB", KeyPositions::None),
+    ("UNLINK", KeyPositions::Every(1)),
+    ("XGROUP", KeyPositions::At(2)),
 ];
 
-impl<'a> Effect<'a> {
+impl<'a> CommandEffect<'a> {
     /// Classifies a command, given as its name and arguments.
     pub fn of(words: &'a [Bytes]) -> Self {
         let Some(name) = words.first() else {
@@ -83,13 +83,13 @@ impl<'a> Effect<'a> {
             Self::Message
         } else {
             let exception = EXCEPTIONS.iter().find(|(other, _)| is(other));
-            let keys = exception.map_or(Keys::At(1), |(_, keys)| *keys);
+            let keys = exception.map_or(KeyPositions::At(1), |(_, keys)| *keys);
             Self::Write(keys.among(words))
         }
     }
 }
 
-impl Keys {
+impl KeyPositions {
     fn among(self, words: &[Bytes]) -> Vec<&[u8]> {
         let from = |first: usize| words.iter().skip(first).map(|word| &**word);
         let number = |at: usize| -> usize {
@@ -121,8 +121,8 @@ mod tests {
     fn effect(command: &str) -> String {
         let words = command.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
         let words: Vec<Bytes> = words.collect();
-        match Effect::of(&words) {
-            Effect::Write(keys) => {
+        match CommandEffect::of(&words) {
+            CommandEffect::Write(keys) => {
                 let keys: Vec<_> = keys.into_iter().map(String::from_utf8_lossy).collect();
                 format!("writes {}", keys.join(" "))
             }

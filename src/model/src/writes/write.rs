@@ -1,22 +1,22 @@
 //! Determines which parts of its keys a write replaces, adds to or modifies. That decides whether
 //! two writes commute.
 //!
-//! A command that is not listed here is assumed to modify the whole of each key that [`Effect`]
+//! A command that is not listed here is assumed to modify the whole of each key that [`CommandEffect`]
 //! names.
 
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
-use super::Effect;
+use super::CommandEffect;
 
 /// Maximum number of arguments per command. Lua passes at most 8,000 to a command, and aborts the
 /// script on a longer one.
-pub const WORDS_MAX: usize = 7_000;
+pub const ARGS_MAX: usize = 7_000;
 
 /// The Redis type of a value whose members are tracked separately. A string has a single, unnamed
 /// member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum MemberType {
     String,
     Hash,
     Set,
@@ -25,18 +25,18 @@ pub enum Kind {
 
 /// The part of a key that a write accesses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum KeyPart {
     /// The value and the time to live.
     Whole,
     /// The time to live.
     Time,
     /// One member of the value: a hash field, a set or sorted set member, or a string's contents.
-    Member(Kind, Bytes),
+    Member(MemberType, Bytes),
 }
 
 /// How a write accesses a part of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum AccessKind {
     /// Overwrites the part; the result does not depend on its previous value.
     Replaces,
     /// Overwrites or removes the part, with a result that depends on the rest of the key: removing
@@ -52,15 +52,15 @@ pub enum Way {
 
 /// One access of a write to a part of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Touch {
+pub struct KeyTouch {
     pub key: Bytes,
-    pub part: Part,
-    pub way: Way,
+    pub part: KeyPart,
+    pub way: AccessKind,
 }
 
 /// The inputs on which a write's result for a key depends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum WriteDependency {
     /// Only the key itself.
     Own,
     /// All keys of the command.
@@ -71,41 +71,41 @@ pub enum Reach {
 
 /// A command that modifies keys, with the parts that it accesses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Write {
+pub struct WriteCommand {
     /// The command name and its arguments.
-    pub words: Vec<Bytes>,
+    pub args: Vec<Bytes>,
     /// The accesses; never empty. A variadic command has one per member or key.
-    pub touches: SmallVec<[Touch; 1]>,
-    pub reach: Reach,
+    pub touches: SmallVec<[KeyTouch; 1]>,
+    pub reach: WriteDependency,
     /// Whether the command sets an absolute expiry time, which may have passed when it is applied
     /// elsewhere.
-    pub has_time: bool,
-    repeated: Option<Repeated>,
+    pub sets_expiry: bool,
+    repeated: Option<VariadicArgs>,
 }
 
 /// The variadic tail of a command: from index `first`, each run of `step` arguments is independent
 /// of the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Repeated {
+struct VariadicArgs {
     first: usize,
     step: usize,
 }
 
 /// The argument layout of a known write command.
 #[derive(Clone, Copy)]
-enum Form {
+enum ArgLayout {
     /// Replaces keys; every n-th argument is a key.
     Keys(usize),
     /// Members after the key: type, access, arguments per member, and the member's index among
     /// those.
-    Members(Kind, Way, usize, usize),
+    Members(MemberType, AccessKind, usize, usize),
     /// Elements, starting at this index.
     Elements(usize),
     /// `HSETEX`
     Fields,
     Counter,
     /// Increments the member at this index.
-    MemberCounter(Kind, usize),
+    MemberCounter(MemberType, usize),
     Set,
     Restore,
     Time,
@@ -120,36 +120,36 @@ enum Form {
 /// Upper bound on the length of the command names listed here.
 const NAME_BYTES_MAX: usize = 24;
 
-fn form(name: &[u8]) -> Option<Form> {
+fn form(name: &[u8]) -> Option<ArgLayout> {
     let mut upper = [0; NAME_BYTES_MAX];
     let upper = upper.get_mut(..name.len())?;
     upper.copy_from_slice(name);
     upper.make_ascii_uppercase();
     Some(match &*upper {
-        b"SET" => Form::Set,
-        b"DEL" | b"UNLINK" => Form::Keys(1),
-        b"MSET" => Form::Keys(2),
-        b"INCR" | b"DECR" | b"INCRBY" | b"DECRBY" => Form::Counter,
-        b"HINCRBY" => Form::MemberCounter(Kind::Hash, 2),
-        b"ZINCRBY" => Form::MemberCounter(Kind::SortedSet, 3),
-        b"HSET" | b"HMSET" => Form::Members(Kind::Hash, Way::Replaces, 2, 0),
-        b"HDEL" => Form::Members(Kind::Hash, Way::Edits, 1, 0),
-        b"SADD" => Form::Members(Kind::Set, Way::Adds, 1, 0),
-        b"SREM" => Form::Members(Kind::Set, Way::Edits, 1, 0),
-        b"ZADD" => Form::Members(Kind::SortedSet, Way::Replaces, 2, 1),
-        b"ZREM" => Form::Members(Kind::SortedSet, Way::Edits, 1, 0),
-        b"RPUSH" | b"LPUSH" | b"RPUSHX" | b"LPUSHX" | b"PFADD" | b"XDEL" => Form::Elements(2),
-        b"XACK" => Form::Elements(3),
-        b"HSETEX" => Form::Fields,
-        b"PEXPIREAT" | b"PERSIST" => Form::Time,
-        b"RESTORE" => Form::Restore,
-        b"SUNIONSTORE" | b"SINTERSTORE" | b"SDIFFSTORE" | b"PFMERGE" => Form::Store(2),
-        b"BITOP" => Form::Store(3),
-        b"ZUNIONSTORE" | b"ZINTERSTORE" | b"ZDIFFSTORE" => Form::CountedStore,
-        b"COPY" | b"GEORADIUS" | b"GEORADIUSBYMEMBER" => Form::Source(1),
-        b"ZRANGESTORE" | b"GEOSEARCHSTORE" => Form::Source(2),
+        b"SET" => ArgLayout::Set,
+        b"DEL" | b"UNLINK" => ArgLayout::Keys(1),
+        b"MSET" => ArgLayout::Keys(2),
+        b"INCR" | b"DECR" | b"INCRBY" | b"DECRBY" => ArgLayout::Counter,
+        b"HINCRBY" => ArgLayout::MemberCounter(MemberType::Hash, 2),
+        b"ZINCRBY" => ArgLayout::MemberCounter(MemberType::SortedSet, 3),
+        b"HSET" | b"HMSET" => ArgLayout::Members(MemberType::Hash, AccessKind::Replaces, 2, 0),
+        b"HDEL" => ArgLayout::Members(MemberType::Hash, AccessKind::Edits, 1, 0),
+        b"SADD" => ArgLayout::Members(MemberType::Set, AccessKind::Adds, 1, 0),
+        b"SREM" => ArgLayout::Members(MemberType::Set, AccessKind::Edits, 1, 0),
+        b"ZADD" => ArgLayout::Members(MemberType::SortedSet, AccessKind::Replaces, 2, 1),
+        b"ZREM" => ArgLayout::Members(MemberType::SortedSet, AccessKind::Edits, 1, 0),
+        b"RPUSH" | b"LPUSH" | b"RPUSHX" | b"LPUSHX" | b"PFADD" | b"XDEL" => ArgLayout::Elements(2),
+        b"XACK" => ArgLayout::Elements(3),
+        b"HSETEX" => ArgLayout::Fields,
+        b"PEXPIREAT" | b"PERSIST" => ArgLayout::Time,
+        b"RESTORE" => ArgLayout::Restore,
+        b"SUNIONSTORE" | b"SINTERSTORE" | b"SDIFFSTORE" | b"PFMERGE" => ArgLayout::Store(2),
+        b"BITOP" => ArgLayout::Store(3),
+        b"ZUNIONSTORE" | b"ZINTERSTORE" | b"ZDIFFSTORE" => ArgLayout::CountedStore,
+        b"COPY" | b"GEORADIUS" | b"GEORADIUSBYMEMBER" => ArgLayout::Source(1),
+        b"ZRANGESTORE" | b"GEOSEARCHSTORE" => ArgLayout::Source(2),
         // A member or a second key whose time has passed is removed without a trace.
-        b"SORT" | b"HPEXPIREAT" | b"MSETEX" => Form::Unknown,
+        b"SORT" | b"HPEXPIREAT" | b"MSETEX" => ArgLayout::Unknown,
         _ => return None,
     })
 }
@@ -158,15 +158,15 @@ fn number<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
     std::str::from_utf8(word).ok()?.parse().ok()
 }
 
-impl Write {
+impl WriteCommand {
     /// Analyses a command. Returns `None` if it modifies no key.
     pub fn of(words: Vec<Bytes>) -> Option<Self> {
         let form = form(words.first()?);
         let mut write = Self {
-            words,
+            args: words,
             touches: SmallVec::new(),
-            reach: Reach::Own,
-            has_time: false,
+            reach: WriteDependency::Own,
+            sets_expiry: false,
             repeated: None,
         };
         if form.and_then(|form| write.read(form)).is_none() {
@@ -179,97 +179,115 @@ impl Write {
 
     pub fn deletion(key: Bytes) -> Self {
         Self {
-            words: vec![Bytes::from_static(b"DEL"), key.clone()],
-            touches: smallvec![touch(&key, Part::Whole, Way::Replaces)],
-            reach: Reach::Own,
-            has_time: false,
-            repeated: Some(Repeated { first: 1, step: 1 }),
+            args: vec![Bytes::from_static(b"DEL"), key.clone()],
+            touches: smallvec![touch(&key, KeyPart::Whole, AccessKind::Replaces)],
+            reach: WriteDependency::Own,
+            sets_expiry: false,
+            repeated: Some(VariadicArgs { first: 1, step: 1 }),
         }
     }
 
     fn change_whole_keys(&mut self) {
-        let Effect::Write(keys) = Effect::of(&self.words) else {
+        let CommandEffect::Write(keys) = CommandEffect::of(&self.args) else {
             return;
         };
-        let whole = |key| touch(&Bytes::copy_from_slice(key), Part::Whole, Way::Changes);
+        let whole = |key| touch(&Bytes::copy_from_slice(key), KeyPart::Whole, AccessKind::Changes);
         self.touches.extend(keys.into_iter().map(whole));
-        if self.touches.len() > 1 && self.reach == Reach::Own {
-            self.reach = Reach::Linked;
+        if self.touches.len() > 1 && self.reach == WriteDependency::Own {
+            self.reach = WriteDependency::Linked;
         }
     }
 
     /// Fills in the accesses for `form`. Returns `None` if the arguments do not have that simple
     /// layout.
-    fn read(&mut self, form: Form) -> Option<()> {
-        let (words, key) = (&self.words, self.words.get(1)?);
+    fn read(&mut self, form: ArgLayout) -> Option<()> {
+        let (words, key) = (&self.args, self.args.get(1)?);
         let has = |from: usize, option: &str| {
             let mut options = words.iter().skip(from);
             options.any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
         };
-        let value = Part::Member(Kind::String, Bytes::new());
+        let value = KeyPart::Member(MemberType::String, Bytes::new());
         let (part, way) = match form {
-            Form::Keys(step) => {
-                self.repeated = Some(Repeated { first: 1, step });
+            ArgLayout::Keys(step) => {
+                self.repeated = Some(VariadicArgs { first: 1, step });
                 let keys = words[1..].iter().step_by(step);
                 self.touches
-                    .extend(keys.map(|key| touch(key, Part::Whole, Way::Replaces)));
+                    .extend(keys.map(|key| touch(key, KeyPart::Whole, AccessKind::Replaces)));
                 return Some(());
             }
             // The options of `ZADD` stand where its first score would.
-            Form::Members(.., step, 1) if is_zadd_option(words.get(2)?) => {
+            ArgLayout::Members(.., step, 1) if is_zadd_option(words.get(2)?) => {
                 let first = 2 + words[2..].iter().position(|word| !is_zadd_option(word))?;
-                self.repeated = Some(Repeated { first, step });
-                (Part::Whole, Way::Changes)
+                self.repeated = Some(VariadicArgs { first, step });
+                (KeyPart::Whole, AccessKind::Changes)
             }
-            Form::Members(kind, way, step, place) => {
+            ArgLayout::Members(kind, way, step, place) => {
                 if words.len() < 3 || (words.len() - 2) % step != 0 {
                     return None;
                 }
-                self.repeated = Some(Repeated { first: 2, step });
+                self.repeated = Some(VariadicArgs { first: 2, step });
                 let members = words[2 + place..].iter().step_by(step);
                 self.touches
-                    .extend(members.map(|member| touch(key, Part::Member(kind, member.clone()), way)));
+                    .extend(members.map(|member| touch(key, KeyPart::Member(kind, member.clone()), way)));
                 return Some(());
             }
-            Form::Fields if is_float_field(words) => (Part::Member(Kind::Hash, words[5].clone()), Way::Replaces),
-            Form::Elements(first) => {
-                self.repeated = Some(Repeated { first, step: 1 });
-                (Part::Whole, Way::Changes)
+            ArgLayout::Fields if is_replicated_hincrbyfloat(words) => (
+                KeyPart::Member(MemberType::Hash, words[5].clone()),
+                AccessKind::Replaces,
+            ),
+            ArgLayout::Elements(first) => {
+                self.repeated = Some(VariadicArgs { first, step: 1 });
+                (KeyPart::Whole, AccessKind::Changes)
             }
-            Form::Counter => (value, Way::Adds),
-            Form::MemberCounter(kind, place) => {
+            ArgLayout::Counter => (value, AccessKind::Adds),
+            ArgLayout::MemberCounter(kind, place) => {
                 // A sum of fractions depends on their order.
                 let is_whole = number::<i64>(words.get(5 - place)?).is_some();
-                let way = if is_whole { Way::Adds } else { Way::Changes };
-                (Part::Member(kind, words.get(place)?.clone()), way)
-            }
-            Form::Set => {
-                self.has_time = has(3, "PXAT");
-                let keeps_time = has(3, "KEEPTTL");
-                let known = 3 + 2 * usize::from(self.has_time) + usize::from(keeps_time);
-                let way = match words.len().checked_sub(known)? {
-                    0 => Way::Replaces,
-                    1 if has(3, "XX") => Way::Edits,
-                    _ => Way::Changes,
+                let way = if is_whole {
+                    AccessKind::Adds
+                } else {
+                    AccessKind::Changes
                 };
-                (if keeps_time { value } else { Part::Whole }, way)
+                (KeyPart::Member(kind, words.get(place)?.clone()), way)
             }
-            Form::Restore => {
-                self.has_time = words.get(2)? != "0";
+            ArgLayout::Set => {
+                self.sets_expiry = has(3, "PXAT");
+                let keeps_time = has(3, "KEEPTTL");
+                let known = 3 + 2 * usize::from(self.sets_expiry) + usize::from(keeps_time);
+                let way = match words.len().checked_sub(known)? {
+                    0 => AccessKind::Replaces,
+                    1 if has(3, "XX") => AccessKind::Edits,
+                    _ => AccessKind::Changes,
+                };
+                (if keeps_time { value } else { KeyPart::Whole }, way)
+            }
+            ArgLayout::Restore => {
+                self.sets_expiry = words.get(2)? != "0";
                 (
-                    Part::Whole,
-                    if has(4, "REPLACE") { Way::Replaces } else { Way::Changes },
+                    KeyPart::Whole,
+                    if has(4, "REPLACE") {
+                        AccessKind::Replaces
+                    } else {
+                        AccessKind::Changes
+                    },
                 )
             }
-            Form::Time => {
-                self.has_time = words.len() > 2;
-                (Part::Time, if words.len() > 3 { Way::Edits } else { Way::Replaces })
+            ArgLayout::Time => {
+                self.sets_expiry = words.len() > 2;
+                (
+                    KeyPart::Time,
+                    if words.len() > 3 {
+                        AccessKind::Edits
+                    } else {
+                        AccessKind::Replaces
+                    },
+                )
             }
-            Form::Store(from) => return self.read_sources(from..words.len()),
-            Form::CountedStore => return self.read_sources(3..number::<usize>(words.get(2)?)?.checked_add(3)?),
-            Form::Source(place) => return self.read_sources(place..place + 1),
-            Form::Unknown | Form::Fields => {
-                self.reach = Reach::Unknown;
+            ArgLayout::Store(from) => return self.read_sources(from..words.len()),
+            ArgLayout::CountedStore => return self.read_sources(3..number::<usize>(words.get(2)?)?.checked_add(3)?),
+            ArgLayout::Source(place) => return self.read_sources(place..place + 1),
+            ArgLayout::Unknown | ArgLayout::Fields => {
+                self.reach = WriteDependency::Unknown;
                 return None;
             }
         };
@@ -279,15 +297,15 @@ impl Write {
 
     fn read_sources(&mut self, places: std::ops::Range<usize>) -> Option<()> {
         self.change_whole_keys();
-        self.reach = Reach::Linked;
-        let sources = self.words.get(places).filter(|_| !self.touches.is_empty())?;
+        self.reach = WriteDependency::Linked;
+        let sources = self.args.get(places).filter(|_| !self.touches.is_empty())?;
         self.touches
-            .extend(sources.iter().map(|key| touch(key, Part::Whole, Way::Reads)));
+            .extend(sources.iter().map(|key| touch(key, KeyPart::Whole, AccessKind::Reads)));
         Some(())
     }
 
     pub fn is(&self, name: &str) -> bool {
-        self.words[0].eq_ignore_ascii_case(name.as_bytes())
+        self.args[0].eq_ignore_ascii_case(name.as_bytes())
     }
 
     pub fn is_deletion(&self) -> bool {
@@ -299,37 +317,37 @@ impl Write {
     }
 
     pub fn bytes(&self) -> usize {
-        self.words.iter().map(Bytes::len).sum()
+        self.args.iter().map(Bytes::len).sum()
     }
 
     /// Returns the command restricted to the accesses selected by `is_wanted`, or `None` if none
     /// remains. A command that cannot be split is kept only if all are selected.
-    pub fn only(&self, mut is_wanted: impl FnMut(&Touch) -> bool) -> Option<Self> {
+    pub fn filter(&self, mut is_wanted: impl FnMut(&KeyTouch) -> bool) -> Option<Self> {
         let repeated = self.repeated.filter(|_| self.touches.len() > 1);
-        let Some(Repeated { first, step }) = repeated else {
+        let Some(VariadicArgs { first, step }) = repeated else {
             return self.touches.iter().all(is_wanted).then(|| self.clone());
         };
-        let parts = self.words[first..].chunks(step).zip(&self.touches);
+        let parts = self.args[first..].chunks(step).zip(&self.touches);
         let parts = parts.filter(|(_, touch)| is_wanted(touch)).flat_map(|(words, _)| words);
-        let words: Vec<Bytes> = self.words[..first].iter().chain(parts).cloned().collect();
+        let words: Vec<Bytes> = self.args[..first].iter().chain(parts).cloned().collect();
         Self::of(Some(words).filter(|words| words.len() > first)?)
     }
 
-    /// Splits the command into equivalent commands of at most [`WORDS_MAX`] arguments. Returns
+    /// Splits the command into equivalent commands of at most [`ARGS_MAX`] arguments. Returns
     /// `None` if it is too long and cannot be split.
-    pub fn pieces(&self) -> Option<SmallVec<[Vec<Bytes>; 1]>> {
-        if self.words.len() <= WORDS_MAX {
-            return Some(smallvec![self.words.clone()]);
+    pub fn split_by_arg_limit(&self) -> Option<SmallVec<[Vec<Bytes>; 1]>> {
+        if self.args.len() <= ARGS_MAX {
+            return Some(smallvec![self.args.clone()]);
         }
-        let Repeated { first, step } = self.repeated?;
-        let rests = self.words[first..].chunks((WORDS_MAX - first) / step * step);
-        Some(rests.map(|rest| [&self.words[..first], rest].concat()).collect())
+        let VariadicArgs { first, step } = self.repeated?;
+        let rests = self.args[first..].chunks((ARGS_MAX - first) / step * step);
+        Some(rests.map(|rest| [&self.args[..first], rest].concat()).collect())
     }
 }
 
 /// Whether this is `HSETEX key KEEPTTL FIELDS 1 field value`, which is how Redis 8 replicates
 /// `HINCRBYFLOAT`.
-pub fn is_float_field(words: &[Bytes]) -> bool {
+pub fn is_replicated_hincrbyfloat(words: &[Bytes]) -> bool {
     words.len() == 7 && words[0].eq_ignore_ascii_case(b"HSETEX") && words[2] == "KEEPTTL" && words[3] == "FIELDS"
 }
 
@@ -340,9 +358,9 @@ fn is_zadd_option(word: &[u8]) -> bool {
         .any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
 }
 
-fn touch(key: &Bytes, part: Part, way: Way) -> Touch {
+fn touch(key: &Bytes, part: KeyPart, way: AccessKind) -> KeyTouch {
     let key = key.clone();
-    Touch { key, part, way }
+    KeyTouch { key, part, way }
 }
 
 #[cfg(test)]
@@ -350,20 +368,20 @@ fn touch(key: &Bytes, part: Part, way: Way) -> Touch {
 mod tests {
     use super::*;
 
-    fn write(command: &str) -> Option<Write> {
-        Write::of(command.split(' ').map(|word| word.to_owned().into()).collect())
+    fn write(command: &str) -> Option<WriteCommand> {
+        WriteCommand::of(command.split(' ').map(|word| word.to_owned().into()).collect())
     }
 
-    fn shown(write: &Write) -> String {
+    fn shown(write: &WriteCommand) -> String {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let touch = |touch: &Touch| match &touch.part {
-            Part::Whole => format!("{:?} {}", touch.way, text(&touch.key)),
-            Part::Time => format!("{:?} time of {}", touch.way, text(&touch.key)),
-            Part::Member(_, member) => format!("{:?} {}.{}", touch.way, text(&touch.key), text(member)),
+        let touch = |touch: &KeyTouch| match &touch.part {
+            KeyPart::Whole => format!("{:?} {}", touch.way, text(&touch.key)),
+            KeyPart::Time => format!("{:?} time of {}", touch.way, text(&touch.key)),
+            KeyPart::Member(_, member) => format!("{:?} {}.{}", touch.way, text(&touch.key), text(member)),
         };
         let mut parts: Vec<String> = write.touches.iter().map(touch).collect();
-        parts.extend((write.reach != Reach::Own).then(|| format!("{:?}", write.reach)));
-        parts.extend(write.has_time.then(|| "timed".to_owned()));
+        parts.extend((write.reach != WriteDependency::Own).then(|| format!("{:?}", write.reach)));
+        parts.extend(write.sets_expiry.then(|| "timed".to_owned()));
         parts.join(", ")
     }
 
@@ -412,7 +430,8 @@ mod tests {
 
     #[test]
     fn a_command_is_divided_by_members_and_by_length() {
-        let is_not_a = |touch: &Touch| touch.key != "a" && !matches!(&touch.part, Part::Member(_, name) if name == "a");
+        let is_not_a =
+            |touch: &KeyTouch| touch.key != "a" && !matches!(&touch.part, KeyPart::Member(_, name) if name == "a");
         for (command, rest) in [
             ("ZADD k 1 a 2 b", write("ZADD k 2 b")),
             ("MSET a 1 b 2", write("MSET b 2")),
@@ -420,16 +439,16 @@ mod tests {
             ("RENAME a b", None),
             ("RPUSH k a b", write("RPUSH k a b")),
         ] {
-            assert_eq!(write(command).unwrap().only(is_not_a), rest, "{command}");
+            assert_eq!(write(command).unwrap().filter(is_not_a), rest, "{command}");
         }
-        let pairs = " m v".repeat(WORDS_MAX);
-        let pieces = write(&format!("HSET k{pairs}")).unwrap().pieces().unwrap();
-        assert_eq!(Vec::from_iter(pieces.iter().map(Vec::len)), [WORDS_MAX, WORDS_MAX, 6]);
+        let pairs = " m v".repeat(ARGS_MAX);
+        let pieces = write(&format!("HSET k{pairs}")).unwrap().split_by_arg_limit().unwrap();
+        assert_eq!(Vec::from_iter(pieces.iter().map(Vec::len)), [ARGS_MAX, ARGS_MAX, 6]);
         assert!(pieces.iter().all(|piece| piece[..4] == ["HSET", "k", "m", "v"]));
         for first in ["ZADD k GT CH", "XACK k group"] {
-            let pieces = write(&format!("{first}{}", " 1 m".repeat(WORDS_MAX)))
+            let pieces = write(&format!("{first}{}", " 1 m".repeat(ARGS_MAX)))
                 .unwrap()
-                .pieces()
+                .split_by_arg_limit()
                 .unwrap();
             assert!(
                 pieces.len() == 3
@@ -438,6 +457,6 @@ mod tests {
                         .all(|piece| piece.join(&b' ').starts_with(first.as_bytes()))
             );
         }
-        assert_eq!(write(&format!("XADD k 1-1{pairs}")).unwrap().pieces(), None);
+        assert_eq!(write(&format!("XADD k 1-1{pairs}")).unwrap().split_by_arg_limit(), None);
     }
 }

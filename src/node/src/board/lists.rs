@@ -9,19 +9,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use cfgserver_api::view::{self, Make, View};
+use cfgserver_api::view::{self, ListBuilder, View};
 use cfgserver_model::resp::Protocol;
-use cfgserver_model::{Age, Instant, Naming, Revision};
+use cfgserver_model::{AnnounceMode, DurationMs, Instant, Revision};
 use cfgserver_state::State;
-use cfgserver_state::sentinel::{GroupLines, Layout};
+use cfgserver_state::sentinel::{GroupLines, InfoLayout};
 
 /// Cache of the most recently rendered fleet-wide replies: group lists, status and metrics.
 #[derive(Debug, Default)]
 pub struct CachedLists {
-    masters: Shelf<(Protocol, Naming), Bytes>,
-    lines: Shelf<(Layout, Naming), Arc<GroupLines>>,
-    status: Shelf<bool, String>,
-    metrics: Shelf<(), String>,
+    masters: ListCache<(Protocol, AnnounceMode), Bytes>,
+    lines: ListCache<(InfoLayout, AnnounceMode), Arc<GroupLines>>,
+    status: ListCache<bool, String>,
+    metrics: ListCache<(), String>,
     /// Time of the last metrics request, in milliseconds.
     metrics_asked: AtomicU64,
     /// Generation counter, incremented whenever an observed verdict or role changes.
@@ -30,11 +30,11 @@ pub struct CachedLists {
 
 /// Cache that holds one rendered list per variant `K`.
 #[derive(Debug)]
-struct Shelf<K, T>(Mutex<Vec<(K, Kept<T>)>>);
+struct ListCache<K, T>(Mutex<Vec<(K, CachedList<T>)>>);
 
 /// A rendered list, with the revision, verdict generation and time at which it was rendered.
 #[derive(Debug)]
-struct Kept<T> {
+struct CachedList<T> {
     revision: Revision,
     verdicts: u64,
     made_at: Instant,
@@ -44,10 +44,10 @@ struct Kept<T> {
 impl CachedLists {
     /// Maximum time for which a cached list is reused, which bounds the staleness of the ages in
     /// it.
-    pub const AGE_MS_MAX: Age = 100;
+    pub const AGE_MS_MAX: DurationMs = 100;
 
     /// Records a metrics request, which keeps pre-rendering active for large fleets.
-    pub fn metrics_are_read(&self, now: Instant) {
+    pub fn record_metrics_read(&self, now: Instant) {
         self.metrics_asked.store(now.0, Ordering::Relaxed);
     }
 
@@ -56,7 +56,7 @@ impl CachedLists {
     pub fn metrics_are_due(&self, state: &State, now: Instant) -> bool {
         let age_ms_max = metrics_age_ms(state.group_count());
         let asked_at = Instant(self.metrics_asked.load(Ordering::Relaxed));
-        if age_ms_max == Self::AGE_MS_MAX || now.since(asked_at) > ASKED_MS_MAX {
+        if age_ms_max == Self::AGE_MS_MAX || now.since(asked_at) > PRERENDER_IDLE_MS_MAX {
             return false;
         }
         // Locked while they are made.
@@ -66,7 +66,7 @@ impl CachedLists {
         let Some((_, kept)) = shelf.first() else { return true };
         let is_current = (kept.revision, kept.verdicts) == (state.revision(), self.verdicts.load(Ordering::Acquire));
         let due_ms = if is_current {
-            age_ms_max - DUE_EARLIER_MS
+            age_ms_max - PRERENDER_LEAD_MS
         } else {
             age_ms_max / 2
         };
@@ -80,34 +80,34 @@ impl CachedLists {
 
     /// Invalidates the cached lists after a verdict or role change. Call it after the change is
     /// visible to readers.
-    pub fn verdict_changed(&self) {
+    pub fn invalidate(&self) {
         self.verdicts.fetch_add(1, Ordering::Release);
     }
 }
 
 /// Returns the maximum age of cached metrics for a fleet of this size. Rendering takes about 10
 /// microseconds per group, so this costs one to two percent of a CPU.
-fn metrics_age_ms(groups: usize) -> Age {
+fn metrics_age_ms(groups: usize) -> DurationMs {
     match groups {
         0..LARGE_FLEET => CachedLists::AGE_MS_MAX,
-        groups => groups as Age,
+        groups => groups as DurationMs,
     }
 }
 
 /// Minimum number of groups for which metrics are pre-rendered.
 const LARGE_FLEET: usize = 2_000;
 /// How long before they expire the metrics are pre-rendered.
-const DUE_EARLIER_MS: Age = 1_000;
+const PRERENDER_LEAD_MS: DurationMs = 1_000;
 /// Pre-rendering stops when the metrics have not been requested for this long.
-const ASKED_MS_MAX: Age = 150_000;
+const PRERENDER_IDLE_MS_MAX: DurationMs = 150_000;
 
-impl<K, T> Default for Shelf<K, T> {
+impl<K, T> Default for ListCache<K, T> {
     fn default() -> Self {
         Self(Mutex::new(Vec::new()))
     }
 }
 
-impl<K: PartialEq, T: Clone> Shelf<K, T> {
+impl<K: PartialEq, T: Clone> ListCache<K, T> {
     /// Returns the cached list, rendering it again if it is stale. Concurrent callers wait instead
     /// of rendering their own.
     fn get(&self, kind: K, verdicts: &AtomicU64, view: &View<'_>, make: impl FnOnce() -> T) -> T {
@@ -116,7 +116,7 @@ impl<K: PartialEq, T: Clone> Shelf<K, T> {
 
     fn get_younger(
         &self,
-        age_ms_max: Age,
+        age_ms_max: DurationMs,
         kind: K,
         verdicts: &AtomicU64,
         view: &View<'_>,
@@ -126,7 +126,7 @@ impl<K: PartialEq, T: Clone> Shelf<K, T> {
         // Read before the list is encoded: a verdict that changes meanwhile may be in the list or not.
         let verdicts = verdicts.load(Ordering::Acquire);
         let revision = view.state.revision();
-        let good = |kept: &Kept<T>| {
+        let good = |kept: &CachedList<T>| {
             (kept.revision, kept.verdicts) == (revision, verdicts)
                 && kept.made_at <= view.now
                 && view.now.since(kept.made_at) < age_ms_max
@@ -136,7 +136,7 @@ impl<K: PartialEq, T: Clone> Shelf<K, T> {
         }
         let list = make();
         shelf.retain(|(of, _)| *of != kind);
-        let kept = Kept {
+        let kept = CachedList {
             revision,
             verdicts,
             made_at: view.now,
@@ -147,26 +147,31 @@ impl<K: PartialEq, T: Clone> Shelf<K, T> {
     }
 }
 
-impl view::Lists for CachedLists {
-    fn masters(&self, kind: (Protocol, Naming), view: &View<'_>, make: Make<'_, Bytes>) -> Bytes {
+impl view::GroupListCache for CachedLists {
+    fn masters(&self, kind: (Protocol, AnnounceMode), view: &View<'_>, make: ListBuilder<'_, Bytes>) -> Bytes {
         self.masters.get(kind, &self.verdicts, view, make)
     }
 
-    fn lines(&self, kind: (Layout, Naming), view: &View<'_>, make: Make<'_, Arc<GroupLines>>) -> Arc<GroupLines> {
+    fn lines(
+        &self,
+        kind: (InfoLayout, AnnounceMode),
+        view: &View<'_>,
+        make: ListBuilder<'_, Arc<GroupLines>>,
+    ) -> Arc<GroupLines> {
         self.lines.get(kind, &self.verdicts, view, make)
     }
 
-    fn status(&self, names_users: bool, view: &View<'_>, make: Make<'_, String>) -> String {
+    fn status(&self, names_users: bool, view: &View<'_>, make: ListBuilder<'_, String>) -> String {
         self.status.get(names_users, &self.verdicts, view, make)
     }
 
-    fn metrics(&self, view: &View<'_>, make: Make<'_, String>) -> String {
-        self.metrics_are_read(view.now);
+    fn metrics(&self, view: &View<'_>, make: ListBuilder<'_, String>) -> String {
+        self.record_metrics_read(view.now);
         let age_ms_max = metrics_age_ms(view.state.group_count());
         self.metrics.get_younger(age_ms_max, (), &self.verdicts, view, make)
     }
 
-    fn renew_metrics(&self, view: &View<'_>, make: Make<'_, String>) {
+    fn renew_metrics(&self, view: &View<'_>, make: ListBuilder<'_, String>) {
         self.metrics.get_younger(0, (), &self.verdicts, view, make);
     }
 }
@@ -175,10 +180,10 @@ impl view::Lists for CachedLists {
 mod tests {
     use std::cell::Cell;
 
-    use cfgserver_api::view::{Clients, Knowledge, Lists as _, NoFiles, Stats};
+    use cfgserver_api::view::{Clients, GroupListCache as _, LocalKnowledge, NoFiles, Stats};
     use cfgserver_leader::messages::NodeStatus;
     use cfgserver_model::runtime_settings::RuntimeSettings;
-    use cfgserver_model::{Address, GroupId, GroupName, Sighting, Sightings, Times, Timestamp};
+    use cfgserver_model::{Address, ClockReading, GroupId, GroupName, Sighting, Sightings, Timestamp};
     use cfgserver_state::{Command, Entry, apply};
 
     use super::*;
@@ -191,7 +196,7 @@ mod tests {
         }
     }
 
-    impl Knowledge for Nobody {}
+    impl LocalKnowledge for Nobody {}
 
     impl Clients for Nobody {
         fn list(&self) -> String {
@@ -222,7 +227,7 @@ mod tests {
             files: &NoFiles,
             stats,
             now: Instant(now),
-            times: Times::default(),
+            times: ClockReading::default(),
         }
     }
 
@@ -247,14 +252,14 @@ mod tests {
         let read = |now| lists.metrics(&view(&state, &node, &stats, now), Box::new(|| now.to_string()));
         let is_due = |now| lists.metrics_are_due(&state, Instant(now));
         assert!(!is_due(1_000_000), "they were never read");
-        lists.metrics_are_read(Instant(1_000));
+        lists.record_metrics_read(Instant(1_000));
         assert!(is_due(1_000), "they will be read soon");
         assert_eq!([read(1_000), read(2_999), read(3_000)], ["1000", "1000", "3000"]);
         assert_eq!([3_999, 4_000].map(is_due), [false, true]);
         lists.renew_metrics(&view(&state, &node, &stats, 4_000), Box::new(|| "new".to_owned()));
         assert!(!is_due(4_000));
         assert_eq!(read(5_999), "new");
-        lists.verdict_changed();
+        lists.invalidate();
         assert_eq!([4_999, 5_000].map(is_due), [false, true], "a verdict changed");
         assert_eq!(read(5_999), "5999");
         assert_eq!(
@@ -282,7 +287,7 @@ mod tests {
                 self.made.set(self.made.get() + 1);
                 Bytes::new()
             };
-            let kind = (protocol, Naming::Addresses);
+            let kind = (protocol, AnnounceMode::Addresses);
             self.lists.masters(kind, &view, Box::new(make));
             self.made.get()
         }
@@ -300,7 +305,7 @@ mod tests {
         assert_eq!(looks.look(&state, 1_099, Protocol::Resp3), 2, "in other words");
         assert_eq!(looks.look(&state, 1_099, Protocol::Resp2), 2, "both are kept");
         assert_eq!(looks.look(&state, 1_100, Protocol::Resp2), 3, "its ages are old");
-        looks.lists.verdict_changed();
+        looks.lists.invalidate();
         assert_eq!(looks.look(&state, 1_100, Protocol::Resp2), 4, "a verdict changed");
         let entry = monitor(1);
         apply(&mut state, &entry);

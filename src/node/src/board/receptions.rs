@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Group, GroupId, InstanceLogin, Logins, Permission, Reception};
+use cfgserver_model::{Address, Group, GroupId, InstanceAccess, InstanceConnectInfo, InstanceUsers, RequiredCommand};
 
 /// The latest access check of each instance: denied commands and ACL users.
 #[derive(Default)]
-pub(super) struct Receptions {
+pub(super) struct AccessChecks {
     /// The commands that each member denies, with the credentials that were checked.
-    refused: BTreeMap<GroupId, BTreeMap<Address, (InstanceLogin, Vec<Permission>)>>,
+    refused: BTreeMap<GroupId, BTreeMap<Address, (InstanceConnectInfo, Vec<RequiredCommand>)>>,
     /// The ACL users of each member. Members with identical users share one allocation.
-    logins: BTreeMap<GroupId, BTreeMap<Address, Arc<Logins>>>,
+    logins: BTreeMap<GroupId, BTreeMap<Address, Arc<InstanceUsers>>>,
 }
 
 /// Removes an entry, and its group if that was the last one. Returns whether there was one.
@@ -26,12 +26,12 @@ fn remove<T>(all: &mut BTreeMap<GroupId, BTreeMap<Address, T>>, group: GroupId, 
     was_known
 }
 
-impl Receptions {
+impl AccessChecks {
     /// Records an instance's access check with the given credentials. Returns whether anything
     /// changed.
-    pub(super) fn put(&mut self, group: GroupId, login: InstanceLogin, reception: Reception) -> bool {
+    pub(super) fn put(&mut self, group: GroupId, login: InstanceConnectInfo, reception: InstanceAccess) -> bool {
         let address = login.address;
-        let has_other_logins = self.put_logins(group, address, reception.logins);
+        let has_other_logins = self.put_logins(group, address, reception.users);
         if reception.refused.is_empty() {
             return remove(&mut self.refused, group, address) || has_other_logins;
         }
@@ -42,7 +42,7 @@ impl Receptions {
         !is_same || has_other_logins
     }
 
-    fn put_logins(&mut self, group: GroupId, address: Address, logins: Option<Logins>) -> bool {
+    fn put_logins(&mut self, group: GroupId, address: Address, logins: Option<InstanceUsers>) -> bool {
         let Some(logins) = logins else {
             return remove(&mut self.logins, group, address);
         };
@@ -62,9 +62,10 @@ impl Receptions {
 
     /// Returns the commands that each member denies, ignoring checks made with outdated
     /// credentials.
-    pub(super) fn refused(&self, group: &Group) -> BTreeMap<Address, Vec<Permission>> {
+    pub(super) fn refused(&self, group: &Group) -> BTreeMap<Address, Vec<RequiredCommand>> {
         let members = self.refused.get(&group.id).into_iter().flatten();
-        let current = members.filter(|(address, (login, _))| *login == InstanceLogin::new(**address, &group.config));
+        let current =
+            members.filter(|(address, (login, _))| *login == InstanceConnectInfo::new(**address, &group.config));
         current
             .map(|(address, (_, refused))| (*address, refused.clone()))
             .collect()
@@ -78,7 +79,7 @@ impl Receptions {
         };
         let others = members.iter().filter(|(_, logins)| !Arc::ptr_eq(logins, primary));
         let lacking = others.map(|(address, logins)| {
-            let users: BTreeSet<&str> = logins.lacks(primary).collect();
+            let users: BTreeSet<&str> = logins.missing_from(primary).collect();
             (*address, users.into_iter().map(str::to_owned).collect::<Vec<_>>())
         });
         lacking.filter(|(_, users)| !users.is_empty()).collect()

@@ -11,7 +11,7 @@ use std::task::Waker;
 
 use cfgserver_io::lock;
 use cfgserver_model::Revision;
-use cfgserver_state::sentinel::Published;
+use cfgserver_state::sentinel::RenderedEvent;
 use futures_util::task::AtomicWaker;
 
 use super::thread_waker::ThreadWaker;
@@ -24,7 +24,7 @@ const KEEP_BATCHES: usize = 64;
 
 /// Events that were published together. All queues share them, so that a large burst costs each queue one entry.
 pub(super) struct Batch {
-    events: Vec<Arc<Published>>,
+    events: Vec<Arc<RenderedEvent>>,
     bytes: usize,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Publication {
 /// The undelivered events of one subscriber.
 pub(super) struct Queue {
     bytes_max: usize,
-    content: Mutex<Content>,
+    content: Mutex<EventQueueState>,
     /// Whether events were pushed since the last wake.
     has_new: AtomicBool,
     /// Waker of the subscriber's task.
@@ -47,7 +47,7 @@ pub(super) struct Queue {
 }
 
 #[derive(Default)]
-struct Content {
+struct EventQueueState {
     /// Queued batches, each with at least one undelivered event.
     batches: VecDeque<Arc<Batch>>,
     /// How many events of the first batch were taken.
@@ -55,36 +55,40 @@ struct Content {
     /// Total size of the undelivered events.
     bytes: usize,
     overflowed: bool,
-    wanted: Wanted,
+    wanted: EventFilter,
 }
 
 /// Selects the events that are queued for a subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Wanted {
+pub enum EventFilter {
     #[default]
-    Everything,
+    All,
     /// Only changes of a primary's address, including those of a group that is monitored again.
     /// Most subscribers are proxies that need nothing else, while most events are of other kinds.
     Switches,
 }
 
 /// Result of pushing events into a subscriber's queue.
-pub(super) enum Pushed {
+pub(super) enum EnqueueResult {
     /// The events fit. Holds the number of batches now in the queue.
     Queued(usize),
     Overflowed,
 }
 
 impl Batch {
-    fn new(events: Vec<Arc<Published>>) -> Arc<Self> {
+    fn new(events: Vec<Arc<RenderedEvent>>) -> Arc<Self> {
         let bytes = events.iter().map(|event| weight(event)).sum();
         Arc::new(Self { events, bytes })
     }
 }
 
 impl Publication {
-    pub(super) fn new(events: Vec<Arc<Published>>) -> Self {
-        let switches: Vec<_> = events.iter().filter(|event| event.says_where()).cloned().collect();
+    pub(super) fn new(events: Vec<Arc<RenderedEvent>>) -> Self {
+        let switches: Vec<_> = events
+            .iter()
+            .filter(|event| event.announces_primary())
+            .cloned()
+            .collect();
         let only_switches = switches.len() == events.len();
         let everything = Batch::new(events);
         let switches = if only_switches {
@@ -95,13 +99,13 @@ impl Publication {
         Self { everything, switches }
     }
 
-    pub(super) fn events(&self) -> &[Arc<Published>] {
+    pub(super) fn events(&self) -> &[Arc<RenderedEvent>] {
         &self.everything.events
     }
 }
 
-impl Content {
-    fn first(&self) -> Option<&Arc<Published>> {
+impl EventQueueState {
+    fn first(&self) -> Option<&Arc<RenderedEvent>> {
         self.batches.front()?.events.get(self.taken)
     }
 
@@ -127,22 +131,22 @@ impl Queue {
 
     /// Appends the events that pass the filter, or closes the queue if they do not fit. Does not
     /// wake the subscriber.
-    pub(super) fn push(&self, publication: &Publication) -> Pushed {
+    pub(super) fn push(&self, publication: &Publication) -> EnqueueResult {
         let mut content = self.lock();
         let batch = match content.wanted {
-            Wanted::Everything => &publication.everything,
-            Wanted::Switches => &publication.switches,
+            EventFilter::All => &publication.everything,
+            EventFilter::Switches => &publication.switches,
         };
         if !batch.events.is_empty() {
             self.has_new.store(true, Ordering::Relaxed);
             content.bytes += batch.bytes;
             if content.bytes > self.bytes_max {
                 content.close();
-                return Pushed::Overflowed;
+                return EnqueueResult::Overflowed;
             }
             content.batches.push_back(batch.clone());
         }
-        Pushed::Queued(content.batches.len())
+        EnqueueResult::Queued(content.batches.len())
     }
 
     /// Returns the number of batches with undelivered events.
@@ -157,7 +161,7 @@ impl Queue {
     }
 
     /// Takes the next event if its revision is at most `up_to`.
-    pub(super) fn pop(&self, up_to: Revision) -> Option<Arc<Published>> {
+    pub(super) fn pop(&self, up_to: Revision) -> Option<Arc<RenderedEvent>> {
         let mut content = self.lock();
         let event = content.first().filter(|event| belongs(event, up_to))?.clone();
         content.bytes -= weight(&event);
@@ -183,7 +187,7 @@ impl Queue {
     }
 
     /// Sets which events are appended from now on.
-    pub(super) fn want(&self, wanted: Wanted) {
+    pub(super) fn set_filter(&self, wanted: EventFilter) {
         self.lock().wanted = wanted;
     }
 
@@ -208,15 +212,15 @@ impl Queue {
         self.waiter.register(waiter);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Content> {
+    fn lock(&self) -> MutexGuard<'_, EventQueueState> {
         lock(&self.content)
     }
 }
 
-fn belongs(event: &Published, up_to: Revision) -> bool {
+fn belongs(event: &RenderedEvent, up_to: Revision) -> bool {
     event.revision.is_none_or(|revision| revision <= up_to)
 }
 
-fn weight(event: &Published) -> usize {
+fn weight(event: &RenderedEvent) -> usize {
     EVENT_BYTES + event.channel.len() + event.payload.len()
 }

@@ -5,14 +5,14 @@ use std::time::Duration;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::{Address, EventKind, GroupName};
-use cfgserver_state::Header;
+use cfgserver_state::StateHeader;
 
 use super::*;
 
 fn state(revision: Revision) -> Arc<State> {
-    let header = Header {
+    let header = StateHeader {
         revision,
-        ..Header::default()
+        ..StateHeader::default()
     };
     let value = rmp_serde::to_vec_named(&header).unwrap();
     Arc::new(State::from_records([(b"h".to_vec(), value)]).unwrap())
@@ -26,9 +26,9 @@ fn event(revision: Option<Revision>, epoch: u64) -> Event {
     }
 }
 
-fn hub() -> (Arc<Board>, Hub) {
+fn hub() -> (Arc<Board>, EventHub) {
     let board = Arc::new(Board::new(NodeStatus::default()));
-    (board.clone(), Hub::new(board))
+    (board.clone(), EventHub::new(board))
 }
 
 fn payloads(subscription: &mut Subscription, up_to: Revision) -> Vec<String> {
@@ -66,16 +66,16 @@ fn switch(revision: Revision) -> Event {
 #[test]
 fn a_subscription_to_switches_queues_no_other_events() {
     let board = Arc::new(Board::new(NodeStatus::default()));
-    let hub = Hub::with_bound(board, 1000);
+    let hub = EventHub::with_queue_limit(board, 1000);
     let mut subscription = hub.subscribe();
-    subscription.want(Wanted::Switches);
+    subscription.set_filter(EventFilter::Switches);
     for number in 0..100 {
         hub.publish_local(event(None, number));
     }
     hub.publish(state(1), vec![event(Some(1), 100), switch(1)]);
     assert_eq!(payloads(&mut subscription, 1), ["g 10.0.0.1 1 10.0.0.1 2"]);
     assert!(!subscription.overflowed());
-    subscription.want(Wanted::Everything);
+    subscription.set_filter(EventFilter::All);
     hub.publish_local(event(None, 101));
     assert_eq!(payloads(&mut subscription, 1), ["101"]);
 }
@@ -94,7 +94,7 @@ impl std::task::Wake for Wakes {
 fn a_subscription_to_switches_is_woken_only_by_a_switch() {
     let (_, hub) = hub();
     let mut subscription = hub.subscribe();
-    subscription.want(Wanted::Switches);
+    subscription.set_filter(EventFilter::Switches);
     let wakes = Arc::new(Wakes::default());
     let waker = wakes.clone().into();
     let poll = || subscription.poll_ready(&Context::from_waker(&waker));
@@ -113,7 +113,7 @@ fn a_subscription_to_switches_is_woken_only_by_a_switch() {
 #[tokio::test]
 async fn subscribers_are_woken_by_the_task_of_their_runtime() {
     let (_, hub) = hub();
-    Tasks::default().spawn("wake-subscribers", hub.wake_here());
+    Tasks::default().spawn("wake-subscribers", hub.run_thread_waker());
     let limit = Duration::from_secs(10);
     while lock(&hub.shared.wakers).is_empty() {
         tokio::task::yield_now().await;
@@ -147,7 +147,7 @@ fn an_event_is_delivered_no_earlier_than_its_state() {
 #[test]
 fn a_full_queue_is_closed_and_counted() {
     let board = Arc::new(Board::new(NodeStatus::default()));
-    let hub = Hub::with_bound(board, 1000);
+    let hub = EventHub::with_queue_limit(board, 1000);
     let mut slow = hub.subscribe();
     let mut fast = hub.subscribe();
     for number in 0..100 {
@@ -163,7 +163,7 @@ fn a_full_queue_is_closed_and_counted() {
 #[test]
 fn the_longest_queues_are_closed_when_all_together_are_full() {
     let board = Arc::new(Board::new(NodeStatus::default()));
-    let hub = Hub::with_bounds(board, QUEUE_BYTES_MAX, 100);
+    let hub = EventHub::with_bounds(board, QUEUE_BYTES_MAX, 100);
     let mut stalled: Vec<_> = (0..5).map(|_| hub.subscribe()).collect();
     let mut fast = hub.subscribe();
     for number in 0..24 {
@@ -184,7 +184,7 @@ fn the_longest_queues_are_closed_when_all_together_are_full() {
 #[test]
 fn a_burst_counts_once_for_each_subscriber() {
     let board = Arc::new(Board::new(NodeStatus::default()));
-    let hub = Hub::with_bounds(board, QUEUE_BYTES_MAX, 100);
+    let hub = EventHub::with_bounds(board, QUEUE_BYTES_MAX, 100);
     let mut subscriptions: Vec<_> = (0..100).map(|_| hub.subscribe()).collect();
     hub.publish(state(1), (0..1000).map(|number| event(Some(1), number)).collect());
     assert!(subscriptions.iter_mut().all(|one| payloads(one, 1).len() == 1000));
@@ -202,7 +202,7 @@ fn a_dropped_subscription_is_removed() {
 #[tokio::test]
 async fn waiting_ends_with_an_event_or_with_the_subscription() {
     let board = Arc::new(Board::new(NodeStatus::default()));
-    let hub = Hub::with_bound(board, 200);
+    let hub = EventHub::with_queue_limit(board, 200);
     let mut subscription = hub.subscribe();
     let limit = Duration::from_secs(10);
     hub.publish(state(1), vec![event(Some(1), 10)]);

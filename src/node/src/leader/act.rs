@@ -1,45 +1,45 @@
 //! Executes the leader engine's actions and feeds their results back to it.
 
-use cfgserver_failover::detection::AskError;
-use cfgserver_failover::planner::FoundHost;
+use cfgserver_failover::detection::QueryError;
+use cfgserver_failover::planner::ResolvedHost;
 use cfgserver_io::testing::fail_points::{self, FailPoint};
-use cfgserver_leader::conversations::{self, JobDone, KeptScan};
+use cfgserver_leader::conversations::{self, JobDone, ScanConnection};
 use cfgserver_leader::leadership::LeaderAction;
 use cfgserver_leader::messages::{WriteError, WriteReply};
-use cfgserver_leader::planned_work::{self, CleanOrder, Visit};
+use cfgserver_leader::planned_work::{self, CleanupBatch, Visit};
 use cfgserver_model::{Address, Group, GroupId, Host, InstanceInfo};
-use cfgserver_state::{Command, Outcome};
+use cfgserver_state::{Command, CommandOutcome};
 
 use crate::leader::leadership::Leader;
-use crate::leader::operator_requests::Reply;
+use crate::leader::operator_requests::OperatorResponder;
 use crate::leader::plan_log;
 
 /// Result of a Raft proposal.
-pub(super) struct Proposed {
+pub(super) struct FinishedProposal {
     /// The affected group; `None` for a step of planned work.
     group: Option<GroupId>,
     result: Result<WriteReply, WriteError>,
 }
 
 /// Result of resolving a member's host name.
-pub(super) struct Looked {
+pub(super) struct FinishedHostLookup {
     group: GroupId,
     host: Host,
     port: u16,
-    found: Result<FoundHost, String>,
+    found: Result<ResolvedHost, String>,
 }
 
 /// Result of contacting an instance that is not a group member.
-pub(super) struct Visited {
+pub(super) struct FinishedVisit {
     address: Address,
-    result: Result<InstanceInfo, AskError>,
+    result: Result<InstanceInfo, QueryError>,
 }
 
 /// Result of one batch of key cleanup after a split, with the connection for the next batch.
-pub(super) struct Cleaned {
-    order: CleanOrder,
-    result: Result<planned_work::Cleaned, String>,
-    kept: KeptScan,
+pub(super) struct FinishedCleanupBatch {
+    order: CleanupBatch,
+    result: Result<planned_work::CleanupResult, String>,
+    kept: ScanConnection,
 }
 
 impl Leader {
@@ -59,7 +59,7 @@ impl Leader {
                     if let Some(connection) = self.idle.remove(&id) {
                         let (shared, term) = (self.shared.clone(), self.term);
                         self.jobs.push(Box::pin(async move {
-                            conversations::do_job(shared.as_ref(), term, id, connection, job).await
+                            conversations::run_job(shared.as_ref(), term, id, connection, job).await
                         }));
                     }
                 }
@@ -72,9 +72,9 @@ impl Leader {
                 } => {
                     let shared = self.shared.clone();
                     self.lookups.push(Box::pin(async move {
-                        let found = conversations::look_for_host(shared.as_ref(), &group, (&host, port), known).await;
+                        let found = conversations::locate_host(shared.as_ref(), &group, (&host, port), known).await;
                         let group = group.id;
-                        Looked {
+                        FinishedHostLookup {
                             group,
                             host,
                             port,
@@ -94,14 +94,18 @@ impl Leader {
     /// Handles a finished job or connection attempt.
     pub(super) fn job_done(&mut self, done: JobDone) {
         let owner = done.owner();
-        let JobDone { id, connection, news } = done;
+        let JobDone {
+            id,
+            connection,
+            event: news,
+        } = done;
         self.idle.extend(connection.map(|connection| (id, connection)));
-        self.engine.done(id, news, owner, self.shared.now());
+        self.engine.on_job_done(id, news, owner, self.shared.now());
     }
 
     /// Rejects a request. Without the lease the error is `NoLeader` instead, because another node
     /// may have newer state.
-    pub(super) fn refuse(&self, reply: Reply, why: WriteError) {
+    pub(super) fn refuse(&self, reply: OperatorResponder, why: WriteError) {
         let holds = self.shared.proposals.holds_lease();
         reply.send(Err(if holds { why } else { WriteError::NoLeader }));
     }
@@ -110,28 +114,31 @@ impl Leader {
         if let Some((before, _)) = points(&command) {
             fail_points::here(before);
         }
-        let by = self.engine.requester(group.id).and_then(Reply::by);
+        let by = self.engine.requester(group.id).and_then(OperatorResponder::by);
         let state = self.shared.board.state();
         plan_log::proposal(group, &command, state.times(self.shared.clock.times()));
         let proposing = self.shared.proposals.propose(command, by);
         let group = Some(group.id);
         self.proposals.push(Box::pin(async move {
             let result = proposing.await;
-            Proposed { group, result }
+            FinishedProposal { group, result }
         }));
     }
 
     /// Handles a host name lookup. Logs once when the name stops resolving, and once when it
     /// recovers.
-    pub(super) fn looked(&mut self, looked: Looked) {
-        let Looked {
+    pub(super) fn host_lookup_done(&mut self, looked: FinishedHostLookup) {
+        let FinishedHostLookup {
             group,
             host,
             port,
             found,
         } = looked;
         let error = found.as_ref().err().cloned();
-        if self.engine.looked(group, &host, port, found.ok(), self.shared.now()) {
+        if self
+            .engine
+            .on_host_resolved(group, &host, port, found.ok(), self.shared.now())
+        {
             match error {
                 Some(error) => tracing::warn!(
                     target: "cfgserver::control", %group, %host, %error,
@@ -148,29 +155,29 @@ impl Leader {
         self.visits.push(Box::pin(async move {
             let result = conversations::visit(shared.as_ref(), term, &visit).await;
             let address = visit.address;
-            Visited { address, result }
+            FinishedVisit { address, result }
         }));
     }
 
-    pub(super) fn visited(&mut self, Visited { address, result }: Visited) {
-        self.engine.visited(address, result, self.shared.now());
+    pub(super) fn visit_done(&mut self, FinishedVisit { address, result }: FinishedVisit) {
+        self.engine.on_visit_result(address, result, self.shared.now());
     }
 
     /// Starts the next batch of key cleanup for a split group.
-    fn clean(&mut self, order: CleanOrder) {
+    fn clean(&mut self, order: CleanupBatch) {
         let (shared, term) = (self.shared.clone(), self.term);
         let mut kept = self.cleaners.remove(&order.group).flatten();
         self.cleaning.push(Box::pin(async move {
-            let result = conversations::clean(shared.as_ref(), term, &order, &mut kept).await;
-            Cleaned { order, result, kept }
+            let result = conversations::clean_up_batch(shared.as_ref(), term, &order, &mut kept).await;
+            FinishedCleanupBatch { order, result, kept }
         }));
     }
 
-    pub(super) fn cleaned(&mut self, Cleaned { order, result, kept }: Cleaned) {
+    pub(super) fn cleanup_batch_done(&mut self, FinishedCleanupBatch { order, result, kept }: FinishedCleanupBatch) {
         if matches!(&result, Ok(part) if part.next.is_some()) {
             self.cleaners.insert(order.group, kept);
         }
-        self.engine.cleaned(&order, result, self.shared.now());
+        self.engine.on_cleanup_result(&order, result, self.shared.now());
     }
 
     /// Commits a step of planned work.
@@ -179,25 +186,26 @@ impl Leader {
         let proposing = self.shared.proposals.propose(command, None);
         self.proposals.push(Box::pin(async move {
             let result = proposing.await;
-            Proposed { group: None, result }
+            FinishedProposal { group: None, result }
         }));
     }
 
     /// Passes the result of a proposal to the engine.
-    pub(super) fn proposed(&mut self, proposed: Proposed) {
-        let Proposed { group, result } = proposed;
+    pub(super) fn proposal_done(&mut self, proposed: FinishedProposal) {
+        let FinishedProposal { group, result } = proposed;
         let Some(group) = group else { return };
         if let Some(command) = self.engine.proposing(group) {
             plan_log::proposed(group, command, &result);
             self.stop_after(command, &result);
         }
         let applied = self.shared.board.state().revision();
-        self.engine.proposed(group, result, applied, self.shared.now());
+        self.engine
+            .on_proposal_result(group, result, applied, self.shared.now());
     }
 
     fn stop_after(&self, command: &Command, result: &Result<WriteReply, WriteError>) {
         if let Ok(WriteReply::Outcome {
-            outcome: Outcome::Done { .. } | Outcome::Count(_),
+            outcome: CommandOutcome::Done { .. } | CommandOutcome::Count(_),
             ..
         }) = result
             && let Some((_, after)) = points(command)

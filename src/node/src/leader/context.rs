@@ -11,11 +11,13 @@ use cfgserver_io::lock;
 use cfgserver_io::testing::fail_points::{self, FailPoint};
 use cfgserver_leader::conversations::{FormerClients, LeaderContext, OrderLinks};
 use cfgserver_leader::messages::{WriteError, WriteReply};
-use cfgserver_leader::rollout::KnownSettings;
-use cfgserver_model::{Address, By, GroupId, HostName, Instant, NodeId, Sighting, Sightings, Term, Times};
-use cfgserver_redis_cluster::KnownClusters;
-use cfgserver_state::keepers::Keepers;
-use cfgserver_state::proxies::Registry;
+use cfgserver_leader::rollout::SettingsCache;
+use cfgserver_model::{
+    Address, ClockReading, GroupId, HostName, Instant, NodeId, RequestedBy, Sighting, Sightings, Term,
+};
+use cfgserver_redis_cluster::ObservedClusters;
+use cfgserver_state::keepers::KeeperRegistry;
+use cfgserver_state::proxies::ProxyRegistry;
 use cfgserver_state::{Command, State};
 use futures_util::future::BoxFuture;
 
@@ -28,7 +30,7 @@ impl LeaderContext for LeaderState {
 
     fn term(&self) -> Option<Term> {
         let leading = *self.proposals.leadership().borrow();
-        leading.me.then_some(leading.term)
+        leading.is_leader.then_some(leading.term)
     }
 
     fn holds_lease(&self) -> bool {
@@ -47,15 +49,15 @@ impl LeaderContext for LeaderState {
         self.board.sightings(group)
     }
 
-    fn registry(&self) -> MutexGuard<'_, Registry> {
+    fn registry(&self) -> MutexGuard<'_, ProxyRegistry> {
         lock(&self.board.registry)
     }
 
-    fn redis_settings(&self) -> MutexGuard<'_, KnownSettings> {
+    fn redis_settings(&self) -> MutexGuard<'_, SettingsCache> {
         lock(&self.board.redis_settings)
     }
 
-    fn keepers(&self) -> MutexGuard<'_, Keepers> {
+    fn keepers(&self) -> MutexGuard<'_, KeeperRegistry> {
         lock(&self.board.keepers)
     }
 
@@ -63,7 +65,7 @@ impl LeaderContext for LeaderState {
         lock(&self.former_clients)
     }
 
-    fn redis_clusters(&self) -> MutexGuard<'_, KnownClusters> {
+    fn redis_clusters(&self) -> MutexGuard<'_, ObservedClusters> {
         lock(&self.board.redis_clusters)
     }
 
@@ -75,7 +77,7 @@ impl LeaderContext for LeaderState {
         self.clock.now()
     }
 
-    fn times(&self) -> Times {
+    fn times(&self) -> ClockReading {
         self.clock.times()
     }
 
@@ -91,7 +93,7 @@ impl LeaderContext for LeaderState {
         self.names.resolve(host, limit)
     }
 
-    fn propose(&self, command: Command, by: By) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
+    fn propose(&self, command: Command, by: RequestedBy) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
         self.proposals.propose(command, by)
     }
 
@@ -120,7 +122,7 @@ impl LeaderContext for LeaderState {
 fn points(order: &Order) -> Option<(FailPoint, FailPoint)> {
     match order {
         Order::Promote => Some((FailPoint::BeforePromote, FailPoint::AfterPromote)),
-        Order::Follow { .. } => Some((FailPoint::BeforeFollow, FailPoint::AfterFollow)),
+        Order::ReplicaOf { .. } => Some((FailPoint::BeforeFollow, FailPoint::AfterFollow)),
         Order::Pause { .. } => Some((FailPoint::BeforePause, FailPoint::AfterPause)),
         Order::StepDown { .. } | Order::Yield { .. } => Some((FailPoint::BeforeStepDown, FailPoint::AfterStepDown)),
         Order::TakeBack => Some((FailPoint::BeforeTakeBack, FailPoint::AfterTakeBack)),

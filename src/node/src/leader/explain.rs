@@ -1,14 +1,14 @@
 //! `CFG EXPLAIN` on the leader: evaluates a group from the same input that the next plan would use.
 
-use cfgserver_failover::planner::{PlannerInput, Voices};
+use cfgserver_failover::planner::{PlannerInput, VerdictsByNode};
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::Group;
 
 use crate::leader::leadership::Leader;
-use crate::leader::operator_requests::Reply;
+use crate::leader::operator_requests::OperatorResponder;
 
 impl Leader {
-    pub(super) fn explain(&self, group: &Group, reply: Reply) {
+    pub(super) fn explain(&self, group: &Group, reply: OperatorResponder) {
         if !self.shared.proposals.holds_lease() {
             return reply.send(Err(WriteError::NoLeader));
         }
@@ -17,20 +17,20 @@ impl Leader {
         let (tally, voices) = {
             let mut votes = self.shared.votes();
             let votes = votes.of(self.term);
-            let voice = |node| (node, votes.judgement(node, &key, now));
-            let voices: Voices = state.electorate().map(voice).collect();
+            let voice = |node| (node, votes.verdict_of(node, &key, now));
+            let voices: VerdictsByNode = state.electorate().map(voice).collect();
             (votes.tally(&key, state.electorate(), now), voices)
         };
         let scene = PlannerInput {
             group,
             sightings: &self.shared.board.sightings(group.id),
             tally: &tally,
-            elsewhere: state.as_ref(),
+            fleet: state.as_ref(),
             node: self.shared.node,
             times: state.times(self.shared.clock.times()),
         };
         let mut lines = self.engine.explain(&scene, &voices, now);
-        if state.only_watches() {
+        if state.is_observe_only() {
             lines.insert(0, format!("this cluster {}", state.header().standing));
         }
         reply.send(Ok(WriteReply::Told(lines)));

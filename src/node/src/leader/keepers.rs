@@ -10,7 +10,7 @@ pub(super) fn answer(shared: &LeaderState, request: KeeperRequest) -> Result<Wri
     let (mut keepers, now) = (lock(&shared.board.keepers), shared.now());
     match request {
         KeeperRequest::Report(report) => {
-            keepers.take(*report, now);
+            keepers.record(*report, now);
             Ok(WriteReply::Accepted)
         }
         KeeperRequest::List => WriteReply::document(&keepers.list(now)),

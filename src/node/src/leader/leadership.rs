@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cfgserver_failover::planner::PlannerInput;
 use cfgserver_io::{lock, watch};
-use cfgserver_leader::conversations::{JobDone, KeptScan, LeaderSees, OrderConnection};
+use cfgserver_leader::conversations::{JobDone, LeaderObservations, OrderConnection, ScanConnection};
 use cfgserver_leader::leadership::{ConnectionId, LeaderEngine};
 use cfgserver_leader::messages::WriteError;
 use cfgserver_model::{GroupId, NodeId, Term};
@@ -16,37 +16,37 @@ use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::mpsc;
 
-use crate::leader::act::{Cleaned, Looked, Proposed, Visited};
-use crate::leader::operator_requests::{OperatorRequest, Reply, Wanted};
+use crate::leader::act::{FinishedCleanupBatch, FinishedHostLookup, FinishedProposal, FinishedVisit};
+use crate::leader::operator_requests::{OperatorRequest, OperatorRequestKind, OperatorResponder};
 use crate::leader::{LeaderState, plan_log};
 
 /// Timeout for this node to step down after a leadership transfer.
-const LEAVE_LIMIT: Duration = Duration::from_secs(2);
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a leadership transfer waits for in-flight key deletions. Short, because a failover may
 /// depend on the transfer.
-const CLEANING_LIMIT: Duration = Duration::from_millis(200);
+const CLEANUP_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The leader's engine and in-flight operations for one term.
 pub(super) struct Leader {
     pub(super) shared: Arc<LeaderState>,
     pub(super) term: Term,
-    pub(super) engine: LeaderEngine<Reply>,
+    pub(super) engine: LeaderEngine<OperatorResponder>,
     /// Warnings that were already logged and still apply.
     warned: BTreeMap<GroupId, Vec<String>>,
     /// Order connections without a running job.
     pub(super) idle: BTreeMap<ConnectionId, Box<dyn OrderConnection>>,
     /// Running jobs, each owning its order connection.
     pub(super) jobs: FuturesUnordered<BoxFuture<'static, JobDone>>,
-    pub(super) proposals: FuturesUnordered<BoxFuture<'static, Proposed>>,
+    pub(super) proposals: FuturesUnordered<BoxFuture<'static, FinishedProposal>>,
     /// Host names that are being resolved.
-    pub(super) lookups: FuturesUnordered<BoxFuture<'static, Looked>>,
+    pub(super) lookups: FuturesUnordered<BoxFuture<'static, FinishedHostLookup>>,
     /// In-flight operations on instances that are not group members.
-    pub(super) visits: FuturesUnordered<BoxFuture<'static, Visited>>,
+    pub(super) visits: FuturesUnordered<BoxFuture<'static, FinishedVisit>>,
     /// In-flight batches of key cleanup for split groups.
-    pub(super) cleaning: FuturesUnordered<BoxFuture<'static, Cleaned>>,
+    pub(super) cleaning: FuturesUnordered<BoxFuture<'static, FinishedCleanupBatch>>,
     /// Connections kept for the next cleanup batch of each group.
-    pub(super) cleaners: BTreeMap<GroupId, KeptScan>,
+    pub(super) cleaners: BTreeMap<GroupId, ScanConnection>,
 }
 
 impl Leader {
@@ -87,7 +87,7 @@ impl Leader {
                 biased;
                 changed = leadership.changed() => if changed.is_err() { break },
                 changed = revision.changed() => match changed {
-                    Ok(()) => self.engine.log_moved(board.state().revision()),
+                    Ok(()) => self.engine.on_log_applied(board.state().revision()),
                     Err(_) => break,
                 },
                 request = asked.recv() => match request {
@@ -95,10 +95,10 @@ impl Leader {
                     None => break,
                 },
                 Some(done) = self.jobs.next() => self.job_done(done),
-                Some(proposed) = self.proposals.next() => self.proposed(proposed),
-                Some(looked) = self.lookups.next() => self.looked(looked),
-                Some(visited) = self.visits.next() => self.visited(visited),
-                Some(done) = self.cleaning.next() => self.cleaned(done),
+                Some(proposed) = self.proposals.next() => self.proposal_done(proposed),
+                Some(looked) = self.lookups.next() => self.host_lookup_done(looked),
+                Some(visited) = self.visits.next() => self.visit_done(visited),
+                Some(done) = self.cleaning.next() => self.cleanup_batch_done(done),
                 () = board.dirty_notified() => {}
                 () = clock.sleep_until(wake_at) => {}
             }
@@ -110,7 +110,7 @@ impl Leader {
 
     fn still_leads(&self, leadership: &mut watch::Receiver<Leadership>) -> bool {
         let now = *leadership.borrow_and_update();
-        now.me && now.term == self.term
+        now.is_leader && now.term == self.term
     }
 
     /// Handles all results that are already available, so that a burst is planned in one pass.
@@ -119,18 +119,18 @@ impl Leader {
             self.job_done(done);
         }
         while let Some(Some(proposed)) = self.proposals.next().now_or_never() {
-            self.proposed(proposed);
+            self.proposal_done(proposed);
         }
         while let Some(Some(looked)) = self.lookups.next().now_or_never() {
-            self.looked(looked);
+            self.host_lookup_done(looked);
         }
     }
 
     fn plan_due(&mut self) {
         let (state, now) = (self.shared.board.state(), self.shared.now());
-        self.engine.mark(self.shared.board.take_dirty());
+        self.engine.mark_dirty(self.shared.board.take_dirty());
         self.plan_work();
-        let due = self.engine.due(&state, self.shared.votes().of(self.term), now);
+        let due = self.engine.take_due(&state, self.shared.votes().of(self.term), now);
         for id in due {
             self.plan(id);
         }
@@ -155,7 +155,7 @@ impl Leader {
             group: &group,
             sightings: &board.sightings(id),
             tally: &tally,
-            elsewhere: state.as_ref(),
+            fleet: state.as_ref(),
             node: *node,
             times: state.times(clock.times()),
         };
@@ -173,7 +173,7 @@ impl Leader {
         if state.splits().next().is_none() {
             self.cleaners.clear();
         }
-        let seen = LeaderSees::new(self.shared.as_ref(), self.term, &state);
+        let seen = LeaderObservations::new(self.shared.as_ref(), self.term, &state);
         let times = state.times(self.shared.clock.times());
         if self.engine.plan_work(&state, &seen, times, seen.now) {
             *lock(&self.shared.planned) = self.engine.planned_status(&state);
@@ -181,25 +181,29 @@ impl Leader {
     }
 
     fn asked(&mut self, request: OperatorRequest) {
-        let OperatorRequest { name, wanted, reply } = request;
+        let OperatorRequest {
+            name,
+            kind: wanted,
+            reply,
+        } = request;
         let state = self.shared.board.state();
         let group = state.group_named(name.as_str());
         match wanted {
-            Wanted::Failover(_) if state.only_watches() => {
+            OperatorRequestKind::Failover(_) if state.is_observe_only() => {
                 let why = format!(
                     "This cluster {}. CFG CHANGES RESUME lets it act",
                     state.header().standing
                 );
                 self.refuse(reply, WriteError::Refused(why));
             }
-            Wanted::Failover(options) => self.engine.failover(group.map(|group| group.id), options, reply),
-            Wanted::Explanation => match group {
+            OperatorRequestKind::Failover(options) => self.engine.failover(group.map(|group| group.id), options, reply),
+            OperatorRequestKind::Explain => match group {
                 Some(group) => self.explain(group, reply),
                 None => self.refuse(reply, WriteError::NoSuchGroup),
             },
-            Wanted::NextMove => {
+            OperatorRequestKind::Resume => {
                 if let Some(group) = group {
-                    self.engine.resumed(&state, group.id);
+                    self.engine.on_work_resumed(&state, group.id);
                 }
             }
         }
@@ -212,20 +216,20 @@ impl Leader {
         self.jobs.clear();
         self.visits.clear();
         let replies = async { while self.cleaning.next().await.is_some() {} };
-        _ = tokio::time::timeout(CLEANING_LIMIT, replies).await.is_ok();
+        _ = tokio::time::timeout(CLEANUP_DRAIN_TIMEOUT, replies).await.is_ok();
         self.cleaning.clear();
         self.cleaners.clear();
         tracing::info!(target: "cfgserver::control", to, "handing leadership to a node that reaches more");
         match self.shared.proposals.hand_over(to).await {
             Ok(()) => {
-                let left = leadership.wait_for(|now| !now.me);
-                _ = tokio::time::timeout(LEAVE_LIMIT, left).await.is_ok();
+                let left = leadership.wait_for(|now| !now.is_leader);
+                _ = tokio::time::timeout(STEP_DOWN_TIMEOUT, left).await.is_ok();
             }
             Err(error) => {
                 tracing::warn!(target: "cfgserver::control", to, %error, "leadership was not handed over");
             }
         }
-        self.engine.leads_on();
+        self.engine.resume_leadership();
     }
 
     fn leave(self) {

@@ -9,52 +9,52 @@ use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_io::lock;
 use cfgserver_leader::conversations;
 use cfgserver_leader::fleet::FleetRequest;
-use cfgserver_leader::leadership::Reset;
-use cfgserver_leader::messages::{Monitoring, WriteError, WriteReply};
+use cfgserver_leader::leadership::ResetRequest;
+use cfgserver_leader::messages::{MonitorByHostName, WriteError, WriteReply};
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_leader::rollout::SettingsQuery;
-use cfgserver_model::{By, GroupId, GroupName, NodeId};
-use cfgserver_raft::consensus::{Checking, LeaderApi, Working};
+use cfgserver_model::{GroupId, GroupName, NodeId, RequestedBy};
+use cfgserver_raft::consensus::{LeaderApi, PreflightFuture, WriteFuture};
 use cfgserver_redis_cluster::MissingReport;
 use cfgserver_state::Command;
 use cfgserver_state::keepers::KeeperRequest;
 use cfgserver_state::proxies::ProxyRequest;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::leader::queue::Queue;
+use crate::leader::queue::LeaderRequestQueue;
 use crate::leader::{LeaderState, keepers, proxies};
 
 /// Maximum number of operator requests queued on the leader. More than this indicates a runaway
 /// script and is rejected.
-pub(super) const ASKS_MAX: usize = 1024;
+pub(super) const OPERATOR_REQUESTS_MAX: usize = 1024;
 
 /// An operator's request to the leader about one group.
 pub(super) struct OperatorRequest {
     pub(super) name: GroupName,
-    pub(super) wanted: Wanted,
-    pub(super) reply: Reply,
+    pub(super) kind: OperatorRequestKind,
+    pub(super) reply: OperatorResponder,
 }
 
 /// The operation that an operator requests for a group.
-pub(super) enum Wanted {
+pub(super) enum OperatorRequestKind {
     /// `SENTINEL FAILOVER`: answered when the failover's first log entry commits.
     Failover(FailoverOptions),
     /// `CFG EXPLAIN`: answered immediately.
-    Explanation,
+    Explain,
     /// `CFG CHANGES RESUME`: lets the next planned move start without waiting.
-    NextMove,
+    Resume,
 }
 
 /// Reply channel for an operator's request, with the operator's identity.
 #[derive(Debug)]
-pub(super) struct Reply {
+pub(super) struct OperatorResponder {
     sender: oneshot::Sender<Result<WriteReply, WriteError>>,
-    by: By,
+    by: RequestedBy,
 }
 
-impl Reply {
+impl OperatorResponder {
     /// Returns the operator who made the request.
-    pub(super) fn by(&self) -> By {
+    pub(super) fn by(&self) -> RequestedBy {
         self.by.clone()
     }
 
@@ -65,24 +65,33 @@ impl Reply {
 }
 
 /// The node's `LeaderApi`: answers leader-only requests or queues them for the responsible task.
-pub(super) struct OperatorRequests {
+pub(super) struct LeaderRequestHandler {
     pub(super) shared: Arc<LeaderState>,
-    pub(super) asks: mpsc::Sender<OperatorRequest>,
-    pub(super) fleets: Queue<FleetRequest>,
-    pub(super) drains: Queue<PlannedRequest>,
-    pub(super) queries: Queue<SettingsQuery>,
+    pub(super) group_requests: mpsc::Sender<OperatorRequest>,
+    pub(super) fleets: LeaderRequestQueue<FleetRequest>,
+    pub(super) drains: LeaderRequestQueue<PlannedRequest>,
+    pub(super) queries: LeaderRequestQueue<SettingsQuery>,
 }
 
-impl OperatorRequests {
-    fn ask(&self, name: GroupName, wanted: Wanted, by: By) -> Working {
-        ask(&self.asks, name, wanted, by)
+impl LeaderRequestHandler {
+    fn ask(&self, name: GroupName, wanted: OperatorRequestKind, by: RequestedBy) -> WriteFuture {
+        ask(&self.group_requests, name, wanted, by)
     }
 }
 
-fn ask(asks: &mpsc::Sender<OperatorRequest>, name: GroupName, wanted: Wanted, by: By) -> Working {
+fn ask(
+    asks: &mpsc::Sender<OperatorRequest>,
+    name: GroupName,
+    wanted: OperatorRequestKind,
+    by: RequestedBy,
+) -> WriteFuture {
     let (sender, replied) = oneshot::channel();
-    let reply = Reply { sender, by };
-    let sent = asks.try_send(OperatorRequest { name, wanted, reply });
+    let reply = OperatorResponder { sender, by };
+    let sent = asks.try_send(OperatorRequest {
+        name,
+        kind: wanted,
+        reply,
+    });
     Box::pin(async move {
         if sent.is_err() {
             return Err(WriteError::Refused("too many failovers are being asked for".to_owned()));
@@ -92,60 +101,60 @@ fn ask(asks: &mpsc::Sender<OperatorRequest>, name: GroupName, wanted: Wanted, by
     })
 }
 
-impl LeaderApi for OperatorRequests {
-    fn failover(&self, name: GroupName, wish: FailoverOptions, by: By) -> Working {
-        if !wish.old_data {
-            return self.ask(name, Wanted::Failover(wish), by);
+impl LeaderApi for LeaderRequestHandler {
+    fn failover(&self, name: GroupName, wish: FailoverOptions, by: RequestedBy) -> WriteFuture {
+        if !wish.allow_old_data {
+            return self.ask(name, OperatorRequestKind::Failover(wish), by);
         }
-        let (shared, asks) = (self.shared.clone(), self.asks.clone());
+        let (shared, asks) = (self.shared.clone(), self.group_requests.clone());
         Box::pin(async move {
-            match conversations::take_back(shared.as_ref(), &name, wish, by.clone()).await {
+            match conversations::fail_over_to_former_primary(shared.as_ref(), &name, wish, by.clone()).await {
                 Some(result) => result,
-                None => ask(&asks, name, Wanted::Failover(wish), by).await,
+                None => ask(&asks, name, OperatorRequestKind::Failover(wish), by).await,
             }
         })
     }
 
-    fn explain(&self, name: GroupName) -> Working {
-        self.ask(name, Wanted::Explanation, None)
+    fn explain(&self, name: GroupName) -> WriteFuture {
+        self.ask(name, OperatorRequestKind::Explain, None)
     }
 
-    fn reset(&self, pattern: Vec<u8>, by: By) -> Working {
+    fn reset(&self, pattern: Vec<u8>, by: RequestedBy) -> WriteFuture {
         let shared = self.shared.clone();
-        Box::pin(async move { reset(&shared, Reset::new(pattern), by).await })
+        Box::pin(async move { reset(&shared, ResetRequest::new(pattern), by).await })
     }
 
-    fn monitor(&self, wanted: Monitoring, by: By) -> Working {
+    fn monitor(&self, wanted: MonitorByHostName, by: RequestedBy) -> WriteFuture {
         let shared = self.shared.clone();
         Box::pin(async move { conversations::monitor(shared.as_ref(), wanted, by).await })
     }
 
-    fn fleet(&self, request: FleetRequest, by: By) -> Working {
-        self.fleets.ask(request, by)
+    fn fleet(&self, request: FleetRequest, by: RequestedBy) -> WriteFuture {
+        self.fleets.submit(request, by)
     }
 
-    fn planned(&self, request: PlannedRequest, by: By) -> Working {
+    fn planned(&self, request: PlannedRequest, by: RequestedBy) -> WriteFuture {
         if request == PlannedRequest::Status {
             let seen = lock(&self.shared.planned).clone();
             let (board, state) = (&self.shared.board, self.shared.board.state());
             let status = seen.updated(&state, self.shared.clock.wall());
-            let status = status.with_pictures(&state, &|name| lock(&board.redis_clusters).picture(name));
+            let status = status.with_snapshots(&state, &|name| lock(&board.redis_clusters).snapshot(name));
             return Box::pin(async move { WriteReply::document(&status) });
         }
         if let PlannedRequest::Missing(MissingReport { node, missing }) = request {
             let mut known = lock(&self.shared.board.redis_clusters);
-            known.witnesses.put(node, missing, self.shared.now());
+            known.reports.put(node, missing, self.shared.now());
             return Box::pin(async { Ok(WriteReply::Accepted) });
         }
-        self.drains.ask(request, by)
+        self.drains.submit(request, by)
     }
 
-    fn may_manage(&self, group: GroupName) -> Checking {
+    fn may_manage(&self, group: GroupName) -> PreflightFuture {
         let shared = self.shared.clone();
-        Box::pin(async move { conversations::check_managers(shared.as_ref(), &group).await })
+        Box::pin(async move { conversations::check_no_foreign_sentinels(shared.as_ref(), &group).await })
     }
 
-    fn may_monitor(&self, command: Command) -> Checking {
+    fn may_monitor(&self, command: Command) -> PreflightFuture {
         let shared = self.shared.clone();
         Box::pin(async move { conversations::check_monitor(shared.as_ref(), &command).await })
     }
@@ -153,27 +162,27 @@ impl LeaderApi for OperatorRequests {
     fn resumed(&self, group: GroupId) {
         if let Some(group) = self.shared.board.state().group(group) {
             // No client waits for the reply. Without room for the request, the move is tried again later.
-            drop(self.ask(group.name.clone(), Wanted::NextMove, None));
+            drop(self.ask(group.name.clone(), OperatorRequestKind::Resume, None));
         }
     }
 
-    fn proxies(&self, request: ProxyRequest) -> Working {
+    fn proxies(&self, request: ProxyRequest) -> WriteFuture {
         let answer = proxies::answer(&self.shared, request);
         Box::pin(async move { answer })
     }
 
-    fn keepers(&self, request: KeeperRequest) -> Working {
+    fn keepers(&self, request: KeeperRequest) -> WriteFuture {
         let answer = keepers::answer(&self.shared, request);
         Box::pin(async { answer })
     }
 
-    fn redis_settings(&self, query: SettingsQuery) -> Working {
-        self.queries.ask(query, None)
+    fn redis_settings(&self, query: SettingsQuery) -> WriteFuture {
+        self.queries.submit(query, None)
     }
 
     fn votes(&self, from: NodeId, report: VoteReport) -> VoteAck {
         let leading = *self.shared.proposals.leadership().borrow();
-        if !leading.me {
+        if !leading.is_leader {
             return VoteAck::NotLeader;
         }
         let now = self.shared.now();
@@ -189,15 +198,15 @@ impl LeaderApi for OperatorRequests {
     }
 }
 
-async fn reset(shared: &LeaderState, mut reset: Reset, by: By) -> Result<WriteReply, WriteError> {
+async fn reset(shared: &LeaderState, mut reset: ResetRequest, by: RequestedBy) -> Result<WriteReply, WriteError> {
     loop {
-        if !shared.proposals.leadership().borrow().me {
+        if !shared.proposals.leadership().borrow().is_leader {
             return Err(WriteError::NoLeader);
         }
         let state = shared.board.state();
         let (times, now) = (state.times(shared.clock.times()), shared.now());
         let command = reset.plan(&state, |group| shared.board.sightings(group), shared.node, times, now)?;
-        if let Some(result) = Reset::answer(shared.proposals.propose(command, by.clone()).await) {
+        if let Some(result) = ResetRequest::answer(shared.proposals.propose(command, by.clone()).await) {
             return result;
         }
     }

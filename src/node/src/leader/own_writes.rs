@@ -4,9 +4,9 @@
 use std::io;
 use std::time::Duration;
 
-use cfgserver_leader::conversations::Leaver;
-use cfgserver_model::{LossCount, NodeId, SavedWrites};
-use cfgserver_redis::{OwnWritesError, ResyncError, Target, read_own_writes};
+use cfgserver_leader::conversations::LostWritesQuery;
+use cfgserver_model::{LossCount, NodeId, NodeLostWritesFile};
+use cfgserver_redis::{DivergedWritesError, InstanceTarget, ResyncError, read_diverged_writes};
 
 use crate::LostWritesFolder;
 
@@ -14,22 +14,22 @@ use crate::LostWritesFolder;
 /// at once.
 pub(super) const READERS: usize = 8;
 /// Timeout for waiting for a free reader slot.
-pub(super) const TURN_LIMIT: Duration = Duration::from_secs(3);
+pub(super) const READER_SLOT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for reading the lost writes, which bounds how long they delay an order.
-const READ_LIMIT: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for finishing the file after reading has ended.
-const SAVE_LIMIT: Duration = Duration::from_millis(200);
+const SAVE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Counts a former primary's writes since the point of divergence, and saves them if a directory is
 /// configured.
 pub(super) async fn read(
-    leaver: Leaver,
-    target: Target,
-    primary: Target,
+    leaver: LostWritesQuery,
+    target: InstanceTarget,
+    primary: InstanceTarget,
     folder: Option<&LostWritesFolder>,
     node: NodeId,
-) -> (Result<LossCount, String>, Option<SavedWrites>) {
-    let Leaver {
+) -> (Result<LossCount, String>, Option<NodeLostWritesFile>) {
+    let LostWritesQuery {
         group,
         login,
         fork,
@@ -37,14 +37,14 @@ pub(super) async fn read(
         ..
     } = leaver;
     let saving = folder.map(|folder| folder.save(&group, login.address, &fork));
-    let parts = saving.as_ref().map(|saving| saving.parts.clone());
-    let leaver = cfgserver_redis::Leaver {
+    let parts = saving.as_ref().map(|saving| saving.chunks.clone());
+    let leaver = cfgserver_redis::DivergedWritesSource {
         target,
         fork,
         primary,
         now,
     };
-    let count = match tokio::time::timeout(READ_LIMIT, read_own_writes(&leaver, parts)).await {
+    let count = match tokio::time::timeout(READ_TIMEOUT, read_diverged_writes(&leaver, parts)).await {
         Ok(Ok(count)) => count,
         Ok(Err(error)) => return (Err(reason(&error)), None),
         Err(_) => return (Err("it could not be read within 3 seconds".to_owned()), None),
@@ -52,22 +52,22 @@ pub(super) async fn read(
     let Some(saving) = saving else {
         return (Ok(count), None);
     };
-    let saved = tokio::time::timeout(SAVE_LIMIT, saving.finish()).await;
+    let saved = tokio::time::timeout(SAVE_TIMEOUT, saving.finish()).await;
     let saved = saved.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let saved = saved.unwrap_or_else(|error| {
         tracing::warn!(target: "cfgserver::control", group = %group.name, address = %login.address, %error, "lost writes cannot be saved");
         None
     });
-    let saved = saved.map(|file| SavedWrites {
+    let saved = saved.map(|file| NodeLostWritesFile {
         node,
         file: file.into(),
     });
     (Ok(count), saved)
 }
 
-fn reason(error: &OwnWritesError) -> String {
+fn reason(error: &DivergedWritesError) -> String {
     match error {
-        OwnWritesError::Resync(ResyncError::Refused(reply)) if reply.starts_with("NOPERM") => {
+        DivergedWritesError::Resync(ResyncError::Refused(reply)) if reply.starts_with("NOPERM") => {
             "its user may not use PSYNC".to_owned()
         }
         _ => error.to_string(),

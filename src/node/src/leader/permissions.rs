@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_leader::conversations::OrderError;
-use cfgserver_model::{Address, Age, Group, GroupId, InstanceLogin, Instant, Reception, RunId, Sightings as _};
+use cfgserver_model::{
+    Address, DurationMs, Group, GroupId, InstanceAccess, InstanceConnectInfo, Instant, RunId, Sightings as _,
+};
 use cfgserver_state::State;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -16,31 +18,35 @@ use crate::leader::LeaderState;
 
 /// Interval between checks of an instance. Long, because permissions rarely change and denials show
 /// up in the instance's ACL log.
-const EVERY_MS: Age = 300_000;
+const CHECK_INTERVAL_MS: DurationMs = 300_000;
 /// Retry interval for an instance that refuses to list its users. Each attempt adds a denial to its
 /// ACL log.
-const USERS_EVERY_MS: Age = 6 * 3_600_000;
+const USER_LIST_RETRY_MS: DurationMs = 6 * 3_600_000;
 /// Backoff before rechecking an instance that did not answer or lacks some of its primary's users.
-const RETRY_MS: Age = 15_000;
+const RETRY_MS: DurationMs = 15_000;
 /// Timeout for an instance's reply.
-const LIMIT: Duration = Duration::from_millis(1_000);
+const CHECK_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Maximum number of instances checked concurrently.
-const ASKED_MAX: usize = 8;
+const CONCURRENT_CHECKS_MAX: usize = 8;
 /// Minimum interval between scans for changed groups, so that changes are batched.
-const SCAN_EVERY_MS: Age = 100;
+const SCAN_EVERY_MS: DurationMs = 100;
 /// Maximum time that the check loop sleeps.
-const SLEEP_MS_MAX: Age = 10_000;
+const SLEEP_MS_MAX: DurationMs = 10_000;
 
 /// An instance of a group.
 type InstanceKey = (GroupId, Address);
 
 /// A finished access check: the instance, the credentials used, and the result.
-type Told = (InstanceKey, InstanceLogin, Result<Option<Reception>, OrderError>);
+type AccessCheckOutcome = (
+    InstanceKey,
+    InstanceConnectInfo,
+    Result<Option<InstanceAccess>, OrderError>,
+);
 
 /// Schedule of the next access check for each instance.
 #[derive(Default)]
-struct Rounds {
-    targets: BTreeMap<InstanceKey, (InstanceLogin, Instant)>,
+struct AccessCheckSchedule {
+    targets: BTreeMap<InstanceKey, (InstanceConnectInfo, Instant)>,
     /// Run id of each checked instance. A restarted process may lack users that were never
     /// persisted.
     processes: BTreeMap<InstanceKey, Option<RunId>>,
@@ -49,15 +55,15 @@ struct Rounds {
     secretive: BTreeMap<InstanceKey, Instant>,
 }
 
-impl Rounds {
+impl AccessCheckSchedule {
     /// Syncs the schedule with a group's current members, and returns the removed ones. An instance
     /// is checked immediately if its run id, credentials or renamed commands changed.
     fn follow(&mut self, id: GroupId, group: Option<&Arc<Group>>, now: Instant) -> Vec<InstanceKey> {
         let members = group.into_iter().flat_map(|group| {
             let ours = group.members.iter().filter(|(_, member)| member.quarantine.is_none());
-            ours.map(|(address, _)| InstanceLogin::new(*address, &group.config))
+            ours.map(|(address, _)| InstanceConnectInfo::new(*address, &group.config))
         });
-        let wanted: BTreeMap<InstanceKey, InstanceLogin> =
+        let wanted: BTreeMap<InstanceKey, InstanceConnectInfo> =
             members.map(|target| ((id, target.address), target)).collect();
         let known = self.targets.range((id, Address::MIN)..).map(|(place, _)| place);
         let known = known.take_while(|(group, _)| *group == id);
@@ -80,7 +86,7 @@ impl Rounds {
         gone
     }
 
-    fn set(&mut self, place: InstanceKey, target: InstanceLogin, due: Instant) {
+    fn set(&mut self, place: InstanceKey, target: InstanceConnectInfo, due: Instant) {
         if let Some((_, before)) = self.targets.insert(place, (target, due)) {
             self.queue.remove(&(before, place));
         }
@@ -90,14 +96,14 @@ impl Rounds {
     /// Whether the next check of an instance should also list its users.
     fn asks_for_users(&self, place: &InstanceKey, now: Instant) -> bool {
         let refused_at = self.secretive.get(place);
-        refused_at.is_none_or(|at| now.since(*at) >= USERS_EVERY_MS)
+        refused_at.is_none_or(|at| now.since(*at) >= USER_LIST_RETRY_MS)
     }
 
     /// Returns the next instance that is due, and reschedules it one regular interval ahead.
-    fn take(&mut self, now: Instant) -> Option<(InstanceKey, InstanceLogin)> {
+    fn take(&mut self, now: Instant) -> Option<(InstanceKey, InstanceConnectInfo)> {
         let (_, place) = self.queue.first().copied().filter(|(due, _)| *due <= now)?;
         let target = self.targets.get(&place)?.0.clone();
-        self.set(place, target.clone(), now.plus(EVERY_MS));
+        self.set(place, target.clone(), now.plus(CHECK_INTERVAL_MS));
         Some((place, target))
     }
 }
@@ -106,8 +112,8 @@ impl Rounds {
 pub(super) async fn run(shared: Arc<LeaderState>) {
     let (board, clock) = (shared.board.clone(), shared.clock);
     let mut revision = board.watch_revision();
-    let mut rounds = Rounds::default();
-    let mut asked: FuturesUnordered<BoxFuture<'static, Told>> = FuturesUnordered::new();
+    let mut rounds = AccessCheckSchedule::default();
+    let mut asked: FuturesUnordered<BoxFuture<'static, AccessCheckOutcome>> = FuturesUnordered::new();
     let (mut scanned, mut scan, mut scan_at) = (Arc::<State>::default(), true, Instant::default());
     loop {
         let now = clock.now();
@@ -115,23 +121,23 @@ pub(super) async fn run(shared: Arc<LeaderState>) {
             let state = board.state();
             for (id, group) in state.groups_changed_since(&scanned) {
                 for (group, address) in rounds.follow(id, group, now) {
-                    board.forget_reception(group, address);
+                    board.forget_access_check(group, address);
                 }
             }
             (scanned, scan, scan_at) = (state, false, now.plus(SCAN_EVERY_MS));
         }
-        while asked.len() < ASKED_MAX
+        while asked.len() < CONCURRENT_CHECKS_MAX
             && let Some((place, target)) = rounds.take(now)
         {
             let with_logins = rounds.asks_for_users(&place, now);
-            let asking = shared.links.reception(target.clone(), with_logins, LIMIT);
+            let asking = shared.links.reception(target.clone(), with_logins, CHECK_TIMEOUT);
             asked.push(Box::pin(async move { (place, target, asking.await) }));
         }
         let due = rounds
             .queue
             .first()
             .map(|(due, _)| *due)
-            .filter(|_| asked.len() < ASKED_MAX);
+            .filter(|_| asked.len() < CONCURRENT_CHECKS_MAX);
         let wake_at = due.into_iter().chain(scan.then_some(scan_at)).min();
         let latest = now.plus(SLEEP_MS_MAX);
         tokio::select! {
@@ -146,7 +152,7 @@ pub(super) async fn run(shared: Arc<LeaderState>) {
     }
 }
 
-fn take(shared: &LeaderState, rounds: &mut Rounds, (place, target, told): Told) {
+fn take(shared: &LeaderState, rounds: &mut AccessCheckSchedule, (place, target, told): AccessCheckOutcome) {
     // The instance was removed, or checked with another login.
     if rounds.targets.get(&place).is_none_or(|(known, _)| *known != target) {
         return;
@@ -154,12 +160,12 @@ fn take(shared: &LeaderState, rounds: &mut Rounds, (place, target, told): Told) 
     match told {
         Ok(Some(reception)) => {
             let now = shared.clock.now();
-            if reception.logins.is_some() {
+            if reception.users.is_some() {
                 rounds.secretive.remove(&place);
             } else if rounds.asks_for_users(&place, now) {
                 rounds.secretive.insert(place, now);
             }
-            shared.board.put_reception(place.0, target.clone(), reception);
+            shared.board.put_access_check(place.0, target.clone(), reception);
             let state = shared.board.state();
             let lacking = state.group(place.0).map(|group| shared.board.lacking_logins(group));
             if lacking.is_some_and(|lacking| lacking.contains_key(&place.1)) {

@@ -1,18 +1,18 @@
 //! Logs the leader's planning decisions that no event reports.
 
-use cfgserver_failover::planner::{Action, HeldBack, PlannerInput, Purpose, held_back, select};
+use cfgserver_failover::planner::{Action, FailoverBlocker, PlannerInput, SelectionPurpose, failover_blocker, select};
 use cfgserver_leader::leadership::PlanContext;
 use cfgserver_leader::messages::{WriteError, WriteReply};
-use cfgserver_model::{FailoverKind, Group, GroupId, Times};
+use cfgserver_model::{ClockReading, FailoverKind, Group, GroupId};
 use cfgserver_state::{Command, Rejection};
 use tracing::{debug, error, info, warn};
 
 /// Logs a proposal that does not lead to a promotion. Events report the others.
-pub(super) fn proposal(group: &Group, command: &Command, now: Times) {
+pub(super) fn proposal(group: &Group, command: &Command, now: ClockReading) {
     match command {
         Command::Outage { votes, replicas, .. } => {
-            let held = held_back(group, now).filter(|_| replicas.is_empty());
-            let why = held.unwrap_or(HeldBack::NoGoodReplica);
+            let held = failover_blocker(group, now).filter(|_| replicas.is_empty());
+            let why = held.unwrap_or(FailoverBlocker::NoGoodReplica);
             info!(target: "cfgserver::control", group = %group.name, votes, %why, "primary down, nothing promoted");
             for (address, reason) in replicas {
                 info!(target: "cfgserver::control", group = %group.name, %address, %reason, "replica passed over");
@@ -78,7 +78,7 @@ pub(super) fn proposed(group: GroupId, command: &Command, result: &Result<WriteR
 
 /// Logs once that the leader would fail over a group but automatic failover is off.
 pub(super) fn maintenance(scene: &PlannerInput<'_>, planned: &PlanContext<'_>) {
-    if planned.held_back_before.is_none() && planned.memory.held_back_since().is_some() {
+    if planned.previously_blocked_since.is_none() && planned.planner_state.blocked_since().is_some() {
         let automatic = scene.group.config.automatic;
         info!(
             target: "cfgserver::control", group = %scene.group.name, failover = %automatic,
@@ -105,13 +105,13 @@ pub(super) fn plan(scene: &PlannerInput<'_>, planned: &PlanContext<'_>) {
             continue;
         };
         let purpose = match kind {
-            FailoverKind::Operator => Purpose::Planned,
-            FailoverKind::Coordinated => Purpose::Coordinated,
-            FailoverKind::Automatic => Purpose::Outage,
+            FailoverKind::Operator => SelectionPurpose::Planned,
+            FailoverKind::Coordinated => SelectionPurpose::Coordinated,
+            FailoverKind::Automatic => SelectionPurpose::Outage,
             // Chosen by INFO after a moment that only the planner knows.
             FailoverKind::Emptied => continue,
         };
-        for (address, reason) in select(scene, planned.memory, purpose, planned.now).unfit {
+        for (address, reason) in select(scene, planned.planner_state, purpose, planned.now).ineligible {
             if address != *candidate {
                 info!(
                     target: "cfgserver::control", group = %scene.group.name, %address, %reason, "replica passed over"

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use cfgserver_io::watch;
 use cfgserver_leader::messages::{WriteError, WriteReply};
-use cfgserver_model::{By, HostName, NodeId};
+use cfgserver_model::{HostName, NodeId, RequestedBy};
 use cfgserver_raft::consensus::Leadership;
 use cfgserver_state::Command;
 use futures_util::future::BoxFuture;
 
 /// The leader service's access to the Raft log and leadership.
-pub trait Proposals: Send + Sync + 'static {
+pub trait RaftProposer: Send + Sync + 'static {
     /// Proposes a command, and resolves when it is applied on this node. `by` names the requesting
     /// operator, if any.
-    fn propose(&self, command: Command, by: By) -> BoxFuture<'static, Result<WriteReply, WriteError>>;
+    fn propose(&self, command: Command, by: RequestedBy) -> BoxFuture<'static, Result<WriteReply, WriteError>>;
     /// Whether this node holds the leader lease, so that no other node can be leader right now.
     fn holds_lease(&self) -> bool;
     /// Subscribes to the current leadership and its changes.
@@ -24,7 +24,7 @@ pub trait Proposals: Send + Sync + 'static {
 }
 
 /// Resolves host names to IP addresses.
-pub trait Names: Send + Sync + 'static {
+pub trait DnsResolver: Send + Sync + 'static {
     /// Returns the IP addresses of a host, IPv4 first because Sentinel-aware proxies support
     /// nothing else. Returns an empty list or an error if there are none, or if no name server
     /// answers within `limit`.

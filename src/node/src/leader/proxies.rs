@@ -10,18 +10,18 @@ use crate::leader::LeaderState;
 
 pub(super) fn answer(shared: &LeaderState, request: ProxyRequest) -> Result<WriteReply, WriteError> {
     let leading = *shared.proposals.leadership().borrow();
-    if !leading.me {
+    if !leading.is_leader {
         return Err(WriteError::NoLeader);
     }
     let (state, now) = (shared.board.state(), shared.now());
     let mut registry = lock(&shared.board.registry);
-    let registry = registry.of(leading.term, now);
+    let registry = registry.for_term(leading.term, now);
     Ok(match request {
         ProxyRequest::Seen { node, proxies } => {
-            registry.take(node, proxies, &state, now);
+            registry.merge(node, proxies, &state, now);
             WriteReply::Accepted
         }
-        ProxyRequest::News { node } => WriteReply::document(&registry.news(node, &state, now))?,
+        ProxyRequest::News { node } => WriteReply::document(&registry.take_update(node, &state, now))?,
         ProxyRequest::Forget { address } => {
             if !registry.forget(&address, now) {
                 return Err(WriteError::Refused("No such proxy. CFG PROXIES lists them".to_owned()));

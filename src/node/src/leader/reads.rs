@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_leader::conversations::LeaderContext;
-use cfgserver_leader::leadership::ReadWatch;
+use cfgserver_leader::leadership::ReadReplicaTracker;
 use cfgserver_state::Command;
 use tracing::{info, warn};
 
@@ -14,26 +14,26 @@ use crate::leader::LeaderState;
 use crate::leader::services::next_term;
 
 /// Interval between evaluations. All changes within one interval become a single log entry.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the set of read replicas up to date whenever this node leads, until the node stops.
 pub(super) async fn run(shared: Arc<LeaderState>) {
     let mut leadership = shared.proposals.leadership();
     while let Some(term) = next_term(&mut leadership).await {
-        let mut watch = ReadWatch::default();
+        let mut watch = ReadReplicaTracker::default();
         while shared.term() == Some(term) {
             look(&shared, &mut watch).await;
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-async fn look(shared: &LeaderState, watch: &mut ReadWatch) {
+async fn look(shared: &LeaderState, watch: &mut ReadReplicaTracker) {
     let state = shared.board.state();
     let mut pools = BTreeMap::new();
     for pool in state.pools().filter(|pool| pool.config.reads.read_replicas) {
         let (wall, now) = (shared.clock.times().wall, shared.now());
-        let changes = watch.look(&state, pool, |group| shared.board.sightings(group), wall, now);
+        let changes = watch.poll(&state, pool, |group| shared.board.sightings(group), wall, now);
         for (group, replicas) in &changes {
             let replicas: Vec<String> = replicas.iter().map(ToString::to_string).collect();
             info!(

@@ -41,7 +41,7 @@ async fn watch(shared: &LeaderState, name: RedisClusterName) -> RedisClusterName
     while let Some(pause) = watch.turn(shared).await {
         let until = shared.now().plus(pause.as_millis() as u64);
         let mut is_over = false;
-        while !is_over && !watch.is_concerned(&shared.board.state()) {
+        while !is_over && !watch.has_relevant_change(&shared.board.state()) {
             is_over = tokio::select! {
                 biased;
                 Ok(()) = revision.changed() => false,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_io::watch;
-use cfgserver_leader::conversations::{self, LeaderContext, StandingLooks};
+use cfgserver_leader::conversations::{self, LeaderContext, OtherClusterSearch};
 use cfgserver_leader::fleet::FleetRequest;
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::planned_work::PlannedRequest;
@@ -17,22 +17,28 @@ use cfgserver_raft::consensus::Leadership;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::leader::LeaderState;
-use crate::leader::queue::{Asked, WAITING_MAX};
+use crate::leader::queue::{QueuedLeaderRequest, WAITING_MAX};
 
 /// Interval at which former primaries are polled for their remaining clients.
-const CLIENTS_EVERY: Duration = Duration::from_millis(500);
+const CLIENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Executes planned-work requests sequentially.
-pub(super) async fn plan_work(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<Asked<PlannedRequest>>) {
-    while let Some(Asked { request, by, reply }) = asked.recv().await {
+pub(super) async fn plan_work(
+    shared: Arc<LeaderState>,
+    mut asked: mpsc::Receiver<QueuedLeaderRequest<PlannedRequest>>,
+) {
+    while let Some(QueuedLeaderRequest { request, by, reply }) = asked.recv().await {
         // A client that disconnected needs no answer.
-        _ = reply.send(conversations::plan_work(shared.as_ref(), &request, by).await);
+        _ = reply.send(conversations::handle_planned_request(shared.as_ref(), &request, by).await);
     }
 }
 
 /// Executes `CFG PLAN` and `CFG APPLY` requests sequentially.
-pub(super) async fn apply_fleets(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<Asked<FleetRequest>>) {
-    while let Some(Asked { request, by, reply }) = asked.recv().await {
+pub(super) async fn apply_fleets(
+    shared: Arc<LeaderState>,
+    mut asked: mpsc::Receiver<QueuedLeaderRequest<FleetRequest>>,
+) {
+    while let Some(QueuedLeaderRequest { request, by, reply }) = asked.recv().await {
         _ = reply.send(conversations::apply_fleet(shared.as_ref(), &request, by).await);
     }
 }
@@ -40,23 +46,23 @@ pub(super) async fn apply_fleets(shared: Arc<LeaderState>, mut asked: mpsc::Rece
 /// Polls former primaries for clients that are still connected.
 pub(super) async fn watch_former_clients(shared: Arc<LeaderState>) {
     loop {
-        tokio::time::sleep(CLIENTS_EVERY).await;
-        conversations::look_at_former_clients(shared.as_ref()).await;
+        tokio::time::sleep(CLIENT_POLL_INTERVAL).await;
+        conversations::poll_former_clients(shared.as_ref()).await;
     }
 }
 
 /// Checks instances for nodes of other cfgserver clusters while this cluster may not act yet.
-pub(super) async fn watch_others(shared: Arc<LeaderState>) {
+pub(super) async fn watch_other_clusters(shared: Arc<LeaderState>) {
     let mut leadership = shared.proposals.leadership();
     let mut revision = shared.board.watch_revision();
-    let mut looks = StandingLooks::default();
+    let mut looks = OtherClusterSearch::default();
     loop {
         leadership.borrow_and_update();
-        if let Some(pause) = conversations::look_for_others(shared.as_ref(), &mut looks).await {
+        if let Some(pause) = conversations::poll_other_clusters(shared.as_ref(), &mut looks).await {
             tokio::time::sleep(pause).await;
             continue;
         }
-        looks = StandingLooks::default();
+        looks = OtherClusterSearch::default();
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { return },
             changed = revision.changed() => if changed.is_err() { return },
@@ -83,7 +89,7 @@ pub(super) async fn watch_keepers(shared: Arc<LeaderState>) {
 pub(super) async fn next_term(leadership: &mut watch::Receiver<Leadership>) -> Option<Term> {
     loop {
         let leading = *leadership.borrow_and_update();
-        if leading.me {
+        if leading.is_leader {
             return Some(leading.term);
         }
         leadership.changed().await.ok()?;
@@ -92,11 +98,14 @@ pub(super) async fn next_term(leadership: &mut watch::Receiver<Leadership>) -> O
 
 /// Answers queries about Redis settings. Queries that survey all instances run one at a time and do
 /// not block the others.
-pub(super) async fn answer_queries(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<Asked<SettingsQuery>>) {
+pub(super) async fn answer_queries(
+    shared: Arc<LeaderState>,
+    mut asked: mpsc::Receiver<QueuedLeaderRequest<SettingsQuery>>,
+) {
     let shared = &shared;
     let (surveys, mut wanted) = mpsc::channel::<(String, oneshot::Sender<_>)>(WAITING_MAX);
     let answer = async move {
-        while let Some(Asked { request, reply, .. }) = asked.recv().await {
+        while let Some(QueuedLeaderRequest { request, reply, .. }) = asked.recv().await {
             let result = match request {
                 _ if shared.term().is_none() => Err(WriteError::NoLeader),
                 SettingsQuery::Rollout => WriteReply::document(&conversations::report_settings(shared.as_ref())),

@@ -7,17 +7,20 @@ use std::time::Duration;
 use cfgserver_io::tls::Tls;
 use cfgserver_io::{net, watch};
 use cfgserver_leader::conversations::{
-    InstanceConnection, Leaver, OrderConnection, OrderError, OrderLinks, QuestionConnection, Request,
+    InstanceConnection, LostWritesQuery, OrderConnection, OrderError, OrderLinks, QueryConnection, Request,
 };
-use cfgserver_leader::fleet::SeenSentinels;
-use cfgserver_leader::leadership::Others;
+use cfgserver_leader::fleet::ObservedSentinels;
+use cfgserver_leader::leadership::OtherClusterNodes;
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{By, HostName, InstanceLogin, LossCount, MyId, NodeId, OwnCluster, Reception, SavedWrites, Term};
-use cfgserver_raft::consensus::{Handle, Leadership};
+use cfgserver_model::{
+    HostName, InstanceAccess, InstanceConnectInfo, LossCount, MyId, NodeId, NodeLostWritesFile, OwnCluster,
+    RequestedBy, Term,
+};
+use cfgserver_raft::consensus::{Leadership, RaftHandle};
 use cfgserver_redis::{
-    ConnectionLender, LeaderName, Link, OrderLink, QuestionLink, SettingsLink, Target, find_others, find_sentinels,
-    reception,
+    ConnectionLender, InstanceTarget, LeaderConnectionName, Link, OrderLink, QueryLink, SettingsLink, check_access,
+    find_other_clusters, find_sentinels,
 };
 use cfgserver_state::Command;
 use futures_util::future::BoxFuture;
@@ -25,10 +28,10 @@ use tokio::sync::Semaphore;
 use tracing::info;
 
 use crate::board::Board;
-use crate::leader::{Names, Proposals, own_writes};
+use crate::leader::{DnsResolver, RaftProposer, own_writes};
 
-impl Proposals for Handle {
-    fn propose(&self, command: Command, by: By) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
+impl RaftProposer for RaftHandle {
+    fn propose(&self, command: Command, by: RequestedBy) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
         let handle = self.clone();
         Box::pin(async move { handle.propose_by(command, by).await })
     }
@@ -48,9 +51,9 @@ impl Proposals for Handle {
 }
 
 /// Resolves host names with the operating system's resolver.
-pub struct Resolver;
+pub struct SystemResolver;
 
-impl Names for Resolver {
+impl DnsResolver for SystemResolver {
     fn resolve(&self, host: &HostName, limit: Duration) -> BoxFuture<'static, Result<Vec<IpAddr>, String>> {
         let host = host.as_str().to_owned();
         Box::pin(async move {
@@ -89,7 +92,7 @@ impl RedisLinks {
 
     /// Attaches the board, so that connection names also identify this node's cluster.
     #[must_use]
-    pub fn of_cluster(self, board: Arc<Board>) -> Self {
+    pub fn with_board(self, board: Arc<Board>) -> Self {
         let board = Some(board);
         Self { board, ..self }
     }
@@ -101,8 +104,8 @@ impl RedisLinks {
 
     /// Returns the connection target with this node's certificates, and the client name for the
     /// leader's connection to it.
-    fn named(&self, to: InstanceLogin, term: Term) -> (Target, LeaderName) {
-        let name = LeaderName {
+    fn named(&self, to: InstanceConnectInfo, term: Term) -> (InstanceTarget, LeaderConnectionName) {
+        let name = LeaderConnectionName {
             node: self.node.clone(),
             term,
             instance: to.address,
@@ -111,20 +114,20 @@ impl RedisLinks {
         (self.target(to), name)
     }
 
-    fn target(&self, to: InstanceLogin) -> Target {
-        Target::from(to).with_tls(&self.tls)
+    fn target(&self, to: InstanceConnectInfo) -> InstanceTarget {
+        InstanceTarget::from(to).with_tls(&self.tls)
     }
 }
 
 type Opened = Result<Box<dyn OrderConnection>, OrderError>;
 
 impl OrderLinks for RedisLinks {
-    fn open(&self, to: InstanceLogin, term: Term, limit: Duration) -> BoxFuture<'static, Opened> {
+    fn open(&self, to: InstanceConnectInfo, term: Term, limit: Duration) -> BoxFuture<'static, Opened> {
         let (target, name) = self.named(to, term);
         Box::pin(async move { Ok(Box::new(OrderLink::open(&target, name, limit).await?) as Box<_>) })
     }
 
-    fn borrow(&self, to: InstanceLogin, term: Term, limit: Duration) -> BoxFuture<'static, Opened> {
+    fn borrow(&self, to: InstanceConnectInfo, term: Term, limit: Duration) -> BoxFuture<'static, Opened> {
         let (target, name) = self.named(to, term);
         let lender = self.lender.clone();
         Box::pin(async move {
@@ -136,7 +139,7 @@ impl OrderLinks for RedisLinks {
 
     fn open_beside(
         &self,
-        to: InstanceLogin,
+        to: InstanceConnectInfo,
         term: Term,
         limit: Duration,
     ) -> BoxFuture<'static, Result<Box<dyn InstanceConnection>, OrderError>> {
@@ -146,7 +149,7 @@ impl OrderLinks for RedisLinks {
 
     fn ask(
         &self,
-        to: InstanceLogin,
+        to: InstanceConnectInfo,
         requests: Vec<Request>,
         limit: Duration,
     ) -> BoxFuture<'static, Result<Vec<Reply>, OrderError>> {
@@ -159,34 +162,45 @@ impl OrderLinks for RedisLinks {
 
     fn open_for_questions(
         &self,
-        to: InstanceLogin,
+        to: InstanceConnectInfo,
         limit: Duration,
-    ) -> BoxFuture<'static, Result<Box<dyn QuestionConnection>, OrderError>> {
+    ) -> BoxFuture<'static, Result<Box<dyn QueryConnection>, OrderError>> {
         let (name, target) = (self.cluster().side.probe_name(&self.node), self.target(to));
-        Box::pin(async move { Ok(Box::new(QuestionLink::open(&target, &name, limit).await?) as Box<_>) })
+        Box::pin(async move { Ok(Box::new(QueryLink::open(&target, &name, limit).await?) as Box<_>) })
     }
 
-    fn others(&self, to: InstanceLogin, limit: Duration) -> BoxFuture<'static, Result<Others, OrderError>> {
+    fn others(
+        &self,
+        to: InstanceConnectInfo,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<OtherClusterNodes, OrderError>> {
         let (own, target) = (self.cluster(), self.target(to));
-        Box::pin(async move { find_others(&target, &own, limit).await })
+        Box::pin(async move { find_other_clusters(&target, &own, limit).await })
     }
 
-    fn sentinels(&self, to: InstanceLogin, limit: Duration) -> BoxFuture<'static, Result<SeenSentinels, OrderError>> {
+    fn sentinels(
+        &self,
+        to: InstanceConnectInfo,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<ObservedSentinels, OrderError>> {
         let target = self.target(to);
         Box::pin(async move { Ok(find_sentinels(&target, limit).await?) })
     }
 
     fn reception(
         &self,
-        to: InstanceLogin,
+        to: InstanceConnectInfo,
         with_logins: bool,
         limit: Duration,
-    ) -> BoxFuture<'static, Result<Option<Reception>, OrderError>> {
+    ) -> BoxFuture<'static, Result<Option<InstanceAccess>, OrderError>> {
         let target = self.target(to);
-        Box::pin(async move { Ok(reception(&target, with_logins, limit).await?) })
+        Box::pin(async move { Ok(check_access(&target, with_logins, limit).await?) })
     }
 
-    fn own_writes(&self, leaver: Leaver) -> BoxFuture<'static, (Result<LossCount, String>, Option<SavedWrites>)> {
+    fn own_writes(
+        &self,
+        leaver: LostWritesQuery,
+    ) -> BoxFuture<'static, (Result<LossCount, String>, Option<NodeLostWritesFile>)> {
         let (target, primary) = (self.target(leaver.login.clone()), self.target(leaver.primary.clone()));
         let (readers, folder) = (
             self.readers.clone(),
@@ -195,7 +209,7 @@ impl OrderLinks for RedisLinks {
         let node = self.board.as_ref().map_or(0, |board| board.status().id);
         Box::pin(async move {
             // Without a turn it is tried all the same.
-            let _turn = tokio::time::timeout(own_writes::TURN_LIMIT, readers.acquire()).await;
+            let _turn = tokio::time::timeout(own_writes::READER_SLOT_TIMEOUT, readers.acquire()).await;
             own_writes::read(leaver, target, primary, folder.as_ref(), node).await
         })
     }

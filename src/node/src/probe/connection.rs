@@ -5,17 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_failover::probing::{Failure, FailureKind, Request};
-use cfgserver_model::{Address, Age};
-use cfgserver_redis::{Answer, ConnectionLender, HeldLink, Link, LinkError, Target, hold, is_sentinel, request};
-use cfgserver_state::foreign_sentinels::SENTINELS_CHANNEL;
+use cfgserver_failover::probing::{ConnectionFailure, ConnectionFailureKind, ProbeRequest};
+use cfgserver_model::{Address, DurationMs};
+use cfgserver_redis::{
+    ConnectionLender, InstanceTarget, Link, LinkError, LinkGuard, RedisReply, exclusive_link, is_sentinel, request,
+};
+use cfgserver_state::foreign_sentinels::HELLO_CHANNEL;
 use futures_util::future::BoxFuture;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 static PING: [Bytes; 1] = [Bytes::from_static(b"PING")];
 
 /// Timeout for getting back a connection that was lent to the leader.
-const LOAN_LIMIT: Duration = Duration::from_secs(15);
+const LOAN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum number of concurrent TLS handshakes. Each costs the single probe thread about a
 /// millisecond.
@@ -27,52 +29,52 @@ pub(super) enum Connection {
     #[default]
     None,
     /// Still connecting, or lent to the leader.
-    Awaited(BoxFuture<'static, Result<HeldLink, LinkError>>),
+    Pending(BoxFuture<'static, Result<LinkGuard, LinkError>>),
     /// Ready for use, with the requests that await a reply.
-    Open(HeldLink, VecDeque<Request>),
+    Open(LinkGuard, VecDeque<ProbeRequest>),
 }
 
 /// An event on a probe connection: connected, reply received, or closed.
-pub(super) enum News {
+pub(super) enum ProbeConnectionEvent {
     Connected,
-    Answered(Request, Answer),
+    Answered(ProbeRequest, RedisReply),
     Ended(LinkError),
 }
 
 impl Connection {
     /// Starts connecting, replacing any existing connection.
-    pub(super) fn connect(&mut self, target: Target, limit_ms: Age, handshakes: Arc<Semaphore>) {
+    pub(super) fn connect(&mut self, target: InstanceTarget, limit_ms: DurationMs, handshakes: Arc<Semaphore>) {
         let limit = Duration::from_millis(limit_ms);
-        *self = Self::Awaited(Box::pin(async move {
+        *self = Self::Pending(Box::pin(async move {
             let _turn = match target.tls {
                 None => None,
                 Some(_) => Some(turn(&handshakes, limit).await?),
             };
             let link = Link::connect(&target, limit).await?;
-            Ok(hold(link).await)
+            Ok(exclusive_link(link).await)
         }));
     }
 
     /// Queues a request. `name` is the client name for `CLIENT SETNAME`.
-    pub(super) fn send(&mut self, what: Request, name: &str) {
+    pub(super) fn send(&mut self, what: ProbeRequest, name: &str) {
         let Self::Open(link, requests) = self else { return };
         requests.push_back(what);
         match what {
-            Request::Ping => link.queue(&PING),
-            Request::Info => link.queue(&request(["INFO"])),
-            Request::Name => link.queue(&request(["CLIENT", "SETNAME", name])),
-            Request::Sentinels => link.queue(&request(["PUBSUB", "NUMSUB", SENTINELS_CHANNEL])),
+            ProbeRequest::Ping => link.queue(&PING),
+            ProbeRequest::Info => link.queue(&request(["INFO"])),
+            ProbeRequest::Name => link.queue(&request(["CLIENT", "SETNAME", name])),
+            ProbeRequest::Sentinels => link.queue(&request(["PUBSUB", "NUMSUB", HELLO_CHANNEL])),
             // Where many clients subscribe the list is long: only Sentinels are kept of it.
-            Request::SentinelList => link.queue_list(&request(["CLIENT", "LIST", "TYPE", "pubsub"]), is_sentinel),
-            Request::SavePoints => link.queue(&request(["CONFIG", "GET", "save"])),
-            Request::ScriptKill => link.queue(&request(["SCRIPT", "KILL"])),
+            ProbeRequest::SentinelList => link.queue_list(&request(["CLIENT", "LIST", "TYPE", "pubsub"]), is_sentinel),
+            ProbeRequest::SavePoints => link.queue(&request(["CONFIG", "GET", "save"])),
+            ProbeRequest::ScriptKill => link.queue(&request(["SCRIPT", "KILL"])),
         }
     }
 
     /// Applies the target's current renamed commands to the open connection.
-    pub(super) fn follow_names(&mut self, target: &Target) {
+    pub(super) fn update_renamed_commands(&mut self, target: &InstanceTarget) {
         if let Self::Open(link, _) = self {
-            link.follow_names(target);
+            link.update_renamed_commands(target);
         }
     }
 
@@ -82,37 +84,37 @@ impl Connection {
         let Self::Open(link, _) = std::mem::take(self) else {
             return;
         };
-        let lent = HeldLink::mutex(&link).clone();
+        let lent = LinkGuard::mutex(&link).clone();
         // If the order has given up in this moment, the link is dropped here, and is back at once.
         lender.lend(address, link);
-        *self = Self::Awaited(Box::pin(async move {
-            let back = tokio::time::timeout(LOAN_LIMIT, lent.lock_owned()).await;
-            let back = back.ok().filter(|link| link.is_at_rest());
+        *self = Self::Pending(Box::pin(async move {
+            let back = tokio::time::timeout(LOAN_TIMEOUT, lent.lock_owned()).await;
+            let back = back.ok().filter(|link| link.is_idle());
             back.ok_or_else(|| LinkError::Other("its connection was lent and is lost".to_owned()))
         }));
     }
 
     /// Waits for the next event, forever if there is no connection. Cancellation safe.
-    pub(super) async fn news(&mut self) -> News {
+    pub(super) async fn next_event(&mut self) -> ProbeConnectionEvent {
         let error = match self {
             Self::None => std::future::pending().await,
-            Self::Awaited(attempt) => match attempt.await {
+            Self::Pending(attempt) => match attempt.await {
                 Ok(link) => {
                     *self = Self::Open(link, VecDeque::new());
-                    return News::Connected;
+                    return ProbeConnectionEvent::Connected;
                 }
                 Err(error) => error,
             },
-            Self::Open(link, requests) => match link.answer().await {
+            Self::Open(link, requests) => match link.next_reply().await {
                 Ok(answer) => match requests.pop_front() {
-                    Some(request) => return News::Answered(request, answer),
+                    Some(request) => return ProbeConnectionEvent::Answered(request, answer),
                     None => LinkError::Protocol("reply without a request".to_owned()),
                 },
                 Err(error) => error,
             },
         };
         *self = Self::None;
-        News::Ended(error)
+        ProbeConnectionEvent::Ended(error)
     }
 }
 
@@ -125,17 +127,17 @@ async fn turn(handshakes: &Semaphore, limit: Duration) -> Result<SemaphorePermit
 }
 
 /// Classifies a connection error for failure detection.
-pub(super) fn failure(error: LinkError) -> Failure {
+pub(super) fn failure(error: LinkError) -> ConnectionFailure {
     let text = error.to_string();
     let kind = match error {
-        LinkError::Refused => FailureKind::Refused,
-        LinkError::Closed => FailureKind::Closed,
-        LinkError::Auth(_) => FailureKind::Login,
-        LinkError::Certificate(_) => FailureKind::Certificate,
-        LinkError::OwnWant(reason) => FailureKind::OwnWant(reason),
-        LinkError::TimedOut | LinkError::Protocol(_) | LinkError::Other(_) => FailureKind::Other,
+        LinkError::Refused => ConnectionFailureKind::Refused,
+        LinkError::Closed => ConnectionFailureKind::Closed,
+        LinkError::Auth(_) => ConnectionFailureKind::Login,
+        LinkError::Certificate(_) => ConnectionFailureKind::Certificate,
+        LinkError::OwnWant(reason) => ConnectionFailureKind::LocalError(reason),
+        LinkError::TimedOut | LinkError::Protocol(_) | LinkError::Other(_) => ConnectionFailureKind::Other,
     };
-    Failure { kind, text }
+    ConnectionFailure { kind, text }
 }
 
 #[cfg(test)]

@@ -3,26 +3,28 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use cfgserver_failover::probing::{Action, Finding, GroupContext, Happening, InstanceProbe, Phase, Request, Slot};
+use cfgserver_failover::probing::{
+    ConnectionSlot, GroupContext, InstanceProbe, ProbeAction, ProbeEvent, ProbeLogEntry, ProbePhase, ProbeRequest,
+};
 use cfgserver_io::watch;
 use cfgserver_model::{Address, Instant};
-use cfgserver_redis::Target;
-use cfgserver_state::foreign_sentinels::Hello;
+use cfgserver_redis::InstanceTarget;
+use cfgserver_state::foreign_sentinels::SentinelHello;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::connection::{Connection, News, failure};
+use super::connection::{Connection, ProbeConnectionEvent, failure};
 use super::{ProbeState, lock};
 
 /// The probe state machine of one instance, with its two connections.
-pub(super) struct Instance {
+pub(super) struct InstanceProbeTask {
     shared: Arc<ProbeState>,
     context: Arc<watch::Sender<GroupContext>>,
     probe: InstanceProbe,
     connections: [Connection; 2],
 }
 
-impl Instance {
+impl InstanceProbeTask {
     /// Probes the instance until `stop` is cancelled, which is checked whenever the context
     /// changes.
     pub(super) async fn run(
@@ -35,27 +37,27 @@ impl Instance {
         // Kept from turn to turn, like the sleep: most of them change nothing about it.
         let mut next = pin!(next_context(context.subscribe()));
         let mut instance = Self::new(shared, context, address);
-        let mut sleeps_until = instance.turn(Happening::Time);
+        let mut sleeps_until = instance.turn(ProbeEvent::Time);
         let mut sleep = pin!(clock.sleep_until(sleeps_until));
         loop {
             let [a, b] = &mut instance.connections;
             let wake = tokio::select! {
                 biased;
                 // Answers before the clock: what has arrived counts before silence is judged.
-                news = a.news() => instance.take(Slot::A, news),
-                news = b.news() => instance.take(Slot::B, news),
+                news = a.next_event() => instance.take(ConnectionSlot::A, news),
+                news = b.next_event() => instance.take(ConnectionSlot::B, news),
                 contexts = &mut next => {
                     if stop.is_cancelled() {
                         break;
                     }
                     next.set(next_context(contexts));
                     let context = instance.context.borrow().clone();
-                    instance.turn(Happening::Context(context))
+                    instance.turn(ProbeEvent::Context(context))
                 }
                 () = &mut sleep => {
                     // Over: the next one is another, whenever it ends.
                     sleeps_until = Instant::default();
-                    instance.turn(Happening::Time)
+                    instance.turn(ProbeEvent::Time)
                 }
             };
             if wake != sleeps_until {
@@ -69,7 +71,7 @@ impl Instance {
 
     fn new(shared: Arc<ProbeState>, context: Arc<watch::Sender<GroupContext>>, address: Address) -> Self {
         let known = context.borrow().clone();
-        let phase = Phase::of(known.group.id, address);
+        let phase = ProbePhase::of(known.group.id, address);
         let probe = shared.turn(address, &mut Vec::new(), |turn| {
             InstanceProbe::new(address, phase, known, turn)
         });
@@ -81,16 +83,16 @@ impl Instance {
         }
     }
 
-    fn take(&mut self, slot: Slot, news: News) -> Instant {
+    fn take(&mut self, slot: ConnectionSlot, news: ProbeConnectionEvent) -> Instant {
         match news {
-            News::Connected => self.turn(Happening::Connected(slot)),
-            News::Answered(request, answer) => self.turn(Happening::Answered(slot, request, &answer)),
-            News::Ended(error) => self.turn(Happening::Ended(slot, failure(error))),
+            ProbeConnectionEvent::Connected => self.turn(ProbeEvent::Connected(slot)),
+            ProbeConnectionEvent::Answered(request, answer) => self.turn(ProbeEvent::Answered(slot, request, &answer)),
+            ProbeConnectionEvent::Ended(error) => self.turn(ProbeEvent::Ended(slot, failure(error))),
         }
     }
 
     /// Advances the probe by one step and executes its actions. Returns when the next step is due.
-    fn turn(&mut self, happening: Happening<'_>) -> Instant {
+    fn turn(&mut self, happening: ProbeEvent<'_>) -> Instant {
         // All probes run on one thread and share the list, so that a PING allocates nothing.
         let mut actions = std::mem::take(&mut *lock(&self.shared.actions));
         let address = self.probe.address();
@@ -104,35 +106,36 @@ impl Instance {
         wake
     }
 
-    fn carry_out(&mut self, action: Action) {
+    fn carry_out(&mut self, action: ProbeAction) {
         let (shared, address) = (&self.shared, self.probe.address());
         let group = &self.probe.context().group;
-        let target = || Target::new(address, &group.config).with_tls(&shared.tls);
+        let target = || InstanceTarget::new(address, &group.config).with_tls(&shared.tls);
         let connections = &mut self.connections;
         match action {
-            Action::Connect { slot, limit_ms } => {
-                connections[slot as usize].connect(target(), limit_ms, shared.handshakes.clone())
-            }
-            Action::Close(slot) => connections[slot as usize] = Connection::None,
-            Action::Send(slot, request) => {
-                let name = (request == Request::Name).then(|| lock(&shared.link_name).1.clone());
+            ProbeAction::Connect {
+                slot,
+                timeout_ms: limit_ms,
+            } => connections[slot as usize].connect(target(), limit_ms, shared.handshakes.clone()),
+            ProbeAction::Close(slot) => connections[slot as usize] = Connection::None,
+            ProbeAction::Send(slot, request) => {
+                let name = (request == ProbeRequest::Name).then(|| lock(&shared.link_name).1.clone());
                 connections[slot as usize].send(request, name.as_deref().unwrap_or_default());
             }
-            Action::RenameCommands(slot) => connections[slot as usize].follow_names(&target()),
-            Action::Lend(slot) => connections[slot as usize].lend(address, &shared.lender),
-            Action::Publish(sighting, change) => shared.board.put_sighting(group.id, address, sighting, change),
-            Action::Vote => shared.changes.mark(group.id),
-            Action::Suspect(suspicion) => {
+            ProbeAction::RenameCommands(slot) => connections[slot as usize].update_renamed_commands(&target()),
+            ProbeAction::Lend(slot) => connections[slot as usize].lend(address, &shared.lender),
+            ProbeAction::Publish(sighting, change) => shared.board.put_sighting(group.id, address, sighting, change),
+            ProbeAction::Vote => shared.changes.mark(group.id),
+            ProbeAction::Suspect(suspicion) => {
                 self.context
-                    .send_if_modified(|context| context.take_suspicion(suspicion));
+                    .send_if_modified(|context| context.apply_suspicion(suspicion));
             }
-            Action::Announce(event) => shared.announce.announce(event),
-            Action::NoteSentinel(hello) => self.note_sentinel(hello),
-            Action::Log(finding) => self.log(&finding),
+            ProbeAction::Announce(event) => shared.announce.announce(event),
+            ProbeAction::NoteSentinel(hello) => self.note_sentinel(hello),
+            ProbeAction::Log(finding) => self.log(&finding),
         }
     }
 
-    fn note_sentinel(&self, hello: Hello) {
+    fn note_sentinel(&self, hello: SentinelHello) {
         let (id, from) = (hello.id.clone(), hello.address.ip);
         if self.shared.board.note_hello(hello, self.shared.clock.now()) {
             warn!(
@@ -142,25 +145,25 @@ impl Instance {
         }
     }
 
-    fn log(&self, finding: &Finding) {
+    fn log(&self, finding: &ProbeLogEntry) {
         let (group, address) = (&self.probe.context().group.name, self.probe.address());
         match finding {
-            Finding::Down(cause) => info!(
+            ProbeLogEntry::Down(cause) => info!(
                 target: "cfgserver::probe", %group, %address, ?cause, last_error = self.probe.last_error(),
                 "judged down"
             ),
-            Finding::Judged(verdict) => debug!(target: "cfgserver::probe", %group, %address, ?verdict, "judged"),
-            Finding::SecondAnswers => {
+            ProbeLogEntry::Judged(verdict) => debug!(target: "cfgserver::probe", %group, %address, ?verdict, "judged"),
+            ProbeLogEntry::SecondAnswers => {
                 debug!(target: "cfgserver::probe", %address, "first connection is silent, second answers");
             }
-            Finding::ScriptKilled => info!(
+            ProbeLogEntry::ScriptKilled => info!(
                 target: "cfgserver::probe", %group, %address,
                 "a script keeps it from answering: SCRIPT KILL"
             ),
-            Finding::UnusableInfo(error) => {
+            ProbeLogEntry::UnusableInfo(error) => {
                 warn!(target: "cfgserver::probe", %group, %address, error, "INFO cannot be used");
             }
-            Finding::OwnWant(error) => warn!(
+            ProbeLogEntry::LocalError(error) => warn!(
                 target: "cfgserver::probe", error,
                 "this node cannot open connections, instances are not judged"
             ),

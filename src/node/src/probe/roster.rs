@@ -13,10 +13,10 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
 use super::ProbeState;
-use super::instance::Instance;
+use super::instance::InstanceProbeTask;
 
 /// The probe tasks of one group: their shared context and stop tokens.
-struct Watched {
+struct GroupProbeTasks {
     context: Arc<watch::Sender<GroupContext>>,
     members: BTreeMap<Address, CancellationToken>,
 }
@@ -25,7 +25,7 @@ struct Roster {
     shared: Arc<ProbeState>,
     wanted: probing::Roster,
     tasks: Tasks,
-    groups: BTreeMap<GroupId, Watched>,
+    groups: BTreeMap<GroupId, GroupProbeTasks>,
 }
 
 /// Keeps the probe tasks in sync with the board's state until the node stops.
@@ -61,7 +61,7 @@ pub(super) async fn run(
                     return;
                 }
             }
-            wanted = lender.asked() => wanted.into_iter().for_each(|address| roster.lend(address)),
+            wanted = lender.wait_for_borrowers() => wanted.into_iter().for_each(|address| roster.lend(address)),
             wish = wishes.recv() => match wish {
                 Ok(group) => roster.request_info(group),
                 Err(RecvError::Lagged(_)) => {}
@@ -74,20 +74,20 @@ pub(super) async fn run(
 impl Roster {
     /// Wakes all probe tasks so that they notice they were cancelled.
     fn end(&self) {
-        self.groups.values().for_each(Watched::wake);
+        self.groups.values().for_each(GroupProbeTasks::wake);
     }
 
     /// Starts, updates and stops probe tasks to match the state and the current leader.
     fn follow(&mut self, state: Arc<State>, leader: Option<NodeId>) {
         self.shared.name_links(&state);
-        for change in self.wanted.follow(state, leader, self.shared.clock.now()) {
+        for change in self.wanted.reconcile(state, leader, self.shared.clock.now()) {
             match change {
                 RosterChange::Move(group, moves) => {
                     let seen = self.shared.board.sightings(group);
                     if let Some(watched) = self.groups.get(&group) {
                         // The probes are woken once the context has the new addresses.
                         watched.context.send_if_modified(|context| {
-                            context.hand_over(&moves, &seen);
+                            context.transfer_sightings(&moves, &seen);
                             false
                         });
                     }
@@ -99,8 +99,8 @@ impl Roster {
                         stop.cancel();
                     }
                 }
-                RosterChange::Follow(group, levels) => {
-                    let watched = self.groups.entry(group.id).or_insert_with(|| Watched {
+                RosterChange::Update(group, levels) => {
+                    let watched = self.groups.entry(group.id).or_insert_with(|| GroupProbeTasks {
                         context: Arc::new(watch::Sender::new(GroupContext::new(group.clone(), levels))),
                         members: BTreeMap::new(),
                     });
@@ -136,7 +136,7 @@ impl Roster {
                 () = stop.cancelled() => return,
                 () = shared.clock.sleep_until(at) => {}
             }
-            Instance::run(shared, context, address, stop).await;
+            InstanceProbeTask::run(shared, context, address, stop).await;
         });
     }
 
@@ -156,7 +156,7 @@ impl Roster {
     }
 }
 
-impl Watched {
+impl GroupProbeTasks {
     /// Wakes every probe task of the group.
     fn wake(&self) {
         self.context.send_modify(|_| {});

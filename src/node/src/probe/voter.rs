@@ -5,21 +5,21 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cfgserver_failover::detection::VoteAck;
-use cfgserver_failover::probing::{REPORT_LIMIT_MS, VoteReporter};
+use cfgserver_failover::probing::{REPORT_TIMEOUT_MS, VoteReporter};
 use cfgserver_model::GroupId;
 use tokio::sync::Notify;
 use tracing::debug;
 
-use super::{ProbeState, Votes, lock};
+use super::{ProbeState, VoteTransport, lock};
 
 /// The groups for which this node's vote may have changed. Bounded by the number of groups.
 #[derive(Default)]
-pub(super) struct Changes {
+pub(super) struct ChangedVoteGroups {
     groups: Mutex<BTreeSet<GroupId>>,
     notify: Notify,
 }
 
-impl Changes {
+impl ChangedVoteGroups {
     pub(super) fn mark(&self, group: GroupId) {
         if lock(&self.groups).insert(group) {
             self.notify.notify_one();
@@ -39,7 +39,7 @@ impl Changes {
 }
 
 /// Sends vote reports to the current leader, restarting on each leadership change.
-pub(super) async fn run(shared: Arc<ProbeState>, votes: Arc<dyn Votes>) {
+pub(super) async fn run(shared: Arc<ProbeState>, votes: Arc<dyn VoteTransport>) {
     let mut leadership = votes.leadership();
     let mut reporter = VoteReporter::new(shared.clock.wall().0);
     loop {
@@ -58,7 +58,7 @@ pub(super) async fn run(shared: Arc<ProbeState>, votes: Arc<dyn Votes>) {
 }
 
 /// Sends vote reports to one leader, one at a time.
-async fn report(reporter: &mut VoteReporter, shared: &ProbeState, votes: &dyn Votes) {
+async fn report(reporter: &mut VoteReporter, shared: &ProbeState, votes: &dyn VoteTransport) {
     let clock = shared.clock;
     while let Some(due) = reporter.due() {
         tokio::select! {
@@ -70,12 +70,12 @@ async fn report(reporter: &mut VoteReporter, shared: &ProbeState, votes: &dyn Vo
         let moment = (clock.times(), clock.now());
         let report = reporter.report(shared.changes.take(), &shared.board.state(), sightings, moment);
         let is_whole = report.whole;
-        let answer = tokio::time::timeout(Duration::from_millis(REPORT_LIMIT_MS), votes.report(report)).await;
+        let answer = tokio::time::timeout(Duration::from_millis(REPORT_TIMEOUT_MS), votes.report(report)).await;
         let ack = answer.as_ref().ok().and_then(|answer| answer.as_ref().ok());
         if ack != Some(&VoteAck::Taken) && !is_whole {
             debug!(target: "cfgserver::probe", ?answer, "votes not taken");
         }
-        reporter.answered(ack, clock.now());
+        reporter.on_ack(ack, clock.now());
     }
     std::future::pending().await
 }

@@ -5,19 +5,19 @@ use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 
-use cfgserver_state::scripts::{CommandLine, End};
+use cfgserver_state::scripts::{CommandLine, ScriptExitStatus};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::{Child, Command};
 
 /// Why a script could not be spawned.
-pub(super) enum NotStarted {
+pub(super) enum ScriptSpawnError {
     /// The system is out of processes or memory.
     NoProcess(io::Error),
     /// The program cannot be executed.
     NoProgram(io::Error),
 }
 
-pub(super) fn start(words: &CommandLine) -> Result<Child, NotStarted> {
+pub(super) fn start(words: &CommandLine) -> Result<Child, ScriptSpawnError> {
     let (program, arguments) = words.split_first().map_or(("", &[][..]), |(first, rest)| (first, rest));
     let spawned = Command::new(program)
         .args(arguments)
@@ -26,8 +26,8 @@ pub(super) fn start(words: &CommandLine) -> Result<Child, NotStarted> {
         .kill_on_drop(true)
         .spawn();
     spawned.map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock | io::ErrorKind::OutOfMemory => NotStarted::NoProcess(error),
-        _ => NotStarted::NoProgram(error),
+        io::ErrorKind::WouldBlock | io::ErrorKind::OutOfMemory => ScriptSpawnError::NoProcess(error),
+        _ => ScriptSpawnError::NoProgram(error),
     })
 }
 
@@ -40,12 +40,12 @@ pub(super) fn kill(process: u32) {
 
 /// Converts a process's exit status. An unknown status counts as killed, so that the script is
 /// retried.
-pub(super) fn end(status: io::Result<ExitStatus>) -> End {
+pub(super) fn end(status: io::Result<ExitStatus>) -> ScriptExitStatus {
     let Ok(status) = status else {
-        return End::Signal(Signal::KILL.as_raw());
+        return ScriptExitStatus::Signal(Signal::KILL.as_raw());
     };
     match (status.code(), status.signal()) {
-        (Some(code), _) => End::Code(code),
-        (None, signal) => End::Signal(signal.unwrap_or(Signal::KILL.as_raw())),
+        (Some(code), _) => ScriptExitStatus::Code(code),
+        (None, signal) => ScriptExitStatus::Signal(signal.unwrap_or(Signal::KILL.as_raw())),
     }
 }

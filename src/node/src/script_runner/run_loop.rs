@@ -5,36 +5,36 @@ use std::io;
 use std::process::ExitStatus;
 use std::sync::Arc;
 
-use cfgserver_model::runtime_settings::Period;
-use cfgserver_model::{Age, Endpoint, Event, EventKind, GroupId, Naming, Revision, Switch};
+use cfgserver_model::runtime_settings::DebugPeriod;
+use cfgserver_model::{AnnounceMode, DurationMs, Endpoint, Event, EventKind, GroupId, Revision, Switch};
 use cfgserver_state::State;
 use cfgserver_state::scripts::{
-    CommandLine, End, JobId, JobResult, JobState, Queue, ReconfigRole, reconfig_script, scripts_for,
+    CommandLine, JobId, JobResult, JobState, ReconfigRole, ScriptExitStatus, ScriptQueue, reconfig_script, scripts_for,
 };
-use cfgserver_state::sentinel::Published;
+use cfgserver_state::sentinel::RenderedEvent;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tracing::{debug, info, warn};
 
-use super::process::{self, NotStarted};
-use super::{RunnerParts, Runs};
+use super::process::{self, ScriptSpawnError};
+use super::{ScriptPolicy, ScriptRunnerParts};
 use crate::events::Subscription;
 
 /// A new leader reruns the client-reconfig-script for switches within this window, because the
 /// previous leader's script may not have finished.
-const REPEATED_MS: Age = 60_000;
+const REPLAY_WINDOW_MS: DurationMs = 60_000;
 /// The signal that `-script-error` shows when no process could be created.
 const NO_PROCESS: i32 = 99;
 /// The exit code reported for a program that cannot be executed.
 const NO_PROGRAM: i32 = 2;
 
-type Ended = (JobId, io::Result<ExitStatus>);
+type ScriptExit = (JobId, io::Result<ExitStatus>);
 
 pub(super) struct RunLoop {
-    parts: RunnerParts,
+    parts: ScriptRunnerParts,
     events: Subscription,
-    queue: Queue,
-    processes: FuturesUnordered<BoxFuture<'static, Ended>>,
+    queue: ScriptQueue,
+    processes: FuturesUnordered<BoxFuture<'static, ScriptExit>>,
     /// The revision at which this node became the leader; `None` on a follower.
     leads_since: Option<Revision>,
     /// For each group the revision of the last switch for which this node has run the script.
@@ -46,19 +46,19 @@ pub(super) struct RunLoop {
     warned_disabled: bool,
 }
 
-enum Input {
+enum ScriptLoopInput {
     LeadershipChanged,
     /// `None` when the subscription was closed.
-    Event(Option<Arc<Published>>),
-    ProcessEnded(Ended),
+    Event(Option<Arc<RenderedEvent>>),
+    ProcessEnded(ScriptExit),
     Timer,
 }
 
 impl RunLoop {
-    pub(super) fn new(parts: RunnerParts) -> Self {
+    pub(super) fn new(parts: ScriptRunnerParts) -> Self {
         Self {
             events: parts.hub.subscribe(),
-            queue: Queue::default(),
+            queue: ScriptQueue::default(),
             processes: FuturesUnordered::new(),
             leads_since: None,
             handled_switches: BTreeMap::new(),
@@ -72,7 +72,7 @@ impl RunLoop {
         self.follow_leadership();
         loop {
             self.advance();
-            let wake = self.queue.wake_at(self.period_ms(Period::ScriptRuntime));
+            let wake = self.queue.wake_at(self.period_ms(DebugPeriod::ScriptRuntime));
             let clock = self.parts.clock;
             let timer = async {
                 match wake {
@@ -86,21 +86,21 @@ impl RunLoop {
                     if changed.is_err() {
                         return;
                     }
-                    Input::LeadershipChanged
+                    ScriptLoopInput::LeadershipChanged
                 }
-                event = self.events.next() => Input::Event(event),
-                Some(ended) = self.processes.next() => Input::ProcessEnded(ended),
-                () = timer => Input::Timer,
+                event = self.events.next() => ScriptLoopInput::Event(event),
+                Some(ended) = self.processes.next() => ScriptLoopInput::ProcessEnded(ended),
+                () = timer => ScriptLoopInput::Timer,
             };
             match input {
-                Input::LeadershipChanged => self.follow_leadership(),
-                Input::Event(Some(event)) => self.handle_event(&event),
-                Input::Event(None) => {
+                ScriptLoopInput::LeadershipChanged => self.follow_leadership(),
+                ScriptLoopInput::Event(Some(event)) => self.handle_event(&event),
+                ScriptLoopInput::Event(None) => {
                     warn!(target: "cfgserver::script", "event queue full, scripts of some events were not run");
                     self.events = self.parts.hub.subscribe();
                 }
-                Input::ProcessEnded((id, status)) => self.ended(id, process::end(status)),
-                Input::Timer => {}
+                ScriptLoopInput::ProcessEnded((id, status)) => self.ended(id, process::end(status)),
+                ScriptLoopInput::Timer => {}
             }
         }
     }
@@ -117,7 +117,7 @@ impl RunLoop {
 impl RunLoop {
     /// Handles a leadership change. A new leader reruns the scripts of recent switches.
     fn follow_leadership(&mut self) {
-        let leads = self.parts.leadership.borrow_and_update().me;
+        let leads = self.parts.leadership.borrow_and_update().is_leader;
         if leads == self.leads_since.is_some() {
             return;
         }
@@ -127,24 +127,24 @@ impl RunLoop {
         }
         let state = self.parts.board.state();
         self.leads_since = Some(state.revision());
-        let wall = self.parts.clock.time();
+        let wall = self.parts.clock.cluster_time();
         let naming = state.header().shared.naming();
         let from = |switch: &Switch| Endpoint {
             address: switch.from,
-            host: switch.from_host.clone().filter(|_| naming == Naming::Names),
+            host: switch.from_host.clone().filter(|_| naming == AnnounceMode::Names),
         };
         for group in state.groups() {
             let recent = group
                 .switches
                 .last()
-                .filter(|switch| wall.0.saturating_sub(switch.at.0) < REPEATED_MS);
+                .filter(|switch| wall.0.saturating_sub(switch.at.0) < REPLAY_WINDOW_MS);
             if let Some(switch) = recent
                 && self.mark_handled(group.id, switch.revision)
                 && let Some(words) = reconfig_script(
                     group,
                     ReconfigRole::of(group, true),
                     &from(switch),
-                    &group.place(switch.to, naming),
+                    &group.endpoint(switch.to, naming),
                 )
             {
                 self.add(words);
@@ -158,7 +158,7 @@ impl RunLoop {
         last.is_none_or(|last| last < revision)
     }
 
-    fn handle_event(&mut self, event: &Published) {
+    fn handle_event(&mut self, event: &RenderedEvent) {
         let state = self.parts.board.state();
         if !Arc::ptr_eq(&state, &self.states[0]) {
             self.states.swap(0, 1);
@@ -173,7 +173,7 @@ impl RunLoop {
         let own = self
             .leads_since
             .is_some_and(|since| event.revision.is_none_or(|revision| revision > since));
-        if !own && self.parts.runs != Runs::Always {
+        if !own && self.parts.policy != ScriptPolicy::Always {
             return;
         }
         if let (Some(_), Some(revision)) = (&event.switch, event.revision)
@@ -187,11 +187,11 @@ impl RunLoop {
     }
 
     fn add(&mut self, words: CommandLine) {
-        if self.parts.board.state().only_watches() {
+        if self.parts.board.state().is_observe_only() {
             // The cluster that acts runs its own.
             return;
         }
-        if self.parts.runs == Runs::Never {
+        if self.parts.policy == ScriptPolicy::Never {
             if !std::mem::replace(&mut self.warned_disabled, true) {
                 warn!(
                     target: "cfgserver::script", script = words.first(),
@@ -211,7 +211,7 @@ impl RunLoop {
     /// Kills scripts that take too long, starts those that are due, and publishes the queue on the board.
     fn advance(&mut self) {
         let now = self.parts.clock.now();
-        for (path, process) in self.queue.overdue(now, self.period_ms(Period::ScriptRuntime)) {
+        for (path, process) in self.queue.overdue(now, self.period_ms(DebugPeriod::ScriptRuntime)) {
             process::kill(process);
             self.announce(EventKind::ScriptTimeout {
                 path: path.into(),
@@ -235,30 +235,30 @@ impl RunLoop {
                 self.queue.started(id, process);
                 self.processes.push(Box::pin(async move { (id, child.wait().await) }));
             }
-            Err(NotStarted::NoProcess(error)) => {
+            Err(ScriptSpawnError::NoProcess(error)) => {
                 warn!(target: "cfgserver::script", ?words, %error, "script not started");
                 self.script_error(words, NO_PROCESS, 0);
-                self.ended(id, End::Signal(NO_PROCESS));
+                self.ended(id, ScriptExitStatus::Signal(NO_PROCESS));
             }
-            Err(NotStarted::NoProgram(error)) => {
+            Err(ScriptSpawnError::NoProgram(error)) => {
                 warn!(target: "cfgserver::script", ?words, %error, "script cannot be executed");
-                self.ended(id, End::Code(NO_PROGRAM));
+                self.ended(id, ScriptExitStatus::Code(NO_PROGRAM));
             }
         }
     }
 
-    fn ended(&mut self, id: JobId, end: End) {
+    fn ended(&mut self, id: JobId, end: ScriptExitStatus) {
         let now = self.parts.clock.now();
-        match self.queue.ended(id, end, now, self.period_ms(Period::ScriptRetry)) {
+        match self.queue.ended(id, end, now, self.period_ms(DebugPeriod::ScriptRetry)) {
             JobResult::Done => debug!(target: "cfgserver::script", ?id, "script succeeded"),
             JobResult::Retry(pause_ms) => {
                 info!(target: "cfgserver::script", ?id, ?end, retry_in_ms = pause_ms, "script failed, retrying");
             }
-            JobResult::GivenUp(words) => {
+            JobResult::Failed(words) => {
                 warn!(target: "cfgserver::script", ?words, ?end, "script failed, giving up");
                 let (signal, code) = match end {
-                    End::Signal(signal) => (signal, 0),
-                    End::Code(code) => (0, code),
+                    ScriptExitStatus::Signal(signal) => (signal, 0),
+                    ScriptExitStatus::Code(code) => (0, code),
                 };
                 self.script_error(&words, signal, code);
             }
@@ -275,10 +275,10 @@ impl RunLoop {
     }
 
     fn announce(&self, kind: EventKind) {
-        self.parts.hub.publish_local(Event::seen_here(None, kind));
+        self.parts.hub.publish_local(Event::local(None, kind));
     }
 
-    fn period_ms(&self, period: Period) -> Age {
+    fn period_ms(&self, period: DebugPeriod) -> DurationMs {
         self.parts.board.runtime_settings().period_ms(period)
     }
 }

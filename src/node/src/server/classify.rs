@@ -24,7 +24,7 @@ pub(super) fn is_http(request: &Request) -> bool {
 }
 
 /// Whether the request authenticates: `AUTH`, or `HELLO` with `AUTH`.
-pub(super) fn logs_in(request: &Request) -> bool {
+pub(super) fn is_auth(request: &Request) -> bool {
     let names_user = request.0.iter().any(|word| word.eq_ignore_ascii_case(b"AUTH"));
     names_user && is_one_of(request, &[b"AUTH", b"HELLO"])
 }
@@ -34,7 +34,7 @@ pub(super) fn logs_in(request: &Request) -> bool {
 pub(super) fn is_for_operators(request: &Request) -> bool {
     let subcommand = request.0.get(1).map(|argument| argument.to_ascii_uppercase());
     let about_clients = matches!(subcommand.as_deref(), Some(b"LIST" | b"KILL"));
-    logs_in(request)
+    is_auth(request)
         || is_one_of(request, &[b"SENTINEL", b"CFG", b"INFO", b"PING"])
         || (is_one_of(request, &[b"CLIENT"]) && about_clients)
 }

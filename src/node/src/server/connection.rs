@@ -16,21 +16,21 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use cfgserver_api::commands::{Effect, Local, Session, dispatch};
+use cfgserver_api::commands::{Effect, LocalAction, Session, dispatch};
 use cfgserver_api::view::{ListenerMode, Stats, View};
 use cfgserver_io::net::Stream;
 use cfgserver_io::runtime::Runtime;
-use cfgserver_io::tls::TlsFault;
+use cfgserver_io::tls::TlsError;
 use cfgserver_leader::messages::{Requester, WriteReply};
-use cfgserver_model::access::Reason;
+use cfgserver_model::access::DenialReason;
 use cfgserver_model::resp::{Reply, Request};
 use cfgserver_model::{GroupName, Instant, Revision};
-use cfgserver_state::sentinel::Published;
+use cfgserver_state::sentinel::RenderedEvent;
 use futures_util::future::BoxFuture;
-use hold::Hold;
+use hold::RequestDelay;
 use tracing::{debug, trace, warn};
 
-use super::classify::{is_http, logs_in, reads_counters, subscribes};
+use super::classify::{is_auth, is_http, reads_counters, subscribes};
 use super::input::Input;
 use super::local::with_random_bytes;
 use super::output::Output;
@@ -97,12 +97,12 @@ struct Connection {
     /// Registration of the client as a Sentinel-aware proxy, if it is one.
     proxy: Option<ConnectedProxy>,
     /// Why the next request has to wait.
-    hold: Option<Hold>,
+    hold: Option<RequestDelay>,
     /// When the current batch of pipelined requests was first deferred for a better reply.
     deferred_since: Option<Instant>,
     /// Since when the server has been waiting for the client's TLS handshake.
     securing_since: Option<Instant>,
-    phase: Phase,
+    phase: ClientConnectionPhase,
 }
 
 /// A write that the cluster is executing. It blocks later requests, but not events.
@@ -111,11 +111,11 @@ struct PendingWrite {
     /// The group that this write adds. Its `+monitor` event is sent after the reply.
     monitors: Option<GroupName>,
     /// The `+monitor` event that is waiting for the reply. Later events stay in the hub.
-    held_event: Option<Arc<Published>>,
+    held_event: Option<Arc<RenderedEvent>>,
 }
 
 impl PendingWrite {
-    fn holds(&self, event: &Published) -> bool {
+    fn holds(&self, event: &RenderedEvent) -> bool {
         let monitored = event.monitored.as_ref().map(|(name, _)| name);
         monitored.is_some() && monitored == self.monitors.as_ref()
     }
@@ -123,17 +123,17 @@ impl PendingWrite {
 
 enum WriteStage {
     /// The cluster has not replied yet.
-    Running(BoxFuture<'static, DatedReply>),
+    Running(BoxFuture<'static, ReplyAtRevision>),
     /// The outcome is known, but events that precede the reply may still be unsent.
-    Done(DatedReply),
+    Done(ReplyAtRevision),
 }
 
 /// A reply, with the revision up to which events must be sent before it.
-type DatedReply = (Reply, Revision);
+type ReplyAtRevision = (Reply, Revision);
 
 /// Lifecycle phase of a client connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Phase {
+enum ClientConnectionPhase {
     Open,
     /// Nothing more is read. The requests that were read are answered, then this error is sent, if there is one.
     Finishing(Option<String>),
@@ -146,7 +146,7 @@ enum Phase {
 }
 
 /// The action that a connection takes after a step.
-enum Next {
+enum AfterConnectionStep {
     Wait,
     Step,
     /// Pass the connection to the peer transport: another node sent this request.
@@ -185,7 +185,7 @@ impl Connection {
             hold: None,
             deferred_since: None,
             securing_since: None,
-            phase: Phase::Open,
+            phase: ClientConnectionPhase::Open,
         }
     }
 
@@ -199,17 +199,17 @@ impl Connection {
         let shared = self.shared.clone();
         loop {
             match self.step(&stream, &shared) {
-                Ok(Next::Wait) => {}
-                Ok(Next::Step) => {
+                Ok(AfterConnectionStep::Wait) => {}
+                Ok(AfterConnectionStep::Step) => {
                     tokio::task::yield_now().await;
                     continue;
                 }
-                Ok(Next::HandOver(request)) => return self.hand_over(stream, request).await,
-                Ok(Next::Move) => match shared.threads.for_subscriber() {
+                Ok(AfterConnectionStep::HandOver(request)) => return self.hand_over(stream, request).await,
+                Ok(AfterConnectionStep::Move) => match shared.threads.for_subscriber() {
                     Some(thread) => return self.move_to(thread, stream),
                     None => continue,
                 },
-                Ok(Next::Close) => break,
+                Ok(AfterConnectionStep::Close) => break,
                 Err(error) => return self.log_lost(&error),
             }
             let woken = self.wait(&stream).await;
@@ -217,9 +217,9 @@ impl Connection {
                 return self.log_lost(&error);
             }
         }
-        if self.phase == Phase::Reset {
+        if self.phase == ClientConnectionPhase::Reset {
             reset(stream);
-        } else if self.phase == Phase::Flushing {
+        } else if self.phase == ClientConnectionPhase::Flushing {
             close(&stream, &self.shared).await;
         }
         trace!(target: "cfgserver::server", id = self.registration.id(), "closed");
@@ -232,15 +232,15 @@ impl Connection {
     }
 
     /// Delivers events, answers requests, and sends as much as the socket accepts.
-    fn step(&mut self, stream: &Stream, shared: &ServerState) -> io::Result<Next> {
+    fn step(&mut self, stream: &Stream, shared: &ServerState) -> io::Result<AfterConnectionStep> {
         let now = self.shared.clock.now();
         self.take_requests(now);
         if !self.on_subscriber_thread && self.requests.iter().any(subscribes) {
             self.on_subscriber_thread = true;
-            return Ok(Next::Move);
+            return Ok(AfterConnectionStep::Move);
         }
         if let Some(request) = self.answer(now, shared) {
-            return Ok(Next::HandOver(request));
+            return Ok(AfterConnectionStep::HandOver(request));
         }
         self.finish();
         if std::mem::take(&mut self.listing_outdated) {
@@ -260,7 +260,7 @@ impl Connection {
         self.input.set_limits(users::limits(must_log_in, &self.shared));
         while self.requests.len() < STEP_REQUESTS_MAX && self.reads_requests() {
             let last = self.requests.back();
-            if last.is_some_and(|last| self.is_from_peer(last) || (must_log_in && logs_in(last))) {
+            if last.is_some_and(|last| self.is_from_peer(last) || (must_log_in && is_auth(last))) {
                 // What follows has other limits: those of the peer transport, or of a client that has logged in.
                 return;
             }
@@ -269,7 +269,7 @@ impl Connection {
                 Ok(None) => return,
                 Err(error) => {
                     debug!(target: "cfgserver::server", id = self.registration.id(), %error, "protocol error");
-                    self.phase = Phase::Finishing(Some(format!("ERR Protocol error: {error}")));
+                    self.phase = ClientConnectionPhase::Finishing(Some(format!("ERR Protocol error: {error}")));
                 }
             }
         }
@@ -283,12 +283,18 @@ impl Connection {
     /// Whether buffered input is still decoded. This continues after a half-close, because the
     /// client sent those requests before it.
     fn reads_requests(&self) -> bool {
-        matches!(self.phase, Phase::Open | Phase::Finishing(None))
+        matches!(
+            self.phase,
+            ClientConnectionPhase::Open | ClientConnectionPhase::Finishing(None)
+        )
     }
 
     /// Delivers events and answers requests, all from one state. Returns the request of another node, if there is one.
     fn answer(&mut self, now: Instant, shared: &ServerState) -> Option<Request> {
-        if matches!(self.phase, Phase::Flushing | Phase::Closed | Phase::Reset) {
+        if matches!(
+            self.phase,
+            ClientConnectionPhase::Flushing | ClientConnectionPhase::Closed | ClientConnectionPhase::Reset
+        ) {
             self.subscription = None;
             return None;
         }
@@ -316,7 +322,7 @@ impl Connection {
             if self.is_from_peer(&request) && !self.session.subscribed() {
                 return Some(request);
             }
-            self.hold = self.hold_for(&request, &view);
+            self.hold = self.delay_for(&request, &view);
             if self.hold.is_some() {
                 self.requests.push_front(request);
                 return None;
@@ -327,7 +333,10 @@ impl Connection {
     }
 
     fn can_answer(&self) -> bool {
-        let open = matches!(self.phase, Phase::Open | Phase::Finishing(_));
+        let open = matches!(
+            self.phase,
+            ClientConnectionPhase::Open | ClientConnectionPhase::Finishing(_)
+        );
         open && self.write.is_none() && self.hold.is_none() && self.has_room()
     }
 
@@ -347,13 +356,13 @@ impl Connection {
         }
         if is_http(request) {
             warn!(target: "cfgserver::server", id = self.registration.id(), "connection closed: HTTP request");
-            self.phase = Phase::Closed;
+            self.phase = ClientConnectionPhase::Closed;
             return;
         }
         self.session.look_ahead(request, self.requests.front());
         let effect = dispatch(&mut self.session, view, request);
         self.registration.set_last_request(self.session.last_request());
-        self.listing_outdated |= self.session.take_relisted();
+        self.listing_outdated |= self.session.take_list_line_changed();
         self.take_effect(effect);
         if subscribes(request) {
             self.recognise_proxy(&view.state);
@@ -364,7 +373,8 @@ impl Connection {
         match effect {
             Effect::Reply(reply) => self.put(&reply),
             Effect::Local { act, then } => {
-                let wrong_password = matches!(&act, Local::Denied(denial) if denial.reason == Reason::Login);
+                let wrong_password =
+                    matches!(&act, LocalAction::Denied(denial) if denial.reason == DenialReason::Login);
                 self.shared.act(act, self.session.peer());
                 match *then {
                     Effect::Reply(reply) if wrong_password => self.reply_later(reply),
@@ -372,7 +382,7 @@ impl Connection {
                 }
             }
             Effect::Random(render) => self.put(&with_random_bytes(render)),
-            Effect::Survey(survey) => self.survey(survey),
+            Effect::Deferred(survey) => self.survey(survey),
             Effect::Document { made, whole } => self.document(made, whole),
             Effect::Write { write, render } => {
                 let requester = Requester {
@@ -392,9 +402,9 @@ impl Connection {
             }
             Effect::Close(reply) => {
                 self.put(&reply);
-                self.phase = Phase::Flushing;
+                self.phase = ClientConnectionPhase::Flushing;
             }
-            Effect::Drop => self.phase = Phase::Flushing,
+            Effect::Drop => self.phase = ClientConnectionPhase::Flushing,
         }
     }
 
@@ -405,30 +415,32 @@ impl Connection {
         self.output.put(reply, self.session.protocol());
     }
 
-    /// Ends [`Phase::Finishing`] when every request that was read is answered.
+    /// Ends [`ClientConnectionPhase::Finishing`] when every request that was read is answered.
     fn finish(&mut self) {
         let answered = self.requests.is_empty() && self.write.is_none();
         match &mut self.phase {
-            Phase::Finishing(None) if answered && self.input.is_exhausted() => self.phase = Phase::Flushing,
-            Phase::Finishing(Some(error)) if answered => {
+            ClientConnectionPhase::Finishing(None) if answered && self.input.is_exhausted() => {
+                self.phase = ClientConnectionPhase::Flushing
+            }
+            ClientConnectionPhase::Finishing(Some(error)) if answered => {
                 let error = Reply::error(std::mem::take(error));
-                self.phase = Phase::Flushing;
+                self.phase = ClientConnectionPhase::Flushing;
                 self.put(&error);
             }
             _ => {}
         }
     }
 
-    fn next(&self) -> Next {
+    fn next(&self) -> AfterConnectionStep {
         match self.phase {
-            Phase::Closed | Phase::Reset => Next::Close,
-            Phase::Flushing if self.output.is_empty() => Next::Close,
-            Phase::Flushing => Next::Wait,
-            _ if self.can_answer() && self.has_more() => Next::Step,
+            ClientConnectionPhase::Closed | ClientConnectionPhase::Reset => AfterConnectionStep::Close,
+            ClientConnectionPhase::Flushing if self.output.is_empty() => AfterConnectionStep::Close,
+            ClientConnectionPhase::Flushing => AfterConnectionStep::Wait,
+            _ if self.can_answer() && self.has_more() => AfterConnectionStep::Step,
             // The reply to a write found the output full. It has room now, and perhaps no other event wakes this
             // connection.
-            _ if self.has_room() && self.revision_before_reply().is_some() => Next::Step,
-            _ => Next::Wait,
+            _ if self.has_room() && self.revision_before_reply().is_some() => AfterConnectionStep::Step,
+            _ => AfterConnectionStep::Wait,
         }
     }
 
@@ -466,7 +478,7 @@ impl Connection {
                 return self.log_lost(&error);
             }
         }
-        self.session.becomes_peer();
+        self.session.mark_as_peer();
         self.update_listing();
         let Self {
             shared,
@@ -487,7 +499,7 @@ impl Connection {
     fn log_lost(&self, error: &io::Error) {
         let peer = self.session.peer();
         let host = peer.rsplit_once(':').map_or(peer, |(host, _)| host);
-        if let Some(fault) = TlsFault::of(error)
+        if let Some(fault) = TlsError::from_io_error(error)
             && self.shared.tls_warnings.is_due(host, self.shared.clock.now())
         {
             warn!(target: "cfgserver::server", client = host, reason = %fault, "TLS connection failed");

@@ -10,7 +10,7 @@ use cfgserver_api::status::{ClientLoad, SelfCheck};
 use cfgserver_api::view::{Clients as _, Stats};
 use cfgserver_io::lock;
 use cfgserver_model::Revision;
-use cfgserver_model::access::Reason;
+use cfgserver_model::access::DenialReason;
 
 use super::ServerState;
 
@@ -63,11 +63,11 @@ impl Counters {
         self.error_replies.fetch_add(1, Relaxed);
     }
 
-    pub(super) fn denied(&self, reason: Reason) {
+    pub(super) fn denied(&self, reason: DenialReason) {
         let counter = match reason {
-            Reason::Login => &self.denied_logins,
-            Reason::Command => &self.denied_commands,
-            Reason::Channel => &self.denied_channels,
+            DenialReason::Login => &self.denied_logins,
+            DenialReason::Command => &self.denied_commands,
+            DenialReason::Channel => &self.denied_channels,
         };
         counter.fetch_add(1, Relaxed);
     }
@@ -127,7 +127,7 @@ pub(super) async fn sample(shared: Arc<ServerState>) {
             slow_subscribers: shared.hub.overflows(),
             denied_logins: counters.denied_logins.load(Relaxed),
         };
-        let complaints = self_check.look(&shared.board.status(), &load, now, shared.clock.wall());
+        let complaints = self_check.check(&shared.board.status(), &load, now, shared.clock.wall());
         *lock(&shared.board.complaints) = complaints;
         let (system, user) = cpu_us();
         counters.cpu_system_us.store(system, Relaxed);

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use cfgserver_api::commands::{Effect, Local, Session, dispatch};
+use cfgserver_api::commands::{Effect, LocalAction, Session, dispatch};
 use cfgserver_api::http::{Format, HttpRequest, HttpResponse, Method, NodePage, Route};
 use cfgserver_api::view::ListenerMode;
-use cfgserver_io::net::{Stream, Unmet};
+use cfgserver_io::net::{Stream, UnmetTlsRequirement};
 use cfgserver_leader::messages::Requester;
-use cfgserver_model::access::Reason;
+use cfgserver_model::access::DenialReason;
 use cfgserver_model::resp::{Reply, Request};
-use cfgserver_state::sentinel::errors::{self, ReplyKind};
+use cfgserver_state::sentinel::errors::{self, ErrorReplyKind};
 use tracing::debug;
 
 use super::ServerState;
@@ -28,9 +28,9 @@ use super::socket::{address_text, close, write};
 /// Maximum number of concurrent HTTP connections.
 pub const CONNECTIONS_MAX: usize = 128;
 /// Idle timeout between requests. Prometheus scrapes at least once a minute.
-const IDLE: Duration = Duration::from_secs(150);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(150);
 /// Timeout for receiving a request, and separately for sending its response.
-const TRANSFER: Duration = Duration::from_secs(10);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves an HTTP connection until it closes or is evicted by a newer one.
 pub(super) async fn serve(stream: Stream, slot: Slot, shared: Arc<ServerState>) {
@@ -48,7 +48,7 @@ async fn serve_requests(stream: &Stream, shared: &Arc<ServerState>) -> io::Resul
     let stopping = shared.tasks.stopping();
     let mut input = BytesMut::new();
     // The first request is due at once, and before it the TLS handshake.
-    let mut idle = TRANSFER;
+    let mut idle = TRANSFER_TIMEOUT;
     loop {
         let received = tokio::select! {
             biased;
@@ -58,7 +58,7 @@ async fn serve_requests(stream: &Stream, shared: &Arc<ServerState>) -> io::Resul
         let (method, keeps_open, response) = match received {
             None => return Ok(()),
             Some(Ok(request)) => {
-                let keeps_open = request.keeps_open && !stopping.is_cancelled();
+                let keeps_open = request.keep_alive && !stopping.is_cancelled();
                 let response = respond(&request, stream, shared).await;
                 (request.method, keeps_open, compressed(response, &request, shared).await)
             }
@@ -67,13 +67,13 @@ async fn serve_requests(stream: &Stream, shared: &Arc<ServerState>) -> io::Resul
                 (Method::Get, false, refusal.unwrap_or(response))
             }
         };
-        let sent = tokio::time::timeout(TRANSFER, send(stream, method, keeps_open, response, shared));
+        let sent = tokio::time::timeout(TRANSFER_TIMEOUT, send(stream, method, keeps_open, response, shared));
         sent.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         if !keeps_open {
             close(stream, shared).await;
             return Ok(());
         }
-        idle = IDLE;
+        idle = IDLE_TIMEOUT;
     }
 }
 
@@ -105,13 +105,15 @@ async fn receive(
             }
         }
     };
-    tokio::time::timeout(TRANSFER, complete).await.unwrap_or(Ok(None))
+    tokio::time::timeout(TRANSFER_TIMEOUT, complete)
+        .await
+        .unwrap_or(Ok(None))
 }
 
 /// Waits for more bytes. Returns false at end of stream.
 async fn read(stream: &Stream, input: &mut BytesMut, shared: &ServerState) -> io::Result<bool> {
     stream.readable().await?;
-    let count = stream.take_arrived(input)?;
+    let count = stream.try_receive(input)?;
     shared.counters.input(count.unwrap_or(0));
     Ok(count != Some(0))
 }
@@ -140,9 +142,9 @@ async fn send(
 /// probes are exempt. Checked before authentication, because such a client may have sent its
 /// credentials in plaintext.
 fn refusal_of_all_but_probes(stream: &Stream, target: &str) -> Option<HttpResponse> {
-    let reason = match stream.unmet()? {
-        Unmet::Tls => "this port speaks TLS",
-        Unmet::Certificate => "this needs a client certificate (tls-auth-clients)",
+    let reason = match stream.unmet_tls_requirement()? {
+        UnmetTlsRequirement::Tls => "this port speaks TLS",
+        UnmetTlsRequirement::Certificate => "this needs a client certificate (tls-auth-clients)",
     };
     Some(HttpResponse::only_probes(target, reason))
 }
@@ -150,7 +152,7 @@ fn refusal_of_all_but_probes(stream: &Stream, target: &str) -> Option<HttpRespon
 /// Compresses the response if the client accepts gzip. Runs on the survey thread, because large
 /// responses are slow.
 async fn compressed(response: HttpResponse, request: &HttpRequest, shared: &Arc<ServerState>) -> HttpResponse {
-    if !request.takes_gzip {
+    if !request.accepts_gzip {
         return response;
     }
     let plain = response.clone();
@@ -163,54 +165,54 @@ async fn compressed(response: HttpResponse, request: &HttpRequest, shared: &Arc<
 }
 
 async fn respond(request: &HttpRequest, stream: &Stream, shared: &Arc<ServerState>) -> HttpResponse {
-    let route = Route::of(&request.target);
+    let route = Route::resolve(&request.target);
     let is_for_probes = matches!(&route, Ok(Route::Node(page)) if page.is_for_probes());
     if !is_for_probes && let Some(refusal) = refusal_of_all_but_probes(stream, &request.target) {
         return refusal;
     }
     let (question, format, whole) = match route {
-        Ok(Route::Ask(question, format)) => (question, format, None),
-        Ok(Route::AskAll(question, whole)) => (question, Format::Json, Some(whole)),
+        Ok(Route::Command(question, format)) => (question, format, None),
+        Ok(Route::Document(question, whole)) => (question, Format::Json, Some(whole)),
         Ok(Route::Node(NodePage::Index)) if request.prefers_html => return HttpResponse::page(),
         Ok(Route::File(file)) => return file,
-        Ok(Route::Node(page)) => return HttpResponse::of_node(page, &shared.board.status()),
+        Ok(Route::Node(page)) => return HttpResponse::for_node_page(page, &shared.board.status()),
         Err(response) => return response,
     };
     let (peer, local) = (address_text(stream.peer_addr()), address_text(stream.local_addr()));
     let mut session = Session::new(ListenerMode::Default, 0, peer, local, shared.clock.now());
-    if let Some((name, password)) = &request.login {
+    if let Some((name, password)) = &request.credentials {
         let login = Request(vec![b"AUTH".as_slice().into(), name.clone(), password.clone()]);
-        let reply = shared.ask(&mut session, &login).await;
+        let reply = shared.execute(&mut session, &login).await;
         if matches!(reply, Reply::Error(_)) {
-            return HttpResponse::of_reply(reply, format);
+            return HttpResponse::from_reply(reply, format);
         }
     }
     let reply = match whole {
-        None => shared.ask(&mut session, &question).await,
-        Some(whole) => shared.ask_whole(&mut session, &question, whole).await,
+        None => shared.execute(&mut session, &question).await,
+        Some(whole) => shared.execute_for_document(&mut session, &question, whole).await,
     };
-    let is_anonymous = request.login.is_none()
-        && matches!(&reply, Reply::Error(error) if ReplyKind::of(error) == ReplyKind::NotPermitted);
-    let response = HttpResponse::of_reply(reply, format);
+    let is_anonymous = request.credentials.is_none()
+        && matches!(&reply, Reply::Error(error) if ErrorReplyKind::of(error) == ErrorReplyKind::NotPermitted);
+    let response = HttpResponse::from_reply(reply, format);
     match is_anonymous {
-        true => response.asking_for_login(),
+        true => response.with_auth_challenge(),
         false => response,
     }
 }
 
 impl ServerState {
     /// Executes a request and returns its reply.
-    pub(super) async fn ask(self: &Arc<Self>, session: &mut Session, request: &Request) -> Reply {
+    pub(super) async fn execute(self: &Arc<Self>, session: &mut Session, request: &Request) -> Reply {
         self.counters.command();
         let (mut effect, users) =
-            self.look(|view| (dispatch(session, view, request), view.state.header().users_changed));
+            self.with_view(|view| (dispatch(session, view, request), view.state.header().users_changed));
         let reply = loop {
             effect = match effect {
                 Effect::Reply(reply) | Effect::Close(reply) => break reply,
                 // The user was deleted.
                 Effect::Drop => break Reply::error(errors::LOGIN_REQUIRED),
                 Effect::Random(render) => break with_random_bytes(render),
-                Effect::Survey(survey) | Effect::Document { made: survey, .. } => {
+                Effect::Deferred(survey) | Effect::Document { made: survey, .. } => {
                     let made = self.clone().survey(survey).await;
                     break made.unwrap_or(Reply::error(errors::LOADING));
                 }
@@ -222,10 +224,11 @@ impl ServerState {
                     break render(self.writes.write(write, requester).await);
                 }
                 Effect::Local { act, then } => {
-                    let wrong_password = matches!(&act, Local::Denied(denial) if denial.reason == Reason::Login);
+                    let wrong_password =
+                        matches!(&act, LocalAction::Denied(denial) if denial.reason == DenialReason::Login);
                     self.act(act, session.peer());
                     if wrong_password {
-                        self.hold_back_login(session.peer()).await;
+                        self.delay_failed_auth(session.peer()).await;
                     }
                     *then
                 }

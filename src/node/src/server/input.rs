@@ -5,14 +5,14 @@ use std::io;
 use bytes::BytesMut;
 use cfgserver_io::net::Stream;
 use cfgserver_model::Instant;
-use cfgserver_model::resp::{Decoder, Limits, ProtocolError, Request};
+use cfgserver_model::resp::{ProtocolError, Request, RequestDecoder, RequestLimits};
 
 /// An empty buffer that is larger than this is freed, so that idle connections hold no memory.
 const KEEP_BYTES: usize = 4 << 10;
 
 /// Bytes that were read from a connection and not decoded yet.
 pub(super) struct Input {
-    decoder: Decoder,
+    decoder: RequestDecoder,
     bytes: BytesMut,
     incomplete_since: Option<Instant>,
     /// The buffered bytes hold no further complete request.
@@ -21,7 +21,7 @@ pub(super) struct Input {
 }
 
 /// Result of one non-blocking read from a client socket.
-pub(super) enum Read {
+pub(super) enum SocketReadResult {
     Bytes(usize),
     Nothing,
     /// The client has closed its sending side.
@@ -29,9 +29,9 @@ pub(super) enum Read {
 }
 
 impl Input {
-    pub(super) fn new(limits: Limits) -> Self {
+    pub(super) fn new(limits: RequestLimits) -> Self {
         Self {
-            decoder: Decoder::new(limits),
+            decoder: RequestDecoder::new(limits),
             bytes: BytesMut::new(),
             incomplete_since: None,
             exhausted: true,
@@ -39,19 +39,19 @@ impl Input {
         }
     }
 
-    pub(super) fn set_limits(&mut self, limits: Limits) {
+    pub(super) fn set_limits(&mut self, limits: RequestLimits) {
         self.decoder.set_limits(limits);
     }
 
     /// Reads once from the socket, without waiting.
-    pub(super) fn read(&mut self, stream: &Stream) -> io::Result<Read> {
-        Ok(match stream.take_arrived(&mut self.bytes)? {
-            None => Read::Nothing,
-            Some(0) => Read::End,
+    pub(super) fn read(&mut self, stream: &Stream) -> io::Result<SocketReadResult> {
+        Ok(match stream.try_receive(&mut self.bytes)? {
+            None => SocketReadResult::Nothing,
+            Some(0) => SocketReadResult::End,
             Some(count) => {
                 self.exhausted = false;
                 self.has_received = true;
-                Read::Bytes(count)
+                SocketReadResult::Bytes(count)
             }
         })
     }

@@ -30,7 +30,7 @@ pub(super) async fn accept(listener: Listener, service: Service, shared: Arc<Ser
     loop {
         match listener.accept().await {
             // Reset at once: for the proxy that is a refused connect.
-            Ok((stream, client)) if is_refused(client.ip(), service, &shared) => _ = stream.reset(),
+            Ok((stream, client)) if is_refused(client.ip(), service, &shared) => _ = stream.reset_on_drop(),
             Ok((stream, _)) => {
                 failures = 0;
                 admit(stream, service, &shared).await;
@@ -68,7 +68,7 @@ async fn admit(stream: Stream, service: Service, shared: &Arc<ServerState>) {
     let listener_mode = match service {
         Service::Resp(listener_mode) => listener_mode,
         Service::Http => {
-            if let Some(slot) = shared.http_slots.enter().await {
+            if let Some(slot) = shared.http_slots.acquire().await {
                 threads.serve(tasks, "http", stream, move |stream| http::serve(stream, slot, all));
             }
             return;
@@ -79,7 +79,7 @@ async fn admit(stream: Stream, service: Service, shared: &Arc<ServerState>) {
         threads.serve(tasks, "connection", stream, move |stream| {
             connection::serve(stream, listener_mode, registration, all)
         });
-    } else if let Some(slot) = shared.over_limit_slots.enter().await {
+    } else if let Some(slot) = shared.over_limit_slots.acquire().await {
         threads.serve(tasks, "over-limit", stream, move |stream| {
             over_limit::serve(stream, listener_mode, slot, all)
         });

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_api::commands::{Local, RenderRandom};
+use cfgserver_api::commands::{LocalAction, RenderRandom};
 use cfgserver_api::view::Files;
 use cfgserver_io::{lock, random, telemetry};
 use cfgserver_model::resp::Reply;
@@ -15,31 +15,33 @@ use crate::board::Board;
 
 impl ServerState {
     /// Executes a node-local effect requested by the client at `peer`.
-    pub(super) fn act(&self, act: Local, peer: &str) {
+    pub(super) fn act(&self, act: LocalAction, peer: &str) {
         let now = self.clock.now();
         match act {
-            Local::Disconnect(ids) => {
+            LocalAction::Disconnect(ids) => {
                 let count = self.registry.kill(&ids);
                 info!(target: "cfgserver::server", client = peer, count, "connections closed by CLIENT KILL");
             }
-            Local::Pause { until, held } => {
+            LocalAction::Pause { until, held } => {
                 info!(target: "cfgserver::server", client = peer, ms = until.since(now), ?held, "clients paused");
                 self.pauses.begin(until, held, now);
             }
-            Local::Unpause => self.pauses.end(),
-            Local::Denied(denial) => {
+            LocalAction::Unpause => self.pauses.end(),
+            LocalAction::Denied(denial) => {
                 let (reason, user) = (denial.reason.name(), &denial.user);
                 debug!(target: "cfgserver::server", client = peer, reason, user, object = denial.object, "denied");
                 self.counters.denied(denial.reason);
-                self.registry.denial_log().note(*denial, now);
+                self.registry.denial_log().record(*denial, now);
             }
-            Local::Proxy(report, rest_ms) => lock(&self.board.known_proxies).report_resting(*report, rest_ms, now),
-            Local::ForgetDenials => self.registry.denial_log().clear(),
-            Local::ShutDown => {
+            LocalAction::Proxy(report, rest_ms) => {
+                lock(&self.board.known_proxies).report_with_cooldown(*report, rest_ms, now)
+            }
+            LocalAction::ForgetDenials => self.registry.denial_log().clear(),
+            LocalAction::ShutDown => {
                 info!(target: "cfgserver::server", client = peer, "shutdown requested");
                 self.stop_requested.cancel();
             }
-            Local::Hello(hello) => {
+            LocalAction::Hello(hello) => {
                 let (id, address) = (hello.id.clone(), hello.address);
                 let state = self.board.state();
                 let group = state.group(hello.group).map(|group| group.name.clone());
@@ -52,12 +54,12 @@ impl ServerState {
                     );
                 }
             }
-            Local::Configure(runtime_settings) => {
+            LocalAction::Configure(runtime_settings) => {
                 self.board.configure(&runtime_settings);
                 for setting in runtime_settings {
                     info!(target: "cfgserver::server", client = peer, ?setting, "runtime setting changed");
                     if let RuntimeSetting::Log(level) = setting {
-                        telemetry::set(level);
+                        telemetry::set_level(level);
                     }
                 }
             }
@@ -77,9 +79,9 @@ pub(super) fn with_random_bytes(render: RenderRandom) -> Reply {
 const PART_BYTES: usize = 1 << 20;
 
 /// File system access for commands: checks script paths and reads lost writes.
-pub(super) struct Disk(pub(super) Arc<Board>);
+pub(super) struct LocalFiles(pub(super) Arc<Board>);
 
-impl Files for Disk {
+impl Files for LocalFiles {
     fn is_executable(&self, path: &str) -> bool {
         let permitted = rustix::fs::access(path, rustix::fs::Access::EXEC_OK).is_ok();
         permitted && std::fs::metadata(path).is_ok_and(|found| found.is_file())

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use cfgserver_io::lock;
-use cfgserver_model::{Age, Instant};
+use cfgserver_model::{DurationMs, Instant};
 
 /// Minimum interval between log lines about the same host.
-const EVERY_MS: Age = 60_000;
+const EVERY_MS: DurationMs = 60_000;
 /// Maximum number of hosts tracked. Further hosts are not logged until an entry expires.
 const HOSTS_MAX: usize = 1024;
 
 /// Per-host log rate limiter: records when each host was last logged.
 #[derive(Default)]
-pub(super) struct LoggedHosts(Mutex<BTreeMap<String, Instant>>);
+pub(super) struct HostLogLimiter(Mutex<BTreeMap<String, Instant>>);
 
-impl LoggedHosts {
+impl HostLogLimiter {
     /// Whether a line about this host may be logged now.
     pub(super) fn is_due(&self, host: &str, now: Instant) -> bool {
         let mut hosts = lock(&self.0);
@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn a_host_is_named_once_a_minute() {
-        let hosts = LoggedHosts::default();
+        let hosts = HostLogLimiter::default();
         let start = Instant(1_000_000);
         let due = |host: &str, ms| hosts.is_due(host, start.plus(ms));
         assert!(due("10.0.0.1", 0) && !due("10.0.0.1", 59_999) && due("10.0.0.2", 59_999));

@@ -6,33 +6,33 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use cfgserver_io::lock;
-use cfgserver_model::{Age, Instant};
+use cfgserver_model::{DurationMs, Instant};
 
 use super::ServerState;
 
 const ADDRESSES_MAX: usize = 4_096;
 /// Delay after the first wrong password.
-const DELAY_MS: Age = 10;
-const DELAY_MS_MAX: Age = 1_000;
+const DELAY_MS: DurationMs = 10;
+const DELAY_MS_MAX: DurationMs = 1_000;
 /// How long an address is remembered after its last wrong password.
-const REMEMBERED_MS: Age = 60_000;
+const REMEMBERED_MS: DurationMs = 60_000;
 /// Length of the IPv6 prefix that a host cannot choose.
 const NETWORK_BITS: u32 = 64;
 
 /// Backoff state of each address that recently sent a wrong password.
 #[derive(Default)]
-pub(super) struct LoginDelays(BTreeMap<IpAddr, Failures>);
+pub(super) struct LoginDelays(BTreeMap<IpAddr, AuthBackoff>);
 
-struct Failures {
-    delay_ms: Age,
+struct AuthBackoff {
+    delay_ms: DurationMs,
     at: Instant,
 }
 
 impl LoginDelays {
     /// Records a wrong password from this address and returns the delay for its reply.
-    pub(super) fn next_ms(&mut self, address: IpAddr, now: Instant) -> Age {
+    pub(super) fn next_ms(&mut self, address: IpAddr, now: Instant) -> DurationMs {
         let address = network(address.to_canonical());
-        let is_recent = |failures: &Failures| now.since(failures.at) < REMEMBERED_MS;
+        let is_recent = |failures: &AuthBackoff| now.since(failures.at) < REMEMBERED_MS;
         if self.0.len() >= ADDRESSES_MAX && !self.0.contains_key(&address) {
             self.0.retain(|_, failures| is_recent(failures));
             if self.0.len() >= ADDRESSES_MAX {
@@ -41,14 +41,14 @@ impl LoginDelays {
         }
         let known = self.0.get(&address).filter(|failures| is_recent(failures));
         let delay_ms = known.map_or(DELAY_MS, |failures| (failures.delay_ms * 2).min(DELAY_MS_MAX));
-        self.0.insert(address, Failures { delay_ms, at: now });
+        self.0.insert(address, AuthBackoff { delay_ms, at: now });
         delay_ms
     }
 }
 
 impl ServerState {
     /// Resolves when the reply to a wrong password from `peer` may be sent, or the server stops.
-    pub(super) fn hold_back_login(&self, peer: &str) -> impl Future<Output = ()> + Send + 'static {
+    pub(super) fn delay_failed_auth(&self, peer: &str) -> impl Future<Output = ()> + Send + 'static {
         let clock = self.clock;
         let until = peer.parse::<SocketAddr>().map_or(clock.now(), |peer| {
             let delay_ms = lock(&self.login_delays).next_ms(peer.ip(), clock.now());
@@ -80,7 +80,7 @@ mod tests {
     fn delays_grow_for_each_address_and_are_forgotten() {
         let mut delays = LoginDelays::default();
         let mut next = |text: &str, at| delays.next_ms(address(text), Instant(at));
-        let grown: Vec<Age> = (0..9).map(|at| next("10.0.0.1", at)).collect();
+        let grown: Vec<DurationMs> = (0..9).map(|at| next("10.0.0.1", at)).collect();
         assert_eq!(grown, [10, 20, 40, 80, 160, 320, 640, 1_000, 1_000]);
         assert_eq!(next("10.0.0.2", 10), DELAY_MS);
         assert_eq!(next("::ffff:10.0.0.2", 11), 2 * DELAY_MS);

@@ -14,7 +14,7 @@ use super::ServerState;
 use super::socket::write;
 
 /// Pre-encoded replies of at least this size are sent without copying.
-const SHARED_FROM: usize = 16 << 10;
+const ZERO_COPY_BYTES_MIN: usize = 16 << 10;
 /// An empty buffer that was larger than this is freed, so that idle connections hold no memory.
 const KEEP_BYTES: usize = 16 << 10;
 
@@ -33,7 +33,7 @@ pub(super) struct Output {
 impl Output {
     pub(super) fn put(&mut self, reply: &Reply, protocol: Protocol) {
         match reply {
-            Reply::Raw(encoded) if encoded.len() >= SHARED_FROM => {
+            Reply::Raw(encoded) if encoded.len() >= ZERO_COPY_BYTES_MIN => {
                 if !self.tail.is_empty() {
                     let tail = self.tail.split().freeze();
                     self.push_ahead(tail);
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn a_large_shared_reply_is_sent_in_order_without_a_copy() {
         let mut output = Output::default();
-        let large = Bytes::from(vec![b'x'; SHARED_FROM]);
+        let large = Bytes::from(vec![b'x'; ZERO_COPY_BYTES_MIN]);
         let replies = [
             Reply::OK,
             Reply::Raw(large.clone()),
@@ -99,6 +99,6 @@ mod tests {
         assert_eq!(output.ahead, [Bytes::from("+OK\r\n"), large.clone()]);
         assert_eq!(output.ahead[1].as_ptr(), large.as_ptr());
         assert_eq!(output.tail, "$-1\r\n+a\r\n");
-        assert_eq!(output.len(), 5 + SHARED_FROM + 9);
+        assert_eq!(output.len(), 5 + ZERO_COPY_BYTES_MIN + 9);
     }
 }

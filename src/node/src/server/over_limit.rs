@@ -5,7 +5,7 @@
 //! because that makes Sentinel-aware proxies exit. The reserve does not apply to the proxy port:
 //! those proxies run on the same machine and send the same requests as operators.
 //!
-//! [`Slots`] bounds the number of these connections.
+//! [`ConnectionSlots`] bounds the number of these connections.
 
 mod slots;
 
@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use cfgserver_api::view::ListenerMode;
 use cfgserver_io::net::Stream;
-use cfgserver_model::Age;
+use cfgserver_model::DurationMs;
 use cfgserver_model::resp::{ProtocolError, Request};
 pub use slots::SLOTS_PER_WAITING;
-pub(super) use slots::{Slot, Slots};
+pub(super) use slots::{ConnectionSlots, Slot};
 
 use super::classify::is_for_operators;
-use super::input::{Input, Read};
+use super::input::{Input, SocketReadResult};
 use super::registry::{ConnectionKind, Registration};
 use super::socket::{close_with, reset};
 use super::{ServerState, connection};
@@ -29,9 +29,9 @@ use super::{ServerState, connection};
 const REFUSAL: &str = "ERR max number of clients reached";
 /// A Sentinel-aware proxy sends its first request within this time. A connection that is idle for
 /// longer is not one, so it gets the error reply instead of a reset.
-const SILENT_MS: Age = 100;
+const PROXY_FIRST_REQUEST_MS: DurationMs = 100;
 
-enum First {
+enum FirstRequestOutcome {
     Request(Request),
     /// The bytes are not a valid request.
     Malformed(ProtocolError),
@@ -46,14 +46,16 @@ pub(super) async fn serve(stream: Stream, listener_mode: ListenerMode, mut slot:
     let mut input = Input::new(shared.options.limits);
     let first = first_request(&stream, &mut input, &slot, &shared).await;
     let refusal = match first {
-        First::Disconnected => return,
-        First::Silence if !input.has_received() && shared.clock.now().since(accepted) < SILENT_MS => {
+        FirstRequestOutcome::Disconnected => return,
+        FirstRequestOutcome::Silence
+            if !input.has_received() && shared.clock.now().since(accepted) < PROXY_FIRST_REQUEST_MS =>
+        {
             shared.counters.rejected();
             return reset(stream);
         }
-        First::Silence => REFUSAL.to_owned(),
-        First::Malformed(error) => format!("ERR Protocol error: {error}"),
-        First::Request(request) => match register(&request, &stream, listener_mode, &shared) {
+        FirstRequestOutcome::Silence => REFUSAL.to_owned(),
+        FirstRequestOutcome::Malformed(error) => format!("ERR Protocol error: {error}"),
+        FirstRequestOutcome::Request(request) => match register(&request, &stream, listener_mode, &shared) {
             Some(registration) => {
                 drop(slot);
                 return connection::serve_from(stream, listener_mode, registration, (input, request), shared).await;
@@ -70,31 +72,31 @@ pub(super) async fn serve(stream: Stream, listener_mode: ListenerMode, mut slot:
     }
 }
 
-async fn first_request(stream: &Stream, input: &mut Input, slot: &Slot, shared: &ServerState) -> First {
-    let limit = Duration::from_millis(shared.options.over_limit_ms);
+async fn first_request(stream: &Stream, input: &mut Input, slot: &Slot, shared: &ServerState) -> FirstRequestOutcome {
+    let limit = Duration::from_millis(shared.options.over_limit_timeout_ms);
     let stopping = shared.tasks.stopping();
     tokio::select! {
         // The request first: one that has arrived is answered, even if the wait ends at the same time.
         biased;
-        first = read_request(stream, input, shared) => first.unwrap_or(First::Disconnected),
-        () = tokio::time::sleep(limit) => First::Silence,
-        () = slot.revoked().cancelled() => First::Silence,
-        () = stopping.cancelled() => First::Silence,
+        first = read_request(stream, input, shared) => first.unwrap_or(FirstRequestOutcome::Disconnected),
+        () = tokio::time::sleep(limit) => FirstRequestOutcome::Silence,
+        () = slot.revoked().cancelled() => FirstRequestOutcome::Silence,
+        () = stopping.cancelled() => FirstRequestOutcome::Silence,
     }
 }
 
-async fn read_request(stream: &Stream, input: &mut Input, shared: &ServerState) -> io::Result<First> {
+async fn read_request(stream: &Stream, input: &mut Input, shared: &ServerState) -> io::Result<FirstRequestOutcome> {
     loop {
         match input.next(shared.clock.now()) {
-            Ok(Some(request)) => return Ok(First::Request(request)),
+            Ok(Some(request)) => return Ok(FirstRequestOutcome::Request(request)),
             Ok(None) => {}
-            Err(error) => return Ok(First::Malformed(error)),
+            Err(error) => return Ok(FirstRequestOutcome::Malformed(error)),
         }
         stream.readable().await?;
         match input.read(stream)? {
-            Read::Bytes(count) => shared.counters.input(count),
-            Read::Nothing => {}
-            Read::End => return Ok(First::Disconnected),
+            SocketReadResult::Bytes(count) => shared.counters.input(count),
+            SocketReadResult::Nothing => {}
+            SocketReadResult::End => return Ok(FirstRequestOutcome::Disconnected),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cfgserver_api::commands::{Held, is_replicated};
+use cfgserver_api::commands::{PauseScope, is_replicated};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::watch;
 use cfgserver_model::Instant;
@@ -12,7 +12,7 @@ use cfgserver_model::resp::Request;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pause {
     until: Instant,
-    held: Held,
+    held: PauseScope,
 }
 
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub(super) struct Pauses {
 
 impl Pauses {
     /// Starts a pause. An active pause can be extended or widened, but never shortened or narrowed.
-    pub(super) fn begin(&self, until: Instant, held: Held, now: Instant) {
+    pub(super) fn begin(&self, until: Instant, held: PauseScope, now: Instant) {
         self.until.fetch_max(until.0, Ordering::Relaxed);
         self.pause.send_modify(|pause| {
             let new = match pause.filter(|pause| pause.until > now) {
@@ -43,16 +43,16 @@ impl Pauses {
     }
 
     /// Returns the active pause that applies to this request, if any.
-    pub(super) fn of(&self, request: &Request, now: Instant) -> Option<Pause> {
+    pub(super) fn affecting(&self, request: &Request, now: Instant) -> Option<Pause> {
         if now.0 >= self.until.load(Ordering::Relaxed) {
             return None;
         }
         let pause = *self.pause.borrow();
-        pause.filter(|pause| now < pause.until && (pause.held == Held::All || is_replicated(request)))
+        pause.filter(|pause| now < pause.until && (pause.held == PauseScope::All || is_replicated(request)))
     }
 
     /// Resolves when `pause` has ended or was replaced.
-    pub(super) async fn over(&self, pause: Pause, clock: &Clock) {
+    pub(super) async fn wait_until_over(&self, pause: Pause, clock: &Clock) {
         let mut changes = self.pause.subscribe();
         let changed = changes.wait_for(|now| *now != Some(pause));
         tokio::select! {
@@ -76,14 +76,14 @@ mod tests {
     #[test]
     fn a_later_pause_neither_shortens_nor_weakens_the_one_in_force() {
         let (pauses, now) = (Pauses::default(), Instant(1_000));
-        let holds = |name, at| pauses.of(&request(name), Instant(at)).is_some();
-        pauses.begin(Instant(1_500), Held::Publish, now);
+        let holds = |name, at| pauses.affecting(&request(name), Instant(at)).is_some();
+        pauses.begin(Instant(1_500), PauseScope::Publish, now);
         assert!(holds("publish", 1_499) && !holds("PING", 1_499) && !holds("PUBLISH", 1_500));
-        pauses.begin(Instant(1_100), Held::All, now);
+        pauses.begin(Instant(1_100), PauseScope::All, now);
         assert!(holds("PING", 1_499));
-        pauses.begin(Instant(1_600), Held::Publish, now);
+        pauses.begin(Instant(1_600), PauseScope::Publish, now);
         assert!(holds("PING", 1_599) && !holds("PING", 1_600));
-        pauses.begin(Instant(1_800), Held::Publish, Instant(1_700));
+        pauses.begin(Instant(1_800), PauseScope::Publish, Instant(1_700));
         assert!(!holds("PING", 1_750), "the pause before is over");
         pauses.end();
         assert!(!holds("PUBLISH", 1_750));

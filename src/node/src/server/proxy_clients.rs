@@ -5,20 +5,20 @@ use std::net::IpAddr;
 use cfgserver_model::{Instant, Networks};
 use tracing::warn;
 
-use super::logged_hosts::LoggedHosts;
+use super::logged_hosts::HostLogLimiter;
 
 /// Checks clients against `proxy-allow`.
-pub(super) struct ProxyClients {
+pub(super) struct ProxyAllowlist {
     /// Allowed networks; `None` allows all.
     allowed: Option<Networks>,
-    logged: LoggedHosts,
+    logged: HostLogLimiter,
 }
 
-impl ProxyClients {
+impl ProxyAllowlist {
     pub(super) fn new(allowed: Option<Networks>) -> Self {
         Self {
             allowed,
-            logged: LoggedHosts::default(),
+            logged: HostLogLimiter::default(),
         }
     }
 

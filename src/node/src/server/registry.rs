@@ -9,7 +9,7 @@ use cfgserver_api::view::Clients;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
 use cfgserver_model::Instant;
-use cfgserver_model::access::{DenialLog, LoggedDenial, Login};
+use cfgserver_model::access::{AuthState, DenialLog, LoggedDenial};
 use users::KnownUsers;
 
 use super::ServerOptions;
@@ -17,7 +17,7 @@ use super::close_signal::CloseSignal;
 use super::topics::{TopicCounts, Topics};
 
 /// Tracks the open connections and enforces the connection limit.
-pub(super) struct Registry {
+pub(super) struct ConnectionRegistry {
     clock: Clock,
     inner: Mutex<Inner>,
     denials: Mutex<DenialLog>,
@@ -31,7 +31,7 @@ struct Inner {
     /// Registered connections. One that was killed counts until its task has ended.
     connected: usize,
     last_id: u64,
-    rows: BTreeMap<u64, Row>,
+    rows: BTreeMap<u64, ClientListRow>,
     close_signals: BTreeMap<u64, Arc<CloseSignal>>,
     /// Whether the server is stopping, so that newly registered connections must drain immediately.
     draining: bool,
@@ -40,11 +40,11 @@ struct Inner {
     topic_counts: TopicCounts,
     /// Authentication state of each connection, except on the port for Sentinel-aware proxies,
     /// where clients do not authenticate.
-    logins: BTreeMap<u64, Login>,
+    logins: BTreeMap<u64, AuthState>,
     known_users: KnownUsers,
 }
 
-struct Row {
+struct ClientListRow {
     /// The `CLIENT LIST` line as of `at`.
     line: String,
     at: Instant,
@@ -68,7 +68,7 @@ pub(super) enum ConnectionKind {
     Peer,
 }
 
-impl Registry {
+impl ConnectionRegistry {
     pub(super) fn new(clock: Clock, options: ServerOptions) -> Self {
         let inner = Inner {
             connections_max: options.connections_max,
@@ -162,7 +162,7 @@ impl Inner {
     }
 }
 
-impl Clients for Registry {
+impl Clients for ConnectionRegistry {
     fn list(&self) -> String {
         let now = self.clock.now();
         let inner = self.lock();
@@ -186,7 +186,7 @@ impl Clients for Registry {
     }
 }
 
-impl Row {
+impl ClientListRow {
     /// The line with its age, idle time and last request as of `now`.
     fn line_at(&self, now: Instant) -> String {
         let activity = *lock(&self.activity);
@@ -209,7 +209,7 @@ pub(super) struct Registration {
     id: u64,
     close_signal: Arc<CloseSignal>,
     activity: Arc<Mutex<Activity>>,
-    registry: Arc<Registry>,
+    registry: Arc<ConnectionRegistry>,
 }
 
 impl Registration {
@@ -223,7 +223,7 @@ impl Registration {
 
     /// Sets the connection's `CLIENT LIST` line.
     pub(super) fn set_line(&self, line: String) {
-        let row = Row {
+        let row = ClientListRow {
             line,
             at: self.registry.clock.now(),
             activity: self.activity.clone(),
@@ -260,16 +260,16 @@ impl Drop for Registration {
 mod tests {
     use super::*;
 
-    pub(super) fn registry(connections_max: usize, reserve: usize) -> Arc<Registry> {
+    pub(super) fn registry(connections_max: usize, reserve: usize) -> Arc<ConnectionRegistry> {
         let options = ServerOptions {
             connections_max,
             reserve,
             ..ServerOptions::default()
         };
-        Arc::new(Registry::new(Clock::start(), options))
+        Arc::new(ConnectionRegistry::new(Clock::start(), options))
     }
 
-    fn register_all(registry: &Arc<Registry>, kind: ConnectionKind) -> Vec<Registration> {
+    fn register_all(registry: &Arc<ConnectionRegistry>, kind: ConnectionKind) -> Vec<Registration> {
         std::iter::from_fn(|| registry.register(kind)).collect()
     }
 

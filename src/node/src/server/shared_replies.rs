@@ -9,14 +9,14 @@ use cfgserver_model::{Instant, Revision};
 
 /// Coalesces concurrent identical requests, separately for each audience.
 #[derive(Default)]
-pub(super) struct SharedReplies(Mutex<BTreeMap<Audience, Arc<Shelf>>>);
+pub(super) struct SharedReplies(Mutex<BTreeMap<Audience, Arc<SharedReplySlot>>>);
 
 /// Key for the clients that may see the same reply; see
 /// [`Session::audience`](cfgserver_api::commands::Session::audience).
 type Audience = (String, bool);
-type Shelf = tokio::sync::Mutex<Option<Made>>;
+type SharedReplySlot = tokio::sync::Mutex<Option<RenderedReply>>;
 
-struct Made {
+struct RenderedReply {
     /// Revision of the state when rendering started.
     revision: Revision,
     at: Instant,
@@ -48,7 +48,7 @@ impl SharedReplies {
         }
         let (revision, _) = now();
         let reply = make.await;
-        *last = Some(Made {
+        *last = Some(RenderedReply {
             revision,
             at: now().1,
             reply: reply.clone(),

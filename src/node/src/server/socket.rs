@@ -42,13 +42,13 @@ pub(super) async fn close_with(stream: &Stream, error: &str, shared: &ServerStat
 /// closed gracefully right after the accept, but treats a reset like a server that is down.
 pub(super) fn reset(stream: Stream) {
     // An error means that the client has left already.
-    let _ = stream.reset();
+    let _ = stream.reset_on_drop();
     drop(stream);
 }
 
 /// Sends as much as the socket accepts without waiting.
 pub(super) fn write(stream: &Stream, output: &mut impl Buf, shared: &ServerState) -> io::Result<()> {
-    let count = stream.send_ready(output)?;
+    let count = stream.try_send(output)?;
     shared.counters.output(count);
     Ok(())
 }
@@ -67,7 +67,7 @@ pub(super) async fn close(mut stream: &Stream, shared: &ServerState) {
 /// Closes the sending side and reads for a moment longer: closing a socket with unread bytes resets the connection, and
 /// the client can lose the last reply to a reset.
 async fn linger(stream: &Stream) {
-    if stream.finish().is_err() {
+    if stream.shutdown_write().is_err() {
         return;
     }
     let rest = async {

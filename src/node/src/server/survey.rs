@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_api::commands::{Survey, prepare_metrics, sample_load};
-use cfgserver_api::status::Loads;
+use cfgserver_api::commands::{DeferredReply, prepare_metrics, sample_load};
+use cfgserver_api::status::LoadHistory;
 use cfgserver_api::view::View;
 use cfgserver_model::resp::Reply;
 
@@ -17,17 +17,17 @@ const PREPARE_EVERY: Duration = Duration::from_millis(500);
 impl ServerState {
     /// Renders a reply on the survey thread, one at a time so that clients cannot occupy all CPUs.
     /// Returns `None` only while the node is stopping.
-    pub(super) async fn survey(self: Arc<Self>, survey: Survey) -> Option<Reply> {
+    pub(super) async fn survey(self: Arc<Self>, survey: DeferredReply) -> Option<Reply> {
         let node = self.clone();
-        let made = async move { node.look(survey) };
+        let made = async move { node.with_view(survey) };
         self.surveys.run(&self.tasks, "survey", made).await
     }
 
     /// Keeps the metrics of a large fleet pre-rendered while they are being scraped.
-    pub(super) async fn keep_metrics(self: Arc<Self>) {
+    pub(super) async fn prerender_metrics(self: Arc<Self>) {
         let lists = &self.board.lists;
         // Readers come back soon after a restart.
-        lists.metrics_are_read(self.clock.now());
+        lists.record_metrics_read(self.clock.now());
         loop {
             tokio::time::sleep(PREPARE_EVERY).await;
             if lists.metrics_are_due(&self.board.state(), self.clock.now()) {
@@ -37,16 +37,16 @@ impl ServerState {
     }
 
     /// Periodically samples the load for the load graphs.
-    pub(super) async fn keep_load(self: Arc<Self>) {
+    pub(super) async fn record_load_history(self: Arc<Self>) {
         loop {
-            let pause_ms = Loads::pause_ms(&self.board.state());
+            let pause_ms = LoadHistory::interval_ms(&self.board.state());
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
             self.clone().survey(sample_load()).await;
         }
     }
 
     /// Calls `with` on a view of the node's current state.
-    pub(super) fn look<T>(&self, with: impl FnOnce(&View<'_>) -> T) -> T {
+    pub(super) fn with_view<T>(&self, with: impl FnOnce(&View<'_>) -> T) -> T {
         let (node, state) = self.present();
         let stats = self.stats(state.revision());
         with(&self.view(state, &node, &stats, self.clock.now()))

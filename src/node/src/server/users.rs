@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use cfgserver_api::commands::Session;
-use cfgserver_model::access::Login;
-use cfgserver_model::resp::Limits;
+use cfgserver_model::access::AuthState;
+use cfgserver_model::resp::RequestLimits;
 use tracing::{info, warn};
 
 use super::ServerState;
@@ -14,25 +14,25 @@ use super::ServerState;
 /// Whether the client must authenticate before it can do anything.
 pub(super) fn must_log_in(session: &Session, shared: &ServerState) -> bool {
     match session.login() {
-        Some(Login::Required) => true,
-        Some(Login::Unsettled) => !shared.board.state().users().default_user().is_open(),
+        Some(AuthState::Required) => true,
+        Some(AuthState::Unsettled) => !shared.board.state().users().default_user().is_open(),
         _ => false,
     }
 }
 
 /// Returns the size limits for the next request, which are tight until the client has
 /// authenticated.
-pub(super) fn limits(must_log_in: bool, shared: &ServerState) -> Limits {
+pub(super) fn limits(must_log_in: bool, shared: &ServerState) -> RequestLimits {
     if must_log_in {
-        Limits::BEFORE_LOGIN
+        RequestLimits::UNAUTHENTICATED
     } else {
         shared.options.limits
     }
 }
 
 /// Applies changes of the cluster's ACL users to the open connections.
-pub(super) async fn follow(shared: Arc<ServerState>) {
-    let (mut revision, mut settled) = (shared.board.watch_revision(), shared.board.watch_settled());
+pub(super) async fn watch_users(shared: Arc<ServerState>) {
+    let (mut revision, mut settled) = (shared.board.watch_revision(), shared.board.watch_startup_progress());
     let mut exposure = None;
     loop {
         let (node, state) = shared.present();

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_api::commands::{Session, Survey, refusal};
-use cfgserver_api::status::{Document, FleetStatus, NamedStatus, Whole};
+use cfgserver_api::commands::{DeferredReply, Session, permission_error};
+use cfgserver_api::status::{Document, DocumentKind, FleetStatus, NamedStatus};
 use cfgserver_leader::planned_work::DrainPlan;
 use cfgserver_model::resp::{Reply, Request};
 use cfgserver_state::sentinel::errors;
@@ -15,11 +15,16 @@ use super::ServerState;
 
 /// Timeout for the leader's part of a document. The leader may just have died, which is when the
 /// document is needed most.
-const REST_LIMIT: Duration = Duration::from_secs(1);
+const LEADER_DATA_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ServerState {
     /// Renders a document for a RESP request, including the leader's data.
-    pub(super) async fn whole(self: Arc<Self>, mut session: Session, made: Survey, whole: Whole) -> Reply {
+    pub(super) async fn complete_document(
+        self: Arc<Self>,
+        mut session: Session,
+        made: DeferredReply,
+        whole: DocumentKind,
+    ) -> Reply {
         let audience = session.audience();
         let reply = async {
             let made = self.clone().survey(made).await;
@@ -30,36 +35,43 @@ impl ServerState {
     }
 
     /// Executes an HTTP request for a document, and adds the leader's data.
-    pub(super) async fn ask_whole(self: &Arc<Self>, session: &mut Session, question: &Request, whole: Whole) -> Reply {
+    pub(super) async fn execute_for_document(
+        self: &Arc<Self>,
+        session: &mut Session,
+        question: &Request,
+        whole: DocumentKind,
+    ) -> Reply {
         let audience = session.audience();
         let reply = async {
-            let reply = self.ask(session, question).await;
+            let reply = self.execute(session, question).await;
             self.complete(session, reply, whole).await
         };
         self.share(audience, whole, reply).await
     }
 
     /// Coalesces concurrent requests for the full fleet status into one reply.
-    async fn share(&self, audience: (String, bool), whole: Whole, reply: impl Future<Output = Reply>) -> Reply {
+    async fn share(&self, audience: (String, bool), whole: DocumentKind, reply: impl Future<Output = Reply>) -> Reply {
         let now = || (self.board.state().revision(), self.clock.now());
         match whole {
-            Whole::Fleet => self.fleet_statuses.get(audience, now, reply).await,
-            Whole::FirstRows(_) | Whole::Group | Whole::Drain => reply.await,
+            DocumentKind::Fleet => self.fleet_statuses.get(audience, now, reply).await,
+            DocumentKind::FirstRows(_) | DocumentKind::Group | DocumentKind::Drain => reply.await,
         }
     }
 
-    async fn complete(self: &Arc<Self>, session: &mut Session, reply: Reply, whole: Whole) -> Reply {
+    async fn complete(self: &Arc<Self>, session: &mut Session, reply: Reply, whole: DocumentKind) -> Reply {
         match whole {
-            Whole::Fleet => self.add_rest(session, reply, |_: &mut FleetStatus| {}).await,
+            DocumentKind::Fleet => self.add_rest(session, reply, |_: &mut FleetStatus| {}).await,
             // The leader adds problems of pools, also of those that are left out.
-            Whole::FirstRows(rows) => {
-                let shorten = move |status: &mut FleetStatus| status.shorten(rows);
+            DocumentKind::FirstRows(rows) => {
+                let shorten = move |status: &mut FleetStatus| status.truncate(rows);
                 self.add_rest(session, reply, shorten).await
             }
-            Whole::Group => self.add_rest(session, reply, |_: &mut NamedStatus| {}).await,
+            DocumentKind::Group => self.add_rest(session, reply, |_: &mut NamedStatus| {}).await,
             // The reason is the same, and this one asks for no login.
-            Whole::Drain if reply == Reply::error(errors::PROTECTED) => Reply::error(errors::PLANNED_WORK_NEEDS_USER),
-            Whole::Drain => self.add_rest(session, reply, |_: &mut DrainPlan| {}).await,
+            DocumentKind::Drain if reply == Reply::error(errors::PROTECTED) => {
+                Reply::error(errors::PLANNED_WORK_NEEDS_USER)
+            }
+            DocumentKind::Drain => self.add_rest(session, reply, |_: &mut DrainPlan| {}).await,
         }
     }
 
@@ -85,14 +97,16 @@ impl ServerState {
         let replies = async {
             let mut replies = Vec::new();
             for request in further {
-                replies.push(match self.look(|view| refusal(session, view, &request)) {
+                replies.push(match self.with_view(|view| permission_error(session, view, &request)) {
                     Some(refusal) => refusal,
-                    None => self.ask(session, &request).await,
+                    None => self.execute(session, &request).await,
                 });
             }
             replies
         };
-        let replies = tokio::time::timeout(REST_LIMIT, replies).await.unwrap_or_default();
+        let replies = tokio::time::timeout(LEADER_DATA_TIMEOUT, replies)
+            .await
+            .unwrap_or_default();
         let write = async move {
             document.add(&replies);
             finish(&mut document);

@@ -12,24 +12,24 @@ use std::time::Duration;
 use cfgserver_io::{lock, watch};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::release::Release;
-use cfgserver_model::{Complaints, NodeId, Term};
+use cfgserver_model::{NodeId, NodeWarnings, Term};
 use cfgserver_state::LEVEL;
 use openraft::async_runtime::watch::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::leader_api::Failure;
+use super::leader_api::NodeFailure;
 use super::membership::matched;
-use super::shared::Core;
+use super::shared::ConsensusCore;
 use super::tuning::lease;
 use super::types::{Metrics, Vote};
 use crate::peers::RoundTrip;
-use crate::storage::Room;
+use crate::storage::DiskSpace;
 
 /// The status that a node reports about itself in a ping. Nodes of the first release report none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Acknowledged {
+pub(super) struct PeerSelfReport {
     /// The highest feature level that the node supports ([`LEVEL`]).
     pub(super) level: u32,
     /// The latest term in which the node's vote is durable.
@@ -42,21 +42,21 @@ pub(super) struct Acknowledged {
     /// default.
     pub(super) round_trip_ms: u64,
     pub(super) release: Release,
-    pub(super) complaints: Complaints,
+    pub(super) complaints: NodeWarnings,
 }
 
 /// Reply to a ping: the callee's own status, and the highest progress that it remembers of the
 /// caller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Acknowledgements {
-    pub(super) own: Acknowledged,
-    pub(super) yours: Acknowledged,
+pub(super) struct PeerPingReply {
+    pub(super) own: PeerSelfReport,
+    pub(super) yours: PeerSelfReport,
 }
 
 /// Tracks how much of this node's log and vote is durable on disk.
 #[derive(Debug, Default)]
-pub(super) struct Durable {
+pub(super) struct DurableProgress {
     term: AtomicU64,
     /// Index of the last durable entry. Uncommitted entries may still be truncated.
     end: AtomicU64,
@@ -65,13 +65,13 @@ pub(super) struct Durable {
     writes_vote: watch::Sender<bool>,
 }
 
-impl Durable {
+impl DurableProgress {
     /// Subscribes to whether openraft's core is blocked persisting a vote.
-    pub(super) fn watch_votes(&self) -> watch::Receiver<bool> {
+    pub(super) fn watch_vote_write(&self) -> watch::Receiver<bool> {
         self.writes_vote.subscribe()
     }
 
-    pub(super) fn writes_vote(&self, now: bool) {
+    pub(super) fn set_writing_vote(&self, now: bool) {
         self.writes_vote.send_replace(now);
     }
 
@@ -96,14 +96,14 @@ impl Durable {
     }
 }
 
-impl Acknowledged {
+impl PeerSelfReport {
     pub(super) fn round_trip(&self) -> RoundTrip {
         RoundTrip::from_ms(self.round_trip_ms)
     }
 
     /// Merges in a newer report: keeps the higher term and index, and takes all other fields from
     /// `other`.
-    pub(super) fn max(self, other: Self) -> Self {
+    pub(super) fn merge(self, other: Self) -> Self {
         Self {
             level: other.level,
             lacks_room: other.lacks_room,
@@ -116,38 +116,38 @@ impl Acknowledged {
     }
 }
 
-impl Core {
+impl ConsensusCore {
     /// Returns the status that this node reports to its peers.
-    pub(super) fn acknowledged(&self) -> Acknowledged {
+    pub(super) fn self_report(&self) -> PeerSelfReport {
         let committed = self.metrics().local_committed.map_or(0, |id| id.index);
-        Acknowledged {
+        PeerSelfReport {
             level: LEVEL,
             term: self.durable.term.load(Ordering::SeqCst),
             index: committed.min(self.durable.end.load(Ordering::SeqCst)),
-            lacks_room: self.store.room() != Room::Enough,
+            lacks_room: self.store.room() != DiskSpace::Enough,
             round_trip_ms: self.round_trip.ms(),
-            release: Release::THIS,
+            release: Release::CURRENT,
             complaints: *lock(&self.complaints),
         }
     }
 
     /// Records a peer's report and builds the reply, which includes the highest progress known of
     /// that peer.
-    pub(super) fn remember(&self, from: NodeId, acknowledged: Acknowledged) -> Acknowledgements {
+    pub(super) fn handle_ping(&self, from: NodeId, acknowledged: PeerSelfReport) -> PeerPingReply {
         let metrics = self.metrics();
-        let confirmed = Acknowledged {
+        let confirmed = PeerSelfReport {
             index: confirmed_to(&metrics, from),
             ..acknowledged
         };
-        Acknowledgements {
-            own: self.acknowledged(),
-            yours: self.learn(from, acknowledged.max(confirmed)),
+        PeerPingReply {
+            own: self.self_report(),
+            yours: self.record_peer_report(from, acknowledged.merge(confirmed)),
         }
     }
 
     /// Records a peer's report and returns the highest progress known of it. Warns if its
     /// round-trip setting differs.
-    pub(super) fn learn(&self, id: NodeId, acknowledged: Acknowledged) -> Acknowledged {
+    pub(super) fn record_peer_report(&self, id: NodeId, acknowledged: PeerSelfReport) -> PeerSelfReport {
         let theirs = acknowledged.round_trip();
         if theirs != self.round_trip && self.contacts.round_trip(id) != Some(theirs) {
             warn!(target: "cfgserver::raft", node = id, theirs_ms = theirs.ms(), own_ms = self.round_trip.ms(),
@@ -172,14 +172,14 @@ impl Core {
     }
 
     /// Fails this node if a peer remembers more of its log or votes than it has now.
-    pub(super) fn compare_with(&self, peer: NodeId, remembered: Acknowledged) {
+    pub(super) fn check_stale_data_dir(&self, peer: NodeId, remembered: PeerSelfReport) {
         let (term, end) = (
             self.durable.term.load(Ordering::SeqCst),
             self.durable.end.load(Ordering::SeqCst),
         );
         let forgot = remembered.term > term || remembered.index > end;
         if forgot && !defects::is_on(Mutation::OlderCopyServes) {
-            self.fail(Failure::Refused(format!(
+            self.fail(NodeFailure::Refused(format!(
                 "this data directory is an older copy: node {peer} knows that this node had log entry {} and had voted in \
                  term {}, and here are entry {end} and term {term}. Start it on its newest data, or replace it: \
                  CFG NODE REMOVE {me} on another node, then an empty data directory, a new node id, and --join",

@@ -9,9 +9,9 @@ use cfgserver_state::State;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 
-use super::feed::{ApplySink, Feed};
+use super::feed::{ApplyFeed, ApplySink};
 use super::log::LogStore;
-use super::state_machine::{Loaded, StateMachine};
+use super::state_machine::{StateMachine, StoredStateMachine};
 use super::types::TypeConfig;
 use crate::storage::{MemoryStore, Store};
 
@@ -38,8 +38,8 @@ where
 }
 
 fn machine(store: Arc<dyn Store>) -> io::Result<StateMachine> {
-    let loaded = Loaded::from(store.as_ref())?;
-    let feed = Feed::start(Arc::new(Deaf), loaded.state.clone(), loaded.index(), Instant(0));
+    let loaded = StoredStateMachine::from(store.as_ref())?;
+    let feed = ApplyFeed::start(Arc::new(Deaf), loaded.state.clone(), loaded.index(), Instant(0));
     StateMachine::new(store, loaded, Arc::new(feed), Clock::start())
 }
 

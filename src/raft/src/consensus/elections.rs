@@ -28,22 +28,22 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use tracing::warn;
 
-use super::shared::Core;
+use super::shared::ConsensusCore;
 use super::tuning::lease;
 use super::types::Metrics;
 use crate::peers::RoundTrip;
 
 /// If persisting a vote takes longer than this, leader messages may have gone unhandled.
-const SLOW_MS: u64 = 100;
+const SLOW_VOTE_WRITE_MS: u64 = 100;
 /// Time within which leaders learn that a node restarted with a shorter round-trip setting. Scaled
 /// with the configured round trip.
-const TOLD_WITHIN: Duration = Duration::from_secs(2);
+const ROUND_TRIP_PROPAGATION: Duration = Duration::from_secs(2);
 /// Maximum jitter between nodes that may campaign again at the same time. Scaled with the
 /// configured round trip.
-const SPREAD_MS: u64 = 250;
+const JITTER_MS: u64 = 250;
 /// Backoff after the second consecutive term without a leader. It doubles with each further one.
-const PAUSE_MS: u64 = 500;
-const PAUSE_MAX_MS: u64 = 4_000;
+const BACKOFF_MS: u64 = 500;
+const BACKOFF_MAX_MS: u64 = 4_000;
 
 /// State that decides whether this node may vote and campaign.
 pub(super) struct Elections {
@@ -62,7 +62,7 @@ pub(super) struct Elections {
 pub(super) struct AwaitedVote<'a>(&'a Elections);
 
 /// Guard for an in-flight pre-vote request. Dropped when it is answered or abandoned.
-pub(super) struct Question<'a> {
+pub(super) struct PendingPreVote<'a> {
     elections: &'a Elections,
     to: NodeId,
 }
@@ -70,9 +70,9 @@ pub(super) struct Question<'a> {
 /// Returns how long a restarted node must refuse to vote, to honor leases granted with its previous
 /// round-trip setting `before`. If the setting was shortened, leaders rely on the longer lease
 /// until they learn of the change.
-pub(super) fn promise(before: RoundTrip, now: RoundTrip) -> Duration {
+pub(super) fn restart_vote_delay(before: RoundTrip, now: RoundTrip) -> Duration {
     if before > now {
-        before.stretch(TOLD_WITHIN) + lease(before)
+        before.scale(ROUND_TRIP_PROPAGATION) + lease(before)
     } else {
         lease(now)
     }
@@ -93,7 +93,7 @@ impl Elections {
     }
 
     /// Waits until no lease from before this node's restart can still be valid.
-    pub(super) async fn await_end_of_promise(&self, clock: Clock) {
+    pub(super) async fn await_old_lease_expiry(&self, clock: Clock) {
         if clock.now() < self.promised_until {
             clock.sleep_until(self.promised_until).await;
         }
@@ -101,19 +101,19 @@ impl Elections {
 
     /// Registers a vote that a peer is still persisting. This node starts no new term while the
     /// guard lives.
-    pub(super) fn awaits_vote(&self) -> AwaitedVote<'_> {
+    pub(super) fn track_slow_vote(&self) -> AwaitedVote<'_> {
         self.awaited.send_modify(|count| *count += 1);
         AwaitedVote(self)
     }
 
     /// Registers an in-flight pre-vote request to a node.
-    pub(super) fn ask(&self, to: NodeId) -> Question<'_> {
+    pub(super) fn track_pre_vote(&self, to: NodeId) -> PendingPreVote<'_> {
         lock(&self.asked).insert(to);
-        Question { elections: self, to }
+        PendingPreVote { elections: self, to }
     }
 
     /// Whether this node takes precedence over another that is campaigning at the same time.
-    pub(super) fn goes_before(&self, other: NodeId) -> bool {
+    pub(super) fn wins_tie_against(&self, other: NodeId) -> bool {
         let asked = lock(&self.asked);
         self.me < other && asked.contains(&other)
     }
@@ -130,7 +130,7 @@ impl Drop for AwaitedVote<'_> {
     }
 }
 
-impl Drop for Question<'_> {
+impl Drop for PendingPreVote<'_> {
     fn drop(&mut self) {
         let mut asked = lock(&self.elections.asked);
         asked.remove(&self.to);
@@ -139,12 +139,12 @@ impl Drop for Question<'_> {
 
 /// Counts consecutive terms in which this node campaigned and no leader was elected.
 #[derive(Debug, Default)]
-struct Failures {
+struct FailedElections {
     term: Term,
     count: u32,
 }
 
-impl Failures {
+impl FailedElections {
     /// Updates the count from Raft's metrics. Returns the unscaled backoff in milliseconds, if one
     /// starts now.
     fn note(&mut self, metrics: &Metrics) -> Option<u64> {
@@ -158,18 +158,18 @@ impl Failures {
         self.term = metrics.current_term;
         self.count += 1;
         let doublings = self.count.checked_sub(2)?;
-        Some((PAUSE_MS << doublings.min(10)).min(PAUSE_MAX_MS))
+        Some((BACKOFF_MS << doublings.min(10)).min(BACKOFF_MAX_MS))
     }
 }
 
-/// Returns a random jitter below [`SPREAD_MS`].
+/// Returns a random jitter below [`JITTER_MS`].
 fn spread_ms() -> u64 {
     // Without random numbers the nodes still differ by when they heard the last leader.
     let [byte] = random::bytes().unwrap_or([0]);
-    u64::from(byte) * SPREAD_MS / 256
+    u64::from(byte) * JITTER_MS / 256
 }
 
-impl Core {
+impl ConsensusCore {
     /// Persists the shorter round-trip setting, once leases granted with the longer one have
     /// expired.
     async fn end_promise(&self) {
@@ -188,7 +188,7 @@ impl Core {
     /// Raft runs.
     pub(super) async fn govern_elections(&self) {
         let elections = &self.elections;
-        let spread_ms = || self.round_trip.stretch_ms(spread_ms());
+        let spread_ms = || self.round_trip.scale_ms(spread_ms());
         if elections.promised_until > self.clock.now() {
             self.raft.runtime_config().elect(false);
             self.clock.sleep_until(elections.promised_until.plus(spread_ms())).await;
@@ -197,9 +197,9 @@ impl Core {
         let mut receiver = self.raft.metrics();
         let mut awaited = elections.awaited.subscribe();
         let mut retired = elections.retired.subscribe();
-        let mut writes = self.durable.watch_votes();
+        let mut writes = self.durable.watch_vote_write();
         let mut writes_since = None;
-        let mut failures = Failures::default();
+        let mut failures = FailedElections::default();
         let mut pause_until: Option<Instant> = None;
         let mut led = None;
         loop {
@@ -215,7 +215,7 @@ impl Core {
                 (true, None) => writes_since = Some(now),
                 (false, Some(since)) => {
                     writes_since = None;
-                    if now.since(since) > SLOW_MS {
+                    if now.since(since) > SLOW_VOTE_WRITE_MS {
                         pause_until =
                             pause_until.max(Some(now.plus(lease(self.round_trip).as_millis() as u64 + spread_ms())));
                     }
@@ -223,7 +223,7 @@ impl Core {
                 _ => {}
             }
             if let Some(pause_ms) = failures.note(&metrics) {
-                pause_until = pause_until.max(Some(now.plus(self.round_trip.stretch_ms(pause_ms) + spread_ms())));
+                pause_until = pause_until.max(Some(now.plus(self.round_trip.scale_ms(pause_ms) + spread_ms())));
             }
             let awaits = *awaited.borrow_and_update() > 0 && !defects::is_on(Mutation::LateVoteDropped);
             let may_stand = !awaits && writes_since.is_none() && pause_until.is_none() && !*retired.borrow_and_update();
@@ -249,34 +249,34 @@ mod tests {
     async fn a_node_votes_when_its_promise_has_ended() {
         let clock = Clock::start();
         let begun = clock.now();
-        Elections::new(1, begun).await_end_of_promise(clock).await;
+        Elections::new(1, begun).await_old_lease_expiry(clock).await;
         assert!(clock.now().since(begun) < 60, "a new cluster is formed at once");
-        Elections::new(1, begun.plus(60)).await_end_of_promise(clock).await;
+        Elections::new(1, begun.plus(60)).await_old_lease_expiry(clock).await;
         assert!(clock.now().since(begun) >= 60);
     }
 
     #[test]
     fn a_promise_outlasts_the_lease_of_a_leader_that_knows_the_old_round_trip() {
         let [usual, long] = [200, 400].map(RoundTrip::from_ms);
-        assert_eq!(promise(usual, usual), lease(usual));
-        assert_eq!(promise(usual, long), lease(long));
-        assert!(promise(long, usual) > lease(long));
+        assert_eq!(restart_vote_delay(usual, usual), lease(usual));
+        assert_eq!(restart_vote_delay(usual, long), lease(long));
+        assert!(restart_vote_delay(long, usual) > lease(long));
     }
 
     #[test]
     fn of_two_nodes_that_ask_each_other_the_lower_one_goes_on() {
         let nodes = [1, 2].map(|me| Elections::new(me, Instant(0)));
-        assert!(!nodes[0].goes_before(2), "node 1 has not asked");
-        let questions = (nodes[0].ask(2), nodes[1].ask(1));
-        assert!(nodes[0].goes_before(2) && !nodes[1].goes_before(1));
+        assert!(!nodes[0].wins_tie_against(2), "node 1 has not asked");
+        let questions = (nodes[0].track_pre_vote(2), nodes[1].track_pre_vote(1));
+        assert!(nodes[0].wins_tie_against(2) && !nodes[1].wins_tie_against(1));
         drop(questions);
-        assert!(!nodes[0].goes_before(2), "the question is answered");
+        assert!(!nodes[0].wins_tie_against(2), "the question is answered");
     }
 
     #[test]
     fn a_vote_that_is_awaited_counts_until_it_is_dropped() {
         let elections = Elections::new(1, Instant(0));
-        let awaited = elections.awaits_vote();
+        let awaited = elections.track_slow_vote();
         assert_eq!(*elections.awaited.borrow(), 1);
         drop(awaited);
         assert_eq!(*elections.awaited.borrow(), 0);

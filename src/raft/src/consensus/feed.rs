@@ -23,40 +23,40 @@ pub trait ApplySink: Send + Sync {
     /// the caught-up state) and when a snapshot is installed.
     fn replaced(&self, before: Arc<State>, after: Arc<State>);
     /// Called for each applied entry before it is published. For tests that compare nodes.
-    fn entry(&self, _entry: Applied<'_>) {}
+    fn entry(&self, _entry: AppliedEntry<'_>) {}
     /// Called when a snapshot replaces the state. For tests that compare nodes.
     fn snapshot(&self, _index: u64, _state: &State) {}
 }
 
 /// One applied log entry, with the resulting state.
 #[derive(Clone, Copy, Debug)]
-pub struct Applied<'a> {
+pub struct AppliedEntry<'a> {
     pub index: u64,
     /// The term of the leader that proposed it.
     pub term: Term,
     /// The command and its outcome; `None` for a blank or membership entry.
-    pub command: Option<(&'a Entry, &'a cfgserver_state::Applied)>,
+    pub command: Option<(&'a Entry, &'a cfgserver_state::ApplyOutput)>,
     pub state: &'a State,
 }
 
 /// Holds the applied state and publishes it to the `ApplySink`, deferring changes until the node
 /// has caught up.
-pub(crate) struct Feed {
+pub(crate) struct ApplyFeed {
     sink: Arc<dyn ApplySink>,
-    gate: Mutex<Gate>,
+    gate: Mutex<ApplyFeedState>,
     ready: AtomicBool,
     applied: watch::Sender<u64>,
 }
 
-struct Gate {
+struct ApplyFeedState {
     state: Arc<State>,
     applied: u64,
     /// Set while the node is catching up after startup.
-    collecting: Option<Collecting>,
+    collecting: Option<StartupCatchUp>,
 }
 
 /// Progress of catching up after startup.
-struct Collecting {
+struct StartupCatchUp {
     before: Arc<State>,
     /// Commit index to reach.
     target: Option<u64>,
@@ -64,19 +64,19 @@ struct Collecting {
     heard: Instant,
 }
 
-impl Feed {
+impl ApplyFeed {
     /// Publishes the stored state, and defers further changes until the node has caught up.
     pub(super) fn start(sink: Arc<dyn ApplySink>, state: State, applied: u64, now: Instant) -> Self {
         let state = Arc::new(state);
         sink.replaced(Arc::default(), state.clone());
-        let collecting = Collecting {
+        let collecting = StartupCatchUp {
             before: state.clone(),
             target: None,
             heard: now,
         };
         Self {
             sink,
-            gate: Mutex::new(Gate {
+            gate: Mutex::new(ApplyFeedState {
                 state,
                 applied,
                 collecting: Some(collecting),
@@ -111,12 +111,12 @@ impl Feed {
         self.applied.send_replace(index);
     }
 
-    pub(super) fn entry(&self, entry: Applied<'_>) {
+    pub(super) fn entry(&self, entry: AppliedEntry<'_>) {
         self.sink.entry(entry);
     }
 
     /// Publishes a switch that is only proposed. An injected defect for tests.
-    pub(crate) fn foretell(&self, entry: &Entry) {
+    pub(crate) fn publish_uncommitted(&self, entry: &Entry) {
         if matches!(entry.command, Command::CompletePromotion { .. }) {
             let mut state = State::clone(&self.state());
             let applied = cfgserver_state::apply(&mut state, entry);
@@ -140,7 +140,7 @@ impl Feed {
 
     /// Records a message from a leader. `committed` is its commit index, once it has committed in
     /// its own term.
-    pub(crate) fn heard(&self, committed: Option<u64>, now: Instant) {
+    pub(crate) fn heard_from_leader(&self, committed: Option<u64>, now: Instant) {
         if self.ready() {
             return;
         }
@@ -159,27 +159,27 @@ impl Feed {
         }
         let mut gate = self.gate();
         // Nothing is applied: this node is in no cluster yet, and "no such group" would be wrong.
-        let silent = |collecting: &Collecting| now.since(collecting.heard) >= GRACE_MS;
+        let silent = |collecting: &StartupCatchUp| now.since(collecting.heard) >= GRACE_MS;
         if gate.applied > 0 && gate.collecting.as_ref().is_some_and(silent) {
             self.open(&mut gate);
         }
     }
 
-    fn open_if_reached(&self, gate: &mut Gate) {
+    fn open_if_reached(&self, gate: &mut ApplyFeedState) {
         let target = gate.collecting.as_ref().and_then(|collecting| collecting.target);
         if target.is_some_and(|target| gate.applied >= target) {
             self.open(gate);
         }
     }
 
-    fn open(&self, gate: &mut Gate) {
+    fn open(&self, gate: &mut ApplyFeedState) {
         if let Some(collecting) = gate.collecting.take() {
             self.sink.replaced(collecting.before, gate.state.clone());
             self.ready.store(true, Ordering::Release);
         }
     }
 
-    fn gate(&self) -> MutexGuard<'_, Gate> {
+    fn gate(&self) -> MutexGuard<'_, ApplyFeedState> {
         lock(&self.gate)
     }
 }
@@ -206,9 +206,9 @@ mod tests {
         }
     }
 
-    fn feed() -> (Arc<Counter>, Feed) {
+    fn feed() -> (Arc<Counter>, ApplyFeed) {
         let sink = Arc::new(Counter::default());
-        let feed = Feed::start(sink.clone(), State::default(), 0, Instant(0));
+        let feed = ApplyFeed::start(sink.clone(), State::default(), 0, Instant(0));
         (sink, feed)
     }
 
@@ -228,13 +228,13 @@ mod tests {
         let (sink, feed) = feed();
         assert_eq!(*sink.0.lock().unwrap(), (0, 1), "the state from disk");
         feed.applied(1, state(), Vec::new());
-        feed.heard(None, Instant(10));
+        feed.heard_from_leader(None, Instant(10));
         assert!(
             !feed.ready(),
             "a leader without a commit of its own term does not count"
         );
-        feed.heard(Some(3), Instant(20));
-        feed.heard(Some(9), Instant(30));
+        feed.heard_from_leader(Some(3), Instant(20));
+        feed.heard_from_leader(Some(9), Instant(30));
         feed.applied(2, state(), Vec::new());
         assert!(!feed.ready());
         assert_eq!(*sink.0.lock().unwrap(), (0, 1));
@@ -261,7 +261,7 @@ mod tests {
         let (_, feed) = feed();
         feed.tick(Instant(100 * GRACE_MS));
         assert!(!feed.ready(), "it waits to be added, or for its founders");
-        feed.heard(Some(1), Instant(101 * GRACE_MS));
+        feed.heard_from_leader(Some(1), Instant(101 * GRACE_MS));
         feed.applied(1, state(), Vec::new());
         assert!(feed.ready());
     }
@@ -270,7 +270,7 @@ mod tests {
     fn the_grace_period_begins_anew_with_every_word_of_a_leader() {
         let (_, feed) = feed();
         feed.applied(1, state(), Vec::new());
-        feed.heard(Some(5), Instant(4_000));
+        feed.heard_from_leader(Some(5), Instant(4_000));
         feed.tick(Instant(GRACE_MS));
         assert!(!feed.ready(), "a leader was heard: it is behind, not alone");
         feed.tick(Instant(4_000 + GRACE_MS));
@@ -280,7 +280,7 @@ mod tests {
     #[test]
     fn a_snapshot_later_is_one_difference() {
         let (sink, feed) = feed();
-        feed.heard(Some(0), Instant(0));
+        feed.heard_from_leader(Some(0), Instant(0));
         assert!(feed.ready());
         feed.replaced(7, state());
         assert_eq!(*sink.0.lock().unwrap(), (0, 3));

@@ -20,26 +20,26 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-use super::identity::{Identity, Origin, draw_cluster};
-use super::leader_api::Failure;
+use super::identity::{MembershipOrigin, NodeIdentity, generate_cluster_id};
+use super::leader_api::NodeFailure;
 use super::records::{decode, encode};
-use super::shared::{Core, Waiting};
+use super::shared::{ClusterJoinMode, ConsensusCore};
 use crate::peers::{Call, CallError, Links};
 
 /// Timeout for one bootstrap or membership call to a peer.
-pub(super) const PROBE_LIMIT: Duration = Duration::from_secs(2);
-const ROUND_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of bootstrap rounds between log lines about missing peers.
 const ROUNDS_PER_LINE: u64 = 50;
 
 /// A node's reply to a bootstrap probe: its identity and whether it belongs to a cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Probed {
+pub(super) struct BootstrapStatus {
     /// Whether the node has a Raft log, and so belongs to a cluster permanently.
     pub(super) initialised: bool,
     pub(super) cluster: Option<ClusterId>,
     pub(super) node: Node,
-    pub(super) waits: Waits,
+    pub(super) waits: ReportedJoinState,
     /// The highest feature level that the node supports ([`LEVEL`]); 0 from versions that do not
     /// report it.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -49,7 +49,7 @@ pub(super) struct Probed {
 /// How a probed node is waiting to get into a cluster, if at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Waits {
+pub(super) enum ReportedJoinState {
     /// Already in a cluster, or bootstrapping alone.
     Nothing,
     /// Waiting to bootstrap with these peers.
@@ -60,21 +60,21 @@ pub(super) enum Waits {
 
 /// Message that assigns a node to a cluster, during bootstrap or when it is added.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Belongs {
+pub(super) struct ClusterAssignment {
     pub(super) cluster: ClusterId,
 }
 
 /// Queries a peer's bootstrap status over a new connection.
-pub(super) async fn probe(links: &Links, to: Option<NodeId>, address: &str) -> Result<Probed, CallError> {
+pub(super) async fn probe(links: &Links, to: Option<NodeId>, address: &str) -> Result<BootstrapStatus, CallError> {
     let answer = links
-        .contact(to, address)
-        .call(Call::Probe, Vec::new(), PROBE_LIMIT)
+        .one_off(to, address)
+        .call(Call::Probe, Vec::new(), PROBE_TIMEOUT)
         .await?;
     decode(&answer).map_err(|error| CallError::Failed(error.to_string()))
 }
 
 /// Returns why this empty node must not start, if the probed peer already belongs to a cluster.
-pub(super) fn meets_data(id: Option<NodeId>, address: &str, probed: &Probed) -> Option<String> {
+pub(super) fn existing_cluster_conflict(id: Option<NodeId>, address: &str, probed: &BootstrapStatus) -> Option<String> {
     if defects::is_on(Mutation::EmptyNodeFounds) {
         return None;
     }
@@ -86,38 +86,38 @@ pub(super) fn meets_data(id: Option<NodeId>, address: &str, probed: &Probed) -> 
     ))
 }
 
-impl Core {
+impl ConsensusCore {
     /// Returns this node's reply to a bootstrap probe.
-    pub(super) async fn probed(&self) -> Result<Probed, String> {
+    pub(super) async fn bootstrap_status(&self) -> Result<BootstrapStatus, String> {
         let initialised = self.raft.is_initialized().await.map_err(|error| error.to_string())?;
-        Ok(Probed {
+        Ok(BootstrapStatus {
             initialised,
             cluster: self.local.cluster(),
             node: self.node.clone(),
-            waits: match &self.waiting {
-                _ if initialised => Waits::Nothing,
-                Waiting::Alone => Waits::Nothing,
-                Waiting::Founders(founders) => Waits::Founders(founders.clone()),
-                Waiting::Adoption => Waits::Adoption,
+            waits: match &self.join_mode {
+                _ if initialised => ReportedJoinState::Nothing,
+                ClusterJoinMode::Alone => ReportedJoinState::Nothing,
+                ClusterJoinMode::Bootstrap(founders) => ReportedJoinState::Founders(founders.clone()),
+                ClusterJoinMode::Join => ReportedJoinState::Adoption,
             },
             level: LEVEL,
         })
     }
 
     /// Accepts the cluster id from the peer that is bootstrapping the cluster.
-    pub(super) async fn formed(&self, body: &[u8]) -> Result<Vec<u8>, String> {
-        let founders = matches!(self.waiting, Waiting::Founders(_));
-        self.belong(body, founders, Origin::Founded).await
+    pub(super) async fn handle_form(&self, body: &[u8]) -> Result<Vec<u8>, String> {
+        let founders = matches!(self.join_mode, ClusterJoinMode::Bootstrap(_));
+        self.belong(body, founders, MembershipOrigin::Founded).await
     }
 
     /// Accepts the cluster id from the leader that is adding this node.
-    pub(super) async fn adopted(&self, body: &[u8]) -> Result<Vec<u8>, String> {
-        let waits = self.waiting == Waiting::Adoption;
-        self.belong(body, waits, Origin::Adopted).await
+    pub(super) async fn handle_adopt(&self, body: &[u8]) -> Result<Vec<u8>, String> {
+        let waits = self.join_mode == ClusterJoinMode::Join;
+        self.belong(body, waits, MembershipOrigin::Adopted).await
     }
 
-    async fn belong(&self, body: &[u8], waits: bool, origin: Origin) -> Result<Vec<u8>, String> {
-        let body: Belongs = decode(body).map_err(|error| error.to_string())?;
+    async fn belong(&self, body: &[u8], waits: bool, origin: MembershipOrigin) -> Result<Vec<u8>, String> {
+        let body: ClusterAssignment = decode(body).map_err(|error| error.to_string())?;
         let initialised = self.raft.is_initialized().await.map_err(|error| error.to_string())?;
         if initialised || !waits {
             return Err("this node does not wait for a cluster".to_owned());
@@ -127,12 +127,12 @@ impl Core {
     }
 
     /// Durably records that this node belongs to `cluster`.
-    async fn set_cluster(&self, cluster: ClusterId, origin: Origin) -> Result<(), String> {
+    async fn set_cluster(&self, cluster: ClusterId, origin: MembershipOrigin) -> Result<(), String> {
         let mut identity = self.identity.lock().await;
         if identity.cluster.as_ref().is_some_and(|other| *other != cluster) {
             return Err("this node belongs to another cluster".to_owned());
         }
-        let changed = Identity {
+        let changed = NodeIdentity {
             cluster: Some(cluster.clone()),
             origin: Some(origin),
             ..identity.clone()
@@ -147,10 +147,10 @@ impl Core {
     }
 
     /// Bootstraps a single-node cluster.
-    pub(super) async fn found_alone(&self) -> Result<(), String> {
-        let cluster = self.local.cluster().map_or_else(draw_cluster, Ok);
+    pub(super) async fn bootstrap_alone(&self) -> Result<(), String> {
+        let cluster = self.local.cluster().map_or_else(generate_cluster_id, Ok);
         let cluster = cluster.map_err(|error| error.to_string())?;
-        self.set_cluster(cluster, Origin::Alone).await?;
+        self.set_cluster(cluster, MembershipOrigin::Alone).await?;
         self.initialize(BTreeMap::from([(self.me, self.node.clone())])).await
     }
 
@@ -165,25 +165,25 @@ impl Core {
 
     /// Probes the initial peers until the cluster is bootstrapped. The node with the lowest id
     /// initializes it.
-    pub(super) async fn found(self: Arc<Self>, founders: BTreeMap<NodeId, String>) {
+    pub(super) async fn bootstrap(self: Arc<Self>, founders: BTreeMap<NodeId, String>) {
         let lowest = founders.keys().next() == Some(&self.me);
         let mut rounds = 0_u64;
         while !self.raft.is_initialized().await.unwrap_or(true) {
             match self.round(&founders, lowest).await {
                 Ok(()) if lowest => return,
                 Ok(()) => {}
-                Err(Missing::Refused(reason)) => return self.fail(Failure::Refused(reason)),
-                Err(Missing::Nodes(missing)) if rounds.is_multiple_of(ROUNDS_PER_LINE) => {
+                Err(BootstrapBlocker::Refused(reason)) => return self.fail(NodeFailure::Refused(reason)),
+                Err(BootstrapBlocker::Nodes(missing)) if rounds.is_multiple_of(ROUNDS_PER_LINE) => {
                     info!(target: "cfgserver::raft", ?missing, "waiting for the other founders");
                 }
-                Err(Missing::Nodes(_)) => {}
+                Err(BootstrapBlocker::Nodes(_)) => {}
             }
             rounds += 1;
-            tokio::time::sleep(ROUND_PAUSE).await;
+            tokio::time::sleep(ROUND_INTERVAL).await;
         }
     }
 
-    async fn round(&self, founders: &BTreeMap<NodeId, String>, lowest: bool) -> Result<(), Missing> {
+    async fn round(&self, founders: &BTreeMap<NodeId, String>, lowest: bool) -> Result<(), BootstrapBlocker> {
         let others = founders.iter().filter(|(id, _)| **id != self.me);
         let questions = others.map(|(id, address)| async move {
             let answer = probe(&self.links, Some(*id), address).await;
@@ -199,7 +199,9 @@ impl Core {
                     refusals += 1;
                     // A single refusal may be the fault of that peer; when most of them refuse, it is this node's.
                     if refusals * 2 > founders.len() - 1 {
-                        return Err(Missing::Refused(format!("the node at {address} refuses: {refusal}")));
+                        return Err(BootstrapBlocker::Refused(format!(
+                            "the node at {address} refuses: {refusal}"
+                        )));
                     }
                     missing.insert(id, refusal.to_string());
                 }
@@ -207,9 +209,9 @@ impl Core {
                 Ok(probed) if probed.initialised && defects::is_on(Mutation::EmptyNodeFounds) => {}
                 Ok(probed) => {
                     if self.local.cluster().is_none()
-                        && let Some(reason) = meets_data(Some(id), address, &probed)
+                        && let Some(reason) = existing_cluster_conflict(Some(id), address, &probed)
                     {
-                        return Err(Missing::Refused(reason));
+                        return Err(BootstrapBlocker::Refused(reason));
                     }
                     match check_founder(&probed, address, founders) {
                         Ok(()) => _ = nodes.insert(id, probed.node),
@@ -220,7 +222,7 @@ impl Core {
             }
         }
         if !missing.is_empty() {
-            return Err(Missing::Nodes(missing));
+            return Err(BootstrapBlocker::Nodes(missing));
         }
         if lowest {
             self.form(founders, nodes).await
@@ -231,25 +233,29 @@ impl Core {
 
     /// Assigns the cluster id and initializes the membership, once all initial peers are reachable
     /// and empty.
-    async fn form(&self, founders: &BTreeMap<NodeId, String>, nodes: BTreeMap<NodeId, Node>) -> Result<(), Missing> {
-        let cluster = self.local.cluster().map_or_else(draw_cluster, Ok);
-        let cluster = cluster.map_err(|error| Missing::Refused(error.to_string()))?;
-        self.set_cluster(cluster.clone(), Origin::Founded)
+    async fn form(
+        &self,
+        founders: &BTreeMap<NodeId, String>,
+        nodes: BTreeMap<NodeId, Node>,
+    ) -> Result<(), BootstrapBlocker> {
+        let cluster = self.local.cluster().map_or_else(generate_cluster_id, Ok);
+        let cluster = cluster.map_err(|error| BootstrapBlocker::Refused(error.to_string()))?;
+        self.set_cluster(cluster.clone(), MembershipOrigin::Founded)
             .await
-            .map_err(Missing::Refused)?;
+            .map_err(BootstrapBlocker::Refused)?;
         for (id, address) in founders.iter().filter(|(id, _)| **id != self.me) {
-            let body = encode(&Belongs {
+            let body = encode(&ClusterAssignment {
                 cluster: cluster.clone(),
             });
             let told = self
                 .links
-                .contact(Some(*id), address)
-                .call(Call::Form, body, PROBE_LIMIT)
+                .one_off(Some(*id), address)
+                .call(Call::Form, body, PROBE_TIMEOUT)
                 .await;
             if told.is_err() && defects::is_on(Mutation::EmptyNodeFounds) {
                 continue;
             }
-            told.map_err(|error| Missing::Nodes(BTreeMap::from([(*id, error.to_string())])))?;
+            told.map_err(|error| BootstrapBlocker::Nodes(BTreeMap::from([(*id, error.to_string())])))?;
         }
         if let Err(reason) = self.initialize(nodes).await {
             warn!(target: "cfgserver::raft", reason, "cluster not founded");
@@ -259,18 +265,20 @@ impl Core {
 }
 
 /// Why the cluster could not be bootstrapped in this round.
-enum Missing {
+enum BootstrapBlocker {
     /// These peers are unreachable or not ready. May be transient.
     Nodes(BTreeMap<NodeId, String>),
     Refused(String),
 }
 
-fn check_founder(probed: &Probed, address: &str, founders: &BTreeMap<NodeId, String>) -> Result<(), String> {
+fn check_founder(probed: &BootstrapStatus, address: &str, founders: &BTreeMap<NodeId, String>) -> Result<(), String> {
     match &probed.waits {
-        Waits::Founders(theirs) if theirs == founders => Ok(()),
-        Waits::Founders(_) => Err(format!("the node at {address} was started with other --peers")),
-        Waits::Nothing if probed.initialised => Err(format!("the node at {address} belongs to a cluster already")),
-        Waits::Nothing => Err(format!("the node at {address} founds a cluster of its own")),
-        Waits::Adoption => Err(format!("the node at {address} was started with --join")),
+        ReportedJoinState::Founders(theirs) if theirs == founders => Ok(()),
+        ReportedJoinState::Founders(_) => Err(format!("the node at {address} was started with other --peers")),
+        ReportedJoinState::Nothing if probed.initialised => {
+            Err(format!("the node at {address} belongs to a cluster already"))
+        }
+        ReportedJoinState::Nothing => Err(format!("the node at {address} founds a cluster of its own")),
+        ReportedJoinState::Adoption => Err(format!("the node at {address} was started with --join")),
     }
 }

@@ -11,16 +11,16 @@ use bytes::Bytes;
 use cfgserver_failover::detection::{VoteAck, VoteReport};
 use cfgserver_leader::messages::WriteError;
 use cfgserver_model::{Member, RunId, Timestamp};
-use cfgserver_state::{Command, Entry, Outcome, State, SwitchProof, apply};
+use cfgserver_state::{Command, CommandOutcome, Entry, State, SwitchProof, apply};
 pub use directory::data_directory;
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
-use samples::{address, monitor, used};
+use samples::{address, monitor, populated};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::formation::{Belongs, Probed};
-use super::network::{AppendBody, SnapshotPiece, TransferBody};
+use super::formation::{BootstrapStatus, ClusterAssignment};
+use super::network::{AppendBody, SnapshotChunk, TransferBody};
 use super::records::{decode, encode};
 use super::service::{ForwardBody, Forwarded};
 use super::types::{LogEntry, TypeConfig};
@@ -40,10 +40,10 @@ pub fn log_entry(bytes: &[u8]) {
         return;
     };
     if let EntryPayload::Normal(entry) = entry.payload {
-        let mut state = used().0.clone();
+        let mut state = populated().0.clone();
         let before = state.clone();
         let applied = apply(&mut state, &entry);
-        if matches!(applied.outcome, Outcome::Rejected(_)) {
+        if matches!(applied.outcome, CommandOutcome::Rejected(_)) {
             assert!(state.groups().eq(before.groups()));
         }
         assert_eq!(reread(&state), state);
@@ -119,15 +119,15 @@ pub fn peer_body(bytes: &[u8]) {
         1 => drop(stays_itself::<AppendEntriesResponse<TypeConfig>>(body)),
         2 => drop(stays_itself::<VoteRequest<TypeConfig>>(body)),
         3 => drop(stays_itself::<VoteResponse<TypeConfig>>(body)),
-        4 => drop(stays_itself::<SnapshotPiece>(body)),
+        4 => drop(stays_itself::<SnapshotChunk>(body)),
         5 => drop(stays_itself::<SnapshotResponse<TypeConfig>>(body)),
         6 => drop(stays_itself::<TransferBody>(body)),
         7 => drop(stays_itself::<ForwardBody>(body)),
         8 => drop(stays_itself::<Result<Forwarded, WriteError>>(body)),
         9 => drop(stays_itself::<VoteReport>(body)),
         10 => drop(stays_itself::<VoteAck>(body)),
-        11 => drop(stays_itself::<Probed>(body)),
-        12 => drop(stays_itself::<Belongs>(body)),
+        11 => drop(stays_itself::<BootstrapStatus>(body)),
+        12 => drop(stays_itself::<ClusterAssignment>(body)),
         _ => drop(stays_itself::<Vec<(Bytes, Bytes)>>(body)),
     }
 }

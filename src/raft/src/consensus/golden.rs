@@ -16,9 +16,9 @@ mod votes;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cfgserver_leader::messages::{AdminRequest, Monitoring, Requester, Write, WriteError, WriteReply};
+use cfgserver_leader::messages::{AdminRequest, MonitorByHostName, Requester, Write, WriteError, WriteReply};
 use cfgserver_model::{ClusterId, Group, Setting, settings};
-use cfgserver_state::{Command, Header, Outcome, Rejection, State};
+use cfgserver_state::{Command, CommandOutcome, Rejection, State, StateHeader};
 use cfgserver_test_support::golden::Book;
 use groups::{group, in_maintenance, promoting, undoing, with_later_settings, with_other_password, with_priority};
 use names::command_name;
@@ -31,9 +31,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use values::{commands, entry, header, host, log_id, membership, name, node, shared};
 
-use super::formation::{Belongs, Probed, Waits};
-use super::identity::{Identity, Origin};
-use super::network::{AppendBody, SnapshotPiece, TransferBody, digest};
+use super::formation::{BootstrapStatus, ClusterAssignment, ReportedJoinState};
+use super::identity::{MembershipOrigin, NodeIdentity};
+use super::network::{AppendBody, SnapshotChunk, TransferBody, digest};
 use super::records::{decode, encode};
 use super::service::{ForwardBody, Forwarded};
 use super::state_machine::{AppliedRecord, SnapshotRecord};
@@ -62,7 +62,7 @@ fn applied() -> AppliedRecord {
     }
 }
 
-fn state_records(header: &Header, group: &Group) -> Vec<(Bytes, Bytes)> {
+fn state_records(header: &StateHeader, group: &Group) -> Vec<(Bytes, Bytes)> {
     let group_key = [&b"g"[..], &7_u64.to_be_bytes()].concat();
     let records = [
         (b"h".to_vec(), rmp_serde::to_vec_named(header).unwrap()),
@@ -81,19 +81,22 @@ fn what_is_kept_on_disk_keeps_its_bytes() {
     record(&mut book, "vote that is not granted yet", &Vote::new(8, 2));
     record(&mut book, "committed, and purged", &log_id(9));
     record(&mut book, "applied", &applied());
-    let identity = Identity {
+    let identity = NodeIdentity {
         node_id: 3,
         cluster: Some(cluster()),
         incarnation: "ab01".to_owned(),
         my_id: node(3).my_id,
-        origin: Some(Origin::Founded),
+        origin: Some(MembershipOrigin::Founded),
         round_trip_ms: 0,
     };
     record(&mut book, "identity", &identity);
-    for (name, origin) in [("alone", Origin::Alone), ("adopted", Origin::Adopted)] {
+    for (name, origin) in [
+        ("alone", MembershipOrigin::Alone),
+        ("adopted", MembershipOrigin::Adopted),
+    ] {
         let (origin, cluster) = (Some(origin), None);
         let identity = identity.clone();
-        let other = Identity {
+        let other = NodeIdentity {
             origin,
             cluster,
             ..identity
@@ -143,7 +146,7 @@ fn log_entries_keep_their_bytes() {
 fn state_records_keep_their_bytes() {
     let mut book = Book::new("state.txt", "Records of the replicated state: MessagePack.");
     let promoting = promoting(group());
-    let sharing = Header {
+    let sharing = StateHeader {
         shared: shared(),
         ..header()
     };
@@ -223,7 +226,7 @@ fn what_raft_says_to_peers_keeps_its_bytes() {
     let answer = VoteResponse::<TypeConfig>::new(Vote::new(8, 2), Some(log_id(9)), true);
     record(&mut book, "answer to RAFT.VOTE and RAFT.PREVOTE", &answer);
     let data = Bytes::from_static(b"half of a snapshot");
-    let mut piece = SnapshotPiece {
+    let mut piece = SnapshotChunk {
         vote: Vote::new_committed(7, 3),
         meta: meta(),
         offset: 512,
@@ -294,7 +297,7 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
         ),
         (
             "monitor by name",
-            Write::Monitor(Monitoring {
+            Write::Monitor(MonitorByHostName {
                 name: name("orders"),
                 host: host(),
                 port: 6379,
@@ -399,7 +402,7 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
         let reply = WriteReply::Outcome { outcome, revision: 12 };
         Ok(Forwarded { reply, index: 9 })
     };
-    let rejected = |rejection| done(Outcome::Rejected(rejection));
+    let rejected = |rejection| done(CommandOutcome::Rejected(rejection));
     let accepted = Forwarded {
         reply: WriteReply::Accepted,
         index: 9,
@@ -412,8 +415,8 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
     let answers: [(&str, Result<Forwarded, WriteError>); 21] = [
         ("accepted", Ok(accepted)),
         ("told", Ok(told)),
-        ("done", done(Outcome::Done { revision: 12 })),
-        ("count", done(Outcome::Count(3))),
+        ("done", done(CommandOutcome::Done { revision: 12 })),
+        ("count", done(CommandOutcome::Count(3))),
         ("rejected, no such group", rejected(Rejection::NoSuchGroup)),
         ("rejected, duplicate name", rejected(Rejection::DuplicateName)),
         (
@@ -447,12 +450,12 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
     }
     let founders = BTreeMap::from([(1, "10.0.0.1:26379".to_owned())]);
     for (name, waits) in [
-        ("nothing", Waits::Nothing),
-        ("founders", Waits::Founders(founders)),
-        ("adoption", Waits::Adoption),
+        ("nothing", ReportedJoinState::Nothing),
+        ("founders", ReportedJoinState::Founders(founders)),
+        ("adoption", ReportedJoinState::Adoption),
     ] {
-        let probed = Probed {
-            initialised: waits == Waits::Nothing,
+        let probed = BootstrapStatus {
+            initialised: waits == ReportedJoinState::Nothing,
             cluster: Some(cluster()),
             node: node(3),
             waits,
@@ -460,6 +463,10 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
         };
         record(&mut book, &format!("answer to RAFT.PROBE, waits for {name}"), &probed);
     }
-    record(&mut book, "RAFT.FORM and RAFT.ADOPT", &Belongs { cluster: cluster() });
+    record(
+        &mut book,
+        "RAFT.FORM and RAFT.ADOPT",
+        &ClusterAssignment { cluster: cluster() },
+    );
     book.close();
 }

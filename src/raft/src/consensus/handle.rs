@@ -6,36 +6,36 @@ use std::time::Duration;
 use cfgserver_failover::detection::{VoteAck, VoteReport};
 use cfgserver_io::{lock, watch};
 use cfgserver_leader::messages::{NodeStatus, PeerStatus, RaftRole, Requester, Write, WriteError, WriteReply};
-use cfgserver_model::{Age, By, Complaints, Instant, NodeId};
+use cfgserver_model::{DurationMs, Instant, NodeId, NodeWarnings, RequestedBy};
 use cfgserver_state::{Command, State};
 use openraft::ServerState;
 
-use super::identity::Identity;
-use super::leader_api::{Failure, LeaderApi, Leadership};
+use super::identity::NodeIdentity;
+use super::leader_api::{LeaderApi, Leadership, NodeFailure};
 use super::membership::{matched, since_answer};
-use super::shared::{Core, led_majority_ms};
+use super::shared::{ConsensusCore, led_majority_ms};
 use super::types::Metrics;
-use crate::storage::Room;
+use crate::storage::DiskSpace;
 
 /// A peer that has not been heard from for this long, three missed pings, is shown as down.
-pub(super) const PEER_DOWN_MS: Age = 3_000;
+pub(super) const PEER_DOWN_MS: DurationMs = 3_000;
 /// Timeout for tasks to finish at shutdown.
-const SHUT_DOWN_LIMIT: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handle to the local Raft node, for writes, leadership and status. Cheap to clone.
 #[derive(Clone)]
-pub struct Handle {
-    pub(super) core: Arc<Core>,
+pub struct RaftHandle {
+    pub(super) core: Arc<ConsensusCore>,
 }
 
-impl Handle {
+impl RaftHandle {
     /// Proposes a command on the leader. Resolves when it is applied on this node.
     pub async fn propose(&self, command: Command) -> Result<WriteReply, WriteError> {
         self.propose_by(command, None).await
     }
 
     /// Proposes a command on the leader, and records `by` as its author.
-    pub async fn propose_by(&self, command: Command, by: By) -> Result<WriteReply, WriteError> {
+    pub async fn propose_by(&self, command: Command, by: RequestedBy) -> Result<WriteReply, WriteError> {
         self.core.propose(command, by).await.map(|done| done.reply)
     }
 
@@ -84,7 +84,7 @@ impl Handle {
     }
 
     /// Registers the handler for leader-only requests. Only the first call has an effect.
-    pub fn set_desk(&self, leader_api: Arc<dyn LeaderApi>) {
+    pub fn set_leader_api(&self, leader_api: Arc<dyn LeaderApi>) {
         _ = self.core.leader_api.set(leader_api);
     }
 
@@ -94,12 +94,12 @@ impl Handle {
     }
 
     /// Returns the identity of this node, its cluster and its data directory.
-    pub async fn identity(&self) -> Identity {
+    pub async fn identity(&self) -> NodeIdentity {
         self.core.identity.lock().await.clone()
     }
 
     /// Resolves with the reason when the process must exit.
-    pub async fn failed(&self) -> Failure {
+    pub async fn failed(&self) -> NodeFailure {
         let mut failure = self.core.failure.subscribe();
         match failure.wait_for(Option::is_some).await.map(|failure| failure.clone()) {
             Ok(Some(failure)) => failure,
@@ -109,7 +109,7 @@ impl Handle {
     }
 
     /// Sets the problems that this node reports about itself, in its status and to its peers.
-    pub fn complain(&self, complaints: Complaints) {
+    pub fn set_problems(&self, complaints: NodeWarnings) {
         *lock(&self.core.complaints) = complaints;
     }
 
@@ -126,7 +126,7 @@ impl Handle {
             peers: self.peers(&metrics),
             ready: self.core.feed.ready(),
             disk_free: self.core.store.free_bytes(),
-            lacks_room: self.core.store.room() != Room::Enough,
+            lacks_room: self.core.store.room() != DiskSpace::Enough,
             complaints: *lock(&self.core.complaints),
             ..base.clone()
         }
@@ -142,7 +142,7 @@ impl Handle {
         metrics.current_leader.filter(|_| is_heard)
     }
 
-    fn contact_ms(&self, metrics: &Metrics) -> Option<Age> {
+    fn contact_ms(&self, metrics: &Metrics) -> Option<DurationMs> {
         if metrics.state == ServerState::Leader {
             return led_majority_ms(metrics);
         }
@@ -159,20 +159,20 @@ impl Handle {
     }
 
     fn peer(&self, id: NodeId, metrics: &Metrics) -> PeerStatus {
-        let acked_ms = since_answer(metrics, id).map(|since| since.as_millis() as Age);
+        let acked_ms = since_answer(metrics, id).map(|since| since.as_millis() as DurationMs);
         let contact = self.core.contacts.peer(id);
         let ms_since = |then: Instant| self.core.clock.now().since(then);
-        let heard_ms = contact.and_then(|contact| contact.heard).map(ms_since);
+        let heard_ms = contact.and_then(|contact| contact.last_heard).map(ms_since);
         let contact_ms = [acked_ms, heard_ms].into_iter().flatten().min();
         // A node that has just started had no contact with any other yet: that does not make them lost.
-        let silent_ms = contact_ms.or(contact.map(|contact| ms_since(contact.known)));
+        let silent_ms = contact_ms.or(contact.map(|contact| ms_since(contact.known_since)));
         PeerStatus {
             id,
             matched: matched(metrics, id),
             contact_ms,
             down: silent_ms.is_some_and(|ms| ms > PEER_DOWN_MS),
             release: self.core.contacts.release(id),
-            lacks_room: self.core.contacts.lacks_room(id),
+            lacks_room: self.core.contacts.is_low_on_disk(id),
             complaints: self.core.contacts.complaints(id),
         }
     }
@@ -182,7 +182,7 @@ impl Handle {
         // First, so that the monitors do not take the end of Raft for a failure.
         self.core.tasks.stopping().cancel();
         _ = self.core.raft.shutdown().await;
-        self.core.tasks.shut_down(SHUT_DOWN_LIMIT).await;
+        self.core.tasks.shut_down(SHUTDOWN_TIMEOUT).await;
     }
 }
 

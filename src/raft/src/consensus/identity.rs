@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::records::{decode_some, encode, put_durable};
 use crate::peers::RoundTrip;
-use crate::storage::{Meta, Store};
+use crate::storage::{MetaKey, Store};
 
 /// The persistent identity of a node. Written when the data directory is created, and updated when
 /// the node gets its cluster or its round-trip setting changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
+pub struct NodeIdentity {
     pub node_id: NodeId,
     pub cluster: Option<ClusterId>,
     /// Random id of the directory.
@@ -21,7 +21,7 @@ pub struct Identity {
     /// The node's reply to `SENTINEL MYID`.
     pub my_id: MyId,
     #[serde(default)]
-    pub origin: Option<Origin>,
+    pub origin: Option<MembershipOrigin>,
     /// The round-trip setting on which leaders may base their lease with this node, in
     /// milliseconds; 0 for the default.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -31,7 +31,7 @@ pub struct Identity {
 /// How a node entered its cluster. Until it has a log, it may only be restarted in the same mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Origin {
+pub enum MembershipOrigin {
     /// Bootstrapped a single-node cluster.
     Alone,
     /// Bootstrapped a cluster with peers.
@@ -40,14 +40,14 @@ pub enum Origin {
     Adopted,
 }
 
-impl Identity {
+impl NodeIdentity {
     /// Loads the identity from the store. Returns `None` for a new data directory.
     pub fn load(store: &dyn Store) -> io::Result<Option<Self>> {
-        decode_some(store.get(Meta::Identity)?)
+        decode_some(store.get(MetaKey::Identity)?)
     }
 
     /// Generates a new identity with random ids and no cluster.
-    pub(crate) fn draw(node_id: NodeId, incarnation: Option<String>) -> io::Result<Self> {
+    pub(crate) fn generate(node_id: NodeId, incarnation: Option<String>) -> io::Result<Self> {
         let incarnation = incarnation.map_or_else(random::hex::<16>, Ok)?;
         Ok(Self {
             node_id,
@@ -73,10 +73,10 @@ impl Identity {
 
     /// Durably stores the identity.
     pub async fn save(&self, store: &dyn Store) -> io::Result<()> {
-        put_durable(store, Meta::Identity, encode(self))?.await
+        put_durable(store, MetaKey::Identity, encode(self))?.await
     }
 }
 
-pub(crate) fn draw_cluster() -> io::Result<ClusterId> {
+pub(crate) fn generate_cluster_id() -> io::Result<ClusterId> {
     Ok(ClusterId(random::hex::<16>()?.into()))
 }

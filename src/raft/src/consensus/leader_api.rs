@@ -6,49 +6,49 @@ use std::pin::Pin;
 use cfgserver_failover::detection::{VoteAck, VoteReport};
 use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_leader::fleet::FleetRequest;
-use cfgserver_leader::messages::{Monitoring, WriteError, WriteReply};
+use cfgserver_leader::messages::{MonitorByHostName, WriteError, WriteReply};
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_leader::rollout::SettingsQuery;
-use cfgserver_model::{By, GroupId, GroupName, NodeId, Term};
+use cfgserver_model::{GroupId, GroupName, NodeId, RequestedBy, Term};
 use cfgserver_state::Command;
 use cfgserver_state::keepers::KeeperRequest;
 use cfgserver_state::proxies::ProxyRequest;
 
 /// Future for the reply to a leader-only request.
-pub type Working = Pin<Box<dyn Future<Output = Result<WriteReply, WriteError>> + Send>>;
+pub type WriteFuture = Pin<Box<dyn Future<Output = Result<WriteReply, WriteError>> + Send>>;
 
 /// Future for the result of a preflight check on the leader.
-pub type Checking = Pin<Box<dyn Future<Output = Result<(), WriteError>> + Send>>;
+pub type PreflightFuture = Pin<Box<dyn Future<Output = Result<(), WriteError>> + Send>>;
 
 /// Requests that only the leader service can execute. Registered once, and called only while this
 /// node leads.
 pub trait LeaderApi: Send + Sync {
     /// Handles `SENTINEL FAILOVER`.
-    fn failover(&self, name: GroupName, wish: FailoverOptions, by: By) -> Working;
+    fn failover(&self, name: GroupName, wish: FailoverOptions, by: RequestedBy) -> WriteFuture;
     /// Handles `CFG EXPLAIN`.
-    fn explain(&self, name: GroupName) -> Working;
+    fn explain(&self, name: GroupName) -> WriteFuture;
     /// Handles `SENTINEL RESET` for the groups that match `pattern`.
-    fn reset(&self, pattern: Vec<u8>, by: By) -> Working;
-    fn monitor(&self, wanted: Monitoring, by: By) -> Working;
+    fn reset(&self, pattern: Vec<u8>, by: RequestedBy) -> WriteFuture;
+    fn monitor(&self, wanted: MonitorByHostName, by: RequestedBy) -> WriteFuture;
     /// Handles `CFG PLAN` and `CFG APPLY`.
-    fn fleet(&self, request: FleetRequest, by: By) -> Working;
-    fn proxies(&self, request: ProxyRequest) -> Working;
-    fn keepers(&self, request: KeeperRequest) -> Working;
+    fn fleet(&self, request: FleetRequest, by: RequestedBy) -> WriteFuture;
+    fn proxies(&self, request: ProxyRequest) -> WriteFuture;
+    fn keepers(&self, request: KeeperRequest) -> WriteFuture;
     /// Handles planned-work requests, such as `CFG DRAIN` and `CFG CHANGES`.
-    fn planned(&self, request: PlannedRequest, by: By) -> Working;
+    fn planned(&self, request: PlannedRequest, by: RequestedBy) -> WriteFuture;
     /// Preflight check: refuses to manage a group that foreign Sentinels monitor.
-    fn may_manage(&self, _group: GroupName) -> Checking {
+    fn may_manage(&self, _group: GroupName) -> PreflightFuture {
         Box::pin(async { Ok(()) })
     }
     /// Preflight check: refuses to create a group from a Redis Cluster node.
-    fn may_monitor(&self, _command: Command) -> Checking {
+    fn may_monitor(&self, _command: Command) -> PreflightFuture {
         Box::pin(async { Ok(()) })
     }
     /// Called when `CFG CHANGES RESUME` for a group is committed, so that its next move starts
     /// without waiting.
     fn resumed(&self, _group: GroupId) {}
     /// Handles `CFG ROLLOUT` and `CFG CONFIG`.
-    fn redis_settings(&self, query: SettingsQuery) -> Working;
+    fn redis_settings(&self, query: SettingsQuery) -> WriteFuture;
     /// Receives a node's vote report.
     fn votes(&self, from: NodeId, report: VoteReport) -> VoteAck;
     /// Returns the number of in-flight orders. They finish within seconds.
@@ -62,12 +62,12 @@ pub struct Leadership {
     pub leader: Option<NodeId>,
     pub term: Term,
     /// Whether this node is the leader and has applied everything committed before its term.
-    pub me: bool,
+    pub is_leader: bool,
 }
 
 /// Why the node's process must exit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
+pub enum NodeFailure {
     /// The node's data or start options conflict with its cluster: exit code 1.
     #[error("{0}")]
     Refused(String),

@@ -16,10 +16,10 @@ use openraft::OptionalSend;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
-use super::acknowledged::Durable;
+use super::acknowledged::DurableProgress;
 use super::records::{decode, decode_some, encode, put_durable};
 use super::types::{LogEntry, LogId, TypeConfig, Vote};
-use crate::storage::{Meta, Store};
+use crate::storage::{MetaKey, Store};
 
 /// Maximum bytes of entries in one append to a follower, so that it fits within its timeout.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -28,7 +28,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     store: Arc<dyn Store>,
-    durable: Arc<Durable>,
+    durable: Arc<DurableProgress>,
 }
 
 impl LogStore {
@@ -38,8 +38,8 @@ impl LogStore {
     }
 
     /// Returns the tracker of durable progress, initialized from what is already stored.
-    pub(super) fn durable(&self) -> io::Result<Arc<Durable>> {
-        if let Some(vote) = decode_some(self.store.get(Meta::Vote)?)? {
+    pub(super) fn durable(&self) -> io::Result<Arc<DurableProgress>> {
+        if let Some(vote) = decode_some(self.store.get(MetaKey::Vote)?)? {
             self.durable.voted(&vote);
         }
         let purged = self.purged()?.map(|id| id.index);
@@ -54,7 +54,7 @@ impl LogStore {
     }
 
     fn purged(&self) -> io::Result<Option<LogId>> {
-        decode_some(self.store.get(Meta::Purged)?)
+        decode_some(self.store.get(MetaKey::Purged)?)
     }
 }
 
@@ -68,7 +68,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        decode_some(self.store.get(Meta::Vote)?)
+        decode_some(self.store.get(MetaKey::Vote)?)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
@@ -102,11 +102,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .await?
             .is_some_and(|saved| saved.leader_id == vote.leader_id)
         {
-            return self.store.put(Meta::Vote, encode(vote));
+            return self.store.put(MetaKey::Vote, encode(vote));
         }
-        self.durable.writes_vote(true);
-        let written = put_durable(self.store.as_ref(), Meta::Vote, encode(vote))?.await;
-        self.durable.writes_vote(false);
+        self.durable.set_writing_vote(true);
+        let written = put_durable(self.store.as_ref(), MetaKey::Vote, encode(vote))?.await;
+        self.durable.set_writing_vote(false);
         written?;
         self.durable.voted(vote);
         Ok(())
@@ -114,13 +114,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         match committed {
-            Some(committed) => self.store.put(Meta::Committed, encode(&committed)),
+            Some(committed) => self.store.put(MetaKey::Committed, encode(&committed)),
             None => Ok(()),
         }
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        decode_some(self.store.get(Meta::Committed)?)
+        decode_some(self.store.get(MetaKey::Committed)?)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -161,7 +161,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.store.purge(log_id.index, encode(&log_id))?;
         // A store whose log begins behind `log_id` has nothing to purge, and says so by keeping its marker.
         if self.purged()? != Some(log_id) {
-            self.store.put(Meta::Purged, encode(&log_id))?;
+            self.store.put(MetaKey::Purged, encode(&log_id))?;
         }
         self.durable.reached(log_id.index);
         Ok(())

@@ -9,42 +9,42 @@ use std::time::Duration;
 
 use cfgserver_io::lock;
 use cfgserver_leader::messages::{AdminRequest, WriteError, WriteReply};
-use cfgserver_model::{By, Node, NodeId, NodeRole};
+use cfgserver_model::{Node, NodeId, NodeRole, RequestedBy};
 use cfgserver_state::State;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _, ServerState};
 use tracing::{info, warn};
 
-use super::formation::{Belongs, PROBE_LIMIT, Waits, probe};
+use super::formation::{ClusterAssignment, PROBE_TIMEOUT, ReportedJoinState, probe};
 use super::records::encode;
 use super::sequences::done;
-use super::shared::Core;
+use super::shared::ConsensusCore;
 use super::types::{Metrics, TypeConfig};
 use super::write::write_error;
 use crate::peers::Call;
 
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
-const CHANGE_LIMIT: Duration = Duration::from_secs(10);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for waiting until another membership change has finished.
-const BUSY_LIMIT: Duration = Duration::from_secs(3);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a new membership to appear in the replicated state.
-const TOLD_LIMIT: Duration = Duration::from_secs(5);
-const TAKE_OVER_LIMIT: Duration = Duration::from_secs(2);
-const ORDERS_LIMIT: Duration = Duration::from_secs(3);
+const STATE_UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
+const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+const ORDERS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for the remaining voters to respond before a voter is removed.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+const REMAINING_VOTERS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a successor to answer over a new connection, which takes four round trips. With
 /// less, a leader could neither hand over nor be removed on high-latency links.
-const ALIVE_LIMIT: Duration = Duration::from_secs(2);
+const SUCCESSOR_PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// A voter that responded within this time is preferred as a successor.
-const LATELY: Duration = Duration::from_secs(1);
+const RECENT_ACK: Duration = Duration::from_secs(1);
 /// Interval for polling Raft's metrics while waiting for a condition.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The current membership of a node that is being added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
-    Stranger,
+enum JoiningNodeStatus {
+    NotMember,
     /// An earlier attempt to add the node did not finish.
     Learner,
     Voter,
@@ -66,11 +66,15 @@ fn refused(text: impl Into<String>) -> WriteError {
     WriteError::Refused(text.into())
 }
 
-impl Core {
+impl ConsensusCore {
     /// Executes a membership change or leadership transfer. Fails with `NoLeader` unless this node
     /// leads.
-    pub(super) async fn administer(self: &Arc<Self>, request: AdminRequest, by: By) -> Result<WriteReply, WriteError> {
-        if !self.leadership.borrow().me {
+    pub(super) async fn administer(
+        self: &Arc<Self>,
+        request: AdminRequest,
+        by: RequestedBy,
+    ) -> Result<WriteReply, WriteError> {
+        if !self.leadership.borrow().is_leader {
             return Err(WriteError::NoLeader);
         }
         match request {
@@ -89,11 +93,11 @@ impl Core {
 
     /// Takes the membership lock, and waits for any abandoned earlier change to commit, because
     /// Raft rejects a new one until then. Read the membership only after this call.
-    async fn begin_change(&self, by: By) -> Result<tokio::sync::MutexGuard<'_, ()>, WriteError> {
+    async fn begin_change(&self, by: RequestedBy) -> Result<tokio::sync::MutexGuard<'_, ()>, WriteError> {
         let busy = || refused("another change of the cluster is in progress");
-        let changing = tokio::time::timeout(BUSY_LIMIT, self.changing.lock()).await;
+        let changing = tokio::time::timeout(BUSY_TIMEOUT, self.changing.lock()).await;
         let changing = changing.map_err(|_| busy())?;
-        if !self.await_metrics(BUSY_LIMIT, is_settled).await {
+        if !self.await_metrics(BUSY_TIMEOUT, is_settled).await {
             return Err(busy());
         }
         *lock(&self.members_by) = by;
@@ -102,22 +106,22 @@ impl Core {
 
     async fn add_node(&self, id: NodeId, address: &str) -> Result<WriteReply, WriteError> {
         let standing = self.standing(id, address)?;
-        if standing == Standing::Voter {
+        if standing == JoiningNodeStatus::Voter {
             // The answer to an earlier request was lost.
             return self.await_voter(id).await;
         }
-        if standing == Standing::Stranger {
+        if standing == JoiningNodeStatus::NotMember {
             match self.take_in(id, address).await {
                 Ok(node) => {
                     self.change(|| self.raft.add_learner(id, node.clone(), false)).await?;
                     info!(target: "cfgserver::raft", node = id, address, "node added as learner");
                 }
                 // An earlier request was given up, and its change has come through meanwhile.
-                Err(_) if self.standing(id, address)? != Standing::Stranger => {}
+                Err(_) if self.standing(id, address)? != JoiningNodeStatus::NotMember => {}
                 Err(refusal) => return Err(refusal),
             }
         }
-        self.await_caught_up(id, CATCH_UP_LIMIT).await?;
+        self.await_caught_up(id, CATCH_UP_TIMEOUT).await?;
         let voter = || ChangeMembers::AddVoterIds(BTreeSet::from([id]));
         self.change(|| self.raft.change_membership(voter(), true)).await?;
         info!(target: "cfgserver::raft", node = id, address, "node is a voter");
@@ -151,9 +155,9 @@ impl Core {
 
     /// Records the new address of a single-node cluster that was restarted elsewhere. No peer has
     /// to verify it.
-    pub(super) async fn take_own_address(&self) {
+    pub(super) async fn update_own_address(&self) {
         let leads = |metrics: &Metrics| metrics.state == ServerState::Leader;
-        if !self.await_metrics(TAKE_OVER_LIMIT, leads).await {
+        if !self.await_metrics(TAKE_OVER_TIMEOUT, leads).await {
             return;
         }
         if let Err(error) = self.set_address(self.me, self.node.clone(), &self.node.address).await {
@@ -167,9 +171,9 @@ impl Core {
     where
         F: Future<Output = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
     {
-        let until = self.clock.now().plus(BUSY_LIMIT.as_millis() as u64);
+        let until = self.clock.now().plus(BUSY_TIMEOUT.as_millis() as u64);
         loop {
-            let error = match within(CHANGE_LIMIT, change()).await? {
+            let error = match within(CHANGE_TIMEOUT, change()).await? {
                 Ok(changed) => return Ok(changed),
                 Err(error) => error,
             };
@@ -182,7 +186,7 @@ impl Core {
             if !busy || self.clock.now() >= until {
                 return Err(write_error(error));
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -203,7 +207,7 @@ impl Core {
             return;
         }
         let last = ChangeMembers::AddVoterIds(BTreeSet::new());
-        match within(CHANGE_LIMIT, self.raft.change_membership(last, true)).await {
+        match within(CHANGE_TIMEOUT, self.raft.change_membership(last, true)).await {
             Ok(Ok(_)) => info!(target: "cfgserver::raft", "unfinished change of the members completed"),
             Ok(Err(error)) => warn!(target: "cfgserver::raft", %error, "change of the members not completed"),
             Err(_) => warn!(target: "cfgserver::raft", "change of the members not completed: no majority"),
@@ -212,7 +216,7 @@ impl Core {
 
     /// Returns the current membership of a node to be added. Rejects an id that another member has
     /// or had.
-    fn standing(&self, id: NodeId, address: &str) -> Result<Standing, WriteError> {
+    fn standing(&self, id: NodeId, address: &str) -> Result<JoiningNodeStatus, WriteError> {
         let metrics = self.metrics();
         let membership = &metrics.membership_config;
         if self.feed.state().header().removed.contains(&id) {
@@ -222,10 +226,10 @@ impl Core {
         }
         let is_voter = membership.voter_ids().any(|voter| voter == id);
         match membership.get_node(&id) {
-            None => Ok(Standing::Stranger),
+            None => Ok(JoiningNodeStatus::NotMember),
             Some(node) if node.address != address => Err(refused(format!("node id {id} is already a member"))),
-            Some(_) if is_voter && !is_joint(&metrics) => Ok(Standing::Voter),
-            Some(_) => Ok(Standing::Learner),
+            Some(_) if is_voter && !is_joint(&metrics) => Ok(JoiningNodeStatus::Voter),
+            Some(_) => Ok(JoiningNodeStatus::Learner),
         }
     }
 
@@ -252,20 +256,20 @@ impl Core {
             let begun = probed.cluster == Some(cluster) && !self.feed.state().nodes().contains_key(&id);
             return begun.then_some(node).ok_or_else(|| at(&"has data already"));
         }
-        if probed.waits != Waits::Adoption {
+        if probed.waits != ReportedJoinState::Adoption {
             return Err(at(&"does not wait to be added; start it with --join"));
         }
-        let body = encode(&Belongs { cluster });
+        let body = encode(&ClusterAssignment { cluster });
         let told = self
             .links
-            .contact(Some(id), address)
-            .call(Call::Adopt, body, PROBE_LIMIT)
+            .one_off(Some(id), address)
+            .call(Call::Adopt, body, PROBE_TIMEOUT)
             .await;
         told.map_err(|error| at(&error))?;
         Ok(node)
     }
 
-    async fn remove_node(self: &Arc<Self>, id: NodeId, by: By) -> Result<WriteReply, WriteError> {
+    async fn remove_node(self: &Arc<Self>, id: NodeId, by: RequestedBy) -> Result<WriteReply, WriteError> {
         let metrics = self.metrics();
         removable(&metrics, id)?;
         if id == self.me {
@@ -310,7 +314,9 @@ impl Core {
         };
         let enough = |metrics: &Metrics| silent(metrics).len() * 2 < rest.len();
         let over = |metrics: &Metrics| metrics.state != ServerState::Leader || enough(metrics);
-        _ = self.await_metrics(self.round_trip.stretch(ANSWER_LIMIT), over).await;
+        _ = self
+            .await_metrics(self.round_trip.scale(REMAINING_VOTERS_TIMEOUT), over)
+            .await;
         let metrics = self.metrics();
         if metrics.state != ServerState::Leader {
             return Err(WriteError::NoLeader);
@@ -326,8 +332,8 @@ impl Core {
     async fn retire(&self, id: NodeId, address: &str) {
         let told = self
             .links
-            .contact(Some(id), address)
-            .call(Call::Retire, Vec::new(), PROBE_LIMIT)
+            .one_off(Some(id), address)
+            .call(Call::Retire, Vec::new(), PROBE_TIMEOUT)
             .await;
         if let Err(error) = told {
             info!(target: "cfgserver::raft", node = id, %error, "removed node not informed");
@@ -349,13 +355,13 @@ impl Core {
             None => successors(self.me, &metrics),
         };
         let to = self.first_alive(&successors, &metrics).await?;
-        self.await_caught_up(to, TAKE_OVER_LIMIT).await?;
+        self.await_caught_up(to, TAKE_OVER_TIMEOUT).await?;
         self.handing_over.store(metrics.current_term, Ordering::SeqCst);
         self.await_orders().await?;
         let triggered = self.raft.trigger().transfer_leader(to).await;
         triggered.map_err(|_| WriteError::Unknown)?;
         let gone = |metrics: &Metrics| metrics.current_leader.is_some_and(|leader| leader != self.me);
-        match self.await_metrics(self.round_trip.stretch(TAKE_OVER_LIMIT), gone).await {
+        match self.await_metrics(self.round_trip.scale(TAKE_OVER_TIMEOUT), gone).await {
             true => Ok(()),
             false => {
                 warn!(target: "cfgserver::raft", to, "leadership was not taken over in time");
@@ -374,8 +380,8 @@ impl Core {
                 continue;
             };
             // A new connection: one that is open may belong to a process that has ended since.
-            let contact = self.links.contact(Some(*id), &node.address);
-            match contact.call(Call::Ping, Vec::new(), ALIVE_LIMIT).await {
+            let contact = self.links.one_off(Some(*id), &node.address);
+            match contact.call(Call::Ping, Vec::new(), SUCCESSOR_PING_TIMEOUT).await {
                 Ok(_) => return Ok(*id),
                 Err(error) => refusal = refused(format!("node {id} at {} cannot take over: {error}", node.address)),
             }
@@ -391,7 +397,7 @@ impl Core {
                 .get()
                 .map_or(0, |leader_api| leader_api.orders_under_way())
         };
-        match self.await_metrics(ORDERS_LIMIT, |_| under_way() == 0).await {
+        match self.await_metrics(ORDERS_TIMEOUT, |_| under_way() == 0).await {
             true => Ok(()),
             false => {
                 self.handing_over.store(0, Ordering::SeqCst);
@@ -415,7 +421,7 @@ impl Core {
             if holds(&self.metrics()) {
                 return true;
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         false
     }
@@ -424,7 +430,7 @@ impl Core {
     async fn await_told(&self, holds: impl Fn(&State) -> bool) -> Result<WriteReply, WriteError> {
         let mut applied = self.feed.watch_applied();
         let told = applied.wait_for(|_| holds(&self.feed.state()));
-        match tokio::time::timeout(TOLD_LIMIT, told).await {
+        match tokio::time::timeout(STATE_UPDATE_TIMEOUT, told).await {
             Ok(Ok(_)) => Ok(done(self.feed.state().revision())),
             _ => Err(WriteError::Unknown),
         }
@@ -478,7 +484,7 @@ fn stays(id: NodeId, silent: &[NodeId]) -> String {
 /// log.
 pub(super) fn successors(me: NodeId, metrics: &Metrics) -> Vec<NodeId> {
     let mut voters: Vec<_> = metrics.membership_config.voter_ids().filter(|id| *id != me).collect();
-    let rank = |id| (answered(metrics, id, LATELY), matched(metrics, id), id);
+    let rank = |id| (answered(metrics, id, RECENT_ACK), matched(metrics, id), id);
     voters.sort_by_key(|id| std::cmp::Reverse(rank(*id)));
     voters
 }

@@ -12,39 +12,39 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use tracing::{error, info, warn};
 
-use super::acknowledged::Acknowledgements;
+use super::acknowledged::PeerPingReply;
 use super::handle::PEER_DOWN_MS;
-use super::leader_api::{Failure, Leadership};
-use super::levels::Understood;
+use super::leader_api::{Leadership, NodeFailure};
+use super::levels::CommonLevelTracker;
 use super::membership::is_joint;
 use super::records::{decode, encode};
-use super::shared::{Core, nodes_of};
+use super::shared::{ConsensusCore, nodes_of};
 use super::types::Metrics;
-use crate::peers::{Call, CallError, Purpose};
+use crate::peers::{Call, CallError, LinkPurpose};
 
 /// Interval between pings to peers.
 const PING_EVERY: Duration = Duration::from_secs(1);
 /// Ping interval while this node is not ready, or a new peer has not answered yet.
 const FIRST_PING_EVERY: Duration = Duration::from_millis(50);
-const PING_LIMIT: Duration = Duration::from_millis(500);
+const PING_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval at which a starting node checks its grace period.
 const READY_TICK: Duration = Duration::from_millis(100);
 /// Interval for reconciling the membership even if Raft reports no change.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 /// Backoff after a proposal of these tasks failed.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-type Task = fn(&Core) -> BoxFuture<'_, ()>;
+type Task = fn(&ConsensusCore) -> BoxFuture<'_, ()>;
 
-impl Core {
+impl ConsensusCore {
     /// Spawns the background tasks on the Raft runtime.
-    pub(super) fn keep(self: &Arc<Self>) {
+    pub(super) fn spawn_monitors(self: &Arc<Self>) {
         let tasks: [(&'static str, Task); 6] = [
             ("raft-metrics", |core| Box::pin(core.follow_metrics())),
             ("raft-members", |core| Box::pin(core.reconcile())),
             ("raft-ready", |core| Box::pin(core.watch_grace())),
             ("raft-elections", |core| Box::pin(core.govern_elections())),
-            ("raft-room", |core| Box::pin(core.yield_to_room())),
+            ("raft-room", |core| Box::pin(core.hand_over_on_low_disk())),
             ("raft-ping", |core| Box::pin(core.ping_peers())),
         ];
         for (name, task) in tasks {
@@ -63,7 +63,7 @@ impl Core {
                     return;
                 }
                 error!(target: "cfgserver::raft", %fatal, "raft has failed");
-                return self.fail(Failure::Fatal(fatal.to_string()));
+                return self.fail(NodeFailure::Fatal(fatal.to_string()));
             }
             self.note(&metrics);
             if receiver.changed().await.is_err() {
@@ -77,14 +77,15 @@ impl Core {
         let own_term = |id: &super::types::LogId| id.leader_id.term == metrics.current_term;
         if leads {
             let committed = metrics.cluster_committed.filter(own_term);
-            self.feed.heard(committed.map(|id| id.index), self.clock.now());
+            self.feed
+                .heard_from_leader(committed.map(|id| id.index), self.clock.now());
         }
         // The leader decides by what the feed has published, so that must be complete first.
         let knows = self.feed.ready() && metrics.last_applied.as_ref().is_some_and(own_term);
         let leadership = Leadership {
             leader: metrics.current_leader,
             term: metrics.current_term,
-            me: leads && knows,
+            is_leader: leads && knows,
         };
         let changed = self.leadership.send_if_modified(|current| {
             let changed = *current != leadership;
@@ -92,9 +93,9 @@ impl Core {
             changed
         });
         // A leader that has not applied every entry of earlier terms does not count as one yet.
-        let leads_soon = leads && !leadership.me;
+        let leads_soon = leads && !leadership.is_leader;
         if changed && !leads_soon {
-            info!(target: "cfgserver::raft", leader = leadership.leader, term = leadership.term, me = leadership.me,
+            info!(target: "cfgserver::raft", leader = leadership.leader, term = leadership.term, me = leadership.is_leader,
                 "leadership");
         }
         self.note_members(metrics);
@@ -106,24 +107,24 @@ impl Core {
         self.local
             .set_nodes(incarnations, self.feed.state().header().removed.clone());
         let is_member = |id| metrics.membership_config.get_node(&id).is_some();
-        self.links.keep(is_member);
+        self.links.retain_members(is_member);
         let others = metrics.membership_config.nodes().map(|(id, _)| *id);
         let others = others.filter(|id| *id != self.me).collect();
-        self.contacts.keep(&others, self.clock.now());
+        self.contacts.set_members(&others, self.clock.now());
     }
 
     /// On the leader: records Raft's membership and the id of the cluster in the replicated state.
     async fn reconcile(&self) {
         let mut receiver = self.raft.metrics();
         let mut leadership = self.leadership.subscribe();
-        let mut understood = Understood::default();
+        let mut understood = CommonLevelTracker::default();
         loop {
-            let leads = leadership.borrow_and_update().me;
+            let leads = leadership.borrow_and_update().is_leader;
             let metrics = receiver.borrow_watched().clone();
             let now = self.clock.now();
             let common = self.common_level(&metrics).filter(|_| leads);
-            understood.look(common, self.hears_all(&metrics, now), now);
-            let level = understood.wanted(self.feed.state().header(), now);
+            understood.observe(common, self.hears_all(&metrics, now), now);
+            let level = understood.level_to_raise(self.feed.state().header(), now);
             let raise = level.map(|level| Command::Raise { level });
             if leads && let Some(command) = self.untold(&metrics).or(raise) {
                 let by = match &command {
@@ -136,19 +137,19 @@ impl Core {
                 };
                 if let Err(error) = self.propose(command, by).await {
                     warn!(target: "cfgserver::raft", %error, "members or level not recorded yet");
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                 }
                 continue;
             }
             if leads && is_joint(&metrics) && is_committed(&metrics) {
                 self.end_joint().await;
-                tokio::time::sleep(RETRY_PAUSE).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
             tokio::select! {
                 biased;
                 changed = receiver.changed() => if changed.is_err() { return },
                 _ = leadership.changed() => {}
-                () = tokio::time::sleep(LOOK_AGAIN) => {}
+                () = tokio::time::sleep(RECONCILE_INTERVAL) => {}
             }
         }
     }
@@ -156,7 +157,7 @@ impl Core {
     /// Whether every peer was heard from recently.
     fn hears_all(&self, metrics: &Metrics, now: Instant) -> bool {
         let is_heard = |id: NodeId| {
-            let heard = self.contacts.peer(id).and_then(|contact| contact.heard);
+            let heard = self.contacts.peer(id).and_then(|contact| contact.last_heard);
             heard.is_some_and(|heard| now.since(heard) <= PEER_DOWN_MS)
         };
         let mut nodes = metrics.membership_config.nodes();
@@ -200,16 +201,16 @@ impl Core {
     }
 
     async fn ping(&self, id: NodeId, address: String) {
-        let link = self.links.get(id, &address, Purpose::Election);
-        match link.call(Call::Ping, encode(&self.acknowledged()), PING_LIMIT).await {
+        let link = self.links.get(id, &address, LinkPurpose::Election);
+        match link.call(Call::Ping, encode(&self.self_report()), PING_TIMEOUT).await {
             Ok(answer) => {
                 self.contacts.heard(id, self.clock.now());
                 // Nodes of the first release answer with nothing.
-                let answer: Acknowledgements = decode(&answer).unwrap_or_default();
-                self.learn(id, answer.own);
-                self.compare_with(id, answer.yours);
+                let answer: PeerPingReply = decode(&answer).unwrap_or_default();
+                self.record_peer_report(id, answer.own);
+                self.check_stale_data_dir(id, answer.yours);
             }
-            Err(CallError::Refused(refusal)) if refusal.says_removed() => self.fail(Failure::Removed),
+            Err(CallError::Refused(refusal)) if refusal.is_removed() => self.fail(NodeFailure::Removed),
             Err(_) => {}
         }
     }

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_model::{Age, Node, NodeId};
+use cfgserver_model::{DurationMs, Node, NodeId};
 use futures_util::future::{Either, select};
 use futures_util::{Stream, StreamExt, stream};
 use openraft::OptionalSend;
@@ -31,22 +31,22 @@ use super::elections::Elections;
 use super::records::{decode, encode};
 use super::shared::led_majority_ms;
 use super::types::{LogEntry, LogId, MetricsReceiver, Snapshot, SnapshotMeta, TypeConfig, Vote};
-use crate::peers::{Call, CallError, Link, Links, Pending, Purpose};
+use crate::peers::{Call, CallError, Link, LinkPurpose, Links, PendingPeerReply};
 
 /// Timeout for RPCs that make the peer persist entries or a vote. A dead peer is detected earlier
 /// by its connection.
-const DISK_LIMIT: Duration = Duration::from_secs(10);
+const DISK_RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for RPCs that need no disk write.
-const QUESTION_LIMIT: Duration = Duration::from_secs(1);
+const QUICK_RPC_TIMEOUT: Duration = Duration::from_secs(1);
 /// After this long without a vote reply, the peer is pinged to tell a slow disk from a dead node.
-const VOTE_IS_SLOW: Duration = Duration::from_millis(150);
-const SIGN_OF_LIFE_EVERY: Duration = Duration::from_millis(250);
-const SIGN_OF_LIFE_LIMIT: Duration = Duration::from_millis(500);
+const SLOW_VOTE_THRESHOLD: Duration = Duration::from_millis(150);
+const SLOW_VOTE_PING_INTERVAL: Duration = Duration::from_millis(250);
+const SLOW_VOTE_PING_TIMEOUT: Duration = Duration::from_millis(500);
 const APPENDS_MAX: usize = 32;
-const PIECE_BYTES: usize = 512 << 10;
+const SNAPSHOT_CHUNK_BYTES: usize = 512 << 10;
 /// Timeout for one snapshot chunk. The last chunk is acknowledged only after the snapshot is
 /// installed.
-const PIECE_LIMIT: Duration = Duration::from_secs(15);
+const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 /// Backoff between attempts to reach a peer.
 const BACKOFF: Duration = Duration::from_millis(50);
 /// Cap on the exponential backoff after a failed snapshot transfer. Each attempt resends the whole
@@ -57,17 +57,17 @@ type RpcError = RPCError<TypeConfig>;
 
 pub(crate) struct NetworkFactory {
     links: Links,
-    pulse: Pulse,
+    pulse: RaftMetricsCell,
     elections: Arc<Elections>,
 }
 
 /// Receiver of Raft's metrics, set once Raft has started.
-pub(super) type Pulse = Arc<OnceLock<MetricsReceiver>>;
+pub(super) type RaftMetricsCell = Arc<OnceLock<MetricsReceiver>>;
 
 impl NetworkFactory {
     /// Creates a factory for clients over `links`. `pulse` supplies the age of the last majority
     /// acknowledgement, which each append carries.
-    pub(super) fn new(links: Links, pulse: Pulse, elections: Arc<Elections>) -> Self {
+    pub(super) fn new(links: Links, pulse: RaftMetricsCell, elections: Arc<Elections>) -> Self {
         Self {
             links,
             pulse,
@@ -75,7 +75,7 @@ impl NetworkFactory {
         }
     }
 
-    fn client(&self, target: NodeId, node: &Node, purpose: Purpose) -> Network {
+    fn client(&self, target: NodeId, node: &Node, purpose: LinkPurpose) -> Network {
         Network {
             links: self.links.clone(),
             target,
@@ -91,15 +91,15 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
     type Network = Network;
 
     async fn new_client(&mut self, target: NodeId, node: &Node) -> Network {
-        self.client(target, node, Purpose::Append)
+        self.client(target, node, LinkPurpose::Append)
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, node: &Node) -> Network {
-        self.client(target, node, Purpose::Heartbeat)
+        self.client(target, node, LinkPurpose::Heartbeat)
     }
 
     async fn new_snapshot_client(&mut self, target: NodeId, node: &Node) -> Network {
-        self.client(target, node, Purpose::Snapshot)
+        self.client(target, node, LinkPurpose::Snapshot)
     }
 }
 
@@ -109,8 +109,8 @@ pub(crate) struct Network {
     target: NodeId,
     address: String,
     /// The connection that its appends use. Elections have their own.
-    purpose: Purpose,
-    pulse: Pulse,
+    purpose: LinkPurpose,
+    pulse: RaftMetricsCell,
     elections: Arc<Elections>,
 }
 
@@ -124,14 +124,14 @@ pub(super) struct AppendBody {
     leader_commit: Option<LogId>,
     /// How long ago a majority answered the leader.
     #[serde(default)]
-    pub(super) majority_ms: Option<Age>,
+    pub(super) majority_ms: Option<DurationMs>,
     /// Whether this is only a heartbeat, whose reply need not wait for the disk.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) heartbeat: bool,
 }
 
 impl AppendBody {
-    pub(super) fn new(request: AppendEntriesRequest<TypeConfig>, majority_ms: Option<Age>) -> Self {
+    pub(super) fn new(request: AppendEntriesRequest<TypeConfig>, majority_ms: Option<DurationMs>) -> Self {
         Self {
             vote: request.vote,
             prev_log_id: request.prev_log_id,
@@ -154,7 +154,7 @@ impl AppendBody {
 
 /// Wire format of one chunk of a snapshot transfer.
 #[derive(Serialize, Deserialize)]
-pub(super) struct SnapshotPiece {
+pub(super) struct SnapshotChunk {
     pub(super) vote: Vote,
     pub(super) meta: SnapshotMeta,
     pub(super) offset: u64,
@@ -183,7 +183,7 @@ pub(super) struct TransferBody {
 impl Network {
     /// Returns the link to the peer's current address. openraft keeps its client even after the
     /// node has moved.
-    fn link(&self, purpose: Purpose) -> Link {
+    fn link(&self, purpose: LinkPurpose) -> Link {
         let metrics = self.pulse.get().map(|metrics| metrics.borrow_watched());
         let node = metrics
             .as_ref()
@@ -196,14 +196,14 @@ impl Network {
         let metrics = self.pulse.get();
         let majority_ms = metrics.and_then(|metrics| led_majority_ms(&metrics.borrow_watched()));
         AppendBody {
-            heartbeat: self.purpose == Purpose::Heartbeat,
+            heartbeat: self.purpose == LinkPurpose::Heartbeat,
             ..AppendBody::new(request, majority_ms)
         }
     }
 
     async fn ask<T: Serialize, A: DeserializeOwned>(
         &self,
-        purpose: Purpose,
+        purpose: LinkPurpose,
         call: Call,
         body: &T,
         limit: Duration,
@@ -227,7 +227,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let body = self.append_body(rpc);
-        self.ask(self.purpose, Call::Append, &body, DISK_LIMIT).await
+        self.ask(self.purpose, Call::Append, &body, DISK_RPC_TIMEOUT).await
     }
 
     fn stream_append<'s, S>(
@@ -238,7 +238,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let pipe = Pipe {
+        let pipe = AppendPipeline {
             network: self,
             input: Some(input),
             sent: VecDeque::new(),
@@ -259,7 +259,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let vote = pin!(self.ask(Purpose::Election, Call::Vote, &rpc, DISK_LIMIT));
+        let vote = pin!(self.ask(LinkPurpose::Election, Call::Vote, &rpc, DISK_RPC_TIMEOUT));
         match select(vote, pin!(self.await_slow_vote())).await {
             Either::Left((vote, _)) => vote,
             Either::Right(((), vote)) => vote.await,
@@ -272,11 +272,12 @@ impl RaftNetworkV2<TypeConfig> for Network {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         // A new leader that had to connect first would be three round trips late, and other nodes would stand meanwhile.
-        for purpose in [Purpose::Heartbeat, Purpose::Append] {
+        for purpose in [LinkPurpose::Heartbeat, LinkPurpose::Append] {
             self.link(purpose).connect();
         }
-        let _question = self.elections.ask(self.target);
-        self.ask(Purpose::Election, Call::PreVote, &rpc, QUESTION_LIMIT).await
+        let _question = self.elections.track_pre_vote(self.target);
+        self.ask(LinkPurpose::Election, Call::PreVote, &rpc, QUICK_RPC_TIMEOUT)
+            .await
     }
 
     async fn full_snapshot(
@@ -303,13 +304,14 @@ impl RaftNetworkV2<TypeConfig> for Network {
             to: *request.to_node_id(),
             last_log_id: request.last_log_id().copied(),
         };
-        self.ask(Purpose::Election, Call::Transfer, &body, QUESTION_LIMIT).await
+        self.ask(LinkPurpose::Election, Call::Transfer, &body, QUICK_RPC_TIMEOUT)
+            .await
     }
 
     fn backoff(&self) -> Option<Backoff> {
         let longer = |pause: &Duration| Some((*pause * 2).min(SNAPSHOT_BACKOFF_MAX));
         Some(match self.purpose {
-            Purpose::Snapshot => Backoff::new(std::iter::successors(Some(BACKOFF), longer)),
+            LinkPurpose::Snapshot => Backoff::new(std::iter::successors(Some(BACKOFF), longer)),
             _ => Backoff::new(std::iter::repeat(BACKOFF)),
         })
     }
@@ -319,12 +321,12 @@ impl Network {
     /// Keeps this node from starting a new term while a live peer is still persisting its vote.
     /// Returns when that peer stops answering pings.
     async fn await_slow_vote(&self) {
-        tokio::time::sleep(VOTE_IS_SLOW).await;
-        let link = self.link(Purpose::Election);
+        tokio::time::sleep(SLOW_VOTE_THRESHOLD).await;
+        let link = self.link(LinkPurpose::Election);
         let mut awaited = None;
-        while link.call(Call::Ping, Vec::new(), SIGN_OF_LIFE_LIMIT).await.is_ok() {
-            awaited.get_or_insert_with(|| self.elections.awaits_vote());
-            tokio::time::sleep(SIGN_OF_LIFE_EVERY).await;
+        while link.call(Call::Ping, Vec::new(), SLOW_VOTE_PING_TIMEOUT).await.is_ok() {
+            awaited.get_or_insert_with(|| self.elections.track_slow_vote());
+            tokio::time::sleep(SLOW_VOTE_PING_INTERVAL).await;
         }
     }
 
@@ -332,9 +334,9 @@ impl Network {
     async fn send_pieces(&self, vote: Vote, snapshot: Snapshot) -> Result<SnapshotResponse<TypeConfig>, RpcError> {
         let mut offset = 0;
         loop {
-            let end = (offset + PIECE_BYTES).min(snapshot.snapshot.len());
+            let end = (offset + SNAPSHOT_CHUNK_BYTES).min(snapshot.snapshot.len());
             let last = end == snapshot.snapshot.len();
-            let piece = SnapshotPiece {
+            let piece = SnapshotChunk {
                 vote,
                 meta: snapshot.meta.clone(),
                 offset: offset as u64,
@@ -342,8 +344,9 @@ impl Network {
                 last,
                 digest: last.then(|| digest(&snapshot.meta, &snapshot.snapshot)),
             };
-            let answer: SnapshotResponse<TypeConfig> =
-                self.ask(Purpose::Snapshot, Call::Snapshot, &piece, PIECE_LIMIT).await?;
+            let answer: SnapshotResponse<TypeConfig> = self
+                .ask(LinkPurpose::Snapshot, Call::Snapshot, &piece, SNAPSHOT_CHUNK_TIMEOUT)
+                .await?;
             if piece.last || answer.vote > vote {
                 return Ok(answer);
             }
@@ -353,23 +356,23 @@ impl Network {
 }
 
 /// The pipelined, in-flight appends to one follower, in order.
-struct Pipe<'a, S> {
+struct AppendPipeline<'a, S> {
     network: &'a mut Network,
     input: Option<S>,
-    sent: VecDeque<Sent>,
+    sent: VecDeque<InFlightAppend>,
     /// Set after a conflict, a higher vote, a partial success or a lost reply, which make later
     /// replies meaningless.
     broken: bool,
 }
 
-struct Sent {
+struct InFlightAppend {
     prev: Option<LogId>,
     last: Option<LogId>,
-    answer: Pending,
+    answer: PendingPeerReply,
     overdue: Pin<Box<Sleep>>,
 }
 
-impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipe<'_, S> {
+impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendPipeline<'_, S> {
     /// Returns the reply to the oldest append, or `None` when all are answered and the input has
     /// ended.
     async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
@@ -412,11 +415,11 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipe<'_, S> {
         let last = request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id);
         let prev = request.prev_log_id;
         let body = network.append_body(request);
-        self.sent.push_back(Sent {
+        self.sent.push_back(InFlightAppend {
             prev,
             last,
             answer: link.start(Call::Append, encode(&body)).await,
-            overdue: Box::pin(tokio::time::sleep(DISK_LIMIT)),
+            overdue: Box::pin(tokio::time::sleep(DISK_RPC_TIMEOUT)),
         });
     }
 
@@ -434,7 +437,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipe<'_, S> {
     }
 }
 
-impl Sent {
+impl InFlightAppend {
     async fn answer(&mut self) -> Result<Bytes, CallError> {
         let lost = |reason: &str| Err(CallError::Lost(reason.to_owned()));
         match select(&mut self.answer, self.overdue.as_mut()).await {

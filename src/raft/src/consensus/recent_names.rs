@@ -5,23 +5,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::{Age, Group, GroupName, Instant, Setting, settings};
+use cfgserver_model::{DurationMs, Group, GroupName, Instant, Setting, settings};
 use cfgserver_state::Command;
 
 /// Maximum gap between two requests of one REMOVE/MONITOR/SET sequence.
-const SEQUENCE_MS: Age = 5_000;
+const SEQUENCE_MS: DurationMs = 5_000;
 /// Interval for pruning expired names.
-const FORGET_EVERY_MS: Age = 1_000;
+const FORGET_EVERY_MS: DurationMs = 1_000;
 
 /// Group names that were recently removed through any node, or monitored through this one.
 #[derive(Debug, Default)]
-pub(super) struct Lately {
-    names: BTreeMap<GroupName, Name>,
+pub(super) struct RecentGroupNames {
+    names: BTreeMap<GroupName, RecentNameEntry>,
     forgotten: Instant,
 }
 
 #[derive(Debug, Default)]
-struct Name {
+struct RecentNameEntry {
     /// The group's last removal, unless a client of this node has requested one since.
     removed: Option<Removed>,
     /// When a client of this node last monitored the name.
@@ -35,20 +35,20 @@ struct Removed {
     group: Option<Arc<Group>>,
 }
 
-impl Lately {
+impl RecentGroupNames {
     /// Records that a group was removed, through any node.
-    pub(super) fn removed(&mut self, name: GroupName, group: Option<Arc<Group>>, now: Instant) {
+    pub(super) fn record_removal(&mut self, name: GroupName, group: Option<Arc<Group>>, now: Instant) {
         self.name(name, now).removed = Some(Removed { at: now, group });
     }
 
     /// Records that a client of this node monitored the name.
-    pub(super) fn monitored(&mut self, name: GroupName, now: Instant) {
+    pub(super) fn record_monitor(&mut self, name: GroupName, now: Instant) {
         self.name(name, now).monitored = Some(now);
     }
 
     /// Handles a removal by a client of this node, and clears the entry. Returns whether the group
     /// was recently removed.
-    pub(super) fn remove(&mut self, name: &GroupName, now: Instant) -> bool {
+    pub(super) fn take_removal(&mut self, name: &GroupName, now: Instant) -> bool {
         let before = self.names.remove(name);
         before.is_some_and(|name| name.was_removed(now))
     }
@@ -59,14 +59,14 @@ impl Lately {
 
     /// Returns the group that another node removed while a client of this node was still setting it
     /// up.
-    pub(super) fn lost(&self, name: &GroupName, now: Instant) -> Option<Arc<Group>> {
+    pub(super) fn removed_during_setup(&self, name: &GroupName, now: Instant) -> Option<Arc<Group>> {
         let name = self.names.get(name)?;
         let removed = name.removed.as_ref().filter(|_| name.was_removed(now))?;
         let monitored = name.monitored.filter(|at| is_recent(*at, now));
         monitored.and_then(|_| removed.group.clone())
     }
 
-    fn name(&mut self, name: GroupName, now: Instant) -> &mut Name {
+    fn name(&mut self, name: GroupName, now: Instant) -> &mut RecentNameEntry {
         if now.since(self.forgotten) >= FORGET_EVERY_MS {
             self.forgotten = now;
             self.names.retain(|_, name| {
@@ -78,7 +78,7 @@ impl Lately {
     }
 }
 
-impl Name {
+impl RecentNameEntry {
     fn was_removed(&self, now: Instant) -> bool {
         self.removed.as_ref().is_some_and(|removed| is_recent(removed.at, now))
     }
@@ -89,7 +89,7 @@ fn is_recent(then: Instant, now: Instant) -> bool {
 }
 
 /// Returns the command that recreates a removed group as it was, with `changed` applied.
-pub(super) fn again(group: &Group, changed: &[Setting]) -> Command {
+pub(super) fn recreate_command(group: &Group, changed: &[Setting]) -> Command {
     // The quorum is an argument of its own.
     let own = settings::changes(&group.config).into_iter();
     let own = own.filter(|setting| !matches!(setting, Setting::Quorum(_)));
@@ -105,8 +105,8 @@ pub(super) fn again(group: &Group, changed: &[Setting]) -> Command {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use cfgserver_model::{GroupConfig, Mode, Timestamp};
-    use cfgserver_state::{Entry, Outcome, State, apply};
+    use cfgserver_model::{GroupConfig, GroupMode, Timestamp};
+    use cfgserver_state::{CommandOutcome, Entry, State, apply};
 
     use super::*;
 
@@ -117,7 +117,7 @@ mod tests {
     fn run(state: &mut State, command: Command) {
         let at = Timestamp(1);
         let applied = apply(state, &Entry::new(command, at));
-        assert!(matches!(applied.outcome, Outcome::Done { .. }), "{applied:?}");
+        assert!(matches!(applied.outcome, CommandOutcome::Done { .. }), "{applied:?}");
     }
 
     fn group() -> Arc<Group> {
@@ -133,7 +133,7 @@ mod tests {
             },
         );
         let settings = vec![
-            Setting::Mode(Mode::Observe),
+            Setting::Mode(GroupMode::Observe),
             Setting::AuthPass("secret".to_owned().into()),
             Setting::DownAfterMs(700),
             Setting::RenameCommand {
@@ -147,34 +147,52 @@ mod tests {
 
     #[test]
     fn a_name_that_another_node_removed_can_be_removed_once_more_and_not_later() {
-        let mut lately = Lately::default();
-        assert!(!lately.remove(&name(), Instant(0)), "it was never there");
-        lately.removed(name(), None, Instant(10));
+        let mut lately = RecentGroupNames::default();
+        assert!(!lately.take_removal(&name(), Instant(0)), "it was never there");
+        lately.record_removal(name(), None, Instant(10));
         assert!(lately.was_removed(&name(), Instant(10)));
-        assert!(lately.remove(&name(), Instant(20)));
-        assert!(!lately.remove(&name(), Instant(21)), "this node has removed it, too");
-        lately.removed(name(), None, Instant(30));
-        assert!(!lately.remove(&name(), Instant(30 + SEQUENCE_MS)), "that is long ago");
+        assert!(lately.take_removal(&name(), Instant(20)));
+        assert!(
+            !lately.take_removal(&name(), Instant(21)),
+            "this node has removed it, too"
+        );
+        lately.record_removal(name(), None, Instant(30));
+        assert!(
+            !lately.take_removal(&name(), Instant(30 + SEQUENCE_MS)),
+            "that is long ago"
+        );
     }
 
     #[test]
     fn only_a_group_that_was_being_set_up_here_is_lost() {
-        let mut lately = Lately::default();
-        lately.removed(name(), Some(group()), Instant(10));
-        assert_eq!(lately.lost(&name(), Instant(11)), None, "it was removed for good");
-        lately.monitored(name(), Instant(20));
-        lately.removed(name(), Some(group()), Instant(30));
-        assert_eq!(lately.lost(&name(), Instant(40)), Some(group()));
-        assert_eq!(lately.lost(&name(), Instant(20 + SEQUENCE_MS)), None, "long set up");
-        lately.remove(&name(), Instant(50));
-        assert_eq!(lately.lost(&name(), Instant(51)), None, "this node wants it gone");
+        let mut lately = RecentGroupNames::default();
+        lately.record_removal(name(), Some(group()), Instant(10));
+        assert_eq!(
+            lately.removed_during_setup(&name(), Instant(11)),
+            None,
+            "it was removed for good"
+        );
+        lately.record_monitor(name(), Instant(20));
+        lately.record_removal(name(), Some(group()), Instant(30));
+        assert_eq!(lately.removed_during_setup(&name(), Instant(40)), Some(group()));
+        assert_eq!(
+            lately.removed_during_setup(&name(), Instant(20 + SEQUENCE_MS)),
+            None,
+            "long set up"
+        );
+        lately.take_removal(&name(), Instant(50));
+        assert_eq!(
+            lately.removed_during_setup(&name(), Instant(51)),
+            None,
+            "this node wants it gone"
+        );
     }
 
     #[test]
     fn names_are_forgotten() {
-        let mut lately = Lately::default();
-        lately.removed(name(), None, Instant(FORGET_EVERY_MS));
-        lately.monitored(GroupName::new("users").unwrap(), Instant(FORGET_EVERY_MS + SEQUENCE_MS));
+        let mut lately = RecentGroupNames::default();
+        lately.record_removal(name(), None, Instant(FORGET_EVERY_MS));
+        lately.record_monitor(GroupName::new("users").unwrap(), Instant(FORGET_EVERY_MS + SEQUENCE_MS));
         assert_eq!(lately.names.len(), 1);
     }
 
@@ -182,7 +200,7 @@ mod tests {
     fn a_group_that_is_monitored_again_is_as_it_was() {
         let before = group();
         let mut state = State::default();
-        run(&mut state, again(&before, &[Setting::ParallelSyncs(3)]));
+        run(&mut state, recreate_command(&before, &[Setting::ParallelSyncs(3)]));
         let after = state.group_named("orders").unwrap();
         assert_eq!(after.primary, before.primary);
         let config = GroupConfig {

@@ -5,12 +5,12 @@
 
 use std::io;
 
-use cfgserver_state::read_whole;
+use cfgserver_state::decode_exact;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-use crate::storage::{Meta, Store};
+use crate::storage::{MetaKey, Store};
 
 /// The only format so far.
 const FORMAT: u8 = 1;
@@ -24,7 +24,7 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     match bytes.split_first() {
-        Some((&FORMAT, body)) => read_whole(body).map_err(invalid),
+        Some((&FORMAT, body)) => decode_exact(body).map_err(invalid),
         Some((format, _)) => Err(invalid(format!("unknown record format {format}"))),
         None => Err(invalid("empty record".to_owned())),
     }
@@ -38,7 +38,7 @@ pub(crate) fn decode_some<T: DeserializeOwned>(bytes: Option<Vec<u8>>) -> io::Re
 /// Stores a record. The future resolves when it is durable.
 pub(crate) fn put_durable(
     store: &dyn Store,
-    key: Meta,
+    key: MetaKey,
     record: Vec<u8>,
 ) -> io::Result<impl Future<Output = io::Result<()>> + use<>> {
     let (done, durable) = oneshot::channel();

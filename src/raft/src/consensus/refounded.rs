@@ -13,17 +13,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use cfgserver_model::{By, Node, NodeId, NodeRole, Timestamp};
+use cfgserver_model::{Node, NodeId, NodeRole, RequestedBy, Timestamp};
 use cfgserver_state::backup::Backup;
 use cfgserver_state::{State, apply};
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership};
 
-use super::identity::{Identity, Origin};
+use super::identity::{MembershipOrigin, NodeIdentity};
 use super::records::{decode, decode_some, encode};
-use super::state_machine::{AppliedRecord, Loaded, SnapshotRecord};
+use super::state_machine::{AppliedRecord, SnapshotRecord, StoredStateMachine};
 use super::types::{LogEntry, LogId, StoredMembership, Vote};
-use crate::storage::{Meta, Store};
+use crate::storage::{MetaKey, Store};
 
 /// Summary of the data with which a surviving node continues as a single-node cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,17 +37,17 @@ pub struct Survivor {
 }
 
 /// Returns the data with which this node would continue alone, without changing anything.
-pub fn survivor(store: &dyn Store) -> io::Result<Survivor> {
+pub fn inspect_survivor(store: &dyn Store) -> io::Result<Survivor> {
     let (identity, left) = read(store)?;
     Ok(left.survivor(&identity))
 }
 
 /// Makes this node the only member of its cluster, applying its whole log, including uncommitted
 /// entries.
-pub fn go_on_alone(store: &dyn Store, now: Timestamp) -> io::Result<Survivor> {
+pub fn force_single_node(store: &dyn Store, now: Timestamp) -> io::Result<Survivor> {
     let (identity, left) = read(store)?;
     let survivor = left.survivor(&identity);
-    let state = left.state.founded_again(identity.node_id, now);
+    let state = left.state.rebootstrapped(identity.node_id, now);
     write(store, &identity, &state, Some(left.last), left.node)?;
     Ok(survivor)
 }
@@ -58,12 +58,12 @@ pub fn restore(
     store: &dyn Store,
     backup: Backup,
     (node_id, incarnation): (NodeId, String),
-    (now, by): (Timestamp, By),
+    (now, by): (Timestamp, RequestedBy),
 ) -> io::Result<()> {
-    let identity = Identity {
+    let identity = NodeIdentity {
         cluster: Some(backup.cluster),
-        origin: Some(Origin::Alone),
-        ..Identity::draw(node_id, Some(incarnation))?
+        origin: Some(MembershipOrigin::Alone),
+        ..NodeIdentity::generate(node_id, Some(incarnation))?
     };
     let state = backup.state.restored(node_id, backup.taken, now, by);
     // It learns its address when it starts.
@@ -71,7 +71,7 @@ pub fn restore(
 }
 
 /// The contents of a data directory, with its whole log applied.
-struct Left {
+struct SurvivorData {
     state: State,
     last: LogId,
     /// This node's entry in the old membership.
@@ -80,8 +80,8 @@ struct Left {
     unconfirmed: u64,
 }
 
-impl Left {
-    fn survivor(&self, identity: &Identity) -> Survivor {
+impl SurvivorData {
+    fn survivor(&self, identity: &NodeIdentity) -> Survivor {
         Survivor {
             node: identity.node_id,
             lost: self.others.clone(),
@@ -91,14 +91,14 @@ impl Left {
     }
 }
 
-fn read(store: &dyn Store) -> io::Result<(Identity, Left)> {
+fn read(store: &dyn Store) -> io::Result<(NodeIdentity, SurvivorData)> {
     let none = || io::Error::other("it belongs to no cluster yet");
-    let identity = Identity::load(store)?.filter(|identity| identity.cluster.is_some());
+    let identity = NodeIdentity::load(store)?.filter(|identity| identity.cluster.is_some());
     let identity = identity.ok_or_else(none)?;
-    let Loaded { mut state, applied } = Loaded::from(store)?;
+    let StoredStateMachine { mut state, applied } = StoredStateMachine::from(store)?;
     let mut membership = applied.membership;
     let mut last = applied.last;
-    let committed: Option<LogId> = decode_some(store.get(Meta::Committed)?)?;
+    let committed: Option<LogId> = decode_some(store.get(MetaKey::Committed)?)?;
     let mut unconfirmed = 0;
     let from = last.map_or(0, |last| last.index + 1);
     for (_, bytes) in store.read(from, u64::MAX, usize::MAX)? {
@@ -117,7 +117,7 @@ fn read(store: &dyn Store) -> io::Result<(Identity, Left)> {
     let nodes: BTreeMap<NodeId, Node> = membership.nodes().map(|(id, node)| (*id, node.clone())).collect();
     let node = nodes.get(&identity.node_id).cloned().unwrap_or_default();
     let others = nodes.into_iter().filter(|(id, _)| *id != identity.node_id);
-    let left = Left {
+    let left = SurvivorData {
         state,
         last: last.ok_or_else(none)?,
         node,
@@ -129,8 +129,8 @@ fn read(store: &dyn Store) -> io::Result<(Identity, Left)> {
 
 /// Rewrites the store with this node as the only voter, and a snapshot of `state` at the index
 /// after `last`.
-fn write(store: &dyn Store, identity: &Identity, state: &State, last: Option<LogId>, node: Node) -> io::Result<()> {
-    let saved: Option<Vote> = decode_some(store.get(Meta::Vote)?)?;
+fn write(store: &dyn Store, identity: &NodeIdentity, state: &State, last: Option<LogId>, node: Node) -> io::Result<()> {
+    let saved: Option<Vote> = decode_some(store.get(MetaKey::Vote)?)?;
     let terms = [
         saved.map(|vote| vote.leader_id.term),
         last.map(|last| last.leader_id.term),
@@ -154,11 +154,11 @@ fn write(store: &dyn Store, identity: &Identity, state: &State, last: Option<Log
     };
     let snapshot = SnapshotRecord::of(state, &applied);
     let meta = vec![
-        (Meta::Identity, encode(identity)),
-        (Meta::Vote, encode(&vote)),
-        (Meta::Committed, encode(&first)),
-        (Meta::Applied, encode(&applied)),
-        (Meta::Snapshot, encode(&snapshot)),
+        (MetaKey::Identity, encode(identity)),
+        (MetaKey::Vote, encode(&vote)),
+        (MetaKey::Committed, encode(&first)),
+        (MetaKey::Applied, encode(&applied)),
+        (MetaKey::Snapshot, encode(&snapshot)),
     ];
     // The log that is purged is in the state already. Closing the store makes the purge durable.
     store.replace_state(&state.all_records(), meta)?;

@@ -5,44 +5,44 @@
 
 use std::time::Duration;
 
-use Limit::{Long, Usual};
-use NoRoom::{Done, Refused};
-use Purpose::{Admin, Forward};
+use LinkPurpose::{Admin, Forward};
+use LowDiskPolicy::{Allowed, Refused};
+use RequestTimeoutClass::{Long, Normal};
 use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_leader::messages::{AdminRequest, Write};
 use cfgserver_leader::planned_work::PlannedRequest;
-use cfgserver_model::{By, GroupName, Revision, settings};
+use cfgserver_model::{GroupName, RequestedBy, Revision, settings};
 use cfgserver_relay::JoinedAction;
 use cfgserver_state::Command;
 
-use super::leader_api::{LeaderApi, Working};
-use crate::peers::Purpose;
+use super::leader_api::{LeaderApi, WriteFuture};
+use crate::peers::LinkPurpose;
 
 /// How a request is forwarded to the leader, and which handler executes it there.
 pub(super) struct RequestRow<'a> {
     /// Minimum feature level of the leader. An older one cannot decode the request, and the client
     /// would get "outcome unknown".
     pub(super) level: u32,
-    pub(super) limit: Limit,
-    pub(super) connection: Purpose,
-    pub(super) no_room: NoRoom,
+    pub(super) timeout: RequestTimeoutClass,
+    pub(super) connection: LinkPurpose,
+    pub(super) on_low_disk: LowDiskPolicy,
     pub(super) handler: Handler<'a>,
 }
 
 /// How long a client waits for the leader's reply.
 #[derive(Clone, Copy)]
-pub(super) enum Limit {
+pub(super) enum RequestTimeoutClass {
     /// The configured write timeout.
-    Usual,
+    Normal,
     /// For requests that wait for a new node to catch up, or query thousands of instances.
     Long,
 }
 
-impl Limit {
+impl RequestTimeoutClass {
     /// Returns the timeout, given the configured write timeout.
-    pub(super) fn or_usual(self, usual: Duration) -> Duration {
+    pub(super) fn duration(self, usual: Duration) -> Duration {
         match self {
-            Usual => usual,
+            Normal => usual,
             Long => Duration::from_secs(90),
         }
     }
@@ -50,15 +50,15 @@ impl Limit {
 
 /// How a request is treated while the leader is low on disk space.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum NoRoom {
+pub(super) enum LowDiskPolicy {
     /// Rejected, because it grows the log and the client can retry later.
     Refused,
-    Done,
+    Allowed,
 }
 
-impl NoRoom {
+impl LowDiskPolicy {
     fn refused_if(changes: bool) -> Self {
-        if changes { Refused } else { Done }
+        if changes { Refused } else { Allowed }
     }
 }
 
@@ -74,9 +74,9 @@ pub(super) enum Handler<'a> {
     Service(ServiceCall<'a>),
 }
 
-type ServiceCall<'a> = Box<dyn FnOnce(&dyn LeaderApi, By) -> Working + Send + 'a>;
+type ServiceCall<'a> = Box<dyn FnOnce(&dyn LeaderApi, RequestedBy) -> WriteFuture + Send + 'a>;
 
-fn service<'a>(call: impl FnOnce(&dyn LeaderApi, By) -> Working + Send + 'a) -> Handler<'a> {
+fn service<'a>(call: impl FnOnce(&dyn LeaderApi, RequestedBy) -> WriteFuture + Send + 'a) -> Handler<'a> {
     Handler::Service(Box::new(call))
 }
 
@@ -84,20 +84,20 @@ impl<'a> RequestRow<'a> {
     pub(super) fn of(write: &'a Write) -> Self {
         let row = |level, limit, connection, no_room, handler| Self {
             level,
-            limit,
+            timeout: limit,
             connection,
-            no_room,
+            on_low_disk: no_room,
             handler,
         };
         match write {
-            Write::Command(command) => row(command.level(), Usual, Forward, Refused, Handler::Command(command)),
+            Write::Command(command) => row(command.level(), Normal, Forward, Refused, Handler::Command(command)),
             Write::RemoveSeen { name, seen } => {
                 let handler = Handler::RemoveSeen { name, seen: *seen };
-                row(1, Usual, Forward, Refused, handler)
+                row(1, Normal, Forward, Refused, handler)
             }
             Write::Failover { name } => {
                 let handler = service(|leader, by| leader.failover(name.clone(), FailoverOptions::default(), by));
-                row(1, Usual, Forward, Done, handler)
+                row(1, Normal, Forward, Allowed, handler)
             }
             Write::FailoverWith {
                 name,
@@ -109,35 +109,35 @@ impl<'a> RequestRow<'a> {
                     coordinated: *coordinated,
                     to: *to,
                     twin: None,
-                    old_data: *old_data,
+                    allow_old_data: *old_data,
                 };
                 let handler = service(move |leader, by| leader.failover(name.clone(), options, by));
-                row(1, Usual, Forward, Done, handler)
+                row(1, Normal, Forward, Allowed, handler)
             }
             Write::Reset { pattern } => {
                 let handler = service(|leader, by| leader.reset(pattern.clone(), by));
-                row(1, Usual, Forward, Refused, handler)
+                row(1, Normal, Forward, Refused, handler)
             }
             Write::Monitor(wanted) => {
                 let level = wanted.settings.iter().map(settings::level).max().unwrap_or(1);
                 let handler = service(|leader, by| leader.monitor(wanted.clone(), by));
-                row(level, Usual, Forward, Refused, handler)
+                row(level, Normal, Forward, Refused, handler)
             }
             Write::Explain { name } => {
                 let handler = service(|leader, _| leader.explain(name.clone()));
-                row(1, Usual, Forward, Done, handler)
+                row(1, Normal, Forward, Allowed, handler)
             }
             Write::Proxies(request) => {
                 let handler = service(|leader, _| leader.proxies(request.as_ref().clone()));
-                row(request.level(), Usual, Forward, Done, handler)
+                row(request.level(), Normal, Forward, Allowed, handler)
             }
             Write::Keeper(request) => {
                 let handler = service(|leader, _| leader.keepers(request.as_ref().clone()));
-                row(4, Usual, Forward, Done, handler)
+                row(4, Normal, Forward, Allowed, handler)
             }
             Write::Fleet(request) => {
                 let handler = service(|leader, by| leader.fleet(request.as_ref().clone(), by));
-                row(3, Long, Admin, NoRoom::refused_if(request.apply), handler)
+                row(3, Long, Admin, LowDiskPolicy::refused_if(request.apply), handler)
             }
             Write::Planned(request) => {
                 let (level, changes) = match request.as_ref() {
@@ -152,19 +152,19 @@ impl<'a> RequestRow<'a> {
                     PlannedRequest::Status => (3, false),
                 };
                 let handler = service(|leader, by| leader.planned(request.as_ref().clone(), by));
-                row(level, Long, Admin, NoRoom::refused_if(changes), handler)
+                row(level, Long, Admin, LowDiskPolicy::refused_if(changes), handler)
             }
             Write::RedisSettings(query) => {
                 let handler = service(|leader, _| leader.redis_settings(query.clone()));
-                row(3, Long, Admin, Done, handler)
+                row(3, Long, Admin, Allowed, handler)
             }
             Write::Admin(request) => {
                 let (level, limit) = match request {
                     AdminRequest::AddNode { .. } | AdminRequest::RemoveNode { .. } => (1, Long),
-                    AdminRequest::MoveNode { .. } => (3, Usual),
-                    AdminRequest::TransferLeader { .. } => (1, Usual),
+                    AdminRequest::MoveNode { .. } => (3, Normal),
+                    AdminRequest::TransferLeader { .. } => (1, Normal),
                 };
-                row(level, limit, Admin, Done, Handler::Admin(request))
+                row(level, limit, Admin, Allowed, Handler::Admin(request))
             }
         }
     }

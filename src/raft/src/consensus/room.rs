@@ -8,27 +8,27 @@
 use std::time::Duration;
 
 use cfgserver_leader::messages::WriteError;
-use cfgserver_model::{Age, NodeId};
+use cfgserver_model::{DurationMs, NodeId};
 use tracing::{info, warn};
 
 use super::handle::PEER_DOWN_MS;
 use super::membership::successors;
-use super::requests::NoRoom;
-use super::shared::Core;
-use crate::storage::Room;
+use super::requests::LowDiskPolicy;
+use super::shared::ConsensusCore;
+use crate::storage::DiskSpace;
 
 /// Interval at which the leader checks whether low disk space requires a leadership transfer.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Backoff after a failed leadership transfer.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum delay before a follower with a full disk rejects an append.
-const REFUSAL_MS: Age = 5_000;
-const ROOM_LOOK_EVERY: Duration = Duration::from_millis(50);
+const REFUSAL_MS: DurationMs = 5_000;
+const DISK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-impl Core {
+impl ConsensusCore {
     /// Rejects writes that a client can retry later, while this leader is low on disk space.
-    pub(super) fn check_room(&self, no_room: NoRoom) -> Result<(), WriteError> {
-        if no_room == NoRoom::Done || self.store.room() == Room::Enough {
+    pub(super) fn check_disk_space(&self, no_room: LowDiskPolicy) -> Result<(), WriteError> {
+        if no_room == LowDiskPolicy::Allowed || self.store.room() == DiskSpace::Enough {
             return Ok(());
         }
         if self.successor_with_room().is_some() {
@@ -49,28 +49,28 @@ impl Core {
     /// answered with a conflict meanwhile, and openraft's leader aborts if a conflict follows an
     /// accepted entry.
     pub(super) async fn refuse_while_full(&self) -> Result<(), String> {
-        if self.store.room() != Room::Full {
+        if self.store.room() != DiskSpace::Full {
             return Ok(());
         }
         let until = self.clock.now().plus(REFUSAL_MS);
-        while self.store.room() == Room::Full && self.clock.now() < until {
-            tokio::time::sleep(ROOM_LOOK_EVERY).await;
+        while self.store.room() == DiskSpace::Full && self.clock.now() < until {
+            tokio::time::sleep(DISK_POLL_INTERVAL).await;
         }
         Err(format!("the disk of node {} is full", self.me))
     }
 
     /// Transfers leadership whenever this leader is low on disk space and another voter is not.
-    pub(super) async fn yield_to_room(&self) {
+    pub(super) async fn hand_over_on_low_disk(&self) {
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            if self.store.room() == Room::Enough || !self.leadership.borrow().me {
+            tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+            if self.store.room() == DiskSpace::Enough || !self.leadership.borrow().is_leader {
                 continue;
             }
             let Some(to) = self.successor_with_room() else { continue };
             info!(target: "cfgserver::raft", to, "handing leadership to a node whose disk has room");
             if let Err(error) = self.hand_over(Some(to)).await {
                 warn!(target: "cfgserver::raft", to, %error, "leadership was not handed over");
-                tokio::time::sleep(RETRY_PAUSE).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
         }
     }
@@ -80,9 +80,9 @@ impl Core {
         let lately = self.clock.now().minus(PEER_DOWN_MS);
         let lives = |id| {
             let contact = self.contacts.peer(id);
-            contact.is_some_and(|contact| contact.heard.unwrap_or(contact.known) >= lately)
+            contact.is_some_and(|contact| contact.last_heard.unwrap_or(contact.known_since) >= lately)
         };
         let mut successors = successors(self.me, &self.metrics()).into_iter();
-        successors.find(|id| lives(*id) && !self.contacts.lacks_room(*id))
+        successors.find(|id| lives(*id) && !self.contacts.is_low_on_disk(*id))
     }
 }

@@ -12,21 +12,21 @@ use openraft::impls::TokioRuntime;
 use openraft::{OptionalSend, TokioInstant};
 
 #[cfg(feature = "sim")]
-use super::simulated::{MachineWatch as Watched, chance, place};
+use super::simulated::{SimulatedHostWatch as Watched, chance, on_current_host};
 
 /// Lower bound for openraft's RPC timeouts. Longer than every timeout in `network`, which ends each
 /// RPC first.
-const QUESTION_MAX: Duration = Duration::from_secs(30);
+const RPC_TIMEOUT_FLOOR: Duration = Duration::from_secs(30);
 
 #[cfg(feature = "sim")]
-type Chance = super::simulated::MachineChance;
+type Chance = super::simulated::SimulatedHostRng;
 #[cfg(not(feature = "sim"))]
 type Chance = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
 #[cfg(not(feature = "sim"))]
 type Watched = <TokioRuntime as AsyncRuntime>::Watch;
 
 #[cfg(not(feature = "sim"))]
-fn place<T>(task: T) -> T {
+fn on_current_host<T>(task: T) -> T {
     task
 }
 
@@ -57,7 +57,7 @@ impl AsyncRuntime for RaftRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(place(future))
+        TokioRuntime::spawn(on_current_host(future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -73,7 +73,7 @@ impl AsyncRuntime for RaftRuntime {
         let least = if defects::is_on(Mutation::SlowAnswersDropped) {
             Duration::ZERO
         } else {
-            QUESTION_MAX
+            RPC_TIMEOUT_FLOOR
         };
         TokioRuntime::timeout(duration.max(least), future)
     }

@@ -21,41 +21,41 @@ use std::time::Duration;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
 use cfgserver_leader::messages::{Requester, Write, WriteError, WriteReply};
-use cfgserver_model::{By, Event, EventKind, GroupName, InstanceRef, Revision, Setting};
-use cfgserver_state::{Command, Outcome, Rejection, State};
+use cfgserver_model::{Event, EventKind, GroupName, InstanceRef, RequestedBy, Revision, Setting};
+use cfgserver_state::{Command, CommandOutcome, Rejection, State};
 
-use super::feed::{Applied, ApplySink};
-use super::recent_names::{Lately, again};
+use super::feed::{AppliedEntry, ApplySink};
+use super::recent_names::{RecentGroupNames, recreate_command};
 use super::service::Forwarded;
-use super::shared::Core;
+use super::shared::ConsensusCore;
 
 /// How long SET waits for a just-removed name to be monitored again.
-const BACK_LIMIT: Duration = Duration::from_millis(1_000);
+const REMONITOR_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Number of lock stripes. Names on the same stripe wait for each other needlessly.
-const TURNS: usize = 64;
+const LOCK_STRIPES: usize = 64;
 
 /// An `ApplySink` that records group removals and forwards everything to `sink`.
-pub(super) struct Noting {
+pub(super) struct RemovalTrackingSink {
     pub(super) sink: Arc<dyn ApplySink>,
-    pub(super) lately: Arc<Mutex<Lately>>,
+    pub(super) lately: Arc<Mutex<RecentGroupNames>>,
     pub(super) clock: Clock,
     pub(super) before: Mutex<Arc<State>>,
 }
 
-impl Noting {
+impl RemovalTrackingSink {
     fn state_was(&self, state: &Arc<State>) -> Arc<State> {
         let mut before = lock(&self.before);
         std::mem::replace(&mut before, state.clone())
     }
 }
 
-impl ApplySink for Noting {
+impl ApplySink for RemovalTrackingSink {
     fn applied(&self, state: Arc<State>, events: Vec<Event>) {
         let before = self.state_was(&state);
         for event in &events {
             if let EventKind::Unmonitor(InstanceRef::Primary { group: name, .. }) = &event.kind {
                 let group = before.group_named(name.as_str()).cloned();
-                lock(&self.lately).removed(name.clone(), group, self.clock.now());
+                lock(&self.lately).record_removal(name.clone(), group, self.clock.now());
             }
         }
         self.sink.applied(state, events);
@@ -67,7 +67,7 @@ impl ApplySink for Noting {
         self.sink.replaced(before, after);
     }
 
-    fn entry(&self, entry: Applied<'_>) {
+    fn entry(&self, entry: AppliedEntry<'_>) {
         self.sink.entry(entry);
     }
 
@@ -78,47 +78,52 @@ impl ApplySink for Noting {
 
 /// Striped locks that serialize creating and removing groups of the same name on the leader, so
 /// that a decision based on the applied state stays valid until its command is applied.
-pub(super) struct Turns([tokio::sync::Mutex<()>; TURNS]);
+pub(super) struct GroupNameLocks([tokio::sync::Mutex<()>; LOCK_STRIPES]);
 
-impl Default for Turns {
+impl Default for GroupNameLocks {
     fn default() -> Self {
         Self(std::array::from_fn(|_| tokio::sync::Mutex::default()))
     }
 }
 
-impl Turns {
+impl GroupNameLocks {
     /// Locks a name, waiting at most `limit`.
-    pub(super) async fn of(
+    pub(super) async fn lock_name(
         &self,
         name: &GroupName,
         limit: Duration,
     ) -> Result<tokio::sync::MutexGuard<'_, ()>, WriteError> {
         let mut hasher = DefaultHasher::new();
         name.as_str().hash(&mut hasher);
-        let turn = &self.0[hasher.finish() as usize % TURNS];
+        let turn = &self.0[hasher.finish() as usize % LOCK_STRIPES];
         let taken = tokio::time::timeout(limit, turn.lock()).await;
         // Nothing was done: the cluster takes no writes.
         taken.map_err(|_| WriteError::NoLeader)
     }
 }
 
-impl Core {
+impl ConsensusCore {
     /// Proposes a command; this node must be the leader. Resolves when it is applied here.
-    pub(super) async fn propose(&self, command: Command, by: By) -> Result<Forwarded, WriteError> {
+    pub(super) async fn propose(&self, command: Command, by: RequestedBy) -> Result<Forwarded, WriteError> {
         let _turn = match &command {
             Command::Monitor { name, .. } | Command::Configure { name, .. } | Command::Remove { name } => {
-                Some(self.turns.of(name, self.write_limit).await?)
+                Some(self.name_locks.lock_name(name, self.write_timeout).await?)
             }
             _ => None,
         };
-        self.put_into_log(command, by).await
+        self.propose_locked(command, by).await
     }
 
     /// Removes a group that a client observed at revision `seen`, unless it was created after that.
     /// This node must be the leader.
-    pub(super) async fn remove_seen(&self, name: GroupName, seen: Revision, by: By) -> Result<Forwarded, WriteError> {
-        let _turn = self.turns.of(&name, self.write_limit).await?;
-        if !self.leadership.borrow().me {
+    pub(super) async fn remove_seen(
+        &self,
+        name: GroupName,
+        seen: Revision,
+        by: RequestedBy,
+    ) -> Result<Forwarded, WriteError> {
+        let _turn = self.name_locks.lock_name(&name, self.write_timeout).await?;
+        if !self.leadership.borrow().is_leader {
             return Err(WriteError::NoLeader);
         }
         let index = *self.feed.watch_applied().borrow();
@@ -130,7 +135,7 @@ impl Core {
             let reply = done(state.revision());
             return Ok(Forwarded { reply, index });
         }
-        self.put_into_log(Command::Remove { name }, by).await
+        self.propose_locked(Command::Remove { name }, by).await
     }
 
     /// Executes a local client's write, tolerating the same REMOVE/MONITOR/SET sequence running on
@@ -149,7 +154,7 @@ impl Core {
         let reply = self.write(write, requester).await?;
         let now = self.clock.now();
         if let Some(name) = removes.filter(|_| reply.is_done() || is_missing(&reply)) {
-            let by_another_node = lock(&self.lately).remove(&name, now);
+            let by_another_node = lock(&self.recent_names).take_removal(&name, now);
             if let WriteReply::Outcome { revision, .. } = &reply
                 && by_another_node
             {
@@ -157,7 +162,7 @@ impl Core {
             }
         }
         if let Some(name) = monitors.filter(|_| reply.is_done()) {
-            lock(&self.lately).monitored(name, now);
+            lock(&self.recent_names).record_monitor(name, now);
         }
         Ok(reply)
     }
@@ -168,7 +173,7 @@ impl Core {
         settings: &[Setting],
         requester: Requester,
     ) -> Result<WriteReply, WriteError> {
-        let until = self.clock.now().plus(self.write_limit.as_millis() as u64);
+        let until = self.clock.now().plus(self.write_timeout.as_millis() as u64);
         loop {
             let command = Command::Set {
                 name: name.clone(),
@@ -176,17 +181,17 @@ impl Core {
             };
             let reply = self.write(Write::Command(command), requester.clone()).await?;
             let now = self.clock.now();
-            if !is_missing(&reply) || now >= until || !lock(&self.lately).was_removed(name, now) {
+            if !is_missing(&reply) || now >= until || !lock(&self.recent_names).was_removed(name, now) {
                 return Ok(reply);
             }
             if self.comes_back(name).await {
                 continue;
             }
-            let Some(lost) = lock(&self.lately).lost(name, self.clock.now()) else {
+            let Some(lost) = lock(&self.recent_names).removed_during_setup(name, self.clock.now()) else {
                 return Ok(reply);
             };
             let back = self
-                .write(Write::Command(again(&lost, settings)), requester.clone())
+                .write(Write::Command(recreate_command(&lost, settings)), requester.clone())
                 .await?;
             if back.is_done() {
                 return Ok(back);
@@ -208,12 +213,12 @@ impl Core {
             }
             true
         };
-        tokio::time::timeout(BACK_LIMIT, back).await.unwrap_or(false)
+        tokio::time::timeout(REMONITOR_TIMEOUT, back).await.unwrap_or(false)
     }
 }
 
 pub(super) fn done(revision: Revision) -> WriteReply {
-    let outcome = Outcome::Done { revision };
+    let outcome = CommandOutcome::Done { revision };
     WriteReply::Outcome { outcome, revision }
 }
 

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use cfgserver_failover::detection::VoteAck;
 use cfgserver_io::lock;
 use cfgserver_leader::messages::{Requester, Write, WriteError, WriteReply};
-use cfgserver_model::{By, NodeId, Revision};
+use cfgserver_model::{NodeId, RequestedBy, Revision};
 use cfgserver_state::Command;
 use futures_util::future::{Either, select};
 use openraft::entry::RaftEntry;
@@ -20,12 +20,12 @@ use openraft::raft::{
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::leader_api::Failure;
-use super::network::{AppendBody, SnapshotPiece, TransferBody, digest};
+use super::leader_api::NodeFailure;
+use super::network::{AppendBody, SnapshotChunk, TransferBody, digest};
 use super::records::{decode, encode};
-use super::shared::Core;
+use super::shared::ConsensusCore;
 use super::types::{LogEntry, LogId, Snapshot, TypeConfig, Vote};
-use crate::peers::{Answer, Call, Caller, Purpose, Service};
+use crate::peers::{Call, Caller, LinkPurpose, PeerReplyFuture, PeerService};
 
 /// Maximum size of an incoming snapshot, far above any fleet's state.
 const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
@@ -47,12 +47,12 @@ pub(super) struct ForwardBody {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     users: Option<Revision>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    by: By,
+    by: RequestedBy,
 }
 
 impl ForwardBody {
     pub(super) fn new(write: Write, requester: Requester) -> Self {
-        let (write, seen) = write.into_known();
+        let (write, seen) = write.into_wire_form();
         let Requester { users, by } = requester;
         Self { write, seen, users, by }
     }
@@ -76,13 +76,13 @@ pub(super) struct Forwarded {
 }
 
 /// Answers the calls of other nodes.
-pub(super) struct RaftService(pub(super) Arc<Core>);
+pub(super) struct RaftService(pub(super) Arc<ConsensusCore>);
 
 /// An error that is returned to the calling node as text.
-type Told = String;
+type RpcErrorText = String;
 
-impl Service for RaftService {
-    fn call(&self, caller: Caller, call: Call, body: Bytes) -> Answer {
+impl PeerService for RaftService {
+    fn call(&self, caller: Caller, call: Call, body: Bytes) -> PeerReplyFuture {
         let core = self.0.clone();
         Box::pin(async move {
             core.contacts.heard(caller.id, core.clock.now());
@@ -93,7 +93,7 @@ impl Service for RaftService {
 }
 
 /// Returns the error message of a node whose applied log contradicts the leader's.
-fn refuse_leader(index: u64, leader: NodeId) -> Told {
+fn refuse_leader(index: u64, leader: NodeId) -> RpcErrorText {
     format!(
         "the log of node {leader}, which leads, has another entry {index} than this node has applied: a majority of the \
          cluster was started on older copies of its data, and lacks acknowledged writes. This node keeps what it has and \
@@ -102,14 +102,14 @@ fn refuse_leader(index: u64, leader: NodeId) -> Told {
     )
 }
 
-fn told(error: impl ToString) -> Told {
+fn told(error: impl ToString) -> RpcErrorText {
     error.to_string()
 }
 
-impl Core {
-    async fn answer(self: &Arc<Self>, caller: Caller, call: Call, body: Bytes) -> Result<Vec<u8>, Told> {
+impl ConsensusCore {
+    async fn answer(self: &Arc<Self>, caller: Caller, call: Call, body: Bytes) -> Result<Vec<u8>, RpcErrorText> {
         if call == Call::Probe {
-            return self.probed().await.map(|answer| encode(&answer));
+            return self.bootstrap_status().await.map(|answer| encode(&answer));
         }
         if !caller.in_cluster {
             return Err("a node without a cluster may only probe".to_owned());
@@ -121,36 +121,36 @@ impl Core {
                 self.connect_to_candidate(caller.id);
                 // A leader that hands over does not rely on its lease any more.
                 if !request.leadership_transfer {
-                    self.elections.await_end_of_promise(self.clock).await;
+                    self.elections.await_old_lease_expiry(self.clock).await;
                 }
                 let response = self.raft.vote(request).await.map_err(told)?;
                 Ok(encode(&response))
             }
             Call::PreVote => {
-                self.elections.await_end_of_promise(self.clock).await;
+                self.elections.await_old_lease_expiry(self.clock).await;
                 let request: VoteRequest<TypeConfig> = decode(&body).map_err(told)?;
                 let last = request.last_log_id;
                 let mut response = self.raft.pre_vote(request).await.map_err(told)?;
                 // If the caller has more of the log, it refuses this node: then the caller must not wait.
-                response.vote_granted &= last != response.last_log_id || !self.elections.goes_before(caller.id);
+                response.vote_granted &= last != response.last_log_id || !self.elections.wins_tie_against(caller.id);
                 Ok(encode(&response))
             }
             Call::Snapshot => self.received(caller.id, &body).await,
             Call::Transfer => self.transferred(&body).await,
             Call::Write => self.forwarded(&body).await,
             Call::Votes => self.voted(caller.id, &body),
-            Call::Form => self.formed(&body).await,
-            Call::Adopt => self.adopted(&body).await,
+            Call::Form => self.handle_form(&body).await,
+            Call::Adopt => self.handle_adopt(&body).await,
             Call::Retire => {
                 self.elections.retire();
-                self.fail(Failure::Removed);
+                self.fail(NodeFailure::Removed);
                 Ok(Vec::new())
             }
             // Nodes of the first release send no facts with it.
             Call::Ping if body.is_empty() => Ok(Vec::new()),
             Call::Ping => {
                 let acknowledged = decode(&body).map_err(told)?;
-                Ok(encode(&self.remember(caller.id, acknowledged)))
+                Ok(encode(&self.handle_ping(caller.id, acknowledged)))
             }
             Call::Probe => Ok(Vec::new()),
         }
@@ -160,19 +160,19 @@ impl Core {
     /// waiting for a connection.
     fn connect_to_candidate(&self, id: NodeId) {
         let Some(address) = self.address_of(id) else { return };
-        for purpose in [Purpose::Forward, Purpose::Votes] {
+        for purpose in [LinkPurpose::Forward, LinkPurpose::Votes] {
             self.links.get(id, &address, purpose).connect();
         }
     }
 
-    async fn appended(&self, body: &[u8]) -> Result<Vec<u8>, Told> {
+    async fn appended(&self, body: &[u8]) -> Result<Vec<u8>, RpcErrorText> {
         let body: AppendBody = decode(body).map_err(told)?;
         let (majority_ms, heartbeat) = (body.majority_ms, body.heartbeat);
         let request = body.into_request();
         let (vote, committed) = (request.vote, request.leader_commit);
         if let Some(index) = self.contradiction(&request).map_err(told)? {
             let text = refuse_leader(index, vote.leader_id.voted_for);
-            self.fail(Failure::Refused(text.clone()));
+            self.fail(NodeFailure::Refused(text.clone()));
             return Err(text);
         }
         let response = if heartbeat {
@@ -199,7 +199,7 @@ impl Core {
     async fn answer_heartbeat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Told> {
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcErrorText> {
         let vote = request.vote;
         let follows = async {
             tokio::time::sleep(SLOW_HEARTBEAT).await;
@@ -219,14 +219,14 @@ impl Core {
     async fn answer_entries(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Told> {
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcErrorText> {
         let (vote, prev) = (request.vote, request.prev_log_id);
         let last = request.entries.last().map(RaftEntry::log_id);
         let had = self.metrics().local_committed;
         let begins_term = last.is_some_and(|last| last.leader_id.term == vote.leader_id.term)
             && had.is_some_and(|had| had.leader_id.term < vote.leader_id.term && Some(had) >= prev && Some(had) < last)
             && had.is_some_and(|had| self.durable.has(had.index));
-        if !begins_term || !self.contacts.is_first_answer(vote.leader_id.term) {
+        if !begins_term || !self.contacts.may_answer_early(vote.leader_id.term) {
             return self.raft.append_entries(request).await.map_err(told);
         }
         let taken = async {
@@ -283,12 +283,13 @@ impl Core {
         let now = self.clock.now();
         self.contacts.heard_leader(now);
         let own = |id: &&LogId| id.leader_id.term == vote.leader_id.term;
-        self.feed.heard(committed.filter(own).map(|id| id.index), now);
+        self.feed
+            .heard_from_leader(committed.filter(own).map(|id| id.index), now);
     }
 
-    async fn received(&self, from: NodeId, body: &[u8]) -> Result<Vec<u8>, Told> {
+    async fn received(&self, from: NodeId, body: &[u8]) -> Result<Vec<u8>, RpcErrorText> {
         self.refuse_while_full().await?;
-        let piece: SnapshotPiece = decode(body).map_err(told)?;
+        let piece: SnapshotChunk = decode(body).map_err(told)?;
         let vote = piece.vote;
         let Some(snapshot) = self.assemble(from, piece)? else {
             let own = self.metrics().vote;
@@ -299,7 +300,7 @@ impl Core {
     }
 
     /// Adds a snapshot chunk. Returns the verified snapshot after the last one.
-    fn assemble(&self, from: NodeId, piece: SnapshotPiece) -> Result<Option<Snapshot>, Told> {
+    fn assemble(&self, from: NodeId, piece: SnapshotChunk) -> Result<Option<Snapshot>, RpcErrorText> {
         let mut incoming = lock(&self.incoming);
         if piece.offset == 0 {
             incoming.insert(from, (piece.meta.clone(), BytesMut::new()));
@@ -329,23 +330,23 @@ impl Core {
         Ok(Some(Snapshot { meta, snapshot }))
     }
 
-    async fn transferred(&self, body: &[u8]) -> Result<Vec<u8>, Told> {
+    async fn transferred(&self, body: &[u8]) -> Result<Vec<u8>, RpcErrorText> {
         let body: TransferBody = decode(body).map_err(told)?;
         let request = TransferLeaderRequest::new(body.from_leader, body.to, body.last_log_id);
         let response = self.raft.handle_transfer_leader(request).await.map_err(told)?;
         Ok(encode(&response))
     }
 
-    async fn forwarded(self: &Arc<Self>, body: &[u8]) -> Result<Vec<u8>, Told> {
+    async fn forwarded(self: &Arc<Self>, body: &[u8]) -> Result<Vec<u8>, RpcErrorText> {
         let body: ForwardBody = decode(body).map_err(told)?;
         let (write, requester) = body.into_write();
-        let done: Result<Forwarded, WriteError> = self.write_here(&write, requester).await;
+        let done: Result<Forwarded, WriteError> = self.write_as_leader(&write, requester).await;
         Ok(encode(&done))
     }
 
-    fn voted(&self, from: NodeId, body: &[u8]) -> Result<Vec<u8>, Told> {
+    fn voted(&self, from: NodeId, body: &[u8]) -> Result<Vec<u8>, RpcErrorText> {
         let report = decode(body).map_err(told)?;
-        let leads = self.leadership.borrow().me;
+        let leads = self.leadership.borrow().is_leader;
         let ack = match self.leader_api.get().filter(|_| leads) {
             Some(leader_api) => leader_api.votes(from, report),
             None => VoteAck::NotLeader,

@@ -11,70 +11,70 @@ use cfgserver_io::runtime::Runtime;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::{lock, watch};
 use cfgserver_model::release::Release;
-use cfgserver_model::{Age, By, Complaints, Instant, Node, NodeId, NodeRole, Term};
+use cfgserver_model::{DurationMs, Instant, Node, NodeId, NodeRole, NodeWarnings, RequestedBy, Term};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 
-use super::acknowledged::{Acknowledged, Durable};
+use super::acknowledged::{DurableProgress, PeerSelfReport};
 use super::elections::Elections;
-use super::feed::Feed;
-use super::identity::Identity;
-use super::leader_api::{Failure, LeaderApi, Leadership};
-use super::recent_names::Lately;
-use super::sequences::Turns;
+use super::feed::ApplyFeed;
+use super::identity::NodeIdentity;
+use super::leader_api::{LeaderApi, Leadership, NodeFailure};
+use super::recent_names::RecentGroupNames;
+use super::sequences::GroupNameLocks;
 use super::types::{Metrics, RaftNode, SnapshotMeta};
-use crate::peers::{Links, Local, RoundTrip};
+use crate::peers::{Links, LocalPeerIdentity, RoundTrip};
 use crate::storage::Store;
 
 /// The shared state of a Raft node: the openraft instance, storage, peer links and bookkeeping.
-pub(crate) struct Core {
+pub(crate) struct ConsensusCore {
     pub(super) me: NodeId,
     pub(super) node: Node,
-    pub(super) local: Arc<Local>,
+    pub(super) local: Arc<LocalPeerIdentity>,
     pub(super) links: Links,
     pub(super) raft: RaftNode,
     pub(super) store: Arc<dyn Store>,
-    pub(super) feed: Arc<Feed>,
+    pub(super) feed: Arc<ApplyFeed>,
     pub(super) clock: Clock,
     pub(super) tasks: Tasks,
     pub(super) runtime: Runtime,
-    pub(super) waiting: Waiting,
-    /// `--round-trip-ms` of this node; see also [`Core::lease`].
+    pub(super) join_mode: ClusterJoinMode,
+    /// `--round-trip-ms` of this node; see also [`ConsensusCore::lease`].
     pub(super) round_trip: RoundTrip,
     /// Timeout for a client's write.
-    pub(super) write_limit: Duration,
-    pub(super) identity: tokio::sync::Mutex<Identity>,
+    pub(super) write_timeout: Duration,
+    pub(super) identity: tokio::sync::Mutex<NodeIdentity>,
     pub(super) leader_api: OnceLock<Arc<dyn LeaderApi>>,
     pub(super) leadership: watch::Sender<Leadership>,
-    pub(super) failure: watch::Sender<Option<Failure>>,
+    pub(super) failure: watch::Sender<Option<NodeFailure>>,
     pub(super) contacts: Contacts,
     pub(super) elections: Arc<Elections>,
-    pub(super) durable: Arc<Durable>,
+    pub(super) durable: Arc<DurableProgress>,
     /// Partially received snapshots, per sender.
     pub(super) incoming: Mutex<BTreeMap<NodeId, (SnapshotMeta, BytesMut)>>,
     /// Held while the membership is being changed.
     pub(super) changing: tokio::sync::Mutex<()>,
     /// Problems that this node reports about itself.
-    pub(super) complaints: Mutex<Complaints>,
+    pub(super) complaints: Mutex<NodeWarnings>,
     /// Author of the last membership change during this node's leadership.
-    pub(super) members_by: Mutex<By>,
+    pub(super) members_by: Mutex<RequestedBy>,
     /// The term in which this node is transferring leadership. It sends no more orders in that
     /// term.
     pub(super) handing_over: AtomicU64,
     /// Group names that were removed or monitored within the last few seconds.
-    pub(super) lately: Arc<Mutex<Lately>>,
-    pub(super) turns: Turns,
+    pub(super) recent_names: Arc<Mutex<RecentGroupNames>>,
+    pub(super) name_locks: GroupNameLocks,
 }
 
 /// How an empty node gets into a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Waiting {
+pub(super) enum ClusterJoinMode {
     /// Bootstraps a single-node cluster.
     Alone,
     /// Bootstraps a cluster with these peers.
-    Founders(BTreeMap<NodeId, String>),
+    Bootstrap(BTreeMap<NodeId, String>),
     /// Waits to be added to an existing cluster.
-    Adoption,
+    Join,
 }
 
 /// When each peer was last heard from, and the status that it reported.
@@ -90,17 +90,17 @@ pub(super) struct Contacts {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Contact {
-    pub(super) known: Instant,
-    pub(super) heard: Option<Instant>,
+    pub(super) known_since: Instant,
+    pub(super) last_heard: Option<Instant>,
     /// The peer's last report, with the highest term and index it ever reported.
-    acknowledged: Option<Acknowledged>,
+    acknowledged: Option<PeerSelfReport>,
 }
 
 impl Contact {
     fn new(now: Instant) -> Self {
         Self {
-            known: now,
-            heard: None,
+            known_since: now,
+            last_heard: None,
             acknowledged: None,
         }
     }
@@ -109,12 +109,12 @@ impl Contact {
 impl Contacts {
     pub(super) fn heard(&self, id: NodeId, now: Instant) {
         let mut peers = lock(&self.peers);
-        peers.entry(id).or_insert_with(|| Contact::new(now)).heard = Some(now);
+        peers.entry(id).or_insert_with(|| Contact::new(now)).last_heard = Some(now);
     }
 
     /// Counts an attempt, and returns whether the first entry of `term` may be answered before it
     /// is flushed. Limited to a few times, because the leader resends the entry.
-    pub(super) fn is_first_answer(&self, term: Term) -> bool {
+    pub(super) fn may_answer_early(&self, term: Term) -> bool {
         const ANSWERS_MAX: u32 = 3;
         let mut answers = lock(&self.first_answers);
         if answers.0 != term {
@@ -146,17 +146,17 @@ impl Contacts {
     }
 
     /// Records a peer's report, and returns the highest progress known of it.
-    pub(super) fn remember(&self, id: NodeId, seen: Acknowledged) -> Acknowledged {
+    pub(super) fn remember(&self, id: NodeId, seen: PeerSelfReport) -> PeerSelfReport {
         let mut peers = lock(&self.peers);
         let Some(peer) = peers.get_mut(&id) else {
             return seen;
         };
-        let known = peer.acknowledged.unwrap_or_default().max(seen);
+        let known = peer.acknowledged.unwrap_or_default().merge(seen);
         peer.acknowledged = Some(known);
         known
     }
 
-    fn acknowledged(&self, id: NodeId) -> Option<Acknowledged> {
+    fn acknowledged(&self, id: NodeId) -> Option<PeerSelfReport> {
         self.peer(id)?.acknowledged
     }
 
@@ -175,17 +175,17 @@ impl Contacts {
     }
 
     /// Whether a peer has reported low disk space.
-    pub(super) fn lacks_room(&self, id: NodeId) -> bool {
+    pub(super) fn is_low_on_disk(&self, id: NodeId) -> bool {
         self.acknowledged(id).is_some_and(|node| node.lacks_room)
     }
 
     /// Returns the problems that a peer has reported about itself.
-    pub(super) fn complaints(&self, id: NodeId) -> Complaints {
+    pub(super) fn complaints(&self, id: NodeId) -> NodeWarnings {
         self.acknowledged(id).map(|node| node.complaints).unwrap_or_default()
     }
 
     /// Sets the tracked peers, dropping former members and adding new ones.
-    pub(super) fn keep(&self, members: &BTreeSet<NodeId>, now: Instant) {
+    pub(super) fn set_members(&self, members: &BTreeSet<NodeId>, now: Instant) {
         let mut peers = lock(&self.peers);
         peers.retain(|id, _| members.contains(id));
         for id in members {
@@ -195,12 +195,12 @@ impl Contacts {
 
     /// Whether the peer has never been heard from and became known only after `then`.
     pub(super) fn is_new(&self, id: NodeId, then: Instant) -> bool {
-        let is_new = |peer: Contact| peer.heard.is_none() && peer.known > then;
+        let is_new = |peer: Contact| peer.last_heard.is_none() && peer.known_since > then;
         self.peer(id).is_none_or(is_new)
     }
 }
 
-impl Core {
+impl ConsensusCore {
     /// Returns a copy of openraft's current metrics.
     pub(super) fn metrics(&self) -> Metrics {
         self.raft.metrics().borrow_watched().clone()
@@ -213,8 +213,9 @@ impl Core {
         let metrics = receiver.borrow_watched();
         // After a stall this node may be elected again before it has caught up with the terms in between.
         let leadership = *self.leadership.borrow();
-        let leads = metrics.state == ServerState::Leader && leadership.me && leadership.term == metrics.current_term;
-        if !leads || metrics.running_state.is_err() || self.gives_away(metrics.current_term) {
+        let leads =
+            metrics.state == ServerState::Leader && leadership.is_leader && leadership.term == metrics.current_term;
+        if !leads || metrics.running_state.is_err() || self.is_handing_over(metrics.current_term) {
             return false;
         }
         let mut voters = metrics.membership_config.voter_ids();
@@ -230,7 +231,7 @@ impl Core {
     }
 
     /// How long ago a majority answered a leader, as far as this node knows; `None`: never.
-    pub(super) fn majority_ms(&self) -> Option<Age> {
+    pub(super) fn majority_ms(&self) -> Option<DurationMs> {
         let own_ms = led_majority_ms(&self.raft.metrics().borrow_watched());
         let heard = self.contacts.majority();
         let heard_ms = heard.map(|heard| self.clock.now().since(heard));
@@ -238,13 +239,13 @@ impl Core {
     }
 
     /// Whether this node is transferring its leadership of `term`.
-    pub(super) fn gives_away(&self, term: Term) -> bool {
+    pub(super) fn is_handing_over(&self, term: Term) -> bool {
         self.handing_over.load(Ordering::SeqCst) == term
     }
 
     /// Signals that the process must exit. Only the first failure is kept.
-    pub(super) fn fail(&self, failure: Failure) {
-        let first = |current: &mut Option<Failure>| {
+    pub(super) fn fail(&self, failure: NodeFailure) {
+        let first = |current: &mut Option<NodeFailure>| {
             let first = current.is_none();
             if first {
                 *current = Some(failure);
@@ -263,7 +264,7 @@ impl Core {
 
 /// Returns how long ago a majority acknowledged this node as leader, or `None` if it does not lead
 /// or was never acknowledged.
-pub(super) fn led_majority_ms(metrics: &Metrics) -> Option<Age> {
+pub(super) fn led_majority_ms(metrics: &Metrics) -> Option<DurationMs> {
     if metrics.state != ServerState::Leader {
         return None;
     }
@@ -271,7 +272,7 @@ pub(super) fn led_majority_ms(metrics: &Metrics) -> Option<Age> {
         return Some(0);
     }
     let acked = metrics.last_quorum_acked.as_ref()?;
-    Some(acked.elapsed().as_millis() as Age)
+    Some(acked.elapsed().as_millis() as DurationMs)
 }
 
 /// Returns the members in Raft's metrics, with their current roles.

@@ -3,14 +3,14 @@
 use std::convert::Infallible;
 
 use cfgserver_io::testing::host::Host;
-pub(super) use cfgserver_io::testing::host::place;
+pub(super) use cfgserver_io::testing::host::on_current_host;
 use cfgserver_io::watch;
 use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use openraft::{OptionalSend, OptionalSync};
 
-pub(crate) struct MachineChance;
+pub(crate) struct SimulatedHostRng;
 
-impl rand::TryRng for MachineChance {
+impl rand::TryRng for SimulatedHostRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -18,7 +18,7 @@ impl rand::TryRng for MachineChance {
     }
 
     fn try_next_u64(&mut self) -> Result<u64, Infallible> {
-        Ok(Host::current().map_or(0, |host| host.draw()))
+        Ok(Host::current().map_or(0, |host| host.next_random()))
     }
 
     fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
@@ -29,14 +29,14 @@ impl rand::TryRng for MachineChance {
     }
 }
 
-pub(super) fn chance() -> MachineChance {
-    MachineChance
+pub(super) fn chance() -> SimulatedHostRng {
+    SimulatedHostRng
 }
 
 /// openraft's watch channels, implemented with [`cfgserver_io::watch`].
-pub(crate) struct MachineWatch;
+pub(crate) struct SimulatedHostWatch;
 
-impl Watch for MachineWatch {
+impl Watch for SimulatedHostWatch {
     type Sender<T: OptionalSend + OptionalSync> = watch::Sender<T>;
     type Receiver<T: OptionalSend + OptionalSync> = watch::Receiver<T>;
     type Ref<'a, T: OptionalSend + 'a> = tokio::sync::watch::Ref<'a, T>;
@@ -46,7 +46,7 @@ impl Watch for MachineWatch {
     }
 }
 
-impl<T: OptionalSend + OptionalSync> WatchSender<MachineWatch, T> for watch::Sender<T> {
+impl<T: OptionalSend + OptionalSync> WatchSender<SimulatedHostWatch, T> for watch::Sender<T> {
     fn send(&self, value: T) -> Result<(), SendError<T>> {
         watch::Sender::send(self, value).map_err(|error| SendError(error.0))
     }
@@ -64,7 +64,7 @@ impl<T: OptionalSend + OptionalSync> WatchSender<MachineWatch, T> for watch::Sen
     }
 }
 
-impl<T: OptionalSend + OptionalSync> WatchReceiver<MachineWatch, T> for watch::Receiver<T> {
+impl<T: OptionalSend + OptionalSync> WatchReceiver<SimulatedHostWatch, T> for watch::Receiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
         watch::Receiver::changed(self).await.map_err(|_| RecvError(()))
     }

@@ -18,22 +18,22 @@ use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use tracing::{info, warn};
 
-use super::elections::{Elections, promise};
-use super::feed::{ApplySink, Feed};
-use super::formation::{meets_data, probe};
-use super::handle::Handle;
-use super::identity::{Identity, Origin};
+use super::elections::{Elections, restart_vote_delay};
+use super::feed::{ApplyFeed, ApplySink};
+use super::formation::{existing_cluster_conflict, probe};
+use super::handle::RaftHandle;
+use super::identity::{MembershipOrigin, NodeIdentity};
 use super::leader_api::Leadership;
 use super::log::LogStore;
-use super::network::{NetworkFactory, Pulse};
-use super::sequences::{Noting, Turns};
+use super::network::{NetworkFactory, RaftMetricsCell};
+use super::sequences::{GroupNameLocks, RemovalTrackingSink};
 use super::service::RaftService;
-use super::shared::{Contacts, Core, Waiting};
-use super::state_machine::{Loaded, StateMachine};
+use super::shared::{ClusterJoinMode, ConsensusCore, Contacts};
+use super::state_machine::{StateMachine, StoredStateMachine};
 use super::tuning::Tuning;
 use super::types::RaftNode;
-use crate::peers::{Acceptor, CallError, HandshakeRefusal, LinkParts, Links, Local, Secret};
-use crate::storage::{Meta, Store};
+use crate::peers::{Acceptor, CallError, HandshakeRefusal, LinkParts, Links, LocalPeerIdentity, Secret};
+use crate::storage::{MetaKey, Store};
 
 /// Configuration and dependencies for starting a Raft node.
 pub struct StartOptions {
@@ -42,7 +42,7 @@ pub struct StartOptions {
     /// entry there is used instead.
     pub advertise: String,
     /// How the node bootstraps or joins a cluster. Applies only to an empty data directory.
-    pub formation: Formation,
+    pub bootstrap: RaftBootstrap,
     pub store: Arc<dyn Store>,
     /// Random id of the data directory; generated if `None`. Used only when the directory is new.
     pub incarnation: Option<String>,
@@ -57,7 +57,7 @@ pub struct StartOptions {
 
 /// How an empty Raft node bootstraps or joins a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Formation {
+pub enum RaftBootstrap {
     /// Bootstraps a single-node cluster.
     Alone,
     /// Bootstraps a cluster with these nodes, including itself.
@@ -89,13 +89,13 @@ pub enum StartError {
 }
 
 /// Starts a Raft node. The acceptor must be served before a multi-node cluster can form.
-/// [`Handle::failed`] reports later failures.
-pub async fn start(options: StartOptions) -> Result<(Handle, Acceptor), StartError> {
+/// [`RaftHandle::failed`] reports later failures.
+pub async fn start(options: StartOptions) -> Result<(RaftHandle, Acceptor), StartError> {
     let (waiting, advertise) = read_formation(&options)?;
     let identity = own_identity(&options).await?;
     let runtime = Runtime::start("cfgserver-raft")?;
     let tasks = options.tasks.child();
-    let local = Local::new(
+    let local = LocalPeerIdentity::new(
         options.node_id,
         identity.incarnation.clone(),
         options.secret.clone(),
@@ -117,7 +117,7 @@ pub async fn start(options: StartOptions) -> Result<(Handle, Acceptor), StartErr
         role: NodeRole::Learner,
         labels: BTreeMap::new(),
     };
-    let loaded = Loaded::from(options.store.as_ref())?;
+    let loaded = StoredStateMachine::from(options.store.as_ref())?;
     let members = loaded.members();
     if members.len() > 1 {
         need_secret(&options, members.iter())?;
@@ -125,22 +125,27 @@ pub async fn start(options: StartOptions) -> Result<(Handle, Acceptor), StartErr
     look_around(&options, &links, &loaded).await?;
     let now = options.clock.now();
     let lately = Arc::new(Mutex::default());
-    let noting = Noting {
+    let noting = RemovalTrackingSink {
         sink: options.sink.clone(),
         lately: lately.clone(),
         clock: options.clock,
         before: Mutex::default(),
     };
-    let feed = Arc::new(Feed::start(Arc::new(noting), loaded.state.clone(), loaded.index(), now));
+    let feed = Arc::new(ApplyFeed::start(
+        Arc::new(noting),
+        loaded.state.clone(),
+        loaded.index(),
+        now,
+    ));
     let round_trip = options.tuning.round_trip;
-    let has_promised = options.store.get(Meta::Vote)?.is_some() && members.len() > 1;
-    let bound = has_promised.then(|| promise(identity.round_trip(), round_trip));
+    let has_promised = options.store.get(MetaKey::Vote)?.is_some() && members.len() > 1;
+    let bound = has_promised.then(|| restart_vote_delay(identity.round_trip(), round_trip));
     let bound_ms = bound.map_or(0, |bound| bound.as_millis() as u64);
     let elections = Arc::new(Elections::new(options.node_id, now.plus(bound_ms)));
     let log = LogStore::new(options.store.clone());
     let durable = log.durable()?;
     let raft = start_raft(&options, &runtime, &links, loaded, feed.clone(), elections.clone(), log).await?;
-    let core = Arc::new(Core {
+    let core = Arc::new(ConsensusCore {
         me: options.node_id,
         node,
         local: local.clone(),
@@ -151,9 +156,9 @@ pub async fn start(options: StartOptions) -> Result<(Handle, Acceptor), StartErr
         clock: options.clock,
         tasks: tasks.clone(),
         runtime,
-        waiting,
+        join_mode: waiting,
         round_trip,
-        write_limit: Duration::from_millis(options.tuning.write_ms),
+        write_timeout: Duration::from_millis(options.tuning.write_ms),
         identity: tokio::sync::Mutex::new(identity),
         leader_api: OnceLock::new(),
         leadership: watch::Sender::new(Leadership::default()),
@@ -166,33 +171,33 @@ pub async fn start(options: StartOptions) -> Result<(Handle, Acceptor), StartErr
         complaints: Mutex::default(),
         members_by: Mutex::default(),
         handing_over: AtomicU64::new(0),
-        lately,
-        turns: Turns::default(),
+        recent_names: lately,
+        name_locks: GroupNameLocks::default(),
     });
-    core.keep();
+    core.spawn_monitors();
     begin(&core).await?;
     let service = Arc::new(RaftService(core.clone()));
     let acceptor = Acceptor::new(local, service, core.runtime.handle().clone(), tasks);
-    Ok((Handle { core }, acceptor))
+    Ok((RaftHandle { core }, acceptor))
 }
 
-fn read_formation(options: &StartOptions) -> Result<(Waiting, String), StartError> {
+fn read_formation(options: &StartOptions) -> Result<(ClusterJoinMode, String), StartError> {
     let advertise = options.advertise.clone();
-    match &options.formation {
-        Formation::Alone => Ok((Waiting::Alone, advertise)),
-        Formation::Join(address) => {
+    match &options.bootstrap {
+        RaftBootstrap::Alone => Ok((ClusterJoinMode::Alone, advertise)),
+        RaftBootstrap::Join(address) => {
             need_secret(options, [address].into_iter())?;
-            Ok((Waiting::Adoption, advertise))
+            Ok((ClusterJoinMode::Join, advertise))
         }
-        Formation::Peers(peers) => {
+        RaftBootstrap::Peers(peers) => {
             let own = peers
                 .get(&options.node_id)
                 .ok_or(StartError::NotAPeer(options.node_id))?;
             if peers.len() == 1 {
-                return Ok((Waiting::Alone, own.clone()));
+                return Ok((ClusterJoinMode::Alone, own.clone()));
             }
             need_secret(options, peers.values())?;
-            Ok((Waiting::Founders(peers.clone()), own.clone()))
+            Ok((ClusterJoinMode::Bootstrap(peers.clone()), own.clone()))
         }
     }
 }
@@ -213,9 +218,9 @@ fn is_loopback(address: &str) -> bool {
     }
 }
 
-async fn own_identity(options: &StartOptions) -> Result<Identity, StartError> {
+async fn own_identity(options: &StartOptions) -> Result<NodeIdentity, StartError> {
     let round_trip = options.tuning.round_trip;
-    match Identity::load(options.store.as_ref())? {
+    match NodeIdentity::load(options.store.as_ref())? {
         Some(identity) if identity.node_id == options.node_id => {
             if identity.round_trip() >= round_trip {
                 return Ok(identity);
@@ -230,7 +235,8 @@ async fn own_identity(options: &StartOptions) -> Result<Identity, StartError> {
             asked: options.node_id,
         }),
         None => {
-            let identity = Identity::draw(options.node_id, options.incarnation.clone())?.with_round_trip(round_trip);
+            let identity =
+                NodeIdentity::generate(options.node_id, options.incarnation.clone())?.with_round_trip(round_trip);
             identity.save(options.store.as_ref()).await?;
             info!(target: "cfgserver::raft", node = identity.node_id, my_id = %identity.my_id, "new data directory");
             Ok(identity)
@@ -240,17 +246,17 @@ async fn own_identity(options: &StartOptions) -> Result<Identity, StartError> {
 
 /// Preflight check: probes the nodes in `--peers` or `--join` to see whether this node may start.
 /// Unreachable nodes do not block it.
-async fn look_around(options: &StartOptions, links: &Links, loaded: &Loaded) -> Result<(), StartError> {
-    let others: Vec<(Option<NodeId>, String)> = match &options.formation {
-        Formation::Alone => Vec::new(),
-        Formation::Join(address) => vec![(None, address.clone())],
-        Formation::Peers(peers) => {
+async fn look_around(options: &StartOptions, links: &Links, loaded: &StoredStateMachine) -> Result<(), StartError> {
+    let others: Vec<(Option<NodeId>, String)> = match &options.bootstrap {
+        RaftBootstrap::Alone => Vec::new(),
+        RaftBootstrap::Join(address) => vec![(None, address.clone())],
+        RaftBootstrap::Peers(peers) => {
             let others = peers.iter().filter(|(id, _)| **id != options.node_id);
             others.map(|(id, address)| (Some(*id), address.clone())).collect()
         }
     };
     let empty = loaded.index() == 0 && options.store.last()?.is_none();
-    let founds = matches!(options.formation, Formation::Peers(_));
+    let founds = matches!(options.bootstrap, RaftBootstrap::Peers(_));
     let count = others.len();
     let questions = others.into_iter().map(|(id, address)| async move {
         let answer = probe(links, id, &address).await;
@@ -260,7 +266,7 @@ async fn look_around(options: &StartOptions, links: &Links, loaded: &Loaded) -> 
     for (id, address, answer) in join_all(questions).await {
         match answer {
             Ok(probed) if empty && founds && links.cluster().is_none() => {
-                if let Some(reason) = meets_data(id, &address, &probed) {
+                if let Some(reason) = existing_cluster_conflict(id, &address, &probed) {
                     return Err(StartError::Refused(reason));
                 }
             }
@@ -275,7 +281,7 @@ async fn look_around(options: &StartOptions, links: &Links, loaded: &Loaded) -> 
     }
     // One refusal among several may be the fault of that peer. For an empty or removed node a single one is enough.
     let enough = |refusals: usize| empty || refusals * 2 > count;
-    let removed = refusals.iter().any(|(_, refusal)| refusal.says_removed());
+    let removed = refusals.iter().any(|(_, refusal)| refusal.is_removed());
     match refusals.first() {
         Some((address, refusal)) if removed || enough(refusals.len()) => {
             Err(StartError::Refused(format!("the node at {address} refuses: {refusal}")))
@@ -292,15 +298,15 @@ async fn start_raft(
     options: &StartOptions,
     runtime: &Runtime,
     links: &Links,
-    loaded: Loaded,
-    feed: Arc<Feed>,
+    loaded: StoredStateMachine,
+    feed: Arc<ApplyFeed>,
     elections: Arc<Elections>,
     log: LogStore,
 ) -> Result<RaftNode, StartError> {
     let failed = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
     let config = Arc::new(options.tuning.config().map_err(|error| failed(&error))?);
     let machine = StateMachine::new(options.store.clone(), loaded, feed, options.clock)?;
-    let pulse = Pulse::default();
+    let pulse = RaftMetricsCell::default();
     let network = NetworkFactory::new(links.clone(), pulse.clone(), elections);
     let id = options.node_id;
     let node = RaftNode::new(id, config, network, log, machine);
@@ -313,12 +319,12 @@ async fn start_raft(
 
 /// Rejects a changed bootstrap mode on a node that has a cluster id but no log yet. It may already
 /// be a member, so it must not bootstrap another cluster under the same id.
-async fn check_origin(core: &Core) -> Result<(), StartError> {
+async fn check_origin(core: &ConsensusCore) -> Result<(), StartError> {
     let identity = core.identity.lock().await;
-    let (expected, how) = match &core.waiting {
-        Waiting::Alone => (Origin::Alone, "alone"),
-        Waiting::Founders(_) => (Origin::Founded, "with --peers"),
-        Waiting::Adoption => (Origin::Adopted, "with --join"),
+    let (expected, how) = match &core.join_mode {
+        ClusterJoinMode::Alone => (MembershipOrigin::Alone, "alone"),
+        ClusterJoinMode::Bootstrap(_) => (MembershipOrigin::Founded, "with --peers"),
+        ClusterJoinMode::Join => (MembershipOrigin::Adopted, "with --join"),
     };
     match (&identity.cluster, identity.origin) {
         (Some(cluster), origin) if origin != Some(expected) => Err(StartError::Refused(format!(
@@ -329,7 +335,7 @@ async fn check_origin(core: &Core) -> Result<(), StartError> {
 }
 
 /// Bootstraps or joins a cluster if the node has none. A sole voter elects itself immediately.
-async fn begin(core: &Arc<Core>) -> Result<(), StartError> {
+async fn begin(core: &Arc<ConsensusCore>) -> Result<(), StartError> {
     let failed = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
     if core.raft.is_initialized().await.map_err(|error| failed(&error))? {
         let membership = core.raft.metrics().borrow_watched().membership_config.clone();
@@ -343,7 +349,7 @@ async fn begin(core: &Arc<Core>) -> Result<(), StartError> {
                 let runtime = core.runtime.handle().clone();
                 core.tasks
                     .clone()
-                    .spawn_on("raft-address", &runtime, async move { core.take_own_address().await });
+                    .spawn_on("raft-address", &runtime, async move { core.update_own_address().await });
             }
         } else if let Some(known) = moved_from {
             let (id, address) = (core.me, &core.node.address);
@@ -356,14 +362,14 @@ async fn begin(core: &Arc<Core>) -> Result<(), StartError> {
         return Ok(());
     }
     check_origin(core).await?;
-    match core.waiting.clone() {
-        Waiting::Alone => core.found_alone().await.map_err(|error| failed(&error)),
-        Waiting::Founders(founders) => {
-            let founding = core.tasks.until_stopped(core.clone().found(founders));
+    match core.join_mode.clone() {
+        ClusterJoinMode::Alone => core.bootstrap_alone().await.map_err(|error| failed(&error)),
+        ClusterJoinMode::Bootstrap(founders) => {
+            let founding = core.tasks.until_stopped(core.clone().bootstrap(founders));
             core.tasks.spawn_on("raft-founding", core.runtime.handle(), founding);
             Ok(())
         }
-        Waiting::Adoption => {
+        ClusterJoinMode::Join => {
             info!(target: "cfgserver::raft", node = core.me, address = core.node.address, "waiting to be added");
             Ok(())
         }

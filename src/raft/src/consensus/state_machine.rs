@@ -15,16 +15,16 @@ use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
 use cfgserver_leader::messages::WriteReply;
 use cfgserver_model::Event;
-use cfgserver_state::{Record, State, Touched, apply};
+use cfgserver_state::{DirtyRecords, State, StateRecord, apply};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use serde::{Deserialize, Serialize};
 
-use super::feed::{Applied, Feed};
+use super::feed::{AppliedEntry, ApplyFeed};
 use super::records::{decode, decode_some, encode, put_durable};
 use super::types::{LogEntry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::storage::{Meta, Store};
+use crate::storage::{MetaKey, Store};
 
 /// The last applied log id and membership, stored atomically with the state.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -43,20 +43,20 @@ pub(crate) struct StateMachine {
     store: Arc<dyn Store>,
     state: State,
     applied: AppliedRecord,
-    feed: Arc<Feed>,
+    feed: Arc<ApplyFeed>,
     clock: Clock,
-    snapshot: Arc<Current>,
+    snapshot: Arc<CurrentSnapshot>,
 }
 
 /// The state and its applied position, as loaded from the store.
-pub(crate) struct Loaded {
+pub(crate) struct StoredStateMachine {
     pub(super) state: State,
     pub(super) applied: AppliedRecord,
 }
 
-impl Loaded {
+impl StoredStateMachine {
     pub(super) fn from(store: &dyn Store) -> io::Result<Self> {
-        let applied = decode_some(store.get(Meta::Applied)?)?.unwrap_or_default();
+        let applied = decode_some(store.get(MetaKey::Applied)?)?.unwrap_or_default();
         let state = State::from_records(store.state()?).map_err(io::Error::other)?;
         Ok(Self { state, applied })
     }
@@ -74,20 +74,25 @@ impl Loaded {
 }
 
 impl StateMachine {
-    pub(super) fn new(store: Arc<dyn Store>, loaded: Loaded, feed: Arc<Feed>, clock: Clock) -> io::Result<Self> {
-        let current = decode_some::<SnapshotRecord>(store.get(Meta::Snapshot)?)?;
+    pub(super) fn new(
+        store: Arc<dyn Store>,
+        loaded: StoredStateMachine,
+        feed: Arc<ApplyFeed>,
+        clock: Clock,
+    ) -> io::Result<Self> {
+        let current = decode_some::<SnapshotRecord>(store.get(MetaKey::Snapshot)?)?;
         if let Some(snapshot) = &current {
             // A follower could get the damaged snapshot: do not start.
             unpack(&snapshot.data)?;
         }
-        clock.reached(loaded.state.header().now);
+        clock.advance_to(loaded.state.header().now);
         Ok(Self {
             store,
             state: loaded.state,
             applied: loaded.applied,
             feed,
             clock,
-            snapshot: Arc::new(Current(Mutex::new(current.map(SnapshotRecord::into_snapshot)))),
+            snapshot: Arc::new(CurrentSnapshot(Mutex::new(current.map(SnapshotRecord::into_snapshot)))),
         })
     }
 
@@ -95,7 +100,7 @@ impl StateMachine {
         self.applied.last = Some(entry.log_id);
         let (index, term) = (entry.log_id.index, entry.log_id.leader_id.term);
         let witness = |command, state| {
-            self.feed.entry(Applied {
+            self.feed.entry(AppliedEntry {
                 index,
                 term,
                 command,
@@ -128,13 +133,13 @@ impl StateMachine {
 
 #[derive(Default)]
 struct Batch {
-    touched: Touched,
+    touched: DirtyRecords,
     events: Vec<Event>,
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = Bytes;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = StateSnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied.last, self.applied.membership.clone()))
@@ -151,10 +156,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let reply = self.apply_entry(entry, &mut batch);
             answers.extend(responder.map(|responder| (responder, reply)));
         }
-        let meta = vec![(Meta::Applied, encode(&self.applied))];
+        let meta = vec![(MetaKey::Applied, encode(&self.applied))];
         self.store.write_state(&self.state.records(&batch.touched), meta)?;
         let index = self.applied.last.map_or(0, |last| last.index);
-        self.clock.reached(self.state.header().now);
+        self.clock.advance_to(self.state.header().now);
         self.feed.applied(index, self.state.clone(), batch.events);
         for (responder, reply) in answers {
             responder.send(reply);
@@ -162,8 +167,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder {
+    async fn get_snapshot_builder(&mut self) -> StateSnapshotBuilder {
+        StateSnapshotBuilder {
             store: self.store.clone(),
             state: self.state.clone(),
             applied: self.applied.clone(),
@@ -181,8 +186,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             meta: meta.clone(),
             data,
         };
-        let kept = vec![(Meta::Applied, encode(&applied)), (Meta::Snapshot, encode(&snapshot))];
-        let records: Vec<Record> = records.into_iter().map(record).collect();
+        let kept = vec![
+            (MetaKey::Applied, encode(&applied)),
+            (MetaKey::Snapshot, encode(&snapshot)),
+        ];
+        let records: Vec<StateRecord> = records.into_iter().map(record).collect();
         let mut current = self.snapshot.lock();
         self.store.replace_state(&records, kept)?;
         *current = Some(snapshot.into_snapshot());
@@ -190,7 +198,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.state = state;
         self.applied = applied;
         let index = self.applied.last.map_or(0, |last| last.index);
-        self.clock.reached(self.state.header().now);
+        self.clock.advance_to(self.state.header().now);
         self.feed.replaced(index, self.state.clone());
         Ok(())
     }
@@ -208,17 +216,17 @@ fn unpack(data: &[u8]) -> io::Result<(State, Vec<(Bytes, Bytes)>)> {
     Ok((state, records))
 }
 
-fn record((key, value): (Bytes, Bytes)) -> Record {
-    Record {
+fn record((key, value): (Bytes, Bytes)) -> StateRecord {
+    StateRecord {
         key: key.to_vec(),
         value: Some(value.to_vec()),
     }
 }
 
-/// The latest snapshot. Its lock orders the writes of [`Meta::Snapshot`].
-struct Current(Mutex<Option<Snapshot>>);
+/// The latest snapshot. Its lock orders the writes of [`MetaKey::Snapshot`].
+struct CurrentSnapshot(Mutex<Option<Snapshot>>);
 
-impl Current {
+impl CurrentSnapshot {
     fn lock(&self) -> MutexGuard<'_, Option<Snapshot>> {
         lock(&self.0)
     }
@@ -232,7 +240,7 @@ impl SnapshotRecord {
                 last_log_id: applied.last,
                 last_membership: applied.membership.clone(),
             },
-            data: encode(&state.pairs()).into(),
+            data: encode(&state.key_values()).into(),
         }
     }
 
@@ -245,14 +253,14 @@ impl SnapshotRecord {
 }
 
 /// Serializes a point-in-time copy of the state while entries continue to be applied.
-pub(crate) struct Builder {
+pub(crate) struct StateSnapshotBuilder {
     store: Arc<dyn Store>,
     state: State,
     applied: AppliedRecord,
-    current: Arc<Current>,
+    current: Arc<CurrentSnapshot>,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
@@ -267,7 +275,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             {
                 return Ok(snapshot);
             }
-            let durable = put_durable(self.store.as_ref(), Meta::Snapshot, bytes)?;
+            let durable = put_durable(self.store.as_ref(), MetaKey::Snapshot, bytes)?;
             *current = Some(snapshot.clone());
             durable
         };

@@ -45,7 +45,7 @@ impl Default for Tuning {
 
 impl Tuning {
     pub(super) fn config(self) -> Result<Config, ConfigError> {
-        let stretched = |ms| self.round_trip.stretch_ms(ms);
+        let stretched = |ms| self.round_trip.scale_ms(ms);
         Config {
             cluster_name: "cfgserver".to_owned(),
             heartbeat_interval: stretched(HEARTBEAT_MS),
@@ -69,7 +69,7 @@ impl Tuning {
 /// Returns the leader lease: how long after a message from the current leader a node refuses to
 /// elect another. A leader acknowledged by a majority relies on this.
 pub(super) fn lease(round_trip: RoundTrip) -> Duration {
-    Duration::from_millis(round_trip.stretch_ms(LEASE_MS))
+    Duration::from_millis(round_trip.scale_ms(LEASE_MS))
 }
 
 #[cfg(test)]

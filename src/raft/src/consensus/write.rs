@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_failover::detection::{VoteAck, VoteReport};
-use cfgserver_leader::conversations::to_be_managed;
+use cfgserver_leader::conversations::group_to_be_managed;
 use cfgserver_leader::messages::{AdminRequest, Requester, Write, WriteError, WriteReply};
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Age, By, GroupName, Instant, NodeId, Revision};
-use cfgserver_state::{Command, Entry, Outcome, State};
+use cfgserver_model::{DurationMs, GroupName, Instant, NodeId, RequestedBy, Revision};
+use cfgserver_state::{Command, CommandOutcome, Entry, State};
 use openraft::errors::{ClientWriteError, RaftError};
 
 use super::handle::PEER_DOWN_MS;
@@ -19,19 +19,19 @@ use super::records::{decode, encode};
 use super::requests::{Handler, RequestRow};
 use super::sequences::done;
 use super::service::{ForwardBody, Forwarded};
-use super::shared::Core;
+use super::shared::ConsensusCore;
 use super::types::TypeConfig;
-use crate::peers::{Call, CallError, Purpose};
+use crate::peers::{Call, CallError, LinkPurpose};
 
 const TOO_OLD: &str = "not every node of the cluster understands this yet: upgrade all of them first";
 /// Timeout for a vote report, which is stale after that.
-const REPORT_LIMIT: Duration = Duration::from_millis(500);
+const VOTE_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A write that takes longer than this is assumed to be waiting for a slow disk.
 const SLOW_WRITE: Duration = Duration::from_millis(200);
 /// How long a write that needs a higher feature level waits for all nodes to report theirs.
-const LEVELS_MS: Age = 2_000;
+const LEVEL_REPORTS_TIMEOUT_MS: DurationMs = 2_000;
 /// Backoff before retrying a write that was not sent.
-const RETRY_PAUSE: Duration = Duration::from_millis(10);
+const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 
 /// Whether a command of feature level `wanted` requires raising the cluster's `level`.
 fn must_raise(wanted: u32, level: u32) -> bool {
@@ -49,20 +49,20 @@ fn check_common(wanted: u32, common: Option<u32>) -> Result<(), WriteError> {
     Err(WriteError::Refused(reason.to_owned()))
 }
 
-impl Core {
-    /// Proposes a command like [`Core::propose`], for callers that already hold the lock on the
+impl ConsensusCore {
+    /// Proposes a command like [`ConsensusCore::propose`], for callers that already hold the lock on the
     /// command's group name.
-    pub(super) async fn put_into_log(&self, command: Command, by: By) -> Result<Forwarded, WriteError> {
+    pub(super) async fn propose_locked(&self, command: Command, by: RequestedBy) -> Result<Forwarded, WriteError> {
         self.raise_level_for(&command).await?;
         let entry = Entry::proposed(command, self.clock.times(), by);
         if defects::is_on(Mutation::EventBeforeCommit) {
-            self.feed.foretell(&entry);
+            self.feed.publish_uncommitted(&entry);
         }
         let repeated = match &entry.command {
             Command::Set { name, .. } => Some((name.clone(), entry.clone())),
             _ => None,
         };
-        let written = tokio::time::timeout(self.write_limit, self.raft.client_write(entry));
+        let written = tokio::time::timeout(self.write_timeout, self.raft.client_write(entry));
         let written = tokio::select! {
             biased;
             written = written => written,
@@ -87,12 +87,12 @@ impl Core {
             return Ok(());
         }
         // A new leader learns the levels of the others with their next answers.
-        let until = self.clock.now().plus(LEVELS_MS);
+        let until = self.clock.now().plus(LEVEL_REPORTS_TIMEOUT_MS);
         while self.common_level(&self.metrics()).is_none() && self.clock.now() < until {
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
         check_common(wanted, self.common_level(&self.metrics()))?;
-        Box::pin(self.put_into_log(Command::Raise { level: wanted }, None)).await?;
+        Box::pin(self.propose_locked(Command::Raise { level: wanted }, None)).await?;
         Ok(())
     }
 
@@ -106,14 +106,15 @@ impl Core {
         loop {
             tokio::time::sleep(SLOW_WRITE).await;
             // Without a turn the group may be on its way out of the state.
-            let Ok(_turn) = self.turns.of(&name, Duration::ZERO).await else {
+            let Ok(_turn) = self.name_locks.lock_name(&name, Duration::ZERO).await else {
                 continue;
             };
             let index = *self.feed.watch_applied().borrow();
             let state = self.feed.state();
             let mut after = State::clone(&state);
             let outcome = cfgserver_state::apply(&mut after, &entry).outcome;
-            let same = matches!(outcome, Outcome::Done { .. }) && after.groups_changed_since(&state).next().is_none();
+            let same =
+                matches!(outcome, CommandOutcome::Done { .. }) && after.groups_changed_since(&state).next().is_none();
             if same && self.holds_lease() {
                 let reply = done(state.revision());
                 return Forwarded { reply, index };
@@ -122,22 +123,22 @@ impl Core {
     }
 
     /// Checks and executes a write on this node, which must be the leader.
-    pub(super) async fn write_here(
+    pub(super) async fn write_as_leader(
         self: &Arc<Self>,
         write: &Write,
         requester: Requester,
     ) -> Result<Forwarded, WriteError> {
         let Requester { users, by } = requester;
         let leader_api = || match self.leader_api.get() {
-            Some(leader_api) if self.leadership.borrow().me => Ok(leader_api),
+            Some(leader_api) if self.leadership.borrow().is_leader => Ok(leader_api),
             _ => Err(WriteError::NoLeader),
         };
         self.check_users(users)?;
         let row = RequestRow::of(write);
-        self.check_room(row.no_room)?;
+        self.check_disk_space(row.on_low_disk)?;
         let reply = match row.handler {
             Handler::Command(command) => {
-                let managed = to_be_managed(&self.feed.state(), command);
+                let managed = group_to_be_managed(&self.feed.state(), command);
                 if let (Some(group), Ok(leader_api)) = (managed, leader_api()) {
                     leader_api.may_manage(group).await?;
                 }
@@ -177,7 +178,7 @@ impl Core {
 
     /// Executes a write on the current leader. Resolves when it is applied on this node.
     pub(super) async fn write(self: &Arc<Self>, write: Write, requester: Requester) -> Result<WriteReply, WriteError> {
-        let limit = RequestRow::of(&write).limit.or_usual(self.write_limit);
+        let limit = RequestRow::of(&write).timeout.duration(self.write_timeout);
         // A node that has itself removed may never see that applied.
         let leaves = write == Write::Admin(AdminRequest::RemoveNode { id: self.me });
         let until = self.clock.now().plus(limit.as_millis() as u64);
@@ -187,7 +188,7 @@ impl Core {
         }
         let mut applied = self.feed.watch_applied();
         let reached = applied.wait_for(|index| *index >= done.index);
-        match tokio::time::timeout(self.left(until), reached).await {
+        match tokio::time::timeout(self.time_until(until), reached).await {
             Ok(Ok(_)) => Ok(done.reply),
             _ => Err(WriteError::Unknown),
         }
@@ -202,7 +203,7 @@ impl Core {
         until: Instant,
     ) -> Result<Forwarded, WriteError> {
         // Long limits are for the work, not for the wait for a majority.
-        let patience_ms = self.write_limit.as_millis() as u64;
+        let patience_ms = self.write_timeout.as_millis() as u64;
         let mut led_at = self.clock.now();
         loop {
             let leadership = *self.leadership.borrow();
@@ -214,8 +215,8 @@ impl Core {
                 led_at = self.clock.now();
             }
             let attempt = match leader {
-                Some(leader) if leader == self.me => self.write_here(&write, requester.clone()).await,
-                Some(leader) => self.forward(leader, &write, &requester, self.left(until)).await,
+                Some(leader) if leader == self.me => self.write_as_leader(&write, requester.clone()).await,
+                Some(leader) => self.forward(leader, &write, &requester, self.time_until(until)).await,
                 None => Err(WriteError::NoLeader),
             };
             match attempt {
@@ -224,7 +225,7 @@ impl Core {
             }
             let mut changes = self.leadership.subscribe();
             let changed = changes.wait_for(|now| *now != leadership);
-            _ = tokio::time::timeout(RETRY_PAUSE.min(self.left(until)), changed).await;
+            _ = tokio::time::timeout(RETRY_BACKOFF.min(self.time_until(until)), changed).await;
         }
     }
 
@@ -262,12 +263,12 @@ impl Core {
             return Err(WriteError::NoLeader);
         };
         if leader == self.me {
-            let leader_api = self.leader_api.get().filter(|_| leadership.me);
+            let leader_api = self.leader_api.get().filter(|_| leadership.is_leader);
             return Ok(leader_api.map_or(VoteAck::NotLeader, |leader_api| leader_api.votes(self.me, report)));
         }
         let address = self.address_of(leader).ok_or(WriteError::NoLeader)?;
-        let link = self.links.get(leader, &address, Purpose::Votes);
-        let answer = link.call(Call::Votes, encode(&report), REPORT_LIMIT).await;
+        let link = self.links.get(leader, &address, LinkPurpose::Votes);
+        let answer = link.call(Call::Votes, encode(&report), VOTE_REPORT_TIMEOUT).await;
         let answer = answer.map_err(|error| match error {
             CallError::Lost(_) => WriteError::Unknown,
             _ => WriteError::NoLeader,
@@ -275,7 +276,7 @@ impl Core {
         decode(&answer).map_err(|error| WriteError::Refused(error.to_string()))
     }
 
-    pub(super) fn left(&self, until: Instant) -> Duration {
+    pub(super) fn time_until(&self, until: Instant) -> Duration {
         Duration::from_millis(until.since(self.clock.now()))
     }
 }

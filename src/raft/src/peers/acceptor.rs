@@ -21,11 +21,11 @@ use tokio::runtime;
 use tokio::sync::oneshot;
 use tracing::{debug, warn};
 
-use super::codec::{Requests, put_answer};
+use super::codec::{PeerRequestDecoder, put_answer};
 use super::handshake::{self, HELLO, HandshakeError};
-use super::{Call, Local};
+use super::{Call, LocalPeerIdentity};
 
-const GREETING_LIMIT: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent requests per connection. At the limit the connection is not read.
 const WINDOW: usize = 128;
 /// Maximum bytes of unsent replies. At the limit the connection is not read.
@@ -42,26 +42,31 @@ pub struct Caller {
 }
 
 /// Future for the encoded reply to a peer's request, or an error text.
-pub type Answer = Pin<Box<dyn Future<Output = Result<Vec<u8>, String>> + Send>>;
+pub type PeerReplyFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, String>> + Send>>;
 
 /// Answers the requests of other nodes. `call` must not block. The future that it returns is polled once before the
 /// next request is started.
-pub trait Service: Send + Sync {
-    fn call(&self, caller: Caller, call: Call, body: Bytes) -> Answer;
+pub trait PeerService: Send + Sync {
+    fn call(&self, caller: Caller, call: Call, body: Bytes) -> PeerReplyFuture;
 }
 
 /// Takes over the connections of other nodes.
 #[derive(Clone)]
 pub struct Acceptor {
-    local: Arc<Local>,
-    service: Arc<dyn Service>,
+    local: Arc<LocalPeerIdentity>,
+    service: Arc<dyn PeerService>,
     runtime: runtime::Handle,
     tasks: Tasks,
 }
 
 impl Acceptor {
     /// An acceptor that serves its connections on `runtime`.
-    pub fn new(local: Arc<Local>, service: Arc<dyn Service>, runtime: runtime::Handle, tasks: Tasks) -> Self {
+    pub fn new(
+        local: Arc<LocalPeerIdentity>,
+        service: Arc<dyn PeerService>,
+        runtime: runtime::Handle,
+        tasks: Tasks,
+    ) -> Self {
         Self {
             local,
             service,
@@ -81,7 +86,7 @@ impl Acceptor {
     pub async fn serve(&self, stream: Stream, buffered: BytesMut, first: Request) {
         let (mut ended, end) = oneshot::channel::<()>();
         let peer = match stream.detach() {
-            Ok(stream) => Peer {
+            Ok(stream) => InboundPeerConnection {
                 local: self.local.clone(),
                 service: self.service.clone(),
                 input: buffered,
@@ -103,14 +108,14 @@ impl Acceptor {
     }
 }
 
-struct Peer {
-    local: Arc<Local>,
-    service: Arc<dyn Service>,
+struct InboundPeerConnection {
+    local: Arc<LocalPeerIdentity>,
+    service: Arc<dyn PeerService>,
     input: BytesMut,
     stream: DetachedStream,
 }
 
-impl Peer {
+impl InboundPeerConnection {
     async fn run(self, first: Vec<Bytes>) {
         if let Err(error) = self.serve(first).await {
             debug!(target: "cfgserver::peer", %error, "peer connection ended");
@@ -126,7 +131,7 @@ impl Peer {
             return stream.flush().await;
         }
         let greeting = handshake::answer(&mut stream, &mut self.input, &self.local, &first);
-        let greeted = match tokio::time::timeout(GREETING_LIMIT, greeting).await {
+        let greeted = match tokio::time::timeout(HANDSHAKE_TIMEOUT, greeting).await {
             Ok(Ok(greeted)) => greeted,
             Ok(Err(HandshakeError::Refused(refusal))) => {
                 let from = stream.peer_addr()?;
@@ -144,12 +149,12 @@ impl Peer {
     }
 }
 
-type Working = FuturesUnordered<Pin<Box<dyn Future<Output = (u64, Result<Vec<u8>, String>)> + Send>>>;
+type InFlightPeerRequests = FuturesUnordered<Pin<Box<dyn Future<Output = (u64, Result<Vec<u8>, String>)> + Send>>>;
 
-async fn pump(stream: &mut Stream, mut input: BytesMut, service: &dyn Service, caller: Caller) -> io::Result<()> {
+async fn pump(stream: &mut Stream, mut input: BytesMut, service: &dyn PeerService, caller: Caller) -> io::Result<()> {
     let (mut reader, mut writer) = stream.split();
-    let mut working = Working::new();
-    let (mut requests, mut out) = (Requests::proved(), BytesMut::new());
+    let mut working = InFlightPeerRequests::new();
+    let (mut requests, mut out) = (PeerRequestDecoder::authenticated(), BytesMut::new());
     loop {
         let room = working.len() < WINDOW && out.len() < OUT_BYTES_MAX;
         if room && let Some(request) = requests.decode(&mut input)? {
@@ -171,10 +176,10 @@ async fn pump(stream: &mut Stream, mut input: BytesMut, service: &dyn Service, c
 
 /// Starts a request and polls it once, so that requests begin in their order.
 async fn begin(
-    service: &dyn Service,
+    service: &dyn PeerService,
     caller: Caller,
     request: Vec<Bytes>,
-    working: &mut Working,
+    working: &mut InFlightPeerRequests,
     out: &mut BytesMut,
 ) -> io::Result<()> {
     let invalid = |text| io::Error::new(io::ErrorKind::InvalidData, text);
@@ -208,15 +213,15 @@ mod tests {
 
     struct NeverReplies;
 
-    impl Service for NeverReplies {
-        fn call(&self, _: Caller, _: Call, _: Bytes) -> Answer {
+    impl PeerService for NeverReplies {
+        fn call(&self, _: Caller, _: Call, _: Bytes) -> PeerReplyFuture {
             Box::pin(std::future::pending())
         }
     }
 
     #[tokio::test]
     async fn dropping_the_future_closes_the_connection() {
-        let node = |id: u64| Local::new(id, format!("incarnation of {id}"), None, None);
+        let node = |id: u64| LocalPeerIdentity::new(id, format!("incarnation of {id}"), None, None);
         let runtime = runtime::Handle::current();
         let acceptor = Acceptor::new(Arc::new(node(2)), Arc::new(NeverReplies), runtime, Tasks::default());
         let listener = net::listen("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -227,7 +232,7 @@ mod tests {
             acceptor.serve(stream, input, Request(first)).await;
         };
         let greeted = async {
-            let mut stream = net::connect(&address, GREETING_LIMIT).await.unwrap();
+            let mut stream = net::connect(&address, HANDSHAKE_TIMEOUT).await.unwrap();
             handshake::call(&mut stream, &node(1), Some(2)).await.unwrap();
             stream
         };
@@ -235,7 +240,7 @@ mod tests {
             () = served => unreachable!("the connection was closed before the handshake ended"),
             stream = greeted => stream,
         };
-        let end = tokio::time::timeout(GREETING_LIMIT, stream.read_u8()).await;
+        let end = tokio::time::timeout(HANDSHAKE_TIMEOUT, stream.read_u8()).await;
         assert!(end.is_ok_and(|read| read.is_err()), "the connection is still open");
     }
 }

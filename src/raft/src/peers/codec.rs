@@ -6,35 +6,37 @@
 use std::io;
 
 use bytes::{Bytes, BytesMut};
-use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Decoder, Limits, Protocol, Reply, Request, encode};
+use cfgserver_model::resp::{
+    Protocol, Reply, ReplyDecoder, ReplyLimits, Request, RequestDecoder, RequestLimits, encode,
+};
 
 /// Request size limits that apply until the peer has authenticated.
-const GREETING: Limits = Limits {
+const GREETING: RequestLimits = RequestLimits {
     bulk_bytes_max: 8 << 10,
     elements_max: 4,
     line_bytes_max: 1 << 10,
     request_bytes_max: 16 << 10,
-    has_inline: true,
+    allow_inline: true,
 };
-const GREETING_ANSWER: AnswerLimits = AnswerLimits {
+const GREETING_ANSWER: ReplyLimits = ReplyLimits {
     depth_max: 1,
     elements_max: 1,
     line_bytes_max: 8 << 10,
     bulk_bytes_max: 8 << 10,
-    answer_bytes_max: 16 << 10,
+    reply_bytes_max: 16 << 10,
 };
 
-pub(super) struct Requests(Decoder);
+pub(super) struct PeerRequestDecoder(RequestDecoder);
 
-impl Requests {
+impl PeerRequestDecoder {
     /// Creates a decoder with the tight limits of the handshake.
-    pub(super) fn unproved() -> Self {
-        Self(Decoder::new(GREETING))
+    pub(super) fn unauthenticated() -> Self {
+        Self(RequestDecoder::new(GREETING))
     }
 
     /// Creates a decoder for a peer that has proved that it knows the cluster secret.
-    pub(super) fn proved() -> Self {
-        Self(Decoder::new(Limits::PEER))
+    pub(super) fn authenticated() -> Self {
+        Self(RequestDecoder::new(RequestLimits::PEER))
     }
 
     /// Takes the next request out of `buffer`; `None` when more bytes are needed.
@@ -44,17 +46,17 @@ impl Requests {
     }
 }
 
-pub(super) struct Answers(AnswerDecoder);
+pub(super) struct PeerReplyDecoder(ReplyDecoder);
 
-impl Answers {
+impl PeerReplyDecoder {
     /// Creates a decoder with the tight limits of the handshake.
-    pub(super) fn unproved() -> Self {
-        Self(AnswerDecoder::new(GREETING_ANSWER))
+    pub(super) fn unauthenticated() -> Self {
+        Self(ReplyDecoder::new(GREETING_ANSWER))
     }
 
     /// Creates a decoder for a peer that has proved that it knows the cluster secret.
-    pub(super) fn proved() -> Self {
-        Self(AnswerDecoder::new(AnswerLimits::PEER))
+    pub(super) fn authenticated() -> Self {
+        Self(ReplyDecoder::new(ReplyLimits::PEER))
     }
 
     /// Takes the next reply out of `buffer`; `None` when more bytes are needed.

@@ -4,15 +4,15 @@ use bytes::{Bytes, BytesMut};
 use cfgserver_model::ClusterId;
 use cfgserver_model::resp::Reply;
 
-use super::codec::{Answers, Requests, put_answer};
+use super::codec::{PeerReplyDecoder, PeerRequestDecoder, put_answer};
 use super::handshake::{Welcome, check_hello, pack, parse_hello, unpack};
-use super::{Call, Local, Secret};
+use super::{Call, LocalPeerIdentity, Secret};
 
 /// Limit on the bytes that may wait for the rest of a request.
 const WAITING_MAX: usize = 16 << 10;
 
-fn local() -> Local {
-    let local = Local::new(
+fn local() -> LocalPeerIdentity {
+    let local = LocalPeerIdentity::new(
         1,
         "aa".to_owned(),
         Some(Secret::new("secret")),
@@ -45,7 +45,7 @@ pub fn greeting(bytes: &[u8]) {
 }
 
 fn requests(pieces: &[&[u8]]) -> (Vec<Vec<Bytes>>, bool) {
-    let (mut requests, mut buffer, mut read) = (Requests::unproved(), BytesMut::new(), Vec::new());
+    let (mut requests, mut buffer, mut read) = (PeerRequestDecoder::unauthenticated(), BytesMut::new(), Vec::new());
     for piece in pieces {
         buffer.extend_from_slice(piece);
         loop {
@@ -80,13 +80,13 @@ fn check_request(request: &[Bytes]) {
 }
 
 fn check_replies(stream: &[u8]) {
-    let (mut answers, mut buffer) = (Answers::unproved(), BytesMut::from(stream));
+    let (mut answers, mut buffer) = (PeerReplyDecoder::unauthenticated(), BytesMut::from(stream));
     while let Ok(Some(reply)) = answers.decode(&mut buffer) {
         let Reply::Array(parts) = reply else { continue };
         if let [Reply::Integer(number), Reply::Bulk(body)] = parts.as_slice() {
             let mut out = BytesMut::new();
             put_answer(*number as u64, Ok(body.to_vec()), &mut out);
-            let read = Answers::proved().decode(&mut out).ok().flatten();
+            let read = PeerReplyDecoder::authenticated().decode(&mut out).ok().flatten();
             assert_eq!(read, Some(Reply::Array(parts)));
         }
     }

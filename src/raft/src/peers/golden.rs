@@ -7,7 +7,7 @@ use cfgserver_test_support::golden::Book;
 
 use super::codec::{put, put_answer};
 use super::handshake::{HELLO, HandshakeRefusal, Hello, PROOF, REFUSED, Welcome, pack, prove, unpack};
-use super::{Call, Local, PROTOCOL, Secret};
+use super::{Call, LocalPeerIdentity, PROTOCOL, Secret};
 
 fn cluster() -> ClusterId {
     ClusterId("00112233445566778899aabbccddeeff".into())
@@ -24,7 +24,7 @@ fn hello() -> Hello {
     }
 }
 
-fn welcome(local: &Local) -> Welcome {
+fn welcome(local: &LocalPeerIdentity) -> Welcome {
     let mut welcome = Welcome {
         cluster: Some(cluster()),
         id: 2,
@@ -55,7 +55,7 @@ fn the_handshake_keeps_its_bytes() {
         "handshake.txt",
         "The handshake between two nodes: RESP with MessagePack bodies. The secret is `secret`.",
     );
-    let local = Local::new(2, "ab02".to_owned(), Some(Secret::new("secret")), Some(cluster()));
+    let local = LocalPeerIdentity::new(2, "ab02".to_owned(), Some(Secret::new("secret")), Some(cluster()));
     let (hello, welcome) = (hello(), welcome(&local));
     let protocol = PROTOCOL.to_string();
     book.bytes("hello, framed", &request(&[HELLO, protocol.as_bytes(), &pack(&hello)]));

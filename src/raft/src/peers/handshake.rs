@@ -19,16 +19,16 @@ use cfgserver_io::net::Stream;
 use cfgserver_io::random;
 use cfgserver_model::resp::{Reply, encode_request};
 use cfgserver_model::{ClusterId, NodeId};
-use cfgserver_state::read_whole;
-use cfgserver_state::sentinel::errors::ReplyKind;
+use cfgserver_state::decode_exact;
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::codec::{Answers, Requests, put};
-use super::{Local, PROTOCOL};
+use super::codec::{PeerReplyDecoder, PeerRequestDecoder, put};
+use super::{LocalPeerIdentity, PROTOCOL};
 
 pub(super) const HELLO: &[u8] = b"RAFT.HELLO";
 pub(super) const PROOF: &[u8] = b"RAFT.PROOF";
@@ -68,26 +68,26 @@ pub enum HandshakeRefusal {
     Removed { id: NodeId },
     /// Another program listens at the address.
     #[error("the program at this address is not cfgserver")]
-    Stranger,
+    NotCfgserver,
     /// A [`Removed`](Self::Removed) refusal, as text received from the peer.
     #[error("{0}")]
-    SaidRemoved(String),
+    RemoteRemoved(String),
     /// Any other refusal, as text.
     #[error("{0}")]
-    Said(String),
+    Other(String),
 }
 
 impl HandshakeRefusal {
     /// Whether the caller was refused because it was removed from the cluster.
-    pub fn says_removed(&self) -> bool {
-        matches!(self, Self::Removed { .. } | Self::SaidRemoved(_))
+    pub fn is_removed(&self) -> bool {
+        matches!(self, Self::Removed { .. } | Self::RemoteRemoved(_))
     }
 
     /// Decodes the refusal of another node by its code, the word before the colon.
     fn received(text: String) -> Self {
         match text.split_once(": ") {
-            Some(("removed", _)) => Self::SaidRemoved(text),
-            _ => Self::Said(text),
+            Some(("removed", _)) => Self::RemoteRemoved(text),
+            _ => Self::Other(text),
         }
     }
 }
@@ -128,13 +128,17 @@ pub(super) struct Welcome {
 
 /// The caller, after a successful handshake.
 #[derive(Clone, Debug)]
-pub(super) struct Greeted {
+pub(super) struct AuthenticatedPeer {
     pub(super) from: NodeId,
     pub(super) in_cluster: bool,
 }
 
 /// Performs the handshake as the caller. `to` is the node that should answer; `None` accepts any node.
-pub(super) async fn call(stream: &mut Stream, local: &Local, to: Option<NodeId>) -> Result<(), HandshakeError> {
+pub(super) async fn call(
+    stream: &mut Stream,
+    local: &LocalPeerIdentity,
+    to: Option<NodeId>,
+) -> Result<(), HandshakeError> {
     check_loopback(stream, local)?;
     let hello = Hello {
         cluster: local.cluster(),
@@ -148,15 +152,15 @@ pub(super) async fn call(stream: &mut Stream, local: &Local, to: Option<NodeId>)
     let protocol = PROTOCOL.to_string();
     encode_request(&[HELLO, protocol.as_bytes(), &pack(&hello)], &mut out);
     stream.write_all(&out).await?;
-    let (mut buffer, mut answers) = (BytesMut::new(), Answers::unproved());
+    let (mut buffer, mut answers) = (BytesMut::new(), PeerReplyDecoder::unauthenticated());
     let welcome: Welcome = match read_answer(stream, &mut buffer, &mut answers).await {
-        Ok(Reply::Bulk(body)) => unpack(&body).map_err(|_| HandshakeRefusal::Stranger)?,
-        Ok(Reply::Error(text)) if ReplyKind::of(&text) == ReplyKind::UnknownCommand => {
-            return Err(HandshakeRefusal::Stranger.into());
+        Ok(Reply::Bulk(body)) => unpack(&body).map_err(|_| HandshakeRefusal::NotCfgserver)?,
+        Ok(Reply::Error(text)) if ErrorReplyKind::of(&text) == ErrorReplyKind::UnknownCommand => {
+            return Err(HandshakeRefusal::NotCfgserver.into());
         }
         Ok(other) => return Err(refused(other)),
         // Redis quotes the request in its error, and the request is not valid text.
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(HandshakeRefusal::Stranger.into()),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(HandshakeRefusal::NotCfgserver.into()),
         Err(error) => return Err(error.into()),
     };
     let keys = local.keys();
@@ -176,7 +180,7 @@ pub(super) async fn call(stream: &mut Stream, local: &Local, to: Option<NodeId>)
     }
 }
 
-fn check_welcome(local: &Local, hello: &Hello, welcome: &Welcome) -> Result<(), HandshakeRefusal> {
+fn check_welcome(local: &LocalPeerIdentity, hello: &Hello, welcome: &Welcome) -> Result<(), HandshakeRefusal> {
     if let Some(asked) = hello.to.filter(|asked| *asked != welcome.id) {
         return Err(HandshakeRefusal::Node { id: welcome.id, asked });
     }
@@ -193,9 +197,9 @@ fn check_welcome(local: &Local, hello: &Hello, welcome: &Welcome) -> Result<(), 
 pub(super) async fn answer(
     stream: &mut Stream,
     buffer: &mut BytesMut,
-    local: &Local,
+    local: &LocalPeerIdentity,
     first: &[Bytes],
-) -> Result<Greeted, HandshakeError> {
+) -> Result<AuthenticatedPeer, HandshakeError> {
     let result = greet(stream, buffer, local, first).await;
     if let Err(HandshakeError::Refused(refusal)) = &result {
         let mut out = BytesMut::new();
@@ -209,9 +213,9 @@ pub(super) async fn answer(
 async fn greet(
     stream: &mut Stream,
     buffer: &mut BytesMut,
-    local: &Local,
+    local: &LocalPeerIdentity,
     first: &[Bytes],
-) -> Result<Greeted, HandshakeError> {
+) -> Result<AuthenticatedPeer, HandshakeError> {
     check_loopback(stream, local)?;
     let hello = parse_hello(local, first)?;
     let mut welcome = Welcome {
@@ -245,15 +249,15 @@ async fn greet(
     // After the proof: a refusal tells the caller more about this cluster than its id.
     check_hello(local, &hello)?;
     stream.write_all(b"+OK\r\n").await?;
-    Ok(Greeted {
+    Ok(AuthenticatedPeer {
         from: hello.from,
         in_cluster: hello.cluster.is_some(),
     })
 }
 
-pub(super) fn parse_hello(local: &Local, first: &[Bytes]) -> Result<Hello, HandshakeError> {
+pub(super) fn parse_hello(local: &LocalPeerIdentity, first: &[Bytes]) -> Result<Hello, HandshakeError> {
     let [_, protocol, body] = first else {
-        return Err(HandshakeRefusal::Said("hello: expected a protocol version and a body".to_owned()).into());
+        return Err(HandshakeRefusal::Other("hello: expected a protocol version and a body".to_owned()).into());
     };
     let protocol = std::str::from_utf8(protocol)
         .ok()
@@ -267,10 +271,10 @@ pub(super) fn parse_hello(local: &Local, first: &[Bytes]) -> Result<Hello, Hands
         };
         return Err(refusal.into());
     }
-    unpack(body).map_err(|_| HandshakeRefusal::Said("hello: the body does not decode".to_owned()).into())
+    unpack(body).map_err(|_| HandshakeRefusal::Other("hello: the body does not decode".to_owned()).into())
 }
 
-pub(super) fn check_hello(local: &Local, hello: &Hello) -> Result<(), HandshakeRefusal> {
+pub(super) fn check_hello(local: &LocalPeerIdentity, hello: &Hello) -> Result<(), HandshakeRefusal> {
     if let Some(asked) = hello.to.filter(|asked| *asked != local.id) {
         return Err(HandshakeRefusal::Node { id: local.id, asked });
     }
@@ -302,7 +306,7 @@ fn check_cluster(id: NodeId, theirs: Option<&ClusterId>, ours: Option<&ClusterId
     }
 }
 
-fn check_loopback(stream: &Stream, local: &Local) -> Result<(), HandshakeError> {
+fn check_loopback(stream: &Stream, local: &LocalPeerIdentity) -> Result<(), HandshakeError> {
     if local.secret.is_none() && !stream.peer_addr()?.ip().to_canonical().is_loopback() {
         return Err(HandshakeRefusal::NotLoopback.into());
     }
@@ -358,13 +362,13 @@ pub(super) fn pack<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 pub(super) fn unpack<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> io::Result<T> {
-    read_whole(bytes).map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason))
+    decode_exact(bytes).map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason))
 }
 
 pub(super) async fn read_answer(
     stream: &mut Stream,
     buffer: &mut BytesMut,
-    answers: &mut Answers,
+    answers: &mut PeerReplyDecoder,
 ) -> io::Result<Reply> {
     loop {
         if let Some(reply) = answers.decode(buffer)? {
@@ -375,7 +379,7 @@ pub(super) async fn read_answer(
 }
 
 pub(super) async fn read_request(stream: &mut Stream, buffer: &mut BytesMut) -> io::Result<Vec<Bytes>> {
-    let mut requests = Requests::unproved();
+    let mut requests = PeerRequestDecoder::unauthenticated();
     loop {
         if let Some(request) = requests.decode(buffer)? {
             return Ok(request);

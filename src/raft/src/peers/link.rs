@@ -14,7 +14,7 @@ use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
 use cfgserver_io::net::{self, Stream};
 use cfgserver_io::tasks::Tasks;
-use cfgserver_io::tls::{TlsClient, TlsFault};
+use cfgserver_io::tls::{TlsClient, TlsError};
 use cfgserver_model::resp::{Reply, encode_request};
 use cfgserver_model::{ClusterId, Instant, NodeId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -22,17 +22,17 @@ use tokio::runtime;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, warn};
 
-use super::codec::Answers;
+use super::codec::PeerReplyDecoder;
 use super::handshake::{self, HandshakeError, HandshakeRefusal};
-use super::{Call, Local, RoundTrip};
+use super::{Call, LocalPeerIdentity, RoundTrip};
 
 // The limits below hold for the usual round trip. [`RoundTrip`] stretches them for longer ones.
 
-const CONNECT_LIMIT: Duration = Duration::from_millis(1_000);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Timeout for connecting plus the handshake, which together take three round trips.
-const GREET_LIMIT: Duration = Duration::from_millis(2_000);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(2_000);
 /// After a failed connection attempt, requests fail immediately for this long.
-const PAUSE_MS: u64 = 50;
+const RECONNECT_BACKOFF_MS: u64 = 50;
 /// Maximum number of in-flight requests per connection. Further ones wait in the queue.
 const WINDOW: usize = 64;
 /// Length of the queue. When it is full, the caller waits.
@@ -47,7 +47,7 @@ const SLOW_MS: u64 = 300;
 /// The kind of traffic on a peer connection. Each kind has its own connection, to avoid
 /// head-of-line blocking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Purpose {
+pub enum LinkPurpose {
     Append,
     Heartbeat,
     Snapshot,
@@ -60,16 +60,16 @@ pub enum Purpose {
     /// The probe's vote reports.
     Votes,
     /// A one-off connection, for example to a node that is not in the cluster yet.
-    Contact,
+    OneOff,
 }
 
-impl Purpose {
+impl LinkPurpose {
     /// Returns how long the connection may receive nothing while a reply is due, before it is
     /// closed.
     fn stall_ms(self) -> u64 {
         match self {
             Self::Append | Self::Heartbeat | Self::Election | Self::Votes => 1_000,
-            Self::Contact | Self::Forward => 6_000,
+            Self::OneOff | Self::Forward => 6_000,
             Self::Snapshot => 20_000,
             Self::Admin => 120_000,
         }
@@ -101,9 +101,9 @@ impl CallError {
 }
 
 /// Receiver for the reply to a queued peer request.
-pub type Pending = oneshot::Receiver<Result<Bytes, CallError>>;
+pub type PendingPeerReply = oneshot::Receiver<Result<Bytes, CallError>>;
 
-struct Job {
+struct QueuedPeerCall {
     call: Call,
     body: Vec<u8>,
     answer: oneshot::Sender<Result<Bytes, CallError>>,
@@ -113,17 +113,17 @@ struct Job {
 #[derive(Clone, Debug)]
 pub struct Link {
     address: Arc<str>,
-    jobs: mpsc::Sender<Job>,
+    jobs: mpsc::Sender<QueuedPeerCall>,
     round_trip: RoundTrip,
 }
 
 impl Link {
     /// Creates a link to node `to` at `address`; `None` accepts any node. It connects on the first
     /// request.
-    pub fn open(parts: &LinkParts, to: Option<NodeId>, address: &str, purpose: Purpose) -> Self {
+    pub fn open(parts: &LinkParts, to: Option<NodeId>, address: &str, purpose: LinkPurpose) -> Self {
         let (jobs, inbox) = mpsc::channel(QUEUE);
         let address: Arc<str> = address.into();
-        let wire = Wire {
+        let wire = PeerLinkTask {
             local: parts.local.clone(),
             clock: parts.clock,
             round_trip: parts.round_trip,
@@ -150,7 +150,7 @@ impl Link {
     pub fn connect(&self) {
         let (answer, _) = oneshot::channel();
         // A request without a caller opens the connection and is dropped there. A full queue has opened it already.
-        _ = self.jobs.try_send(Job {
+        _ = self.jobs.try_send(QueuedPeerCall {
             call: Call::Ping,
             body: Vec::new(),
             answer,
@@ -158,17 +158,17 @@ impl Link {
     }
 
     /// Queues a request, and returns the future reply.
-    pub async fn start(&self, call: Call, body: Vec<u8>) -> Pending {
+    pub async fn start(&self, call: Call, body: Vec<u8>) -> PendingPeerReply {
         let (answer, pending) = oneshot::channel();
         // If the task of the link has ended, `answer` is dropped, and the caller gets an error from `pending`.
-        _ = self.jobs.send(Job { call, body, answer }).await;
+        _ = self.jobs.send(QueuedPeerCall { call, body, answer }).await;
         pending
     }
 
     /// Sends a request and waits for its reply. `limit` is the timeout at the default round trip,
     /// and is scaled for longer ones.
     pub async fn call(&self, call: Call, body: Vec<u8>, limit: Duration) -> Result<Bytes, CallError> {
-        self.call_within(call, body, self.round_trip.stretch(limit)).await
+        self.call_within(call, body, self.round_trip.scale(limit)).await
     }
 
     /// Sends a request and waits at most `limit`, unscaled, for its reply. For callers that have a
@@ -186,7 +186,7 @@ impl Link {
 /// Dependencies and settings shared by all peer links.
 #[derive(Clone, Debug)]
 pub struct LinkParts {
-    pub local: Arc<Local>,
+    pub local: Arc<LocalPeerIdentity>,
     pub clock: Clock,
     pub tasks: Tasks,
     pub runtime: runtime::Handle,
@@ -200,7 +200,7 @@ pub struct LinkParts {
 #[derive(Clone, Debug)]
 pub struct Links {
     parts: LinkParts,
-    open: Arc<Mutex<BTreeMap<(NodeId, Purpose), Link>>>,
+    open: Arc<Mutex<BTreeMap<(NodeId, LinkPurpose), Link>>>,
 }
 
 impl Links {
@@ -212,7 +212,7 @@ impl Links {
     }
 
     /// Returns the link to a peer, creating it if there is none or its address changed.
-    pub fn get(&self, id: NodeId, address: &str, purpose: Purpose) -> Link {
+    pub fn get(&self, id: NodeId, address: &str, purpose: LinkPurpose) -> Link {
         let mut open = lock(&self.open);
         match open.get(&(id, purpose)) {
             Some(link) if *link.address == *address => link.clone(),
@@ -225,8 +225,8 @@ impl Links {
     }
 
     /// Creates an unshared link, for example to a node that is not in the cluster yet.
-    pub fn contact(&self, to: Option<NodeId>, address: &str) -> Link {
-        Link::open(&self.parts, to, address, Purpose::Contact)
+    pub fn one_off(&self, to: Option<NodeId>, address: &str) -> Link {
+        Link::open(&self.parts, to, address, LinkPurpose::OneOff)
     }
 
     pub fn cluster(&self) -> Option<ClusterId> {
@@ -234,34 +234,34 @@ impl Links {
     }
 
     /// Closes the links to nodes that are no longer members.
-    pub fn keep(&self, is_member: impl Fn(NodeId) -> bool) {
+    pub fn retain_members(&self, is_member: impl Fn(NodeId) -> bool) {
         let mut open = lock(&self.open);
         open.retain(|(id, _), _| is_member(*id));
     }
 }
 
 /// The task behind a link: connects, sends queued requests and dispatches replies.
-struct Wire {
-    local: Arc<Local>,
+struct PeerLinkTask {
+    local: Arc<LocalPeerIdentity>,
     clock: Clock,
     round_trip: RoundTrip,
     tls: Option<TlsClient>,
     to: Option<NodeId>,
     address: Arc<str>,
-    purpose: Purpose,
+    purpose: LinkPurpose,
     next_number: u64,
     /// The last refusal that was logged, so that it is logged only once.
     logged: Option<HandshakeRefusal>,
     /// The last TLS error that was logged, so that it is logged only once.
-    logged_fault: Option<TlsFault>,
+    logged_fault: Option<TlsError>,
 }
 
-impl Wire {
-    async fn run(mut self, mut jobs: mpsc::Receiver<Job>) {
+impl PeerLinkTask {
+    async fn run(mut self, mut jobs: mpsc::Receiver<QueuedPeerCall>) {
         let mut failed: Option<(Instant, CallError)> = None;
         while let Some(job) = jobs.recv().await {
             if let Some((at, error)) = &failed
-                && self.clock.now().since(*at) < PAUSE_MS
+                && self.clock.now().since(*at) < RECONNECT_BACKOFF_MS
             {
                 _ = job.answer.send(Err(error.clone()));
                 continue;
@@ -282,13 +282,15 @@ impl Wire {
     }
 
     async fn connect(&mut self) -> Result<Stream, CallError> {
-        match tokio::time::timeout(self.round_trip.stretch(GREET_LIMIT), self.greet()).await {
+        match tokio::time::timeout(self.round_trip.scale(HANDSHAKE_TIMEOUT), self.greet()).await {
             Ok(Ok(stream)) => {
                 (self.logged, self.logged_fault) = (None, None);
                 Ok(stream)
             }
             Ok(Err(HandshakeError::Io(error))) => {
-                if let Some(fault) = TlsFault::of(&error).filter(|fault| self.logged_fault.as_ref() != Some(fault)) {
+                if let Some(fault) =
+                    TlsError::from_io_error(&error).filter(|fault| self.logged_fault.as_ref() != Some(fault))
+                {
                     warn!(target: "cfgserver::peer", peer = self.to, address = %self.address, %fault,
                         "no TLS connection to a peer");
                     self.logged_fault = Some(fault.clone());
@@ -297,7 +299,7 @@ impl Wire {
             }
             Ok(Err(HandshakeError::Refused(refusal))) => {
                 // The caller of a contact logs the error itself.
-                if self.purpose != Purpose::Contact && self.logged.as_ref() != Some(&refusal) {
+                if self.purpose != LinkPurpose::OneOff && self.logged.as_ref() != Some(&refusal) {
                     warn!(target: "cfgserver::peer", peer = self.to, address = %self.address, %refusal,
                         "connection to a peer refused");
                     self.logged = Some(refusal.clone());
@@ -309,36 +311,41 @@ impl Wire {
     }
 
     async fn greet(&self) -> Result<Stream, HandshakeError> {
-        let limit = self.round_trip.stretch(CONNECT_LIMIT);
-        let mut stream = net::connect_by(self.tls.as_ref(), &self.address, limit).await?;
+        let limit = self.round_trip.scale(CONNECT_TIMEOUT);
+        let mut stream = net::connect_with_tls(self.tls.as_ref(), &self.address, limit).await?;
         handshake::call(&mut stream, &self.local, self.to).await?;
         Ok(stream)
     }
 
     /// Sends requests and receives replies until the connection is closed. Then every unanswered request fails.
-    async fn pump(&mut self, mut stream: Stream, first: Job, jobs: &mut mpsc::Receiver<Job>) -> io::Error {
-        let mut flight = Flight::default();
+    async fn pump(
+        &mut self,
+        mut stream: Stream,
+        first: QueuedPeerCall,
+        jobs: &mut mpsc::Receiver<QueuedPeerCall>,
+    ) -> io::Error {
+        let mut flight = InFlightCalls::default();
         self.launch(first, &mut flight);
         let error = match self.carry(&mut stream, &mut flight, jobs).await {
             Ok(()) => io::Error::other("no longer needed"),
             Err(error) => error,
         };
         // The kernel may still hold requests. They must not be delivered after their callers got an error.
-        _ = stream.reset();
+        _ = stream.reset_on_drop();
         for (_, (_, answer)) in flight.waiting {
             _ = answer.send(Err(CallError::Lost(error.to_string())));
         }
         error
     }
 
-    fn launch(&mut self, job: Job, flight: &mut Flight) {
+    fn launch(&mut self, job: QueuedPeerCall, flight: &mut InFlightCalls) {
         // The caller has given up. A request that arrives late can do harm.
         if !job.answer.is_closed() {
             self.send(job, flight);
         }
     }
 
-    fn send(&mut self, job: Job, flight: &mut Flight) {
+    fn send(&mut self, job: QueuedPeerCall, flight: &mut InFlightCalls) {
         let number = self.next_number;
         self.next_number += 1;
         let (name, digits) = (job.call.name().as_bytes(), number.to_string());
@@ -349,11 +356,11 @@ impl Wire {
     async fn carry(
         &mut self,
         stream: &mut Stream,
-        flight: &mut Flight,
-        jobs: &mut mpsc::Receiver<Job>,
+        flight: &mut InFlightCalls,
+        jobs: &mut mpsc::Receiver<QueuedPeerCall>,
     ) -> io::Result<()> {
         let (mut reader, mut writer) = stream.split();
-        let (mut input, mut answers) = (BytesMut::new(), Answers::proved());
+        let (mut input, mut answers) = (BytesMut::new(), PeerReplyDecoder::authenticated());
         loop {
             let room = flight.waiting.len() < WINDOW && flight.out.len() < OUT_BYTES_MAX;
             tokio::select! {
@@ -375,14 +382,14 @@ impl Wire {
                 () = tokio::time::sleep(STALL_TICK), if !flight.waiting.is_empty() => {
                     let now = self.clock.now();
                     let silent_ms = flight.silent_ms(now);
-                    if silent_ms > self.round_trip.stretch_ms(self.purpose.stall_ms()) {
+                    if silent_ms > self.round_trip.scale_ms(self.purpose.stall_ms()) {
                         return Err(io::Error::new(io::ErrorKind::TimedOut, "no answer"));
                     }
-                    let slow_ms = self.round_trip.stretch_ms(SLOW_MS);
+                    let slow_ms = self.round_trip.scale_ms(SLOW_MS);
                     if silent_ms > slow_ms && now.since(flight.pinged_at) > slow_ms {
                         flight.pinged_at = now;
                         let (answer, _) = oneshot::channel();
-                        self.send(Job { call: Call::Ping, body: Vec::new(), answer }, flight);
+                        self.send(QueuedPeerCall { call: Call::Ping, body: Vec::new(), answer }, flight);
                     }
                 }
             }
@@ -392,14 +399,14 @@ impl Wire {
 
 /// Requests of one connection that were not answered yet.
 #[derive(Default)]
-struct Flight {
+struct InFlightCalls {
     out: BytesMut,
     waiting: BTreeMap<u64, (Instant, oneshot::Sender<Result<Bytes, CallError>>)>,
     received_at: Instant,
     pinged_at: Instant,
 }
 
-impl Flight {
+impl InFlightCalls {
     /// Returns how long nothing has arrived while a reply was due.
     fn silent_ms(&self, now: Instant) -> u64 {
         let oldest = self.waiting.first_key_value().map(|(_, (sent, _))| *sent);
@@ -433,8 +440,8 @@ impl Flight {
 mod tests {
     use super::*;
 
-    fn node(id: u64) -> Arc<Local> {
-        Arc::new(Local::new(id, format!("incarnation of {id}"), None, None))
+    fn node(id: u64) -> Arc<LocalPeerIdentity> {
+        Arc::new(LocalPeerIdentity::new(id, format!("incarnation of {id}"), None, None))
     }
 
     #[tokio::test]
@@ -449,7 +456,7 @@ mod tests {
             round_trip: RoundTrip::default(),
             tls: None,
         };
-        let link = Link::open(&parts, Some(2), &address, Purpose::Votes);
+        let link = Link::open(&parts, Some(2), &address, LinkPurpose::Votes);
         let call = link.call(Call::Votes, vec![0; 1 << 20], Duration::from_secs(30));
         let never_reads = async {
             let mut stream = listener.accept().await.unwrap().0;

@@ -20,7 +20,7 @@ impl Secret {
     /// Also accepts the raw bytes of the secret file, as earlier versions read it, so that they can
     /// still connect.
     #[must_use]
-    pub fn or_as_saved(mut self, bytes: &[u8]) -> Self {
+    pub fn with_raw_form(mut self, bytes: &[u8]) -> Self {
         if !self.0.iter().any(|known| known == bytes) {
             self.0.push(bytes.to_vec());
         }
@@ -30,9 +30,9 @@ impl Secret {
     /// Also accepts the previous secret, so that nodes that have only that one can connect during
     /// rotation.
     #[must_use]
-    pub fn or_previous(mut self, previous: Self) -> Self {
+    pub fn with_previous(mut self, previous: Self) -> Self {
         for key in previous.0 {
-            self = self.or_as_saved(&key);
+            self = self.with_raw_form(&key);
         }
         self
     }
@@ -46,17 +46,17 @@ impl fmt::Debug for Secret {
 
 /// This node's identity and secret for peer handshakes, and its knowledge of which peers to accept.
 #[derive(Debug)]
-pub struct Local {
+pub struct LocalPeerIdentity {
     pub id: NodeId,
     /// Random id of this node's data directory.
     pub incarnation: String,
     /// The cluster secret; without one the node only connects to nodes on the same machine.
     pub secret: Option<Secret>,
-    known: Mutex<Known>,
+    known: Mutex<KnownPeers>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct KnownPeers {
     cluster: Option<ClusterId>,
     incarnations: BTreeMap<NodeId, String>,
     removed: BTreeSet<NodeId>,
@@ -64,16 +64,16 @@ struct Known {
     first_key: usize,
 }
 
-impl Local {
+impl LocalPeerIdentity {
     /// Creates the identity of a node that belongs to `cluster`, or to none yet.
     pub fn new(id: NodeId, incarnation: String, secret: Option<Secret>, cluster: Option<ClusterId>) -> Self {
         Self {
             id,
             incarnation,
             secret,
-            known: Mutex::new(Known {
+            known: Mutex::new(KnownPeers {
                 cluster,
-                ..Known::default()
+                ..KnownPeers::default()
             }),
         }
     }
@@ -125,7 +125,7 @@ impl Local {
         self.known().first_key = used.map_or(0, |used| used + 1);
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, KnownPeers> {
         lock(&self.known)
     }
 }

@@ -10,18 +10,18 @@ use cfgserver_io::net;
 use cfgserver_model::resp::{Reply, encode_request};
 use tokio::io::AsyncWriteExt;
 
-use super::codec::Answers;
+use super::codec::PeerReplyDecoder;
 use super::handshake::{HELLO, Hello, PROOF, Welcome, answer, call, pack, prove, read_answer, read_request, unpack};
-use super::{Local, PROTOCOL, Secret};
+use super::{LocalPeerIdentity, PROTOCOL, Secret};
 
 const SAVED: &[u8] = b"\xef\xbb\xbfsesame";
 
-fn node(id: u64, secret: Secret) -> Local {
-    Local::new(id, format!("ab0{id}"), Some(secret), None)
+fn node(id: u64, secret: Secret) -> LocalPeerIdentity {
+    LocalPeerIdentity::new(id, format!("ab0{id}"), Some(secret), None)
 }
 
 /// Has `callee` answer one connection, on which `caller` does the handshake. Returns whether both accept it.
-async fn handshake(callee: &Local, caller: impl AsyncFnOnce(net::Stream) -> bool) -> bool {
+async fn handshake(callee: &LocalPeerIdentity, caller: impl AsyncFnOnce(net::Stream) -> bool) -> bool {
     let listener = net::listen("127.0.0.1:0".parse().unwrap()).unwrap();
     let place = listener.local_addr().unwrap().to_string();
     let calling = async { caller(net::connect(&place, Duration::from_secs(5)).await.unwrap()).await };
@@ -35,7 +35,7 @@ async fn handshake(callee: &Local, caller: impl AsyncFnOnce(net::Stream) -> bool
     called && answered
 }
 
-async fn connects(caller: &Local, callee: &Local) -> bool {
+async fn connects(caller: &LocalPeerIdentity, callee: &LocalPeerIdentity) -> bool {
     handshake(callee, async |mut stream| call(&mut stream, caller, None).await.is_ok()).await
 }
 
@@ -61,13 +61,13 @@ async fn exchange(stream: &mut net::Stream, request: &[&[u8]]) -> Reply {
     let mut out = BytesMut::new();
     encode_request(request, &mut out);
     stream.write_all(&out).await.unwrap();
-    read_answer(stream, &mut BytesMut::new(), &mut Answers::unproved())
+    read_answer(stream, &mut BytesMut::new(), &mut PeerReplyDecoder::unauthenticated())
         .await
         .unwrap()
 }
 
 /// Whether a node accepts a caller of an earlier version, which has one secret, and reads one proof.
-async fn earlier_version_connects(secret: &[u8], callee: &Local) -> bool {
+async fn earlier_version_connects(secret: &[u8], callee: &LocalPeerIdentity) -> bool {
     handshake(callee, async |mut stream| {
         let (hello, welcome) = say_hello(&mut stream).await;
         if prove(secret, "callee", &hello, &welcome) != welcome.proof {
@@ -95,7 +95,7 @@ async fn a_proof_is_of_no_use_on_another_connection() {
 
 #[tokio::test]
 async fn nodes_with_either_form_of_the_secret_connect_at_once() {
-    let new = || Secret::new("sesame").or_as_saved(SAVED);
+    let new = || Secret::new("sesame").with_raw_form(SAVED);
     for (other, what) in [
         (Secret::new(SAVED), "an earlier version with the same file"),
         (Secret::new("sesame"), "a clean file"),
@@ -109,8 +109,8 @@ async fn nodes_with_either_form_of_the_secret_connect_at_once() {
 
 #[tokio::test]
 async fn nodes_connect_at_once_in_each_step_of_an_exchange_of_the_secret() {
-    let former = || Secret::new("sesame").or_as_saved(SAVED);
-    let both = || Secret::new("basil").or_previous(former());
+    let former = || Secret::new("sesame").with_raw_form(SAVED);
+    let both = || Secret::new("basil").with_previous(former());
     let new = || Secret::new("basil");
     for (one, other) in [(former(), both()), (both(), both()), (both(), new()), (new(), new())] {
         let (one, other) = (node(1, one), node(2, other));
@@ -128,7 +128,7 @@ async fn nodes_connect_at_once_in_each_step_of_an_exchange_of_the_secret() {
 async fn an_earlier_version_connects_after_a_few_attempts_and_then_at_once() {
     let both = node(
         2,
-        Secret::new("basil").or_previous(Secret::new("sesame").or_as_saved(SAVED)),
+        Secret::new("basil").with_previous(Secret::new("sesame").with_raw_form(SAVED)),
     );
     for secret in [&b"sesame"[..], SAVED, b"basil"] {
         let mut attempts = 1;

@@ -7,12 +7,12 @@ use std::ops::Range;
 
 /// The indexes of a log: `start <= index < end`, without gaps. A log that was never written is `0..0`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Bounds {
+pub struct LogBounds {
     pub start: u64,
     pub end: u64,
 }
 
-impl Bounds {
+impl LogBounds {
     /// The bounds after appending `entries`. Fails if they do not follow the last entry. The first entries of a log
     /// that was never written may have any index.
     pub fn append(self, entries: &[(u64, Vec<u8>)]) -> io::Result<Self> {
@@ -54,7 +54,7 @@ impl Bounds {
     }
 
     /// Returns the part of `from..until` that is in the log.
-    pub fn held(self, from: u64, until: u64) -> Range<u64> {
+    pub fn intersect(self, from: u64, until: u64) -> Range<u64> {
         let from = from.max(self.start);
         from..until.min(self.end).max(from)
     }
@@ -89,8 +89,8 @@ mod tests {
 
     #[test]
     fn a_gap_or_an_overlap_is_refused() {
-        let bounds = Bounds { start: 3, end: 6 };
-        assert_eq!(bounds.append(&entries(6..8)).unwrap(), Bounds { start: 3, end: 8 });
+        let bounds = LogBounds { start: 3, end: 6 };
+        assert_eq!(bounds.append(&entries(6..8)).unwrap(), LogBounds { start: 3, end: 8 });
         assert!(bounds.append(&entries(7..8)).is_err());
         assert!(bounds.append(&entries(5..8)).is_err());
         assert!(bounds.append(&[(6, Vec::new()), (8, Vec::new())]).is_err());
@@ -99,27 +99,27 @@ mod tests {
     #[test]
     fn only_a_log_that_was_never_written_accepts_any_first_index() {
         assert_eq!(
-            Bounds::default().append(&entries(4..6)).unwrap(),
-            Bounds { start: 4, end: 6 }
+            LogBounds::default().append(&entries(4..6)).unwrap(),
+            LogBounds { start: 4, end: 6 }
         );
-        let emptied = Bounds { start: 4, end: 4 };
+        let emptied = LogBounds { start: 4, end: 4 };
         assert!(emptied.append(&entries(5..6)).is_err());
         assert!(emptied.append(&entries(4..6)).is_ok());
     }
 
     #[test]
     fn a_purge_never_goes_back_and_may_go_beyond_the_end() {
-        let bounds = Bounds { start: 3, end: 6 };
+        let bounds = LogBounds { start: 3, end: 6 };
         assert_eq!(bounds.purge(2), None);
-        assert_eq!(bounds.purge(3), Some((Bounds { start: 4, end: 6 }, 3..4)));
-        assert_eq!(bounds.purge(9), Some((Bounds { start: 10, end: 10 }, 3..6)));
+        assert_eq!(bounds.purge(3), Some((LogBounds { start: 4, end: 6 }, 3..4)));
+        assert_eq!(bounds.purge(9), Some((LogBounds { start: 10, end: 10 }, 3..6)));
     }
 
     #[test]
     fn a_truncation_stays_within_the_log() {
-        let bounds = Bounds { start: 3, end: 6 };
-        assert_eq!(bounds.truncate(5), (Bounds { start: 3, end: 5 }, 5..6));
-        assert_eq!(bounds.truncate(0), (Bounds { start: 3, end: 3 }, 3..6));
+        let bounds = LogBounds { start: 3, end: 6 };
+        assert_eq!(bounds.truncate(5), (LogBounds { start: 3, end: 5 }, 5..6));
+        assert_eq!(bounds.truncate(0), (LogBounds { start: 3, end: 3 }, 3..6));
         assert_eq!(bounds.truncate(8), (bounds, 6..6));
     }
 }

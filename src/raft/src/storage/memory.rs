@@ -7,18 +7,18 @@ use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
 
 use cfgserver_io::lock;
-use cfgserver_state::Record;
+use cfgserver_state::StateRecord;
 
-use super::{Bounds, Meta, OnDurable, Room, Store, take_bytes};
+use super::{DiskSpace, LogBounds, MetaKey, OnDurable, Store, take_bytes};
 
 /// When a [`MemoryStore`] makes writes durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Syncing {
+pub enum MemorySyncMode {
     /// Immediately, for every write that has a callback.
     #[default]
-    AtOnce,
+    Immediate,
     /// Only when [`MemoryStore::sync`] is called.
-    ByHand,
+    Manual,
 }
 
 /// The disk of a node in memory.
@@ -27,16 +27,16 @@ pub enum Syncing {
 /// writes has no bound, because a test decides how long it becomes.
 #[derive(Default)]
 pub struct MemoryStore {
-    syncing: Syncing,
+    syncing: MemorySyncMode,
     inner: Mutex<Inner>,
 }
 
 #[derive(Default)]
 struct Inner {
-    written: Content,
-    durable: Content,
+    written: MemoryStoreContent,
+    durable: MemoryStoreContent,
     /// Writes that are not durable yet.
-    volatile: VecDeque<Change>,
+    volatile: VecDeque<MemoryStoreWrite>,
     /// Callbacks that wait, each with the number of its write.
     waiting: VecDeque<(u64, OnDurable)>,
     /// Callbacks that are due.
@@ -44,29 +44,29 @@ struct Inner {
     delivering: bool,
     writes: u64,
     failure: Option<String>,
-    room: Room,
+    room: DiskSpace,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Content {
-    bounds: Bounds,
+struct MemoryStoreContent {
+    bounds: LogBounds,
     log: BTreeMap<u64, Vec<u8>>,
-    meta: BTreeMap<Meta, Vec<u8>>,
+    meta: BTreeMap<MetaKey, Vec<u8>>,
     state: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Change {
-    bounds: Option<Bounds>,
+struct MemoryStoreWrite {
+    bounds: Option<LogBounds>,
     removed: Range<u64>,
     entries: Vec<(u64, Vec<u8>)>,
-    meta: Vec<(Meta, Vec<u8>)>,
+    meta: Vec<(MetaKey, Vec<u8>)>,
     wipe_state: bool,
-    records: Vec<Record>,
+    records: Vec<StateRecord>,
 }
 
-impl Content {
-    fn apply(&mut self, change: Change) {
+impl MemoryStoreContent {
+    fn apply(&mut self, change: MemoryStoreWrite) {
         self.bounds = change.bounds.unwrap_or(self.bounds);
         for index in change.removed {
             self.log.remove(&index);
@@ -86,7 +86,7 @@ impl Content {
 }
 
 impl Inner {
-    fn write(&mut self, change: Change) {
+    fn write(&mut self, change: MemoryStoreWrite) {
         self.written.apply(change.clone());
         self.volatile.push_back(change);
         self.writes += 1;
@@ -119,7 +119,7 @@ impl MemoryStore {
         Self::default()
     }
 
-    pub fn with_syncing(syncing: Syncing) -> Self {
+    pub fn with_syncing(syncing: MemorySyncMode) -> Self {
         Self {
             syncing,
             inner: Mutex::default(),
@@ -127,7 +127,7 @@ impl MemoryStore {
     }
 
     /// Sets the disk space level that the store reports.
-    pub fn set_room(&self, room: Room) {
+    pub fn set_disk_space(&self, room: DiskSpace) {
         self.lock().room = room;
     }
 
@@ -180,7 +180,7 @@ impl MemoryStore {
     }
 
     /// Returns a store with the same sync mode and `content` as its durable data.
-    fn with(&self, content: Content) -> Self {
+    fn with(&self, content: MemoryStoreContent) -> Self {
         let inner = Inner {
             written: content.clone(),
             durable: content,
@@ -209,7 +209,11 @@ impl MemoryStore {
     }
 
     /// Writes the change that `make` builds from the current content. `done` is called when it is durable.
-    fn write(&self, done: Option<OnDurable>, make: impl FnOnce(&Content) -> io::Result<Change>) -> io::Result<()> {
+    fn write(
+        &self,
+        done: Option<OnDurable>,
+        make: impl FnOnce(&MemoryStoreContent) -> io::Result<MemoryStoreWrite>,
+    ) -> io::Result<()> {
         let mut inner = self.lock();
         let change = inner.check().and_then(|()| make(&inner.written));
         let result = change.map(|change| inner.write(change));
@@ -217,7 +221,7 @@ impl MemoryStore {
             (Ok(()), Some(done)) => {
                 let write = inner.writes;
                 inner.waiting.push_back((write, done));
-                if self.syncing == Syncing::AtOnce {
+                if self.syncing == MemorySyncMode::Immediate {
                     inner.sync(usize::MAX);
                 }
             }
@@ -251,17 +255,17 @@ impl MemoryStore {
 impl Store for MemoryStore {
     fn append(&self, entries: Vec<(u64, Vec<u8>)>, done: OnDurable) -> io::Result<()> {
         self.write(Some(done), |content| {
-            Ok(Change {
+            Ok(MemoryStoreWrite {
                 bounds: Some(content.bounds.append(&entries)?),
                 entries,
-                ..Change::default()
+                ..MemoryStoreWrite::default()
             })
         })
     }
 
     fn read(&self, from: u64, until: u64, bytes_max: usize) -> io::Result<Vec<(u64, Vec<u8>)>> {
         let inner = self.lock();
-        let held = inner.written.bounds.held(from, until);
+        let held = inner.written.bounds.intersect(from, until);
         let entries = inner.written.log.range(held);
         take_bytes(entries.map(|(index, value)| Ok((*index, value.clone()))), bytes_max)
     }
@@ -275,10 +279,10 @@ impl Store for MemoryStore {
     fn truncate(&self, index: u64) -> io::Result<()> {
         self.write(None, |content| {
             let (bounds, removed) = content.bounds.truncate(index);
-            Ok(Change {
+            Ok(MemoryStoreWrite {
                 bounds: Some(bounds),
                 removed,
-                ..Change::default()
+                ..MemoryStoreWrite::default()
             })
         })
     }
@@ -286,46 +290,46 @@ impl Store for MemoryStore {
     fn purge(&self, index: u64, marker: Vec<u8>) -> io::Result<()> {
         self.write(None, |content| {
             let Some((bounds, removed)) = content.bounds.purge(index) else {
-                return Ok(Change::default());
+                return Ok(MemoryStoreWrite::default());
             };
-            Ok(Change {
+            Ok(MemoryStoreWrite {
                 bounds: Some(bounds),
                 removed,
-                meta: vec![(Meta::Purged, marker)],
-                ..Change::default()
+                meta: vec![(MetaKey::Purged, marker)],
+                ..MemoryStoreWrite::default()
             })
         })
     }
 
-    fn put(&self, key: Meta, value: Vec<u8>) -> io::Result<()> {
-        self.write(None, |_| Ok(Change::meta(key, value)))
+    fn put(&self, key: MetaKey, value: Vec<u8>) -> io::Result<()> {
+        self.write(None, |_| Ok(MemoryStoreWrite::meta(key, value)))
     }
 
-    fn put_durable(&self, key: Meta, value: Vec<u8>, done: OnDurable) -> io::Result<()> {
-        self.write(Some(done), |_| Ok(Change::meta(key, value)))
+    fn put_durable(&self, key: MetaKey, value: Vec<u8>, done: OnDurable) -> io::Result<()> {
+        self.write(Some(done), |_| Ok(MemoryStoreWrite::meta(key, value)))
     }
 
-    fn get(&self, key: Meta) -> io::Result<Option<Vec<u8>>> {
+    fn get(&self, key: MetaKey) -> io::Result<Option<Vec<u8>>> {
         Ok(self.lock().written.meta.get(&key).cloned())
     }
 
-    fn write_state(&self, records: &[Record], meta: Vec<(Meta, Vec<u8>)>) -> io::Result<()> {
+    fn write_state(&self, records: &[StateRecord], meta: Vec<(MetaKey, Vec<u8>)>) -> io::Result<()> {
         self.write(None, |_| {
-            Ok(Change {
+            Ok(MemoryStoreWrite {
                 meta,
                 records: records.to_vec(),
-                ..Change::default()
+                ..MemoryStoreWrite::default()
             })
         })
     }
 
-    fn replace_state(&self, records: &[Record], meta: Vec<(Meta, Vec<u8>)>) -> io::Result<()> {
+    fn replace_state(&self, records: &[StateRecord], meta: Vec<(MetaKey, Vec<u8>)>) -> io::Result<()> {
         self.write(None, |_| {
-            Ok(Change {
+            Ok(MemoryStoreWrite {
                 meta,
                 wipe_state: true,
                 records: records.to_vec(),
-                ..Change::default()
+                ..MemoryStoreWrite::default()
             })
         })?;
         self.sync();
@@ -338,13 +342,13 @@ impl Store for MemoryStore {
         Ok(records.map(|(key, value)| (key.clone(), value.clone())).collect())
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         self.lock().room
     }
 }
 
-impl Change {
-    fn meta(key: Meta, value: Vec<u8>) -> Self {
+impl MemoryStoreWrite {
+    fn meta(key: MetaKey, value: Vec<u8>) -> Self {
         Self {
             meta: vec![(key, value)],
             ..Self::default()
@@ -377,21 +381,21 @@ mod tests {
 
     #[test]
     fn a_crash_only_loses_writes_that_are_not_durable() {
-        let store = MemoryStore::with_syncing(Syncing::ByHand);
+        let store = MemoryStore::with_syncing(MemorySyncMode::Manual);
         let first = append(&store, 0);
         let second = append(&store, 1);
         store.sync_some(1);
         assert!(first.try_recv().unwrap().is_ok());
         assert!(second.try_recv().is_err());
-        store.put(Meta::Vote, b"vote".to_vec()).unwrap();
+        store.put(MetaKey::Vote, b"vote".to_vec()).unwrap();
         assert_eq!((indexes(&store), store.volatile_writes()), (vec![0, 1], 2));
 
         let after = store.crash();
         assert_eq!(indexes(&after), [0]);
-        assert_eq!(after.get(Meta::Vote).unwrap(), None);
+        assert_eq!(after.get(MetaKey::Vote).unwrap(), None);
         assert!(second.try_recv().is_err(), "a callback is not called after a crash");
         assert!(
-            store.put(Meta::Vote, Vec::new()).is_err(),
+            store.put(MetaKey::Vote, Vec::new()).is_err(),
             "a crashed disk refuses writes"
         );
         let third = append(&after, 1);
@@ -402,7 +406,7 @@ mod tests {
     #[test]
     fn a_crash_keeps_a_prefix_of_the_volatile_writes() {
         for kept in 0..5 {
-            let store = MemoryStore::with_syncing(Syncing::ByHand);
+            let store = MemoryStore::with_syncing(MemorySyncMode::Manual);
             for index in 0..3 {
                 append(&store, index);
             }
@@ -415,7 +419,7 @@ mod tests {
 
     #[test]
     fn a_copy_has_what_was_written_and_goes_on_by_itself() {
-        let store = MemoryStore::with_syncing(Syncing::ByHand);
+        let store = MemoryStore::with_syncing(MemorySyncMode::Manual);
         append(&store, 0);
         let copy = store.copy();
         append(&store, 1);
@@ -430,29 +434,31 @@ mod tests {
     fn a_durable_write_makes_earlier_writes_durable() {
         let store = MemoryStore::new();
         append(&store, 0).try_recv().unwrap().unwrap();
-        store.put(Meta::Committed, b"early".to_vec()).unwrap();
+        store.put(MetaKey::Committed, b"early".to_vec()).unwrap();
         assert_eq!(store.volatile_writes(), 1);
         append(&store, 1).try_recv().unwrap().unwrap();
-        store.put(Meta::Committed, b"late".to_vec()).unwrap();
-        assert_eq!(store.crash().get(Meta::Committed).unwrap(), Some(b"early".to_vec()));
+        store.put(MetaKey::Committed, b"late".to_vec()).unwrap();
+        assert_eq!(store.crash().get(MetaKey::Committed).unwrap(), Some(b"early".to_vec()));
     }
 
     #[test]
     fn a_replaced_state_is_durable_even_when_syncing_by_hand() {
-        let store = MemoryStore::with_syncing(Syncing::ByHand);
+        let store = MemoryStore::with_syncing(MemorySyncMode::Manual);
         let earlier = append(&store, 0);
-        store.replace_state(&[], vec![(Meta::Applied, b"9".to_vec())]).unwrap();
+        store
+            .replace_state(&[], vec![(MetaKey::Applied, b"9".to_vec())])
+            .unwrap();
         earlier.try_recv().unwrap().unwrap();
         let after = store.crash();
         assert_eq!(
-            (indexes(&after), after.get(Meta::Applied).unwrap()),
+            (indexes(&after), after.get(MetaKey::Applied).unwrap()),
             (vec![0], Some(b"9".to_vec()))
         );
     }
 
     #[test]
     fn on_a_broken_disk_waiting_and_later_writes_fail() {
-        let store = MemoryStore::with_syncing(Syncing::ByHand);
+        let store = MemoryStore::with_syncing(MemorySyncMode::Manual);
         let waiting = append(&store, 0);
         store.break_disk("no room");
         assert_eq!(waiting.try_recv().unwrap().unwrap_err().to_string(), "no room");

@@ -28,19 +28,19 @@ use std::{fmt, io};
 
 use ballast::Ballast;
 use cfgserver_io::lock;
-use cfgserver_state::Record;
+use cfgserver_state::StateRecord;
 pub use error::OpenError;
 use error::io_error;
 use options::{LOG, META, STATE};
 use rocksdb::{ColumnFamily, DB, Direction, IteratorMode, ReadOptions, WriteBatch};
-use room::RoomWatch;
+use room::DiskSpaceMonitor;
 use signature::Signature;
-use synced::Synced;
+use synced::SyncedFile;
 use tracing::info;
-use wal_sync::{Failure, WalSync};
+use wal_sync::{StickyWriteError, WalSync};
 
-use crate::storage::bounds::{Bounds, take_bytes};
-use crate::storage::{Meta, OnDurable, Room, Store};
+use crate::storage::bounds::{LogBounds, take_bytes};
+use crate::storage::{DiskSpace, MetaKey, OnDurable, Store};
 
 /// The disk of a node: one RocksDB database in one directory.
 ///
@@ -48,12 +48,12 @@ use crate::storage::{Meta, OnDurable, Room, Store};
 /// and calls the waiting callbacks.
 pub struct RocksStore {
     /// Locked for each write together with queueing its callback, so that callbacks have the order of the writes.
-    bounds: Mutex<Bounds>,
-    failure: Failure,
+    bounds: Mutex<LogBounds>,
+    failure: StickyWriteError,
     dir: PathBuf,
     incarnation: String,
     signature: Signature,
-    room: RoomWatch,
+    room: DiskSpaceMonitor,
     // Fields are dropped in this order: the thread ends before the database is closed.
     wal_sync: WalSync,
     disk: Arc<Disk>,
@@ -62,7 +62,7 @@ pub struct RocksStore {
 /// The database, and the file that records how far it is synced.
 struct Disk {
     db: DB,
-    synced: Synced,
+    synced: SyncedFile,
 }
 
 impl fmt::Debug for RocksStore {
@@ -98,11 +98,11 @@ impl RocksStore {
         );
         let (db, synced) = (opened.db, opened.synced);
         let disk = Arc::new(Disk { db, synced });
-        let failure = Failure::default();
+        let failure = StickyWriteError::default();
         let syncing = Arc::clone(&disk);
         let wal_sync =
             WalSync::start(failure.clone(), move || syncing.sync()).map_err(|error| OpenError::from_io(dir, &error))?;
-        let room = RoomWatch::start(Ballast::of(dir)).map_err(|error| OpenError::from_io(dir, &error))?;
+        let room = DiskSpaceMonitor::start(Ballast::of(dir)).map_err(|error| OpenError::from_io(dir, &error))?;
         Ok(Self {
             bounds: Mutex::new(bounds),
             failure,
@@ -124,7 +124,7 @@ impl RocksStore {
         &self.dir
     }
 
-    fn lock(&self) -> MutexGuard<'_, Bounds> {
+    fn lock(&self) -> MutexGuard<'_, LogBounds> {
         lock(&self.bounds)
     }
 
@@ -142,13 +142,13 @@ impl RocksStore {
     fn write(&self, batch: WriteBatch) -> io::Result<()> {
         self.failure.check()?;
         let written = self.disk.db.write(batch);
-        self.failure.keep(written.map_err(|error| io_error(&error)))
+        self.failure.record(written.map_err(|error| io_error(&error)))
     }
 
     /// Makes all earlier writes durable.
     fn sync(&self) -> io::Result<()> {
         self.failure.check()?;
-        self.failure.keep(self.disk.sync())
+        self.failure.record(self.disk.sync())
     }
 
     /// Queues a callback for the sync thread. The caller must hold the lock.
@@ -161,7 +161,7 @@ impl RocksStore {
         written
     }
 
-    fn append_batch(&self, bounds: &mut Bounds, entries: Vec<(u64, Vec<u8>)>) -> io::Result<()> {
+    fn append_batch(&self, bounds: &mut LogBounds, entries: Vec<(u64, Vec<u8>)>) -> io::Result<()> {
         let next = bounds.append(&entries)?;
         let (log, meta) = (self.family(LOG)?, self.family(META)?);
         let mut batch = self.batch();
@@ -176,13 +176,18 @@ impl RocksStore {
         Ok(())
     }
 
-    fn put_batch(&self, key: Meta, value: &[u8]) -> io::Result<()> {
+    fn put_batch(&self, key: MetaKey, value: &[u8]) -> io::Result<()> {
         let mut batch = self.batch();
         batch.put_cf(self.family(META)?, keys::meta(key), value);
         self.write(batch)
     }
 
-    fn add_state(&self, batch: &mut WriteBatch, records: &[Record], meta: Vec<(Meta, Vec<u8>)>) -> io::Result<()> {
+    fn add_state(
+        &self,
+        batch: &mut WriteBatch,
+        records: &[StateRecord],
+        meta: Vec<(MetaKey, Vec<u8>)>,
+    ) -> io::Result<()> {
         let (states, metas) = (self.family(STATE)?, self.family(META)?);
         for record in records {
             match &record.value {
@@ -202,13 +207,13 @@ impl Disk {
     fn sync(&self) -> io::Result<()> {
         let written = self.db.latest_sequence_number();
         self.db.flush_wal(true).map_err(|error| io_error(&error))?;
-        self.synced.reach(written)
+        self.synced.advance(written)
     }
 }
 
 impl Drop for RocksStore {
     fn drop(&mut self) {
-        // An error is logged by `Failure::keep`.
+        // An error is logged by `StickyWriteError::record`.
         _ = self.sync();
     }
 }
@@ -221,7 +226,7 @@ impl Store for RocksStore {
     }
 
     fn read(&self, from: u64, until: u64, bytes_max: usize) -> io::Result<Vec<(u64, Vec<u8>)>> {
-        let held = self.lock().held(from, until);
+        let held = self.lock().intersect(from, until);
         if held.is_empty() {
             return Ok(Vec::new());
         }
@@ -277,37 +282,37 @@ impl Store for RocksStore {
             // slow.
             batch.delete_range_cf(log, keys::entry(removed.start), keys::entry(removed.end));
         }
-        batch.put_cf(meta, keys::meta(Meta::Purged), marker);
+        batch.put_cf(meta, keys::meta(MetaKey::Purged), marker);
         batch.put_cf(meta, keys::LOG_START, keys::entry(next.start));
         self.write(batch)?;
         *bounds = next;
         Ok(())
     }
 
-    fn put(&self, key: Meta, value: Vec<u8>) -> io::Result<()> {
+    fn put(&self, key: MetaKey, value: Vec<u8>) -> io::Result<()> {
         let _ordered = self.lock();
         self.put_batch(key, &value)
     }
 
-    fn put_durable(&self, key: Meta, value: Vec<u8>, done: OnDurable) -> io::Result<()> {
+    fn put_durable(&self, key: MetaKey, value: Vec<u8>, done: OnDurable) -> io::Result<()> {
         let _ordered = self.lock();
         let written = self.put_batch(key, &value);
         self.when_durable(done, written)
     }
 
-    fn get(&self, key: Meta) -> io::Result<Option<Vec<u8>>> {
+    fn get(&self, key: MetaKey) -> io::Result<Option<Vec<u8>>> {
         let value = self.disk.db.get_cf(self.family(META)?, keys::meta(key));
         value.map_err(|error| io_error(&error))
     }
 
-    fn write_state(&self, records: &[Record], meta: Vec<(Meta, Vec<u8>)>) -> io::Result<()> {
+    fn write_state(&self, records: &[StateRecord], meta: Vec<(MetaKey, Vec<u8>)>) -> io::Result<()> {
         let mut batch = self.batch();
         self.add_state(&mut batch, records, meta)?;
         let _ordered = self.lock();
         self.write(batch)
     }
 
-    fn replace_state(&self, records: &[Record], meta: Vec<(Meta, Vec<u8>)>) -> io::Result<()> {
+    fn replace_state(&self, records: &[StateRecord], meta: Vec<(MetaKey, Vec<u8>)>) -> io::Result<()> {
         let states = self.family(STATE)?;
         let ordered = self.lock();
         let mut batch = self.batch();
@@ -334,7 +339,7 @@ impl Store for RocksStore {
             .collect()
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         self.room.room()
     }
 
@@ -353,11 +358,11 @@ mod tests {
     #[test]
     fn a_sync_reaches_the_disk_and_is_recorded() {
         let dir = tempfile::tempdir().unwrap();
-        let mut options = options::database(options::Expect::Draft).unwrap();
+        let mut options = options::database(options::ExpectedDbState::Draft).unwrap();
         options.enable_statistics();
         let db = DB::open_cf_descriptors(&options, dir.path().join("db"), options::families()).unwrap();
-        Synced::create(dir.path(), "fresh", 0).unwrap();
-        let synced = Synced::open(dir.path(), "fresh").unwrap();
+        SyncedFile::create(dir.path(), "fresh", 0).unwrap();
+        let synced = SyncedFile::open(dir.path(), "fresh").unwrap();
         let disk = Disk { db, synced };
         let syncs = || options.get_ticker_count(Ticker::WalFileSynced);
         let before = syncs();

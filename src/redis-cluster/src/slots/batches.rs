@@ -4,17 +4,17 @@
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::text::data_size;
 use cfgserver_model::{
-    Address, Age, AtomicWay, ClusterPicture, Failing, InstanceInfo, Migration, PictureNode, SlotBatch, SlotMove,
-    SlotRoute, SlotWork, Slots, Timestamp,
+    Address, AtomicMigration, AtomicMigrationProtocol, DurationMs, FailureFlag, InstanceInfo, ObservedClusterNode,
+    RedisClusterSnapshot, SlotBatch, SlotMove, SlotRoute, SlotWork, Slots, Timestamp,
 };
 
 use super::primary_for;
-use crate::{ClusterOrder, ClusterScene, Next, OrderKind};
+use crate::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind};
 
 /// Maximum number of attempts per batch.
 const TRIES_MAX: u32 = 3;
 /// Backoff after the first attempt. Doubles with each one.
-const AGAIN_MS: Age = 1_000;
+const AGAIN_MS: DurationMs = 1_000;
 /// Approximate maximum size of an atomic migration, since one that fails is repeated as a whole.
 const ATOMIC_BYTES_MAX: u64 = 8 << 30;
 /// Allowed key size per millisecond of `cluster-node-timeout`. A key blocks both nodes while it
@@ -24,7 +24,7 @@ const BIG_BYTES_MAX: u64 = 100 << 20;
 /// Free memory that the target needs, in tenths of the incoming bytes.
 const ROOM_TENTHS: u64 = 13;
 /// How long slots that another program opened are left to it.
-const OPEN_MS: Age = 2_000;
+const OPEN_MS: DurationMs = 2_000;
 
 /// A step that needs further queries beyond the snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,22 +34,22 @@ pub enum SlotJob {
     /// Check which of these slots can move, and record those as the batch.
     Begin(SlotBatch),
     /// Continue the key-by-key migration of the recorded slots.
-    GoOn,
+    Continue,
 }
 
 /// Returns the key size above which a slot is not migrated key by key.
-pub fn big_key_bytes(picture: &ClusterPicture) -> u64 {
+pub fn big_key_bytes(picture: &RedisClusterSnapshot) -> u64 {
     BIG_BYTES_MAX.min(picture.node_timeout_ms.saturating_mul(BIG_BYTES_PER_TIMEOUT_MS))
 }
 
 /// Returns why a target node cannot take `bytes` of data from a source. The text begins with the
 /// target's address.
-pub(super) fn fault_of_move(
+pub(super) fn migration_blocker(
     giver: &InstanceInfo,
     (address, taker): (Address, &InstanceInfo),
     bytes: u64,
 ) -> Option<String> {
-    if bytes > 0 && !taker.release.can_follow(&giver.release) {
+    if bytes > 0 && !taker.release.can_replicate_from(&giver.release) {
         return Some(format!(
             "{address} runs {}, and cannot take keys of {}",
             taker.release, giver.release
@@ -65,43 +65,45 @@ pub(super) fn fault_of_move(
     })
 }
 
-fn ends_of<'a>(picture: &'a ClusterPicture, route: &SlotRoute) -> [Option<&'a PictureNode>; 2] {
+fn ends_of<'a>(picture: &'a RedisClusterSnapshot, route: &SlotRoute) -> [Option<&'a ObservedClusterNode>; 2] {
     [picture.primary(route.from), primary_for(picture, &route.to)].map(|found| found.map(|(_, node)| node))
 }
 
 /// Starts the next batch of a planned move. Only slots that are still on the planned source are
 /// moved.
-pub(super) fn begin(scene: &ClusterScene<'_>, planned: &SlotMove) -> Next {
-    let picture = scene.picture;
+pub(super) fn begin(scene: &ClusterInput<'_>, planned: &SlotMove) -> ClusterDecision {
+    let picture = scene.snapshot;
     let [from, to] = ends_of(picture, &planned.route);
-    let there = from.map(|from| planned.slots.common(&from.slots)).unwrap_or_default();
+    let there = from
+        .map(|from| planned.slots.intersection(&from.slots))
+        .unwrap_or_default();
     let Some((from, to)) = from
         .zip(to)
         .filter(|(from, to)| !there.is_empty() && from.address != to.address)
     else {
-        return Next::record(scene.work_with(|slots| _ = slots.take_out(&planned.slots)));
+        return ClusterDecision::record(scene.work_with(|slots| _ = slots.remove_from_plan(&planned.slots)));
     };
     if let Some(why) = [from, to].into_iter().find_map(|node| not_ready(picture, node)) {
         return why;
     }
     if scene.is_drained(to.address) {
-        return Next::Wait(format!("{} stands on a drained host", to.address));
+        return ClusterDecision::Blocked(format!("{} stands on a drained host", to.address));
     }
-    let Some((giver, taker)) = from.facts().zip(to.facts()) else {
-        return Next::Rest;
+    let Some((giver, taker)) = from.info().zip(to.info()) else {
+        return ClusterDecision::Idle;
     };
-    if let Some(why) = fault_of_move(giver, (to.address, taker), planned.bytes_of(&there)) {
-        return Next::record(scene.work_with(|slots| slots.fail(why)));
+    if let Some(why) = migration_blocker(giver, (to.address, taker), planned.bytes_of(&there)) {
+        return ClusterDecision::record(scene.work_with(|slots| slots.fail(why)));
     }
     // Redis replaces no primary without slots: a new shard gets its first one alone, and at once.
     let most = match to.shard {
         None => 1,
         Some(_) => planned.slots.count() / planned.bytes.div_ceil(ATOMIC_BYTES_MAX).max(1),
     };
-    Next::job(SlotJob::Begin(SlotBatch {
-        slots: there.first_ones(most.max(1)),
+    ClusterDecision::job(SlotJob::Begin(SlotBatch {
+        slots: there.lowest(most.max(1)),
         route: Some(planned.route.clone()),
-        is_atomic: giver.atomic_way_with(taker).is_some(),
+        is_atomic: giver.atomic_migration_protocol_with(taker).is_some(),
         at: scene.times.log,
         source: Some(giver.run_id.clone()),
         ..SlotBatch::default()
@@ -109,76 +111,86 @@ pub(super) fn begin(scene: &ClusterScene<'_>, planned: &SlotMove) -> Next {
 }
 
 /// Returns why slots cannot leave or reach a primary now. A replica that is down is not waited for.
-fn not_ready(picture: &ClusterPicture, node: &PictureNode) -> Option<Next> {
+fn not_ready(picture: &RedisClusterSnapshot, node: &ObservedClusterNode) -> Option<ClusterDecision> {
     let address = node.address;
-    if !node.answers().is_some_and(|answers| answers.info.is_ok) {
-        return Some(Next::Wait(format!("{address} does not serve clients yet")));
+    if !node.report().is_some_and(|answers| answers.info.is_ok) {
+        return Some(ClusterDecision::Blocked(format!(
+            "{address} does not serve clients yet"
+        )));
     }
     let mut replicas = node.shard.into_iter().flat_map(|shard| picture.replicas(shard));
-    let (_, behind) = replicas.find(|(_, replica)| replica.is_up() && !replica.copies(node))?;
+    let (_, behind) = replicas.find(|(_, replica)| replica.is_up() && !replica.is_in_sync_with(node))?;
     let copies = behind
-        .facts()
+        .info()
         .is_some_and(|facts| facts.sync_in_progress || facts.loading);
     let why = format!("{}, a replica of {address}, is not in sync", behind.address);
-    Some(if copies { Next::Await(why) } else { Next::Wait(why) })
+    Some(if copies {
+        ClusterDecision::InProgress(why)
+    } else {
+        ClusterDecision::Blocked(why)
+    })
 }
 
 /// Plans the next step of the recorded batch.
-pub(crate) fn go_on(scene: &ClusterScene<'_>, slots: &SlotWork, batch: &SlotBatch) -> Next {
+pub(crate) fn continue_batch(scene: &ClusterInput<'_>, slots: &SlotWork, batch: &SlotBatch) -> ClusterDecision {
     match &batch.route {
         Some(route) if batch.is_atomic => watch_migration(scene, slots, batch, route),
         _ => move_keys(scene, batch),
     }
 }
 
-fn pause(scene: &ClusterScene<'_>, batch: &SlotBatch) -> Option<Next> {
+fn pause(scene: &ClusterInput<'_>, batch: &SlotBatch) -> Option<ClusterDecision> {
     let ms = AGAIN_MS << batch.tries.checked_sub(1)?.min(TRIES_MAX - 1);
     let why = || format!("slots {} are tried again: {}", batch.slots, batch.fault);
-    (scene.since(batch.at) < ms).then(|| Next::Wait(why()))
+    (scene.since(batch.at) < ms).then(|| ClusterDecision::Blocked(why()))
 }
 
-fn move_keys(scene: &ClusterScene<'_>, batch: &SlotBatch) -> Next {
-    let picture = scene.picture;
+fn move_keys(scene: &ClusterInput<'_>, batch: &SlotBatch) -> ClusterDecision {
+    let picture = scene.snapshot;
     let [from, to] = batch.route.as_ref().map_or([None; 2], |route| ends_of(picture, route));
     if let Some(why) = scene.missing_primary() {
-        return hold_writes(scene, batch, from).unwrap_or(Next::Wait(why));
+        return hold_writes(scene, batch, from).unwrap_or(ClusterDecision::Blocked(why));
     }
     if let Some(to) = to.filter(|to| !to.is_up() && !is_known_empty(picture, batch)) {
-        return Next::Wait(format!(
+        return ClusterDecision::Blocked(format!(
             "{} may have keys of slots {}: start it",
             to.address, batch.slots
         ));
     }
     let is_urgent = !picture.disputed.is_empty() || !picture.uncovered.is_empty();
     let is_early = scene.since(batch.at) < OPEN_MS && batch.tries == 0 && !is_urgent;
-    if batch.route.is_none() && (is_early || picture.answering().any(|(_, answers)| answers.migrates)) {
-        return Next::Await("another program may still move slots".to_owned());
+    if batch.route.is_none() && (is_early || picture.reachable_nodes().any(|(_, answers)| answers.is_migrating)) {
+        return ClusterDecision::InProgress("another program may still move slots".to_owned());
     }
-    pause(scene, batch).unwrap_or(Next::job(SlotJob::GoOn))
+    pause(scene, batch).unwrap_or(ClusterDecision::job(SlotJob::Continue))
 }
 
 /// Whether the dead primary of a new shard had no key, by its replicas.
-fn is_known_empty(picture: &ClusterPicture, batch: &SlotBatch) -> bool {
+fn is_known_empty(picture: &RedisClusterSnapshot, batch: &SlotBatch) -> bool {
     let id = batch.route.as_ref().map(|route| &route.to);
     let replicas = picture
-        .answering()
+        .reachable_nodes()
         .filter(|(_, its)| its.view.own.primary.as_ref() == id);
     let is_down = id.and_then(|id| picture.nodes.get(id)?.down_ms()).is_some();
-    is_down && replicas.map(|(_, its)| its.facts.keys).max() == Some(0)
+    is_down && replicas.map(|(_, its)| its.instance_info.keys).max() == Some(0)
 }
 
 /// Pauses writes on the replicas of a dead migration source, from before an election until the
 /// slots are marked again. The successor does not know that keys have left, and would let clients
 /// recreate them.
-fn hold_writes(scene: &ClusterScene<'_>, batch: &SlotBatch, from: Option<&PictureNode>) -> Option<Next> {
+fn hold_writes(
+    scene: &ClusterInput<'_>,
+    batch: &SlotBatch,
+    from: Option<&ObservedClusterNode>,
+) -> Option<ClusterDecision> {
     let shard = from.filter(|from| !from.is_up())?.shard?;
-    let (dead, _) = scene.picture.primary(shard)?;
-    let orders = scene.picture.replicas(shard).filter_map(|(_, node)| {
-        let answers = node.answers()?;
+    let (dead, _) = scene.snapshot.primary(shard)?;
+    let orders = scene.snapshot.replicas(shard).filter_map(|(_, node)| {
+        let answers = node.report()?;
         // A pause also holds back what a living primary sends.
-        let is_cut_off = !answers.facts.primary_link_up || answers.view.line(dead)?.failing != Failing::No;
-        let release = &answers.facts.release;
-        let needs_it = release.pauses_writes() && !release.replicates_open_slots();
+        let is_cut_off = !answers.instance_info.primary_link_up || answers.view.line(dead)?.failing != FailureFlag::No;
+        let release = &answers.instance_info.release;
+        let needs_it = release.supports_write_pause() && !release.replicates_open_slots();
         (is_cut_off && needs_it).then(|| ClusterOrder::new(node.address, answers, OrderKind::HoldWrites))
     });
     let orders: Vec<ClusterOrder> = orders.collect();
@@ -187,12 +199,12 @@ fn hold_writes(scene: &ClusterScene<'_>, batch: &SlotBatch, from: Option<&Pictur
         ..batch.clone()
     };
     let is_wanted = !orders.is_empty() && !defects::is_on(Mutation::SuccessorTakesWrites);
-    is_wanted.then(|| Next::record_and_order(scene.work_with(|slots| slots.batch = Some(batch)), orders))
+    is_wanted.then(|| ClusterDecision::record_and_order(scene.work_with(|slots| slots.batch = Some(batch)), orders))
 }
 
 /// Records a failed attempt to move keys. After `TRIES_MAX` attempts the batch is rolled back; if
 /// that fails too, the slots are left as they are.
-pub fn note_fault(slots: &mut SlotWork, why: String, now: Timestamp) {
+pub fn record_batch_failure(slots: &mut SlotWork, why: String, now: Timestamp) {
     let Some(batch) = &mut slots.batch else { return };
     (batch.tries, batch.at) = (batch.tries + 1, now);
     if batch.tries < TRIES_MAX {
@@ -203,62 +215,80 @@ pub fn note_fault(slots: &mut SlotWork, why: String, now: Timestamp) {
         slots.fail(format!("{why}; slots {left} may be open"));
         slots.finish(&left, &Slots::default());
     } else {
-        turn_back(slots, why);
+        roll_back_batch(slots, why);
     }
 }
 
 /// Rolls the batch back: keys that have left their owner return, and the work ends as failed.
-pub fn turn_back(slots: &mut SlotWork, why: String) {
+pub fn roll_back_batch(slots: &mut SlotWork, why: String) {
     if let Some(batch) = &mut slots.batch {
         (batch.turns_back, batch.tries, batch.source) = (true, 0, None);
     }
     slots.fail(why);
 }
 
-fn watch_migration(scene: &ClusterScene<'_>, slots: &SlotWork, batch: &SlotBatch, route: &SlotRoute) -> Next {
-    let picture = scene.picture;
-    let primaries = picture.answering().filter(|(_, its)| its.view.own.primary.is_none());
+fn watch_migration(
+    scene: &ClusterInput<'_>,
+    slots: &SlotWork,
+    batch: &SlotBatch,
+    route: &SlotRoute,
+) -> ClusterDecision {
+    let picture = scene.snapshot;
+    let primaries = picture
+        .reachable_nodes()
+        .filter(|(_, its)| its.view.own.primary.is_none());
     let listed = primaries.flat_map(|(node, its)| its.migrations.iter().map(move |one| (node, its, one)));
-    let listed = Vec::from_iter(listed.filter(|(.., one)| !one.slots.common(&batch.slots).is_empty()));
+    let listed = Vec::from_iter(listed.filter(|(.., one)| !one.slots.intersection(&batch.slots).is_empty()));
     let with_fault = |fault: &str| SlotBatch {
         fault: fault.to_owned(),
         ..batch.clone()
     };
-    let unrest = scene.unrest();
-    if let Some((node, its, one)) = listed.iter().find(|(.., one)| one.is_running && one.is_led_here) {
+    let unrest = scene.instability();
+    if let Some((node, its, one)) = listed.iter().find(|(.., one)| one.is_running && one.is_initiator) {
         // Redis would try for ever.
         let is_over = slots.ends.is_some() || one.has_failed && unrest.is_none();
-        let Some(way) = its.facts.release.atomic_way().filter(|_| is_over) else {
-            return unrest.map_or_else(|| Next::Await(format!("slots {} are copied", batch.slots)), Next::Wait);
+        let Some(way) = its
+            .instance_info
+            .release
+            .atomic_migration_protocol()
+            .filter(|_| is_over)
+        else {
+            return unrest.map_or_else(
+                || ClusterDecision::InProgress(format!("slots {} are copied", batch.slots)),
+                ClusterDecision::Blocked,
+            );
         };
-        let batch = with_fault(if one.fault.is_empty() { &batch.fault } else { &one.fault });
+        let batch = with_fault(if one.error.is_empty() { &batch.fault } else { &one.error });
         let order = ClusterOrder::new(node.address, its, OrderKind::CancelMigration(way));
-        return Next::record_and_order(scene.work_with(|slots| slots.batch = Some(batch)), vec![order]);
+        return ClusterDecision::record_and_order(scene.work_with(|slots| slots.batch = Some(batch)), vec![order]);
     }
     let winding_up = listed.iter().find(|(.., one)| one.is_running);
     if let Some(why) = unrest.or_else(|| Some(format!("{} still takes part in a migration", winding_up?.0.address))) {
-        return Next::Wait(why);
+        return ClusterDecision::Blocked(why);
     }
     let [from, to] = ends_of(picture, route);
-    let [left, arrived] = [from, to].map(|node| node.map(|node| batch.slots.common(&node.slots)).unwrap_or_default());
+    let [left, arrived] = [from, to].map(|node| {
+        node.map(|node| batch.slots.intersection(&node.slots))
+            .unwrap_or_default()
+    });
     let finished = |slots: &mut SlotWork| slots.finish(&batch.slots, &arrived);
     let goes_on = !left.is_empty() && slots.ends.is_none();
     let Some((from, to)) = from.zip(to).filter(|(_, to)| goes_on && to.down_ms().is_none()) else {
-        return Next::record(scene.work_with(finished));
+        return ClusterDecision::record(scene.work_with(finished));
     };
-    let said = |one: &&Migration| one.has_failed && one.is_led_here && !one.fault.is_empty();
+    let said = |one: &&AtomicMigration| one.has_failed && one.is_initiator && !one.error.is_empty();
     let fault = listed
         .iter()
         .map(|(.., one)| *one)
         .find(said)
         .filter(|_| batch.tries > 0);
-    let batch = with_fault(fault.map_or(&batch.fault, |one| &one.fault));
+    let batch = with_fault(fault.map_or(&batch.fault, |one| &one.error));
     if batch.tries >= TRIES_MAX {
         let why = format!(
             "slots {left} did not move to {} in {TRIES_MAX} tries: {}",
             to.address, batch.fault
         );
-        return Next::record(scene.work_with(|slots| {
+        return ClusterDecision::record(scene.work_with(|slots| {
             slots.fail(why);
             finished(slots);
         }));
@@ -266,14 +296,19 @@ fn watch_migration(scene: &ClusterScene<'_>, slots: &SlotWork, batch: &SlotBatch
     let waits = pause(scene, &batch).or_else(|| [from, to].into_iter().find_map(|node| not_ready(picture, node)));
     waits
         .or_else(|| start(scene, batch, left, [from, to]))
-        .unwrap_or(Next::Rest)
+        .unwrap_or(ClusterDecision::Idle)
 }
 
-fn start(scene: &ClusterScene<'_>, mut batch: SlotBatch, slots: Slots, [from, to]: [&PictureNode; 2]) -> Option<Next> {
-    let (giver, taker) = (from.answers()?, to.answers()?);
-    let Some(way) = giver.facts.atomic_way_with(&taker.facts) else {
+fn start(
+    scene: &ClusterInput<'_>,
+    mut batch: SlotBatch,
+    slots: Slots,
+    [from, to]: [&ObservedClusterNode; 2],
+) -> Option<ClusterDecision> {
+    let (giver, taker) = (from.report()?, to.report()?);
+    let Some(way) = giver.instance_info.atomic_migration_protocol_with(&taker.instance_info) else {
         // A successor runs another release, or a module was loaded.
-        return Some(Next::record(scene.work_with(|slots| slots.batch = None)));
+        return Some(ClusterDecision::record(scene.work_with(|slots| slots.batch = None)));
     };
     let kind = OrderKind::Migrate {
         way,
@@ -281,10 +316,10 @@ fn start(scene: &ClusterScene<'_>, mut batch: SlotBatch, slots: Slots, [from, to
         to: taker.view.id.clone(),
     };
     let order = match way {
-        AtomicWay::Redis => ClusterOrder::new(to.address, taker, kind),
-        AtomicWay::Valkey => ClusterOrder::new(from.address, giver, kind),
+        AtomicMigrationProtocol::Redis => ClusterOrder::new(to.address, taker, kind),
+        AtomicMigrationProtocol::Valkey => ClusterOrder::new(from.address, giver, kind),
     };
     (batch.tries, batch.at) = (batch.tries + 1, scene.times.log);
     let work = scene.work_with(|slots| slots.batch = Some(batch));
-    Some(Next::record_and_order(work, vec![order]))
+    Some(ClusterDecision::record_and_order(work, vec![order]))
 }

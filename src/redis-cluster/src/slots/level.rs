@@ -12,13 +12,13 @@ pub(super) const AIM_PERCENT: u64 = 108;
 const SINGLE_SLOTS_MAX: usize = 256;
 
 /// The owner of each slot, as an index into `leaves`.
-pub(super) struct Owners {
+pub(super) struct SlotOwners {
     pub(super) of_slot: Vec<Option<usize>>,
     /// Whether each shard is to give all its slots away.
     pub(super) leaves: Vec<bool>,
 }
 
-impl Owners {
+impl SlotOwners {
     pub(super) fn totals(&self, weights: &[u64]) -> Vec<u64> {
         let mut totals = vec![0_u64; self.leaves.len()];
         for (owner, weight) in self.of_slot.iter().zip(weights) {
@@ -47,7 +47,7 @@ impl Owners {
 
     /// Reassigns slots from `movable`, earlier ones first, until the fullest shard has `aim`
     /// percent of the emptiest.
-    pub(super) fn level(&mut self, weights: &[u64], movable: &[usize], aim: u64) {
+    pub(super) fn rebalance(&mut self, weights: &[u64], movable: &[usize], aim: u64) {
         let mut totals = self.totals(weights);
         let low = self.floor(&totals, aim);
         let high = percent(low, aim).max(low + 1);

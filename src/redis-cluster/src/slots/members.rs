@@ -1,123 +1,149 @@
 //! Spares join as new shards and replicas, and nodes that are not needed any more become spares.
 
 use cfgserver_model::{
-    ClusterNodeId, ClusterWork, InstanceInfo, JoiningNode, NodeAnswers, PictureNode, Role, ShardNumber, SlotWork,
+    ClusterNodeId, ClusterNodeReport, ClusterWork, InstanceInfo, JoiningNode, ObservedClusterNode, Role, ShardNumber,
+    SlotWork,
 };
 
 use super::primary_for;
 use crate::replace::retire;
-use crate::{ClusterOrder, ClusterScene, Next, OrderKind, spare_fault};
+use crate::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind, spare_blocker};
 
 /// Maximum number of nodes that leave at once, since the record holds a limited number of retired
 /// ones.
 const LEAVE_AT_ONCE: usize = 8;
 
-/// Plans the next orders for all joining nodes; [`Next::Rest`] once they all have their roles.
-pub(super) fn join(scene: &ClusterScene<'_>, joining: &[JoiningNode]) -> Next {
-    let (mut orders, mut waits) = (Vec::new(), Next::Rest);
+/// Plans the next orders for all joining nodes; [`ClusterDecision::Idle`] once they all have their roles.
+pub(super) fn join(scene: &ClusterInput<'_>, joining: &[JoiningNode]) -> ClusterDecision {
+    let (mut orders, mut waits) = (Vec::new(), ClusterDecision::Idle);
     for node in joining {
         match join_one(scene, node) {
-            Next::Step(step) => orders.extend(step.orders),
-            Next::Rest => {}
+            ClusterDecision::Step(step) => orders.extend(step.orders),
+            ClusterDecision::Idle => {}
             other => waits = other,
         }
     }
-    if orders.is_empty() { waits } else { Next::order(orders) }
+    if orders.is_empty() {
+        waits
+    } else {
+        ClusterDecision::order(orders)
+    }
 }
 
-fn join_one(scene: &ClusterScene<'_>, node: &JoiningNode) -> Next {
-    let (picture, address) = (scene.picture, node.address);
-    let Some(own) = scene.newcomer(&node.id, node.address) else {
-        return Next::Wait(format!("the new node {address} does not answer"));
+fn join_one(scene: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
+    let (picture, address) = (scene.snapshot, node.address);
+    let Some(own) = scene.joining_node(&node.id, node.address) else {
+        return ClusterDecision::Blocked(format!("the new node {address} does not answer"));
     };
     let order = |kind| ClusterOrder::new(address, own, kind);
     if !scene.has_met(&node.id, node.address) {
         let first = picture
             .primaries()
-            .find_map(|(.., node)| Some((node.address, node.answers()?)));
+            .find_map(|(.., node)| Some((node.address, node.report()?)));
         let first = first.map(|(primary, its)| (primary, its.view.own.bus_port));
-        return Next::order(Vec::from_iter(
+        return ClusterDecision::order(Vec::from_iter(
             first.map(|(primary, bus_port)| order(OrderKind::Join { primary, bus_port })),
         ));
     }
-    let meets = || Next::Wait(format!("the new node {address} meets the others"));
+    let meets = || ClusterDecision::Blocked(format!("the new node {address} meets the others"));
     if !picture.nodes.contains_key(&node.id) || own.view.has_handshake {
         return meets();
     }
     // Gossip would do that too, in up to half a timeout for each hop.
-    let strangers = picture.answering().filter(|(_, its)| its.view.line(&node.id).is_none());
-    let meet = |(other, its): (&PictureNode, &NodeAnswers)| {
+    let strangers = picture
+        .reachable_nodes()
+        .filter(|(_, its)| its.view.line(&node.id).is_none());
+    let meet = |(other, its): (&ObservedClusterNode, &ClusterNodeReport)| {
         let (other, bus_port) = (other.address, its.view.own.bus_port);
         order(OrderKind::Meet { other, bus_port })
     };
     let orders: Vec<ClusterOrder> = strangers.map(meet).collect();
     if !orders.is_empty() {
-        return Next::order(orders);
+        return ClusterDecision::order(orders);
     }
     let Some((id, primary)) = node.copies.as_ref().and_then(|of| primary_for(picture, of)) else {
-        return if node.copies.is_none() { Next::Rest } else { meets() };
+        return if node.copies.is_none() {
+            ClusterDecision::Idle
+        } else {
+            meets()
+        };
     };
-    match own.facts.role {
-        Role::Primary if own.view.line(id).is_some() => Next::order(vec![order(OrderKind::Copy(id.clone()))]),
+    match own.instance_info.role {
+        Role::Primary if own.view.line(id).is_some() => {
+            ClusterDecision::order(vec![order(OrderKind::Copy(id.clone()))])
+        }
         Role::Primary => meets(),
         Role::Replica
-            if own.facts.keys == 0 && own.view.own.primary.as_ref() != Some(id) && primary.shard.is_none() =>
+            if own.instance_info.keys == 0 && own.view.own.primary.as_ref() != Some(id) && primary.shard.is_none() =>
         {
-            Next::order(vec![order(OrderKind::CopyAgain(id.clone()))])
+            ClusterDecision::order(vec![order(OrderKind::CopyAgain(id.clone()))])
         }
-        Role::Replica if picture.nodes.get(&node.id).is_some_and(|own| own.copies(primary)) => Next::Rest,
-        Role::Replica if own.facts.sync_in_progress || own.facts.loading => {
-            Next::Await(format!("the new node {address} copies the data"))
+        Role::Replica
+            if picture
+                .nodes
+                .get(&node.id)
+                .is_some_and(|own| own.is_in_sync_with(primary)) =>
+        {
+            ClusterDecision::Idle
         }
-        Role::Replica => Next::Wait(format!("the new node {address} waits for its copy")),
+        Role::Replica if own.instance_info.sync_in_progress || own.instance_info.loading => {
+            ClusterDecision::InProgress(format!("the new node {address} copies the data"))
+        }
+        Role::Replica => ClusterDecision::Blocked(format!("the new node {address} waits for its copy")),
     }
 }
 
 /// Whether a node that was replaced or has left still runs under its id.
-fn still_runs(scene: &ClusterScene<'_>, id: &ClusterNodeId) -> bool {
+fn still_runs(scene: &ClusterInput<'_>, id: &ClusterNodeId) -> bool {
     let mut retired = scene.cluster.work.retired.iter().filter(|(other, _)| other == id);
     // Its address is asked only from the look after its retirement on.
     retired.any(|(_, address)| {
-        !scene.picture.outside.contains_key(address) || scene.outside(*address).is_some_and(|its| its.view.id == *id)
+        !scene.snapshot.outside.contains_key(address) || scene.outside(*address).is_some_and(|its| its.view.id == *id)
     })
 }
 
 /// Whether a shard has given its last slot away.
-fn is_gone(scene: &ClusterScene<'_>, shard: ShardNumber) -> bool {
-    scene.picture.uncovered.is_empty() && !scene.picture.shards.contains_key(&shard)
+fn is_gone(scene: &ClusterInput<'_>, shard: ShardNumber) -> bool {
+    scene.snapshot.uncovered.is_empty() && !scene.snapshot.shards.contains_key(&shard)
 }
 
-/// Retires the nodes that may go now; `replace` resets them and has them forgotten. [`Next::Rest`] if only shards with slots are left.
-pub(super) fn leave(scene: &ClusterScene<'_>, slots: &SlotWork) -> Next {
-    let (picture, leaving) = (scene.picture, &slots.plan.leaving);
+/// Retires the nodes that may go now; `replace` resets them and has them forgotten. [`ClusterDecision::Idle`] if only shards with slots are left.
+pub(super) fn leave(scene: &ClusterInput<'_>, slots: &SlotWork) -> ClusterDecision {
+    let (picture, leaving) = (scene.snapshot, &slots.plan.leaving);
     let mut retired = scene.cluster.work.retired.iter();
     if let Some((_, address)) = retired.find(|(id, _)| leaving.contains_key(id)) {
-        return Next::Wait(format!("{address} is reset once it has no keys that other nodes lack"));
+        return ClusterDecision::Blocked(format!("{address} is reset once it has no keys that other nodes lack"));
     }
-    let (mut work, mut waits) = (scene.work(), Next::Rest);
+    let (mut work, mut waits) = (scene.work(), ClusterDecision::Idle);
     let nodes = leaving
         .iter()
         .filter_map(|(id, after)| Some((id, picture.nodes.get(id)?, *after)));
     let due = nodes.filter(|(id, _, after)| after.is_none_or(|shard| is_gone(scene, shard)) && !picture.is_primary(id));
     for (id, node, after) in due.take(LEAVE_AT_ONCE) {
-        let keeps_copy = |shard| picture.copies(shard).any(|(copy, _)| !leaving.contains_key(copy));
+        let keeps_copy = |shard| {
+            picture
+                .in_sync_replicas(shard)
+                .any(|(copy, _)| !leaving.contains_key(copy))
+        };
         let needs_none = after.is_some() || scene.cluster.config.shape.replicas == Some(0);
         match needs_none || node.shard.is_none_or(keeps_copy) {
             true => retire(&mut work, id, node.address),
-            false => waits = Next::Wait(format!("{} stays until another replica is in sync", node.address)),
+            false => {
+                waits = ClusterDecision::Blocked(format!("{} stays until another replica is in sync", node.address))
+            }
         }
     }
     if work == scene.cluster.work {
         waits
     } else {
-        Next::record(work)
+        ClusterDecision::record(work)
     }
 }
 
 /// Removes nodes that have joined or left from the plan. If one cannot join, the plan is dropped,
 /// and a new one is made.
-pub(super) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork, slots: &mut SlotWork) {
-    let (picture, plan) = (scene.picture, &mut slots.plan);
+pub(super) fn drop_ended(scene: &ClusterInput<'_>, work: &mut ClusterWork, slots: &mut SlotWork) {
+    let (picture, plan) = (scene.snapshot, &mut slots.plan);
     for shard in Vec::from_iter(plan.leaving.values().flatten().copied()) {
         let nodes = picture.nodes.iter().filter(|(_, node)| node.shard == Some(shard));
         plan.leaving.extend(nodes.map(|(id, _)| (id.clone(), Some(shard))));
@@ -129,13 +155,13 @@ pub(super) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork, slots
     let has_shard = |node: &JoiningNode| picture.nodes.get(&node.id).is_some_and(|node| node.shard.is_some());
     let is_down = |node: &JoiningNode| picture.nodes.get(&node.id).is_some_and(|node| node.down_ms().is_some());
     plan.joining
-        .retain(|node| !has_shard(node) || !is_down(node) && join_one(scene, node) != Next::Rest);
+        .retain(|node| !has_shard(node) || !is_down(node) && join_one(scene, node) != ClusterDecision::Idle);
     let has_failed = |node: &JoiningNode| match picture.nodes.contains_key(&node.id) {
         true => is_down(node),
         false if !picture.outside.contains_key(&node.address) => false,
         false => {
-            scene.newcomer(&node.id, node.address).is_none()
-                || !scene.has_met(&node.id, node.address) && spare_fault(scene, node.address, None).is_some()
+            scene.joining_node(&node.id, node.address).is_none()
+                || !scene.has_met(&node.id, node.address) && spare_blocker(scene, node.address, None).is_some()
         }
     };
     if slots.ends.is_none() && !plan.joining.iter().any(has_failed) {
@@ -152,8 +178,8 @@ pub(super) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork, slots
 }
 
 /// Notes the nodes that are down while slots move, until they have a role again.
-pub(super) fn note_absent(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
-    let picture = scene.picture;
+pub(super) fn note_absent(scene: &ClusterInput<'_>, work: &mut ClusterWork) {
+    let picture = scene.snapshot;
     let down = picture
         .nodes
         .iter()
@@ -161,35 +187,37 @@ pub(super) fn note_absent(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
     work.absent
         .extend(down.filter_map(|(id, node)| Some((id.clone(), node.shard?))));
     work.absent.retain(|id, shard| {
-        let has_role = |its: &NodeAnswers| its.view.own.primary.is_some() || picture.is_primary(id);
+        let has_role = |its: &ClusterNodeReport| its.view.own.primary.is_some() || picture.is_primary(id);
         !is_gone(scene, *shard)
             && picture
                 .nodes
                 .get(id)
-                .is_some_and(|node| !node.answers().is_some_and(has_role))
+                .is_some_and(|node| !node.report().is_some_and(has_role))
     });
 }
 
 /// Makes former primaries that came back without a role replicas of their successors. Redis does
 /// that itself only if the successor has all their former slots. Otherwise they keep the keys of
 /// slots that were migrating, and only an empty primary can become a replica.
-pub(super) fn take_back(scene: &ClusterScene<'_>) -> Next {
+pub(super) fn reattach_former_primaries(scene: &ClusterInput<'_>) -> ClusterDecision {
     let orders = scene.cluster.work.absent.iter().filter_map(|(id, shard)| {
-        let (node, (primary, successor)) = (scene.picture.nodes.get(id)?, scene.picture.primary(*shard)?);
-        let own = node.answers().filter(|own| own.view.own.slots.is_empty())?;
-        let kind = match own.facts.keys {
+        let (node, (primary, successor)) = (scene.snapshot.nodes.get(id)?, scene.snapshot.primary(*shard)?);
+        let own = node.report().filter(|own| own.view.own.slots.is_empty())?;
+        let kind = match own.instance_info.keys {
             0 => OrderKind::Copy(primary.clone()),
-            _ if has_outdated_keys(&own.facts, &successor.answers()?.facts) => OrderKind::DropOutdatedKeys,
+            _ if has_outdated_keys(&own.instance_info, &successor.report()?.instance_info) => {
+                OrderKind::DropOutdatedKeys
+            }
             _ => return None,
         };
         let is_known = own.view.line(primary)?.primary.is_none();
         is_known.then(|| ClusterOrder::new(node.address, own, kind))
     });
-    let orders = Vec::from_iter(orders.filter(|_| scene.unrest().is_none()));
+    let orders = Vec::from_iter(orders.filter(|_| scene.instability().is_none()));
     if orders.is_empty() {
-        Next::Rest
+        ClusterDecision::Idle
     } else {
-        Next::order(orders)
+        ClusterDecision::order(orders)
     }
 }
 
@@ -203,5 +231,5 @@ fn has_outdated_keys(former: &InstanceInfo, successor: &InstanceInfo) -> bool {
         last if last == continued(former) => former.second_offset <= successor.second_offset,
         Some(last) => former.lineage.as_ref().is_some_and(|own| own.replid != last),
     };
-    is_older && OrderKind::DropOutdatedKeys.fits(former)
+    is_older && OrderKind::DropOutdatedKeys.precondition_holds(former)
 }

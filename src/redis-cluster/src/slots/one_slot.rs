@@ -17,7 +17,7 @@ use cfgserver_model::defects::{self, Mutation};
 
 /// One primary's view of one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SlotAt {
+pub struct NodeSlotView {
     /// The owner that this primary names, if that node is in the list.
     pub owner: Option<usize>,
     pub imports: bool,
@@ -35,13 +35,13 @@ pub struct SlotAt {
 
 /// The planned outcome for one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SlotWish {
+pub struct SlotIntent {
     /// The slot's planned target.
     pub to: Option<usize>,
     /// The planned source: a migration is started if the slot is closed at this node.
     pub opens_at: Option<usize>,
     /// Whether keys that have left should return to the owner.
-    pub turns_back: bool,
+    pub rolls_back: bool,
 }
 
 /// The forms of `CLUSTER SETSLOT`.
@@ -64,10 +64,7 @@ pub enum SlotStep {
     /// Nodes without keys are notified of the owner.
     Tell(Vec<(usize, SetSlot)>),
     /// Keys are migrated from one node to another.
-    Carry {
-        from: usize,
-        to: usize,
-    },
+    Carry { from: usize, to: usize },
     /// No node has the slot, or is named as its owner.
     Lost,
     /// The slot is stable, and owned by this node.
@@ -75,11 +72,11 @@ pub enum SlotStep {
 }
 
 /// Returns the next step for one slot, given every primary's view of it.
-pub fn next_slot_step(nodes: &[SlotAt], wish: SlotWish) -> SlotStep {
+pub fn next_slot_step(nodes: &[NodeSlotView], wish: SlotIntent) -> SlotStep {
     let Some((owner, is_disputed)) = owner(nodes) else {
         return heir(nodes, wish).map_or(SlotStep::Lost, |heir| take(nodes, heir, None));
     };
-    let turns_back = wish.turns_back && nodes[owner].keys > 0;
+    let turns_back = wish.rolls_back && nodes[owner].keys > 0;
     match taker(nodes, owner, wish).filter(|_| !is_disputed && !turns_back) {
         Some(taker) => go_on(nodes, owner, taker),
         None => settle(nodes, owner),
@@ -87,8 +84,8 @@ pub fn next_slot_step(nodes: &[SlotAt], wish: SlotWish) -> SlotStep {
 }
 
 /// Returns the node that will own a slot that another program left open, once it is closed.
-pub fn destination(nodes: &[SlotAt]) -> Option<usize> {
-    let wish = SlotWish::default();
+pub fn eventual_owner(nodes: &[NodeSlotView]) -> Option<usize> {
+    let wish = SlotIntent::default();
     match owner(nodes) {
         Some((owner, is_disputed)) => taker(nodes, owner, wish).filter(|_| !is_disputed).or(Some(owner)),
         None => heir(nodes, wish),
@@ -97,14 +94,14 @@ pub fn destination(nodes: &[SlotAt]) -> Option<usize> {
 
 /// Returns the claimant of a slot with the highest epoch, and whether others claim it too. Gossip
 /// would make the higher epoch win, and the loser delete its keys.
-fn owner(nodes: &[SlotAt]) -> Option<(usize, bool)> {
+fn owner(nodes: &[NodeSlotView]) -> Option<(usize, bool)> {
     let claimants = (0..nodes.len()).filter(|at| nodes[*at].owner == Some(*at));
     let owner = claimants.clone().max_by_key(|at| nodes[*at].epoch)?;
     Some((owner, claimants.count() > 1))
 }
 
 /// Picks the owner for an unowned slot: the node with its keys, else its migration target.
-fn heir(nodes: &[SlotAt], wish: SlotWish) -> Option<usize> {
+fn heir(nodes: &[NodeSlotView], wish: SlotIntent) -> Option<usize> {
     let is_named = |at: usize| nodes.iter().any(|node| node.owner == Some(at));
     let rank = |at: &usize| (nodes[*at].keys, nodes[*at].imports, wish.to == Some(*at), is_named(*at));
     let best = (0..nodes.len()).max_by_key(rank);
@@ -112,7 +109,7 @@ fn heir(nodes: &[SlotAt], wish: SlotWish) -> Option<usize> {
 }
 
 /// Returns the slot's migration target.
-fn taker(nodes: &[SlotAt], owner: usize, wish: SlotWish) -> Option<usize> {
+fn taker(nodes: &[NodeSlotView], owner: usize, wish: SlotIntent) -> Option<usize> {
     let sent_to = nodes[owner].sends_to;
     let is_on_its_way =
         |at: &usize| nodes[*at].keys > 0 || (nodes[*at].imports || nodes[*at].hides_keys) && sent_to == Some(*at);
@@ -128,7 +125,7 @@ fn taker(nodes: &[SlotAt], owner: usize, wish: SlotWish) -> Option<usize> {
     found.filter(|at| *at != owner)
 }
 
-fn go_on(nodes: &[SlotAt], owner: usize, taker: usize) -> SlotStep {
+fn go_on(nodes: &[NodeSlotView], owner: usize, taker: usize) -> SlotStep {
     let (giver, target) = (nodes[owner], nodes[taker]);
     if !target.imports || target.owner != Some(owner) {
         // A node does not follow gossip about a slot that it imports, so it misses a failover of the owner.
@@ -144,14 +141,14 @@ fn go_on(nodes: &[SlotAt], owner: usize, taker: usize) -> SlotStep {
     }
 }
 
-fn take(nodes: &[SlotAt], taker: usize, from: Option<usize>) -> SlotStep {
+fn take(nodes: &[NodeSlotView], taker: usize, from: Option<usize>) -> SlotStep {
     let from = from.or_else(|| (0..nodes.len()).find(|at| *at != taker));
     let words = from.map(SetSlot::Importing).into_iter().chain([SetSlot::Node(taker)]);
     SlotStep::Take(words.map(|word| (taker, word)).collect())
 }
 
 /// Plans the steps that close a slot at its current owner.
-fn settle(nodes: &[SlotAt], owner: usize) -> SlotStep {
+fn settle(nodes: &[NodeSlotView], owner: usize) -> SlotStep {
     if nodes[owner].imports || nodes[owner].migrates.is_some() {
         return SlotStep::Mark(vec![(owner, SetSlot::Stable)]);
     }

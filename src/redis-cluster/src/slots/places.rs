@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, ClusterNodeId, JoiningNode, NodeAnswers, ShardNumber};
+use cfgserver_model::{Address, ClusterNodeId, ClusterNodeReport, JoiningNode, ShardNumber};
 use cfgserver_state::Zones;
 
-use crate::{ClusterScene, spare_fault};
+use crate::{ClusterInput, spare_blocker};
 
 /// The shards and replicas to add.
-pub(super) struct Wanted {
+pub(super) struct NodesNeeded {
     /// Existing shards, listed once for each replica that they lack.
     pub(super) lacking: Vec<ShardNumber>,
     pub(super) new_shards: usize,
@@ -21,28 +21,28 @@ pub(super) struct Wanted {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Care {
+enum SpareStrategy {
     /// Spread primaries over hosts, and each shard's nodes over zones.
     Spread,
     /// Hosts with many spares go first, so that the last ones do not share a host.
     Enough,
 }
 
-struct Choice<'a> {
-    scene: &'a ClusterScene<'a>,
-    care: Care,
-    free: Vec<(Address, &'a NodeAnswers)>,
+struct SpareSelection<'a> {
+    scene: &'a ClusterInput<'a>,
+    care: SpareStrategy,
+    free: Vec<(Address, &'a ClusterNodeReport)>,
     chosen: Vec<JoiningNode>,
 }
 
 /// Chooses the spares that join, each new primary before its replicas. No host gets two nodes of
 /// one shard.
-pub(super) fn choose(scene: &ClusterScene<'_>, wanted: &Wanted) -> Result<Vec<JoiningNode>, String> {
+pub(super) fn choose(scene: &ClusterInput<'_>, wanted: &NodesNeeded) -> Result<Vec<JoiningNode>, String> {
     let (mut free, mut faults) = (Vec::new(), Vec::new());
     for address in scene.cluster.spares() {
         let drained = || scene.is_drained(address).then(|| "stands on a drained host".to_owned());
         match (
-            spare_fault(scene, address, None).or_else(drained),
+            spare_blocker(scene, address, None).or_else(drained),
             scene.outside(address),
         ) {
             (None, Some(answers)) => free.push((address, answers)),
@@ -51,20 +51,22 @@ pub(super) fn choose(scene: &ClusterScene<'_>, wanted: &Wanted) -> Result<Vec<Jo
     }
     // Nodes that were added by hand, or by work that a restore has forgotten.
     let idle = scene
-        .picture
-        .answering()
-        .filter(|(node, its)| node.shard.is_none() && its.facts.keys == 0);
+        .snapshot
+        .reachable_nodes()
+        .filter(|(node, its)| node.shard.is_none() && its.instance_info.keys == 0);
     let idle = idle.filter(|(node, _)| !scene.is_drained(node.address));
     free.extend(idle.map(|(node, answers)| (node.address, answers)));
-    let found = [Care::Spread, Care::Enough].into_iter().find_map(|care| {
-        let choice = Choice {
-            scene,
-            care,
-            free: free.clone(),
-            chosen: Vec::new(),
-        };
-        choice.all(wanted)
-    });
+    let found = [SpareStrategy::Spread, SpareStrategy::Enough]
+        .into_iter()
+        .find_map(|care| {
+            let choice = SpareSelection {
+                scene,
+                care,
+                free: free.clone(),
+                chosen: Vec::new(),
+            };
+            choice.all(wanted)
+        });
     found.ok_or_else(|| {
         let needed = wanted.lacking.len() + wanted.new_shards * (1 + wanted.replicas);
         let hosts: BTreeSet<IpAddr> = free.iter().map(|(address, _)| address.ip).collect();
@@ -78,22 +80,27 @@ pub(super) fn choose(scene: &ClusterScene<'_>, wanted: &Wanted) -> Result<Vec<Jo
     })
 }
 
-impl<'a> Choice<'a> {
-    fn all(mut self, wanted: &Wanted) -> Option<Vec<JoiningNode>> {
-        let picture = self.scene.picture;
+impl<'a> SpareSelection<'a> {
+    fn all(mut self, wanted: &NodesNeeded) -> Option<Vec<JoiningNode>> {
+        let picture = self.scene.snapshot;
         for shard in &wanted.lacking {
             let (id, primary) = picture.primary(*shard)?;
             let hosts = picture.replicas(*shard).map(|(_, node)| node.address.ip);
             let hosts = hosts.chain([primary.address.ip]).collect();
             let scene = self.scene;
             self.replica(id, hosts, |address, _| {
-                spare_fault(scene, address, Some(*shard)).is_none()
+                spare_blocker(scene, address, Some(*shard)).is_none()
             })?;
         }
         for _ in 0..wanted.new_shards {
             let (address, primary) = self.primary()?;
             for _ in 0..wanted.replicas {
-                let fits = |_, spare: &NodeAnswers| spare.facts.release.can_follow(&primary.facts.release);
+                let fits = |_, spare: &ClusterNodeReport| {
+                    spare
+                        .instance_info
+                        .release
+                        .can_replicate_from(&primary.instance_info.release)
+                };
                 self.replica(&primary.view.id, vec![address.ip], fits)?;
             }
         }
@@ -104,15 +111,15 @@ impl<'a> Choice<'a> {
         Reverse(self.free.iter().filter(|(other, _)| other.ip == host).count())
     }
 
-    fn take(&mut self, place: usize, copies: Option<&ClusterNodeId>) -> (Address, &'a NodeAnswers) {
+    fn take(&mut self, place: usize, copies: Option<&ClusterNodeId>) -> (Address, &'a ClusterNodeReport) {
         let (address, answers) = self.free.remove(place);
         let (id, copies) = (answers.view.id.clone(), copies.cloned());
         self.chosen.push(JoiningNode { id, address, copies });
         (address, answers)
     }
 
-    fn primary(&mut self) -> Option<(Address, &'a NodeAnswers)> {
-        let present = self.scene.picture.primaries().map(|(.., node)| node.address.ip);
+    fn primary(&mut self) -> Option<(Address, &'a ClusterNodeReport)> {
+        let present = self.scene.snapshot.primaries().map(|(.., node)| node.address.ip);
         let new = self.chosen.iter().filter(|node| node.copies.is_none());
         let hosts: Vec<IpAddr> = present.chain(new.map(|node| node.address.ip)).collect();
         let zones = Zones::of(self.scene.state);
@@ -121,7 +128,7 @@ impl<'a> Choice<'a> {
             let (host, is_spare) = (self.free[*place].0.ip, self.free[*place].1.view.others.is_empty());
             let on_host = hosts.iter().filter(|other| **other == host).count();
             let in_zone = hosts.iter().filter(|other| zones.of_ip(**other) == zones.of_ip(host));
-            let crowd = (self.care == Care::Spread).then(|| (is_spare, on_host, in_zone.count()));
+            let crowd = (self.care == SpareStrategy::Spread).then(|| (is_spare, on_host, in_zone.count()));
             (crowd, self.spares_on(host))
         })?;
         Some(self.take(place, None))
@@ -133,7 +140,7 @@ impl<'a> Choice<'a> {
         &mut self,
         of: &ClusterNodeId,
         mut hosts: Vec<IpAddr>,
-        fits: impl Fn(Address, &NodeAnswers) -> bool,
+        fits: impl Fn(Address, &ClusterNodeReport) -> bool,
     ) -> Option<()> {
         let chosen = self.chosen.iter().filter(|node| node.copies.as_ref() == Some(of));
         hosts.extend(chosen.map(|node| node.address.ip));
@@ -145,7 +152,7 @@ impl<'a> Choice<'a> {
             let shares_zone = hosts.iter().any(|host| zones.of_ip(*host) == zones.of_ip(address.ip));
             (
                 !copies_it,
-                shares_zone && self.care == Care::Spread,
+                shares_zone && self.care == SpareStrategy::Spread,
                 self.spares_on(address.ip),
             )
         })?;
@@ -156,15 +163,15 @@ impl<'a> Choice<'a> {
 
 /// Returns the replicas of a shard beyond `wanted`. Replicas that are in sync, and on other hosts
 /// and zones than the rest, stay.
-pub(super) fn surplus(scene: &ClusterScene<'_>, shard: ShardNumber, wanted: usize) -> Vec<ClusterNodeId> {
-    let (picture, zones) = (scene.picture, Zones::of(scene.state));
+pub(super) fn surplus(scene: &ClusterInput<'_>, shard: ShardNumber, wanted: usize) -> Vec<ClusterNodeId> {
+    let (picture, zones) = (scene.snapshot, Zones::of(scene.state));
     let mut hosts = Vec::from_iter(picture.primary(shard).map(|(_, node)| node.address.ip));
     let mut left = Vec::from_iter(picture.replicas(shard));
     for _ in 0..wanted.min(left.len()) {
         left.sort_by_key(|(id, node)| {
             let host = node.address.ip;
             let shares_zone = hosts.iter().any(|other| zones.of_ip(*other) == zones.of_ip(host));
-            let is_in_sync = picture.copies(shard).any(|(copy, _)| copy == *id);
+            let is_in_sync = picture.in_sync_replicas(shard).any(|(copy, _)| copy == *id);
             (!is_in_sync, hosts.contains(&host), shares_zone)
         });
         hosts.push(left.remove(0).1.address.ip);

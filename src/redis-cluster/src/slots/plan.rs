@@ -4,16 +4,16 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::text::{count, data_size, span};
+use cfgserver_model::text::{count, data_size, format_duration};
 use cfgserver_model::{
-    Address, ClusterNodeId, ClusterPicture, InstanceInfo, Measure, Shard, ShardNumber, SlotGoal, SlotMove, SlotPlan,
-    SlotRoute, SlotSize, SlotSizes, Slots,
+    Address, BalanceMetric, ClusterNodeId, InstanceInfo, RedisClusterSnapshot, Shard, ShardNumber, SlotGoal, SlotMove,
+    SlotPlan, SlotRoute, SlotSize, SlotSizes, Slots,
 };
 
-use super::batches::{big_key_bytes, fault_of_move};
-use super::level::{AIM_PERCENT, Owners};
-use super::places::{self, Wanted};
-use crate::ClusterScene;
+use super::batches::{big_key_bytes, migration_blocker};
+use super::level::{AIM_PERCENT, SlotOwners};
+use super::places::{self, NodesNeeded};
+use crate::ClusterInput;
 
 /// Maximum gap of empty slots that moves along with its two neighbours on the same route. This
 /// keeps ranges few, since clients get all of them in every reply about slots.
@@ -32,57 +32,57 @@ pub struct PlannedSlots {
     pub refused: Vec<String>,
     pub lines: Vec<String>,
     /// Whether the shards are balanced afterwards, or need not be.
-    pub is_even: bool,
+    pub is_balanced: bool,
 }
 
 /// An existing or planned shard.
-struct Side<'a> {
+struct PlannedShard<'a> {
     number: Option<ShardNumber>,
     id: ClusterNodeId,
     address: Address,
     facts: &'a InstanceInfo,
 }
 
-struct Planner<'a> {
-    scene: &'a ClusterScene<'a>,
+struct SlotPlanner<'a> {
+    scene: &'a ClusterInput<'a>,
     /// Slot sizes, indexed by slot number.
     sizes: Vec<SlotSize>,
-    sides: Vec<Side<'a>>,
-    described: Described,
+    sides: Vec<PlannedShard<'a>>,
+    described: DescriptionScope,
     planned: PlannedSlots,
 }
 
 /// The topics that a plan's description covers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Described {
+enum DescriptionScope {
     NodesAndData,
     /// A new Redis Cluster has no data to move.
     Nodes,
 }
 
 /// Whether the plan for a goal may move slots, and so needs their sizes.
-pub fn needs_sizes(scene: &ClusterScene<'_>, goal: SlotGoal) -> bool {
+pub fn needs_sizes(scene: &ClusterInput<'_>, goal: SlotGoal) -> bool {
     let wanted = scene.cluster.config.shape.shards.map(usize::from);
     match goal {
         SlotGoal::Close | SlotGoal::Found => false,
         SlotGoal::Even(_) | SlotGoal::EvenShape => true,
-        SlotGoal::Shape => wanted.is_some_and(|wanted| wanted != scene.picture.shards.len()),
+        SlotGoal::Shape => wanted.is_some_and(|wanted| wanted != scene.snapshot.shards.len()),
     }
 }
 
 /// Plans the node changes and slot moves that reach `goal`.
-pub fn plan_slots(scene: &ClusterScene<'_>, goal: SlotGoal, sizes: &SlotSizes) -> PlannedSlots {
-    plan(scene, goal, sizes, Described::NodesAndData)
+pub fn plan_slots(scene: &ClusterInput<'_>, goal: SlotGoal, sizes: &SlotSizes) -> PlannedSlots {
+    plan(scene, goal, sizes, DescriptionScope::NodesAndData)
 }
 
-fn plan(scene: &ClusterScene<'_>, goal: SlotGoal, sizes: &SlotSizes, described: Described) -> PlannedSlots {
-    let mut planner = Planner {
+fn plan(scene: &ClusterInput<'_>, goal: SlotGoal, sizes: &SlotSizes, described: DescriptionScope) -> PlannedSlots {
+    let mut planner = SlotPlanner {
         scene,
         sizes: Vec::from_iter((0..Slots::COUNT).map(|slot| sizes.get(&slot).copied().unwrap_or_default())),
         sides: Vec::new(),
         described,
         planned: PlannedSlots {
-            is_even: true,
+            is_balanced: true,
             ..PlannedSlots::default()
         },
     };
@@ -93,48 +93,51 @@ fn plan(scene: &ClusterScene<'_>, goal: SlotGoal, sizes: &SlotSizes, described: 
 }
 
 /// Plans a new Redis Cluster as if its only node, which has no slots yet, had all of them.
-pub fn plan_founding(scene: &ClusterScene<'_>) -> PlannedSlots {
-    let mut picture = ClusterPicture::clone(scene.picture);
+pub fn plan_bootstrap(scene: &ClusterInput<'_>) -> PlannedSlots {
+    let mut picture = RedisClusterSnapshot::clone(scene.snapshot);
     if let Some((id, node)) = picture.nodes.iter_mut().next() {
         (node.shard, node.slots, picture.uncovered) = (Some(1), Slots::all(), Slots::default());
         let (primary, replicas) = (id.clone(), Vec::new());
         picture.shards.insert(1, Shard { primary, replicas });
     }
     let picture = &picture;
-    let scene = ClusterScene { picture, ..*scene };
-    let mut planned = plan(&scene, SlotGoal::Shape, &SlotSizes::new(), Described::Nodes);
+    let scene = ClusterInput {
+        snapshot: picture,
+        ..*scene
+    };
+    let mut planned = plan(&scene, SlotGoal::Shape, &SlotSizes::new(), DescriptionScope::Nodes);
     let first = picture.nodes.values().map(|node| format!("first     {}", node.address));
     planned.lines.splice(0..0, first);
     planned
 }
 
-impl<'a> Planner<'a> {
+impl<'a> SlotPlanner<'a> {
     fn say(&mut self, what: &str, text: String) {
         self.planned.lines.push(format!("{what:9} {text}"));
     }
 
     fn say_of_data(&mut self, what: &str, text: String) {
-        if self.described == Described::NodesAndData {
+        if self.described == DescriptionScope::NodesAndData {
             self.say(what, text);
         }
     }
 
     fn plan(&mut self, goal: SlotGoal) -> Result<(), String> {
-        let (scene, picture) = (self.scene, self.scene.picture);
+        let (scene, picture) = (self.scene, self.scene.snapshot);
         if !picture.uncovered.is_empty() {
             return Err(format!("slots {} have no owner", picture.uncovered));
         }
         for (number, id, node) in picture.primaries() {
             let (number, id, address) = (Some(number), id.clone(), node.address);
-            let facts = node.facts().ok_or_else(|| format!("{address} does not answer"))?;
-            self.sides.push(Side {
+            let facts = node.info().ok_or_else(|| format!("{address} does not answer"))?;
+            self.sides.push(PlannedShard {
                 number,
                 id,
                 address,
                 facts,
             });
         }
-        let mut owners = Owners {
+        let mut owners = SlotOwners {
             of_slot: vec![None; self.sizes.len()],
             leaves: vec![false; self.sides.len()],
         };
@@ -145,7 +148,7 @@ impl<'a> Planner<'a> {
         }
         let measure = match goal {
             SlotGoal::Even(measure) => measure,
-            _ => self.shape(&mut owners).map(|()| Measure::Memory)?,
+            _ => self.shape(&mut owners).map(|()| BalanceMetric::Memory)?,
         };
         match needs_sizes(scene, goal) {
             true => self.moves(owners, goal, measure),
@@ -154,9 +157,9 @@ impl<'a> Planner<'a> {
     }
 
     /// Chooses the nodes that join and leave. Of too many shards, those with the least data go.
-    fn shape(&mut self, owners: &mut Owners) -> Result<(), String> {
-        let (scene, picture, shape) = (self.scene, self.scene.picture, self.scene.cluster.config.shape);
-        let (present, totals) = (self.sides.len(), owners.totals(&self.weights(Measure::Memory)));
+    fn shape(&mut self, owners: &mut SlotOwners) -> Result<(), String> {
+        let (scene, picture, shape) = (self.scene, self.scene.snapshot, self.scene.cluster.config.shape);
+        let (present, totals) = (self.sides.len(), owners.totals(&self.weights(BalanceMetric::Memory)));
         let shards = shape.shards.map_or(present, usize::from);
         let mut by_size = Vec::from_iter(0..present);
         by_size.sort_by_key(|side| (totals[*side], Reverse(*side)));
@@ -164,7 +167,7 @@ impl<'a> Planner<'a> {
             owners.leaves[side] = true;
         }
         let usual = picture.shards.values().map(|shard| shard.replicas.len()).max();
-        let mut wanted = Wanted {
+        let mut wanted = NodesNeeded {
             lacking: Vec::new(),
             new_shards: shards.saturating_sub(present),
             replicas: shape.replicas.map_or(usual.unwrap_or(0), usize::from),
@@ -184,14 +187,14 @@ impl<'a> Planner<'a> {
         }
         self.planned.plan.joining = places::choose(scene, &wanted)?;
         for node in self.planned.plan.joining.iter().filter(|node| node.copies.is_none()) {
-            let answers = scene.newcomer(&node.id, node.address);
-            self.sides.push(Side {
+            let answers = scene.joining_node(&node.id, node.address);
+            self.sides.push(PlannedShard {
                 number: None,
                 id: node.id.clone(),
                 address: node.address,
                 facts: &answers
                     .ok_or_else(|| format!("{} does not answer", node.address))?
-                    .facts,
+                    .instance_info,
             });
             owners.leaves.push(false);
         }
@@ -206,10 +209,10 @@ impl<'a> Planner<'a> {
     }
 
     fn describe_nodes(&mut self) {
-        let (picture, plan) = (self.scene.picture, self.planned.plan.clone());
+        let (picture, plan) = (self.scene.snapshot, self.planned.plan.clone());
         let list = |addresses: Vec<Address>| Vec::from_iter(addresses.iter().map(Address::to_string)).join(", ");
         for side in 0..self.sides.len() {
-            let Side {
+            let PlannedShard {
                 number, id, address, ..
             } = &self.sides[side];
             let replicas = plan.joining.iter().filter(|node| node.copies.as_ref() == Some(id));
@@ -228,16 +231,16 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn weights(&self, measure: Measure) -> Vec<u64> {
+    fn weights(&self, measure: BalanceMetric) -> Vec<u64> {
         let weight = |size: &SlotSize| match measure {
-            Measure::Memory => size.bytes,
-            Measure::Load => size.cpu_us.unwrap_or(0),
+            BalanceMetric::Memory => size.bytes,
+            BalanceMetric::Load => size.cpu_us.unwrap_or(0),
         };
         self.sizes.iter().map(weight).collect()
     }
 
     fn is_atomic(&self) -> bool {
-        let with_first = |side: &Side<'_>| side.facts.atomic_way_with(self.sides[0].facts);
+        let with_first = |side: &PlannedShard<'_>| side.facts.atomic_migration_protocol_with(self.sides[0].facts);
         self.sides.iter().all(|side| with_first(side).is_some())
     }
 
@@ -247,7 +250,7 @@ impl<'a> Planner<'a> {
         let known = work.and_then(|work| work.pinned.as_ref());
         let known = known.filter(|(slots, _)| u16::try_from(slot).is_ok_and(|slot| slots.contains(slot)));
         let largest = self.sizes[slot].largest_key;
-        let is_big = !is_atomic && largest > big_key_bytes(self.scene.picture);
+        let is_big = !is_atomic && largest > big_key_bytes(self.scene.snapshot);
         let big = || {
             format!(
                 "slot {slot} has a key of {}, which would block both nodes",
@@ -257,7 +260,7 @@ impl<'a> Planner<'a> {
         known.map(|(_, why)| why.clone()).or_else(|| is_big.then(big))
     }
 
-    fn moves(&mut self, mut owners: Owners, goal: SlotGoal, measure: Measure) -> Result<(), String> {
+    fn moves(&mut self, mut owners: SlotOwners, goal: SlotGoal, measure: BalanceMetric) -> Result<(), String> {
         let (weights, before, is_atomic) = (self.weights(measure), owners.of_slot.clone(), self.is_atomic());
         let is_resized = owners.leaves.contains(&true) || self.sides.iter().any(|side| side.number.is_none());
         let extremes = owners.extremes(&weights);
@@ -265,16 +268,16 @@ impl<'a> Planner<'a> {
             .rev()
             .filter(|slot| self.pinned(*slot, is_atomic).is_none());
         let (mut full, empty): (Vec<usize>, Vec<usize>) = movable.partition(|slot| weights[*slot] > 0);
-        if measure == Measure::Load {
+        if measure == BalanceMetric::Load {
             // Slots with much load for their bytes go first.
             let sum = |weights: &[u64]| weights.iter().copied().map(u128::from).sum::<u128>();
-            let (load, bytes) = (sum(&weights), sum(&self.weights(Measure::Memory)));
+            let (load, bytes) = (sum(&weights), sum(&self.weights(BalanceMetric::Memory)));
             full.sort_by_key(|slot| {
                 u128::from(weights[*slot]) * bytes < 2 * load * u128::from(self.sizes[*slot].bytes)
             });
         }
         if is_resized || !owners.is_even(&weights) {
-            owners.level(&weights, &full, AIM_PERCENT);
+            owners.rebalance(&weights, &full, AIM_PERCENT);
         }
         let (least, most) = owners.extremes(&weights);
         if !is_resized && most - least >= extremes.1 - extremes.0 {
@@ -284,11 +287,11 @@ impl<'a> Planner<'a> {
             SlotGoal::Even(_) => self.fill_gaps(&before, &mut owners.of_slot),
             // Later keys are spread by the number of slots.
             _ if is_resized || !owners.is_even(&vec![1; weights.len()]) => {
-                owners.level(&vec![1; weights.len()], &empty, 100);
+                owners.rebalance(&vec![1; weights.len()], &empty, 100);
             }
             _ => {}
         }
-        self.planned.is_even = owners.is_even(&weights);
+        self.planned.is_balanced = owners.is_even(&weights);
         self.describe_totals(measure, extremes, owners.extremes(&weights));
         let left = owners
             .of_slot
@@ -336,10 +339,10 @@ impl<'a> Planner<'a> {
             );
             let (giver, taker) = (&self.sides[from], &self.sides[to]);
             gets[to] += bytes;
-            let fault = fault_of_move(giver.facts, (taker.address, taker.facts), gets[to]);
+            let fault = migration_blocker(giver.facts, (taker.address, taker.facts), gets[to]);
             let fault = fault.filter(|_| unfit_takers.insert(to));
             self.planned.refused.extend(fault);
-            let is_atomic = giver.facts.atomic_way_with(taker.facts).is_some();
+            let is_atomic = giver.facts.atomic_migration_protocol_with(taker.facts).is_some();
             atomic += u64::from(is_atomic);
             ms += match is_atomic {
                 true => bytes / ATOMIC_BYTES_PER_MS,
@@ -355,17 +358,17 @@ impl<'a> Planner<'a> {
         self.describe_moves(ms, atomic);
     }
 
-    fn describe_totals(&mut self, measure: Measure, before: (u64, u64), after: (u64, u64)) {
+    fn describe_totals(&mut self, measure: BalanceMetric, before: (u64, u64), after: (u64, u64)) {
         let all = self.weights(measure).iter().sum::<u64>().max(1);
         let shown = |weight: u64| match measure {
-            Measure::Memory => data_size(weight),
-            Measure::Load => format!("{} %", u128::from(weight) * 100 / u128::from(all)),
+            BalanceMetric::Memory => data_size(weight),
+            BalanceMetric::Load => format!("{} %", u128::from(weight) * 100 / u128::from(all)),
         };
         let (what, most, least) = match measure {
-            Measure::Memory => ("memory", "fullest", "emptiest"),
-            Measure::Load => ("load", "busiest", "idlest"),
+            BalanceMetric::Memory => ("memory", "fullest", "emptiest"),
+            BalanceMetric::Load => ("load", "busiest", "idlest"),
         };
-        let then = match (before == after, self.planned.is_even) {
+        let then = match (before == after, self.planned.is_balanced) {
             (true, true) => ": even".to_owned(),
             (true, false) => ": no slot that can move brings them closer".to_owned(),
             (false, _) => format!("; then {} and {}", shown(after.1), shown(after.0)),
@@ -389,7 +392,7 @@ impl<'a> Planner<'a> {
         };
         let (size, time, steps) = (
             data_size(bytes),
-            span(ms.div_ceil(1_000).max(1) * 1_000),
+            format_duration(ms.div_ceil(1_000).max(1) * 1_000),
             count(steps, "step"),
         );
         let text = format!(
@@ -400,7 +403,7 @@ impl<'a> Planner<'a> {
     }
 
     fn describe_big_keys(&mut self, is_atomic: bool) {
-        let limit = big_key_bytes(self.scene.picture);
+        let limit = big_key_bytes(self.scene.snapshot);
         let moving = Slots::union(self.planned.plan.moves.iter().map(|one| &one.slots));
         let big = (0..Slots::COUNT).filter(|slot| self.sizes[usize::from(*slot)].largest_key > limit);
         let big = Slots::of(big.filter(|slot| !is_atomic || moving.contains(*slot)));

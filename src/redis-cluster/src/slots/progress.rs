@@ -1,52 +1,59 @@
 //! Drives slot work between batches, and ends it.
 
 use cfgserver_model::{
-    Age, ClusterNodeId, ClusterPicture, ClusterWork, HaltedWork, Measure, PictureNode, SlotGoal, SlotWork,
+    AbortedSlotWork, BalanceMetric, ClusterNodeId, ClusterWork, DurationMs, ObservedClusterNode, RedisClusterSnapshot,
+    SlotGoal, SlotWork,
 };
 
 use super::{PlannedSlots, SlotJob, batches, members};
-use crate::{ClusterOrder, ClusterScene, Next, OrderKind};
+use crate::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind};
 
 /// Maximum number of plans for one goal.
 const ROUNDS_MAX: u32 = 4;
 /// An external migration counts as finished when no slot has been open for this long. `redis-cli
 /// --cluster reshard` opens one slot after another.
-const QUIET_MS: Age = 3_000;
+const QUIET_MS: DurationMs = 3_000;
 
 /// Returns the primary of a node's shard, or the node itself if it is in no shard with slots.
 pub fn primary_for<'a>(
-    picture: &'a ClusterPicture,
+    picture: &'a RedisClusterSnapshot,
     id: &ClusterNodeId,
-) -> Option<(&'a ClusterNodeId, &'a PictureNode)> {
+) -> Option<(&'a ClusterNodeId, &'a ObservedClusterNode)> {
     let (id, node) = picture.nodes.get_key_value(id)?;
     node.shard.map_or(Some((id, node)), |shard| picture.primary(shard))
 }
 
-pub(crate) fn next(scene: &ClusterScene<'_>) -> Next {
-    let (picture, name) = (scene.picture, &scene.cluster.name);
-    let returns = members::take_back(scene);
-    let Some(slots) = scene.cluster.work.slots.as_ref().filter(|_| returns == Next::Rest) else {
+pub(crate) fn next(scene: &ClusterInput<'_>) -> ClusterDecision {
+    let (picture, name) = (scene.snapshot, &scene.cluster.name);
+    let returns = members::reattach_former_primaries(scene);
+    let Some(slots) = scene
+        .cluster
+        .work
+        .slots
+        .as_ref()
+        .filter(|_| returns == ClusterDecision::Idle)
+    else {
         return returns;
     };
     if slots.goal == SlotGoal::Found {
         return found(scene);
     }
-    if let Some(why) = scene.incomplete() {
-        return Next::Wait(why);
+    if let Some(why) = scene.unknown_node_blocker() {
+        return ClusterDecision::Blocked(why);
     }
     if scene.cluster.work.replacing.is_some() {
-        return Next::Await("a node is replaced first".to_owned());
+        return ClusterDecision::InProgress("a node is replaced first".to_owned());
     }
     if let Some(why) = scene.missing_primary() {
-        return Next::Wait(why);
+        return ClusterDecision::Blocked(why);
     }
     // Nodes disagree until all know the new ones.
     let joins = members::join(scene, &slots.plan.joining);
-    if joins != Next::Rest {
+    if joins != ClusterDecision::Idle {
         return joins;
     }
     if picture.others_migrated_ms.is_some_and(|ms| ms < QUIET_MS) {
-        return Next::Wait(match picture.open.is_empty() {
+        return ClusterDecision::Blocked(match picture.open.is_empty() {
             true => "another program moves slots".to_owned(),
             false => format!(
                 "another program has opened slots {}. If it has ended: cfgserver redis-cluster close {name}",
@@ -54,35 +61,35 @@ pub(crate) fn next(scene: &ClusterScene<'_>) -> Next {
             ),
         });
     }
-    if let Some(why) = scene.unrest() {
-        return Next::Wait(why);
+    if let Some(why) = scene.instability() {
+        return ClusterDecision::Blocked(why);
     }
     if let Some(first) = slots.plan.moves.first() {
         return batches::begin(scene, first);
     }
     match members::leave(scene, slots) {
-        Next::Rest => Next::job(SlotJob::Plan),
+        ClusterDecision::Idle => ClusterDecision::job(SlotJob::Plan),
         next => next,
     }
 }
 
 /// Gives all slots to the only node. Shards are added as to any other Redis Cluster.
-fn found(scene: &ClusterScene<'_>) -> Next {
-    let Some((node, answers)) = scene.picture.answering().next() else {
-        return Next::Wait("its first node does not answer".to_owned());
+fn found(scene: &ClusterInput<'_>) -> ClusterDecision {
+    let Some((node, answers)) = scene.snapshot.reachable_nodes().next() else {
+        return ClusterDecision::Blocked("its first node does not answer".to_owned());
     };
-    let is_empty = answers.facts.keys == 0 && answers.view.others.is_empty() && !answers.view.knows_slots();
+    let is_empty = answers.instance_info.keys == 0 && answers.view.others.is_empty() && !answers.view.knows_slots();
     if is_empty {
-        return Next::order(vec![ClusterOrder::new(node.address, answers, OrderKind::Found)]);
+        return ClusterDecision::order(vec![ClusterOrder::new(node.address, answers, OrderKind::Found)]);
     }
-    Next::record(scene.work_with(|slots| match scene.picture.uncovered.is_empty() {
+    ClusterDecision::record(scene.work_with(|slots| match scene.snapshot.uncovered.is_empty() {
         true => slots.goal = SlotGoal::Shape,
         false => slots.fail(format!("{} is not empty any more", node.address)),
     }))
 }
 
 /// Returns the work updated with a new plan: it continues with that plan, finishes, or fails.
-pub fn adopt(scene: &ClusterScene<'_>, planned: PlannedSlots) -> ClusterWork {
+pub fn adopt_slot_plan(scene: &ClusterInput<'_>, planned: PlannedSlots) -> ClusterWork {
     let mut work = scene.work();
     let Some(mut slots) = work.slots.take() else {
         return work;
@@ -90,13 +97,13 @@ pub fn adopt(scene: &ClusterScene<'_>, planned: PlannedSlots) -> ClusterWork {
     let is_late = slots.rounds >= ROUNDS_MAX;
     let changes_nodes = !planned.plan.joining.is_empty() || !planned.plan.leaving.is_empty();
     // Statistics begin anew where a slot arrives.
-    let is_once = slots.goal == SlotGoal::Even(Measure::Load) && slots.rounds > 0;
+    let is_once = slots.goal == SlotGoal::Even(BalanceMetric::Load) && slots.rounds > 0;
     if !planned.refused.is_empty() && !is_once {
         slots.fail(planned.refused.join("; "));
     } else if is_late && changes_nodes {
         slots.fail(format!("{ROUNDS_MAX} plans have not led there"));
     } else if planned.plan.is_empty() || is_late || is_once {
-        let Some((_, why)) = slots.pinned.clone().filter(|_| !planned.is_even) else {
+        let Some((_, why)) = slots.pinned.clone().filter(|_| !planned.is_balanced) else {
             return work;
         };
         slots.fail(why);
@@ -111,22 +118,22 @@ pub fn adopt(scene: &ClusterScene<'_>, planned: PlannedSlots) -> ClusterWork {
 }
 
 /// Updates the plan to match the nodes, and ends work of which nothing is left.
-pub(crate) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
+pub(crate) fn drop_ended(scene: &ClusterInput<'_>, work: &mut ClusterWork) {
     members::note_absent(scene, work);
     let Some(mut slots) = work.slots.take_if(|slots| slots.batch.is_none()) else {
         return;
     };
     members::drop_ended(scene, work, &mut slots);
-    follow_primaries(scene.picture, &mut slots);
+    follow_primaries(scene.snapshot, &mut slots);
     let is_over = slots.plan.is_empty() && (slots.ends.is_some() || slots.goal == SlotGoal::Close);
     match is_over {
-        true => work.halted = slots.ends.map(|end| HaltedWork { goal: slots.goal, end }),
+        true => work.halted = slots.ends.map(|end| AbortedSlotWork { goal: slots.goal, end }),
         false => work.slots = Some(slots),
     }
 }
 
 /// Updates the plan to name each shard by its current primary, since a former one may be replaced.
-fn follow_primaries(picture: &ClusterPicture, slots: &mut SlotWork) {
+fn follow_primaries(picture: &RedisClusterSnapshot, slots: &mut SlotWork) {
     let takers = slots.plan.moves.iter_mut().map(|one| &mut one.route.to);
     for id in takers.chain(slots.plan.joining.iter_mut().filter_map(|node| node.copies.as_mut())) {
         if let Some((primary, _)) = primary_for(picture, id) {

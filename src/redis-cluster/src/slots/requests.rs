@@ -1,13 +1,15 @@
 //! The `close` and `reshard` requests: preflight checks, the expected impact, and the resulting
 //! work.
 
-use cfgserver_model::{Address, Age, ClusterPicture, Measure, SlotBatch, SlotGoal, SlotSizes, SlotWork, Slots};
+use cfgserver_model::{
+    Address, BalanceMetric, DurationMs, RedisClusterSnapshot, SlotBatch, SlotGoal, SlotSizes, SlotWork, Slots,
+};
 
 use super::plan_slots;
-use crate::requests::Check;
+use crate::requests::ClusterPreflight;
 
 /// A slot that has been open for this long counts as abandoned rather than migrating.
-const LEFT_OPEN_MS: Age = 5_000;
+const LEFT_OPEN_MS: DurationMs = 5_000;
 
 /// The results of the queries that a request needs beyond the snapshot.
 #[derive(Clone, Debug, Default)]
@@ -16,54 +18,63 @@ pub struct SlotFindings {
     /// Descriptions of the slots that are not closed.
     pub lines: Vec<String>,
     /// Descriptions of the keys that two nodes have with different values.
-    pub doubles: Vec<String>,
+    pub conflicts: Vec<String>,
     /// The nodes that have conflicting keys.
     pub holders: Vec<Address>,
     /// Why a query failed.
-    pub fault: Option<String>,
+    pub error: Option<String>,
 }
 
 /// Returns the slots that `close` handles: open, disputed, or unowned but still assigned in some
 /// node's view. Other unowned slots have lost their data, and are left to an operator.
-pub fn unsettled(picture: &ClusterPicture) -> Slots {
-    let lines = picture.answering().flat_map(|(_, answers)| answers.view.lines());
+pub fn unsettled_slots(picture: &RedisClusterSnapshot) -> Slots {
+    let lines = picture.reachable_nodes().flat_map(|(_, answers)| answers.view.lines());
     let named = Slots::union(lines.map(|(_, line)| &line.slots));
-    Slots::union([&picture.open, &picture.disputed, &picture.uncovered.common(&named)])
+    Slots::union([
+        &picture.open,
+        &picture.disputed,
+        &picture.uncovered.intersection(&named),
+    ])
 }
 
-pub(crate) fn close(check: &mut Check<'_>, keep: Option<Address>, found: &SlotFindings) {
+pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, found: &SlotFindings) {
     let (scene, name) = (check.scene, &check.scene.cluster.name);
-    let slots = unsettled(scene.picture);
-    let lost = scene.picture.uncovered.without(&slots);
+    let slots = unsettled_slots(scene.snapshot);
+    let lost = scene.snapshot.uncovered.without(&slots);
     if !lost.is_empty() {
-        check.say(format!(
+        check.add_line(format!(
             "slots {lost} have no owner and no keys: CLUSTER ADDSLOTS gives them one"
         ));
     }
     if slots.is_empty() {
-        return check.say("no slot is open or disputed".to_owned());
+        return check.add_line("no slot is open or disputed".to_owned());
     }
     let work = scene.cluster.work.slots.as_ref();
     let is_busy = work.is_some_and(|work| work.batch.is_some());
     let busy =
         is_busy.then(|| format!("slots of {name} are on their way: cfgserver changes cancel {name} closes them"));
     check.refuse(
-        [scene.held(), busy, scene.missing_primary(), found.fault.clone()]
-            .into_iter()
-            .flatten(),
+        [
+            scene.planned_work_blocker(),
+            busy,
+            scene.missing_primary(),
+            found.error.clone(),
+        ]
+        .into_iter()
+        .flatten(),
     );
     found
         .lines
         .iter()
-        .chain(&found.doubles)
-        .for_each(|line| check.say(line.clone()));
+        .chain(&found.conflicts)
+        .for_each(|line| check.add_line(line.clone()));
     match keep {
-        Some(keep) if !found.doubles.is_empty() && !found.holders.contains(&keep) => {
+        Some(keep) if !found.conflicts.is_empty() && !found.holders.contains(&keep) => {
             check.refuse([format!("{keep} has none of the keys that are on two nodes")]);
         }
-        _ if found.doubles.is_empty() => {}
-        Some(keep) => check.say(format!("Of these keys, the copies on {keep} stay; the others are deleted.")),
-        None => check.say(format!(
+        _ if found.conflicts.is_empty() => {}
+        Some(keep) => check.add_line(format!("Of these keys, the copies on {keep} stay; the others are deleted.")),
+        None => check.add_line(format!(
             "Their slots stay open until one copy of each is deleted, or: cfgserver redis-cluster close {name} --keep HOST:PORT"
         )),
     }
@@ -77,26 +88,26 @@ pub(crate) fn close(check: &mut Check<'_>, keep: Option<Address>, found: &SlotFi
         at: scene.times.log,
         ..SlotBatch::default()
     });
-    check.work.begin(work);
+    check.work.begin_slot_work(work);
 }
 
-pub(crate) fn reshard(check: &mut Check<'_>, by: Measure, found: &SlotFindings) {
-    let (scene, picture) = (check.scene, check.scene.picture);
+pub(crate) fn reshard(check: &mut ClusterPreflight<'_>, by: BalanceMetric, found: &SlotFindings) {
+    let (scene, picture) = (check.scene, check.scene.snapshot);
     check.refuse_if_busy();
-    check.refuse(scene.incomplete());
+    check.refuse(scene.unknown_node_blocker());
     if picture.open_ms >= LEFT_OPEN_MS {
         let (slots, name) = (&picture.open, &scene.cluster.name);
         check.refuse([format!("slots {slots} are open: cfgserver redis-cluster close {name}")]);
     }
-    if found.fault.is_some() {
-        return check.refuse(found.fault.clone());
+    if found.error.is_some() {
+        return check.refuse(found.error.clone());
     }
     let goal = SlotGoal::Even(by);
     let planned = plan_slots(scene, goal, &found.sizes);
-    planned.lines.into_iter().for_each(|line| check.say(line));
+    planned.lines.into_iter().for_each(|line| check.add_line(line));
     check.refuse(planned.refused);
     if !planned.plan.is_empty() {
-        check.work.begin(SlotWork {
+        check.work.begin_slot_work(SlotWork {
             plan: planned.plan,
             rounds: 1,
             ..SlotWork::new(goal, scene.times.log)

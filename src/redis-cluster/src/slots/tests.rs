@@ -1,19 +1,19 @@
 //! The steps of one slot, the choice of slots, the plans, and the steps of the work. `h2` is host 2, and `#4` the id of node 4.
 
 use cfgserver_model::{
-    ClusterShape, Lineage, Loaded, Measure, Migration, Role, ServerRelease, SlotGoal, SlotSize, SlotSizes, SlotWork,
-    Slots, Timestamp,
+    AtomicMigration, BalanceMetric, ClusterShape, Lineage, LoadedKeys, Role, ServerRelease, SlotGoal, SlotSize,
+    SlotSizes, SlotWork, Slots, Timestamp,
 };
 
-use super::level::{AIM_PERCENT, Owners};
-use super::{SlotAt, SlotJob, SlotStep, SlotWish, adopt, next_slot_step, plan_slots};
-use crate::testing::{Bench, Case, check};
-use crate::{Next, next_step};
+use super::level::{AIM_PERCENT, SlotOwners};
+use super::{NodeSlotView, SlotIntent, SlotJob, SlotStep, adopt_slot_plan, next_slot_step, plan_slots};
+use crate::testing::{ClusterTestCase, MockCluster, check};
+use crate::{ClusterDecision, next_step};
 
 /// Nodes 0, 1 and 2 in a word each: the owner that it names, `<` if it imports, `>N` if it migrates, `h` if it hides keys, and a `k` for each key.
-fn slot(text: &str) -> Vec<SlotAt> {
+fn slot(text: &str) -> Vec<NodeSlotView> {
     let digit = |text: &str| text.chars().next()?.to_digit(10).map(|digit| digit as usize);
-    let node = |(epoch, word): (u64, &str)| SlotAt {
+    let node = |(epoch, word): (u64, &str)| NodeSlotView {
         owner: digit(word),
         imports: word.contains('<'),
         migrates: word.split_once('>').map(|(_, to)| digit(to)),
@@ -28,10 +28,10 @@ fn slot(text: &str) -> Vec<SlotAt> {
 #[test]
 #[rustfmt::skip]
 fn the_next_step_of_a_slot_follows_from_what_the_primaries_say() {
-    let closes = SlotWish::default();
-    let ends = SlotWish { to: Some(1), ..closes };
-    let moves = SlotWish { opens_at: Some(0), ..ends };
-    let back = SlotWish { turns_back: true, ..ends };
+    let closes = SlotIntent::default();
+    let ends = SlotIntent { to: Some(1), ..closes };
+    let moves = SlotIntent { opens_at: Some(0), ..ends };
+    let back = SlotIntent { rolls_back: true, ..ends };
     for (name, wish, nodes, expected) in [
         ("it is opened", moves, "0k 0 0", "Mark([(1, Importing(0))])"),
         ("then at the owner", moves, "0k 0< 0", "Mark([(0, Migrating(1))])"),
@@ -73,8 +73,8 @@ fn no_node_takes_a_slot_of_which_its_owner_has_keys() {
             .map(|unit| words[number / unit % words.len()].as_str())
             .join(" ");
         let nodes = slot(&text);
-        if let SlotStep::Take(_) = next_slot_step(&nodes, SlotWish::default()) {
-            let loses_keys = |(at, node): (usize, &SlotAt)| node.owner == Some(at) && node.keys > 0;
+        if let SlotStep::Take(_) = next_slot_step(&nodes, SlotIntent::default()) {
+            let loses_keys = |(at, node): (usize, &NodeSlotView)| node.owner == Some(at) && node.keys > 0;
             assert!(!nodes.iter().enumerate().any(loses_keys), "{text}");
         }
     }
@@ -92,12 +92,12 @@ fn shards_become_even_by_about_the_fewest_bytes() {
         let scales = Vec::from_iter((0..shards).map(|_| 1 + draw(4)));
         let before = Vec::from_iter((0..2_000).map(|slot| Some(slot * shards / 2_000)));
         let weights = Vec::from_iter(before.iter().flatten().map(|shard| 1 + draw(1_000) * scales[*shard]));
-        let mut owners = Owners {
+        let mut owners = SlotOwners {
             of_slot: before.clone(),
             leaves: (0..shards + new).map(|shard| shard < leaving).collect(),
         };
         let (totals, all) = (owners.totals(&weights), weights.iter().sum::<u64>());
-        owners.level(&weights, &Vec::from_iter(0..2_000), AIM_PERCENT);
+        owners.rebalance(&weights, &Vec::from_iter(0..2_000), AIM_PERCENT);
         assert!(owners.is_even(&weights) && owners.totals(&weights)[..leaving].iter().all(|total| *total == 0));
         // Making all exactly equal would take this.
         let mean = all / (shards + new - leaving) as u64;
@@ -120,37 +120,37 @@ fn sizes() -> SlotSizes {
         .collect()
 }
 
-fn shape(bench: &mut Bench, shards: u16, replicas: u16) {
+fn shape(bench: &mut MockCluster, shards: u16, replicas: u16) {
     let (shards, replicas) = (Some(shards), Some(replicas));
     bench.configure(|config| config.shape = ClusterShape { shards, replicas });
 }
 
-fn release(bench: &mut Bench, release: &ServerRelease) {
-    (1..=8).for_each(|node| bench.facts(node).release = release.clone());
+fn release(bench: &mut MockCluster, release: &ServerRelease) {
+    (1..=8).for_each(|node| bench.info(node).release = release.clone());
 }
 
-fn goal(bench: &Bench) -> SlotGoal {
+fn goal(bench: &MockCluster) -> SlotGoal {
     let has_shape = bench.cluster().config.shape.shards.is_some();
     if has_shape {
         SlotGoal::Shape
     } else {
-        SlotGoal::Even(Measure::Memory)
+        SlotGoal::Even(BalanceMetric::Memory)
     }
 }
 
 #[rustfmt::skip]
-const PLANS: &[Case] = &[
+const PLANS: &[ClusterTestCase] = &[
     ("a resharding", |_| {}, "memory    fullest shard 14.6 MiB, emptiest 4.8 MiB; then 9.0 MiB and 8.3 MiB; slots     19.. move with 5.6 MiB in 2 steps: about .., key by key;.."),
     ("atomic", |b| release(b, &ServerRelease::valkey("9.0.1")), "..atomically; writes to them wait up to 0.2 s, 2 times"),
-    ("a module of Valkey", |b| { release(b, &ServerRelease::valkey("9.0.1")); b.facts(2).has_module_against_atomic = true }, "..1 atomically and the others key by key;.."),
-    ("a module of Redis", |b| { release(b, &ServerRelease::redis("8.4.0")); b.facts(2).has_module_against_atomic = true }, "..2 times"),
-    ("too little memory", |b| b.facts(2).memory.limit = 4 << 20, "refused: h2:7002 has 3.0 MiB of its maxmemory free.."),
-    ("an older release", |b| b.facts(2).release = ServerRelease::redis("6.2.6"), "refused: h2:7002 runs Redis 6.2.6, and cannot take keys.."),
+    ("a module of Valkey", |b| { release(b, &ServerRelease::valkey("9.0.1")); b.info(2).module_blocks_atomic_migration = true }, "..1 atomically and the others key by key;.."),
+    ("a module of Redis", |b| { release(b, &ServerRelease::redis("8.4.0")); b.info(2).module_blocks_atomic_migration = true }, "..2 times"),
+    ("too little memory", |b| b.info(2).memory.limit = 4 << 20, "refused: h2:7002 has 3.0 MiB of its maxmemory free.."),
+    ("an older release", |b| b.info(2).release = ServerRelease::redis("6.2.6"), "refused: h2:7002 runs Redis 6.2.6, and cannot take keys.."),
     ("the shape that it has", |b| shape(b, 3, 1), ""),
     ("one more shard", |b| shape(b, 4, 1), "new       h4:7008 with h3:7007; memory .."),
     ("a node that was added by hand", |b| { shape(b, 4, 1); b.meet(7) }, "new       h3:7007 with h4:7008; .."),
     ("too few spares", |b| shape(b, 5, 1), "refused: it takes 4 spares, and no host gets two copies of a shard; there are 2 on 2 hosts: add some to spares"),
-    ("an unfit spare", |b| { shape(b, 4, 1); b.facts(7).keys = 1 }, "refused: it takes 2 spares..; h3:7007 has 1 key: .."),
+    ("an unfit spare", |b| { shape(b, 4, 1); b.info(7).keys = 1 }, "refused: it takes 2 spares..; h3:7007 has 1 key: .."),
     ("the emptiest shard leaves", |b| shape(b, 2, 1), "leaving   h2:7002, h3:7005: emptied, and spares afterwards; mind .."),
     ("no replicas", |b| shape(b, 3, 0), "leaving   h2:7004, h3:7005, h1:7006: emptied, and spares afterwards"),
 ];
@@ -168,7 +168,7 @@ fn a_plan_shows_its_cost_or_what_speaks_against_it() {
 
 #[test]
 fn a_big_key_moves_only_atomically() {
-    let cases: &[Case] = &[
+    let cases: &[ClusterTestCase] = &[
         ("key by key", |_| {}, "stays"),
         ("atomic", |b| release(b, &ServerRelease::redis("8.4.0")), "moves"),
     ];
@@ -186,23 +186,23 @@ fn a_big_key_moves_only_atomically() {
 }
 
 /// Takes the next step as far as the record goes, and returns it in words.
-fn step(bench: &mut Bench) -> String {
-    bench.look();
+fn step(bench: &mut MockCluster) -> String {
+    bench.poll();
     let step = match next_step(&bench.scene(), true) {
-        Next::Rest => return "rest".to_owned(),
-        Next::Wait(why) | Next::Await(why) => return format!("wait: {why}"),
-        Next::Step(step) => step,
+        ClusterDecision::Idle => return "rest".to_owned(),
+        ClusterDecision::Blocked(why) | ClusterDecision::InProgress(why) => return format!("wait: {why}"),
+        ClusterDecision::Step(step) => step,
     };
     let (work, mut words) = match step.job.map(|job| *job) {
         Some(SlotJob::Plan) => (
-            adopt(&bench.scene(), plan_slots(&bench.scene(), goal(bench), &sizes())),
+            adopt_slot_plan(&bench.scene(), plan_slots(&bench.scene(), goal(bench), &sizes())),
             "plan".to_owned(),
         ),
         Some(SlotJob::Begin(batch)) => {
             let words = format!("begin {}", batch.slots.count());
             (bench.scene().work_with(|work| work.batch = Some(batch)), words)
         }
-        Some(SlotJob::GoOn) => return "keys".to_owned(),
+        Some(SlotJob::Continue) => return "keys".to_owned(),
         None => (
             step.work.map_or_else(|| bench.scene().work(), |work| *work),
             "record".to_owned(),
@@ -219,41 +219,41 @@ fn step(bench: &mut Bench) -> String {
 }
 
 /// The work begins, and takes so many steps.
-fn work(bench: &mut Bench, steps: usize) {
+fn work(bench: &mut MockCluster, steps: usize) {
     let mut work = bench.cluster().work.clone();
-    work.begin(SlotWork::new(goal(bench), Timestamp(0)));
+    work.begin_slot_work(SlotWork::new(goal(bench), Timestamp(0)));
     bench.put_work(work);
     (0..steps).for_each(|_| _ = step(bench));
 }
 
-fn cancel(bench: &mut Bench) {
+fn cancel(bench: &mut MockCluster) {
     let mut work = bench.cluster().work.clone();
     work.cancel();
     bench.put_work(work);
 }
 
 /// Redis 8.4 has begun to import at node 2.
-fn importing(bench: &mut Bench, has_failed: bool) {
+fn importing(bench: &mut MockCluster, has_failed: bool) {
     release(bench, &ServerRelease::redis("8.4.0"));
     work(bench, 3);
     let batch = bench.cluster().work.slots.as_ref().unwrap().batch.clone().unwrap();
-    bench.answers(2).migrations = vec![Migration {
+    bench.answers(2).migrations = vec![AtomicMigration {
         slots: batch.slots,
         is_running: true,
-        is_led_here: true,
+        is_initiator: true,
         has_failed,
-        fault: "buffer is full".to_owned(),
+        error: "buffer is full".to_owned(),
     }];
 }
 
-fn come_back_alone(bench: &mut Bench) {
+fn come_back_alone(bench: &mut MockCluster) {
     bench.revive(1);
-    bench.tell_all(1, |line| line.primary = None);
-    (bench.facts(1).role, bench.facts(1).keys) = (Role::Primary, 0);
+    bench.update_all_views(1, |line| line.primary = None);
+    (bench.info(1).role, bench.info(1).keys) = (Role::Primary, 0);
 }
 
 /// Node 1 dies while slots move, and comes back with the keys of a snapshot. Its successor took over at offset 100 of history `last`.
-fn come_back_with(bench: &mut Bench, history: &str, offset: u64) {
+fn come_back_with(bench: &mut MockCluster, history: &str, offset: u64) {
     bench.promote(4, 1);
     bench.kill(1);
     work(bench, 1);
@@ -262,36 +262,36 @@ fn come_back_with(bench: &mut Bench, history: &str, offset: u64) {
     come_back_alone(bench);
     for (node, history, offset) in [(1, history, offset), (4, "last", 100)] {
         let (replid, replid2) = (format!("of{node}").into(), Some(history.into()));
-        let facts = bench.facts(node);
+        let facts = bench.info(node);
         (facts.lineage, facts.second_offset) = (Some(Lineage { replid, replid2 }), offset);
     }
-    (bench.facts(1).keys, bench.facts(1).loaded) = (7, Loaded::Snapshot(20));
+    (bench.info(1).keys, bench.info(1).loaded) = (7, LoadedKeys::Snapshot(20));
 }
 
-fn fail_thrice(bench: &mut Bench) {
+fn fail_thrice(bench: &mut MockCluster) {
     importing(bench, true);
     bench.answers(2).migrations[0].is_running = false;
     for _ in 0..3 {
-        bench.pass(5_000);
+        bench.advance(5_000);
         step(bench);
     }
 }
 
 #[rustfmt::skip]
-const STEPS: &[Case] = &[
+const STEPS: &[ClusterTestCase] = &[
     ("a plan is first", |b| work(b, 0), "plan"),
     ("then slots", |b| work(b, 1), "begin .."),
     ("then their keys", |b| work(b, 2), "keys"),
     ("another program has opened a slot", |b| { work(b, 1); b.open(3, 7) }, "wait: another program has opened slots 7.."),
-    ("it may open the next one", |b| { work(b, 1); b.open(3, 7); b.look(); b.answers(3).view.marks.clear() }, "wait: another program moves slots"),
-    ("a replica is not in sync", |b| { work(b, 1); b.facts(5).primary_link_up = false }, "wait: h3:7005, a replica of h2:7002, is not in sync"),
+    ("it may open the next one", |b| { work(b, 1); b.open(3, 7); b.poll(); b.answers(3).view.marks.clear() }, "wait: another program moves slots"),
+    ("a replica is not in sync", |b| { work(b, 1); b.info(5).primary_link_up = false }, "wait: h3:7005, a replica of h2:7002, is not in sync"),
     ("one that is down is not waited for", |b| { work(b, 1); b.kill(5); step(b); }, "begin .."),
     ("a drain goes first", |b| { work(b, 1); b.drain(3) }, "record; 6 CLUSTER FAILOVER"),
     ("but not before slots that are open", |b| { work(b, 2); b.drain(3) }, "keys"),
     ("any primary is silent", |b| { work(b, 2); b.cut(3) }, "wait: h3:7003, the primary of shard 3, does not answer"),
     ("the giver is dead", |b| { work(b, 2); b.kill(1); step(b); }, "record; 4 CLIENT PAUSE 3000 WRITE"),
     ("only the leader misses it", |b| { work(b, 2); b.cut(1) }, "wait: h1:7001, .."),
-    ("it has not heard of its successor", |b| { work(b, 2); let own = b.answers(1).view.own.clone(); b.promote(4, 1); b.look(); b.answers(1).view.own = own }, "wait: h1:7001 has not heard of its successor yet"),
+    ("it has not heard of its successor", |b| { work(b, 2); let own = b.answers(1).view.own.clone(); b.promote(4, 1); b.poll(); b.answers(1).view.own = own }, "wait: h1:7001 has not heard of its successor yet"),
     ("cancelled between two batches", |b| { work(b, 1); cancel(b) }, "record: the resharding by memory was cancelled"),
     ("cancelled with open slots", |b| { work(b, 2); cancel(b) }, "keys"),
     ("Redis imports", |b| { release(b, &ServerRelease::redis("8.4.0")); work(b, 2) }, "record; 2 CLUSTER MIGRATION IMPORT .."),
@@ -308,9 +308,9 @@ const STEPS: &[Case] = &[
     ("with keys that its successor had", |b| come_back_with(b, "last", 100), "record..; 1 FLUSHALL"),
     ("with keys of an earlier history", |b| come_back_with(b, "earlier", 900), "record..; 1 FLUSHALL"),
     ("with keys that its successor never had", |b| come_back_with(b, "last", 101), "rest"),
-    ("with keys of an append-only file", |b| { come_back_with(b, "earlier", 1); b.facts(1).loaded = Loaded::Unknown }, "rest"),
-    ("it only hung", |b| { come_back_with(b, "earlier", 1); b.facts(1).lineage.as_mut().unwrap().replid = "last".into() }, "rest"),
-    ("its successor was restarted", |b| { come_back_with(b, "earlier", 1); b.facts(4).lineage = None }, "rest"),
+    ("with keys of an append-only file", |b| { come_back_with(b, "earlier", 1); b.info(1).loaded = LoadedKeys::Unknown }, "rest"),
+    ("it only hung", |b| { come_back_with(b, "earlier", 1); b.info(1).lineage.as_mut().unwrap().replid = "last".into() }, "rest"),
+    ("its successor was restarted", |b| { come_back_with(b, "earlier", 1); b.info(4).lineage = None }, "rest"),
     ("nothing is left", |b| { shape(b, 3, 1); work(b, 1) }, "rest"),
 ];
 

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Node, PlannedWork, ServerRelease};
+use cfgserver_model::{Node, PlannedWorkMode, ServerRelease};
 use cfgserver_state::Command;
 
-use crate::testing::{Bench, Case, at, check, id};
-use crate::{ClusterAction, SlotFindings, Witnesses, check_request};
+use crate::testing::{ClusterTestCase, MockCluster, at, check, id};
+use crate::{ClusterAction, SlotFindings, UnreachableReports, check_request};
 
 /// Puts the work on record if it is accepted, and returns the reply in words. The other nodes of cfgserver miss these primaries.
-fn ask_with(bench: &mut Bench, action: &ClusterAction, reports: &[&[u8]]) -> String {
-    bench.look();
-    let mut witnesses = Witnesses::default();
+fn ask_with(bench: &mut MockCluster, action: &ClusterAction, reports: &[&[u8]]) -> String {
+    bench.poll();
+    let mut witnesses = UnreachableReports::default();
     for (node, missing) in (2..).zip(reports) {
         let missing = missing.iter().map(|primary| (id(*primary), 60_000));
         witnesses.put(node, missing.collect(), bench.picture.at);
@@ -28,11 +28,11 @@ fn ask_with(bench: &mut Bench, action: &ClusterAction, reports: &[&[u8]]) -> Str
     )
 }
 
-pub(super) fn ask(bench: &mut Bench, action: &ClusterAction) -> String {
+pub(super) fn ask(bench: &mut MockCluster, action: &ClusterAction) -> String {
     ask_with(bench, action, &[&[1, 2], &[1, 2]])
 }
 
-fn kill_two(bench: &mut Bench) {
+fn kill_two(bench: &mut MockCluster) {
     let node = |number| Node {
         address: format!("10.0.0.{number}:26379"),
         ..Node::default()
@@ -44,36 +44,36 @@ fn kill_two(bench: &mut Bench) {
 }
 
 /// Nodes 1 and 2 have been dead for two timeouts.
-pub(super) fn lose_majority(bench: &mut Bench) {
+pub(super) fn lose_majority(bench: &mut MockCluster) {
     kill_two(bench);
-    bench.pass(4_000);
+    bench.advance(4_000);
 }
 
 #[rustfmt::skip]
-const PROMOTE_4: &[Case] = &[
+const PROMOTE_4: &[ClusterTestCase] = &[
     ("a replica", |_| {}, "ok: shard 1: the primary moves from h1:7001 to h2:7004;.."),
     ("a primary", |b| b.promote(4, 1), "nothing: h2:7004 is the primary of shard 1 already"),
     ("too soon", |b| { b.promote(4, 1); b.promote(1, 4) }, "ok: ..the move waits until 01:00:08 UTC.."),
     ("no node", |b| b.forget(4), "refused: h2:7004 is in no shard of carts"),
     ("other work", |b| _ = ask(b, &ClusterAction::Promote(at(5))), "refused: other work is under way in carts.."),
-    ("a newer release", |b| b.facts(4).release = ServerRelease::redis("8.8.0"), "refused: ..which h1:7001 could not follow.."),
-    ("all reasons at once", |b| { b.switch(PlannedWork::Paused); b.kill(2); b.facts(4).loading = true },
+    ("a newer release", |b| b.info(4).release = ServerRelease::redis("8.8.0"), "refused: ..which h1:7001 could not follow.."),
+    ("all reasons at once", |b| { b.switch(PlannedWorkMode::Paused); b.kill(2); b.info(4).loading = true },
         "refused: planned work is paused..; h2:7002, the primary of shard 2, does not answer; h2:7004 is not in sync.."),
 ];
 
 #[rustfmt::skip]
-const REPLACE_1_BY_8: &[Case] = &[
+const REPLACE_1_BY_8: &[ClusterTestCase] = &[
     ("a primary", |_| {}, "ok: shard 1: the primary moves to h2:7004 first; shard 1: h4:7008 (empty) copies..becomes a spare"),
     ("a dead replica", |b| { b.promote(4, 1); b.kill(1) }, "ok: shard 1: h4:7008 (empty) copies..forget h1:7001"),
     ("without a replica", |b| b.forget(4), "refused: h1:7001 is a primary, and cannot move: it has no replica"),
     ("a dead primary", |b| b.kill(1), "refused: ..h1:7001 is a primary, and cannot move.."),
-    ("a spare with keys", |b| b.facts(8).keys = 1, "refused: h4:7008 has 1 key"),
+    ("a spare with keys", |b| b.info(8).keys = 1, "refused: h4:7008 has 1 key"),
     ("a drained spare", |b| b.drain(4), "refused: h4:7008 stands on a drained host"),
     ("an incomplete picture", |b| b.refuse(5), "refused: nothing is known of h3:7005"),
 ];
 
 #[rustfmt::skip]
-const TAKEOVER: &[Case] = &[
+const TAKEOVER: &[ClusterTestCase] = &[
     ("all is well", |_| {}, "refused: 3 of 3 primaries answer: Redis elects by itself"),
     ("one is dead", |b| b.kill(1), "refused: 2 of 3 primaries answer: Redis elects by itself"),
     ("two are dead", lose_majority,
@@ -83,10 +83,10 @@ const TAKEOVER: &[Case] = &[
     ("one has no replica", |b| { lose_majority(b); b.kill(4) }, "ok: ..no replica has its data..5000 slots stay unserved.."),
     ("none has", |b| { lose_majority(b); b.kill(4); b.kill(5) }, "refused: too few of the dead primaries have a replica.."),
     ("replicas that are back empty",
-        |b| { lose_majority(b); for node in [4, 5] { let facts = b.facts(node); (facts.keys, facts.primary_link_down_ms) = (0, None) } },
+        |b| { lose_majority(b); for node in [4, 5] { let facts = b.info(node); (facts.keys, facts.primary_link_down_ms) = (0, None) } },
         "refused: too few of the dead primaries have a replica.."),
     ("no node answers", |b| (1..=6).for_each(|node| b.cut(node)), "refused: no node of carts answers.."),
-    ("paused", |b| { lose_majority(b); b.switch(PlannedWork::Paused) }, "refused: planned work is paused.."),
+    ("paused", |b| { lose_majority(b); b.switch(PlannedWorkMode::Paused) }, "refused: planned work is paused.."),
     ("new addresses", |b| (1..=6).for_each(|node| b.readdress(node)), "ok: 6 nodes with new addresses are introduced to each other"),
 ];
 

@@ -2,22 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::{Failing, Mode, PlannedWork, ReplaceAfter, ServerRelease, Setting};
+use cfgserver_model::{FailureFlag, GroupMode, PlannedWorkMode, ReplaceAfter, ServerRelease, Setting};
 use cfgserver_state::{Command, PlannedWorkChange};
 
 use super::requests::{ask, lose_majority};
 use super::slots;
-use crate::testing::{Bench, Case, REPLACE_AFTER_MS, at, check, host, id};
-use crate::{ClusterAction, Next, next_step};
+use crate::testing::{ClusterTestCase, MockCluster, REPLACE_AFTER_MS, at, check, host, id};
+use crate::{ClusterAction, ClusterDecision, next_step};
 
 /// Commits the next step, and returns it in words: the parts of the record that are filled then, and the orders.
-fn step(bench: &mut Bench) -> String {
-    bench.look();
+fn step(bench: &mut MockCluster) -> String {
+    bench.poll();
     let step = match next_step(&bench.scene(), true) {
-        Next::Rest => return "rest".to_owned(),
-        Next::Wait(why) => return format!("wait: {why}"),
-        Next::Await(why) => return format!("await: {why}"),
-        Next::Step(step) => step,
+        ClusterDecision::Idle => return "rest".to_owned(),
+        ClusterDecision::Blocked(why) => return format!("wait: {why}"),
+        ClusterDecision::InProgress(why) => return format!("await: {why}"),
+        ClusterDecision::Step(step) => step,
     };
     let mut words = Vec::new();
     if let Some(work) = step.work {
@@ -31,74 +31,74 @@ fn step(bench: &mut Bench) -> String {
     words.join("; ")
 }
 
-fn steps(bench: &mut Bench, number: usize) {
+fn steps(bench: &mut MockCluster, number: usize) {
     (0..number).for_each(|_| _ = step(bench));
 }
 
-fn wish(bench: &mut Bench, node: u8) {
+fn wish(bench: &mut MockCluster, node: u8) {
     ask(bench, &ClusterAction::Promote(at(node)));
 }
 
 /// The promotion of node 4 is on record.
-fn moving(bench: &mut Bench) {
+fn moving(bench: &mut MockCluster) {
     wish(bench, 4);
     steps(bench, 1);
 }
 
 /// Node 4 has been the primary for so long, and node 1 is to be it again.
-fn back_after(bench: &mut Bench, ms: u64) {
+fn back_after(bench: &mut MockCluster, ms: u64) {
     bench.promote(4, 1);
-    bench.pass(ms);
+    bench.advance(ms);
     wish(bench, 1);
 }
 
 /// Host 1 is drained, and its primary has moved.
-fn drained(bench: &mut Bench) {
+fn drained(bench: &mut MockCluster) {
     bench.drain(1);
     steps(bench, 1);
     bench.promote(4, 1);
     steps(bench, 1);
-    bench.pass(10_000);
+    bench.advance(10_000);
 }
 
-fn undrain(bench: &mut Bench) {
+fn undrain(bench: &mut MockCluster) {
     let (host, on) = (host(1), None);
     let change = PlannedWorkChange::EndDrain { host, on };
     bench.commit(Command::Planned { change });
 }
 
 #[rustfmt::skip]
-const MOVES: &[Case] = &[
+const MOVES: &[ClusterTestCase] = &[
     ("nothing is wanted", |_| {}, "rest"),
     ("a wish", |b| wish(b, 4), "record [moving wishes]; 4 CLUSTER FAILOVER"),
     ("one at a time", |b| { moving(b); b.drain(3) }, "await: shard 1: h2:7004 is being promoted"),
-    ("until all primaries know", |b| { moving(b); b.promote(4, 1); b.belief(2, 4).slots = slots(0, 0) }, "await:.."),
+    ("until all primaries know", |b| { moving(b); b.promote(4, 1); b.peer_line(2, 4).slots = slots(0, 0) }, "await:.."),
     ("it is done", |b| { moving(b); b.promote(4, 1) }, "record [wishes]"),
     ("the wish ends", |b| { moving(b); b.promote(4, 1); steps(b, 1) }, "record []"),
-    ("it is given up", |b| { moving(b); b.pass(10_000) }, "record [given_up wishes]"),
-    ("and held", |b| { moving(b); b.pass(10_000); steps(b, 1) }, "wait: the last move was given up (h2:7004 was not elected).."),
-    ("and tried again", |b| { moving(b); b.pass(10_000); steps(b, 1); b.pass(60_000) }, "..; 4 CLUSTER FAILOVER"),
-    ("a wish expires", |b| { wish(b, 4); b.pass(600_000) }, "record []"),
+    ("it is given up", |b| { moving(b); b.advance(10_000) }, "record [given_up wishes]"),
+    ("and held", |b| { moving(b); b.advance(10_000); steps(b, 1) }, "wait: the last move was given up (h2:7004 was not elected).."),
+    ("and tried again", |b| { moving(b); b.advance(10_000); steps(b, 1); b.advance(60_000) }, "..; 4 CLUSTER FAILOVER"),
+    ("a wish expires", |b| { wish(b, 4); b.advance(600_000) }, "record []"),
     ("back within four timeouts", |b| back_after(b, 7_999), "await: shard 1: the move waits until 01:00:08 UTC.."),
     ("back after four timeouts", |b| back_after(b, 8_000), "..; 1 CLUSTER FAILOVER"),
     ("connections show an older move", |b| { back_after(b, 0); b.answers(4).replica_ages = Some((8_000, 8_000)) }, "..; 1 CLUSTER FAILOVER"),
     ("Valkey 9 need not wait",
-        |b| { back_after(b, 0); (1..=6).for_each(|node| b.facts(node).release = ServerRelease::valkey("9.1.0")) }, "..; 1 CLUSTER FAILOVER"),
-    ("not in sync", |b| { wish(b, 4); b.facts(4).primary_link_up = false }, "wait: shard 1: h2:7004 is not in sync"),
-    ("far behind", |b| { wish(b, 4); b.facts(1).primary_offset = 100 << 20 }, "wait: shard 1: h2:7004 is not in sync: it is .. behind"),
-    ("a voter takes it for a primary", |b| { wish(b, 4); b.belief(2, 4).primary = None }, "wait: ..is not known to all primaries.."),
+        |b| { back_after(b, 0); (1..=6).for_each(|node| b.info(node).release = ServerRelease::valkey("9.1.0")) }, "..; 1 CLUSTER FAILOVER"),
+    ("not in sync", |b| { wish(b, 4); b.info(4).primary_link_up = false }, "wait: shard 1: h2:7004 is not in sync"),
+    ("far behind", |b| { wish(b, 4); b.info(1).primary_offset = 100 << 20 }, "wait: shard 1: h2:7004 is not in sync: it is .. behind"),
+    ("a voter takes it for a primary", |b| { wish(b, 4); b.peer_line(2, 4).primary = None }, "wait: ..is not known to all primaries.."),
     ("an election is open", |b| { wish(b, 4); b.answers(5).info.current_epoch = 4 }, "wait: an election is open.."),
     ("a voter has just died", |b| { wish(b, 4); b.cut(2) }, "wait: h2:7002, the primary of shard 2, does not answer"),
-    ("only cfgserver misses a voter", |b| { wish(b, 4); b.cut(2); b.pass(4_000) }, "..; 4 CLUSTER FAILOVER"),
-    ("a voter is suspected", |b| { wish(b, 4); b.belief(3, 2).failing = Failing::Suspected }, "wait: ..counts as failed for other nodes"),
+    ("only cfgserver misses a voter", |b| { wish(b, 4); b.cut(2); b.advance(4_000) }, "..; 4 CLUSTER FAILOVER"),
+    ("a voter is suspected", |b| { wish(b, 4); b.peer_line(3, 2).failing = FailureFlag::Suspected }, "wait: ..counts as failed for other nodes"),
     ("a slot is open", |b| { wish(b, 4); b.open(1, 7) }, "wait: shard 1: its slots are open, or being moved"),
-    ("paused", |b| { wish(b, 4); b.switch(PlannedWork::Paused) }, "wait: planned work is paused.."),
-    ("observed", |b| { wish(b, 4); b.configure(|config| config.settings.push(Setting::Mode(Mode::Observe))) }, "wait: carts is in mode observe"),
+    ("paused", |b| { wish(b, 4); b.switch(PlannedWorkMode::Paused) }, "wait: planned work is paused.."),
+    ("observed", |b| { wish(b, 4); b.configure(|config| config.settings.push(Setting::Mode(GroupMode::Observe))) }, "wait: carts is in mode observe"),
     ("a drain", |b| b.drain(1), "record [moving taken]; 4 CLUSTER FAILOVER"),
     ("not to a drained host", |b| { b.drain(1); b.drain(2); b.cut(5) }, "wait: shard 1: h2:7004 stands on a drained host"),
     ("the primary stays away", drained, "rest"),
     ("and returns", |b| { drained(b); undrain(b) }, "record [moving taken]; 1 CLUSTER FAILOVER"),
-    ("unless its release is too new", |b| { drained(b); undrain(b); b.facts(1).release = ServerRelease::redis("8.8.0") }, "record []"),
+    ("unless its release is too new", |b| { drained(b); undrain(b); b.info(1).release = ServerRelease::redis("8.8.0") }, "record []"),
 ];
 
 #[test]
@@ -107,55 +107,55 @@ fn primaries_move_one_at_a_time_and_not_too_soon() {
 }
 
 /// Node 4 has been down for long enough.
-fn due(bench: &mut Bench) {
+fn due(bench: &mut MockCluster) {
     bench.kill(4);
-    bench.pass(REPLACE_AFTER_MS);
+    bench.advance(REPLACE_AFTER_MS);
 }
 
-fn begun(bench: &mut Bench) {
+fn begun(bench: &mut MockCluster) {
     due(bench);
     steps(bench, 1);
 }
 
-fn met(bench: &mut Bench) {
+fn met(bench: &mut MockCluster) {
     begun(bench);
     bench.meet(7);
 }
 
-fn copied(bench: &mut Bench) {
+fn copied(bench: &mut MockCluster) {
     met(bench);
-    bench.follow(7, 1);
+    bench.make_replica(7, 1);
 }
 
-fn retired(bench: &mut Bench) {
+fn retired(bench: &mut MockCluster) {
     copied(bench);
     steps(bench, 1);
 }
 
-fn replace(bench: &mut Bench, node: u8) {
+fn replace(bench: &mut MockCluster, node: u8) {
     let (old, by) = (at(node), None);
     ask(bench, &ClusterAction::Replace { old, by });
 }
 
 #[rustfmt::skip]
-const REPLACEMENTS: &[Case] = &[
-    ("too early", |b| { b.kill(4); b.pass(REPLACE_AFTER_MS - 1) }, "rest"),
+const REPLACEMENTS: &[ClusterTestCase] = &[
+    ("too early", |b| { b.kill(4); b.advance(REPLACE_AFTER_MS - 1) }, "rest"),
     ("in time", due, "record [replacing]"),
     ("never", |b| { b.configure(|config| config.replace_after = ReplaceAfter::Never); due(b) }, "rest"),
-    ("only cfgserver misses it", |b| { b.cut(4); b.pass(REPLACE_AFTER_MS) }, "rest"),
+    ("only cfgserver misses it", |b| { b.cut(4); b.advance(REPLACE_AFTER_MS) }, "rest"),
     ("it is expected back", |b| { b.promote(5, 2); b.drain(2); due(b) }, "rest"),
-    ("a dead primary", |b| { b.kill(1); b.pass(REPLACE_AFTER_MS) }, "rest"),
+    ("a dead primary", |b| { b.kill(1); b.advance(REPLACE_AFTER_MS) }, "rest"),
     ("its primary is dead too", |b| { b.kill(1); due(b) }, "wait: h1:7001, the primary of shard 1, does not answer"),
     ("the picture is incomplete", |b| { due(b); b.refuse(5) }, "wait: nothing is known of h3:7005"),
     ("no spare fits", |b| { due(b); b.cut(7); b.cut(8) }, "wait: shard 1: no spare fits.."),
     ("the spare meets the primary", begun, "7 CLUSTER MEET h1 7001"),
-    ("the spare has got keys", |b| { begun(b); b.facts(7).keys = 1 }, "record []"),
+    ("the spare has got keys", |b| { begun(b); b.info(7).keys = 1 }, "record []"),
     ("the node is back in time", |b| { begun(b); b.revive(4) }, "record []"),
     ("a handshake", |b| { begun(b); b.answers(7).view.has_handshake = true }, "wait: shard 1: the spare h3:7007 meets the other nodes"),
     ("the spare copies", met, "7 CLUSTER REPLICATE #1"),
-    ("the copy runs", |b| { copied(b); b.facts(7).sync_in_progress = true }, "await: shard 1: the spare h3:7007 copies the data"),
-    ("the spare dies", |b| { met(b); b.look(); b.kill(7) }, "record [retired]"),
-    ("and is back", |b| { met(b); b.look(); b.kill(7); steps(b, 1); b.revive(7) }, "record [freed retired]; 7 CLUSTER RESET HARD"),
+    ("the copy runs", |b| { copied(b); b.info(7).sync_in_progress = true }, "await: shard 1: the spare h3:7007 copies the data"),
+    ("the spare dies", |b| { met(b); b.poll(); b.kill(7) }, "record [retired]"),
+    ("and is back", |b| { met(b); b.poll(); b.kill(7); steps(b, 1); b.revive(7) }, "record [freed retired]; 7 CLUSTER RESET HARD"),
     ("the spare is in sync", copied, "record [retired]"),
     ("all forget the node", retired,
         "1 CLUSTER FORGET #4; 2 CLUSTER FORGET #4; 3 CLUSTER FORGET #4; 5 CLUSTER FORGET #4; 6 CLUSTER FORGET #4; 7 CLUSTER FORGET #4"),
@@ -163,8 +163,8 @@ const REPLACEMENTS: &[Case] = &[
     ("it is over", |b| { retired(b); b.forget(4) }, "rest"),
     ("the node is back", |b| { retired(b); b.revive(4) }, "record [freed retired]; 4 CLUSTER RESET HARD"),
     ("and has the only other copy", |b| { retired(b); b.revive(4); b.kill(7) }, "rest"),
-    ("Redis has elected it", |b| { retired(b); b.revive(4); b.promote(4, 1); b.follow(7, 4) }, "record []"),
-    ("and it stays", |b| { retired(b); b.revive(4); b.promote(4, 1); b.follow(7, 4); steps(b, 2) }, "rest"),
+    ("Redis has elected it", |b| { retired(b); b.revive(4); b.promote(4, 1); b.make_replica(7, 4) }, "record []"),
+    ("and it stays", |b| { retired(b); b.revive(4); b.promote(4, 1); b.make_replica(7, 4); steps(b, 2) }, "rest"),
     ("a primary moves first", |b| replace(b, 1), "record [moving replacing]; 4 CLUSTER FAILOVER"),
 ];
 
@@ -173,13 +173,13 @@ fn a_node_leaves_only_after_a_spare_has_its_data() {
     check(REPLACEMENTS, step);
 }
 
-fn given_up(bench: &mut Bench) {
+fn given_up(bench: &mut MockCluster) {
     lose_majority(bench);
     ask(bench, &ClusterAction::Takeover { at: BTreeSet::new() });
 }
 
 /// The first takeover has brought the majority back.
-fn taken_over(bench: &mut Bench) {
+fn taken_over(bench: &mut MockCluster) {
     given_up(bench);
     steps(bench, 1);
     bench.promote(4, 1);
@@ -187,21 +187,21 @@ fn taken_over(bench: &mut Bench) {
 }
 
 #[rustfmt::skip]
-const RECOVERIES: &[Case] = &[
+const RECOVERIES: &[ClusterTestCase] = &[
     ("never by itself", lose_majority, "rest"),
     ("without a vote", given_up, "record [moving recovery]; 4 CLUSTER FAILOVER TAKEOVER"),
-    ("not while paused", |b| { given_up(b); b.switch(PlannedWork::Paused) }, "wait: planned work is paused.."),
+    ("not while paused", |b| { given_up(b); b.switch(PlannedWorkMode::Paused) }, "wait: planned work is paused.."),
     ("then elections", taken_over, "wait: the other shards elect their primaries"),
-    ("then with a vote", |b| { taken_over(b); b.pass(2_000) }, "record [moving recovery]; 5 CLUSTER FAILOVER FORCE"),
-    ("at once if the data is too old", |b| { taken_over(b); b.facts(5).primary_link_down_ms = Some(60_000) }, "..; 5 CLUSTER FAILOVER FORCE"),
+    ("then with a vote", |b| { taken_over(b); b.advance(2_000) }, "record [moving recovery]; 5 CLUSTER FAILOVER FORCE"),
+    ("at once if the data is too old", |b| { taken_over(b); b.info(5).primary_link_down_ms = Some(60_000) }, "..; 5 CLUSTER FAILOVER FORCE"),
     ("the end", |b| { taken_over(b); b.promote(5, 2) }, "record []"),
     ("the primaries are back", |b| { given_up(b); b.revive(1); b.revive(2) }, "record []"),
     ("neighbours reach one again", |b| { given_up(b); b.revive(2); b.cut(2) }, "wait: shard 2: other nodes still reach its primary"),
-    ("the word of the operator expires", |b| { given_up(b); b.pass(120_000) }, "record []"),
+    ("the word of the operator expires", |b| { given_up(b); b.advance(120_000) }, "record []"),
     ("a new address", |b| b.readdress(4), "1 CLUSTER MEET h9 7004"),
-    ("a replica asks a former address", |b| { let facts = b.facts(4); (facts.primary, facts.primary_link_up) = (Some(at(8)), false) }, "4 CLUSTER REPLICATE #1"),
+    ("a replica asks a former address", |b| { let facts = b.info(4); (facts.primary, facts.primary_link_up) = (Some(at(8)), false) }, "4 CLUSTER REPLICATE #1"),
     ("and its primary is empty",
-        |b| { let facts = b.facts(4); (facts.primary, facts.primary_link_up) = (Some(at(8)), false); b.facts(1).keys = 0 }, "rest"),
+        |b| { let facts = b.info(4); (facts.primary, facts.primary_link_up) = (Some(at(8)), false); b.info(1).keys = 0 }, "rest"),
 ];
 
 #[test]

@@ -1,23 +1,23 @@
 //! Splits a replication stream into commands.
 
 use bytes::{Bytes, BytesMut};
-use cfgserver_model::resp::{Decoder, Limits, ProtocolError, Request};
+use cfgserver_model::resp::{ProtocolError, Request, RequestDecoder, RequestLimits};
 
 /// Size limits for one command. Redis accepts 512 MB values, but a node does not buffer that much
 /// for one instance.
-const COMMAND: Limits = Limits {
+const COMMAND: RequestLimits = RequestLimits {
     bulk_bytes_max: 64 << 20,
     elements_max: 1 << 20,
     line_bytes_max: 64,
     request_bytes_max: 128 << 20,
     // A byte that belongs to no command would shift all offsets behind it.
-    has_inline: false,
+    allow_inline: false,
 };
 
 /// Splits a replication stream into commands, starting at a command boundary.
 #[derive(Debug)]
 pub struct CommandReader {
-    decoder: Decoder,
+    decoder: RequestDecoder,
     /// Offset of the first byte that the decoder has not taken.
     next: u64,
     /// The selected database, once the stream has named it.
@@ -28,7 +28,7 @@ pub struct CommandReader {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamCommand {
     /// The command name and its arguments; never empty.
-    pub words: Vec<Bytes>,
+    pub args: Vec<Bytes>,
     /// The database that the command applies to; `None` before the stream's first `SELECT`. For a
     /// `SELECT`, the new database.
     pub database: Option<u32>,
@@ -49,7 +49,7 @@ impl CommandReader {
     /// Creates a reader for a stream whose next byte has offset `next` and starts a command.
     pub fn new(next: u64, database: Option<u32>) -> Self {
         Self {
-            decoder: Decoder::new(COMMAND),
+            decoder: RequestDecoder::new(COMMAND),
             next,
             database,
         }
@@ -58,14 +58,14 @@ impl CommandReader {
     /// Creates a reader that accepts any command that Redis accepts from clients by default.
     /// Arguments share buffers, so copy any that must be kept for long.
     pub fn for_any_size(next: u64) -> Self {
-        let limits = Limits {
+        let limits = RequestLimits {
             bulk_bytes_max: 512 << 20,
             elements_max: 1 << 26,
             request_bytes_max: 1 << 31,
             ..COMMAND
         };
         Self {
-            decoder: Decoder::for_stream(limits),
+            decoder: RequestDecoder::for_stream(limits),
             ..Self::new(next, Some(0))
         }
     }
@@ -83,7 +83,7 @@ impl CommandReader {
             self.database = Some(database(&words).ok_or(StreamError::NoDatabase)?);
         }
         Ok(Some(StreamCommand {
-            words,
+            args: words,
             database: self.database,
             end: self.next - 1,
         }))
@@ -108,7 +108,7 @@ mod tests {
         for part in parts {
             input.extend_from_slice(part);
             while let Some(command) = reader.read(&mut input)? {
-                let name = String::from_utf8_lossy(&command.words[0]).into_owned();
+                let name = String::from_utf8_lossy(&command.args[0]).into_owned();
                 commands.push((name, command.database, command.end));
             }
         }

@@ -11,13 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_model::Fork;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::writes::Effect;
+use cfgserver_model::writes::CommandEffect;
 
-use crate::replication::key_changes::{Life, key_changes};
-use crate::replication::key_lives::{ByKey, CLOCKS_MS, hash_of};
-use crate::replication::own_writes::{CONNECT_LIMIT, History, HistoryPart, OwnWritesError};
-use crate::replication::{Answers, DeletedKey, Deletion};
-use crate::{Link, LinkError, Target, request};
+use crate::replication::key_changes::{KeyLifetime, key_changes};
+use crate::replication::key_lives::{ByKey, CLOCK_SKEW_MS, hash_of};
+use crate::replication::own_writes::{BacklogInfo, BacklogRange, CONNECT_TIMEOUT, DivergedWritesError};
+use crate::replication::{DeletedKey, DeletionCause, DeletionLookup};
+use crate::{InstanceTarget, Link, LinkError, request};
 
 /// Number of requests per pipeline. Bounded, because the primary is serving clients.
 const REQUESTS_MAX: usize = 1_000;
@@ -29,7 +29,7 @@ const MARGIN_BYTES: u64 = 256 << 10;
 
 /// The state of a key on the current primary.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Seen {
+enum KeyOnPrimary {
     Missing,
     There,
     /// The server does not support expiry of hash fields.
@@ -40,7 +40,7 @@ enum Seen {
 
 /// The writes to a key on the current primary since the fork.
 #[derive(Clone, Copy)]
-struct Touched {
+struct KeyActivity {
     was_deleted_first: bool,
     was_deleted_last: bool,
     /// A write affected the whole key, not only named fields.
@@ -49,17 +49,26 @@ struct Touched {
 
 /// Queries `primary` to classify the deletions of `keys`, with timeout `limit`. Deletions that it
 /// cannot decide remain unclear.
-pub async fn ask_about_deletions(primary: &Target, fork: &Fork, keys: &[DeletedKey], limit: Duration) -> Answers {
+pub async fn classify_deletions(
+    primary: &InstanceTarget,
+    fork: &Fork,
+    keys: &[DeletedKey],
+    limit: Duration,
+) -> DeletionLookup {
     let asking = tokio::time::timeout(limit, ask(primary, fork, keys));
     match asking.await {
         Ok(Ok(answers)) => answers,
-        _ => Answers::unknown(),
+        _ => DeletionLookup::unknown(),
     }
 }
 
-async fn ask(primary: &Target, fork: &Fork, keys: &[DeletedKey]) -> Result<Answers, OwnWritesError> {
-    let mut link = Link::connect(primary, CONNECT_LIMIT).await?;
-    let history = History::read(&mut link).await?;
+async fn ask(
+    primary: &InstanceTarget,
+    fork: &Fork,
+    keys: &[DeletedKey],
+) -> Result<DeletionLookup, DivergedWritesError> {
+    let mut link = Link::connect(primary, CONNECT_TIMEOUT).await?;
+    let history = BacklogInfo::read(&mut link).await?;
     let (evicts, only_database) = (history.may_evict, history.only_database());
     let mut databases: BTreeMap<Option<u32>, Vec<&DeletedKey>> = BTreeMap::new();
     for key in keys {
@@ -70,7 +79,7 @@ async fn ask(primary: &Target, fork: &Fork, keys: &[DeletedKey]) -> Result<Answe
         let database = named.or(only_database);
         let found = match database {
             Some(database) => look(&mut link, (database, &mut selected), &keys).await?,
-            None => vec![Seen::Hidden; keys.len()],
+            None => vec![KeyOnPrimary::Hidden; keys.len()],
         };
         for (key, seen_as) in keys.into_iter().zip(found) {
             seen.push((key, database, seen_as));
@@ -78,12 +87,12 @@ async fn ask(primary: &Target, fork: &Fork, keys: &[DeletedKey]) -> Result<Answe
     }
     let is_open = seen
         .iter()
-        .any(|(_, _, seen)| matches!(seen, Seen::There | Seen::Hidden));
+        .any(|(_, _, seen)| matches!(seen, KeyOnPrimary::There | KeyOnPrimary::Hidden));
     let touched = match is_open {
         true => touched(link, &history, fork).await?,
         false => None,
     };
-    Ok(Answers {
+    Ok(DeletionLookup {
         deletions: judge_all(&seen, touched.as_ref()),
         evicts,
         only_database,
@@ -92,7 +101,10 @@ async fn ask(primary: &Target, fork: &Fork, keys: &[DeletedKey]) -> Result<Answe
 
 /// Classifies each deletion from the key's state on the primary and, if known, the writes to it
 /// since the fork.
-fn judge_all(seen: &[(&DeletedKey, Option<u32>, Seen)], touched: Option<&ByKey<Touched>>) -> ByKey<Deletion> {
+fn judge_all(
+    seen: &[(&DeletedKey, Option<u32>, KeyOnPrimary)],
+    touched: Option<&ByKey<KeyActivity>>,
+) -> ByKey<DeletionCause> {
     let mut deletions = ByKey::default();
     for (key, database, seen) in seen {
         let of = |field| touched.map(|all| all.get(&hash_of(*database, &key.key, field)).copied());
@@ -106,14 +118,14 @@ fn judge_all(seen: &[(&DeletedKey, Option<u32>, Seen)], touched: Option<&ByKey<T
 }
 
 /// Classifies one deletion. `since` holds the writes to the key since the fork, if known.
-fn judge(seen: Seen, since: Option<Option<Touched>>) -> Deletion {
+fn judge(seen: KeyOnPrimary, since: Option<Option<KeyActivity>>) -> DeletionCause {
     match (seen, since) {
-        (Seen::Missing, _) => Deletion::Expiry,
-        (Seen::NeverExpires, _) | (Seen::There, Some(None)) => Deletion::Client,
+        (KeyOnPrimary::Missing, _) => DeletionCause::Expiry,
+        (KeyOnPrimary::NeverExpires, _) | (KeyOnPrimary::There, Some(None)) => DeletionCause::Client,
         // It was deleted there as well, before others wrote it again.
-        (_, Some(Some(since))) if since.was_deleted_first => Deletion::Expiry,
-        (Seen::Hidden, Some(Some(since))) if since.was_deleted_last => Deletion::Expiry,
-        _ => Deletion::Unclear,
+        (_, Some(Some(since))) if since.was_deleted_first => DeletionCause::Expiry,
+        (KeyOnPrimary::Hidden, Some(Some(since))) if since.was_deleted_last => DeletionCause::Expiry,
+        _ => DeletionCause::Unclear,
     }
 }
 
@@ -121,11 +133,11 @@ async fn look(
     link: &mut Link,
     (database, selected): (u32, &mut u32),
     keys: &[&DeletedKey],
-) -> Result<Vec<Seen>, LinkError> {
+) -> Result<Vec<KeyOnPrimary>, LinkError> {
     if database != *selected {
         link.queue(&request(["SELECT", &database.to_string()]));
-        if let Reply::Error(_) = link.answer().await? {
-            return Ok(vec![Seen::Hidden; keys.len()]);
+        if let Reply::Error(_) = link.next_reply().await? {
+            return Ok(vec![KeyOnPrimary::Hidden; keys.len()]);
         }
         *selected = database;
     }
@@ -135,7 +147,7 @@ async fn look(
             link.queue(&time_to_live(key));
         }
         for _ in keys {
-            seen.push(read(&link.answer().await?));
+            seen.push(read(&link.next_reply().await?));
         }
     }
     Ok(seen)
@@ -155,25 +167,31 @@ fn time_to_live(key: &DeletedKey) -> Vec<Bytes> {
     words
 }
 
-fn read(reply: &Reply) -> Seen {
+fn read(reply: &Reply) -> KeyOnPrimary {
     match reply {
-        Reply::Array(fields) => fields.first().map_or(Seen::Missing, read),
+        Reply::Array(fields) => fields.first().map_or(KeyOnPrimary::Missing, read),
         // Its clock may be a little behind.
-        Reply::Integer(ms) if *ms == -2 || (0..CLOCKS_MS as i64).contains(ms) => Seen::Missing,
-        Reply::Integer(_) => Seen::There,
-        Reply::Null | Reply::NullArray => Seen::Missing,
-        Reply::Error(text) if text.to_ascii_lowercase().starts_with("err unknown command") => Seen::NeverExpires,
-        _ => Seen::Hidden,
+        Reply::Integer(ms) if *ms == -2 || (0..CLOCK_SKEW_MS as i64).contains(ms) => KeyOnPrimary::Missing,
+        Reply::Integer(_) => KeyOnPrimary::There,
+        Reply::Null | Reply::NullArray => KeyOnPrimary::Missing,
+        Reply::Error(text) if text.to_ascii_lowercase().starts_with("err unknown command") => {
+            KeyOnPrimary::NeverExpires
+        }
+        _ => KeyOnPrimary::Hidden,
     }
 }
 
 /// The keys that were written or deleted since the fork; `None` if that is not known.
-async fn touched(link: Link, history: &History, fork: &Fork) -> Result<Option<ByKey<Touched>>, OwnWritesError> {
+async fn touched(
+    link: Link,
+    history: &BacklogInfo,
+    fork: &Fork,
+) -> Result<Option<ByKey<KeyActivity>>, DivergedWritesError> {
     if history.last < fork.first {
         return Ok(Some(ByKey::default()));
     }
     // Offsets of another history mean nothing here.
-    let is_kept = history.goes_on_from(fork) && history.keeps(fork.first, MARGIN_BYTES);
+    let is_kept = history.descends_from(fork) && history.keeps(fork.first, MARGIN_BYTES);
     // The reader would count as a replica.
     if !is_kept || history.needs_replicas || history.last - fork.first > STREAM_BYTES_MAX {
         return Ok(None);
@@ -183,24 +201,24 @@ async fn touched(link: Link, history: &History, fork: &Fork) -> Result<Option<By
         first: fork.first,
     };
     // A new primary begins with SELECT.
-    let mut part = HistoryPart::begin(link, &here, history.last, None).await?;
-    let mut touched: ByKey<Touched> = ByKey::default();
+    let mut part = BacklogRange::begin(link, &here, history.last, None).await?;
+    let mut touched: ByKey<KeyActivity> = ByKey::default();
     while let Some(command) = part.next().await? {
-        if matches!(Effect::of(&command.words), Effect::Write(keys) if keys.is_empty()) {
+        if matches!(CommandEffect::of(&command.args), CommandEffect::Write(keys) if keys.is_empty()) {
             // All keys of a database.
             return Ok(None);
         }
-        let changes = key_changes(&command.words);
+        let changes = key_changes(&command.args);
         let names_fields = changes.iter().any(|change| change.field.is_some());
         let deletes_fields = changes
             .iter()
-            .any(|change| change.field.is_some() && change.life == Some(Life::Deleted));
+            .any(|change| change.field.is_some() && change.life == Some(KeyLifetime::Deleted));
         for change in changes
             .iter()
             .filter(|change| !deletes_fields || change.field.is_some())
         {
-            let is_deletion = change.life == Some(Life::Deleted);
-            let new = Touched {
+            let is_deletion = change.life == Some(KeyLifetime::Deleted);
+            let new = KeyActivity {
                 was_deleted_first: is_deletion,
                 was_deleted_last: is_deletion,
                 is_whole: !names_fields,

@@ -11,7 +11,7 @@ use crate::{Link, LinkError, request};
 /// A connection that reads an instance's replication backlog as commands. It sends no
 /// acknowledgements, so `WAIT` does not count it.
 #[derive(Debug)]
-pub struct HistoryLink {
+pub struct BacklogLink {
     stream: Stream,
     input: BytesMut,
     reader: CommandReader,
@@ -48,7 +48,7 @@ impl ResyncError {
     }
 }
 
-impl HistoryLink {
+impl BacklogLink {
     /// Requests the stream `replid` from offset `first`; `database` is the one selected at that
     /// offset. Request only offsets that `INFO` shows in the backlog, or the instance starts a full
     /// resync.

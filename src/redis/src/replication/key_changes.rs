@@ -1,11 +1,11 @@
 //! Determines how a command changes the TTL of keys and hash fields.
 
 use bytes::Bytes;
-use cfgserver_model::writes::Effect;
+use cfgserver_model::writes::CommandEffect;
 
 /// The lifetime of a key or hash field after a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Life {
+pub(super) enum KeyLifetime {
     Forever,
     /// Until this Unix time in milliseconds.
     Until(u64),
@@ -21,12 +21,12 @@ pub(super) struct KeyChange<'a> {
     pub(super) key: &'a [u8],
     pub(super) field: Option<&'a [u8]>,
     /// The new lifetime. `None` leaves the TTL unchanged; a new key then has none.
-    pub(super) life: Option<Life>,
+    pub(super) life: Option<KeyLifetime>,
 }
 
 /// Returns the keys that a command modifies, followed by the hash fields that it names.
 pub(super) fn key_changes(words: &[Bytes]) -> Vec<KeyChange<'_>> {
-    let Effect::Write(keys) = Effect::of(words) else {
+    let CommandEffect::Write(keys) = CommandEffect::of(words) else {
         return Vec::new();
     };
     let name = words[0].to_ascii_uppercase();
@@ -39,7 +39,7 @@ pub(super) fn key_changes(words: &[Bytes]) -> Vec<KeyChange<'_>> {
             key,
             field: None,
             life: if is_renamed && at == 0 {
-                Some(Life::Deleted)
+                Some(KeyLifetime::Deleted)
             } else {
                 life
             },
@@ -53,30 +53,30 @@ pub(super) fn key_changes(words: &[Bytes]) -> Vec<KeyChange<'_>> {
     changes
 }
 
-fn life(name: &[u8], words: &[Bytes]) -> Option<Life> {
+fn life(name: &[u8], words: &[Bytes]) -> Option<KeyLifetime> {
     match name {
         b"SET" => option(words.get(3..)),
         b"MSETEX" => option(number(words.get(1)).and_then(|keys| words.get(2 + 2 * keys as usize..))),
         b"PEXPIREAT" => Some(until(words.get(2), 1)),
         b"EXPIREAT" => Some(until(words.get(2), 1_000)),
-        b"DEL" | b"UNLINK" | b"MOVE" => Some(Life::Deleted),
+        b"DEL" | b"UNLINK" | b"MOVE" => Some(KeyLifetime::Deleted),
         b"EXPIRE" | b"PEXPIRE" | b"SETEX" | b"PSETEX" | b"RESTORE" | b"COPY" | b"RENAME" | b"RENAMENX" | b"EVAL"
-        | b"EVALSHA" | b"FCALL" => Some(Life::Unclear),
-        b"PERSIST" | b"GETSET" | b"SETNX" | b"MSET" | b"MSETNX" | b"BITOP" | b"SORT" => Some(Life::Forever),
-        _ if name.ends_with(b"STORE") => Some(Life::Forever),
+        | b"EVALSHA" | b"FCALL" => Some(KeyLifetime::Unclear),
+        b"PERSIST" | b"GETSET" | b"SETNX" | b"MSET" | b"MSETNX" | b"BITOP" | b"SORT" => Some(KeyLifetime::Forever),
+        _ if name.ends_with(b"STORE") => Some(KeyLifetime::Forever),
         _ => None,
     }
 }
 
 /// Returns the hash fields that a command names, and their new lifetime.
-fn fields<'a>(name: &[u8], words: &'a [Bytes]) -> (Vec<&'a [u8]>, Option<Life>) {
+fn fields<'a>(name: &[u8], words: &'a [Bytes]) -> (Vec<&'a [u8]>, Option<KeyLifetime>) {
     let from = |first: usize, step: usize| -> Vec<&'a [u8]> {
         let words = words.iter().skip(first).step_by(step);
         words.map(|word| &**word).collect()
     };
     match name {
-        b"HSET" | b"HMSET" | b"HSETNX" => return (from(2, 2), Some(Life::Forever)),
-        b"HDEL" => return (from(2, 1), Some(Life::Deleted)),
+        b"HSET" | b"HMSET" | b"HSETNX" => return (from(2, 2), Some(KeyLifetime::Forever)),
+        b"HDEL" => return (from(2, 1), Some(KeyLifetime::Deleted)),
         b"HINCRBY" | b"HINCRBYFLOAT" => return (from(2, 2), None),
         _ if !name.starts_with(b"H") => return (Vec::new(), None),
         _ => {}
@@ -88,30 +88,32 @@ fn fields<'a>(name: &[u8], words: &'a [Bytes]) -> (Vec<&'a [u8]>, Option<Life>) 
         b"HSETEX" => (2, option(words.get(2..place))),
         b"HPEXPIREAT" => (1, Some(until(words.get(2), 1))),
         b"HEXPIREAT" => (1, Some(until(words.get(2), 1_000))),
-        b"HPERSIST" => (1, Some(Life::Forever)),
-        b"HGETDEL" => (1, Some(Life::Deleted)),
-        _ => (1, Some(Life::Unclear)),
+        b"HPERSIST" => (1, Some(KeyLifetime::Forever)),
+        b"HGETDEL" => (1, Some(KeyLifetime::Deleted)),
+        _ => (1, Some(KeyLifetime::Unclear)),
     };
     (from(place + 2, step), life)
 }
 
 /// The time to live among the options of a command that writes a value.
-fn option(options: Option<&[Bytes]>) -> Option<Life> {
+fn option(options: Option<&[Bytes]>) -> Option<KeyLifetime> {
     let options = options.unwrap_or_default();
     for (at, word) in options.iter().enumerate() {
         match word.to_ascii_uppercase().as_slice() {
             b"PXAT" => return Some(until(options.get(at + 1), 1)),
             b"EXAT" => return Some(until(options.get(at + 1), 1_000)),
-            b"PX" | b"EX" => return Some(Life::Unclear),
+            b"PX" | b"EX" => return Some(KeyLifetime::Unclear),
             b"KEEPTTL" => return None,
             _ => {}
         }
     }
-    Some(Life::Forever)
+    Some(KeyLifetime::Forever)
 }
 
-fn until(time: Option<&Bytes>, unit_ms: u64) -> Life {
-    number(time).map_or(Life::Unclear, |time| Life::Until(time.saturating_mul(unit_ms)))
+fn until(time: Option<&Bytes>, unit_ms: u64) -> KeyLifetime {
+    number(time).map_or(KeyLifetime::Unclear, |time| {
+        KeyLifetime::Until(time.saturating_mul(unit_ms))
+    })
 }
 
 fn number(word: Option<&Bytes>) -> Option<u64> {

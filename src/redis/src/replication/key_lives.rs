@@ -11,19 +11,19 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
-use cfgserver_model::{Age, Timestamp};
+use cfgserver_model::{DurationMs, Timestamp};
 
 use crate::replication::StreamCommand;
-use crate::replication::key_changes::{KeyChange, Life, key_changes};
+use crate::replication::key_changes::{KeyChange, KeyLifetime, key_changes};
 
 /// Assumed maximum clock skew between two hosts.
-pub(super) const CLOCKS_MS: Age = 2_000;
+pub(super) const CLOCK_SKEW_MS: DurationMs = 2_000;
 /// Maximum number of keys to look up, because the instance that is queried is serving clients.
-const QUESTIONS_MAX: usize = 100_000;
+const LOOKUP_KEYS_MAX: usize = 100_000;
 
 /// The cause of a key's deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deletion {
+pub enum DeletionCause {
     Client,
     /// The key expired, or is gone everywhere, so nothing is lost.
     Expiry,
@@ -42,8 +42,8 @@ pub struct DeletedKey {
 
 /// The causes of deletions, as determined by querying another instance.
 #[derive(Clone, Debug)]
-pub struct Answers {
-    pub(super) deletions: ByKey<Deletion>,
+pub struct DeletionLookup {
+    pub(super) deletions: ByKey<DeletionCause>,
     /// The instance that wrote the stream may have evicted keys.
     pub evicts: bool,
     /// The database that holds all keys, if only one has any.
@@ -55,8 +55,8 @@ pub(super) type ByKey<V> = HashMap<u64, V, BuildHasherDefault<DefaultHasher>>;
 
 /// The state of a key at the current point of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Known {
-    Lives(Life),
+enum TrackedKeyState {
+    Lives(KeyLifetime),
     /// The key is gone, possibly through expiry rather than a client's request.
     Over,
     /// The key is gone, and another instance must be queried for the cause.
@@ -64,20 +64,20 @@ enum Known {
 }
 
 /// Tracks the TTLs of the keys in a replication stream, to tell expiry from deletion by a client.
-pub struct KeyLives {
+pub struct ExpiryTracker {
     now: Timestamp,
-    keys: ByKey<Known>,
+    keys: ByKey<TrackedKeyState>,
     questions: Vec<DeletedKey>,
     /// The final key states of the first pass, and the lookup results; `None` during the first
     /// pass.
-    known: Option<(ByKey<Known>, Answers)>,
+    known: Option<(ByKey<TrackedKeyState>, DeletionLookup)>,
 }
 
 pub(super) fn hash_of(database: Option<u32>, key: &[u8], field: Option<&[u8]>) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one((database, key, field))
 }
 
-impl Answers {
+impl DeletionLookup {
     /// Returns the result for when no instance can be queried: any deletion that may be an expiry
     /// is not attributed to a client.
     pub fn unknown() -> Self {
@@ -90,7 +90,7 @@ impl Answers {
 
     /// Returns a result that attributes all these deletions to clients.
     pub fn all_by_clients(keys: &[DeletedKey]) -> Self {
-        let by_client = |key: &DeletedKey| (key.hash(), Deletion::Client);
+        let by_client = |key: &DeletedKey| (key.hash(), DeletionCause::Client);
         Self {
             deletions: keys.iter().map(by_client).collect(),
             evicts: false,
@@ -105,10 +105,10 @@ impl DeletedKey {
     }
 }
 
-impl KeyLives {
+impl ExpiryTracker {
     pub fn new(now: Timestamp) -> Self {
         Self {
-            now: Timestamp(now.0 + CLOCKS_MS),
+            now: Timestamp(now.0 + CLOCK_SKEW_MS),
             keys: ByKey::default(),
             questions: Vec::new(),
             known: None,
@@ -117,44 +117,44 @@ impl KeyLives {
 
     /// Returns the keys that were deleted without an earlier write in this stream, and so must be
     /// looked up.
-    pub fn questions(&self) -> &[DeletedKey] {
+    pub fn unresolved_keys(&self) -> &[DeletedKey] {
         &self.questions
     }
 
     /// Starts the second pass, using the lookup results.
     #[must_use]
-    pub fn again(self, answers: Answers) -> Self {
+    pub fn second_pass(self, answers: DeletionLookup) -> Self {
         Self {
             known: Some((self.keys, answers)),
-            ..Self::new(Timestamp(self.now.0 - CLOCKS_MS))
+            ..Self::new(Timestamp(self.now.0 - CLOCK_SKEW_MS))
         }
     }
 
     /// Processes the next command. Returns the cause if it is a deletion; any other command is
     /// attributed to a client.
-    pub fn follow(&mut self, command: &StreamCommand) -> Deletion {
+    pub fn observe(&mut self, command: &StreamCommand) -> DeletionCause {
         let database = command.database;
-        match command.words.as_slice() {
+        match command.args.as_slice() {
             // An instance writes its own commands in capitals, and each key alone.
             [name, key] if matches!(&**name, b"DEL" | b"UNLINK") => self.delete(database, key, None),
             [name, key, fields @ ..] if &**name == b"HDEL" => {
-                let deletions: Vec<Deletion> = fields
+                let deletions: Vec<DeletionCause> = fields
                     .iter()
                     .map(|field| self.delete(database, key, Some(field)))
                     .collect();
-                let all = [Deletion::Client, Deletion::Unclear];
+                let all = [DeletionCause::Client, DeletionCause::Unclear];
                 let deletion = all.into_iter().find(|one| deletions.contains(one));
-                if deletion != Some(Deletion::Client) {
+                if deletion != Some(DeletionCause::Client) {
                     // Valkey goes on with the key when its last field is gone.
                     self.keys.remove(&hash_of(database, key, None));
                 }
-                deletion.unwrap_or(Deletion::Expiry)
+                deletion.unwrap_or(DeletionCause::Expiry)
             }
             words => {
                 for change in key_changes(words) {
                     self.change(database, &change);
                 }
-                Deletion::Client
+                DeletionCause::Client
             }
         }
     }
@@ -163,24 +163,37 @@ impl KeyLives {
         let hash = hash_of(database, change.key, change.field);
         let next = match (change.life, self.keys.get(&hash)) {
             (Some(life), _) => life,
-            (None, Some(Known::Over | Known::Asked | Known::Lives(Life::Deleted))) => Life::Forever,
+            (
+                None,
+                Some(TrackedKeyState::Over | TrackedKeyState::Asked | TrackedKeyState::Lives(KeyLifetime::Deleted)),
+            ) => KeyLifetime::Forever,
             (None, _) => return,
         };
-        self.keys.insert(hash, Known::Lives(next));
+        self.keys.insert(hash, TrackedKeyState::Lives(next));
     }
 
-    fn delete(&mut self, database: Option<u32>, key: &Bytes, field: Option<&Bytes>) -> Deletion {
+    fn delete(&mut self, database: Option<u32>, key: &Bytes, field: Option<&Bytes>) -> DeletionCause {
         let hash = hash_of(database, key, field.map(|field| &**field));
         let evicts = field.is_none() && self.known.as_ref().is_some_and(|(_, answers)| answers.evicts);
-        let by_client = if evicts { Deletion::Unclear } else { Deletion::Client };
-        let (deletion, after) = match self.keys.get(&hash) {
-            Some(Known::Lives(Life::Until(at))) if *at <= self.now.0 => (Deletion::Expiry, Known::Over),
-            Some(Known::Lives(Life::Until(_) | Life::Forever)) if !evicts => (by_client, Known::Lives(Life::Deleted)),
-            Some(Known::Lives(Life::Until(_) | Life::Forever | Life::Unclear)) => (Deletion::Unclear, Known::Over),
-            Some(gone) => (Deletion::Expiry, *gone),
-            None => (self.answer(hash, by_client), Known::Asked),
+        let by_client = if evicts {
+            DeletionCause::Unclear
+        } else {
+            DeletionCause::Client
         };
-        if self.known.is_none() && after == Known::Asked && self.questions.len() < QUESTIONS_MAX {
+        let (deletion, after) = match self.keys.get(&hash) {
+            Some(TrackedKeyState::Lives(KeyLifetime::Until(at))) if *at <= self.now.0 => {
+                (DeletionCause::Expiry, TrackedKeyState::Over)
+            }
+            Some(TrackedKeyState::Lives(KeyLifetime::Until(_) | KeyLifetime::Forever)) if !evicts => {
+                (by_client, TrackedKeyState::Lives(KeyLifetime::Deleted))
+            }
+            Some(TrackedKeyState::Lives(KeyLifetime::Until(_) | KeyLifetime::Forever | KeyLifetime::Unclear)) => {
+                (DeletionCause::Unclear, TrackedKeyState::Over)
+            }
+            Some(gone) => (DeletionCause::Expiry, *gone),
+            None => (self.answer(hash, by_client), TrackedKeyState::Asked),
+        };
+        if self.known.is_none() && after == TrackedKeyState::Asked && self.questions.len() < LOOKUP_KEYS_MAX {
             // Slices of the stream would keep all of it in memory.
             let copy = |word: &Bytes| Bytes::copy_from_slice(word);
             let (key, field) = (copy(key), field.map(copy));
@@ -190,12 +203,12 @@ impl KeyLives {
         deletion
     }
 
-    fn answer(&self, hash: u64, by_client: Deletion) -> Deletion {
+    fn answer(&self, hash: u64, by_client: DeletionCause) -> DeletionCause {
         let answers = self.known.as_ref().map(|(_, answers)| &answers.deletions);
         match answers.and_then(|answers| answers.get(&hash)) {
-            Some(Deletion::Client) => by_client,
+            Some(DeletionCause::Client) => by_client,
             Some(other) => *other,
-            None => Deletion::Unclear,
+            None => DeletionCause::Unclear,
         }
     }
 
@@ -208,13 +221,13 @@ impl KeyLives {
         let is_over = |change: &KeyChange<'_>| {
             let hash = hash_of(command.database, change.key, change.field);
             match ends.get(&hash) {
-                Some(Known::Over) => true,
-                Some(Known::Lives(Life::Until(at))) => *at <= self.now.0,
-                Some(Known::Asked) => answers.deletions.get(&hash) != Some(&Deletion::Client),
+                Some(TrackedKeyState::Over) => true,
+                Some(TrackedKeyState::Lives(KeyLifetime::Until(at))) => *at <= self.now.0,
+                Some(TrackedKeyState::Asked) => answers.deletions.get(&hash) != Some(&DeletionCause::Client),
                 _ => false,
             }
         };
-        let changes = key_changes(&command.words);
+        let changes = key_changes(&command.args);
         let (fields, keys): (Vec<_>, Vec<_>) = changes.iter().partition(|change| change.field.is_some());
         let all_over = |changes: &[&KeyChange<'_>]| !changes.is_empty() && changes.iter().all(|change| is_over(change));
         all_over(&keys) || all_over(&fields)
@@ -242,28 +255,28 @@ mod tests {
     }
 
     /// Who has deleted what, and the writes that are over, with these answers about keys.
-    fn followed(text: &str, answers: &[(&str, Deletion)], evicts: bool) -> String {
+    fn followed(text: &str, answers: &[(&str, DeletionCause)], evicts: bool) -> String {
         let commands = commands(text);
-        let mut lives = KeyLives::new(NOW);
+        let mut lives = ExpiryTracker::new(NOW);
         for command in &commands {
-            lives.follow(command);
+            lives.observe(command);
         }
         let answer = |asked: &DeletedKey| {
             let name = String::from_utf8_lossy(asked.field.as_ref().unwrap_or(&asked.key)).into_owned();
             let (_, deletion) = answers.iter().find(|(key, _)| *key == name)?;
             Some((asked.hash(), *deletion))
         };
-        let deletions = lives.questions().iter().filter_map(answer).collect();
-        let mut lives = lives.again(Answers {
+        let deletions = lives.unresolved_keys().iter().filter_map(answer).collect();
+        let mut lives = lives.second_pass(DeletionLookup {
             deletions,
             evicts,
             only_database: None,
         });
         let mut seen = Vec::new();
         for command in &commands {
-            let words: Vec<_> = command.words.iter().map(|word| String::from_utf8_lossy(word)).collect();
+            let words: Vec<_> = command.args.iter().map(|word| String::from_utf8_lossy(word)).collect();
             let is_deletion = ["DEL", "UNLINK", "HDEL"].contains(&words[0].to_ascii_uppercase().as_str());
-            match lives.follow(command) {
+            match lives.observe(command) {
                 deletion if is_deletion => seen.push(format!("{deletion:?}")),
                 _ if lives.is_over(command) => seen.push("over".to_owned()),
                 _ => seen.push("write".to_owned()),
@@ -294,7 +307,7 @@ mod tests {
     #[test]
     fn what_a_key_was_before_another_instance_knows() {
         let text = "APPEND a 1; UNLINK a; DEL b; DEL c";
-        let answers = [("a", Deletion::Expiry), ("b", Deletion::Client)];
+        let answers = [("a", DeletionCause::Expiry), ("b", DeletionCause::Client)];
         assert_eq!(followed(text, &answers, false), "over Expiry Client Unclear");
         assert_eq!(
             followed(text, &answers, true),
@@ -312,10 +325,10 @@ mod tests {
     fn fields_of_hashes_expire_as_keys_do() {
         let valkey = "HSETEX h PXAT 900000 FIELDS 2 f 1 g 2; HDEL h g f; UNLINK h";
         assert_eq!(
-            followed(valkey, &[("h", Deletion::Expiry)], false),
+            followed(valkey, &[("h", DeletionCause::Expiry)], false),
             "over Expiry Expiry"
         );
-        let answers = [("f", Deletion::Expiry), ("g", Deletion::Client)];
+        let answers = [("f", DeletionCause::Expiry), ("g", DeletionCause::Client)];
         assert_eq!(
             followed("HDEL h f; HDEL h g; HDEL h f g", &answers, false),
             "Expiry Client Expiry"

@@ -4,38 +4,39 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{databases, first_in_backlog, number_in};
+use cfgserver_failover::detection::{backlog_start_offset, info_number, keys_per_database};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::writes::Effect;
+use cfgserver_model::writes::CommandEffect;
 use cfgserver_model::{Fork, LossCount, Timestamp};
 use tokio::sync::mpsc;
 
 use crate::replication::{
-    Answers, HistoryLink, KeyLives, ResyncError, StreamCommand, WriteTally, ask_about_deletions, last_selected,
+    BacklogLink, DeletionLookup, ExpiryTracker, ResyncError, StreamCommand, WriteTally, classify_deletions,
+    last_selected_database,
 };
-use crate::{Link, LinkError, Target, request};
+use crate::{InstanceTarget, Link, LinkError, request};
 
 /// Timeout for each connection attempt. The caller sets a timeout for the whole read.
-pub(super) const CONNECT_LIMIT: Duration = Duration::from_secs(1);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for querying the current primary about deleted keys.
-const ASK_LIMIT: Duration = Duration::from_millis(300);
+const DELETION_LOOKUP_TIMEOUT: Duration = Duration::from_millis(300);
 /// Increasing distances before the fork that are searched for the last `SELECT`.
 const SEARCHED_BYTES: [u64; 2] = [1 << 20, 32 << 20];
 
 /// An instance that may hold writes that the current primary does not have.
 #[derive(Clone, Debug)]
-pub struct Leaver {
-    pub target: Target,
+pub struct DivergedWritesSource {
+    pub target: InstanceTarget,
     /// The point at which its history diverges from the current primary's.
     pub fork: Fork,
     /// The current primary, which is queried to find out which keys have expired.
-    pub primary: Target,
+    pub primary: InstanceTarget,
     pub now: Timestamp,
 }
 
 /// Why the writes that only one instance has could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OwnWritesError {
+pub enum DivergedWritesError {
     #[error("its replication backlog is too short: {missing} bytes are missing")]
     BacklogTooShort { missing: u64 },
     /// The instance has no backlog: it never had a replica, or has had none for an hour.
@@ -47,7 +48,7 @@ pub enum OwnWritesError {
     Resync(#[from] ResyncError),
 }
 
-impl From<LinkError> for OwnWritesError {
+impl From<LinkError> for DivergedWritesError {
     fn from(error: LinkError) -> Self {
         Self::Resync(error.into())
     }
@@ -56,44 +57,50 @@ impl From<LinkError> for OwnWritesError {
 /// Reads and counts an instance's writes from the fork up to its offset at the start of the call.
 /// The commands are sent to `saved` in the format of `redis-cli --pipe`. Pause the instance's
 /// writes first: the reader counts as a replica for `min-replicas-to-write`.
-pub async fn read_own_writes(leaver: &Leaver, saved: Option<mpsc::Sender<Bytes>>) -> Result<LossCount, OwnWritesError> {
+pub async fn read_diverged_writes(
+    leaver: &DivergedWritesSource,
+    saved: Option<mpsc::Sender<Bytes>>,
+) -> Result<LossCount, DivergedWritesError> {
     let fork = &leaver.fork;
-    let mut link = Link::connect(&leaver.target, CONNECT_LIMIT).await?;
-    let history = History::read(&mut link).await?;
+    let mut link = Link::connect(&leaver.target, CONNECT_TIMEOUT).await?;
+    let history = BacklogInfo::read(&mut link).await?;
     // Without a backlog, Redis does not count what clients write: the offset stays behind the fork.
-    let oldest = history.backlog.ok_or(OwnWritesError::NoBacklog)?;
+    let oldest = history.backlog.ok_or(DivergedWritesError::NoBacklog)?;
     if history.last < fork.first {
         return Ok(LossCount::default());
     }
     if oldest > fork.first {
         let missing = oldest - fork.first;
-        return Err(OwnWritesError::BacklogTooShort { missing });
+        return Err(DivergedWritesError::BacklogTooShort { missing });
     }
     // Mostly there is nothing but signs of life, and clients wait for the instance.
-    let mut part = HistoryPart::begin(link, fork, history.last, None).await?;
+    let mut part = BacklogRange::begin(link, fork, history.last, None).await?;
     loop {
         match part.next().await? {
             None => return Ok(LossCount::default()),
-            Some(command) if matches!(Effect::of(&command.words), Effect::Write(_)) => break,
+            Some(command) if matches!(CommandEffect::of(&command.args), CommandEffect::Write(_)) => break,
             Some(_) => {}
         }
     }
     drop(part);
     let database = selected_before(&leaver.target, &history, fork).await?;
-    let mut lives = KeyLives::new(leaver.now.max(history.time));
-    let link = Link::connect(&leaver.target, CONNECT_LIMIT).await?;
-    let mut part = HistoryPart::begin(link, fork, history.last, database).await?;
+    let mut lives = ExpiryTracker::new(leaver.now.max(history.time));
+    let link = Link::connect(&leaver.target, CONNECT_TIMEOUT).await?;
+    let mut part = BacklogRange::begin(link, fork, history.last, database).await?;
     while let Some(command) = part.next().await? {
-        lives.follow(&command);
+        lives.observe(&command);
     }
-    let answers = match lives.questions() {
-        [] => Answers::all_by_clients(&[]),
-        asked => ask_about_deletions(&leaver.primary, fork, asked, ASK_LIMIT).await,
+    let answers = match lives.unresolved_keys() {
+        [] => DeletionLookup::all_by_clients(&[]),
+        asked => classify_deletions(&leaver.primary, fork, asked, DELETION_LOOKUP_TIMEOUT).await,
     };
     let evicts = history.has_evicted;
-    let (mut tally, mut saved) = (WriteTally::new(lives.again(Answers { evicts, ..answers })), saved);
-    let link = Link::connect(&leaver.target, CONNECT_LIMIT).await?;
-    let mut part = HistoryPart::begin(link, fork, history.last, database).await?;
+    let (mut tally, mut saved) = (
+        WriteTally::new(lives.second_pass(DeletionLookup { evicts, ..answers })),
+        saved,
+    );
+    let link = Link::connect(&leaver.target, CONNECT_TIMEOUT).await?;
+    let mut part = BacklogRange::begin(link, fork, history.last, database).await?;
     while let Some(command) = part.next().await? {
         if let Some(part) = tally.add(&command) {
             hand_on(&mut saved, part).await;
@@ -107,28 +114,28 @@ pub async fn read_own_writes(leaver: &Leaver, saved: Option<mpsc::Sender<Bytes>>
 }
 
 /// Reads a bounded range of an instance's replication backlog.
-pub(super) struct HistoryPart {
-    stream: HistoryLink,
+pub(super) struct BacklogRange {
+    stream: BacklogLink,
     last: u64,
     is_over: bool,
 }
 
-impl HistoryPart {
+impl BacklogRange {
     /// Opens the range from the fork up to offset `last`.
     pub(super) async fn begin(
         link: Link,
         fork: &Fork,
         last: u64,
         database: Option<u32>,
-    ) -> Result<Self, OwnWritesError> {
+    ) -> Result<Self, DivergedWritesError> {
         Ok(Self {
-            stream: HistoryLink::begin(link, &fork.replid, fork.first, database).await?,
+            stream: BacklogLink::begin(link, &fork.replid, fork.first, database).await?,
             last,
             is_over: false,
         })
     }
 
-    pub(super) async fn next(&mut self) -> Result<Option<StreamCommand>, OwnWritesError> {
+    pub(super) async fn next(&mut self) -> Result<Option<StreamCommand>, DivergedWritesError> {
         if self.is_over {
             return Ok(None);
         }
@@ -149,7 +156,7 @@ async fn hand_on(saved: &mut Option<mpsc::Sender<Bytes>>, part: Bytes) {
 
 /// The INFO fields that describe an instance's replication backlog, eviction policy and databases.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct History {
+pub(super) struct BacklogInfo {
     pub(super) replid: String,
     /// The previous replication id.
     replid2: String,
@@ -170,18 +177,18 @@ pub(super) struct History {
     time: Timestamp,
 }
 
-impl History {
-    pub(super) async fn read(link: &mut Link) -> Result<Self, OwnWritesError> {
+impl BacklogInfo {
+    pub(super) async fn read(link: &mut Link) -> Result<Self, DivergedWritesError> {
         link.queue(&request(["INFO"]));
-        match link.answer().await? {
-            Reply::Bulk(info) => Self::parse(&info).ok_or(OwnWritesError::NoInfo),
-            _ => Err(OwnWritesError::NoInfo),
+        match link.next_reply().await? {
+            Reply::Bulk(info) => Self::parse(&info).ok_or(DivergedWritesError::NoInfo),
+            _ => Err(DivergedWritesError::NoInfo),
         }
     }
 
     fn parse(info: &[u8]) -> Option<Self> {
         let info = std::str::from_utf8(info).ok()?;
-        let number = |name| number_in(info, name);
+        let number = |name| info_number(info, name);
         let text = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         let size = number("repl_backlog_size").unwrap_or(0);
         let is_limited = number("maxmemory").is_some_and(|bytes| bytes > 0);
@@ -189,9 +196,9 @@ impl History {
             replid: text("master_replid").unwrap_or_default().to_owned(),
             replid2: text("master_replid2").unwrap_or_default().to_owned(),
             last: number("master_repl_offset")?,
-            backlog: first_in_backlog(info),
+            backlog: backlog_start_offset(info),
             spare: size.saturating_sub(number("repl_backlog_histlen").unwrap_or(size)),
-            databases: databases(info).into_keys().collect(),
+            databases: keys_per_database(info).into_keys().collect(),
             needs_replicas: text("min_slaves_good_slaves").is_some(),
             may_evict: is_limited && text("maxmemory_policy") != Some("noeviction"),
             has_evicted: number("evicted_keys").is_some_and(|keys| keys > 0),
@@ -208,7 +215,7 @@ impl History {
     }
 
     /// Whether the instance's history includes the writes before the fork.
-    pub(super) fn goes_on_from(&self, fork: &Fork) -> bool {
+    pub(super) fn descends_from(&self, fork: &Fork) -> bool {
         [&self.replid, &self.replid2].iter().any(|id| **id == *fork.replid)
     }
 
@@ -221,17 +228,21 @@ impl History {
 
 /// Returns the database that is selected at the fork. The stream does not repeat it there, so the
 /// backlog is searched for the last `SELECT` before it.
-async fn selected_before(target: &Target, history: &History, fork: &Fork) -> Result<Option<u32>, OwnWritesError> {
+async fn selected_before(
+    target: &InstanceTarget,
+    history: &BacklogInfo,
+    fork: &Fork,
+) -> Result<Option<u32>, DivergedWritesError> {
     let oldest = history.backlog.unwrap_or(fork.first);
     for searched in SEARCHED_BYTES {
         let first = fork.first.saturating_sub(searched).max(oldest);
         if first >= fork.first {
             return Ok(history.only_database());
         }
-        let link = Link::connect(target, CONNECT_LIMIT).await?;
-        let stream = HistoryLink::begin(link, &fork.replid, first, None).await?;
+        let link = Link::connect(target, CONNECT_TIMEOUT).await?;
+        let stream = BacklogLink::begin(link, &fork.replid, first, None).await?;
         let before = stream.bytes(first, fork.first - 1).await?;
-        let database = last_selected(&before);
+        let database = last_selected_database(&before);
         let known = database.or(history.only_database());
         if known.is_some() || first == oldest {
             return Ok(known);
@@ -253,7 +264,7 @@ mod tests {
             master_repl_offset:900\r\nsecond_repl_offset:-1\r\nrepl_backlog_active:1\r\nrepl_backlog_size:1000\r\n\
             repl_backlog_first_byte_offset:15\r\nrepl_backlog_histlen:886\r\n# Keyspace\r\ndb0:keys=5,expires=0\r\n\
             db12:keys=1,expires=0\r\n";
-        let expected = History {
+        let expected = BacklogInfo {
             replid: "abc".to_owned(),
             replid2: "def".to_owned(),
             last: 900,
@@ -265,10 +276,10 @@ mod tests {
             has_evicted: false,
             time: Timestamp(5_000),
         };
-        let read = History::parse(info).unwrap();
+        let read = BacklogInfo::parse(info).unwrap();
         assert!(read.keeps(15, 114) && !read.keeps(15, 115) && !read.keeps(14, 0));
         assert_eq!(read, expected);
         let none = b"master_repl_offset:0\r\nrepl_backlog_active:0\r\nrepl_backlog_first_byte_offset:0\r\n";
-        assert_eq!(History::parse(none).unwrap().backlog, None);
+        assert_eq!(BacklogInfo::parse(none).unwrap().backlog, None);
     }
 }

@@ -48,8 +48,8 @@ impl StreamLink {
 
     /// Fails the connection if sent data stays unacknowledged for `limit`, which means that the
     /// instance's host is gone.
-    pub fn limit_unreceived(&self, limit: Duration) -> Result<(), LinkError> {
-        let limited = self.stream.limit_unreceived(limit);
+    pub fn set_user_timeout(&self, limit: Duration) -> Result<(), LinkError> {
+        let limited = self.stream.set_user_timeout(limit);
         limited.map_err(|error| connected(&error))
     }
 
@@ -62,19 +62,19 @@ impl StreamLink {
 
 /// A connection that receives the RDB of a full resync.
 #[derive(Debug)]
-pub struct CopyLink {
+pub struct FullSyncLink {
     stream: Stream,
     input: BytesMut,
     /// The replication id that the RDB belongs to.
     pub replid: String,
     /// Offset of the last stream byte included in the RDB.
     pub offset: u64,
-    end: Option<CopyEnd>,
+    end: Option<RdbFraming>,
 }
 
 /// How the end of an RDB transfer is delimited.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CopyEnd {
+pub enum RdbFraming {
     /// This many bytes remain.
     Length(u64),
     /// The RDB ends with this 40-byte marker. The sync is diskless, and the instance sends its
@@ -82,7 +82,7 @@ pub enum CopyEnd {
     Mark(Bytes),
 }
 
-impl CopyLink {
+impl FullSyncLink {
     /// Requests a full resync. `version` is the version that the receiver announced, by which newer
     /// servers choose the RDB format. `capabilities` are those that the receiver announced.
     pub async fn begin(
@@ -114,7 +114,7 @@ impl CopyLink {
 
     /// Waits until the instance has prepared the RDB, and returns its framing. Returns `None` on a
     /// keepalive newline, which should be passed on to the receiver.
-    pub async fn end(&mut self) -> Result<Option<CopyEnd>, ResyncError> {
+    pub async fn read_header(&mut self) -> Result<Option<RdbFraming>, ResyncError> {
         loop {
             if self.input.first() == Some(&b'\n') {
                 self.input.advance(1);
@@ -124,7 +124,7 @@ impl CopyLink {
                 let line = self.input.split_to(end);
                 self.input.advance(2);
                 let line = String::from_utf8_lossy(&line).into_owned();
-                self.end = CopyEnd::read(&line);
+                self.end = RdbFraming::read(&line);
                 return self.end.clone().map(Some).ok_or_else(|| refusal(&line));
             }
             if self.input.len() > LINE_BYTES_MAX {
@@ -138,15 +138,15 @@ impl CopyLink {
     /// marker, it is the last chunk.
     pub async fn next(&mut self) -> Result<Option<Bytes>, LinkError> {
         match &mut self.end {
-            None | Some(CopyEnd::Length(0)) => Ok(None),
-            Some(CopyEnd::Length(left)) => {
+            None | Some(RdbFraming::Length(0)) => Ok(None),
+            Some(RdbFraming::Length(left)) => {
                 let mut bytes = receive(&self.stream, &mut self.input).await?;
                 // The stream comes behind the copy.
                 bytes.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
                 *left -= bytes.len() as u64;
                 Ok(Some(bytes))
             }
-            Some(CopyEnd::Mark(mark)) => {
+            Some(RdbFraming::Mark(mark)) => {
                 // So many bytes stay here that the mark is never cut in two.
                 while self.input.len() <= mark.len() {
                     if self.input == *mark {
@@ -162,7 +162,7 @@ impl CopyLink {
     }
 }
 
-impl CopyEnd {
+impl RdbFraming {
     /// `$1234` or `$EOF:<40 bytes>`
     fn read(line: &str) -> Option<Self> {
         let text = line.strip_prefix('$')?;
@@ -173,7 +173,7 @@ impl CopyEnd {
     }
 
     /// Returns the header line that precedes the RDB.
-    pub fn line(&self) -> String {
+    pub fn header_line(&self) -> String {
         match self {
             Self::Length(length) => format!("${length}\r\n"),
             Self::Mark(mark) => format!("$EOF:{}\r\n", String::from_utf8_lossy(mark)),
@@ -219,11 +219,14 @@ mod tests {
     #[test]
     fn a_copy_ends_after_a_length_or_with_a_mark() {
         let mark = "0123456789abcdef0123456789abcdef01234567";
-        assert_eq!(CopyEnd::read("$99"), Some(CopyEnd::Length(99)));
+        assert_eq!(RdbFraming::read("$99"), Some(RdbFraming::Length(99)));
         let marked = format!("$EOF:{mark}");
-        assert_eq!(CopyEnd::read(&marked).unwrap().line(), format!("{marked}\r\n"));
+        assert_eq!(
+            RdbFraming::read(&marked).unwrap().header_line(),
+            format!("{marked}\r\n")
+        );
         for other in ["99", "$EOF:short", "$", "-ERR"] {
-            assert_eq!(CopyEnd::read(other), None, "{other}");
+            assert_eq!(RdbFraming::read(other), None, "{other}");
         }
     }
 }

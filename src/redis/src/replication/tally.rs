@@ -6,11 +6,11 @@ use std::hash::{BuildHasherDefault, DefaultHasher};
 use bytes::{Bytes, BytesMut};
 use cfgserver_model::LossCount;
 use cfgserver_model::resp::encode_request;
-use cfgserver_model::writes::Effect;
-use cfgserver_relay::is_own_key;
+use cfgserver_model::writes::CommandEffect;
+use cfgserver_relay::is_relay_key;
 
 use crate::replication::key_lives::hash_of;
-use crate::replication::{CommandReader, Deletion, KeyLives, StreamCommand};
+use crate::replication::{CommandReader, DeletionCause, ExpiryTracker, StreamCommand};
 
 /// Size of the chunks in which commands are emitted.
 const PART_BYTES: usize = 256 << 10;
@@ -18,18 +18,18 @@ const PART_BYTES: usize = 256 << 10;
 /// Counts writes and encodes them for `redis-cli --pipe`. Deletions that may not have come from a
 /// client are excluded.
 pub struct WriteTally {
-    lives: KeyLives,
+    lives: ExpiryTracker,
     count: LossCount,
     keys: HashSet<u64, BuildHasherDefault<DefaultHasher>>,
     part: BytesMut,
     /// The database that the commands have selected.
     selected: Option<u32>,
-    transaction: Transaction,
+    transaction: TallyTransaction,
 }
 
 /// The transaction state of the stream. A transaction with no emitted command is omitted.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Transaction {
+enum TallyTransaction {
     None,
     Begins,
     Open,
@@ -39,36 +39,38 @@ enum Transaction {
 
 impl WriteTally {
     /// Creates a tally. `lives` must already have made its first pass over the same commands.
-    pub fn new(lives: KeyLives) -> Self {
+    pub fn new(lives: ExpiryTracker) -> Self {
         Self {
             lives,
             count: LossCount::default(),
             keys: HashSet::default(),
             part: BytesMut::new(),
             selected: None,
-            transaction: Transaction::None,
+            transaction: TallyTransaction::None,
         }
     }
 
     /// Adds a command. Returns the buffered commands once they fill a chunk.
     pub fn add(&mut self, command: &StreamCommand) -> Option<Bytes> {
-        match Effect::of(&command.words) {
-            Effect::Upkeep | Effect::Message => {}
-            Effect::Frame if command.words[0].eq_ignore_ascii_case(b"MULTI") => self.transaction = Transaction::Begins,
-            Effect::Frame if command.words[0].eq_ignore_ascii_case(b"EXEC") => self.end_transaction(),
-            Effect::Frame => {}
-            Effect::Write(keys)
-                if self.transaction == Transaction::Relayed || keys.iter().any(|key| is_own_key(key)) =>
+        match CommandEffect::of(&command.args) {
+            CommandEffect::Upkeep | CommandEffect::Message => {}
+            CommandEffect::Frame if command.args[0].eq_ignore_ascii_case(b"MULTI") => {
+                self.transaction = TallyTransaction::Begins
+            }
+            CommandEffect::Frame if command.args[0].eq_ignore_ascii_case(b"EXEC") => self.end_transaction(),
+            CommandEffect::Frame => {}
+            CommandEffect::Write(keys)
+                if self.transaction == TallyTransaction::Relayed || keys.iter().any(|key| is_relay_key(key)) =>
             {
-                self.lives.follow(command);
-                if self.transaction == Transaction::Begins {
-                    self.transaction = Transaction::Relayed;
+                self.lives.observe(command);
+                if self.transaction == TallyTransaction::Begins {
+                    self.transaction = TallyTransaction::Relayed;
                 }
             }
-            Effect::Write(keys) => match self.lives.follow(command) {
-                Deletion::Expiry => {}
-                Deletion::Unclear => self.count.at_least = true,
-                Deletion::Client => {
+            CommandEffect::Write(keys) => match self.lives.observe(command) {
+                DeletionCause::Expiry => {}
+                DeletionCause::Unclear => self.count.at_least = true,
+                DeletionCause::Client => {
                     let hashes = keys.into_iter().map(|key| hash_of(command.database, key, None));
                     self.keys.extend(hashes);
                     self.write(command);
@@ -80,7 +82,7 @@ impl WriteTally {
 
     fn write(&mut self, command: &StreamCommand) {
         let before = self.part.len();
-        encode_request(&command.words, &mut self.part);
+        encode_request(&command.args, &mut self.part);
         self.count.writes += 1;
         self.count.bytes += (self.part.len() - before) as u64;
         self.part.truncate(before);
@@ -91,18 +93,18 @@ impl WriteTally {
             encode_request(&["SELECT", &database.to_string()], &mut self.part);
             self.selected = command.database;
         }
-        if self.transaction == Transaction::Begins {
+        if self.transaction == TallyTransaction::Begins {
             encode_request(&["MULTI"], &mut self.part);
-            self.transaction = Transaction::Open;
+            self.transaction = TallyTransaction::Open;
         }
-        encode_request(&command.words, &mut self.part);
+        encode_request(&command.args, &mut self.part);
     }
 
     fn end_transaction(&mut self) {
-        if self.transaction == Transaction::Open {
+        if self.transaction == TallyTransaction::Open {
             encode_request(&["EXEC"], &mut self.part);
         }
-        self.transaction = Transaction::None;
+        self.transaction = TallyTransaction::None;
     }
 
     /// Returns the count and the last chunk. A truncated transaction is closed with `EXEC`;
@@ -116,7 +118,7 @@ impl WriteTally {
 
 /// Returns the database that is selected at the end of `bytes`, which may start in the middle of a
 /// command.
-pub fn last_selected(bytes: &[u8]) -> Option<u32> {
+pub fn last_selected_database(bytes: &[u8]) -> Option<u32> {
     let begins = (0..bytes.len()).filter(|at| bytes[*at] == b'*' && (*at == 0 || bytes[at - 1] == b'\n'));
     // What looks like a command within a value does not lead to the end of the bytes.
     for begin in begins.take(16) {
@@ -136,7 +138,7 @@ mod tests {
     use cfgserver_model::Timestamp;
 
     use super::*;
-    use crate::Answers;
+    use crate::DeletionLookup;
 
     fn stream(commands: &[&str]) -> Vec<u8> {
         let mut bytes = BytesMut::new();
@@ -149,21 +151,21 @@ mod tests {
     #[test]
     fn the_selected_database_is_found_from_the_middle_of_a_command_on() {
         let bytes = stream(&["SET k v", "SELECT 3", "SET k \r\n*1\r\n$4\r\nPING\r\n", "INCR n"]);
-        assert_eq!(last_selected(&bytes), Some(3));
-        assert_eq!(last_selected(&bytes[4..]), Some(3), "from the middle on");
-        assert_eq!(last_selected(&stream(&["SET k v"])), None);
-        assert_eq!(last_selected(b""), None);
+        assert_eq!(last_selected_database(&bytes), Some(3));
+        assert_eq!(last_selected_database(&bytes[4..]), Some(3), "from the middle on");
+        assert_eq!(last_selected_database(&stream(&["SET k v"])), None);
+        assert_eq!(last_selected_database(b""), None);
     }
 
     /// The count, and the commands that are handed on.
     fn tally(commands: &[&str]) -> (LossCount, Bytes) {
         let (mut input, mut reader) = (BytesMut::from(&stream(commands)[..]), CommandReader::new(0, None));
         let commands: Vec<StreamCommand> = std::iter::from_fn(|| reader.read(&mut input).unwrap()).collect();
-        let mut lives = KeyLives::new(Timestamp(1_000_000));
+        let mut lives = ExpiryTracker::new(Timestamp(1_000_000));
         for command in &commands {
-            lives.follow(command);
+            lives.observe(command);
         }
-        let mut tally = WriteTally::new(lives.again(Answers::unknown()));
+        let mut tally = WriteTally::new(lives.second_pass(DeletionLookup::unknown()));
         assert!(commands.iter().all(|command| tally.add(command).is_none()));
         tally.finish()
     }

@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::writes::{Reach, Way, Write};
+use cfgserver_model::writes::{AccessKind, WriteCommand, WriteDependency};
 
-use super::unsettled::{BigKey, Conflict, Stage};
-use super::{Order, Relay, Side};
-use crate::batch::{Question, Step, Value};
-use crate::mark::{Filling, is_own_key};
-use crate::signal::Signal;
+use super::unsettled::{BigKey, Conflict, CopyStage};
+use super::{Relay, RelayOrder, RelaySide};
+use crate::batch::{BatchStep, CopyRequest, KeyDump};
+use crate::mark::{FillMode, is_relay_key};
+use crate::signal::RelaySignal;
 
 /// Minimum interval before a copy request that is not full. Otherwise a key that both sides write
 /// constantly would saturate the link.
-pub(super) const ASK_APART_MS: u64 = 5;
+pub(super) const COPY_REQUEST_INTERVAL_MS: u64 = 5;
 const BIG_APART_MS: u64 = 200;
 const QUESTIONS_MAX: usize = 32;
 const RECENT_MAX: usize = 8;
@@ -38,9 +38,10 @@ impl Relay {
                 .get(&key, self.echoed)
                 .is_some_and(|writes| writes.linked > self.echoed)
             {
-                let writes = self.flights.behind(self.echoed).flat_map(|flight| flight.writes());
-                let linked = writes.filter(|write| write.reach == Reach::Linked && write.keys().any(|its| *its == key));
-                others.extend(linked.flat_map(Write::keys).cloned());
+                let writes = self.flights.after(self.echoed).flat_map(|flight| flight.writes());
+                let linked = writes
+                    .filter(|write| write.reach == WriteDependency::Linked && write.keys().any(|its| *its == key));
+                others.extend(linked.flat_map(WriteCommand::keys).cloned());
             }
             if self
                 .applied
@@ -55,9 +56,9 @@ impl Relay {
     }
 
     /// Records concurrent writes to `key` whose order matters, and unsettles the key.
-    pub(super) fn conflict(&mut self, key: &Bytes, write: &Write, side: Side) {
+    pub(super) fn conflict(&mut self, key: &Bytes, write: &WriteCommand, side: RelaySide) {
         if self.unsettled.stage(key).is_none() {
-            let command = String::from_utf8_lossy(&write.words[0]).to_uppercase();
+            let command = String::from_utf8_lossy(&write.args[0]).to_uppercase();
             *self.counts.conflicts.entry(command.clone()).or_default() += 1;
             self.counts.recent.truncate(RECENT_MAX - 1);
             let key = Bytes::copy_from_slice(key);
@@ -73,18 +74,18 @@ impl Relay {
 
     /// Unsettles the keys of a write whose result may differ between the sides, regardless of
     /// in-flight writes.
-    pub(super) fn follow_links(&mut self, write: &Write) {
+    pub(super) fn follow_links(&mut self, write: &WriteCommand) {
         // A key that is not filled yet lacks members, and may stay when the decider's is gone.
         let may_remove = || {
             write
                 .touches
                 .iter()
-                .any(|touch| matches!(touch.way, Way::Edits | Way::Changes))
+                .any(|touch| matches!(touch.way, AccessKind::Edits | AccessKind::Changes))
         };
-        if write.reach == Reach::Unknown || self.filling() != Filling::No && may_remove() {
+        if write.reach == WriteDependency::Unknown || self.filling() != FillMode::No && may_remove() {
             write.keys().for_each(|key| self.unsettle(key));
         }
-        if write.reach == Reach::Own || !write.keys().any(|key| self.unsettled.awaits_copy(key)) {
+        if write.reach == WriteDependency::Own || !write.keys().any(|key| self.unsettled.awaits_copy(key)) {
             return;
         }
         // Copies at different places would unsettle each other for as long as the keys are written.
@@ -93,7 +94,7 @@ impl Relay {
             for key in write.keys() {
                 self.unsettle(key);
                 if !self.unsettled.is_big(key) {
-                    self.unsettled.ask_again(key);
+                    self.unsettled.requeue(key);
                 }
             }
         }
@@ -109,11 +110,11 @@ impl Relay {
     pub(super) fn ask(&mut self) {
         self.ask_big();
         while self.may_ask() && self.unsettled.waiting() > 0 {
-            let is_full = self.unsettled.waiting() >= self.limits.question_keys;
-            if !is_full && self.now_ms.abs_diff(self.asked.1) < ASK_APART_MS {
+            let is_full = self.unsettled.waiting() >= self.limits.keys_per_request;
+            if !is_full && self.now_ms.abs_diff(self.asked.1) < COPY_REQUEST_INTERVAL_MS {
                 return;
             }
-            let keys = self.unsettled.ask(self.limits.question_keys, self.asked.0 + 1);
+            let keys = self.unsettled.ask(self.limits.keys_per_request, self.asked.0 + 1);
             self.put_question(keys, false);
         }
     }
@@ -123,21 +124,21 @@ impl Relay {
         self.asked = (number, self.now_ms);
         self.questions.insert(number, (keys.clone(), None));
         let relay = self.first[0].stamp.relay;
-        self.orders.push(Order::Ask(Question {
+        self.orders.push(RelayOrder::RequestCopies(CopyRequest {
             relay,
             number,
             keys,
-            takes_big,
+            includes_big: takes_big,
         }));
     }
 
     /// Requests a copy of all currently unsettled keys, including big ones.
-    pub fn order_big(&mut self) {
+    pub fn request_big_copies(&mut self) {
         self.unsettled.order_big();
     }
 
     /// Whether a key of the last request to copy big keys is still waiting for its copy.
-    pub fn has_big_order(&self) -> bool {
+    pub fn has_pending_big_copies(&self) -> bool {
         self.unsettled.has_order()
     }
 
@@ -164,13 +165,13 @@ impl Relay {
         }
         let mut values = values.into_iter().flatten();
         let mut in_flight = BTreeSet::new();
-        self.to_follower.push(Step::Run(Signal::Copies.command()));
+        self.to_follower.push(BatchStep::Run(RelaySignal::Copies.command()));
         for key in keys {
             let value = values.next().filter(|value| self.can_copy(&key, value));
-            if self.unsettled.stage(&key) != Some(Stage::Asked(number)) {
+            if self.unsettled.stage(&key) != Some(CopyStage::Requested(number)) {
                 continue;
             }
-            match value.as_ref().and_then(|value| Write::of(value.command(&key)?)) {
+            match value.as_ref().and_then(|value| WriteCommand::of(value.command(&key)?)) {
                 Some(copy) => {
                     self.to_follower.push_write(&copy);
                     self.applied.add(&copy, end);
@@ -179,15 +180,15 @@ impl Relay {
                     self.counts.copied += 1;
                 }
                 None => match value {
-                    Some(Value::Big { elements, bytes }) => self.unsettled.set_big(key, elements, bytes),
-                    _ => self.unsettled.ask_again(&key),
+                    Some(KeyDump::Big { elements, bytes }) => self.unsettled.set_big(key, elements, bytes),
+                    _ => self.unsettled.requeue(&key),
                 },
             }
         }
         if !in_flight.is_empty() && !defects::is_on(Mutation::CopyHidesWrites) {
-            let writes = self.flights.behind(self.echoed).flat_map(|flight| flight.writes());
+            let writes = self.flights.after(self.echoed).flat_map(|flight| flight.writes());
             let writes = writes.filter(|write| write.keys().any(|key| in_flight.contains(key)));
-            for write in writes.filter_map(|write| write.only(|touch| in_flight.contains(&touch.key))) {
+            for write in writes.filter_map(|write| write.filter(|touch| in_flight.contains(&touch.key))) {
                 self.to_follower.push_write(&write);
             }
         }
@@ -195,7 +196,7 @@ impl Relay {
     }
 
     /// Whether all of the follower's writes to `key` since the fence are known and can be replayed.
-    fn can_copy(&self, key: &[u8], value: &Value) -> bool {
+    fn can_copy(&self, key: &[u8], value: &KeyDump) -> bool {
         let (flying, applied) = (
             self.flights.touched.get(key, self.echoed),
             self.applied.get(key, self.judged),
@@ -203,38 +204,38 @@ impl Relay {
         let is_unclear = flying.is_some_and(|writes| writes.linked.max(writes.doubtful) > self.echoed);
         let may_return = applied.is_some_and(|writes| writes.expired > self.judged);
         // The decider may make the key before it gets the time.
-        let lacks_key = *value == Value::Absent && flying.is_some_and(|writes| writes.time > self.echoed);
+        let lacks_key = *value == KeyDump::Absent && flying.is_some_and(|writes| writes.time > self.echoed);
         !is_unclear && !lacks_key && !may_return && !self.flights.is_spilled()
     }
 
     pub(super) fn begin_filling(&mut self) {
         let mark = &mut self.to_follower.mark;
-        (mark.filling, self.is_scanned) = (mark.filling.max(Filling::Yes), false);
+        (mark.filling, self.is_scanned) = (mark.filling.max(FillMode::Yes), false);
     }
 
     /// Whether a running fill can accept more scanned keys. It needs all keys of the decider, and
     /// all that the follower had when the relay started.
     pub fn wants_keys(&self) -> bool {
-        let has_room = self.unsettled.unfilled() < QUESTIONS_MAX * self.limits.question_keys;
+        let has_room = self.unsettled.unfilled() < QUESTIONS_MAX * self.limits.keys_per_request;
         // Earlier writes of the follower make keys on the decider that the follower may have lost.
         let has_earlier = self.began_at.is_some_and(|began_at| self.echoed >= began_at);
-        self.filling() != Filling::No && !self.is_scanned && has_earlier && self.may_ask() && has_room
+        self.filling() != FillMode::No && !self.is_scanned && has_earlier && self.may_ask() && has_room
     }
 
     /// Queues scanned keys for the fill, skipping the relay's own keys.
-    pub fn take_keys(&mut self, keys: &[Bytes]) {
-        let of_clients = keys.iter().filter(|key| !is_own_key(key));
+    pub fn on_scanned_keys(&mut self, keys: &[Bytes]) {
+        let of_clients = keys.iter().filter(|key| !is_relay_key(key));
         of_clients.for_each(|key| self.unsettled.add_unfilled(key));
     }
 
     /// Signals that the key scan of the fill is complete.
-    pub fn end_of_keys(&mut self) {
+    pub fn finish_scan(&mut self) {
         self.is_scanned = true;
     }
 
     pub(super) fn end_filling(&mut self) {
-        if self.filling() != Filling::No && self.is_scanned && self.unsettled.unfilled() == 0 {
-            self.to_follower.mark.filling = Filling::No;
+        if self.filling() != FillMode::No && self.is_scanned && self.unsettled.unfilled() == 0 {
+            self.to_follower.mark.filling = FillMode::No;
             self.flush_to_follower();
         }
     }
@@ -250,7 +251,7 @@ impl Relay {
 
     /// Schedules a batch to the follower. Until it appears in the follower's stream, that side may
     /// have unread writes and the relay counts as lagging.
-    pub fn test_stream(&mut self) {
+    pub fn probe_follower_stream(&mut self) {
         self.stale_since_ms = Some(0);
     }
 
@@ -262,7 +263,7 @@ impl Relay {
     /// returns them. Each one indicates a bug.
     pub fn repair(&mut self, mut differing: Vec<Bytes>) -> Vec<Bytes> {
         let watched = std::mem::take(&mut self.watched);
-        let is_sure = self.is_current() && self.is_caught_up() && self.filling() == Filling::No;
+        let is_sure = self.is_current() && self.is_caught_up() && self.filling() == FillMode::No;
         differing.retain(|key| is_sure && watched.contains(key));
         differing.iter().for_each(|key| self.unsettle(key));
         differing
@@ -270,7 +271,7 @@ impl Relay {
 
     /// Whether both streams have been read almost up to their heads.
     pub fn is_caught_up(&self) -> bool {
-        self.last_echo.is_some() && !self.flights.is_spilled() && self.behind_ms() < 2 * super::sender::HELD_MS
+        self.last_echo.is_some() && !self.flights.is_spilled() && self.lag_ms() < 2 * super::sender::DELAYED_AFTER_MS
     }
 
     pub fn unsettled_keys(&self) -> usize {

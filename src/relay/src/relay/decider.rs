@@ -3,20 +3,20 @@
 
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::writes::{Part, Reach, Touch, Way, Write};
+use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, WriteCommand, WriteDependency};
 
-use super::sender::HELD_MS;
-use super::{End, Order, Relay, Side};
-use crate::batch::Step;
-use crate::mark::{Filling, Mark, Stamp};
-use crate::signal::Signal;
+use super::sender::DELAYED_AFTER_MS;
+use super::{Relay, RelayExit, RelayOrder, RelaySide};
+use crate::batch::BatchStep;
+use crate::mark::{BatchStamp, FillMode, RelayMark};
+use crate::signal::RelaySignal;
 use crate::start::shared_until;
-use crate::touched::{Meeting, Name, Touched};
-use crate::units::{Item, Unit};
+use crate::touched::{InlineName, WriteIndex, WriteOverlap};
+use crate::units::{StreamItem, StreamUnit};
 
 /// Position of an expiry in the decider's stream, relative to the follower's in-flight writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Expired {
+enum ExpiryPosition {
     /// Before the in-flight writes.
     Before,
     /// Inside a batch of in-flight writes.
@@ -28,7 +28,9 @@ impl Relay {
         while self.end.is_none() && self.to_follower.has_room(self.limits.window_bytes) {
             let Some(unit) = self.waiting.front() else { break };
             let fence = unit.items.iter().find_map(|item| match item {
-                Item::Signal(Signal::Fence { relay, number }) if *relay == self.first[0].stamp.relay => Some(*number),
+                StreamItem::Signal(RelaySignal::Fence { relay, number }) if *relay == self.first[0].stamp.relay => {
+                    Some(*number)
+                }
                 _ => None,
             });
             if fence
@@ -54,42 +56,46 @@ impl Relay {
 
     /// Handles a batch that this or another relay sent to the decider, as it appears in the
     /// decider's stream.
-    fn take_echo(&mut self, unit: Unit, stamp: Stamp, applied: u64) {
+    fn take_echo(&mut self, unit: StreamUnit, stamp: BatchStamp, applied: u64) {
         let is_own = stamp.relay == self.first[0].stamp.relay && stamp.batch > 0;
         if !is_own && self.last_echo.is_some() {
-            self.end = Some(End::Replaced);
+            self.end = Some(RelayExit::Replaced);
         }
         let (end, is_new) = (unit.end, unit.end > self.first[1].applied);
         // The follower may have got these writes back while it decided.
-        let is_lost = |mark: &Mark| shared_until(&self.ids[1], &mark.id, mark.applied) < Some(mark.applied);
+        let is_lost = |mark: &RelayMark| shared_until(&self.ids[1], &mark.id, mark.applied) < Some(mark.applied);
         if self.straddled.is_some()
             && unit
                 .mark()
                 .is_some_and(|mark| mark.term < self.first[0].term && is_lost(mark))
         {
             for item in &unit.items {
-                if let Item::Write(write) = item {
+                if let StreamItem::Write(write) = item {
                     self.count_if_straddled(write, end);
                 }
             }
         }
-        let is_unjudged = end > self.first[1].judged;
+        let is_unjudged = end > self.first[1].conflicts_checked;
         for item in unit.items.into_iter().filter(|_| is_unjudged) {
             match item {
                 // The follower may have lost these writes, or has them in another order.
-                Item::Write(write) if !is_own => write.keys().for_each(|key| self.unsettle(key)),
-                Item::Expiry(key) | Item::Unnoted(key, _) | Item::Signal(Signal::Gone(key)) => {
+                StreamItem::Write(write) if !is_own => write.keys().for_each(|key| self.unsettle(key)),
+                StreamItem::Expiry(key)
+                | StreamItem::AmbiguousDeletion(key, _)
+                | StreamItem::Signal(RelaySignal::Gone(key)) => {
                     if is_new {
-                        self.take_expiry(&key, end, Expired::Among);
+                        self.take_expiry(&key, end, ExpiryPosition::Among);
                     }
                     if !is_own {
                         self.unsettle(&key);
                     }
                 }
-                Item::Signal(Signal::Differs(key) | Signal::Deleted(key)) => self.unsettle(&key),
-                Item::Signal(Signal::Failed(words)) => self.orders.push(Order::Save(Side::Follower, words)),
-                Item::Signal(Signal::Unfit(name)) => self.count_unfit(&name),
-                Item::Names(names) => names.iter().for_each(|key| self.unsettle(key)),
+                StreamItem::Signal(RelaySignal::Differs(key) | RelaySignal::Deleted(key)) => self.unsettle(&key),
+                StreamItem::Signal(RelaySignal::Failed(words)) => {
+                    self.orders.push(RelayOrder::Save(RelaySide::Follower, words))
+                }
+                StreamItem::Signal(RelaySignal::Unsupported(name)) => self.count_unfit(&name),
+                StreamItem::UnsettledUpdate(names) => names.iter().for_each(|key| self.unsettle(key)),
                 _ => {}
             }
         }
@@ -103,24 +109,30 @@ impl Relay {
         }
     }
 
-    fn take_item(&mut self, item: Item, end: u64) {
+    fn take_item(&mut self, item: StreamItem, end: u64) {
         let is_new = end > self.first[1].applied;
         match item {
-            Item::Write(write) => self.take_write(&write, end),
-            Item::Unnoted(key, _) if !self.flights.has(&key, self.echoed) => {
-                self.take_write(&Write::deletion(key), end)
+            StreamItem::Write(write) => self.take_write(&write, end),
+            StreamItem::AmbiguousDeletion(key, _) if !self.flights.has(&key, self.echoed) => {
+                self.take_write(&WriteCommand::deletion(key), end)
             }
-            Item::Expiry(key) | Item::Unnoted(key, _) if is_new => self.take_expiry(&key, end, Expired::Before),
-            Item::Expiry(key) | Item::Unnoted(key, _) if end > self.first[1].judged => self.unsettle(&key),
-            Item::Emptied if self.last_echo.is_some() => self.end = Some(End::Emptied(Side::Decider)),
+            StreamItem::Expiry(key) | StreamItem::AmbiguousDeletion(key, _) if is_new => {
+                self.take_expiry(&key, end, ExpiryPosition::Before)
+            }
+            StreamItem::Expiry(key) | StreamItem::AmbiguousDeletion(key, _)
+                if end > self.first[1].conflicts_checked =>
+            {
+                self.unsettle(&key)
+            }
+            StreamItem::Emptied if self.last_echo.is_some() => self.end = Some(RelayExit::Emptied(RelaySide::Decider)),
             // It was filled again since, and the follower is from before that.
-            Item::Emptied if is_new => self.begin_filling(),
-            Item::Unfit(name) if is_new => self.count_unfit(&name),
+            StreamItem::Emptied if is_new => self.begin_filling(),
+            StreamItem::Unsupported(name) if is_new => self.count_unfit(&name),
             _ => {}
         }
     }
 
-    fn take_write(&mut self, write: &Write, end: u64) {
+    fn take_write(&mut self, write: &WriteCommand, end: u64) {
         self.count_if_straddled(write, end);
         for touch in &write.touches {
             self.unwatch(&touch.key);
@@ -134,14 +146,18 @@ impl Relay {
         }
         if end <= self.first[1].applied {
             // An earlier relay has applied it, and may not have seen the writes that it met.
-            let is_judged = end <= self.first[1].judged || defects::is_on(Mutation::RestartTrustsLastRelay);
+            let is_judged = end <= self.first[1].conflicts_checked || defects::is_on(Mutation::RestartTrustsLastRelay);
             return write.keys().filter(|_| !is_judged).for_each(|key| self.unsettle(key));
         }
-        let meeting = |touch: &Touch| self.flights.meet(touch, self.echoed);
-        if write.touches.iter().all(|touch| meeting(touch) == Meeting::Free) {
+        let meeting = |touch: &KeyTouch| self.flights.overlap(touch, self.echoed);
+        if write
+            .touches
+            .iter()
+            .all(|touch| meeting(touch) == WriteOverlap::Independent)
+        {
             self.pass_to_follower(write, end);
-        } else if write.reach != Reach::Own {
-            self.conflict(&write.touches[0].key, write, Side::Decider);
+        } else if write.reach != WriteDependency::Own {
+            self.conflict(&write.touches[0].key, write, RelaySide::Decider);
             write.keys().for_each(|key| self.unsettle(key));
         } else {
             self.take_met_write(write, end);
@@ -151,28 +167,33 @@ impl Relay {
 
     /// Handles a decider write that overlaps in-flight writes of the follower, which the decider
     /// will apply after it.
-    fn take_met_write(&mut self, write: &Write, end: u64) {
-        let meeting = |touch: &Touch| self.flights.meet(touch, self.echoed);
-        let conflicts = write.touches.iter().filter(|touch| meeting(touch) == Meeting::Conflict);
+    fn take_met_write(&mut self, write: &WriteCommand, end: u64) {
+        let meeting = |touch: &KeyTouch| self.flights.overlap(touch, self.echoed);
+        let conflicts = write
+            .touches
+            .iter()
+            .filter(|touch| meeting(touch) == WriteOverlap::Conflict);
         let conflicts = Vec::from_iter(conflicts.map(|touch| touch.key.clone()));
         // Clients of the follower keep seeing their own writes, and an expired key is not made anew. Other writes are applied: a big
         // key waits long for its copy.
-        let harms = |touch: &Touch| {
-            matches!(touch.way, Way::Replaces | Way::Edits) || self.flights.has_expiry(&touch.key, self.echoed)
+        let harms = |touch: &KeyTouch| {
+            matches!(touch.way, AccessKind::Replaces | AccessKind::Edits)
+                || self.flights.has_expiry(&touch.key, self.echoed)
         };
-        let is_applied =
-            |touch: &Touch| meeting(touch) == Meeting::Free || meeting(touch) == Meeting::Conflict && !harms(touch);
-        let is_overwritten = |touch: &Touch| {
+        let is_applied = |touch: &KeyTouch| {
+            meeting(touch) == WriteOverlap::Independent || meeting(touch) == WriteOverlap::Conflict && !harms(touch)
+        };
+        let is_overwritten = |touch: &KeyTouch| {
             let old = self.sent_old.get(&touch.key, self.echoed);
             old.is_some_and(|old| old.overwrites(touch, self.echoed)) || self.may_have_lost_before(touch, end)
         };
         let (applied, overwritten) = (
-            write.only(|touch| is_applied(touch) && !is_overwritten(touch)),
-            write.only(is_overwritten),
+            write.filter(|touch| is_applied(touch) && !is_overwritten(touch)),
+            write.filter(is_overwritten),
         );
         conflicts
             .iter()
-            .for_each(|key| self.conflict(key, write, Side::Decider));
+            .for_each(|key| self.conflict(key, write, RelaySide::Decider));
         if let Some(applied) = applied {
             self.pass_to_follower(&applied, end);
         }
@@ -183,55 +204,56 @@ impl Relay {
 
     /// Whether an earlier relay may have sent an older write that lands after this overwriting
     /// write of the decider.
-    fn may_have_lost_before(&self, touch: &Touch, end: u64) -> bool {
+    fn may_have_lost_before(&self, touch: &KeyTouch, end: u64) -> bool {
         let sent = self.sent_before.get(&touch.key, self.echoed);
         let sent = sent.filter(|writes| writes.overwrites(touch, self.echoed));
         let sent_ms = sent.and_then(|writes| self.follower_times.latest_ms(writes.last_to(touch)));
-        let is_younger = sent_ms.is_some_and(|sent_ms| sent_ms + HELD_MS < self.decider_wrote_ms(end));
-        is_younger && matches!(touch.way, Way::Replaces | Way::Edits)
+        let is_younger = sent_ms.is_some_and(|sent_ms| sent_ms + DELAYED_AFTER_MS < self.decider_wrote_ms(end));
+        is_younger && matches!(touch.way, AccessKind::Replaces | AccessKind::Edits)
     }
 
     /// Restores a decider write that an older, already sent follower write has overwritten. The
     /// follower applies it as its own write, which sends it to the decider again. If the follower
     /// may have a still newer write, it is saved instead.
-    fn write_again(&mut self, write: &Write, end: u64) {
+    fn write_again(&mut self, write: &WriteCommand, end: u64) {
         let at_ms = self.decider_wrote_ms(end);
         let has_later = |key: &Bytes| {
-            let last = |table: &Touched| table.get(key, self.echoed).map_or(0, |writes| writes.written);
+            let last = |table: &WriteIndex| table.get(key, self.echoed).map_or(0, |writes| writes.written);
             self.flights.may_have_written(key)
                 || last(&self.flights.touched) > last(&self.sent_old).max(self.first[0].applied)
         };
-        let is_fresh = self.now_ms.saturating_sub(at_ms) <= 2 * HELD_MS;
-        let may_return = (is_fresh || !write.keys().any(has_later)) && self.filling() == Filling::No;
-        if may_return && write.pieces().is_some() {
-            self.to_follower.push(Step::Run(
-                Signal::Own {
+        let is_fresh = self.now_ms.saturating_sub(at_ms) <= 2 * DELAYED_AFTER_MS;
+        let may_return = (is_fresh || !write.keys().any(has_later)) && self.filling() == FillMode::No;
+        if may_return && write.split_by_arg_limit().is_some() {
+            self.to_follower.push(BatchStep::Run(
+                RelaySignal::Own {
                     basis: end,
                     at_ms: at_ms.max(1),
                 }
                 .command(),
             ));
             self.to_follower.push_write(write);
-            self.to_follower.push(Step::Run(Signal::End.command()));
+            self.to_follower.push(BatchStep::Run(RelaySignal::End.command()));
             write.keys().for_each(|key| self.expect_return(key, end));
         } else {
-            self.orders.push(Order::Save(Side::Decider, write.words.clone()));
+            self.orders
+                .push(RelayOrder::Save(RelaySide::Decider, write.args.clone()));
         }
         write.keys().for_each(|key| self.unsettle(key));
     }
 
-    fn pass_to_follower(&mut self, write: &Write, end: u64) {
+    fn pass_to_follower(&mut self, write: &WriteCommand, end: u64) {
         if !self.to_follower.push_write(write) {
             return write.keys().for_each(|key| self.unsettle(key));
         }
-        self.counts.passed[1] += 1;
+        self.counts.forwarded[1] += 1;
         self.applied.add(write, end);
-        if write.reach == Reach::Linked {
+        if write.reach == WriteDependency::Linked {
             self.applied_links.push_back((end, write.keys().cloned().collect()));
         }
     }
 
-    fn count_if_straddled(&mut self, write: &Write, end: u64) {
+    fn count_if_straddled(&mut self, write: &WriteCommand, end: u64) {
         let straddled = self
             .straddled
             .as_mut()
@@ -242,39 +264,42 @@ impl Relay {
         // A part of it may have been applied, with another key first.
         let mut keys = Vec::from_iter(write.keys());
         keys.dedup();
-        let pieces = write.pieces().map_or(0, |pieces| pieces.len());
+        let pieces = write.split_by_arg_limit().map_or(0, |pieces| pieces.len());
         for key in keys {
-            *commands.entry(Name::from_slice(key)).or_default() += pieces;
+            *commands.entry(InlineName::from_slice(key)).or_default() += pieces;
         }
     }
 
     /// Handles an expiry on the decider. A key that is still live on the follower is not removed
     /// but sent back.
-    fn take_expiry(&mut self, key: &Bytes, end: u64, place: Expired) {
+    fn take_expiry(&mut self, key: &Bytes, end: u64, place: ExpiryPosition) {
         self.unwatch(key);
         let since = self.echoed;
         let writes = self.flights.touched.get(key, since);
         let is_spilled = self.flights.may_have_written(key);
         let last = writes.map_or(0, |writes| writes.written).max(since);
-        let whole = Touch {
+        let whole = KeyTouch {
             key: key.clone(),
-            part: Part::Whole,
-            way: Way::Changes,
+            part: KeyPart::Whole,
+            way: AccessKind::Changes,
         };
         let (is_linked, is_deleted) = writes.map_or((false, false), |writes| {
             (writes.linked > since, writes.deleted == last && last > since)
         });
-        let is_replaced = place == Expired::Before && self.flights.meet(&whole, since) == Meeting::Covered;
+        let is_replaced =
+            place == ExpiryPosition::Before && self.flights.overlap(&whole, since) == WriteOverlap::Covered;
         // The decider's clock is ahead: a key that is given back again would expire again.
         let was_returned =
-            place == Expired::Among && writes.is_some_and(|writes| writes.returned == last && last > since);
+            place == ExpiryPosition::Among && writes.is_some_and(|writes| writes.returned == last && last > since);
         let step = match (last > since || is_spilled, self.filling()) {
-            _ if defects::is_on(Mutation::ExpiryPassedOn) => Some(Step::Run(Write::deletion(key.clone()).words)),
-            (_, Filling::Yes | Filling::Saving) => return self.unsettle(key),
+            _ if defects::is_on(Mutation::ExpiryPassedOn) => {
+                Some(BatchStep::Run(WriteCommand::deletion(key.clone()).args))
+            }
+            (_, FillMode::Yes | FillMode::Saving) => return self.unsettle(key),
             (true, _) if is_replaced || is_deleted && !is_spilled => None,
             (true, _) if was_returned => return self.unsettle(key),
-            (true, _) => Some(Step::GiveBack(key.clone(), end)),
-            (false, _) if self.unsettled.is_big(key) => Some(Step::Run(Write::deletion(key.clone()).words)),
+            (true, _) => Some(BatchStep::SendBack(key.clone(), end)),
+            (false, _) if self.unsettled.is_big(key) => Some(BatchStep::Run(WriteCommand::deletion(key.clone()).args)),
             // It may have a time that the decider has replaced.
             (false, _) if self.unsettled.awaits_copy(key) => {
                 self.expect_return(key, end);
@@ -282,7 +307,7 @@ impl Relay {
                 self.stale_since_ms.get_or_insert(self.now_ms);
                 None
             }
-            (false, _) => Some(Step::Expire(key.clone(), end)),
+            (false, _) => Some(BatchStep::Expire(key.clone(), end)),
         };
         if let Some(step) = step {
             self.to_follower.push(step);
@@ -290,7 +315,7 @@ impl Relay {
         }
         if is_linked || self.unsettled.is_big(key) {
             self.unsettle(key);
-            self.unsettled.ask_again(key);
+            self.unsettled.requeue(key);
         }
     }
 
@@ -303,7 +328,7 @@ impl Relay {
             .map_or(0, |writes| writes.held_expiry);
         if held > self.judged {
             self.applied.entry(key, held).held_expiry = 0;
-            self.to_follower.push(Step::Expire(key.clone(), held));
+            self.to_follower.push(BatchStep::Expire(key.clone(), held));
             // An earlier batch may name the byte that was handled last.
             self.expect_return(key, self.handled + 1);
         }
@@ -313,10 +338,10 @@ impl Relay {
     /// `end`.
     fn expect_return(&mut self, key: &Bytes, end: u64) {
         self.applied.add_touch(
-            &Touch {
+            &KeyTouch {
                 key: key.clone(),
-                part: Part::Whole,
-                way: Way::Changes,
+                part: KeyPart::Whole,
+                way: AccessKind::Changes,
             },
             end,
         );

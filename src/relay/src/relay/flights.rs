@@ -4,19 +4,19 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cfgserver_model::writes::{Part, Reach, Touch, Way, Write};
+use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, WriteCommand, WriteDependency};
 
 use crate::filter::KeyFilter;
-use crate::touched::{Meeting, Touched};
+use crate::touched::{WriteIndex, WriteOverlap};
 
 /// Estimated memory overhead of a write, in addition to its args.
 const ENTRY_BYTES: usize = 600;
 
 /// The origin of a write in the follower's stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Author {
+pub(super) enum WriteOrigin {
     Client,
-    /// The relay: see [`Signal::Own`](crate::Signal::Own).
+    /// The relay: see [`RelaySignal::Own`](crate::RelaySignal::Own).
     Relay {
         basis: u64,
         at_ms: u64,
@@ -27,8 +27,8 @@ pub(super) enum Author {
 
 /// A write or expiry on the follower that is to be forwarded to the decider.
 #[derive(Debug)]
-pub(super) enum Outgoing {
-    Write(Write, Author),
+pub(super) enum OutgoingItem {
+    Write(WriteCommand, WriteOrigin),
     Expiry(Bytes),
     /// A deletion that may be an expiry.
     Unnoted(Bytes),
@@ -36,28 +36,28 @@ pub(super) enum Outgoing {
 
 /// The items of one follower unit that are to be forwarded to the decider.
 #[derive(Debug)]
-pub(super) struct Flight {
+pub(super) struct InFlightUnit {
     pub(super) end: u64,
     /// Offset up to which the follower had applied the decider's stream at the time.
     pub(super) seen: u64,
     /// Estimated time of the write, used if no note covers it.
     pub(super) written_ms: u64,
-    pub(super) items: Vec<Outgoing>,
+    pub(super) items: Vec<OutgoingItem>,
 }
 
 /// The follower's in-flight units. Those evicted from memory are remembered by key only.
 #[derive(Debug, Default)]
-pub(super) struct Flights {
-    queue: VecDeque<Arc<Flight>>,
+pub(super) struct InFlightQueue {
+    queue: VecDeque<Arc<InFlightUnit>>,
     bytes: usize,
-    pub(super) touched: Touched,
+    pub(super) touched: WriteIndex,
     /// Offset up to which units were evicted from memory; only their keys are known.
     spilled_to: u64,
     written: KeyFilter,
     expired: KeyFilter,
 }
 
-impl Outgoing {
+impl OutgoingItem {
     fn bytes(&self) -> usize {
         ENTRY_BYTES
             + match self {
@@ -67,29 +67,29 @@ impl Outgoing {
     }
 }
 
-impl Flight {
+impl InFlightUnit {
     fn bytes(&self) -> usize {
-        self.items.iter().map(Outgoing::bytes).sum()
+        self.items.iter().map(OutgoingItem::bytes).sum()
     }
 
-    pub(super) fn writes(&self) -> impl Iterator<Item = &Write> {
+    pub(super) fn writes(&self) -> impl Iterator<Item = &WriteCommand> {
         self.items.iter().filter_map(|item| match item {
-            Outgoing::Write(write, _) => Some(write),
+            OutgoingItem::Write(write, _) => Some(write),
             _ => None,
         })
     }
 }
 
-impl Flights {
+impl InFlightQueue {
     /// Appends a unit. `was_sent` means that an earlier relay already sent or dropped it.
-    pub(super) fn push(&mut self, flight: Flight, was_sent: bool) {
+    pub(super) fn push(&mut self, flight: InFlightUnit, was_sent: bool) {
         let end = flight.end;
         for item in &flight.items {
             match item {
-                Outgoing::Write(write, author) => {
+                OutgoingItem::Write(write, author) => {
                     self.touched.add(write, end);
-                    let is_doubtful = was_sent || *author == Author::FormerDecider;
-                    let is_returned = matches!(author, Author::Relay { at_ms: 0, .. });
+                    let is_doubtful = was_sent || *author == WriteOrigin::FormerDecider;
+                    let is_returned = matches!(author, WriteOrigin::Relay { at_ms: 0, .. });
                     for key in write.keys().filter(|_| is_doubtful || is_returned) {
                         let writes = self.touched.entry(key, end);
                         *if is_doubtful {
@@ -99,9 +99,9 @@ impl Flights {
                         } = end;
                     }
                 }
-                Outgoing::Expiry(key) => self.touched.entry(key, end).expired = end,
-                Outgoing::Unnoted(key) => {
-                    self.touched.add(&Write::deletion(key.clone()), end);
+                OutgoingItem::Expiry(key) => self.touched.entry(key, end).expired = end,
+                OutgoingItem::Unnoted(key) => {
+                    self.touched.add(&WriteCommand::deletion(key.clone()), end);
                     self.touched.entry(key, end).doubtful = end;
                 }
             }
@@ -122,16 +122,16 @@ impl Flights {
             self.spilled_to = flight.end;
             for item in &flight.items {
                 match item {
-                    Outgoing::Write(write, _) => {
+                    OutgoingItem::Write(write, _) => {
                         write.keys().for_each(|key| self.written.add(key));
-                        linked.extend(write.keys().filter(|_| write.reach != Reach::Own).cloned());
+                        linked.extend(write.keys().filter(|_| write.reach != WriteDependency::Own).cloned());
                     }
-                    Outgoing::Expiry(key) => self.expired.add(key),
-                    Outgoing::Unnoted(key) => self.written.add(key),
+                    OutgoingItem::Expiry(key) => self.expired.add(key),
+                    OutgoingItem::Unnoted(key) => self.written.add(key),
                 }
             }
         }
-        (self.bytes, self.touched) = (0, Touched::default());
+        (self.bytes, self.touched) = (0, WriteIndex::default());
         linked
     }
 
@@ -165,20 +165,20 @@ impl Flights {
 
     /// Whether an in-flight unit ends after offset `behind` and at or before `last`.
     pub(super) fn has_between(&self, behind: u64, last: u64) -> bool {
-        behind < last.min(self.spilled_to) || self.behind(behind).next().is_some_and(|first| first.end <= last)
+        behind < last.min(self.spilled_to) || self.after(behind).next().is_some_and(|first| first.end <= last)
     }
 
     /// Classifies how a decider write overlaps the in-flight writes.
-    pub(super) fn meet(&self, touch: &Touch, echoed: u64) -> Meeting {
-        let replaces_all = touch.part == Part::Whole && touch.way == Way::Replaces;
+    pub(super) fn overlap(&self, touch: &KeyTouch, echoed: u64) -> WriteOverlap {
+        let replaces_all = touch.part == KeyPart::Whole && touch.way == AccessKind::Replaces;
         match self.written.has(&touch.key) || !replaces_all && self.expired.has(&touch.key) {
-            true => Meeting::Conflict,
-            false => self.touched.meet(touch, echoed),
+            true => WriteOverlap::Conflict,
+            false => self.touched.overlap(touch, echoed),
         }
     }
 
     /// Returns the in-memory units that end after offset `byte`.
-    pub(super) fn behind(&self, byte: u64) -> impl Iterator<Item = &Arc<Flight>> {
+    pub(super) fn after(&self, byte: u64) -> impl Iterator<Item = &Arc<InFlightUnit>> {
         self.queue
             .range(self.queue.partition_point(|flight| flight.end <= byte)..)
     }

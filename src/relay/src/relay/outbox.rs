@@ -3,10 +3,10 @@
 
 use std::collections::VecDeque;
 
-use cfgserver_model::writes::Write;
+use cfgserver_model::writes::WriteCommand;
 
-use crate::batch::{Batch, Step};
-use crate::mark::Mark;
+use crate::batch::{Batch, BatchStep};
+use crate::mark::RelayMark;
 
 /// Size accounted for a batch without steps.
 const MARK_BYTES: usize = 128;
@@ -14,9 +14,9 @@ const MARK_BYTES: usize = 128;
 #[derive(Debug)]
 pub(super) struct Outbox {
     /// The next mark to write. Its stamp is still that of the last batch sent.
-    pub(super) mark: Mark,
+    pub(super) mark: RelayMark,
     pub(super) sent_ms: u64,
-    steps: Vec<Step>,
+    steps: Vec<BatchStep>,
     open_bytes: usize,
     /// Number, size and send time of each batch in flight.
     sent: VecDeque<(u64, usize, u64)>,
@@ -25,7 +25,7 @@ pub(super) struct Outbox {
 
 impl Outbox {
     /// Creates an outbox whose first mark is in flight, sent no earlier than `sent_ms`.
-    pub(super) fn new(mark: Mark, sent_ms: u64) -> Self {
+    pub(super) fn new(mark: RelayMark, sent_ms: u64) -> Self {
         Self {
             sent: VecDeque::from([(mark.stamp.batch, 0, sent_ms)]),
             mark,
@@ -36,15 +36,21 @@ impl Outbox {
         }
     }
 
-    pub(super) fn push(&mut self, step: Step) {
+    pub(super) fn push(&mut self, step: BatchStep) {
         self.open_bytes += step.bytes();
         self.steps.push(step);
     }
 
     /// Appends a write to the open batch. Returns `false` if a script cannot run it.
-    pub(super) fn push_write(&mut self, write: &Write) -> bool {
-        let Some(pieces) = write.pieces() else { return false };
-        let step = if write.has_time { Step::RunTimed } else { Step::Run };
+    pub(super) fn push_write(&mut self, write: &WriteCommand) -> bool {
+        let Some(pieces) = write.split_by_arg_limit() else {
+            return false;
+        };
+        let step = if write.sets_expiry {
+            BatchStep::RunWithExpiry
+        } else {
+            BatchStep::Run
+        };
         pieces.into_iter().for_each(|words| self.push(step(words)));
         true
     }
@@ -67,15 +73,16 @@ impl Outbox {
     }
 
     /// Closes and returns the open batch, with `first` prepended to its steps.
-    pub(super) fn close(&mut self, mut first: Vec<Step>, now_ms: u64) -> Batch {
+    pub(super) fn close(&mut self, mut first: Vec<BatchStep>, now_ms: u64) -> Batch {
         let behind = self.mark.stamp;
         self.mark.stamp.batch += 1;
-        let bytes = std::mem::take(&mut self.open_bytes) + MARK_BYTES + first.iter().map(Step::bytes).sum::<usize>();
+        let bytes =
+            std::mem::take(&mut self.open_bytes) + MARK_BYTES + first.iter().map(BatchStep::bytes).sum::<usize>();
         self.sent.push_back((self.mark.stamp.batch, bytes, now_ms));
         (self.sent_bytes, self.sent_ms) = (self.sent_bytes + bytes, now_ms);
         first.append(&mut self.steps);
         Batch {
-            behind,
+            expected_stamp: behind,
             mark: self.mark.clone(),
             steps: first,
         }

@@ -5,28 +5,28 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::writes::{Part, Reach, Touch, Write};
-use cfgserver_state::keepers::Ids;
+use cfgserver_model::writes::{KeyPart, KeyTouch, WriteCommand, WriteDependency};
+use cfgserver_state::keepers::ReplicationIds;
 
-use super::flights::{Author, Flight, Outgoing};
-use super::sender::HELD_MS;
-use super::{End, Order, Relay, Side};
-use crate::mark::Filling;
-use crate::signal::Signal;
+use super::flights::{InFlightUnit, OutgoingItem, WriteOrigin};
+use super::sender::DELAYED_AFTER_MS;
+use super::{Relay, RelayExit, RelayOrder, RelaySide};
+use crate::mark::FillMode;
+use crate::signal::RelaySignal;
 use crate::start::shared_until;
-use crate::touched::{Meeting, Name};
-use crate::units::{Item, Unit};
+use crate::touched::{InlineName, WriteOverlap};
+use crate::units::{StreamItem, StreamUnit};
 
 /// Classifies the items of the follower's units by origin.
 #[derive(Debug)]
-pub(super) struct Classifier {
+pub(super) struct UnitClassifier {
     /// Offset up to which the follower has applied the decider's stream.
     pub(super) seen: u64,
 }
 
 /// A unit of the follower's stream after classification.
-pub(super) struct Classified {
-    pub(super) flight: Flight,
+pub(super) struct ClassifiedUnit {
+    pub(super) flight: InFlightUnit,
     /// Keys that may have diverged.
     doubted: Vec<Bytes>,
     /// Set if the unit is a batch of decider writes after this offset that the decider may have
@@ -37,21 +37,21 @@ pub(super) struct Classified {
 /// The first batch with writes that the decider has lost in a failover. The decider may still have
 /// the start of it.
 #[derive(Debug)]
-pub(super) struct Straddled {
+pub(super) struct PartlyLostBatch {
     /// End offset of the batch in the follower's stream.
     pub(super) end: u64,
     /// The range of the decider's stream that the batch covers and the decider still has.
     pub(super) kept: std::ops::Range<u64>,
     /// Number of commands per key in that range. `None` if the range can no longer be read.
-    pub(super) commands: Option<BTreeMap<Name, usize>>,
+    pub(super) commands: Option<BTreeMap<InlineName, usize>>,
 }
 
-impl Classifier {
+impl UnitClassifier {
     pub(super) fn new(seen: u64) -> Self {
         Self { seen }
     }
 
-    pub(super) fn classify(&mut self, unit: Unit, ids: &Ids, written_ms: u64) -> Classified {
+    pub(super) fn classify(&mut self, unit: StreamUnit, ids: &ReplicationIds, written_ms: u64) -> ClassifiedUnit {
         let before = self.seen;
         let shared = unit
             .mark()
@@ -67,25 +67,27 @@ impl Classifier {
         let mut items = Vec::with_capacity(if is_batch { 0 } else { unit.items.len() });
         for item in unit.items {
             let write = match item {
-                Item::Write(write) => write,
-                Item::Signal(Signal::Deleted(key)) => Write::deletion(key),
+                StreamItem::Write(write) => write,
+                StreamItem::Signal(RelaySignal::Deleted(key)) => WriteCommand::deletion(key),
                 other => {
                     match other {
-                        Item::Unnoted(key, _) if !is_batch => items.push(Outgoing::Unnoted(key)),
-                        Item::Expiry(key) | Item::Unnoted(key, _) | Item::Signal(Signal::Gone(key)) => {
+                        StreamItem::AmbiguousDeletion(key, _) if !is_batch => items.push(OutgoingItem::Unnoted(key)),
+                        StreamItem::Expiry(key)
+                        | StreamItem::AmbiguousDeletion(key, _)
+                        | StreamItem::Signal(RelaySignal::Gone(key)) => {
                             doubted.extend((!is_kept).then(|| key.clone()));
-                            items.push(Outgoing::Expiry(key));
+                            items.push(OutgoingItem::Expiry(key));
                         }
-                        Item::Signal(Signal::Differs(key)) => doubted.push(key),
-                        Item::Signal(Signal::Own { basis, at_ms }) => {
-                            own = Some(Author::Relay {
+                        StreamItem::Signal(RelaySignal::Differs(key)) => doubted.push(key),
+                        StreamItem::Signal(RelaySignal::Own { basis, at_ms }) => {
+                            own = Some(WriteOrigin::Relay {
                                 basis: basis.min(self.seen),
                                 at_ms,
                             });
                         }
-                        Item::Signal(Signal::End) => own = None,
-                        Item::Signal(Signal::Copies) => is_lost = false,
-                        Item::Names(names) if !is_kept => doubted.extend(names),
+                        StreamItem::Signal(RelaySignal::End) => own = None,
+                        StreamItem::Signal(RelaySignal::Copies) => is_lost = false,
+                        StreamItem::UnsettledUpdate(names) if !is_kept => doubted.extend(names),
                         _ => {}
                     }
                     continue;
@@ -93,19 +95,19 @@ impl Classifier {
             };
             doubted.extend(write.keys().filter(|_| !is_kept).cloned());
             let author = match own {
-                _ if !is_batch || defects::is_on(Mutation::BatchesComeBack) => Some(Author::Client),
-                None => is_lost.then_some(Author::FormerDecider),
+                _ if !is_batch || defects::is_on(Mutation::BatchesComeBack) => Some(WriteOrigin::Client),
+                None => is_lost.then_some(WriteOrigin::FormerDecider),
                 own => own,
             };
-            items.extend(author.map(|author| Outgoing::Write(write, author)));
+            items.extend(author.map(|author| OutgoingItem::Write(write, author)));
         }
-        let flight = Flight {
+        let flight = InFlightUnit {
             end: unit.end,
             seen: self.seen,
             written_ms,
             items,
         };
-        Classified {
+        ClassifiedUnit {
             flight,
             doubted,
             lost_behind: (!is_kept).then_some(before),
@@ -115,14 +117,14 @@ impl Classifier {
 
 impl Relay {
     /// Processes the next unit of the follower's stream.
-    pub fn take_follower(&mut self, unit: Unit, now_ms: u64) {
+    pub fn on_follower_unit(&mut self, unit: StreamUnit, now_ms: u64) {
         self.now_ms = now_ms;
         let mark = unit.mark().map(|mark| (mark.stamp, mark.applied, mark.filling));
         self.look_through(&unit);
         // A reader that was behind a moment ago still is.
         let (lag_ms, seen_ms) = self.scout_lag;
         let written_ms = now_ms - lag_ms.saturating_sub(now_ms.abs_diff(seen_ms)).min(now_ms);
-        let Classified {
+        let ClassifiedUnit {
             mut flight,
             doubted,
             lost_behind,
@@ -133,7 +135,7 @@ impl Relay {
             self.take_lost_batch(
                 &flight,
                 behind,
-                mark.is_some_and(|(.., filling)| filling != Filling::No),
+                mark.is_some_and(|(.., filling)| filling != FillMode::No),
             );
         }
         if was_sent {
@@ -146,8 +148,8 @@ impl Relay {
         for item in &flight.items {
             self.judge(item, was_sent);
         }
-        let linked = flight.writes().filter(|write| write.reach == Reach::Linked);
-        let linked = Vec::from_iter(linked.flat_map(Write::keys).cloned());
+        let linked = flight.writes().filter(|write| write.reach == WriteDependency::Linked);
+        let linked = Vec::from_iter(linked.flat_map(WriteCommand::keys).cloned());
         if !flight.items.is_empty() {
             self.flights.push(flight, was_sent);
         }
@@ -169,20 +171,22 @@ impl Relay {
                 self.judged = applied;
                 self.unsettled.confirm(applied);
             }
-            Some(_) if self.began_at.is_some() => self.end = Some(End::Replaced),
+            Some(_) if self.began_at.is_some() => self.end = Some(RelayExit::Replaced),
             _ => {}
         }
     }
 
-    fn look_through(&mut self, unit: &Unit) {
+    fn look_through(&mut self, unit: &StreamUnit) {
         for item in &unit.items {
             match item {
-                Item::Signal(Signal::Note(note)) => {
+                StreamItem::Signal(RelaySignal::Note(note)) => {
                     self.follower_times.take(note);
                     self.scout_lag = (self.now_ms.saturating_sub(note.last_ms), self.now_ms);
                 }
-                Item::Emptied if self.began_at.is_some() => self.end = Some(End::Emptied(Side::Follower)),
-                Item::Unfit(name) if self.began_at.is_some() => self.count_unfit(name),
+                StreamItem::Emptied if self.began_at.is_some() => {
+                    self.end = Some(RelayExit::Emptied(RelaySide::Follower))
+                }
+                StreamItem::Unsupported(name) if self.began_at.is_some() => self.count_unfit(name),
                 _ => {}
             }
         }
@@ -190,17 +194,17 @@ impl Relay {
 
     pub(super) fn count_unfit(&mut self, name: &[u8]) {
         let name = String::from_utf8_lossy(name).to_uppercase();
-        *self.counts.unfit.entry(name).or_default() += 1;
+        *self.counts.unsupported.entry(name).or_default() += 1;
     }
 
-    fn take_lost_batch(&mut self, flight: &Flight, behind: u64, was_filling: bool) {
+    fn take_lost_batch(&mut self, flight: &InFlightUnit, behind: u64, was_filling: bool) {
         if was_filling {
             // Keys that the decider had deleted were not copied, and it has them again.
             self.begin_filling();
         }
         if behind < flight.seen && !defects::is_on(Mutation::PartOfBatchSentAgain) {
             let can_be_read = self.read_behind <= behind;
-            self.straddled = Some(Straddled {
+            self.straddled = Some(PartlyLostBatch {
                 end: flight.end,
                 kept: behind..flight.seen,
                 commands: can_be_read.then(BTreeMap::new),
@@ -210,38 +214,40 @@ impl Relay {
 
     /// Drops the parts of a write replayed by the relay for which a client has just made a newer
     /// write. Returns whether any part remains.
-    fn keep_unbeaten(&mut self, item: &mut Outgoing) -> bool {
-        let Outgoing::Write(write, Author::Relay { at_ms: at_ms @ 1.., .. }) = item else {
+    fn keep_unbeaten(&mut self, item: &mut OutgoingItem) -> bool {
+        let OutgoingItem::Write(write, WriteOrigin::Relay { at_ms: at_ms @ 1.., .. }) = item else {
             return true;
         };
-        let is_beaten = |touch: &Touch| {
+        let is_beaten = |touch: &KeyTouch| {
             let last = self
                 .flights
                 .touched
                 .get(&touch.key, self.echoed)
                 .map(|writes| writes.last_to(touch));
             let last = last.filter(|last| *last > self.echoed);
-            last.is_some_and(|last| self.follower_times.latest_ms(last).unwrap_or(self.now_ms) > *at_ms + HELD_MS)
+            last.is_some_and(|last| {
+                self.follower_times.latest_ms(last).unwrap_or(self.now_ms) > *at_ms + DELAYED_AFTER_MS
+            })
         };
-        let (Some(beaten), rest) = (write.only(is_beaten), write.only(|touch| !is_beaten(touch))) else {
+        let (Some(beaten), rest) = (write.filter(is_beaten), write.filter(|touch| !is_beaten(touch))) else {
             return true;
         };
         beaten.keys().for_each(|key| self.unsettle(key));
-        self.orders.push(Order::Save(Side::Decider, beaten.words));
+        self.orders.push(RelayOrder::Save(RelaySide::Decider, beaten.args));
         rest.map(|rest| *write = rest).is_some()
     }
 
     /// Checks an item for conflicts with the decider writes that the follower had not yet applied
     /// at the time.
-    fn judge(&mut self, item: &Outgoing, was_sent: bool) {
+    fn judge(&mut self, item: &OutgoingItem, was_sent: bool) {
         let deletion;
         let write = match item {
-            Outgoing::Write(write, _) => write,
-            Outgoing::Unnoted(key) => {
-                deletion = Write::deletion(key.clone());
+            OutgoingItem::Write(write, _) => write,
+            OutgoingItem::Unnoted(key) => {
+                deletion = WriteCommand::deletion(key.clone());
                 &deletion
             }
-            Outgoing::Expiry(key) => {
+            OutgoingItem::Expiry(key) => {
                 self.unwatch(key);
                 // With a new time it lives on the decider. The probe would tell too late to hold a hand-over back.
                 let may_differ = self
@@ -255,17 +261,17 @@ impl Relay {
             }
         };
         write.keys().for_each(|key| self.unwatch(key));
-        let timed = write.touches.iter().filter(|touch| touch.part == Part::Time);
+        let timed = write.touches.iter().filter(|touch| touch.part == KeyPart::Time);
         timed.for_each(|touch| self.expire_if_held(&touch.key));
-        let meets = |touch: &&_| self.applied.meet(touch, self.judged) != Meeting::Free;
+        let meets = |touch: &&_| self.applied.overlap(touch, self.judged) != WriteOverlap::Independent;
         let met = Vec::from_iter(write.touches.iter().filter(meets).map(|touch| touch.key.clone()));
         for key in met
             .iter()
             .filter(|_| !defects::is_on(Mutation::CrossingWritesUnnoticed))
         {
-            self.conflict(key, write, Side::Follower);
+            self.conflict(key, write, RelaySide::Follower);
         }
-        if was_sent || !met.is_empty() && write.reach != Reach::Own {
+        if was_sent || !met.is_empty() && write.reach != WriteDependency::Own {
             write.keys().for_each(|key| self.unsettle(key));
         }
         self.follow_links(write);

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::writes::{Part, Reach, Touch, Way, Write};
+use cfgserver_model::writes::{AccessKind, KeyPart, KeyTouch, WriteCommand, WriteDependency};
 
-use super::flights::{Author, Flight, Outgoing};
-use super::{HEARTBEAT_MS, Order, Relay, Side};
-use crate::batch::Step;
-use crate::noter::NOTE_EVERY_MS;
-use crate::units::Unit;
+use super::flights::{InFlightUnit, OutgoingItem, WriteOrigin};
+use super::{HEARTBEAT_MS, Relay, RelayOrder, RelaySide};
+use crate::batch::BatchStep;
+use crate::noter::NOTE_INTERVAL_MS;
+use crate::units::StreamUnit;
 
 /// A write older than this counts as delayed.
-pub(super) const HELD_MS: u64 = 500;
+pub(super) const DELAYED_AFTER_MS: u64 = 500;
 /// The decider's stream counts as caught up if it contains a batch sent within this time.
 const CURRENT_MS: u64 = 1_000;
 /// Maximum interval between batches to the decider while something waits for its stream to be
@@ -28,7 +28,7 @@ impl Relay {
     }
 
     pub(super) fn has_unsent(&self) -> bool {
-        self.sent < self.flights.spilled_to() || self.flights.behind(self.sent).next().is_some()
+        self.sent < self.flights.spilled_to() || self.flights.after(self.sent).next().is_some()
     }
 
     /// Whether any work is waiting for the decider's stream to be caught up.
@@ -38,18 +38,18 @@ impl Relay {
 
     /// Returns the offset after which the follower's stream must be read again, while evicted
     /// writes remain unsent.
-    pub fn backlog_behind(&self) -> Option<u64> {
+    pub fn backlog_start(&self) -> Option<u64> {
         (self.sent < self.flights.spilled_to()).then_some(self.sent)
     }
 
-    /// Whether [`Relay::take_backlog`] can accept a unit now.
+    /// Whether [`Relay::on_backlog_unit`] can accept a unit now.
     pub fn wants_backlog(&self) -> bool {
         let may_send = self.end.is_none() && self.is_current() && self.to_decider.has_room(self.limits.window_bytes);
-        may_send && self.backlog_behind().is_some()
+        may_send && self.backlog_start().is_some()
     }
 
     /// Processes the next unit from the second read of the follower's stream.
-    pub fn take_backlog(&mut self, unit: Unit) {
+    pub fn on_backlog_unit(&mut self, unit: StreamUnit) {
         if unit.end > self.sent {
             let flight = self.backlog.classify(unit, &self.ids[0], self.now_ms).flight;
             self.send_flight(&flight);
@@ -57,12 +57,12 @@ impl Relay {
     }
 
     pub(super) fn send(&mut self) {
-        while self.backlog_behind().is_none() && self.to_decider.has_room(self.limits.window_bytes) {
-            let Some(flight) = self.flights.behind(self.sent).next() else {
+        while self.backlog_start().is_none() && self.to_decider.has_room(self.limits.window_bytes) {
+            let Some(flight) = self.flights.after(self.sent).next() else {
                 (self.sent, self.backlog.seen) = (self.sent.max(self.scouted), self.scout.seen);
                 break;
             };
-            let is_old = |item: &Outgoing| self.held_since_ms(flight, item).is_some();
+            let is_old = |item: &OutgoingItem| self.held_since_ms(flight, item).is_some();
             if !self.is_current() && flight.items.iter().any(is_old) {
                 break;
             }
@@ -86,39 +86,39 @@ impl Relay {
 
     fn flush_to_decider(&mut self) {
         let mark = &mut self.to_decider.mark;
-        (mark.applied, mark.judged, mark.confirmed) = (self.sent, self.echoed, self.backlog.seen);
+        (mark.applied, mark.conflicts_checked, mark.confirmed) = (self.sent, self.echoed, self.backlog.seen);
         let batch = self.to_decider.close(Vec::new(), self.now_ms);
-        self.orders.push(Order::Apply(Side::Decider, batch));
+        self.orders.push(RelayOrder::Apply(RelaySide::Decider, batch));
     }
 
     /// Returns the latest possible write time of a delayed item, or `None` if it was not delayed.
-    fn held_since_ms(&self, flight: &Flight, item: &Outgoing) -> Option<u64> {
+    fn held_since_ms(&self, flight: &InFlightUnit, item: &OutgoingItem) -> Option<u64> {
         let at_ms = match item {
-            Outgoing::Write(_, Author::Relay { at_ms, .. }) => *at_ms,
+            OutgoingItem::Write(_, WriteOrigin::Relay { at_ms, .. }) => *at_ms,
             _ => self.follower_times.latest_ms(flight.end).unwrap_or(flight.written_ms),
         };
         let is_of_earlier_time =
             self.began_at.is_none_or(|began_at| flight.end < began_at) || flight.end <= self.flights.spilled_to();
-        (is_of_earlier_time || self.now_ms.saturating_sub(at_ms) > HELD_MS).then_some(at_ms)
+        (is_of_earlier_time || self.now_ms.saturating_sub(at_ms) > DELAYED_AFTER_MS).then_some(at_ms)
     }
 
-    fn send_flight(&mut self, flight: &Flight) {
+    fn send_flight(&mut self, flight: &InFlightUnit) {
         for item in &flight.items {
             let held_ms = self.held_since_ms(flight, item);
             match item {
-                Outgoing::Write(write, Author::FormerDecider) if self.has_kept(flight, write) => {}
-                Outgoing::Write(write, Author::Relay { basis, .. }) => {
+                OutgoingItem::Write(write, WriteOrigin::FormerDecider) if self.has_kept(flight, write) => {}
+                OutgoingItem::Write(write, WriteOrigin::Relay { basis, .. }) => {
                     self.send_write(write, flight.end, *basis, held_ms)
                 }
-                Outgoing::Write(write, _) => self.send_write(write, flight.end, flight.seen, held_ms),
-                Outgoing::Expiry(key) if defects::is_on(Mutation::ExpiryPassedOn) => {
-                    self.to_decider.push_write(&Write::deletion(key.clone()));
+                OutgoingItem::Write(write, _) => self.send_write(write, flight.end, flight.seen, held_ms),
+                OutgoingItem::Expiry(key) if defects::is_on(Mutation::ExpiryPassedOn) => {
+                    self.to_decider.push_write(&WriteCommand::deletion(key.clone()));
                 }
-                Outgoing::Expiry(key) => self.to_decider.push(Step::Probe(key.clone())),
+                OutgoingItem::Expiry(key) => self.to_decider.push(BatchStep::Probe(key.clone())),
                 // As an expiry it must not remove what the decider has written meanwhile.
-                Outgoing::Unnoted(key) if self.rivals.get(key, flight.seen).is_some() => self.unsettle(key),
-                Outgoing::Unnoted(key) => {
-                    self.send_write(&Write::deletion(key.clone()), flight.end, flight.seen, held_ms)
+                OutgoingItem::Unnoted(key) if self.rivals.get(key, flight.seen).is_some() => self.unsettle(key),
+                OutgoingItem::Unnoted(key) => {
+                    self.send_write(&WriteCommand::deletion(key.clone()), flight.end, flight.seen, held_ms)
                 }
             }
         }
@@ -131,7 +131,7 @@ impl Relay {
     /// Whether the decider still has this write of the partly lost batch. Commands on a key have
     /// the same order on both sides, so counting them is enough. A command that had no effect on
     /// the follower makes one more write count as kept, so none is applied twice.
-    fn has_kept(&mut self, flight: &Flight, write: &Write) -> bool {
+    fn has_kept(&mut self, flight: &InFlightUnit, write: &WriteCommand) -> bool {
         let Some(straddled) = self.straddled.as_mut().filter(|straddled| straddled.end == flight.end) else {
             return false;
         };
@@ -144,26 +144,28 @@ impl Relay {
 
     /// Forwards a write, except delayed parts that lose against newer decider writes. When it was
     /// made, the follower had the decider's stream up to offset `seen`.
-    fn send_write(&mut self, write: &Write, end: u64, seen: u64, held_ms: Option<u64>) {
-        let Some(at_ms) = held_ms.filter(|_| write.reach == Reach::Own && !defects::is_on(Mutation::OlderWriteWins))
+    fn send_write(&mut self, write: &WriteCommand, end: u64, seen: u64, held_ms: Option<u64>) {
+        let Some(at_ms) =
+            held_ms.filter(|_| write.reach == WriteDependency::Own && !defects::is_on(Mutation::OlderWriteWins))
         else {
             return self.pass_to_decider(write, end);
         };
         let is_younger = |byte: u64| byte > seen && self.decider_wrote_ms(byte) > at_ms;
-        let replaces = |touch: &Touch| matches!(touch.way, Way::Replaces | Way::Edits);
-        let rivals = |touch: &Touch| self.rivals.get(&touch.key, seen).filter(|_| replaces(touch));
-        let is_late = |touch: &Touch| rivals(touch).is_some_and(|rivals| is_younger(rivals.last_to(touch)));
+        let replaces = |touch: &KeyTouch| matches!(touch.way, AccessKind::Replaces | AccessKind::Edits);
+        let rivals = |touch: &KeyTouch| self.rivals.get(&touch.key, seen).filter(|_| replaces(touch));
+        let is_late = |touch: &KeyTouch| rivals(touch).is_some_and(|rivals| is_younger(rivals.last_to(touch)));
         let first = &write.touches[0];
-        let has_late_time =
-            write.is("SET") && first.part == Part::Whole && rivals(first).is_some_and(|rivals| is_younger(rivals.time));
-        let (late, mut rest) = (write.only(is_late), write.only(|touch| !is_late(touch)));
+        let has_late_time = write.is("SET")
+            && first.part == KeyPart::Whole
+            && rivals(first).is_some_and(|rivals| is_younger(rivals.time));
+        let (late, mut rest) = (write.filter(is_late), write.filter(|touch| !is_late(touch)));
         if let Some(late) = late {
             late.keys().for_each(|key| self.drop_write(key, end));
-            self.orders.push(Order::Save(Side::Follower, late.words));
+            self.orders.push(RelayOrder::Save(RelaySide::Follower, late.args));
         }
         if has_late_time && rest.is_some() {
             let options = [&b"KEEPTTL"[..], b"XX"].map(Bytes::from_static);
-            rest = Write::of([&write.words[..3], &options].concat());
+            rest = WriteCommand::of([&write.args[..3], &options].concat());
             self.drop_write(&first.key, end);
         }
         if let Some(rest) = rest {
@@ -180,12 +182,13 @@ impl Relay {
         self.unsettle(key);
     }
 
-    fn pass_to_decider(&mut self, write: &Write, end: u64) {
+    fn pass_to_decider(&mut self, write: &WriteCommand, end: u64) {
         if self.to_decider.push_write(write) {
-            self.counts.passed[0] += 1;
+            self.counts.forwarded[0] += 1;
         } else {
             write.keys().for_each(|key| self.drop_write(key, end));
-            self.orders.push(Order::Save(Side::Follower, write.words.clone()));
+            self.orders
+                .push(RelayOrder::Save(RelaySide::Follower, write.args.clone()));
         }
     }
 
@@ -195,7 +198,7 @@ impl Relay {
             Some((sent_ms, place)) if byte > place => sent_ms,
             // An earlier write would have its note by now.
             Some((sent_ms, _)) if self.decider_times.latest_ms(byte).is_none() => {
-                sent_ms.saturating_sub(2 * NOTE_EVERY_MS)
+                sent_ms.saturating_sub(2 * NOTE_INTERVAL_MS)
             }
             _ => 0,
         };

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-use super::Side;
-use crate::batch::Step;
-use crate::mark::UNSETTLED;
+use super::RelaySide;
+use crate::batch::BatchStep;
+use crate::mark::UNSETTLED_SET_KEY;
 
 const NAMES_AT_ONCE: usize = 1_000;
 /// Maximum reads of a big key per operator request. In-flight writes can invalidate each copy, and
@@ -21,10 +21,10 @@ const BIG_TRIES: u8 = 3;
 
 /// Progress of the copy of an unsettled key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum CopyStage {
     Waiting,
     /// Part of the copy request with this number.
-    Asked(u64),
+    Requested(u64),
     /// Copied at this offset of the decider's stream.
     Copied(u64),
     Big,
@@ -36,7 +36,7 @@ pub struct Conflict {
     pub key: Bytes,
     /// Name of the command that conflicted with a write of the other side. `side` is where it ran.
     pub command: String,
-    pub side: Side,
+    pub side: RelaySide,
     pub at_ms: u64,
 }
 
@@ -56,8 +56,8 @@ struct Size {
 
 /// The keys that may differ between the two sides, each with its copy stage.
 #[derive(Debug, Default)]
-pub(super) struct Unsettled {
-    stages: BTreeMap<Bytes, Stage>,
+pub(super) struct UnsettledKeys {
+    stages: BTreeMap<Bytes, CopyStage>,
     waiting: VecDeque<Bytes>,
     copied: VecDeque<(u64, Bytes)>,
     /// Keys found to be big and not copied since, at any stage.
@@ -73,7 +73,7 @@ pub(super) struct Unsettled {
     news: BTreeMap<Bytes, bool>,
 }
 
-impl Unsettled {
+impl UnsettledKeys {
     pub(super) fn new(names: Vec<Bytes>) -> Self {
         let mut unsettled = Self::default();
         names.iter().for_each(|name| _ = unsettled.add(name));
@@ -81,46 +81,47 @@ impl Unsettled {
         unsettled
     }
 
-    pub(super) fn stage(&self, key: &[u8]) -> Option<Stage> {
+    pub(super) fn stage(&self, key: &[u8]) -> Option<CopyStage> {
         self.stages.get(key).copied()
     }
 
     pub(super) fn is_big(&self, key: &[u8]) -> bool {
-        self.big.contains_key(key) && self.stage(key) == Some(Stage::Big)
+        self.big.contains_key(key) && self.stage(key) == Some(CopyStage::Big)
     }
 
     pub(super) fn awaits_copy(&self, key: &[u8]) -> bool {
-        self.stage(key).is_some_and(|stage| !matches!(stage, Stage::Copied(_)))
+        self.stage(key)
+            .is_some_and(|stage| !matches!(stage, CopyStage::Copied(_)))
     }
 
     /// Queues a key for copying. Returns `false` if it was already awaiting a copy.
     pub(super) fn add(&mut self, key: &[u8]) -> bool {
         let stage = self.stage(key);
-        if !matches!(stage, None | Some(Stage::Copied(_))) {
+        if !matches!(stage, None | Some(CopyStage::Copied(_))) {
             return false;
         }
         let key = Bytes::copy_from_slice(key);
         if stage.is_none() {
             self.news.insert(key.clone(), true);
         }
-        self.stages.insert(key.clone(), Stage::Waiting);
+        self.stages.insert(key.clone(), CopyStage::Waiting);
         self.waiting.push_back(key);
         true
     }
 
     pub(super) fn add_unfilled(&mut self, key: &[u8]) {
         self.add(key);
-        if let Some((key, Stage::Waiting | Stage::Asked(_))) = self.stages.get_key_value(key) {
+        if let Some((key, CopyStage::Waiting | CopyStage::Requested(_))) = self.stages.get_key_value(key) {
             self.unfilled.insert(key.clone());
         }
     }
 
     /// Moves a requested or big key back to the waiting queue.
-    pub(super) fn ask_again(&mut self, key: &[u8]) {
-        if let Some((key, Stage::Asked(_) | Stage::Big)) = self.stages.get_key_value(key) {
+    pub(super) fn requeue(&mut self, key: &[u8]) {
+        if let Some((key, CopyStage::Requested(_) | CopyStage::Big)) = self.stages.get_key_value(key) {
             let key = key.clone();
             self.ordered.remove(&key);
-            self.stages.insert(key.clone(), Stage::Waiting);
+            self.stages.insert(key.clone(), CopyStage::Waiting);
             self.waiting.push_back(key);
         }
     }
@@ -132,7 +133,7 @@ impl Unsettled {
     pub(super) fn ask(&mut self, count: usize, number: u64) -> Vec<Bytes> {
         let keys = Vec::from_iter(self.waiting.drain(..count.min(self.waiting.len())));
         self.stages
-            .extend(keys.iter().map(|key| (key.clone(), Stage::Asked(number))));
+            .extend(keys.iter().map(|key| (key.clone(), CopyStage::Requested(number))));
         keys
     }
 
@@ -151,7 +152,7 @@ impl Unsettled {
     pub(super) fn ask_big(&mut self, number: u64) -> Option<Bytes> {
         let key = self.ordered.pop_first()?;
         *self.tries.get_mut(&key)? -= 1;
-        self.stages.insert(key.clone(), Stage::Asked(number));
+        self.stages.insert(key.clone(), CopyStage::Requested(number));
         Some(key)
     }
 
@@ -161,13 +162,13 @@ impl Unsettled {
         if self.big.remove(&key).is_none() {
             self.tries.remove(&key);
         }
-        self.stages.insert(key.clone(), Stage::Copied(end));
+        self.stages.insert(key.clone(), CopyStage::Copied(end));
         self.copied.push_back((end, key));
     }
 
     pub(super) fn set_big(&mut self, key: Bytes, elements: u64, bytes: u64) {
         self.unfilled.remove(&key);
-        self.stages.insert(key.clone(), Stage::Big);
+        self.stages.insert(key.clone(), CopyStage::Big);
         self.big.insert(key.clone(), Size { elements, bytes });
         match self.tries.get(&key) {
             Some(1..) => _ = self.ordered.insert(key),
@@ -180,7 +181,7 @@ impl Unsettled {
     pub(super) fn confirm(&mut self, judged: u64) {
         while let Some((end, key)) = self.copied.front().filter(|(end, _)| *end <= judged).cloned() {
             self.copied.pop_front();
-            if self.stage(&key) == Some(Stage::Copied(end)) {
+            if self.stage(&key) == Some(CopyStage::Copied(end)) {
                 self.stages.remove(&key);
                 self.tries.remove(&key);
                 // A name that was never stored needs no removal.
@@ -191,12 +192,12 @@ impl Unsettled {
         }
     }
 
-    pub(super) fn has_news(&self) -> bool {
+    pub(super) fn has_set_updates(&self) -> bool {
         !self.news.is_empty()
     }
 
     /// Returns the `SADD` and `SREM` steps that update the follower's set of unsettled keys.
-    pub(super) fn take_news(&mut self) -> Vec<Step> {
+    pub(super) fn take_set_updates(&mut self) -> Vec<BatchStep> {
         let news = std::mem::take(&mut self.news);
         let mut steps = Vec::new();
         for (command, is_named) in [("SADD", true), ("SREM", false)] {
@@ -205,11 +206,11 @@ impl Unsettled {
                     .filter(|(_, its)| **its == is_named)
                     .map(|(name, _)| name.clone()),
             );
-            let first = [command, UNSETTLED].map(|word| Bytes::from_static(word.as_bytes()));
+            let first = [command, UNSETTLED_SET_KEY].map(|word| Bytes::from_static(word.as_bytes()));
             steps.extend(
                 names
                     .chunks(NAMES_AT_ONCE)
-                    .map(|names| Step::Run([&first, names].concat())),
+                    .map(|names| BatchStep::Run([&first, names].concat())),
             );
         }
         steps
@@ -251,23 +252,23 @@ mod tests {
     const KEY: Bytes = Bytes::from_static(b"feed");
 
     /// A question for the key has found it big.
-    fn find_big(unsettled: &mut Unsettled) {
+    fn find_big(unsettled: &mut UnsettledKeys) {
         assert_eq!(unsettled.ask(1, 1), [KEY]);
         unsettled.set_big(KEY, 20_000, 1);
     }
 
     #[test]
     fn an_order_outlasts_questions_that_are_open_and_copies_that_are_spoiled_but_not_for_ever() {
-        let mut unsettled = Unsettled::new(vec![KEY]);
+        let mut unsettled = UnsettledKeys::new(vec![KEY]);
         find_big(&mut unsettled);
         assert_eq!(unsettled.ask_big(2), None, "nobody has ordered it");
-        unsettled.ask_again(&KEY);
+        unsettled.requeue(&KEY);
         unsettled.order_big();
         for _ in 0..BIG_TRIES {
             assert_eq!((unsettled.ask_big(2), unsettled.big_count()), (None, 1));
             find_big(&mut unsettled);
             assert_eq!(unsettled.ask_big(2), Some(KEY));
-            unsettled.ask_again(&KEY);
+            unsettled.requeue(&KEY);
         }
         find_big(&mut unsettled);
         assert_eq!((unsettled.ask_big(2), unsettled.has_order()), (None, false));
@@ -275,7 +276,7 @@ mod tests {
 
     #[test]
     fn an_order_holds_for_a_key_that_is_found_big_later_and_ends_when_it_is_settled() {
-        let mut unsettled = Unsettled::new(vec![KEY]);
+        let mut unsettled = UnsettledKeys::new(vec![KEY]);
         unsettled.order_big();
         find_big(&mut unsettled);
         assert_eq!(unsettled.ask_big(2), Some(KEY));

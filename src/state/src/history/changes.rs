@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use cfgserver_model::access::User;
 use cfgserver_model::pools::{self, Pool};
-use cfgserver_model::text::shortened;
+use cfgserver_model::text::truncate;
 use cfgserver_model::{
-    Address, Event, EventKind, Group, GroupConfig, GroupId, Membership, Node, NodeId, OwnSettings, ReadOverride,
-    Setting, Takeover, Timestamp, settings,
+    Address, Event, EventKind, Group, GroupConfig, GroupId, Membership, Node, NodeId, ReadOverride, RegionTakeover,
+    Setting, SettingOverrides, Timestamp, settings,
 };
 
-use super::{ChangeKind, Changed, ChangedValue, ObjectKind};
-use crate::{Announced, AppliedFile, Header, State, Touched};
+use super::{ChangeKind, ChangedValue, ObjectKind, OperatorChange};
+use crate::{AnnouncedAddress, AppliedFile, DirtyRecords, State, StateHeader};
 
 /// Maximum length of a recorded value, in bytes.
 const VALUE_BYTES_MAX: usize = 1_024;
@@ -23,26 +23,26 @@ const CHANGED_BYTES_MAX: usize = 1 << 20;
 /// cancelled moves. All nodes must produce the same records.
 const ROLLOUTS_LEVEL: u32 = 4;
 
-type Change = (ObjectKind, Arc<str>, Option<Arc<str>>, Option<Arc<str>>);
+type ValueChangeKey = (ObjectKind, Arc<str>, Option<Arc<str>>, Option<Arc<str>>);
 
 /// Collects the changes of one entry, grouping identical changes of different objects.
 #[derive(Default)]
-pub(super) struct Found {
-    changes: BTreeMap<Change, BTreeSet<Arc<str>>>,
+pub(super) struct ChangeCollector {
+    changes: BTreeMap<ValueChangeKey, BTreeSet<Arc<str>>>,
     bytes: usize,
     left_out: u64,
 }
 
 /// Records the changes of one object.
-pub(super) struct Object<'a> {
-    found: &'a mut Found,
+pub(super) struct ObjectRecorder<'a> {
+    found: &'a mut ChangeCollector,
     kind: ObjectKind,
     name: &'a str,
 }
 
-impl Found {
-    pub(super) fn of<'a>(&'a mut self, kind: ObjectKind, name: &'a str) -> Object<'a> {
-        Object {
+impl ChangeCollector {
+    pub(super) fn of<'a>(&'a mut self, kind: ObjectKind, name: &'a str) -> ObjectRecorder<'a> {
+        ObjectRecorder {
             found: self,
             kind,
             name,
@@ -50,12 +50,12 @@ impl Found {
     }
 }
 
-impl Object<'_> {
+impl ObjectRecorder<'_> {
     /// Records an option's value before and after. An empty option name stands for the object
     /// itself.
     pub(super) fn option(&mut self, option: &str, before: Option<String>, after: Option<String>) {
-        let [before, after] = [before, after].map(|value| value.map(|value| shortened(&value, VALUE_BYTES_MAX).into()));
-        let change: Change = (self.kind, option.into(), before, after);
+        let [before, after] = [before, after].map(|value| value.map(|value| truncate(&value, VALUE_BYTES_MAX).into()));
+        let change: ValueChangeKey = (self.kind, option.into(), before, after);
         let found = &mut *self.found;
         let is_new = !found.changes.contains_key(&change);
         let text = |value: &Option<Arc<str>>| value.as_ref().map_or(0, |value| value.len());
@@ -78,9 +78,14 @@ impl Object<'_> {
 }
 
 /// Returns what operators changed with an entry, if anything.
-pub(super) fn found(before: &State, after: &State, touched: &Touched, events: &[Event]) -> Option<Changed> {
+pub(super) fn collect(
+    before: &State,
+    after: &State,
+    touched: &DirtyRecords,
+    events: &[Event],
+) -> Option<OperatorChange> {
     // Taken apart: a new kind of record does not compile until its changes are found, or it is no decision of operators.
-    let Touched {
+    let DirtyRecords {
         groups,
         users,
         pools,
@@ -93,7 +98,7 @@ pub(super) fn found(before: &State, after: &State, touched: &Touched, events: &[
     } = touched;
     let resets = events.iter().filter(|event| matches!(event.kind, EventKind::Reset(_)));
     let resets: BTreeSet<GroupId> = resets.filter_map(|event| event.group).collect();
-    let mut found = Found::default();
+    let mut found = ChangeCollector::default();
     let now = after.header().now;
     for id in groups {
         match (before.group(*id), after.group(*id)) {
@@ -150,7 +155,7 @@ pub(super) fn found(before: &State, after: &State, touched: &Touched, events: &[
     }
     for host in drains {
         let text = |state: &State| {
-            let drain = state.drain(*host).filter(|drain| drain.is_in_force())?;
+            let drain = state.drain(*host).filter(|drain| drain.is_active())?;
             let (date, time) = drain.until.date_and_time();
             Some(format!("until {date} {time} UTC"))
         };
@@ -173,7 +178,7 @@ pub(super) fn found(before: &State, after: &State, touched: &Touched, events: &[
             }
             (None, Some(new)) => {
                 object.option("", None, Some(pool_text(new)));
-                inherited(&mut object, &OwnSettings::default(), &new.own, now);
+                inherited(&mut object, &SettingOverrides::default(), &new.own, now);
             }
             (Some(old), None) => object.option("", Some(pool_text(old)), None),
             (None, None) => {}
@@ -205,10 +210,10 @@ pub(super) fn found(before: &State, after: &State, touched: &Touched, events: &[
     found.finish()
 }
 
-impl Found {
-    fn finish(self) -> Option<Changed> {
+impl ChangeCollector {
+    fn finish(self) -> Option<OperatorChange> {
         let left_out = self.left_out;
-        let value = |((kind, option, before, after), names): (Change, BTreeSet<Arc<str>>)| ChangedValue {
+        let value = |((kind, option, before, after), names): (ValueChangeKey, BTreeSet<Arc<str>>)| ChangedValue {
             kind,
             option,
             before,
@@ -216,13 +221,13 @@ impl Found {
             names: names.into_iter().collect(),
         };
         let values: Vec<ChangedValue> = self.changes.into_iter().map(value).collect();
-        (!values.is_empty()).then_some(Changed { values, left_out })
+        (!values.is_empty()).then_some(OperatorChange { values, left_out })
     }
 }
 
 /// Records changes in the number of groups per keeper. Operators do not decide this, but want to
 /// know when it changed.
-fn keepers(found: &mut Found, before: &State, after: &State, groups: &BTreeSet<GroupId>) {
+fn keepers(found: &mut ChangeCollector, before: &State, after: &State, groups: &BTreeSet<GroupId>) {
     let mut changed: BTreeSet<Address> = BTreeSet::new();
     for (old, new) in groups.iter().filter_map(|id| before.group(*id).zip(after.group(*id))) {
         if old.keeper != new.keeper {
@@ -260,7 +265,7 @@ pub(super) fn texts<T: ToString>(values: impl Iterator<Item = T>) -> String {
 }
 
 /// Records how many primaries were scheduled to move, or had their move cancelled.
-fn wishes(found: &mut Found, before: &State, after: &State, groups: &BTreeSet<GroupId>) {
+fn wishes(found: &mut ChangeCollector, before: &State, after: &State, groups: &BTreeSet<GroupId>) {
     let both = groups
         .iter()
         .filter_map(|id| Some((before.group(*id)?, after.group(*id)?)));
@@ -280,7 +285,7 @@ fn wishes(found: &mut Found, before: &State, after: &State, groups: &BTreeSet<Gr
     }
 }
 
-fn group(object: &mut Object<'_>, old: &Group, new: &Group, now: Timestamp) {
+fn group(object: &mut ObjectRecorder<'_>, old: &Group, new: &Group, now: Timestamp) {
     for row in settings::differing(&old.config, &new.config) {
         // What a group inherits is changed elsewhere, for thousands of groups at once.
         if !old.own.has(row.name) && !new.own.has(row.name) {
@@ -310,13 +315,21 @@ fn group(object: &mut Object<'_>, old: &Group, new: &Group, now: Timestamp) {
 }
 
 /// Records changes in the settings that groups inherit from the fleet or a pool.
-pub(super) fn inherited(object: &mut Object<'_>, old: &OwnSettings, new: &OwnSettings, now: Timestamp) {
+pub(super) fn inherited(
+    object: &mut ObjectRecorder<'_>,
+    old: &SettingOverrides,
+    new: &SettingOverrides,
+    now: Timestamp,
+) {
     if old == new {
         return;
     }
     for row in settings::TABLE {
-        let of_row = |own: &OwnSettings| -> Vec<Setting> {
-            let settings = own.settings.iter().filter(|setting| settings::is_of(row, setting));
+        let of_row = |own: &SettingOverrides| -> Vec<Setting> {
+            let settings = own
+                .settings
+                .iter()
+                .filter(|setting| settings::belongs_to_row(row, setting));
             settings.cloned().collect()
         };
         let (before, after) = (of_row(old), of_row(new));
@@ -326,7 +339,7 @@ pub(super) fn inherited(object: &mut Object<'_>, old: &OwnSettings, new: &OwnSet
         let [before, after] = [before, after].map(|settings| {
             let mut config = GroupConfig::default();
             for setting in &settings {
-                _ = settings::put(&mut config, setting);
+                _ = settings::apply(&mut config, setting);
             }
             (!settings.is_empty()).then(|| (row.value)(&config, now).to_string())
         });
@@ -336,7 +349,7 @@ pub(super) fn inherited(object: &mut Object<'_>, old: &OwnSettings, new: &OwnSet
 }
 
 /// Records changes in the desired Redis settings, none of which is a secret.
-fn redis(object: &mut Object<'_>, old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) {
+fn redis(object: &mut ObjectRecorder<'_>, old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) {
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     for name in names {
         let (before, after) = (old.get(name), new.get(name));
@@ -385,7 +398,7 @@ fn pool_text(pool: &Pool) -> String {
 }
 
 /// Records changes of a user. Passwords and their hashes are never included.
-fn user(object: &mut Object<'_>, old: Option<&User>, new: Option<&User>) {
+fn user(object: &mut ObjectRecorder<'_>, old: Option<&User>, new: Option<&User>) {
     let rules = |user: &User| {
         let passwords = Vec::new();
         User {
@@ -409,9 +422,9 @@ fn user(object: &mut Object<'_>, old: Option<&User>, new: Option<&User>) {
 }
 
 /// Records cluster-wide changes, which belong to no single group, pool or user.
-fn header(found: &mut Found, old: &Header, new: &Header, now: Timestamp) {
+fn header(found: &mut ChangeCollector, old: &StateHeader, new: &StateHeader, now: Timestamp) {
     // Taken apart: a new field does not compile until its changes are found, or it is no decision of operators.
-    let Header {
+    let StateHeader {
         cluster: _,
         level: _,
         founded: _,
@@ -433,10 +446,10 @@ fn header(found: &mut Found, old: &Header, new: &Header, now: Timestamp) {
     super::joined::note(found, &old.joins, joins);
     let mut object = found.of(ObjectKind::Cluster, ObjectKind::CLUSTER);
     object.text("planned-work", old.planned_work.to_string(), planned_work.to_string());
-    let [before, after] = [&old.standing, standing].map(|standing| standing.word().to_owned());
+    let [before, after] = [&old.standing, standing].map(|standing| standing.history_label().to_owned());
     object.text("orders", before, after);
     for (lost, takeover) in takeovers {
-        let text = |known: Option<&Takeover>| known.map_or_else(String::new, |known| format!("by {}", known.to));
+        let text = |known: Option<&RegionTakeover>| known.map_or_else(String::new, |known| format!("by {}", known.to));
         let before = old.takeovers.get(lost).filter(|before| *before == takeover);
         object.text(&format!("takeover of {lost}"), text(before), text(Some(takeover)));
     }
@@ -458,8 +471,8 @@ fn header(found: &mut Found, old: &Header, new: &Header, now: Timestamp) {
         object.text("announce-hostnames", before, after);
         let ids: BTreeSet<&NodeId> = old.shared.announced.keys().chain(shared.announced.keys()).collect();
         for id in ids {
-            let place = |announced: Option<&Announced>| match announced {
-                Some(Announced { host, port }) => format!("{host}:{port}"),
+            let place = |announced: Option<&AnnouncedAddress>| match announced {
+                Some(AnnouncedAddress { host, port }) => format!("{host}:{port}"),
                 None => String::new(),
             };
             let [before, after] = [&old.shared, shared].map(|shared| place(shared.announced.get(id)));

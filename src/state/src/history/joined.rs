@@ -3,15 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::pools::{Joined, Joins};
+use cfgserver_model::pools::{JoinedPair, JoinedPoolsRecord};
 
 use super::ObjectKind;
-use super::changes::{Found, texts};
+use super::changes::{ChangeCollector, texts};
 
-pub(super) fn note(found: &mut Found, old: &Joins, new: &Joins) {
+pub(super) fn note(found: &mut ChangeCollector, old: &JoinedPoolsRecord, new: &JoinedPoolsRecord) {
     for name in BTreeSet::from_iter(old.pools.keys().chain(new.pools.keys())) {
         let mut object = found.of(ObjectKind::Joined, name.as_str());
-        let pools = |joined: &Joined| texts(joined.pools.iter());
+        let pools = |joined: &JoinedPair| texts(joined.pools.iter());
         let (old, new) = (old.pools.get(name), new.pools.get(name));
         match old.zip(new) {
             None => object.option("", old.map(pools), new.map(pools)),
@@ -24,7 +24,7 @@ pub(super) fn note(found: &mut Found, old: &Joins, new: &Joins) {
                 }
             }
         }
-        let fill = |joined: Option<&Joined>| joined?.fill.map(|(_, epoch)| epoch);
+        let fill = |joined: Option<&JoinedPair>| joined?.fill.map(|(_, epoch)| epoch);
         if let Some((new, (side, _))) = new.zip(new.and_then(|new| new.fill)).filter(|_| fill(old) != fill(new)) {
             object.option("fill", None, Some(new.pools[side].to_string()));
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use cfgserver_model::{Revision, Timestamp};
 
 use super::History;
-use crate::CLOCKS_DIFFER_MS;
+use crate::CLOCK_SKEW_MS_MAX;
 
 impl History {
     /// Returns the records whose dates must be wrong: they are after `wall`, or out of order with
@@ -17,7 +17,7 @@ impl History {
             .map(|(revision, record)| (revision, record.dated()))
             .collect();
         records.reverse();
-        let end = Timestamp(wall.0.saturating_add(CLOCKS_DIFFER_MS));
+        let end = Timestamp(wall.0.saturating_add(CLOCK_SKEW_MS_MAX));
         let (possible, later): (Vec<_>, Vec<_>) = records.into_iter().partition(|(_, date)| *date <= end);
         let misfits = misfits(&possible);
         misfits
@@ -49,8 +49,8 @@ fn misfits(records: &[(Revision, Timestamp)]) -> Vec<Revision> {
             continue;
         }
         // Clocks of two nodes differ a little.
-        let is_late = after.is_some_and(|after: Timestamp| date.0 > after.0.saturating_add(CLOCKS_DIFFER_MS));
-        let is_early = next.is_some_and(|last| date.0.saturating_add(CLOCKS_DIFFER_MS) < records[last].1.0);
+        let is_late = after.is_some_and(|after: Timestamp| date.0 > after.0.saturating_add(CLOCK_SKEW_MS_MAX));
+        let is_early = next.is_some_and(|last| date.0.saturating_add(CLOCK_SKEW_MS_MAX) < records[last].1.0);
         found.extend((is_late || is_early).then_some(*revision));
     }
     found

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cfgserver_model::macros::named_enum;
-use cfgserver_model::{Address, Age, By, FailoverKind, GroupName, LostWrites, Timestamp, is_default};
+use cfgserver_model::{Address, DurationMs, FailoverKind, GroupName, LostWrites, RequestedBy, Timestamp, is_default};
 use serde::{Deserialize, Serialize};
 
 /// One record of the audit log, stored under the revision that the change created.
@@ -17,24 +17,24 @@ pub struct HistoryRecord {
     pub date: Option<Timestamp>,
     /// Who requested the change; `None` if it was automatic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub by: By,
-    pub what: Happened,
+    pub by: RequestedBy,
+    pub what: HistoryEvent,
 }
 
 /// The content of an audit log record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Happened {
+pub enum HistoryEvent {
     /// An operator changed something.
-    Changed(Changed),
+    Changed(OperatorChange),
     /// A primary was replaced, or an attempt to replace it failed.
-    Switched(Switched),
+    Switched(SwitchRecord),
 }
 
 /// Everything that an operator changed with one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Changed {
+pub struct OperatorChange {
     /// The changed values. Identical changes of several objects are grouped.
     pub values: Vec<ChangedValue>,
     /// Number of further changes that were omitted to limit the record's size.
@@ -93,7 +93,7 @@ impl ObjectKind {
 /// exclude time before the first entry and after the last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Switched {
+pub struct SwitchRecord {
     pub group: GroupName,
     pub kind: SwitchKind,
     /// The old primary.
@@ -103,17 +103,17 @@ pub struct Switched {
     pub to: Option<Address>,
     /// Time from the old primary's last reply to the switch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outage_ms: Option<Age>,
+    pub outage_ms: Option<DurationMs>,
     /// Time from agreeing that the primary is down to opening the failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub opened_ms: Option<Age>,
+    pub opened_ms: Option<DurationMs>,
     /// Time from opening the failover until the candidate was observed as primary, or the failover
     /// was aborted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub promoted_ms: Option<Age>,
+    pub promoted_ms: Option<DurationMs>,
     /// Time from the promotion until the other replicas were reconfigured, or timed out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub followed_ms: Option<Age>,
+    pub followed_ms: Option<DurationMs>,
     /// Number of replicas that were not reconfigured in time.
     #[serde(default, skip_serializing_if = "is_default")]
     pub left_behind: u64,
@@ -167,9 +167,9 @@ impl HistoryRecord {
     }
 
     /// Returns a copy of a switch record with `change` applied. `None` for other records.
-    pub(super) fn with_switch(&self, change: impl FnOnce(&mut Switched)) -> Option<Self> {
+    pub(super) fn with_switch(&self, change: impl FnOnce(&mut SwitchRecord)) -> Option<Self> {
         let mut record = self.clone();
-        let Happened::Switched(switched) = &mut record.what else {
+        let HistoryEvent::Switched(switched) = &mut record.what else {
             return None;
         };
         change(switched);
@@ -179,8 +179,8 @@ impl HistoryRecord {
     /// Returns the instance whose lost writes are recorded with this switch.
     pub(super) fn lost_by(&self) -> Option<Address> {
         match &self.what {
-            Happened::Switched(switched) => switched.lost.as_ref().map(|lost| lost.instance),
-            Happened::Changed(_) => None,
+            HistoryEvent::Switched(switched) => switched.lost.as_ref().map(|lost| lost.instance),
+            HistoryEvent::Changed(_) => None,
         }
     }
 
@@ -189,8 +189,8 @@ impl HistoryRecord {
         /// Size of a record without its operator-supplied texts.
         const RECORD_BYTES: usize = 300;
         let texts = match &self.what {
-            Happened::Changed(changed) => changed.values.iter().map(ChangedValue::size).sum(),
-            Happened::Switched(_) => 0,
+            HistoryEvent::Changed(changed) => changed.values.iter().map(ChangedValue::size).sum(),
+            HistoryEvent::Switched(_) => 0,
         };
         (RECORD_BYTES + texts) as u64
     }

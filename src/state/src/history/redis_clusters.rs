@@ -5,13 +5,18 @@ use std::collections::BTreeSet;
 
 use cfgserver_model::text::{count, data_size};
 use cfgserver_model::{
-    Address, KnownNodes, OwnSettings, PromotionKind, RedisCluster, ShardMove, ShardNumber, Timestamp,
+    Address, KnownNodes, PromotionKind, RedisCluster, SettingOverrides, ShardMove, ShardNumber, Timestamp,
 };
 
 use super::ChangeKind;
-use super::changes::{Object, inherited, texts};
+use super::changes::{ObjectRecorder, inherited, texts};
 
-pub(super) fn note(object: &mut Object<'_>, old: Option<&RedisCluster>, new: Option<&RedisCluster>, now: Timestamp) {
+pub(super) fn note(
+    object: &mut ObjectRecorder<'_>,
+    old: Option<&RedisCluster>,
+    new: Option<&RedisCluster>,
+    now: Timestamp,
+) {
     let text = |cluster: &RedisCluster| {
         texts(
             cluster
@@ -28,13 +33,13 @@ pub(super) fn note(object: &mut Object<'_>, old: Option<&RedisCluster>, new: Opt
     for value in old.config.differences(&new.config) {
         object.text(&value.name, value.from, value.to);
     }
-    let [before, after] = [old, new].map(|cluster| OwnSettings::from(cluster.config.settings.clone()));
+    let [before, after] = [old, new].map(|cluster| SettingOverrides::from(cluster.config.settings.clone()));
     inherited(object, &before, &after, now);
     nodes(object, &old.nodes, &new.nodes, old.work.moving.as_ref());
     work(object, old, new);
 }
 
-fn nodes(object: &mut Object<'_>, old: &KnownNodes, new: &KnownNodes, moving: Option<&ShardMove>) {
+fn nodes(object: &mut ObjectRecorder<'_>, old: &KnownNodes, new: &KnownNodes, moving: Option<&ShardMove>) {
     let only = |some: &KnownNodes, others: &KnownNodes| {
         let differing = some.iter();
         let differing = differing.filter(|(id, node)| others.get(id).is_none_or(|other| other.address != node.address));
@@ -58,7 +63,7 @@ fn nodes(object: &mut Object<'_>, old: &KnownNodes, new: &KnownNodes, moving: Op
 }
 
 /// Records new goals and aborted moves, but not intermediate steps.
-fn work(object: &mut Object<'_>, old: &RedisCluster, new: &RedisCluster) {
+fn work(object: &mut ObjectRecorder<'_>, old: &RedisCluster, new: &RedisCluster) {
     let address = |id| new.nodes.get(id).map(|node| node.address);
     let wishes = new.work.wishes.iter();
     let wishes = wishes.filter(|(shard, wish)| old.work.wishes.get(shard) != Some(wish));
@@ -91,19 +96,19 @@ fn work(object: &mut Object<'_>, old: &RedisCluster, new: &RedisCluster) {
 }
 
 /// Records each slot migration plan and the end of the work, but not individual batches.
-fn slots(object: &mut Object<'_>, old: &RedisCluster, new: &RedisCluster) {
+fn slots(object: &mut ObjectRecorder<'_>, old: &RedisCluster, new: &RedisCluster) {
     let (before, after) = (old.work.slots.as_ref(), new.work.slots.as_ref());
     if let Some(after) = after.filter(|after| before.is_none_or(|before| before.rounds != after.rounds)) {
         let slots = after
             .batch
             .as_ref()
-            .map_or_else(|| after.left(), |batch| batch.slots.clone());
+            .map_or_else(|| after.remaining_slots(), |batch| batch.slots.clone());
         let planned = match slots.is_empty() {
             true => "begins".to_owned(),
             false => format!(
                 "{} ({slots}) with {}",
                 count(slots.count(), "slot"),
-                data_size(after.left_bytes())
+                data_size(after.remaining_bytes())
             ),
         };
         object.option(&after.goal.to_string(), None, Some(planned));

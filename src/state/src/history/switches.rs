@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Abort, Address, By, Event, EventKind, Fault, Group, ReconfStep, Revision, Stage, Timestamp};
+use cfgserver_model::{
+    AbortedFailover, Address, Event, EventKind, FailoverAbortReason, FailoverStage, Group, ReconfStep, RequestedBy,
+    Revision, Timestamp,
+};
 
-use super::{Happened, HistoryRecord, SwitchKind, Switched};
-use crate::{State, Touched};
+use super::{HistoryEvent, HistoryRecord, SwitchKind, SwitchRecord};
+use crate::{DirtyRecords, State};
 
 /// Feature level from which a second instance that lost writes in the same switch gets its own
 /// record.
@@ -14,7 +17,7 @@ const SECOND_LOSS_LEVEL: u32 = 5;
 const FAULTS_NAMED: usize = 3;
 
 /// Returns the switch that an entry completed or aborted, and the operator who requested it.
-pub(super) fn happened(before: &State, after: &State, touched: &Touched) -> Option<(Switched, By)> {
+pub(super) fn detect(before: &State, after: &State, touched: &DirtyRecords) -> Option<(SwitchRecord, RequestedBy)> {
     let mut changed = touched
         .groups
         .iter()
@@ -27,7 +30,7 @@ pub(super) fn happened(before: &State, after: &State, touched: &Touched) -> Opti
 }
 
 /// Returns the record for a group whose primary this entry replaced or reinstated.
-fn switch(old: &Group, new: &Group, after: &State) -> Option<Switched> {
+fn switch(old: &Group, new: &Group, after: &State) -> Option<SwitchRecord> {
     let last = new
         .switches
         .last()
@@ -46,7 +49,7 @@ fn switch(old: &Group, new: &Group, after: &State) -> Option<Switched> {
 }
 
 /// Returns the record for a failover that this entry aborted, or that could not be opened.
-fn attempt(old: &Group, new: &Group) -> Option<Switched> {
+fn attempt(old: &Group, new: &Group) -> Option<SwitchRecord> {
     let last = old.abort.as_ref();
     let abort = new.abort.as_ref()?;
     if last.is_some_and(|last| (last.epoch, last.at) == (abort.epoch, abort.at)) {
@@ -55,22 +58,23 @@ fn attempt(old: &Group, new: &Group) -> Option<Switched> {
     if let Some(failover) = old.failover.as_ref().filter(|_| new.failover.is_none()) {
         let attempt = with_phases(old, failover.kind.into(), Some(failover.candidate), abort.at);
         let fault = Some(reason(abort));
-        return Some(Switched { fault, ..attempt });
+        return Some(SwitchRecord { fault, ..attempt });
     }
     // The reasons may change often during one outage.
     let since = old.outage.as_ref().map(|outage| outage.since);
-    let is_known =
-        last.is_some_and(|last| last.fault == Fault::NoGoodReplica && since.is_some_and(|since| last.at >= since));
+    let is_known = last.is_some_and(|last| {
+        last.fault == FailoverAbortReason::NoGoodReplica && since.is_some_and(|since| last.at >= since)
+    });
     let fault = Some(reason(abort));
     let attempt = with_phases(old, SwitchKind::Automatic, None, abort.at);
-    (!is_known).then_some(Switched { fault, ..attempt })
+    (!is_known).then_some(SwitchRecord { fault, ..attempt })
 }
 
-fn with_phases(old: &Group, kind: SwitchKind, to: Option<Address>, at: Timestamp) -> Switched {
+fn with_phases(old: &Group, kind: SwitchKind, to: Option<Address>, at: Timestamp) -> SwitchRecord {
     let since = |later: Timestamp, earlier: Timestamp| later.0.saturating_sub(earlier.0);
     let failover = old.failover.as_ref();
     let outage = old.outage.as_ref();
-    Switched {
+    SwitchRecord {
         group: old.name.clone(),
         kind,
         from: old.primary,
@@ -85,9 +89,9 @@ fn with_phases(old: &Group, kind: SwitchKind, to: Option<Address>, at: Timestamp
     }
 }
 
-fn reason(abort: &Abort) -> Arc<str> {
+fn reason(abort: &AbortedFailover) -> Arc<str> {
     match &abort.fault {
-        Fault::NoGoodReplica => {
+        FailoverAbortReason::NoGoodReplica => {
             let named = abort.replicas.iter().take(FAULTS_NAMED);
             let named: Vec<String> = named.map(|(address, fault)| format!("{address} {fault}")).collect();
             match named.len() {
@@ -95,10 +99,10 @@ fn reason(abort: &Abort) -> Arc<str> {
                 _ => format!("no replica may be promoted: {}", named.join("; ")).into(),
             }
         }
-        Fault::Candidate(why) => format!("the candidate failed: {why}").into(),
-        Fault::Primary(why) => format!("the primary failed: {why}").into(),
-        Fault::PrimaryBack => "the primary was back".into(),
-        Fault::Timeout => "failover-timeout ran out".into(),
+        FailoverAbortReason::Candidate(why) => format!("the candidate failed: {why}").into(),
+        FailoverAbortReason::Primary(why) => format!("the primary failed: {why}").into(),
+        FailoverAbortReason::PrimaryBack => "the primary was back".into(),
+        FailoverAbortReason::Timeout => "failover-timeout ran out".into(),
     }
 }
 
@@ -108,7 +112,7 @@ pub(super) fn lost(
     before: &State,
     after: &State,
     events: &[Event],
-    touched: &Touched,
+    touched: &DirtyRecords,
 ) -> Option<(Revision, HistoryRecord)> {
     let groups = touched
         .groups
@@ -135,7 +139,7 @@ pub(super) fn lost(
         .iter()
         .any(|event| matches!(event.kind, EventKind::LostWrites { .. }));
     is_told.then(|| {
-        let switched = Switched {
+        let switched = SwitchRecord {
             from: lost.instance,
             lost: Some(lost.clone()),
             ..with_phases(group, SwitchKind::Stray, Some(group.primary), lost.at)
@@ -144,7 +148,7 @@ pub(super) fn lost(
             at: lost.at,
             date: None,
             by: None,
-            what: Happened::Switched(switched),
+            what: HistoryEvent::Switched(switched),
         };
         (after.revision(), record)
     })
@@ -163,7 +167,7 @@ pub(super) fn completed(before: &State, after: &State, events: &[Event]) -> Opti
     let mut ended = ended.filter_map(|event| before.group(event.group?));
     ended.find_map(|old| {
         let failover = old.failover.as_ref()?;
-        let Stage::Reconfigure { steps } = &failover.stage else {
+        let FailoverStage::Reconfigure { steps } = &failover.stage else {
             return None;
         };
         let switch = old.switches.last()?;

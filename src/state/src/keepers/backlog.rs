@@ -3,7 +3,7 @@
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{InstanceInfo, Role};
 
-use super::extent::Extent;
+use super::extent::StreamExtent;
 
 /// Maximum bytes of backlog that a keeper requests when it starts a new history.
 const BEGIN_BYTES_MAX: u64 = 64 << 20;
@@ -29,14 +29,14 @@ pub struct Backlog {
 
 /// The arguments of a keeper's `PSYNC`, and their effect on its stored stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StreamRequest {
-    pub by: String,
+pub struct PsyncRequest {
+    pub replid: String,
     /// The first offset to request. Bytes that the keeper has from there on are not in the
     /// instance's history.
     pub from: u64,
     /// Whether the keeper must start over, because its data is not in the instance's history or a
     /// gap separates them.
-    pub begins_anew: bool,
+    pub starts_new_history: bool,
 }
 
 impl Backlog {
@@ -74,7 +74,7 @@ impl Backlog {
     }
 
     /// Whether the backlog still has all bytes from `offset` on.
-    pub fn reaches(&self, offset: u64) -> bool {
+    pub fn covers(&self, offset: u64) -> bool {
         (self.first..=self.next).contains(&offset)
     }
 
@@ -86,17 +86,17 @@ impl Backlog {
     /// Returns the `PSYNC` request for a keeper that holds `has`, or why this instance cannot serve
     /// it. `may_begin` allows starting over, after all instances were tried for a while; before
     /// that, one may simply not have switched to the new primary yet.
-    pub fn request(&self, has: &Extent, may_begin: bool) -> Result<StreamRequest, &'static str> {
+    pub fn request(&self, has: &StreamExtent, may_begin: bool) -> Result<PsyncRequest, &'static str> {
         let begin = || {
             // A full one goes on while the request is on its way.
             let margin = match self.has_room {
                 true => 0,
                 false => (self.next - self.first.min(self.next)) / 4,
             };
-            Ok(StreamRequest {
-                by: self.id.clone(),
+            Ok(PsyncRequest {
+                replid: self.id.clone(),
                 from: (self.first + margin).max(self.next.saturating_sub(BEGIN_BYTES_MAX)),
-                begins_anew: true,
+                starts_new_history: true,
             })
         };
         let begin_later = || match may_begin {
@@ -125,10 +125,10 @@ impl Backlog {
         if from < self.first || from < has.first {
             return begin_later();
         }
-        Ok(StreamRequest {
-            by: ours.id.clone(),
+        Ok(PsyncRequest {
+            replid: ours.id.clone(),
             from,
-            begins_anew: false,
+            starts_new_history: false,
         })
     }
 }
@@ -150,10 +150,10 @@ mod tests {
     }
 
     /// The bytes 101 to 200 of `a`.
-    fn extent() -> Extent {
-        Extent {
+    fn extent() -> StreamExtent {
+        StreamExtent {
             next: 201,
-            ..Extent::begin("a", 101)
+            ..StreamExtent::begin("a", 101)
         }
     }
 
@@ -161,9 +161,9 @@ mod tests {
     fn a_new_keeper_begins_with_the_backlog_or_most_of_a_full_one() {
         let begins_at = |first, next| {
             let backlog = backlog("a", None, first, next).with_size(1 << 20);
-            let request = backlog.request(&Extent::default(), false);
+            let request = backlog.request(&StreamExtent::default(), false);
             let request = request.unwrap();
-            assert!(request.begins_anew);
+            assert!(request.starts_new_history);
             request.from
         };
         assert_eq!(begins_at(101, 501), 101);
@@ -173,8 +173,8 @@ mod tests {
 
     #[test]
     fn a_stream_goes_on_from_its_last_common_byte() {
-        let from = |backlog: &Backlog, has: &Extent| match backlog.request(has, false) {
-            Ok(request) if !request.begins_anew && request.by == "a" => Ok(request.from),
+        let from = |backlog: &Backlog, has: &StreamExtent| match backlog.request(has, false) {
+            Ok(request) if !request.starts_new_history && request.replid == "a" => Ok(request.from),
             Ok(request) => panic!("{request:?}"),
             Err(why) => Err(why),
         };
@@ -187,7 +187,7 @@ mod tests {
         assert!(from(&lags, &has).unwrap_err().contains("less"));
         for other in [backlog("a", None, 400, 900), backlog("c", Some(("b", 300)), 1, 900)] {
             assert!(from(&other, &has).unwrap_err().contains("another history"));
-            assert!(other.request(&has, true).unwrap().begins_anew);
+            assert!(other.request(&has, true).unwrap().starts_new_history);
         }
         let mut renamed = has;
         renamed.rename("b");
@@ -196,7 +196,10 @@ mod tests {
             from(&not_yet, &renamed).is_err(),
             "it does not follow the new primary yet"
         );
-        assert!(not_yet.request(&renamed, true).unwrap().begins_anew, "nor will it");
+        assert!(
+            not_yet.request(&renamed, true).unwrap().starts_new_history,
+            "nor will it"
+        );
         let replica = Backlog {
             role: Role::Replica,
             ..not_yet

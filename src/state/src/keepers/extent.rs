@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The current and previous replication ids of a history. Every instance with the same bytes at the
 /// same offsets knows it under one of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ids {
+pub struct ReplicationIds {
     /// `master_replid`.
     pub id: String,
     /// The id before the last promotion, and the highest offset that may be requested with it.
@@ -18,8 +18,8 @@ pub struct Ids {
 
 /// The range of a replication history that a keeper holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Extent {
-    pub ids: Ids,
+pub struct StreamExtent {
+    pub ids: ReplicationIds,
     /// Offset of the oldest byte held.
     pub first: u64,
     /// Offset of the next byte to arrive.
@@ -28,16 +28,16 @@ pub struct Extent {
 
 /// Whether a keeper can serve a replica's `PSYNC` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Offer {
+pub enum PsyncOffer {
     /// The stream can continue from the requested offset.
-    Stream,
+    Continue,
     /// The replica is ahead of the keeper. A keeper that has just started may catch up.
     Ahead,
     /// The offset is no longer held, or belongs to another history.
-    Nothing,
+    Unavailable,
 }
 
-impl Ids {
+impl ReplicationIds {
     pub fn new(id: &str) -> Self {
         Self {
             id: id.to_owned(),
@@ -56,11 +56,11 @@ impl Ids {
     }
 }
 
-impl Extent {
+impl StreamExtent {
     /// Creates an empty extent of history `id` that starts at offset `next`.
     pub fn begin(id: &str, next: u64) -> Self {
         Self {
-            ids: Ids::new(id),
+            ids: ReplicationIds::new(id),
             first: next,
             next,
         }
@@ -82,26 +82,26 @@ impl Extent {
     }
 
     /// Discards the bytes from offset `next` on, which the new primary does not have.
-    pub fn cut(&mut self, next: u64) {
+    pub fn truncate(&mut self, next: u64) {
         self.next = self.next.min(next);
         self.first = self.first.min(next);
     }
 
     /// Whether `offset` belongs to this history but precedes the oldest byte held. An instance may
     /// still have it.
-    pub fn began_behind(&self, id: &str, offset: u64) -> bool {
+    pub fn starts_after(&self, id: &str, offset: u64) -> bool {
         offset < self.first && self.ids.name(id, offset)
     }
 
     /// Decides whether `PSYNC id offset` can be served from this extent.
-    pub fn offer(&self, id: &str, offset: u64) -> Offer {
+    pub fn offer(&self, id: &str, offset: u64) -> PsyncOffer {
         if self.ids.id == id && offset > self.next {
-            return Offer::Ahead;
+            return PsyncOffer::Ahead;
         }
         let is_there = offset >= self.first && offset <= self.next;
         match is_there && self.ids.name(id, offset) {
-            true => Offer::Stream,
-            false => Offer::Nothing,
+            true => PsyncOffer::Continue,
+            false => PsyncOffer::Unavailable,
         }
     }
 }
@@ -112,23 +112,23 @@ mod tests {
 
     #[test]
     fn a_renamed_history_is_offered_by_both_names() {
-        let mut extent = Extent::begin("a", 101);
+        let mut extent = StreamExtent::begin("a", 101);
         extent.next = 111;
-        extent.cut(106);
+        extent.truncate(106);
         assert!(extent.rename("b") && !extent.rename("b"));
         extent.next += 1;
         for (id, offset, offer) in [
-            ("a", 106, Offer::Stream),
+            ("a", 106, PsyncOffer::Continue),
             // It has a byte that the new primary lacks.
-            ("a", 107, Offer::Nothing),
-            ("b", 107, Offer::Stream),
-            ("b", 108, Offer::Ahead),
-            ("b", 100, Offer::Nothing),
-            ("c", 106, Offer::Nothing),
+            ("a", 107, PsyncOffer::Unavailable),
+            ("b", 107, PsyncOffer::Continue),
+            ("b", 108, PsyncOffer::Ahead),
+            ("b", 100, PsyncOffer::Unavailable),
+            ("c", 106, PsyncOffer::Unavailable),
         ] {
             assert_eq!(extent.offer(id, offset), offer, "{id} {offset}");
         }
-        assert!(extent.began_behind("a", 100) && extent.began_behind("b", 100));
-        assert!(!extent.began_behind("a", 101) && !extent.began_behind("c", 100));
+        assert!(extent.starts_after("a", 100) && extent.starts_after("b", 100));
+        assert!(!extent.starts_after("a", 101) && !extent.starts_after("c", 100));
     }
 }

@@ -5,7 +5,7 @@ use cfgserver_model::{InstanceInfo, Role};
 
 /// The parts of a primary's `INFO` that matter while a keeper replicates from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FollowedPrimary {
+pub struct SourcePrimaryInfo {
     /// Whether `min-replicas-to-write` is set, which counts the keeper like a replica that could
     /// take over.
     pub counts_keeper: bool,
@@ -17,7 +17,7 @@ pub struct FollowedPrimary {
     pub is_stopping: bool,
 }
 
-impl FollowedPrimary {
+impl SourcePrimaryInfo {
     /// Parses the `replication` and `server` sections of `INFO`, or either one.
     pub fn read(info: &[u8]) -> Self {
         let mut found = Self::default();
@@ -58,11 +58,11 @@ mod tests {
     fn a_primary_shows_whether_it_counts_or_awaits_a_keeper() {
         let keeper = "slave0:ip=10.1.0.5,port=0,state=online,offset=0,lag=1\r\n";
         let replica = "slave1:ip=10.1.0.2,port=6379,state=online,offset=70,lag=0\r\n";
-        let read = |lines: &[&str]| FollowedPrimary::read(lines.concat().as_bytes());
+        let read = |lines: &[&str]| SourcePrimaryInfo::read(lines.concat().as_bytes());
         let waits = "master_failover_state:waiting-for-sync\r\n";
         assert_eq!(
             read(&["role:master\r\nmaster_failover_state:no-failover\r\n", keeper]),
-            FollowedPrimary::default()
+            SourcePrimaryInfo::default()
         );
         assert!(read(&[keeper, "min_slaves_good_slaves:1\r\n"]).counts_keeper);
         assert!(read(&["connected_slaves:1\r\n", keeper, waits]).awaits_keeper);

@@ -2,25 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Address, Age, GroupConfig, GroupName, Instant, RunId, Timestamp, is_default};
+use cfgserver_model::{Address, DurationMs, GroupConfig, GroupName, Instant, RunId, Timestamp, is_default};
 use serde::{Deserialize, Serialize};
 
-use super::{Keepers, KeptGroups, login};
+use super::{KeeperAssignment, KeeperRegistry, login};
 use crate::{JoinedChange, Regions, State};
 
 /// Maximum number of examples of each kind in a report.
 pub const EXAMPLES_MAX: usize = 20;
 /// How long the result of a compatibility check is kept after it ends.
-const CHECK_KEPT_MS: Age = 10_000;
+const CHECK_RETENTION_MS: DurationMs = 10_000;
 /// Time within which all keepers have received an operator's request.
-const HEARD_MS: Age = 5_000;
+const REQUEST_PROPAGATION_MS: DurationMs = 5_000;
 /// Lifetime of a request to copy big keys. A keeper that gets the pair later skips it, because the
 /// copy would block primaries unexpectedly.
-const BIG_ORDER_MS: Age = 20_000;
+const BIG_ORDER_MS: DurationMs = 20_000;
 
 /// A keeper's configuration for the relay between two groups that hold the same keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pair {
+pub struct RelayPair {
     /// Name of the joined pools. `server` is the first pool server that uses these groups.
     pub joined: String,
     pub server: String,
@@ -49,7 +49,7 @@ pub struct PairSide {
 
 /// Returns the pairs whose relays this keeper runs, keyed by the lesser group name. Pairs are
 /// spread over the keepers of the follower region.
-pub(super) fn pairs_of(state: &State, regions: Regions<'_>, keeper: Address) -> BTreeMap<GroupName, Pair> {
+pub(super) fn pairs_of(state: &State, regions: Regions<'_>, keeper: Address) -> BTreeMap<GroupName, RelayPair> {
     let mut pairs = BTreeMap::new();
     for (name, joined) in &state.joins().pools {
         let is_there = |side: usize, keeper: &Address| regions.of_ip(keeper.ip) == joined.regions[side];
@@ -62,13 +62,13 @@ pub(super) fn pairs_of(state: &State, regions: Regions<'_>, keeper: Address) -> 
             let first = groups[0].name.clone().min(groups[1].name.clone());
             let best = there[1 - joined.decider]
                 .iter()
-                .min_by_key(|keeper| KeptGroups::rank(***keeper, &first));
+                .min_by_key(|keeper| KeeperAssignment::rank(***keeper, &first));
             if best != Some(&&keeper) {
                 continue;
             }
             let sides = [0, 1].map(|side| {
                 let (group, mut keepers) = (groups[side], Vec::from_iter(there[side].iter().copied().copied()));
-                keepers.sort_by_cached_key(|keeper| KeptGroups::rank(*keeper, &first));
+                keepers.sort_by_cached_key(|keeper| KeeperAssignment::rank(*keeper, &first));
                 PairSide {
                     group: group.name.clone(),
                     region: joined.regions[side].clone(),
@@ -78,7 +78,7 @@ pub(super) fn pairs_of(state: &State, regions: Regions<'_>, keeper: Address) -> 
                     keepers,
                 }
             });
-            let pair = Pair {
+            let pair = RelayPair {
                 joined: name.to_string(),
                 server: server.to_string(),
                 sides,
@@ -96,7 +96,7 @@ pub(super) fn pairs_of(state: &State, regions: Regions<'_>, keeper: Address) -> 
 
 /// Maximum tolerated clock skew among keepers and joined primaries, as measured through reports and
 /// replies.
-pub const CLOCK_MS_MAX: Age = 5_000;
+pub const JOINED_CLOCK_SKEW_MS_MAX: DurationMs = 5_000;
 
 /// Statistics of one relay, or summed over a keeper's relays or all of them. Counters start when
 /// the keeper starts.
@@ -119,10 +119,10 @@ pub struct JoinedReport {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub undecided: BTreeSet<String>,
     /// The largest clock skew between a primary and its relay, and that primary, if it exceeds
-    /// [`CLOCK_MS_MAX`].
+    /// [`JOINED_CLOCK_SKEW_MS_MAX`].
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub wrong_clock: Option<(Age, Address)>,
-    pub behind_ms: Age,
+    pub wrong_clock: Option<(DurationMs, Address)>,
+    pub behind_ms: DurationMs,
     pub behind_bytes: u64,
     /// Number of writes forwarded. `copies` is the number of keys copied.
     pub writes: u64,
@@ -159,7 +159,7 @@ pub struct JoinedReport {
     pub unfit: BTreeMap<String, u64>,
     /// Writes that lost against newer ones, by the group that accepted them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub lost: Vec<OutdatedWrites>,
+    pub lost: Vec<SupersededWrites>,
 }
 
 /// A sample key in a report, with a description of what happened to it.
@@ -176,7 +176,7 @@ pub struct KeyExample {
 /// A group's writes that a relay dropped in favour of newer ones, and where they are saved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct OutdatedWrites {
+pub struct SupersededWrites {
     pub group: String,
     pub writes: u64,
     /// When the latest such write was found.
@@ -192,7 +192,7 @@ pub struct OutdatedWrites {
 /// The result of checking groups' streams for commands that are unsafe in joined pools.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct CheckReport {
+pub struct StreamCheckReport {
     pub until: Timestamp,
     pub groups: BTreeMap<GroupName, CheckedGroup>,
 }
@@ -230,7 +230,7 @@ impl JoinedReport {
     }
 
     /// Merges another report into this one.
-    pub fn add(&mut self, other: &Self) {
+    pub fn merge(&mut self, other: &Self) {
         (self.compared_at, self.compared_order) = match (self.assigned(), other.assigned()) {
             (_, 0) => (self.compared_at, self.compared_order),
             (0, _) => (other.compared_at, other.compared_order),
@@ -270,21 +270,24 @@ impl JoinedReport {
     }
 }
 
-impl Keepers {
+impl KeeperRegistry {
     /// Returns the changes to commit for joined pools: the set of live keepers, and the removal of
     /// completed requests.
     pub fn joined_changes(&self, state: &State, now: Instant, log_time: Timestamp) -> Vec<JoinedChange> {
         let (joins, mut changes) = (state.joins(), Vec::new());
-        let present = BTreeSet::from_iter(self.present(now).map(|keeper| keeper.address));
+        let present = BTreeSet::from_iter(self.live_keepers(now).map(|keeper| keeper.address));
         if !joins.pools.is_empty() && present != joins.keepers {
             changes.push(JoinedChange::Keepers(present));
         }
         for (name, joined) in &joins.pools {
             let (pairs, mut all) = (state.pairs_of(joined).len() as u64, JoinedReport::default());
-            let reports = self.present(now).filter_map(|keeper| keeper.joined.get(name.as_str()));
-            reports.for_each(|report| all.add(report));
-            let is_older = |order: u64, ms: Age| log_time.0 > order.saturating_add(ms);
-            let is_filled = |(_, epoch): &(usize, u64)| all.running >= pairs && is_older(*epoch, HEARD_MS);
+            let reports = self
+                .live_keepers(now)
+                .filter_map(|keeper| keeper.joined.get(name.as_str()));
+            reports.for_each(|report| all.merge(report));
+            let is_older = |order: u64, ms: DurationMs| log_time.0 > order.saturating_add(ms);
+            let is_filled =
+                |(_, epoch): &(usize, u64)| all.running >= pairs && is_older(*epoch, REQUEST_PROPAGATION_MS);
             changes.extend(joined.fill.filter(is_filled).map(|(_, epoch)| JoinedChange::Filled {
                 name: name.clone(),
                 epoch,
@@ -305,7 +308,7 @@ impl Keepers {
         let is_over = joins
             .check
             .as_ref()
-            .is_some_and(|check| log_time.0 > check.until.0.saturating_add(CHECK_KEPT_MS));
+            .is_some_and(|check| log_time.0 > check.until.0.saturating_add(CHECK_RETENTION_MS));
         changes.extend(is_over.then_some(JoinedChange::Check(None)));
         changes
     }

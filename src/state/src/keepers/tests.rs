@@ -4,7 +4,7 @@ use cfgserver_model::testing::{ADDRESSES, member};
 use cfgserver_model::{Member, Timestamp};
 
 use super::*;
-use crate::{AppliedFile, Command, Entry, FleetChange, LEVEL, MembersChange, NewMembers, PlannedWorkChange, apply};
+use crate::{AppliedFile, Command, DesiredMembers, Entry, FleetChange, LEVEL, MembersChange, PlannedWorkChange, apply};
 
 const NOW: Instant = Instant(100_000);
 
@@ -72,12 +72,12 @@ fn report(address: Address, faults: &[&str]) -> KeeperReport {
 #[test]
 fn a_keeper_follows_groups_that_leave_its_region_and_replicas_before_the_primary() {
     let state = state();
-    let kept = KeptGroups::of(&state, ADDRESSES[0]);
+    let kept = KeeperAssignment::of(&state, ADDRESSES[0]);
     let group = kept.groups.values().next().unwrap();
     assert_eq!(group.sources, [ADDRESSES[2], ADDRESSES[0]]);
     assert_eq!(group.instances, ADDRESSES.into());
     assert!(
-        KeptGroups::of(&state, ADDRESSES[1]).groups.is_empty(),
+        KeeperAssignment::of(&state, ADDRESSES[1]).groups.is_empty(),
         "no primary is there"
     );
 }
@@ -86,22 +86,32 @@ fn a_keeper_follows_groups_that_leave_its_region_and_replicas_before_the_primary
 fn a_group_has_a_keeper_at_home_that_is_well() {
     let mut state = state();
     let id = state.groups().next().unwrap().id;
-    let mut keepers = Keepers::default();
-    keepers.take(report(ADDRESSES[1], &[]), NOW);
-    assert!(keepers.changes(&state, NOW).is_empty(), "it stands in the other region");
-    keepers.take(report(ADDRESSES[2], &["orders"]), NOW);
-    assert!(keepers.changes(&state, NOW).is_empty(), "it receives nothing");
+    let mut keepers = KeeperRegistry::default();
+    keepers.record(report(ADDRESSES[1], &[]), NOW);
+    assert!(
+        keepers.assignment_changes(&state, NOW).is_empty(),
+        "it stands in the other region"
+    );
+    keepers.record(report(ADDRESSES[2], &["orders"]), NOW);
+    assert!(
+        keepers.assignment_changes(&state, NOW).is_empty(),
+        "it receives nothing"
+    );
     let fit = report(ADDRESSES[0], &[]);
-    keepers.take(fit.clone(), NOW);
-    let changes = keepers.changes(&state, NOW);
+    keepers.record(fit.clone(), NOW);
+    let changes = keepers.assignment_changes(&state, NOW);
     assert_eq!(changes, [(id, Some(fit.address))].into());
     apply(
         &mut state,
         &Entry::new(Command::Keep { keepers: changes }, Timestamp(2)),
     );
-    assert!(keepers.changes(&state, NOW).is_empty());
-    let later = NOW.plus(SILENT_MS);
-    assert_eq!(keepers.changes(&state, later), [(id, None)].into(), "it is silent");
+    assert!(keepers.assignment_changes(&state, NOW).is_empty());
+    let later = NOW.plus(REPORT_TIMEOUT_MS);
+    assert_eq!(
+        keepers.assignment_changes(&state, later),
+        [(id, None)].into(),
+        "it is silent"
+    );
 }
 
 /// Its last request to the keeper came after it had left, and before it was detached.
@@ -109,15 +119,15 @@ fn a_group_has_a_keeper_at_home_that_is_well() {
 fn an_instance_that_has_left_is_not_found_by_keepers_also_when_it_was_forgotten() {
     let mut state = state();
     let (group, leaves) = (state.groups().next().unwrap().id, ADDRESSES[1]);
-    let mut keepers = Keepers::default();
+    let mut keepers = KeeperRegistry::default();
     let mut stray = report(ADDRESSES[0], &[]);
     stray.strays = BTreeMap::from([(GroupName::new("orders").unwrap(), [leaves].into())]);
-    keepers.take(stray, NOW);
-    let new = NewMembers {
+    keepers.record(stray, NOW);
+    let new = DesiredMembers {
         on: 0,
         joining: BTreeMap::new(),
         leaving: [leaves].into(),
-        ..NewMembers::default()
+        ..DesiredMembers::default()
     };
     let change = |state: &mut State, change| {
         let change = PlannedWorkChange::Members { group, change };
@@ -127,17 +137,17 @@ fn an_instance_that_has_left_is_not_found_by_keepers_also_when_it_was_forgotten(
     let on = state.membership(group).unwrap().version;
     change(&mut state, MembersChange::Left { on, address: leaves });
     assert!(!state.group(group).unwrap().members.contains_key(&leaves));
-    assert!(keepers.found(&state, NOW).is_empty());
+    assert!(keepers.discover_members(&state, NOW).is_empty());
     change(&mut state, MembersChange::Forget { address: leaves });
-    assert_eq!(state.outsider(leaves), None);
-    assert!(keepers.found(&state, NOW.plus(1_000)).is_empty());
+    assert_eq!(state.joining_or_left_group(leaves), None);
+    assert!(keepers.discover_members(&state, NOW.plus(1_000)).is_empty());
     let mut later = |seconds: u64, names_it: bool| {
         let mut report = report(ADDRESSES[0], &[]);
         let strays = names_it.then(|| (GroupName::new("orders").unwrap(), [leaves].into()));
         report.strays = strays.into_iter().collect();
         let now = NOW.plus(seconds * 1_000);
-        keepers.take(report, now);
-        keepers.found(&state, now).len()
+        keepers.record(report, now);
+        keepers.discover_members(&state, now).len()
     };
     assert_eq!(
         [later(6, true), later(7, false), later(12, true)],
@@ -150,11 +160,11 @@ fn an_instance_that_has_left_is_not_found_by_keepers_also_when_it_was_forgotten(
 fn a_replica_that_only_a_keeper_knows_becomes_a_member_again() {
     let mut state = state();
     let (orders, abroad) = (GroupName::new("orders").unwrap(), ADDRESSES[1]);
-    let mut keepers = Keepers::default();
+    let mut keepers = KeeperRegistry::default();
     let mut stray = report(ADDRESSES[0], &[]);
     stray.strays = BTreeMap::from([(orders.clone(), [abroad].into())]);
-    keepers.take(stray.clone(), NOW);
-    assert!(keepers.found(&state, NOW).is_empty(), "it is a member");
+    keepers.record(stray.clone(), NOW);
+    assert!(keepers.discover_members(&state, NOW).is_empty(), "it is a member");
     let primary = ADDRESSES[0];
     let monitor = Command::Monitor {
         name: orders.clone(),
@@ -166,10 +176,13 @@ fn a_replica_that_only_a_keeper_knows_becomes_a_member_again() {
     for command in [Command::Remove { name: orders }, monitor] {
         apply(&mut state, &Entry::new(command, Timestamp(2)));
     }
-    assert!(keepers.found(&state, NOW).is_empty(), "it may have left a moment ago");
+    assert!(
+        keepers.discover_members(&state, NOW).is_empty(),
+        "it may have left a moment ago"
+    );
     let later = NOW.plus(10_000);
-    keepers.take(stray, later);
-    let found = keepers.found(&state, later);
+    keepers.record(stray, later);
+    let found = keepers.discover_members(&state, later);
     assert_eq!(found.len(), 1);
     for command in found {
         apply(&mut state, &Entry::new(command, Timestamp(3)));

@@ -3,24 +3,24 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Age, Group, GroupId, Instant, Role, Sighting, Verdict, WriteRefusal};
+use cfgserver_model::{Address, DurationMs, Group, GroupId, Instant, Role, Sighting, Verdict, WriteRefusal};
 
 use super::may_have_keeper;
 use crate::Regions;
 
 /// A replica that has not replied for this long may soon stop counting.
-const SILENT_MS: Age = 3_000;
+const SILENT_MS: DurationMs = 3_000;
 
 /// How a primary whose group can have a keeper stands with respect to `min-replicas-to-write`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Counting {
+pub struct MinReplicasStatus {
     /// Number of direct, in-sync replicas in the primary's region.
-    pub at_home: u64,
+    pub local_replicas: u64,
     /// Whether the primary refuses writes because it has too few replicas.
     pub refuses_writes: bool,
 }
 
-impl Counting {
+impl MinReplicasStatus {
     /// Computes the status from sightings. `None` if the group cannot have a keeper, or its primary
     /// has no `min-replicas-to-write`.
     pub fn of(
@@ -31,12 +31,12 @@ impl Counting {
     ) -> Option<Self> {
         let seen = may_have_keeper(group, regions).then(|| seen(group.id))?;
         let primary = seen.get(&group.primary)?;
-        let counts = |seen: &Sighting| seen.facts.as_ref().is_some_and(|facts| facts.needs_replicas);
+        let counts = |seen: &Sighting| seen.last_info.as_ref().is_some_and(|facts| facts.needs_replicas);
         let primary = Some(primary).filter(|primary| counts(primary))?;
         let home = regions.of_ip(group.primary.ip);
         let is_in_sync = |seen: &Sighting| {
-            let facts = seen.facts.as_deref().filter(|facts| facts.role == Role::Replica);
-            let follows = facts.is_some_and(|facts| facts.is_receiving() && facts.primary == Some(group.primary));
+            let facts = seen.last_info.as_deref().filter(|facts| facts.role == Role::Replica);
+            let follows = facts.is_some_and(|facts| facts.is_streaming() && facts.primary == Some(group.primary));
             follows && seen.verdict == Verdict::Up && now.since(seen.reply_at) < SILENT_MS
         };
         let at_home = group.replicas().filter(|(address, _)| {
@@ -45,15 +45,15 @@ impl Counting {
         });
         let is_short = |refusal: &WriteRefusal| matches!(refusal, WriteRefusal::Replicas { .. });
         Some(Self {
-            at_home: at_home.count() as u64,
-            refuses_writes: primary.refuses_writes.iter().any(is_short),
+            local_replicas: at_home.count() as u64,
+            refuses_writes: primary.write_refusals.iter().any(is_short),
         })
     }
 
     /// Whether remote replicas must replicate directly from the primary. `wanted` is its
     /// `min-replicas-to-write`, if readable.
-    pub fn needs_others(self, wanted: Option<u64>) -> bool {
-        self.refuses_writes || wanted.is_none_or(|wanted| self.at_home < wanted)
+    pub fn needs_remote_replicas(self, wanted: Option<u64>) -> bool {
+        self.refuses_writes || wanted.is_none_or(|wanted| self.local_replicas < wanted)
     }
 }
 
@@ -64,11 +64,11 @@ mod tests {
     #[test]
     fn replicas_elsewhere_count_where_those_at_home_are_too_few() {
         let needs = |at_home, refuses_writes, wanted| {
-            let counting = Counting {
-                at_home,
+            let counting = MinReplicasStatus {
+                local_replicas: at_home,
                 refuses_writes,
             };
-            counting.needs_others(wanted)
+            counting.needs_remote_replicas(wanted)
         };
         assert!(!needs(1, false, Some(1)));
         assert!(needs(1, false, Some(2)) && needs(0, false, Some(1)));

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Age, Instant};
+use cfgserver_model::{DurationMs, Instant};
 
-use crate::proxies::{FORGOTTEN_MS, ProxyNews, ProxyReport, REST_MS_MAX, SILENT_MS, SeenProxy};
+use crate::proxies::{AGENT_TIMEOUT_MS, COOLDOWN_MS_MAX, FORGET_AFTER_MS, ObservedProxy, ProxyReport, ProxyUpdate};
 
 /// Maximum proxies of each kind that a node tracks. Further ones work normally, but are not listed.
 const PROXIES_MAX: usize = 10_000;
 /// Interval for resending an unchanged list, in case the leader missed it.
-const SEND_EVERY_MS: Age = 5_000;
+const RESEND_INTERVAL_MS: DurationMs = 5_000;
 /// Interval for saving the times of the last reports while nothing else changes.
-const SAVE_EVERY_MS: Age = 60_000;
+const SAVE_INTERVAL_MS: DurationMs = 60_000;
 
 /// One node's view of proxies: those whose agents report to it, and Sentinel-aware ones connected
 /// to it.
@@ -25,7 +25,7 @@ pub struct KnownProxies {
     connected: BTreeMap<u64, ProxyReport>,
     /// The cluster-wide list of proxies with unreachable agents, as received from the leader, and
     /// when. The next leader gets it from here.
-    silent: (Vec<SeenProxy>, Instant),
+    silent: (Vec<ObservedProxy>, Instant),
     /// Whether there are changes that the leader has not been sent.
     has_news: bool,
     sent_at: Option<Instant>,
@@ -50,7 +50,7 @@ impl KnownProxies {
     /// Records the report of a proxy that may not restart again for `rest_ms`. Until then only its
     /// state is updated: with the new versions, planned work would take its next step, and clients
     /// would have to wait out the cooldown.
-    pub fn report_resting(&mut self, report: ProxyReport, rest_ms: Age, now: Instant) {
+    pub fn report_with_cooldown(&mut self, report: ProxyReport, rest_ms: DurationMs, now: Instant) {
         let Some((before, _)) = self.reported.get(&report.address).filter(|_| rest_ms > 0) else {
             return self.report(report, now);
         };
@@ -59,7 +59,7 @@ impl KnownProxies {
             ..before.clone()
         };
         self.report(meanwhile, now);
-        self.resting.push((report, now.plus(rest_ms.min(REST_MS_MAX))));
+        self.resting.push((report, now.plus(rest_ms.min(COOLDOWN_MS_MAX))));
     }
 
     /// Registers the connection of a Sentinel-aware proxy.
@@ -75,8 +75,8 @@ impl KnownProxies {
     }
 
     /// Returns the proxies that report to this node or are connected to it.
-    pub fn seen(&self, now: Instant) -> Vec<SeenProxy> {
-        let connected = self.connected.values().map(|report| SeenProxy {
+    pub fn list(&self, now: Instant) -> Vec<ObservedProxy> {
+        let connected = self.connected.values().map(|report| ObservedProxy {
             report: report.clone(),
             age_ms: 0,
             by: None,
@@ -85,8 +85,8 @@ impl KnownProxies {
     }
 
     /// The proxies whose agents have reported to this node.
-    fn reported(&self, now: Instant) -> impl Iterator<Item = SeenProxy> {
-        self.reported.values().map(move |(report, at)| SeenProxy {
+    fn reported(&self, now: Instant) -> impl Iterator<Item = ObservedProxy> {
+        self.reported.values().map(move |(report, at)| ObservedProxy {
             report: report.clone(),
             age_ms: now.since(*at),
             by: None,
@@ -94,23 +94,25 @@ impl KnownProxies {
     }
 
     /// Returns the cluster-wide proxies that the leader handed to this node, with updated ages.
-    fn handed_over(&self, now: Instant) -> impl Iterator<Item = SeenProxy> {
+    fn handed_over(&self, now: Instant) -> impl Iterator<Item = ObservedProxy> {
         let (proxies, at) = &self.silent;
         let age_ms = now.since(*at);
-        proxies.iter().map(move |proxy| SeenProxy {
+        proxies.iter().map(move |proxy| ObservedProxy {
             age_ms: proxy.age_ms.saturating_add(age_ms),
             ..proxy.clone()
         })
     }
 
     /// Returns the number of proxies in the whole cluster whose agents are unreachable.
-    pub fn silent(&self, now: Instant) -> usize {
-        self.handed_over(now).filter(|proxy| proxy.age_ms >= SILENT_MS).count()
+    pub fn unreachable_count(&self, now: Instant) -> usize {
+        self.handed_over(now)
+            .filter(|proxy| proxy.age_ms >= AGENT_TIMEOUT_MS)
+            .count()
     }
 
     /// Applies an update from the leader. Keeps reports that the leader has not been sent yet.
-    pub fn learn(&mut self, news: ProxyNews, now: Instant) {
-        let ProxyNews { silent, superseded } = news;
+    pub fn apply_update(&mut self, news: ProxyUpdate, now: Instant) {
+        let ProxyUpdate { silent, superseded } = news;
         let (sent_at, before) = (self.sent_at.unwrap_or_default(), self.reported.len());
         self.reported
             .retain(|address, (_, at)| *at >= sent_at || !superseded.contains(address));
@@ -122,8 +124,8 @@ impl KnownProxies {
 
     /// Returns the proxies to persist across a restart, if a save is due. Sentinel-aware proxies
     /// are omitted, because they reconnect.
-    pub fn take_unsaved(&mut self, now: Instant) -> Option<Vec<SeenProxy>> {
-        let is_due = self.has_agents() && now.since(self.saved_at) >= SAVE_EVERY_MS;
+    pub fn take_unsaved(&mut self, now: Instant) -> Option<Vec<ObservedProxy>> {
+        let is_due = self.has_agents() && now.since(self.saved_at) >= SAVE_INTERVAL_MS;
         (self.is_unsaved || is_due).then(|| {
             (self.is_unsaved, self.saved_at) = (false, now);
             self.reported(now).chain(self.handed_over(now)).collect()
@@ -131,16 +133,16 @@ impl KnownProxies {
     }
 
     /// Schedules another save after a failed one.
-    pub fn save_again(&mut self) {
+    pub fn mark_unsaved(&mut self) {
         self.is_unsaved = true;
     }
 
     /// Restores the proxies that were saved `age_ms` ago, before a restart. Reports received since
     /// take precedence.
-    pub fn remember(&mut self, proxies: Vec<SeenProxy>, age_ms: Age, now: Instant) {
+    pub fn restore(&mut self, proxies: Vec<ObservedProxy>, age_ms: DurationMs, now: Instant) {
         for mut proxy in proxies {
             proxy.age_ms = proxy.age_ms.saturating_add(age_ms);
-            if proxy.age_ms >= FORGOTTEN_MS {
+            if proxy.age_ms >= FORGET_AFTER_MS {
                 continue;
             }
             if proxy.by.is_some() {
@@ -161,9 +163,9 @@ impl KnownProxies {
     }
 
     /// Returns the list to send to the leader now, if it has changed or a resend is due.
-    pub fn take_news(&mut self, now: Instant) -> Option<Vec<SeenProxy>> {
+    pub fn take_unsent(&mut self, now: Instant) -> Option<Vec<ObservedProxy>> {
         let before = self.reported.len();
-        self.reported.retain(|_, (_, at)| now.since(*at) < FORGOTTEN_MS);
+        self.reported.retain(|_, (_, at)| now.since(*at) < FORGET_AFTER_MS);
         self.has_news |= self.reported.len() < before;
         for (report, _) in self.resting.extract_if(.., |(_, until)| now >= *until) {
             if let Some((known, _)) = self.reported.get_mut(&report.address) {
@@ -171,12 +173,12 @@ impl KnownProxies {
             }
         }
         let is_empty = self.reported.is_empty() && self.connected.is_empty() && self.silent.0.is_empty();
-        let is_due = self.sent_at.is_none_or(|at| now.since(at) >= SEND_EVERY_MS);
+        let is_due = self.sent_at.is_none_or(|at| now.since(at) >= RESEND_INTERVAL_MS);
         if !self.has_news && (is_empty || !is_due) {
             return None;
         }
         (self.has_news, self.sent_at) = (false, Some(now));
-        let own = self.seen(now);
+        let own = self.list(now);
         let own_addresses: BTreeSet<&String> = self.reported.keys().collect();
         let others = self
             .handed_over(now)
@@ -185,7 +187,7 @@ impl KnownProxies {
     }
 
     /// Schedules a resend, after a failed send or a leader change.
-    pub fn send_again(&mut self) {
+    pub fn mark_unsent(&mut self) {
         self.has_news |= self.sent_at.is_some();
     }
 }

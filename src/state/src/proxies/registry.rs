@@ -9,39 +9,39 @@ use std::net::SocketAddr;
 
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
 use cfgserver_model::ring::CharSign;
-use cfgserver_model::{Age, Instant, NodeId, Revision, Term};
+use cfgserver_model::{DurationMs, Instant, NodeId, Revision, Term};
 use serde::{Deserialize, Serialize};
 
 use crate::State;
 use crate::proxies::report::state_word;
-use crate::proxies::{FORGOTTEN_MS, ProxyNews, ProxyReport, ProxyState, SILENT_MS, SeenProxy};
+use crate::proxies::{AGENT_TIMEOUT_MS, FORGET_AFTER_MS, ObservedProxy, ProxyReport, ProxyState, ProxyUpdate};
 
 /// How long a permission to restart lasts. A new leader grants none until those of its predecessor
 /// have expired.
-pub(super) const RESTART_MS: Age = 30_000;
+pub(super) const RESTART_TIMEOUT_MS: DurationMs = 30_000;
 /// A node's proxy connections count as closed after this long without an update. Nodes resend their
 /// lists every few seconds.
-pub(super) const GONE_MS: Age = 15_000;
+pub(super) const NODE_TIMEOUT_MS: DurationMs = 15_000;
 /// One in this many proxies may restart at the same time, and always at least one.
 const PROXIES_PER_RESTART: usize = 10;
 /// A proxy whose agent has not reported for this long is distributed to all nodes (agents report
 /// every minute). So is every proxy of a pool that is being split: its node may be partitioned away
 /// with the leader, and the next leader must not forget it.
-const HANDED_OVER_MS: Age = 75_000;
+const HANDED_OVER_MS: DurationMs = 75_000;
 /// Maximum number of proxies distributed to all nodes.
 const HANDED_OVER_MAX: usize = 1_000;
 /// The `kind` that agents report for BDRP, the only proxy with a client allowlist.
 const BDRP: &str = "bdrp";
 /// Allowance for message delay: a report relayed by another node must be newer by this much to
 /// replace the known one.
-const DELAY_MS: Age = 1_000;
+const DELAY_MS: DurationMs = 1_000;
 
 /// The proxies of all nodes, as known to the leader of one term.
 #[derive(Debug, Default)]
-pub struct Registry {
+pub struct ProxyRegistry {
     term: Term,
     since: Instant,
-    proxies: BTreeMap<String, Known>,
+    proxies: BTreeMap<String, RegisteredProxy>,
     /// Proxies that have permission to restart, with the versions they ran then and the
     /// permission's expiry.
     restarts: BTreeMap<String, (BTreeMap<PoolName, Revision>, Instant)>,
@@ -53,16 +53,16 @@ pub struct Registry {
 
 /// How well the proxies of a pool can enforce its client allowlist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClientLists {
+pub struct AllowlistSupport {
     /// The proxies that have no allowlist and serve every client.
-    pub open: BTreeSet<String>,
+    pub unenforced: BTreeSet<String>,
     /// Other pools served by the same BDRP processes, each with one such proxy. A process has only
     /// one allowlist.
     pub shared: BTreeMap<PoolName, String>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct RegisteredProxy {
     node: NodeId,
     report: ProxyReport,
     heard_at: Instant,
@@ -84,7 +84,7 @@ pub struct ProxyRow {
     pub hangs: bool,
     pub node: NodeId,
     /// Time since the proxy's agent last reported.
-    pub silent_ms: Age,
+    pub silent_ms: DurationMs,
     pub pools: Vec<RunningPool>,
 }
 
@@ -96,9 +96,9 @@ pub struct RunningPool {
     /// itself.
     pub version: Revision,
     /// How long a newer version has existed; `None` if the proxy is up to date.
-    pub behind_ms: Option<Age>,
+    pub behind_ms: Option<DurationMs>,
     /// Whether the proxy runs a newer ring than the backup that the cluster was restored from
-    /// ([`ProxyReport::outruns`]).
+    /// ([`ProxyReport::is_ahead_of_backup`]).
     #[serde(default)]
     pub outruns: bool,
     /// The requests per second that the proxy sends to the servers of the pool, as its agent reported lately.
@@ -108,14 +108,14 @@ pub struct RunningPool {
 
 impl ProxyRow {
     /// Returns the label for the proxy's state in listings.
-    pub fn state_word(&self) -> &'static str {
+    pub fn state_label(&self) -> &'static str {
         state_word(self.state, self.hangs)
     }
 }
 
 impl RunningPool {
     /// Returns `behind_ms` as a number for replies: 0 if up to date, otherwise at least 1.
-    pub fn reported_behind_ms(&self) -> Age {
+    pub fn reported_behind_ms(&self) -> DurationMs {
         self.behind_ms.map_or(0, |ms| ms.max(1))
     }
 }
@@ -140,9 +140,9 @@ fn may_use(report: &ProxyReport, pools: &BTreeSet<&PoolName>) -> bool {
     report.pools.is_empty() || report.pools.keys().any(|pool| pools.contains(pool))
 }
 
-impl Registry {
+impl ProxyRegistry {
     /// Returns the registry for this term, clearing it first if the term has changed.
-    pub fn of(&mut self, term: Term, now: Instant) -> &mut Self {
+    pub fn for_term(&mut self, term: Term, now: Instant) -> &mut Self {
         if self.term != term {
             *self = Self {
                 term,
@@ -155,17 +155,18 @@ impl Registry {
 
     /// Merges a node's list of proxies. If several nodes know a proxy, the latest report wins.
     /// Sentinel-aware proxies that the node no longer lists have disconnected.
-    pub fn take(&mut self, node: NodeId, seen: Vec<SeenProxy>, state: &State, now: Instant) {
-        self.proxies
-            .retain(|_, known| !(known.is_old() && known.node == node) && now.since(known.heard_at) < FORGOTTEN_MS);
-        self.forgotten.retain(|_, at| now.since(*at) < FORGOTTEN_MS);
+    pub fn merge(&mut self, node: NodeId, seen: Vec<ObservedProxy>, state: &State, now: Instant) {
+        self.proxies.retain(|_, known| {
+            !(known.is_sentinel_aware() && known.node == node) && now.since(known.heard_at) < FORGET_AFTER_MS
+        });
+        self.forgotten.retain(|_, at| now.since(*at) < FORGET_AFTER_MS);
         for proxy in seen {
             self.take_one(node, proxy, state, now);
         }
     }
 
-    fn take_one(&mut self, node: NodeId, seen: SeenProxy, state: &State, now: Instant) {
-        let SeenProxy { report, age_ms, by } = seen;
+    fn take_one(&mut self, node: NodeId, seen: ObservedProxy, state: &State, now: Instant) {
+        let ObservedProxy { report, age_ms, by } = seen;
         let (owner, heard_at) = (by.unwrap_or(node), now.minus(age_ms));
         let address = report.address.clone();
         let before = self.proxies.get(&address);
@@ -208,7 +209,7 @@ impl Registry {
         if self.restarts.get(&address).is_some_and(has_restarted) {
             self.restarts.remove(&address);
         }
-        let known = Known {
+        let known = RegisteredProxy {
             node: owner,
             report,
             heard_at,
@@ -219,18 +220,18 @@ impl Registry {
 
     /// Returns the update for `node`: the proxies that all nodes must remember, and those that it
     /// must drop.
-    pub fn news(&mut self, node: NodeId, state: &State, now: Instant) -> ProxyNews {
+    pub fn take_update(&mut self, node: NodeId, state: &State, now: Instant) -> ProxyUpdate {
         // Every node has to know that a proxy runs a later ring than a backup has.
         let restored = state.pools().filter(|pool| state.is_from_backup(pool));
         let split = state.splits().map(|(pool, ..)| pool).chain(restored);
         let split: BTreeSet<&PoolName> = split.map(|pool| &pool.name).collect();
-        let is_wanted = |known: &&Known| {
+        let is_wanted = |known: &&RegisteredProxy| {
             let is_split = !split.is_empty() && may_use(&known.report, &split);
             let silent_ms = known.silent_ms(now);
             silent_ms.is_some_and(|ms| is_split || ms >= HANDED_OVER_MS)
         };
         let silent = self.proxies.values().filter(is_wanted);
-        let row = |known: &Known| SeenProxy {
+        let row = |known: &RegisteredProxy| ObservedProxy {
             // Nodes save what has changed, and numbers of requests always have.
             report: ProxyReport {
                 requests: BTreeMap::new(),
@@ -239,7 +240,7 @@ impl Registry {
             age_ms: now.since(known.heard_at),
             by: Some(known.node),
         };
-        ProxyNews {
+        ProxyUpdate {
             silent: silent.take(HANDED_OVER_MAX).map(row).collect(),
             superseded: self.superseded.remove(&node).unwrap_or_default(),
         }
@@ -265,10 +266,10 @@ impl Registry {
 
     /// Returns the proxies of these pools whose agents are unreachable, and for how long. They
     /// would miss a switch.
-    pub fn silent(&self, pools: &BTreeSet<&PoolName>, now: Instant) -> BTreeMap<String, Age> {
+    pub fn unreachable(&self, pools: &BTreeSet<&PoolName>, now: Instant) -> BTreeMap<String, DurationMs> {
         let proxies = self.proxies.iter().filter(|(_, known)| may_use(&known.report, pools));
         let silent = proxies.filter_map(|(address, known)| Some((address.clone(), known.silent_ms(now)?)));
-        silent.filter(|(_, ms)| *ms >= SILENT_MS).collect()
+        silent.filter(|(_, ms)| *ms >= AGENT_TIMEOUT_MS).collect()
     }
 
     /// Whether an agent may restart its proxy now; if so, a restart slot is reserved. A proxy that
@@ -282,20 +283,25 @@ impl Registry {
         if self.restarts.contains_key(&report.address) {
             return true;
         }
-        let agents = self.proxies.values().filter(|known| !known.is_old());
+        let agents = self.proxies.values().filter(|known| !known.is_sentinel_aware());
         let at_once = (agents.count() / PROXIES_PER_RESTART).max(1);
-        if now.since(self.since) < RESTART_MS || self.restarts.len() >= at_once {
+        if now.since(self.since) < RESTART_TIMEOUT_MS || self.restarts.len() >= at_once {
             return false;
         }
-        let restart = (report.pools.clone(), now.plus(RESTART_MS));
+        let restart = (report.pools.clone(), now.plus(RESTART_TIMEOUT_MS));
         self.restarts.insert(report.address.clone(), restart);
         true
     }
 
     /// Returns the proxies of these pools, and whether each has picked up the latest switches.
     /// `None` for a Sentinel-aware proxy, for which only its connections can show that.
-    pub fn followers(&self, pools: &BTreeSet<&PoolName>, state: &State, now: Instant) -> Vec<(String, Option<bool>)> {
-        let follower = |(address, known): (&String, &Known)| {
+    pub fn switch_status(
+        &self,
+        pools: &BTreeSet<&PoolName>,
+        state: &State,
+        now: Instant,
+    ) -> Vec<(String, Option<bool>)> {
+        let follower = |(address, known): (&String, &RegisteredProxy)| {
             let (report, mut uses) = (&known.report, false);
             if known.is_gone(now) || report.state == ProxyState::Fails {
                 // It sends no requests.
@@ -316,7 +322,7 @@ impl Registry {
     /// Counts the proxies of these pools that restart when a primary moves. `other_ports` are the
     /// pools in which the primary's port may change.
     pub fn restarting(&self, pools: &BTreeSet<&PoolName>, other_ports: &BTreeSet<&PoolName>) -> u64 {
-        let uses = |known: &Known| {
+        let uses = |known: &RegisteredProxy| {
             let restarts = known.report.restarts() && may_use(&known.report, pools);
             let has_agent = known.report.state != ProxyState::Connected;
             restarts || has_agent && !other_ports.is_empty() && may_use(&known.report, other_ports)
@@ -326,9 +332,9 @@ impl Registry {
 
     /// Returns the proxies that run a pool version before `version`, and the Sentinel-aware proxies
     /// that may use the pool, whose rings are unknown.
-    pub fn behind(&self, pool: &PoolName, version: Revision) -> Vec<String> {
-        let is_behind = |known: &Known| known.report.pools.get(pool).is_some_and(|runs| *runs < version);
-        let behind = self.addresses(|known| !known.is_old() && is_behind(known));
+    pub fn outdated(&self, pool: &PoolName, version: Revision) -> Vec<String> {
+        let is_behind = |known: &RegisteredProxy| known.report.pools.get(pool).is_some_and(|runs| *runs < version);
+        let behind = self.addresses(|known| !known.is_sentinel_aware() && is_behind(known));
         behind.chain(self.without_agent(pool)).collect()
     }
 
@@ -336,19 +342,21 @@ impl Registry {
     /// tracks groups by name. Ports are omitted because they change with each connection.
     pub fn without_agent(&self, pool: &PoolName) -> Vec<String> {
         let pool = BTreeSet::from([pool]);
-        let old = self.addresses(|known| known.is_old() && may_use(&known.report, &pool));
+        let old = self.addresses(|known| known.is_sentinel_aware() && may_use(&known.report, &pool));
         let hosts: BTreeSet<String> = old.map(|address| host_of(&address)).collect();
         hosts.into_iter().collect()
     }
 
-    /// Returns the proxies that are [ahead of the restored pool](ProxyReport::outruns) and do not
+    /// Returns the proxies that are [ahead of the restored pool](ProxyReport::is_ahead_of_backup) and do not
     /// run the fleet file's ring either.
-    pub fn outrunning(&self, state: &State, pool: &Pool, file: &PoolConfig) -> Vec<String> {
-        let outruns = |known: &Known| known.report.outruns(state, pool) && !known.report.has_ring(&pool.name, file);
+    pub fn ahead_of_backup(&self, state: &State, pool: &Pool, file: &PoolConfig) -> Vec<String> {
+        let outruns = |known: &RegisteredProxy| {
+            known.report.is_ahead_of_backup(state, pool) && !known.report.has_ring(&pool.name, file)
+        };
         self.addresses(outruns).collect()
     }
 
-    fn addresses(&self, are_wanted: impl Fn(&Known) -> bool) -> impl Iterator<Item = String> {
+    fn addresses(&self, are_wanted: impl Fn(&RegisteredProxy) -> bool) -> impl Iterator<Item = String> {
         let wanted = self.proxies.iter().filter(move |(_, known)| are_wanted(known));
         wanted.map(|(address, _)| address.clone())
     }
@@ -356,13 +364,13 @@ impl Registry {
     /// Returns the signedness of `char` on all proxies of a pool; `None` if they differ or one is
     /// unknown. `ignored` lists proxies that an operator vouches for, by address, or by host if
     /// Sentinel-aware.
-    pub fn chars(&self, pool: &PoolName, ignored: &BTreeSet<String>) -> Option<CharSign> {
+    pub fn char_sign(&self, pool: &PoolName, ignored: &BTreeSet<String>) -> Option<CharSign> {
         let pool = BTreeSet::from([pool]);
-        let is_ignored = |known: &Known| {
+        let is_ignored = |known: &RegisteredProxy| {
             let address = &known.report.address;
-            ignored.contains(address) || known.is_old() && ignored.contains(&host_of(address))
+            ignored.contains(address) || known.is_sentinel_aware() && ignored.contains(&host_of(address))
         };
-        let uses = |known: &&Known| may_use(&known.report, &pool) && !is_ignored(known);
+        let uses = |known: &&RegisteredProxy| may_use(&known.report, &pool) && !is_ignored(known);
         let known = self.proxies.values().filter(uses);
         let mut all = known.map(|known| known.report.chars);
         let first = all.next()??;
@@ -377,12 +385,12 @@ impl Registry {
 
     /// Returns how well a pool's proxies can enforce its client allowlist. Sentinel-aware proxies
     /// get no list and are skipped.
-    pub fn client_lists(&self, pool: &PoolName) -> ClientLists {
-        let mut lists = ClientLists::default();
-        let with_agents = self.proxies.iter().filter(|(_, known)| !known.is_old());
+    pub fn allowlist_support(&self, pool: &PoolName) -> AllowlistSupport {
+        let mut lists = AllowlistSupport::default();
+        let with_agents = self.proxies.iter().filter(|(_, known)| !known.is_sentinel_aware());
         for (address, known) in with_agents.filter(|(_, known)| known.report.pools.contains_key(pool)) {
             if known.report.kind != BDRP {
-                lists.open.insert(address.clone());
+                lists.unenforced.insert(address.clone());
                 continue;
             }
             for other in known.report.pools.keys().filter(|other| *other != pool) {
@@ -392,8 +400,8 @@ impl Registry {
         lists
     }
 
-    pub fn has_old_proxies(&self) -> bool {
-        self.proxies.values().any(Known::is_old)
+    pub fn has_sentinel_aware_proxies(&self) -> bool {
+        self.proxies.values().any(RegisteredProxy::is_sentinel_aware)
     }
 
     /// Lists all proxies. `None` if the registry belongs to another term.
@@ -403,7 +411,7 @@ impl Registry {
 
     /// Lists all proxies, or those of one pool.
     pub fn list(&self, pool: Option<&PoolName>, state: &State, now: Instant) -> Vec<ProxyRow> {
-        let wanted = |known: &&Known| pool.is_none_or(|pool| known.report.pools.contains_key(pool));
+        let wanted = |known: &&RegisteredProxy| pool.is_none_or(|pool| known.report.pools.contains_key(pool));
         self.proxies
             .values()
             .filter(wanted)
@@ -413,33 +421,33 @@ impl Registry {
     }
 }
 
-impl Known {
+impl RegisteredProxy {
     /// Whether the proxy has no agent and tracks its groups itself.
-    fn is_old(&self) -> bool {
+    fn is_sentinel_aware(&self) -> bool {
         self.report.state == ProxyState::Connected
     }
 
     /// Returns the time since the agent's last report; `None` for a Sentinel-aware proxy, which has
     /// no agent.
-    fn silent_ms(&self, now: Instant) -> Option<Age> {
-        (!self.is_old()).then(|| now.since(self.heard_at))
+    fn silent_ms(&self, now: Instant) -> Option<DurationMs> {
+        (!self.is_sentinel_aware()).then(|| now.since(self.heard_at))
     }
 
     /// Whether this is a Sentinel-aware proxy whose node stopped reporting. By now it is connected
     /// to another node, from another port.
     fn is_gone(&self, now: Instant) -> bool {
-        self.is_old() && now.since(self.heard_at) >= GONE_MS
+        self.is_sentinel_aware() && now.since(self.heard_at) >= NODE_TIMEOUT_MS
     }
 
     fn row(&self, state: &State, now: Instant) -> ProxyRow {
         let outruns = |name: &PoolName| {
             let pool = state.pool(name.as_str());
-            pool.is_some_and(|pool| self.report.outruns(state, pool))
+            pool.is_some_and(|pool| self.report.is_ahead_of_backup(state, pool))
         };
         let silent_ms = now.since(self.heard_at);
         let requests = |name: &PoolName| {
             let requests = self.report.requests.get(name).copied();
-            requests.filter(|_| silent_ms < SILENT_MS)
+            requests.filter(|_| silent_ms < AGENT_TIMEOUT_MS)
         };
         let pool = |(name, version): (&PoolName, &Revision)| RunningPool {
             name: name.clone(),

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use cfgserver_model::macros::named_enum;
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
 use cfgserver_model::ring::CharSign;
-use cfgserver_model::{Age, NodeId, Revision};
+use cfgserver_model::{DurationMs, NodeId, Revision};
 use serde::{Deserialize, Serialize};
 
 use crate::State;
@@ -47,16 +47,16 @@ pub struct ProxyReport {
 }
 
 /// Marks a proxy that is running but does not reply to clients, both in its report and in listings.
-pub const HANGS: &str = "hangs";
+pub const HANGS_FLAG: &str = "hangs";
 
 /// Report flag for a proxy that addresses its servers by host name.
-pub const NAMED: &str = "named";
+pub const NAMED_FLAG: &str = "named";
 
 /// Report option prefix, followed by the milliseconds for which the proxy may not restart again.
-pub const RESTS: &str = "rests=";
+pub const COOLDOWN_PREFIX: &str = "rests=";
 /// Maximum restart cooldown. With a longer one, the cluster would soon count the proxy as not
 /// picking up switches.
-pub const REST_MS_MAX: Age = 8_000;
+pub const COOLDOWN_MS_MAX: DurationMs = 8_000;
 
 /// Whether `ip` is `127.0.0.1` or `::1`. An agent that connects to a node on its own host reports
 /// this address to mean that host. Other loopback addresses distinguish proxies on one host.
@@ -66,7 +66,7 @@ pub fn is_localhost(ip: IpAddr) -> bool {
 }
 
 /// Returns the report flag for the signedness of `char` on a proxy's CPU.
-pub fn char_word(chars: CharSign) -> &'static str {
+pub fn char_sign_flag(chars: CharSign) -> &'static str {
     match chars {
         CharSign::Signed => "SIGNED-CHARS",
         CharSign::Unsigned => "UNSIGNED-CHARS",
@@ -80,7 +80,7 @@ impl ProxyReport {
     pub const POOLS_MAX: usize = 256;
 
     /// Returns the label for the proxy's state in listings.
-    pub fn state_word(&self) -> &'static str {
+    pub fn state_label(&self) -> &'static str {
         state_word(self.state, self.hangs)
     }
 
@@ -101,9 +101,10 @@ impl ProxyReport {
 
     /// Whether the proxy runs a pool version that the cluster lost in a restore, with a different
     /// ring than the cluster's. A ring that the agent does not report counts as different.
-    pub fn outruns(&self, state: &State, pool: &Pool) -> bool {
+    pub fn is_ahead_of_backup(&self, state: &State, pool: &Pool) -> bool {
         let runs = self.pools.get(&pool.name);
-        runs.is_some_and(|version| state.has_forgotten(pool, *version)) && !self.has_ring(&pool.name, &pool.wanted())
+        runs.is_some_and(|version| state.is_version_lost(pool, *version))
+            && !self.has_ring(&pool.name, &pool.desired_config())
     }
 
     /// Whether the proxy reports the ring of `config` for this pool.
@@ -135,14 +136,14 @@ pub(super) fn state_word(state: ProxyState, hangs: bool) -> &'static str {
     match state {
         // It would send no requests to anybody.
         ProxyState::Fails => state.word(),
-        _ if hangs => HANGS,
+        _ if hangs => HANGS_FLAG,
         _ => state.word(),
     }
 }
 
 impl ProxyState {
     /// Parses a state name from an agent's report, ignoring case. Agents cannot report `connected`.
-    pub fn reported(word: &[u8]) -> Option<Self> {
+    pub fn parse_reported(word: &[u8]) -> Option<Self> {
         let all = [Self::Runs, Self::Waits, Self::Fails];
         all.into_iter()
             .find(|state| word.eq_ignore_ascii_case(state.word().as_bytes()))
@@ -151,11 +152,11 @@ impl ProxyState {
 
 /// A proxy's last report and its age, as known to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SeenProxy {
+pub struct ObservedProxy {
     /// The proxy's last report.
     pub report: ProxyReport,
     /// Age of the report; 0 for a connected Sentinel-aware proxy.
-    pub age_ms: Age,
+    pub age_ms: DurationMs,
     /// The node that the agent reported to; `None` means the sender of this message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<NodeId>,
@@ -164,9 +165,9 @@ pub struct SeenProxy {
 /// The leader's update to a node about proxies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ProxyNews {
+pub struct ProxyUpdate {
     /// The proxies whose agents are unreachable. Replaces the list that the leader sent before.
-    pub silent: Vec<SeenProxy>,
+    pub silent: Vec<ObservedProxy>,
     /// Proxies that now report to another node, or that an operator has removed.
     pub superseded: BTreeSet<String>,
 }
@@ -179,7 +180,7 @@ pub enum ProxyRequest {
     Seen {
         node: NodeId,
         /// The node's complete list.
-        proxies: Vec<SeenProxy>,
+        proxies: Vec<ObservedProxy>,
     },
     /// Requests the leader's update for this node.
     News { node: NodeId },

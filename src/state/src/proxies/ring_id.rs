@@ -3,7 +3,7 @@
 
 use cfgserver_model::GroupName;
 use cfgserver_model::pools::{PoolConfig, ServerName, TopologyServer};
-use cfgserver_model::ring::Rules;
+use cfgserver_model::ring::RingConfig;
 use md5::{Digest, Md5};
 
 /// A server in a ring: its name, its weight (0 if split off another server), the server whose keys
@@ -21,14 +21,14 @@ pub fn ring_id(config: &PoolConfig) -> String {
 }
 
 /// Returns the fingerprint of the hash ring in a topology document for proxies.
-pub fn ring_id_of_document(rules: &Rules, servers: &[TopologyServer]) -> String {
+pub fn ring_id_of_document(rules: &RingConfig, servers: &[TopologyServer]) -> String {
     let servers = servers
         .iter()
         .map(|server| (&server.name, server.weight, server.part_of.as_ref(), &server.group));
     id(rules, servers)
 }
 
-fn id<'a>(rules: &Rules, servers: impl Iterator<Item = RingServer<'a>>) -> String {
+fn id<'a>(rules: &RingConfig, servers: impl Iterator<Item = RingServer<'a>>) -> String {
     let mut servers: Vec<_> = servers.collect();
     servers.sort_unstable();
     let content = serde_json::to_vec(&(rules, servers)).unwrap_or_default();

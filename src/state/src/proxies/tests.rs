@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
-use cfgserver_model::ring::{CharSign, Rules};
+use cfgserver_model::ring::{CharSign, RingConfig};
 use cfgserver_model::testing::{ADDRESSES, group, member};
 use cfgserver_model::{Instant, NodeId, Revision, Timestamp};
 
-use super::registry::{GONE_MS, RESTART_MS};
+use super::registry::{NODE_TIMEOUT_MS, RESTART_TIMEOUT_MS};
 use super::*;
 use crate::{Command, Entry, FleetChange, NewGroup, PoolChange, State, SwitchProof, apply};
 
@@ -31,7 +31,7 @@ fn configure(state: &mut State, weight: u32) -> Revision {
         group: name.clone(),
     };
     let on = state.pool("p").map_or(0, |pool| pool.changed);
-    let config = Some(Arc::new(PoolConfig::new(Rules::default(), vec![server])));
+    let config = Some(Arc::new(PoolConfig::new(RingConfig::default(), vec![server])));
     let mut change = FleetChange {
         pools: BTreeMap::from([(pool(), PoolChange { on, config })]),
         ..FleetChange::default()
@@ -87,16 +87,16 @@ fn report(number: usize, state: ProxyState, version: Revision) -> ProxyReport {
     }
 }
 
-fn seen(report: ProxyReport, age_ms: Age) -> SeenProxy {
+fn seen(report: ProxyReport, age_ms: DurationMs) -> ObservedProxy {
     let by = None;
-    SeenProxy { report, age_ms, by }
+    ObservedProxy { report, age_ms, by }
 }
 
 #[test]
 fn only_bdrp_with_an_agent_can_refuse_clients() {
     let state = State::default();
-    let mut registry = Registry::default();
-    let registry = registry.of(7, Instant(0));
+    let mut registry = ProxyRegistry::default();
+    let registry = registry.for_term(7, Instant(0));
     let other = PoolName::new("q").unwrap();
     let proxy = |number, kind: &str, state| {
         let mut report = report(number, state, 1);
@@ -110,13 +110,13 @@ fn only_bdrp_with_an_agent_can_refuse_clients() {
         proxy(3, "bdrp", ProxyState::Waits),
         proxy(4, "bdrp", ProxyState::Connected),
     ];
-    registry.take(1, proxies, &state, Instant(0));
-    let lists = registry.client_lists(&pool());
-    assert_eq!(lists.open, ["10.1.9.1:22121".to_owned()].into());
+    registry.merge(1, proxies, &state, Instant(0));
+    let lists = registry.allowlist_support(&pool());
+    assert_eq!(lists.unenforced, ["10.1.9.1:22121".to_owned()].into());
     assert_eq!(lists.shared, [(other, "10.1.9.2:22121".to_owned())].into());
     assert_eq!(
-        registry.client_lists(&PoolName::new("r").unwrap()),
-        ClientLists::default()
+        registry.allowlist_support(&PoolName::new("r").unwrap()),
+        AllowlistSupport::default()
     );
 }
 
@@ -125,8 +125,8 @@ fn restarts_for_a_planned_change_are_few_at_a_time_and_end() {
     let mut state = State::default();
     let old = configure(&mut state, 1);
     let new = configure(&mut state, 2);
-    let mut registry = Registry::default();
-    let registry = registry.of(7, Instant(0));
+    let mut registry = ProxyRegistry::default();
+    let registry = registry.for_term(7, Instant(0));
     let waits = |number| report(number, ProxyState::Waits, old);
     let all = |runs: usize| {
         let state = |number| {
@@ -140,23 +140,23 @@ fn restarts_for_a_planned_change_are_few_at_a_time_and_end() {
             .map(|number| seen(report(number, state(number).0, state(number).1), 0))
             .collect()
     };
-    registry.take(1, all(0), &state, Instant(0));
+    registry.merge(1, all(0), &state, Instant(0));
     assert!(
-        !registry.may_restart(&waits(0), &state, Instant(RESTART_MS - 1)),
+        !registry.may_restart(&waits(0), &state, Instant(RESTART_TIMEOUT_MS - 1)),
         "a former leader may have let others go"
     );
-    let now = Instant(RESTART_MS);
+    let now = Instant(RESTART_TIMEOUT_MS);
     assert!(registry.may_restart(&waits(0), &state, now) && registry.may_restart(&waits(1), &state, now));
     assert!(
         !registry.may_restart(&waits(2), &state, now),
         "two of twenty restart already"
     );
     assert!(registry.may_restart(&waits(0), &state, now), "asked once more");
-    registry.take(1, all(1), &state, now);
+    registry.merge(1, all(1), &state, now);
     assert!(registry.may_restart(&waits(2), &state, now), "the first is back");
     assert!(!registry.may_restart(&waits(3), &state, now));
     assert!(
-        registry.may_restart(&waits(3), &state, now.plus(RESTART_MS)),
+        registry.may_restart(&waits(3), &state, now.plus(RESTART_TIMEOUT_MS)),
         "the others take too long"
     );
 }
@@ -168,8 +168,8 @@ fn a_proxy_that_has_an_old_address_never_waits() {
     configure(&mut state, 2);
     let moved = fail_over(&mut state);
     configure(&mut state, 3);
-    let mut registry = Registry::default();
-    let registry = registry.of(7, Instant(0));
+    let mut registry = ProxyRegistry::default();
+    let registry = registry.for_term(7, Instant(0));
     let now = Instant(1);
     assert!(registry.may_restart(&report(1, ProxyState::Waits, old), &state, now));
     assert!(!registry.may_restart(&report(1, ProxyState::Waits, moved), &state, now));
@@ -179,36 +179,36 @@ fn a_proxy_that_has_an_old_address_never_waits() {
 fn the_latest_report_counts_and_a_proxy_is_behind_since_its_version_is_old() {
     let mut state = State::default();
     let old = configure(&mut state, 1);
-    let mut registry = Registry::default();
-    let registry = registry.of(7, Instant(0));
+    let mut registry = ProxyRegistry::default();
+    let registry = registry.for_term(7, Instant(0));
     let runs = |version| report(1, ProxyState::Runs, version);
-    registry.take(1, vec![seen(runs(old), 0)], &state, Instant(1_000));
-    let row = |registry: &Registry, state: &State, now| registry.list(None, state, Instant(now)).remove(0);
+    registry.merge(1, vec![seen(runs(old), 0)], &state, Instant(1_000));
+    let row = |registry: &ProxyRegistry, state: &State, now| registry.list(None, state, Instant(now)).remove(0);
     assert_eq!(row(registry, &state, 1_500).pools[0].behind_ms, None);
     let new = configure(&mut state, 2);
-    registry.take(1, vec![seen(runs(old), 1_000)], &state, Instant(2_000));
-    registry.take(1, vec![seen(runs(old), 3_000)], &state, Instant(4_000));
+    registry.merge(1, vec![seen(runs(old), 1_000)], &state, Instant(2_000));
+    registry.merge(1, vec![seen(runs(old), 3_000)], &state, Instant(4_000));
     let behind = row(registry, &state, 5_000);
     assert_eq!((behind.silent_ms, behind.pools[0].behind_ms), (4_000, Some(3_000)));
-    registry.take(2, vec![seen(runs(new), 0)], &state, Instant(5_000));
-    registry.take(1, vec![seen(runs(old), 5_000)], &state, Instant(6_000));
+    registry.merge(2, vec![seen(runs(new), 0)], &state, Instant(5_000));
+    registry.merge(1, vec![seen(runs(old), 5_000)], &state, Instant(6_000));
     let current = row(registry, &state, 6_000);
     assert_eq!(
         (current.node, current.pools[0].version, current.pools[0].behind_ms),
         (2, new, None)
     );
-    registry.take(2, Vec::new(), &state, Instant(7_000));
+    registry.merge(2, Vec::new(), &state, Instant(7_000));
     assert_eq!(
         row(registry, &state, 7_000).pools[0].version,
         new,
         "a restarted node knows no proxy, and the proxy runs on"
     );
     let other = PoolName::new("q").unwrap();
-    registry.take(1, vec![seen(runs(new), 0)], &state, Instant(8_000));
+    registry.merge(1, vec![seen(runs(new), 0)], &state, Instant(8_000));
     assert!(registry.list(Some(&other), &state, Instant(8_000)).is_empty());
     assert!(
         registry
-            .of(8, Instant(9_000))
+            .for_term(8, Instant(9_000))
             .list(None, &state, Instant(9_000))
             .is_empty()
     );
@@ -217,39 +217,39 @@ fn the_latest_report_counts_and_a_proxy_is_behind_since_its_version_is_old() {
 #[test]
 fn an_old_proxy_goes_with_the_node_that_it_was_connected_to() {
     let state = State::default();
-    let mut registry = Registry::default();
+    let mut registry = ProxyRegistry::default();
     let proxy = report(1, ProxyState::Connected, 0);
-    registry.take(1, vec![seen(proxy, 0)], &state, Instant(0));
-    assert_eq!(registry.list(None, &state, Instant(GONE_MS - 1)).len(), 1);
-    assert!(registry.list(None, &state, Instant(GONE_MS)).is_empty());
+    registry.merge(1, vec![seen(proxy, 0)], &state, Instant(0));
+    assert_eq!(registry.list(None, &state, Instant(NODE_TIMEOUT_MS - 1)).len(), 1);
+    assert!(registry.list(None, &state, Instant(NODE_TIMEOUT_MS)).is_empty());
 }
 
 #[test]
 fn a_node_sends_what_has_changed_at_once_and_the_rest_now_and_then() {
     let mut known = KnownProxies::default();
-    assert_eq!(known.take_news(Instant(0)), None);
+    assert_eq!(known.take_unsent(Instant(0)), None);
     known.report(report(1, ProxyState::Runs, 5), Instant(0));
-    assert_eq!(known.take_news(Instant(10)).map(|seen| seen.len()), Some(1));
+    assert_eq!(known.take_unsent(Instant(10)).map(|seen| seen.len()), Some(1));
     known.report(report(1, ProxyState::Runs, 5), Instant(20));
-    assert_eq!(known.take_news(Instant(1_000)), None, "the same");
-    assert!(known.take_news(Instant(5_010)).is_some());
+    assert_eq!(known.take_unsent(Instant(1_000)), None, "the same");
+    assert!(known.take_unsent(Instant(5_010)).is_some());
     known.connect(3, report(2, ProxyState::Connected, 0));
-    assert_eq!(known.take_news(Instant(5_020)).map(|seen| seen.len()), Some(2));
+    assert_eq!(known.take_unsent(Instant(5_020)).map(|seen| seen.len()), Some(2));
     known.disconnect(3);
-    assert_eq!(known.take_news(Instant(5_030)).map(|seen| seen.len()), Some(1));
+    assert_eq!(known.take_unsent(Instant(5_030)).map(|seen| seen.len()), Some(1));
     let day_later = Instant(24 * 3_600_000 + 20);
-    assert_eq!(known.take_news(day_later), Some(Vec::new()), "the agent is gone");
+    assert_eq!(known.take_unsent(day_later), Some(Vec::new()), "the agent is gone");
 }
 
 #[test]
 fn the_versions_of_a_restarted_proxy_count_after_its_rest_also_if_its_agent_says_no_more() {
-    let sent = |known: &mut KnownProxies, ms| known.take_news(Instant(ms)).map(|seen| seen[0].report.clone());
+    let sent = |known: &mut KnownProxies, ms| known.take_unsent(Instant(ms)).map(|seen| seen[0].report.clone());
     let mut known = KnownProxies::default();
-    known.report_resting(report(1, ProxyState::Waits, 5), 1_000, Instant(0));
+    known.report_with_cooldown(report(1, ProxyState::Waits, 5), 1_000, Instant(0));
     assert_eq!(sent(&mut known, 0), Some(report(1, ProxyState::Waits, 5)), "the first");
-    known.report_resting(report(1, ProxyState::Runs, 6), 1_000, Instant(100));
+    known.report_with_cooldown(report(1, ProxyState::Runs, 6), 1_000, Instant(100));
     assert_eq!(sent(&mut known, 100), Some(report(1, ProxyState::Runs, 5)));
-    known.report_resting(report(1, ProxyState::Runs, 7), u64::MAX, Instant(200));
+    known.report_with_cooldown(report(1, ProxyState::Runs, 7), u64::MAX, Instant(200));
     assert_eq!(sent(&mut known, 1_100), None, "a later report replaces it");
     assert_eq!(sent(&mut known, 8_200), Some(report(1, ProxyState::Runs, 7)));
 }
@@ -260,28 +260,28 @@ fn numbers_of_requests_are_no_news_and_expire_with_the_report() {
         requests: number.map(|number| (pool(), number)).into_iter().collect(),
         ..report(1, ProxyState::Runs, 5)
     };
-    let (mut known, mut registry) = (KnownProxies::default(), Registry::default());
+    let (mut known, mut registry) = (KnownProxies::default(), ProxyRegistry::default());
     known.report(with(None), Instant(0));
-    assert!(known.take_news(Instant(0)).is_some());
+    assert!(known.take_unsent(Instant(0)).is_some());
     known.report(with(Some(700)), Instant(10));
-    assert_eq!(known.take_news(Instant(1_000)), None);
+    assert_eq!(known.take_unsent(Instant(1_000)), None);
     let state = State::default();
-    registry.take(1, known.take_news(Instant(5_010)).unwrap(), &state, Instant(5_010));
+    registry.merge(1, known.take_unsent(Instant(5_010)).unwrap(), &state, Instant(5_010));
     let listed = |now| registry.list(None, &state, Instant(now))[0].pools[0].requests;
     assert_eq!(listed(5_010), Some(700));
-    assert_eq!(listed(SILENT_MS + 10), None, "its agent is silent");
-    let silent = registry.news(2, &state, Instant(SILENT_MS)).silent;
+    assert_eq!(listed(AGENT_TIMEOUT_MS + 10), None, "its agent is silent");
+    let silent = registry.take_update(2, &state, Instant(AGENT_TIMEOUT_MS)).silent;
     assert_eq!(silent[0].report, with(None));
 }
 
 const DIED: Instant = Instant(3_600_000);
 
 /// A leader that begins with what this node knows.
-fn next_leader(term: u64, node: NodeId, known: &mut KnownProxies, now: Instant) -> Registry {
-    let mut registry = Registry::default();
-    registry.of(term, now);
-    known.send_again();
-    registry.take(node, known.take_news(now).unwrap_or_default(), &State::default(), now);
+fn next_leader(term: u64, node: NodeId, known: &mut KnownProxies, now: Instant) -> ProxyRegistry {
+    let mut registry = ProxyRegistry::default();
+    registry.for_term(term, now);
+    known.mark_unsent();
+    registry.merge(node, known.take_unsent(now).unwrap_or_default(), &State::default(), now);
     registry
 }
 
@@ -294,14 +294,17 @@ fn a_proxy_with_a_silent_agent_stays_known_while_nodes_and_leaders_change() {
     let pools = BTreeSet::from([&pool]);
     let address = report(1, ProxyState::Runs, 5).address;
 
-    let later = DIED.plus(SILENT_MS);
-    assert!(registry.silent(&pools, later.minus(1)).is_empty());
-    assert_eq!(registry.silent(&pools, later), [(address.clone(), SILENT_MS)].into());
-    let other = PoolName::new("q").unwrap();
-    assert!(registry.silent(&BTreeSet::from([&other]), later).is_empty());
-    nodes[1].learn(registry.news(2, &State::default(), later), later);
+    let later = DIED.plus(AGENT_TIMEOUT_MS);
+    assert!(registry.unreachable(&pools, later.minus(1)).is_empty());
     assert_eq!(
-        (nodes[1].silent(later), nodes[1].seen(later).len()),
+        registry.unreachable(&pools, later),
+        [(address.clone(), AGENT_TIMEOUT_MS)].into()
+    );
+    let other = PoolName::new("q").unwrap();
+    assert!(registry.unreachable(&BTreeSet::from([&other]), later).is_empty());
+    nodes[1].apply_update(registry.take_update(2, &State::default(), later), later);
+    assert_eq!(
+        (nodes[1].unreachable_count(later), nodes[1].list(later).len()),
         (1, 0),
         "counted once"
     );
@@ -310,22 +313,22 @@ fn a_proxy_with_a_silent_agent_stays_known_while_nodes_and_leaders_change() {
     let later = later.plus(1_000);
     let mut registry = next_leader(2, 2, &mut nodes[1], later);
     assert_eq!(
-        registry.silent(&pools, later),
-        [(address.clone(), SILENT_MS + 1_000)].into()
+        registry.unreachable(&pools, later),
+        [(address.clone(), AGENT_TIMEOUT_MS + 1_000)].into()
     );
     assert_eq!(registry.list(None, &State::default(), later)[0].node, 1);
 
     assert!(registry.forget(&address, later) && !registry.forget(&address, later));
-    let copies = nodes[1].take_news(later.plus(5_000)).unwrap();
-    registry.take(2, copies, &State::default(), later.plus(5_000));
+    let copies = nodes[1].take_unsent(later.plus(5_000)).unwrap();
+    registry.merge(2, copies, &State::default(), later.plus(5_000));
     assert!(
-        registry.silent(&pools, later.plus(5_000)).is_empty(),
+        registry.unreachable(&pools, later.plus(5_000)).is_empty(),
         "older reports are ignored"
     );
-    nodes[1].learn(registry.news(2, &State::default(), later), later);
-    assert_eq!(nodes[1].silent(later), 0);
+    nodes[1].apply_update(registry.take_update(2, &State::default(), later), later);
+    assert_eq!(nodes[1].unreachable_count(later), 0);
     let again = vec![seen(report(1, ProxyState::Runs, 5), 0)];
-    registry.take(1, again, &State::default(), later.plus(6_000));
+    registry.merge(1, again, &State::default(), later.plus(6_000));
     assert_eq!(
         registry.list(None, &State::default(), later.plus(6_000)).len(),
         1,
@@ -338,18 +341,18 @@ fn a_restarted_node_remembers_the_proxies_of_all_nodes() {
     let mut known = KnownProxies::default();
     assert_eq!(known.take_unsaved(DIED), None, "there is none");
     known.report(report(1, ProxyState::Runs, 5), DIED);
-    let silent = SeenProxy {
+    let silent = ObservedProxy {
         by: Some(2),
-        ..seen(report(2, ProxyState::Runs, 4), SILENT_MS)
+        ..seen(report(2, ProxyState::Runs, 4), AGENT_TIMEOUT_MS)
     };
-    let news = || ProxyNews {
+    let news = || ProxyUpdate {
         silent: vec![silent.clone()],
-        ..ProxyNews::default()
+        ..ProxyUpdate::default()
     };
-    known.learn(news(), DIED);
+    known.apply_update(news(), DIED);
     let saved = known.take_unsaved(DIED.plus(500)).unwrap();
     known.report(report(1, ProxyState::Runs, 5), DIED.plus(600));
-    known.learn(news(), DIED.plus(600));
+    known.apply_update(news(), DIED.plus(600));
     assert_eq!(known.take_unsaved(DIED.plus(700)), None, "nothing new");
     assert!(
         known.take_unsaved(DIED.plus(61_000)).is_some(),
@@ -357,38 +360,38 @@ fn a_restarted_node_remembers_the_proxies_of_all_nodes() {
     );
 
     let mut later = KnownProxies::default();
-    later.remember(saved.clone(), 24 * 3_600_000, DIED);
-    assert_eq!(later.take_news(DIED), Some(Vec::new()), "forgotten after a day");
+    later.restore(saved.clone(), 24 * 3_600_000, DIED);
+    assert_eq!(later.take_unsent(DIED), Some(Vec::new()), "forgotten after a day");
     let mut restarted = KnownProxies::default();
     restarted.report(report(3, ProxyState::Runs, 5), DIED);
-    restarted.remember(saved, 3_000, DIED);
-    let mut ages: Vec<_> = restarted.take_news(DIED).unwrap();
+    restarted.restore(saved, 3_000, DIED);
+    let mut ages: Vec<_> = restarted.take_unsent(DIED).unwrap();
     ages.sort_by_key(|proxy| proxy.age_ms);
     let ages: Vec<_> = ages.iter().map(|proxy| (proxy.age_ms, proxy.by)).collect();
-    assert_eq!(ages, [(0, None), (3_500, None), (SILENT_MS + 3_500, Some(2))]);
+    assert_eq!(ages, [(0, None), (3_500, None), (AGENT_TIMEOUT_MS + 3_500, Some(2))]);
 }
 
 #[test]
 fn a_proxy_whose_agent_changes_nodes_counts_once() {
     let mut nodes = [KnownProxies::default(), KnownProxies::default()];
-    let mut registry = Registry::default();
-    let mut reports = |number: usize, at: u64, registry: &mut Registry| {
+    let mut registry = ProxyRegistry::default();
+    let mut reports = |number: usize, at: u64, registry: &mut ProxyRegistry| {
         let (node, now) = (number as NodeId + 1, DIED.plus(at));
         nodes[number].report(report(1, ProxyState::Runs, 5), now);
         for (other, known) in nodes.iter_mut().enumerate() {
-            if let Some(seen) = known.take_news(now.plus(1)) {
-                registry.take(other as NodeId + 1, seen, &State::default(), now.plus(1));
+            if let Some(seen) = known.take_unsent(now.plus(1)) {
+                registry.merge(other as NodeId + 1, seen, &State::default(), now.plus(1));
             }
         }
         for (other, known) in nodes.iter_mut().enumerate() {
-            known.learn(
-                registry.news(other as NodeId + 1, &State::default(), now.plus(2)),
+            known.apply_update(
+                registry.take_update(other as NodeId + 1, &State::default(), now.plus(2)),
                 now.plus(2),
             );
         }
         let listed = registry.list(None, &State::default(), now);
         assert_eq!((listed.len(), listed[0].node), (1, node));
-        nodes.each_ref().map(|known| known.seen(now).len())
+        nodes.each_ref().map(|known| known.list(now).len())
     };
     assert_eq!(reports(0, 0, &mut registry), [1, 0]);
     assert_eq!(reports(1, 10_000, &mut registry), [0, 1]);
@@ -397,13 +400,13 @@ fn a_proxy_whose_agent_changes_nodes_counts_once() {
 
 #[test]
 fn a_silent_proxy_without_pools_may_use_any_group() {
-    let mut registry = Registry::default();
+    let mut registry = ProxyRegistry::default();
     let by_name = ProxyReport {
         pools: BTreeMap::new(),
         ..report(1, ProxyState::Runs, 5)
     };
-    registry.take(1, vec![seen(by_name, SILENT_MS)], &State::default(), DIED);
-    assert_eq!(registry.silent(&BTreeSet::new(), DIED).len(), 1);
+    registry.merge(1, vec![seen(by_name, AGENT_TIMEOUT_MS)], &State::default(), DIED);
+    assert_eq!(registry.unreachable(&BTreeSet::new(), DIED).len(), 1);
 }
 
 #[test]
@@ -412,8 +415,8 @@ fn a_proxy_with_a_later_ring_than_the_backup_is_known_by_that_ring() {
     configure(&mut state, 1);
     let mut state = state.restored(1, Timestamp(1), Timestamp(1_000), None);
     let forgotten = state.pool("p").unwrap().version - 1;
-    let mut registry = Registry::default();
-    let registry = registry.of(7, Instant(0));
+    let mut registry = ProxyRegistry::default();
+    let registry = registry.for_term(7, Instant(0));
     let same = ring_id(&state.pool("p").unwrap().config);
     let with_ring = |number, ring: &str| ProxyReport {
         rings: BTreeMap::from([(pool(), ring.to_owned())]),
@@ -425,20 +428,20 @@ fn a_proxy_with_a_later_ring_than_the_backup_is_known_by_that_ring() {
         report(2, ProxyState::Runs, forgotten),
         report(3, ProxyState::Runs, 1),
     ];
-    registry.take(1, reports.map(|report| seen(report, 0)).into(), &state, Instant(0));
+    registry.merge(1, reports.map(|report| seen(report, 0)).into(), &state, Instant(0));
     let present = state.pool("p").unwrap().config.clone();
     let outrunning =
-        |registry: &Registry, state: &State, file| registry.outrunning(state, state.pool("p").unwrap(), file);
+        |registry: &ProxyRegistry, state: &State, file| registry.ahead_of_backup(state, state.pool("p").unwrap(), file);
     assert_eq!(
         outrunning(registry, &state, &present),
         ["10.1.9.1:22121", "10.1.9.2:22121"]
     );
-    let news = registry.news(2, &state, Instant(0));
+    let news = registry.take_update(2, &state, Instant(0));
     assert_eq!(news.silent.len(), 4, "every node knows them at once");
     let mut later = present.as_ref().clone();
     later.rules.hash_tag = Some(cfgserver_model::ring::HashTag::new("{}").unwrap());
     let runs_it = with_ring(1, &ring_id(&later));
-    registry.take(1, vec![seen(runs_it, 0)], &state, Instant(0));
+    registry.merge(1, vec![seen(runs_it, 0)], &state, Instant(0));
     assert_eq!(
         outrunning(registry, &state, &later),
         ["10.1.9.2:22121"],
@@ -451,22 +454,23 @@ fn a_proxy_with_a_later_ring_than_the_backup_is_known_by_that_ring() {
 #[test]
 fn the_processors_of_the_proxies_are_known_if_all_say_the_same() {
     let (state, now) = (State::default(), Instant(0));
-    let mut registry = Registry::default();
-    let registry = registry.of(7, now);
+    let mut registry = ProxyRegistry::default();
+    let registry = registry.for_term(7, now);
     let with = |number, chars| ProxyReport {
         chars,
         ..report(number, ProxyState::Runs, 1)
     };
     let ignored = BTreeSet::from(["10.1.9.2:22121".to_owned(), "10.1.9.3".to_owned()]);
-    let chars = |registry: &Registry| [&BTreeSet::new(), &ignored].map(|ignored| registry.chars(&pool(), ignored));
+    let chars =
+        |registry: &ProxyRegistry| [&BTreeSet::new(), &ignored].map(|ignored| registry.char_sign(&pool(), ignored));
     assert_eq!(chars(registry), [None; 2]);
     let signed = Some(CharSign::Signed);
-    registry.take(1, vec![seen(with(0, signed), 0), seen(with(1, signed), 0)], &state, now);
+    registry.merge(1, vec![seen(with(0, signed), 0), seen(with(1, signed), 0)], &state, now);
     assert_eq!(chars(registry), [signed; 2]);
-    registry.take(1, vec![seen(with(2, Some(CharSign::Unsigned)), 0)], &state, now);
+    registry.merge(1, vec![seen(with(2, Some(CharSign::Unsigned)), 0)], &state, now);
     assert_eq!(chars(registry), [None, signed]);
-    registry.take(1, vec![seen(report(3, ProxyState::Connected, 0), 0)], &state, now);
+    registry.merge(1, vec![seen(report(3, ProxyState::Connected, 0), 0)], &state, now);
     assert_eq!(chars(registry), [None, signed]);
-    registry.take(1, vec![seen(with(4, None), 0)], &state, now);
+    registry.merge(1, vec![seen(with(4, None), 0)], &state, now);
     assert_eq!(chars(registry), [None; 2]);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Drain, Group, GroupId, Node, NodeRole, PrimaryWish};
+use cfgserver_model::{Address, DesiredPrimary, Drain, Group, GroupId, Node, NodeRole};
 
 use super::State;
 
@@ -20,12 +20,12 @@ impl State {
 
     /// Whether a drain is in force on a host, so that it should run no primary.
     pub fn is_drained(&self, host: IpAddr) -> bool {
-        self.drains.get(&host).is_some_and(|drain| drain.is_in_force())
+        self.drains.get(&host).is_some_and(|drain| drain.is_active())
     }
 
     /// Whether a group's member runs on a drained host.
-    pub fn has_drained(&self, group: &Group, member: Address) -> bool {
-        group.is_on(member, |host| self.is_drained(host))
+    pub fn is_on_drained_host(&self, group: &Group, member: Address) -> bool {
+        group.is_on_host(member, |host| self.is_drained(host))
     }
 
     pub fn groups_on(&self, host: IpAddr) -> BTreeSet<GroupId> {
@@ -35,7 +35,7 @@ impl State {
 
     pub fn primaries_on(&self, host: IpAddr) -> impl Iterator<Item = &Arc<Group>> {
         let groups = self.groups_on(host).into_iter().filter_map(|id| self.group(id));
-        groups.filter(move |group| group.is_on(group.primary, |ip| ip == host))
+        groups.filter(move |group| group.is_on_host(group.primary, |ip| ip == host))
     }
 
     /// Whether a host has the primary of a group or of a shard.
@@ -44,7 +44,7 @@ impl State {
     }
 
     /// Returns the groups whose primary should move, each with its placement goal.
-    pub fn wishes(&self) -> impl Iterator<Item = (&Arc<Group>, &Arc<PrimaryWish>)> {
+    pub fn placement_goals(&self) -> impl Iterator<Item = (&Arc<Group>, &Arc<DesiredPrimary>)> {
         let groups = self.wishes.iter().filter_map(|id| self.group(*id));
         groups.filter_map(|group| Some((group, group.wish.as_ref()?)))
     }

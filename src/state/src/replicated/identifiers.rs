@@ -8,14 +8,14 @@ use imbl::OrdMap;
 use smallvec::SmallVec;
 
 /// Ids with the same hash, and their groups.
-type Owners = SmallVec<[(Arc<str>, GroupId); 1]>;
+type IdBucket = SmallVec<[(Arc<str>, GroupId); 1]>;
 
 /// Maps run ids or replication ids to groups. Every plan and survey looks ids up, so the tree is
 /// keyed by their hashes, which compare much faster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Identifiers(OrdMap<u64, Owners>);
+pub(super) struct GroupsById(OrdMap<u64, IdBucket>);
 
-impl Identifiers {
+impl GroupsById {
     pub(super) fn insert(&mut self, id: Arc<str>, group: GroupId) {
         let owners = self.0.entry(hash(&id)).or_default();
         if let Err(place) = owners.binary_search(&(id.clone(), group)) {
@@ -51,11 +51,11 @@ mod tests {
 
     #[test]
     fn an_id_can_belong_to_several_groups() {
-        let mut ids = Identifiers::default();
+        let mut ids = GroupsById::default();
         for (id, group) in [("b", 2), ("a", 3), ("a", 1), ("", 4)] {
             ids.insert(id.into(), GroupId(group));
         }
-        let groups = |ids: &Identifiers, id: &str| ids.groups(id).map(|group| group.0).collect::<Vec<_>>();
+        let groups = |ids: &GroupsById, id: &str| ids.groups(id).map(|group| group.0).collect::<Vec<_>>();
         assert_eq!(
             [groups(&ids, "a"), groups(&ids, "b"), groups(&ids, "c")],
             [vec![1, 3], vec![2], vec![]]

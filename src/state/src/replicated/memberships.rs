@@ -27,7 +27,7 @@ impl State {
 
     /// Returns the group that the instance at this address is joining or has left. Such an instance
     /// is not a member, even if a primary lists it.
-    pub fn outsider(&self, address: Address) -> Option<GroupId> {
+    pub fn joining_or_left_group(&self, address: Address) -> Option<GroupId> {
         self.outsiders.get(&address).copied()
     }
 

@@ -47,7 +47,7 @@ impl State {
     /// Returns the number of shard primaries that a drain has moved off a host.
     pub fn shards_taken_from(&self, host: IpAddr) -> usize {
         self.redis_clusters()
-            .flat_map(|cluster| cluster.taken_from(host))
+            .flat_map(|cluster| cluster.shards_drained_from(host))
             .count()
     }
 

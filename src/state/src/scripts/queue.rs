@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use cfgserver_model::{Age, Instant};
+use cfgserver_model::{DurationMs, Instant};
 
 use crate::scripts::CommandLine;
 
@@ -14,7 +14,7 @@ pub struct JobId(u64);
 /// When the queue is full, the oldest script that is not running is dropped, because newer events
 /// matter more.
 #[derive(Debug, Default)]
-pub struct Queue {
+pub struct ScriptQueue {
     jobs: VecDeque<Job>,
     next: u64,
 }
@@ -40,7 +40,7 @@ pub enum JobState {
 
 /// How a script's process exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum ScriptExitStatus {
     Code(i32),
     Signal(i32),
 }
@@ -50,22 +50,22 @@ pub enum End {
 pub enum JobResult {
     Done,
     /// The script is started again after this many milliseconds.
-    Retry(Age),
+    Retry(DurationMs),
     /// The script failed, and is not retried.
-    GivenUp(CommandLine),
+    Failed(CommandLine),
     /// The script is not in the queue any more.
     Unknown,
 }
 
 /// A queued script, for `SENTINEL PENDING-SCRIPTS`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pending {
+pub struct PendingScript {
     pub command_line: CommandLine,
     pub tries: u32,
     pub state: JobState,
 }
 
-impl Queue {
+impl ScriptQueue {
     /// Maximum number of scripts in the queue.
     pub const JOBS_MAX: usize = 256;
     /// Maximum number of scripts that run at the same time.
@@ -116,12 +116,15 @@ impl Queue {
 
     /// Records that a script's process has exited. After exit code 1 or a signal, the script is
     /// retried with exponential backoff.
-    pub fn ended(&mut self, id: JobId, end: End, now: Instant, retry_ms: Age) -> JobResult {
+    pub fn ended(&mut self, id: JobId, end: ScriptExitStatus, now: Instant, retry_ms: DurationMs) -> JobResult {
         let Some(at) = self.jobs.iter().position(|job| job.id == id) else {
             return JobResult::Unknown;
         };
         let job = &mut self.jobs[at];
-        let passing = matches!(end, End::Signal(_) | End::Code(Self::TRY_AGAIN));
+        let passing = matches!(
+            end,
+            ScriptExitStatus::Signal(_) | ScriptExitStatus::Code(Self::TRY_AGAIN)
+        );
         if passing && job.tries < Self::TRIES_MAX {
             let pause_ms = retry_ms.saturating_mul(1 << (job.tries - 1));
             job.state = JobState::Waiting(now.plus(pause_ms));
@@ -130,14 +133,14 @@ impl Queue {
         let command_line = std::mem::take(&mut job.command_line);
         self.jobs.remove(at);
         match end {
-            End::Code(0) => JobResult::Done,
-            _ => JobResult::GivenUp(command_line),
+            ScriptExitStatus::Code(0) => JobResult::Done,
+            _ => JobResult::Failed(command_line),
         }
     }
 
     /// Returns the path and process id of each script that has run for longer than `runtime_ms`,
     /// once per attempt.
-    pub fn overdue(&mut self, now: Instant, runtime_ms: Age) -> Vec<(String, u32)> {
+    pub fn overdue(&mut self, now: Instant, runtime_ms: DurationMs) -> Vec<(String, u32)> {
         let mut found = Vec::new();
         for job in &mut self.jobs {
             if let JobState::Running(since, Some(process)) = job.state
@@ -152,7 +155,7 @@ impl Queue {
     }
 
     /// Returns when the next script must be started or killed.
-    pub fn wake_at(&self, runtime_ms: Age) -> Option<Instant> {
+    pub fn wake_at(&self, runtime_ms: DurationMs) -> Option<Instant> {
         let has_room = self.running() < Self::RUNNING_MAX;
         let due = |job: &Job| match job.state {
             JobState::Waiting(at) => has_room.then_some(at),
@@ -165,8 +168,8 @@ impl Queue {
         self.jobs.iter().filter(|job| job.state.is_running()).count()
     }
 
-    pub fn pending(&self) -> Vec<Pending> {
-        let shown = |job: &Job| Pending {
+    pub fn pending(&self) -> Vec<PendingScript> {
+        let shown = |job: &Job| PendingScript {
             command_line: job.command_line.clone(),
             tries: job.tries,
             state: job.state,

@@ -1,16 +1,16 @@
-use cfgserver_model::{Age, Event, EventKind, GroupConfig, Instant, Mode};
+use cfgserver_model::{DurationMs, Event, EventKind, GroupConfig, GroupMode, Instant};
 
 use super::*;
-use crate::sentinel::publish;
+use crate::sentinel::render_event;
 
-const RETRY_MS: Age = 30_000;
+const RETRY_MS: DurationMs = 30_000;
 
 fn command_line(name: &str) -> CommandLine {
     vec![name.to_owned(), "+sdown".to_owned()]
 }
 
-fn full(count: usize) -> Queue {
-    let mut queue = Queue::default();
+fn full(count: usize) -> ScriptQueue {
+    let mut queue = ScriptQueue::default();
     for number in 0..count {
         assert_eq!(queue.add(command_line(&format!("/s{number}")), Instant(0)), None);
     }
@@ -25,10 +25,10 @@ fn sixteen_scripts_run_at_once_in_the_order_of_their_events() {
         .iter()
         .map(|(_, command_line)| command_line[0].as_str())
         .collect();
-    assert_eq!(names.len(), Queue::RUNNING_MAX);
+    assert_eq!(names.len(), ScriptQueue::RUNNING_MAX);
     assert_eq!((names[0], names[15]), ("/s0", "/s15"));
     assert_eq!(
-        queue.ended(started[3].0, End::Code(0), Instant(6), RETRY_MS),
+        queue.ended(started[3].0, ScriptExitStatus::Code(0), Instant(6), RETRY_MS),
         JobResult::Done
     );
     assert_eq!(queue.start(Instant(6)).unwrap().1, command_line("/s16"));
@@ -38,18 +38,18 @@ fn sixteen_scripts_run_at_once_in_the_order_of_their_events() {
 
 #[test]
 fn a_full_queue_drops_the_oldest_script_that_is_not_running() {
-    let mut queue = full(Queue::JOBS_MAX);
+    let mut queue = full(ScriptQueue::JOBS_MAX);
     queue.start(Instant(0)).unwrap();
     assert_eq!(queue.add(command_line("/new"), Instant(0)), Some(command_line("/s1")));
     let pending = queue.pending();
-    assert_eq!(pending.len(), Queue::JOBS_MAX);
+    assert_eq!(pending.len(), ScriptQueue::JOBS_MAX);
     assert_eq!(pending[0].command_line, command_line("/s0"));
     assert_eq!(pending[255].command_line, command_line("/new"));
 }
 
 #[test]
 fn exit_code_one_and_signals_are_retried_up_to_ten_starts_with_a_pause_that_doubles() {
-    for end in [End::Code(1), End::Signal(9)] {
+    for end in [ScriptExitStatus::Code(1), ScriptExitStatus::Signal(9)] {
         let mut queue = full(1);
         let mut now = Instant(0);
         let mut pauses = Vec::new();
@@ -66,7 +66,7 @@ fn exit_code_one_and_signals_are_retried_up_to_ten_starts_with_a_pause_that_doub
             }
         };
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256]);
-        assert_eq!(given_up, JobResult::GivenUp(command_line("/s0")));
+        assert_eq!(given_up, JobResult::Failed(command_line("/s0")));
         assert_eq!(queue.pending(), []);
     }
 }
@@ -75,14 +75,17 @@ fn exit_code_one_and_signals_are_retried_up_to_ten_starts_with_a_pause_that_doub
 fn exit_code_zero_is_success_and_two_is_not_retried() {
     for (code, verdict) in [
         (0, JobResult::Done),
-        (2, JobResult::GivenUp(command_line("/s0"))),
-        (255, JobResult::GivenUp(command_line("/s0"))),
+        (2, JobResult::Failed(command_line("/s0"))),
+        (255, JobResult::Failed(command_line("/s0"))),
     ] {
         let mut queue = full(1);
         let (id, _) = queue.start(Instant(0)).unwrap();
-        assert_eq!(queue.ended(id, End::Code(code), Instant(1), RETRY_MS), verdict);
         assert_eq!(
-            queue.ended(id, End::Code(code), Instant(1), RETRY_MS),
+            queue.ended(id, ScriptExitStatus::Code(code), Instant(1), RETRY_MS),
+            verdict
+        );
+        assert_eq!(
+            queue.ended(id, ScriptExitStatus::Code(code), Instant(1), RETRY_MS),
             JobResult::Unknown
         );
     }
@@ -100,7 +103,7 @@ fn a_script_that_runs_too_long_is_returned_once_and_retried_like_a_failure() {
     assert_eq!(queue.overdue(Instant(60_102), 60_000), []);
     assert_eq!(queue.wake_at(60_000), None, "it was killed; its end follows");
     assert_eq!(
-        queue.ended(id, End::Signal(9), Instant(60_200), RETRY_MS),
+        queue.ended(id, ScriptExitStatus::Signal(9), Instant(60_200), RETRY_MS),
         JobResult::Retry(RETRY_MS)
     );
     let (id, _) = queue.start(Instant(90_200)).unwrap();
@@ -150,8 +153,8 @@ fn scripts() -> GroupConfig {
     }
 }
 
-fn event(group: &Group, kind: EventKind) -> Published {
-    publish(&Event {
+fn event(group: &Group, kind: EventKind) -> RenderedEvent {
+    render_event(&Event {
         revision: Some(1),
         group: Some(group.id),
         kind,
@@ -213,7 +216,7 @@ fn only_events_that_sentinel_warns_of_run_the_notification_script() {
 #[test]
 fn the_role_is_leader_only_on_the_leader_of_a_managed_group() {
     let observed = group(GroupConfig {
-        mode: Mode::Observe,
+        mode: GroupMode::Observe,
         ..scripts()
     });
     assert_eq!(ReconfigRole::of(&group(scripts()), true), ReconfigRole::Leader);

@@ -10,7 +10,7 @@ use std::fmt::Display;
 
 use cfgserver_model::GroupConfig;
 use cfgserver_model::resp::Reply;
-pub use kind::{ReplyKind, split_code};
+pub use kind::{ErrorReplyKind, split_code};
 pub use users::*;
 
 /// Maximum bytes of a name or of arguments that an error echoes.
@@ -50,7 +50,7 @@ pub const HELLO_VERSION: &str = "ERR Protocol version is not an integer or out o
 /// HELLO: the protocol version is neither 2 nor 3.
 pub const NO_PROTOCOL: &str = "NOPROTO unsupported protocol version";
 /// A client name contains a space or a special character.
-pub const CLIENT_NAME: &str = "ERR Client names cannot contain spaces, newlines or special characters.";
+pub const INVALID_CLIENT_NAME: &str = "ERR Client names cannot contain spaces, newlines or special characters.";
 /// Generic syntax error in a command's options.
 pub const SYNTAX: &str = "ERR syntax error";
 /// COMMAND GETKEYS: the command does not exist.
@@ -98,7 +98,7 @@ pub const TRACKING_OPTIN_AND_OPTOUT: &str = "ERR You can't specify both OPTIN mo
 pub const TRACKING_SWITCHES_OPT: &str = "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this \
                                          client, and then re-enabling it with a different mode.";
 /// SENTINEL CONFIG: the subcommand is neither GET nor SET.
-pub const CONFIG_SHAPE: &str = "ERR Only SENTINEL CONFIG GET <param> [<param> <param> ...] / SET <param> <value> \
+pub const CONFIG_USAGE: &str = "ERR Only SENTINEL CONFIG GET <param> [<param> <param> ...] / SET <param> <value> \
                                 [<param> <value> ...] are supported.";
 /// SENTINEL SIMULATE-FAILURE: unknown kind of failure.
 pub const UNKNOWN_FAILURE: &str = "ERR Unknown failure simulation specified";
@@ -133,7 +133,7 @@ pub fn unknown_subcommand(container: &str, subcommand: &[u8]) -> Reply {
 
 /// Returns the error for a subcommand that is unknown or has the wrong arguments. `container` is
 /// the parent command, in upper case.
-pub fn subcommand_shape(container: &str, subcommand: &[u8]) -> Reply {
+pub fn subcommand_syntax(container: &str, subcommand: &[u8]) -> Reply {
     let subcommand = echo(subcommand);
     Reply::error(format!(
         "ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try {container} HELP."
@@ -250,12 +250,12 @@ pub fn prefix_overlaps(prefix: &[u8], which: &str, other: &[u8]) -> Reply {
 }
 
 /// CKQUORUM: not enough nodes.
-pub fn no_quorum(usable: usize, quorum_missed: Missed, majority_missed: Missed) -> Reply {
+pub fn no_quorum(usable: usize, quorum_missed: ThresholdMissed, majority_missed: ThresholdMissed) -> Reply {
     let mut reasons = Vec::new();
-    if quorum_missed == Missed::Yes {
+    if quorum_missed == ThresholdMissed::Yes {
         reasons.push("Not enough available Sentinels to reach the specified quorum for this master");
     }
-    if majority_missed == Missed::Yes {
+    if majority_missed == ThresholdMissed::Yes {
         reasons.push("Not enough available Sentinels to reach the majority and authorize a failover");
     }
     Reply::error(format!("NOQUORUM {usable} usable Sentinels. {}", reasons.join(". ")))
@@ -271,14 +271,14 @@ pub fn no_info(usable: usize, fault: &str) -> Reply {
 
 /// Whether fewer nodes are usable than a quorum or a majority requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Missed {
+pub enum ThresholdMissed {
     /// Too few nodes are usable.
     Yes,
     /// Enough nodes are usable.
     No,
 }
 
-impl From<bool> for Missed {
+impl From<bool> for ThresholdMissed {
     fn from(missed: bool) -> Self {
         if missed { Self::Yes } else { Self::No }
     }
@@ -290,7 +290,7 @@ impl From<bool> for Missed {
 /// node on this error code.
 pub const LOADING: &str = "LOADING This node has not caught up with its cluster yet";
 /// Sent to proxies whose ring is newer than the backup from which the cluster was restored.
-pub const OUTRUN: &str = "LOADING The cluster was restored from a backup that is older than the ring of this pool's proxies: keep that, and \
+pub const RING_AHEAD_OF_BACKUP: &str = "LOADING The cluster was restored from a backup that is older than the ring of this pool's proxies: keep that, and \
                           apply the present fleet file (cfgserver apply FILE --allow-key-moves POOL)";
 /// MONITOR: the group name is invalid.
 pub const INVALID_GROUP_NAME: &str = "ERR Invalid group name.";
@@ -302,7 +302,7 @@ pub const NO_LEADER: &str = "ERR No leader can be reached. Nothing was done";
 pub const OUTCOME_UNKNOWN: &str =
     "ERR The outcome is unknown: it may or may not have been done, and it was not retried";
 /// The group changed while the request was being processed.
-pub const MOVED: &str = "ERR The group changed meanwhile. Nothing was done";
+pub const GROUP_CHANGED: &str = "ERR The group changed meanwhile. Nothing was done";
 /// A Raft request arrived on a connection that has not completed the peer handshake.
 pub const PEERS_ONLY: &str = "ERR RAFT requests need the handshake of a peer";
 pub const CLIENT_TEXT_TOO_LONG: &str = "ERR Client names and library fields are limited to 1024 bytes";
@@ -333,11 +333,11 @@ pub const INVALID_INSTANCE: &str = "ERR Invalid instance: ip:port is needed";
 pub const PLANNED_WORK_NEEDS_USER: &str =
     "NOAUTH Planned work is for users who have logged in with a password, or for clients on the machine of the node";
 /// CFG CHANGES CANCEL: the group's split is past its cutover, and cannot be cancelled.
-pub const HALVES_HAVE_PARTED: &str =
+pub const SPLIT_PAST_CUTOVER: &str =
     "ERR The group has become two, and both take writes: that cannot be cancelled, and goes on by itself";
 /// CFG CHANGES CANCEL: the name is one of several parts of a split, which can only be cancelled
 /// together.
-pub fn is_one_of_several_parts(part: &[u8], whole: &[u8]) -> Reply {
+pub fn cannot_cancel_one_part(part: &[u8], whole: &[u8]) -> Reply {
     let (part, whole) = (echo(part), echo(whole));
     Reply::error(format!(
         "ERR '{part}' is one of several parts of {whole}, which can only be cancelled together: cfgserver changes cancel {whole}"
@@ -345,7 +345,7 @@ pub fn is_one_of_several_parts(part: &[u8], whole: &[u8]) -> Reply {
 }
 
 /// CFG CHANGES CANCEL: the argument is a drained host, for which `undrain` is the right command.
-pub fn drains_end_otherwise(host: &[u8]) -> Reply {
+pub fn use_undrain(host: &[u8]) -> Reply {
     let host = echo(host);
     Reply::error(format!("ERR {host} is drained; to end that: cfgserver undrain {host}"))
 }
@@ -379,7 +379,7 @@ pub const INVALID_NODE_ADDRESS: &str = "ERR Invalid node address, host:port is n
 
 /// Returns the error for a write or a peer request on the port for Sentinel-aware proxies. `listen`
 /// is the node's main address, which accepts both.
-pub fn questions_only(listen: &str) -> Reply {
+pub fn read_only_port(listen: &str) -> Reply {
     let port = listen.rsplit_once(':').map_or("", |(_, port)| port);
     Reply::error(format!(
         "ERR This port (proxy-listen) answers questions only. Send this request to port {port} of this node"
@@ -459,7 +459,7 @@ mod tests {
 
     #[test]
     fn missing_quorum_and_majority_are_joined_by_a_full_stop() {
-        let reply = no_quorum(1, Missed::Yes, Missed::Yes);
+        let reply = no_quorum(1, ThresholdMissed::Yes, ThresholdMissed::Yes);
         let expected = "NOQUORUM 1 usable Sentinels. Not enough available Sentinels to reach the specified quorum for \
                         this master. Not enough available Sentinels to reach the majority and authorize a failover";
         assert_eq!(text(&reply), expected);

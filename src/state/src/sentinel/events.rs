@@ -3,8 +3,8 @@
 use std::fmt;
 
 use bytes::Bytes;
-use cfgserver_model::text::lost;
-use cfgserver_model::{Address, Endpoint, Event, EventKind, GroupId, GroupName, InstanceRef, Naming, Revision};
+use cfgserver_model::text::format_loss;
+use cfgserver_model::{Address, AnnounceMode, Endpoint, Event, EventKind, GroupId, GroupName, InstanceRef, Revision};
 
 use crate::State;
 
@@ -19,7 +19,7 @@ pub const READS_CHANNEL: &str = "+reads";
 
 /// Whether the channel exists only in cfgserver. Clients that subscribe to all channels expect only
 /// Sentinel's.
-pub fn is_own_channel(channel: &str) -> bool {
+pub fn is_extension_channel(channel: &str) -> bool {
     channel == TOPOLOGY_CHANNEL || channel == READS_CHANNEL
 }
 
@@ -28,7 +28,7 @@ const PAYLOAD_BYTES_MAX: usize = 1023;
 
 /// The level at which Sentinel logs an event. Scripts run for warnings only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Level {
+pub enum EventLevel {
     Verbose,
     Notice,
     Warning,
@@ -36,7 +36,7 @@ pub enum Level {
 
 /// An event, rendered once for all subscribers of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Published {
+pub struct RenderedEvent {
     /// Revision of the replicated state that caused it; `None` for this node's own sightings.
     pub revision: Option<Revision>,
     /// The group that the event concerns.
@@ -46,12 +46,12 @@ pub struct Published {
     /// For `+monitor`: the group's name and its primary.
     pub monitored: Option<(GroupName, Endpoint)>,
     /// The event's log level.
-    pub level: Level,
+    pub level: EventLevel,
     pub channel: &'static str,
     pub payload: Bytes,
 }
 
-impl Published {
+impl RenderedEvent {
     /// Creates a `+switch-master` event from the old address `from` to `to`.
     pub fn switch(group: GroupId, name: &GroupName, revision: Option<Revision>, from: Endpoint, to: Endpoint) -> Self {
         Self {
@@ -61,13 +61,13 @@ impl Published {
             payload: Bytes::from(switch_payload(name, &from, &to)),
             switch: Some((from, to)),
             monitored: None,
-            level: Level::Warning,
+            level: EventLevel::Warning,
         }
     }
 
     /// Returns a copy of a `+switch-master` event with this name and these addresses. Other events
     /// are copied unchanged.
-    pub fn switched(&self, name: &GroupName, from: Endpoint, to: Endpoint) -> Self {
+    pub fn with_switch(&self, name: &GroupName, from: Endpoint, to: Endpoint) -> Self {
         let mut event = self.clone();
         if event.switch.is_some() {
             event.payload = Bytes::from(switch_payload(name, &from, &to));
@@ -77,7 +77,7 @@ impl Published {
     }
 
     /// Whether the event gives clients a group's primary address (`+switch-master` or `+monitor`).
-    pub fn says_where(&self) -> bool {
+    pub fn announces_primary(&self) -> bool {
         self.switch.is_some() || self.monitored.is_some()
     }
 
@@ -94,18 +94,18 @@ impl Published {
 /// The states before and after some events, for looking up host names. An instance that was removed
 /// or moved is in one of them.
 #[derive(Clone, Copy, Debug)]
-pub struct Around<'a> {
+pub struct StateTransition<'a> {
     pub before: &'a State,
     pub after: &'a State,
 }
 
 /// Looks up the address or host name under which an instance is published.
-struct Places<'a> {
-    around: Option<Around<'a>>,
+struct EndpointLookup<'a> {
+    around: Option<StateTransition<'a>>,
     group: Option<GroupId>,
 }
 
-impl Places<'_> {
+impl EndpointLookup<'_> {
     fn of(&self, address: Address) -> Endpoint {
         self.by(address, |around| [around.after, around.before])
     }
@@ -117,9 +117,9 @@ impl Places<'_> {
     }
 
     /// Returns the endpoint with the host name from the first of `states` that has one.
-    fn by(&self, address: Address, states: fn(Around<'_>) -> [&State; 2]) -> Endpoint {
-        let naming = |around: &Around<'_>| around.after.header().shared.naming();
-        let around = self.around.filter(|around| naming(around) == Naming::Names);
+    fn by(&self, address: Address, states: fn(StateTransition<'_>) -> [&State; 2]) -> Endpoint {
+        let naming = |around: &StateTransition<'_>| around.after.header().shared.naming();
+        let around = self.around.filter(|around| naming(around) == AnnounceMode::Names);
         let states = around.map(states);
         let groups = states
             .into_iter()
@@ -131,17 +131,17 @@ impl Places<'_> {
 }
 
 /// Renders an event, identifying instances by IP address.
-pub fn publish(event: &Event) -> Published {
+pub fn render_event(event: &Event) -> RenderedEvent {
     published(event, None)
 }
 
 /// Renders an event, identifying instances by host name if `announce-hostnames` is on.
-pub fn publish_around(event: &Event, around: Around<'_>) -> Published {
+pub fn render_event_with_hosts(event: &Event, around: StateTransition<'_>) -> RenderedEvent {
     published(event, Some(around))
 }
 
-fn published(event: &Event, around: Option<Around<'_>>) -> Published {
-    let places = Places {
+fn published(event: &Event, around: Option<StateTransition<'_>>) -> RenderedEvent {
+    let places = EndpointLookup {
         around,
         group: event.group,
     };
@@ -160,7 +160,7 @@ fn published(event: &Event, around: Option<Around<'_>>) -> Published {
         } => Some((group.clone(), places.of(*address))),
         _ => None,
     };
-    Published {
+    RenderedEvent {
         revision: event.revision,
         group: event.group,
         switch,
@@ -171,9 +171,9 @@ fn published(event: &Event, around: Option<Around<'_>>) -> Published {
     }
 }
 
-fn level(kind: &EventKind) -> Level {
+fn level(kind: &EventKind) -> EventLevel {
     match kind {
-        EventKind::RoleChange { .. } => Level::Verbose,
+        EventKind::RoleChange { .. } => EventLevel::Verbose,
         EventKind::CoordinatedFailover(_)
         | EventKind::SendPromote(_)
         | EventKind::WaitPromotion(_)
@@ -188,19 +188,26 @@ fn level(kind: &EventKind) -> Level {
         | EventKind::ConvertToReplica(_)
         | EventKind::FixReplica(_)
         | EventKind::Topology { .. }
-        | EventKind::Reads { .. } => Level::Notice,
-        _ => Level::Warning,
+        | EventKind::Reads { .. } => EventLevel::Notice,
+        _ => EventLevel::Warning,
     }
 }
 
-fn render(kind: &EventKind, places: &Places<'_>) -> (&'static str, String) {
-    let about = |channel: &'static str, instance: &InstanceRef| (channel, At(instance, places).to_string());
+fn render(kind: &EventKind, places: &EndpointLookup<'_>) -> (&'static str, String) {
+    let about =
+        |channel: &'static str, instance: &InstanceRef| (channel, InstanceDetails(instance, places).to_string());
     match kind {
-        EventKind::Monitor { primary, quorum } => ("+monitor", format!("{} quorum {quorum}", At(primary, places))),
-        EventKind::Set { primary, option, value } => ("+set", format!("{} {option} {value}", At(primary, places))),
-        EventKind::Outage { primary, votes, quorum } => {
-            ("+odown", format!("{} #quorum {votes}/{quorum}", At(primary, places)))
+        EventKind::Monitor { primary, quorum } => (
+            "+monitor",
+            format!("{} quorum {quorum}", InstanceDetails(primary, places)),
+        ),
+        EventKind::Set { primary, option, value } => {
+            ("+set", format!("{} {option} {value}", InstanceDetails(primary, places)))
         }
+        EventKind::Outage { primary, votes, quorum } => (
+            "+odown",
+            format!("{} #quorum {votes}/{quorum}", InstanceDetails(primary, places)),
+        ),
         EventKind::NewEpoch(epoch) => ("+new-epoch", epoch.to_string()),
         EventKind::Switch { group, from, to } => (
             SWITCH_CHANNEL,
@@ -213,7 +220,10 @@ fn render(kind: &EventKind, places: &Places<'_>) -> (&'static str, String) {
         } => {
             let channel = if *agrees { "+role-change" } else { "-role-change" };
             let role = if *to_primary { "master" } else { "slave" };
-            (channel, format!("{} new reported role is {role}", At(instance, places)))
+            (
+                channel,
+                format!("{} new reported role is {role}", InstanceDetails(instance, places)),
+            )
         }
         EventKind::NodeMoved {
             primary,
@@ -222,11 +232,12 @@ fn render(kind: &EventKind, places: &Places<'_>) -> (&'static str, String) {
             port,
         } => (
             "+sentinel-address-switch",
-            format!("{} ip {host} port {port} for {my_id}", At(primary, places)),
+            format!("{} ip {host} port {port} for {my_id}", InstanceDetails(primary, places)),
         ),
-        EventKind::LostWrites { instance, loss } => {
-            ("+lost-writes", format!("{} {}", At(instance, places), lost(loss)))
-        }
+        EventKind::LostWrites { instance, loss } => (
+            "+lost-writes",
+            format!("{} {}", InstanceDetails(instance, places), format_loss(loss)),
+        ),
         EventKind::Topology { pool, version } => (TOPOLOGY_CHANNEL, format!("{pool} {version}")),
         EventKind::Reads { pool, version } => (READS_CHANNEL, format!("{pool} {version}")),
         EventKind::Tilt { entered: true } => ("+tilt", "#tilt mode entered".to_owned()),
@@ -266,27 +277,27 @@ fn render(kind: &EventKind, places: &Places<'_>) -> (&'static str, String) {
 
 /// Formats the five fields of `+switch-master`. Proxies parse them, so nothing may be appended.
 fn switch_payload(name: &GroupName, from: &Endpoint, to: &Endpoint) -> String {
-    format!("{name} {} {}", Words(from), Words(to))
+    format!("{name} {} {}", HostAndPort(from), HostAndPort(to))
 }
 
 /// Displays an endpoint as `host port`.
-struct Words<'a>(&'a Endpoint);
+struct HostAndPort<'a>(&'a Endpoint);
 
-impl fmt::Display for Words<'_> {
+impl fmt::Display for HostAndPort<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.0.host(), self.0.address.port)
     }
 }
 
 /// Displays an instance in the format of Sentinel's `%@` specifier.
-struct At<'a>(&'a InstanceRef, &'a Places<'a>);
+struct InstanceDetails<'a>(&'a InstanceRef, &'a EndpointLookup<'a>);
 
-impl fmt::Display for At<'_> {
+impl fmt::Display for InstanceDetails<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(instance, places) = self;
         match instance {
             InstanceRef::Primary { group, address } => {
-                write!(f, "master {group} {}", Words(&places.of(*address)))
+                write!(f, "master {group} {}", HostAndPort(&places.of(*address)))
             }
             InstanceRef::Replica {
                 group,
@@ -294,8 +305,8 @@ impl fmt::Display for At<'_> {
                 primary,
             } => {
                 let replica = places.of(*address);
-                write!(f, "slave {replica} {}", Words(&replica))?;
-                write!(f, " @ {group} {}", Words(&places.of(*primary)))
+                write!(f, "slave {replica} {}", HostAndPort(&replica))?;
+                write!(f, " @ {group} {}", HostAndPort(&places.of(*primary)))
             }
             InstanceRef::Node {
                 group,
@@ -305,7 +316,7 @@ impl fmt::Display for At<'_> {
                 primary,
             } => {
                 write!(f, "sentinel {my_id} {host} {port}")?;
-                write!(f, " @ {group} {}", Words(&places.of(*primary)))
+                write!(f, " @ {group} {}", HostAndPort(&places.of(*primary)))
             }
         }
     }
@@ -335,7 +346,7 @@ mod tests {
     }
 
     fn shown(kind: EventKind) -> String {
-        let published = publish(&Event {
+        let published = render_event(&Event {
             revision: Some(3),
             group: Some(GroupId(1)),
             kind,
@@ -392,10 +403,10 @@ mod tests {
     #[test]
     fn a_switch_is_five_words_and_can_start_from_another_address() {
         let name = GroupName::new("g-1").unwrap();
-        let event = Published::switch(GroupId(1), &name, Some(4), at(1).into(), at(2).into());
+        let event = RenderedEvent::switch(GroupId(1), &name, Some(4), at(1).into(), at(2).into());
         assert_eq!(event.payload, "g-1 10.0.0.1 1 10.0.0.1 2");
         assert_eq!(event.switched_name(), "g-1");
-        let event = event.switched(&name, at(9).into(), at(2).into());
+        let event = event.with_switch(&name, at(9).into(), at(2).into());
         assert_eq!(event.payload, "g-1 10.0.0.1 9 10.0.0.1 2");
         assert_eq!(event.switch, Some((at(9).into(), at(2).into())));
     }
@@ -407,7 +418,7 @@ mod tests {
             option: "auth-user".into(),
             value: "\u{e9}".repeat(2000).into(),
         };
-        let published = publish(&Event {
+        let published = render_event(&Event {
             revision: Some(3),
             group: Some(GroupId(1)),
             kind: set,

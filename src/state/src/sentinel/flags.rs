@@ -1,7 +1,7 @@
 //! The `flags` field of an instance, in Sentinel's order. A healthy instance has exactly one flag
 //! (`master`, `slave` or `sentinel`), because clients compare the field for equality.
 
-use cfgserver_model::{Address, FailoverKind, Group, LinkState, ReconfStep, Sighting, Stage};
+use cfgserver_model::{Address, FailoverKind, FailoverStage, Group, LinkState, ReconfStep, Sighting};
 
 pub fn primary_flags(group: &Group, sighting: Option<&Sighting>) -> String {
     let failover = group.failover.as_ref();
@@ -51,13 +51,13 @@ fn is_script_killed(sighting: Option<&Sighting>) -> bool {
 
 fn is_candidate(group: &Group, address: Address) -> bool {
     let failover = group.failover.as_ref();
-    failover.is_some_and(|failover| failover.stage == Stage::Promote && failover.candidate == address)
+    failover.is_some_and(|failover| failover.stage == FailoverStage::Promote && failover.candidate == address)
 }
 
 fn reconf_step(group: &Group, address: Address) -> Option<ReconfStep> {
     match &group.failover.as_ref()?.stage {
-        Stage::Promote | Stage::Undo { .. } => None,
-        Stage::Reconfigure { steps } => steps.get(&address).copied(),
+        FailoverStage::Promote | FailoverStage::Undo { .. } => None,
+        FailoverStage::Reconfigure { steps } => steps.get(&address).copied(),
     }
 }
 

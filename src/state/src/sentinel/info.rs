@@ -11,7 +11,7 @@
 use std::fmt::{Display, Write};
 use std::net::IpAddr;
 
-use cfgserver_model::{Age, Endpoint, Group, Naming, Sighting};
+use cfgserver_model::{AnnounceMode, DurationMs, Endpoint, Group, Sighting};
 
 /// Builder for an `INFO` reply: sections of `key:value` lines, separated by empty lines.
 #[derive(Debug, Default)]
@@ -42,11 +42,11 @@ impl InfoText {
 
 /// Selects the line order of the Sentinel section, and which groups it lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Layout {
+pub enum InfoLayout {
     /// The default: all groups, starting with those that Sentinel-aware proxies can parse.
     ByPosition,
     /// Like `ByPosition`, but omits the groups that Sentinel-aware proxies cannot parse.
-    OldProxies,
+    SentinelAwareProxies,
     /// As in Sentinel 7.0.
     Sentinel,
 }
@@ -65,17 +65,17 @@ impl GroupLines {
     pub fn new<'a>(
         groups: impl IntoIterator<Item = (&'a Group, Option<Sighting>)>,
         nodes: usize,
-        layout: Layout,
-        naming: Naming,
+        layout: InfoLayout,
+        naming: AnnounceMode,
     ) -> Self {
-        let plain = layout == Layout::Sentinel;
+        let plain = layout == InfoLayout::Sentinel;
         // They look at the address alone.
         let safe = |group: &Group| {
-            !group.unproven && is_safe_for_old_proxies(group.name.as_str(), &group.primary_place(naming))
+            !group.unproven && is_safe_for_sentinel_aware_proxies(group.name.as_str(), &group.primary_endpoint(naming))
         };
         let (mut listed, others): (Vec<_>, Vec<_>) = groups.into_iter().partition(|(group, _)| plain || safe(group));
         let all = listed.len() + others.len();
-        if layout != Layout::OldProxies {
+        if layout != InfoLayout::SentinelAwareProxies {
             listed.extend(others);
         }
         let mut lines = InfoText::default();
@@ -97,19 +97,19 @@ impl GroupLines {
 #[derive(Debug)]
 pub struct SentinelSection<'a> {
     pub groups: &'a GroupLines,
-    pub layout: Layout,
+    pub layout: InfoLayout,
     /// The active `SIMULATE-FAILURE` flags, as Sentinel's bit mask.
     pub simulated: u8,
     /// Number of running scripts, and number of running or waiting ones.
     pub scripts: (usize, usize),
     /// How long this node has withheld verdicts after a stall (Sentinel's TILT mode); `None` in
     /// normal operation.
-    pub stalled_ms: Option<Age>,
+    pub stalled_ms: Option<DurationMs>,
 }
 
 impl SentinelSection<'_> {
     pub fn render(&self, text: &mut InfoText) {
-        let plain = self.layout == Layout::Sentinel;
+        let plain = self.layout == InfoLayout::Sentinel;
         let tilt_seconds = self.stalled_ms.map_or(-1, |ms| (ms / 1000) as i64);
         text.section("Sentinel");
         text.line("sentinel_masters", self.groups.listed);
@@ -131,7 +131,7 @@ impl SentinelSection<'_> {
     }
 }
 
-fn group_line(group: &Group, sighting: Option<&Sighting>, nodes: usize, naming: Naming) -> String {
+fn group_line(group: &Group, sighting: Option<&Sighting>, nodes: usize, naming: AnnounceMode) -> String {
     let down = sighting.is_some_and(|sighting| sighting.verdict.is_down());
     let status = match (group.outage.is_some() || group.unproven, down) {
         (true, _) => "odown",
@@ -142,7 +142,7 @@ fn group_line(group: &Group, sighting: Option<&Sighting>, nodes: usize, naming: 
     format!(
         "name={},status={status},address={},slaves={replicas},sentinels={nodes}",
         group.name,
-        group.primary_place(naming)
+        group.primary_endpoint(naming)
     )
 }
 
@@ -150,7 +150,7 @@ fn group_line(group: &Group, sighting: Option<&Sighting>, nodes: usize, naming: 
 /// parts around its first dash and without their separator characters, and an IPv4 address. They
 /// would resolve a host name in their event loop, and write it truncated into their configuration
 /// file.
-pub fn is_safe_for_old_proxies(name: &str, primary: &Endpoint) -> bool {
+pub fn is_safe_for_sentinel_aware_proxies(name: &str, primary: &Endpoint) -> bool {
     let (IpAddr::V4(_), None) = (primary.address.ip, &primary.host) else {
         return false;
     };

@@ -2,47 +2,47 @@
 //! in Sentinel's order, every value a bulk string. Some consumers read them by position, so
 //! cfgserver's own fields come only after the last of Sentinel's.
 
-use cfgserver_model::resp::{Record, Reply, Value};
-use cfgserver_model::settings::{self, InMaster, Row, Shown};
-use cfgserver_model::text::lost;
+use cfgserver_model::resp::{BulkValue, EncodedMap, Reply};
+use cfgserver_model::settings::{self, MasterReplyPlacement, SettingDisplayValue, SettingSpec};
+use cfgserver_model::text::format_loss;
 use cfgserver_model::{
-    Address, Age, Endpoint, Fault, Group, InstanceInfo, Instant, Member, Naming, Node, NodeId, NodeRole, Revision,
-    Role, RunId, Sighting, Stage, Times, Verdict,
+    Address, AnnounceMode, ClockReading, DurationMs, Endpoint, FailoverAbortReason, FailoverStage, Group, InstanceInfo,
+    Instant, Member, Node, NodeId, NodeRole, Revision, Role, RunId, Sighting, Verdict,
 };
 
 use crate::sentinel::{node_flags, primary_flags, replica_flags};
 
 /// The current time, against which a reply's ages are measured.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment {
+pub struct RenderTime {
     /// Monotonic time.
     pub now: Instant,
     /// Wall-clock and log time. The log time is not behind the state's clock.
-    pub times: Times,
+    pub times: ClockReading,
 }
 
 /// The reason why an automatic failover is blocked.
 #[derive(Debug)]
-pub struct Held {
+pub struct FailoverHold {
     pub why: String,
     /// How much longer the failover stays blocked, if known.
-    pub left_ms: Option<Age>,
+    pub left_ms: Option<DurationMs>,
 }
 
 /// Selects which of cfgserver's own fields an entry includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Extent {
-    Whole,
+pub enum FieldSelection {
+    All,
     /// Only fields that are not empty or default. Some clients read the list of all groups for
     /// every lookup, and this halves its size.
-    Telling,
+    NonDefault,
 }
 
 /// The data for a group's entry in `SENTINEL MASTER` and `MASTERS`.
 #[derive(Debug)]
 pub struct PrimaryEntry<'a> {
     pub group: &'a Group,
-    pub naming: Naming,
+    pub naming: AnnounceMode,
     pub sighting: Option<&'a Sighting>,
     pub other_nodes: usize,
     /// Configuration problems that an operator should fix.
@@ -52,25 +52,25 @@ pub struct PrimaryEntry<'a> {
     /// Addresses of foreign Sentinels that monitor the group.
     pub foreign: Vec<Address>,
     /// The reason why an automatic failover would be blocked, if any.
-    pub held: Option<Held>,
-    pub moment: Moment,
-    pub extent: Extent,
+    pub failover_hold: Option<FailoverHold>,
+    pub moment: RenderTime,
+    pub selection: FieldSelection,
 }
 
 impl PrimaryEntry<'_> {
     pub fn render(&self) -> Reply {
         let Self { group, sighting, .. } = *self;
-        let mut fields = Fields::new();
+        let mut fields = EntryFields::new();
         fields.put("name", group.name.as_str());
-        fields.place(&group.primary_place(self.naming));
+        fields.place(&group.primary_endpoint(self.naming));
         fields.put("runid", run_id(sighting, group.primary_member()));
         fields.put("flags", primary_flags(group, sighting));
         fields.link(sighting);
         if let Some(failover) = &group.failover {
             let state = match failover.stage {
-                Stage::Promote => "wait_promotion",
-                Stage::Undo { .. } => "none",
-                Stage::Reconfigure { .. } => "reconf_slaves",
+                FailoverStage::Promote => "wait_promotion",
+                FailoverStage::Undo { .. } => "none",
+                FailoverStage::Reconfigure { .. } => "reconf_slaves",
             };
             fields.put("failover-state", state);
         }
@@ -99,11 +99,11 @@ impl PrimaryEntry<'_> {
         fields.into_reply()
     }
 
-    fn own_fields(&self, fields: &mut Fields) {
+    fn own_fields(&self, fields: &mut EntryFields) {
         fields.put("group-version", self.group.version);
         fields.put("revision", self.revision);
-        let whole = self.extent == Extent::Whole;
-        let mut own = Own { whole, fields };
+        let whole = self.selection == FieldSelection::All;
+        let mut own = ExtensionFields { whole, fields };
         for row in [
             &settings::MODE,
             &settings::IDENTITY,
@@ -119,7 +119,7 @@ impl PrimaryEntry<'_> {
                 .group
                 .lost
                 .as_ref()
-                .map_or_else(String::new, |known| lost(&known.loss)),
+                .map_or_else(String::new, |known| format_loss(&known.loss)),
         );
         own.text("last-error", self.sighting.map_or("", Sighting::last_error));
         own.text("warning", &self.warnings.join("; "));
@@ -129,27 +129,30 @@ impl PrimaryEntry<'_> {
         own.text("foreign-sentinels", &self.foreign_sentinels());
         own.fields.host_name(self.group, self.group.primary);
         for row in settings::TABLE {
-            if let InMaster::Last(name) = row.in_master {
+            if let MasterReplyPlacement::Last(name) = row.in_master {
                 own.put(name, self.value(row), self.was_changed(row));
             }
         }
-        own.text("failover-held", self.held.as_ref().map_or("", |held| &held.why));
-        own.put("failover-held-ms", self.held_ms(), self.held.is_some());
+        own.text(
+            "failover-held",
+            self.failover_hold.as_ref().map_or("", |held| &held.why),
+        );
+        own.put("failover-held-ms", self.held_ms(), self.failover_hold.is_some());
     }
 
-    fn value(&self, row: &Row) -> Shown<'_> {
+    fn value(&self, row: &SettingSpec) -> SettingDisplayValue<'_> {
         (row.value)(&self.group.config, self.moment.times.wall)
     }
 
     /// Whether a setting differs from its built-in default.
-    fn was_changed(&self, row: &Row) -> bool {
+    fn was_changed(&self, row: &SettingSpec) -> bool {
         self.value(row) != row.default_value()
     }
 
     /// Returns how much longer a failover is blocked: 0 if it is not, -1 if the duration is
     /// unknown.
     fn held_ms(&self) -> i64 {
-        let Some(held) = &self.held else { return 0 };
+        let Some(held) = &self.failover_hold else { return 0 };
         held.left_ms
             .map_or(-1, |left_ms| i64::try_from(left_ms).unwrap_or(i64::MAX))
     }
@@ -159,15 +162,15 @@ impl PrimaryEntry<'_> {
             return String::new();
         };
         match &abort.fault {
-            Fault::NoGoodReplica if abort.replicas.is_empty() => "no-good-replica".to_owned(),
-            Fault::NoGoodReplica => {
+            FailoverAbortReason::NoGoodReplica if abort.replicas.is_empty() => "no-good-replica".to_owned(),
+            FailoverAbortReason::NoGoodReplica => {
                 let why = abort.replicas.iter().map(|(address, why)| format!("{address} {why}"));
                 format!("no-good-replica: {}", why.collect::<Vec<_>>().join("; "))
             }
-            Fault::Candidate(reason) => format!("candidate: {reason}"),
-            Fault::PrimaryBack => "primary-back".to_owned(),
-            Fault::Timeout => "timeout".to_owned(),
-            Fault::Primary(reason) => format!("primary: {reason}"),
+            FailoverAbortReason::Candidate(reason) => format!("candidate: {reason}"),
+            FailoverAbortReason::PrimaryBack => "primary-back".to_owned(),
+            FailoverAbortReason::Timeout => "timeout".to_owned(),
+            FailoverAbortReason::Primary(reason) => format!("primary: {reason}"),
         }
     }
 
@@ -188,25 +191,25 @@ impl PrimaryEntry<'_> {
 pub struct ReplicaEntry<'a> {
     pub group: &'a Group,
     pub address: Address,
-    pub naming: Naming,
+    pub naming: AnnounceMode,
     /// The replica's record in the replicated state.
     pub member: &'a Member,
     pub sighting: Option<&'a Sighting>,
-    pub moment: Moment,
+    pub moment: RenderTime,
 }
 
 impl ReplicaEntry<'_> {
     /// Whether `SENTINEL REPLICAS` lists the replica, which can opt out with `replica-announced
     /// no`.
     pub fn announced(&self) -> bool {
-        let facts = self.sighting.and_then(|sighting| sighting.facts.as_ref());
+        let facts = self.sighting.and_then(|sighting| sighting.last_info.as_ref());
         facts.is_none_or(|facts| facts.announced)
     }
 
     pub fn render(&self) -> Reply {
         let sighting = self.sighting;
-        let mut fields = Fields::new();
-        let place = self.group.place(self.address, self.naming);
+        let mut fields = EntryFields::new();
+        let place = self.group.endpoint(self.address, self.naming);
         fields.put("name", format_args!("{place}"));
         fields.place(&place);
         fields.put("runid", run_id(sighting, Some(self.member)));
@@ -220,8 +223,8 @@ impl ReplicaEntry<'_> {
         fields.into_reply()
     }
 
-    fn replication_fields(&self, fields: &mut Fields) {
-        let facts = self.sighting.and_then(|sighting| sighting.facts.as_ref());
+    fn replication_fields(&self, fields: &mut EntryFields) {
+        let facts = self.sighting.and_then(|sighting| sighting.last_info.as_ref());
         let up = facts.is_some_and(|facts| facts.primary_link_up);
         let down_ms = match facts {
             // Never connected: Redis shows -1 second.
@@ -239,10 +242,10 @@ impl ReplicaEntry<'_> {
 
     /// Writes `master-host` and `master-port`. Some clients ignore chained replicas, so one behind
     /// a bridge or a keeper is shown as replicating from the primary.
-    fn primary_fields(&self, fields: &mut Fields, facts: Option<&InstanceInfo>) {
+    fn primary_fields(&self, fields: &mut EntryFields, facts: Option<&InstanceInfo>) {
         let group = self.group;
-        if facts.is_some_and(|facts| group.followed_bridge(facts).is_some() || group.follows_keeper(facts)) {
-            let place = group.primary_place(self.naming);
+        if facts.is_some_and(|facts| group.upstream_bridge(facts).is_some() || group.replicates_from_keeper(facts)) {
+            let place = group.primary_endpoint(self.naming);
             fields.put("master-host", place.host());
             fields.put("master-port", place.address.port);
             return;
@@ -252,10 +255,10 @@ impl ReplicaEntry<'_> {
         fields.put("master-port", facts.map_or(0, |facts| facts.primary_port));
     }
 
-    fn own_fields(&self, fields: &mut Fields) {
+    fn own_fields(&self, fields: &mut EntryFields) {
         let abort = self.group.abort.as_ref();
         let fault = abort.and_then(|abort| abort.replicas.get(&self.address));
-        fields.put("synced", u8::from(self.member.has_copy()));
+        fields.put("synced", u8::from(self.member.has_current_data()));
         fields.put("non-empty", u8::from(self.member.non_empty));
         fields.put("quarantine", self.member.quarantine.as_deref().unwrap_or_default());
         fields.put("not-promoted", fault.map_or("", |fault| fault));
@@ -270,11 +273,11 @@ pub struct NodeEntry<'a> {
     pub id: NodeId,
     pub node: &'a Node,
     /// The node's announced host and port.
-    pub told: (String, String),
+    pub announced: (String, String),
     /// Whether this node considers the other node down.
     pub down: bool,
     /// Milliseconds since the other node's last message, if known.
-    pub contact_ms: Option<Age>,
+    pub contact_ms: Option<DurationMs>,
     pub leads: bool,
     pub down_after_ms: u64,
 }
@@ -282,10 +285,10 @@ pub struct NodeEntry<'a> {
 impl NodeEntry<'_> {
     pub fn render(&self) -> Reply {
         let silence = self.contact_ms.unwrap_or(0);
-        let mut fields = Fields::new();
+        let mut fields = EntryFields::new();
         fields.put("name", &*self.node.my_id.0);
-        fields.put("ip", &self.told.0);
-        fields.put("port", &self.told.1);
+        fields.put("ip", &self.announced.0);
+        fields.put("port", &self.announced.1);
         fields.put("runid", &*self.node.my_id.0);
         fields.put("flags", node_flags(self.down));
         fields.put("link-pending-commands", 0);
@@ -318,7 +321,7 @@ pub fn node_role_name(role: NodeRole) -> &'static str {
 /// Returns the run id from `INFO`, else the recorded one, else an empty string.
 fn run_id<'a>(sighting: Option<&'a Sighting>, member: Option<&'a Member>) -> &'a str {
     let seen = sighting
-        .and_then(|sighting| sighting.facts.as_ref())
+        .and_then(|sighting| sighting.last_info.as_ref())
         .map(|facts| &facts.run_id);
     let recorded = member.and_then(|member| member.run_id.as_ref());
     seen.or(recorded).map_or("", RunId::as_str)
@@ -328,14 +331,14 @@ fn run_id<'a>(sighting: Option<&'a Sighting>, member: Option<&'a Member>) -> &'a
 pub const ENTRY_BYTES: usize = 1_536;
 
 /// Writes the fields of an entry that are specific to cfgserver.
-struct Own<'a> {
+struct ExtensionFields<'a> {
     /// Whether to include empty and default fields too.
     whole: bool,
-    fields: &'a mut Fields,
+    fields: &'a mut EntryFields,
 }
 
-impl Own<'_> {
-    fn put(&mut self, name: &'static str, value: impl Value, tells: bool) {
+impl ExtensionFields<'_> {
+    fn put(&mut self, name: &'static str, value: impl BulkValue, tells: bool) {
         if tells || self.whole {
             self.fields.put(name, value);
         }
@@ -348,14 +351,14 @@ impl Own<'_> {
 
 /// Builder for an entry's fields, in insertion order.
 #[derive(Debug)]
-struct Fields(Record);
+struct EntryFields(EncodedMap);
 
-impl Fields {
+impl EntryFields {
     fn new() -> Self {
-        Self(Record::with_capacity(ENTRY_BYTES))
+        Self(EncodedMap::with_capacity(ENTRY_BYTES))
     }
 
-    fn put(&mut self, name: &'static str, value: impl Value) {
+    fn put(&mut self, name: &'static str, value: impl BulkValue) {
         self.0.put(name, value);
     }
 
@@ -395,12 +398,12 @@ impl Fields {
 
     fn reported(&mut self, sighting: Option<&Sighting>, expected: Role, now: Instant) {
         let age = |then: Option<Instant>| then.map_or(0, |then| now.since(then));
-        let facts = sighting.and_then(|sighting| sighting.facts.as_ref());
+        let facts = sighting.and_then(|sighting| sighting.last_info.as_ref());
         let role = match facts.map_or(expected, |facts| facts.role) {
             Role::Primary => "master",
             Role::Replica => "slave",
         };
-        self.put("info-refresh", age(sighting.and_then(|sighting| sighting.facts_at)));
+        self.put("info-refresh", age(sighting.and_then(|sighting| sighting.last_info_at)));
         self.put("role-reported", role);
         self.put("role-reported-time", age(sighting.map(|sighting| sighting.role_since)));
     }
@@ -431,21 +434,21 @@ mod tests {
             config: everything_changed(),
             ..group()
         };
-        for extent in [Extent::Whole, Extent::Telling] {
+        for extent in [FieldSelection::All, FieldSelection::NonDefault] {
             let entry = PrimaryEntry {
                 group: &group,
-                naming: Naming::Addresses,
+                naming: AnnounceMode::Addresses,
                 sighting: None,
                 other_nodes: 0,
                 warnings: Vec::new(),
                 revision: 1,
                 foreign: Vec::new(),
-                held: None,
-                moment: Moment {
+                failover_hold: None,
+                moment: RenderTime {
                     now: Instant(0),
-                    times: Times::default(),
+                    times: ClockReading::default(),
                 },
-                extent,
+                selection: extent,
             };
             let Reply::Record(fields) = entry.render() else {
                 panic!("a map")
@@ -453,9 +456,9 @@ mod tests {
             let times = |name: &str| fields.fields().filter(|(known, _)| *known == name.as_bytes()).count();
             for row in TABLE {
                 let (name, expected) = match row.in_master {
-                    InMaster::Hidden => (row.name, 0),
-                    InMaster::Placed => (row.name, 1),
-                    InMaster::Last(name) => (name, 1),
+                    MasterReplyPlacement::Hidden => (row.name, 0),
+                    MasterReplyPlacement::Placed => (row.name, 1),
+                    MasterReplyPlacement::Last(name) => (name, 1),
                 };
                 assert_eq!(times(name), expected, "{name}");
             }

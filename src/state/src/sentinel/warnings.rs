@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Group, Permission, Sightings};
+use cfgserver_model::{Address, Group, RequiredCommand, Sightings};
 
 /// Maximum number of instances or users listed in a warning.
 const NAMED_MAX: usize = 3;
@@ -17,14 +17,14 @@ pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<S
             "quorum {quorum} exceeds the number of nodes that judge ({electorate}): no automatic failover"
         ));
     }
-    let (set, counts) = (group.config.down_after_ms, group.config.silence_ms());
+    let (set, counts) = (group.config.down_after_ms, group.config.effective_down_after_ms());
     if set < counts {
         warnings.push(format!(
             "down-after-milliseconds {set} counts as {counts}: the unit is milliseconds, and less cannot be measured"
         ));
     }
     // Mostly all members refuse the same.
-    let mut by: BTreeMap<&[Permission], Vec<Address>> = BTreeMap::new();
+    let mut by: BTreeMap<&[RequiredCommand], Vec<Address>> = BTreeMap::new();
     let refused = seen.refused(group);
     for (address, commands) in &refused {
         by.entry(commands).or_default().push(*address);
@@ -46,10 +46,10 @@ pub fn warnings(group: &Group, electorate: usize, seen: &dyn Sightings) -> Vec<S
 }
 
 /// Describes a denied command, and the consequence of lacking it.
-fn lost(permission: &Permission) -> String {
+fn lost(permission: &RequiredCommand) -> String {
     let command = permission.command;
     permission
-        .loss
+        .consequence
         .map_or_else(|| command.to_owned(), |loss| format!("{command} ({loss})"))
 }
 
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn a_command_is_named_with_what_is_lost_without_it() {
-        let lost = [Permission::PAUSE, Permission::FAILOVER].map(|permission| lost(&permission));
+        let lost = [RequiredCommand::PAUSE, RequiredCommand::FAILOVER].map(|permission| lost(&permission));
         let pause = "CLIENT PAUSE (a planned failover may lose acknowledged writes)";
         assert_eq!(lost, [pause, "FAILOVER"]);
     }

@@ -13,9 +13,12 @@ pub(crate) mod users;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::{
-    Address, Event, FailoverKind, Fault, Group, GroupName, Lineage, Member, RunId, Setting, Stage, Timestamp,
+    Address, Event, FailoverAbortReason, FailoverKind, FailoverStage, Group, GroupName, Lineage, Member, RunId,
+    Setting, Timestamp,
 };
-use cfgserver_state::{Applied, Command, Entry, Outcome, Rejection, ResetGroup, State, SwitchProof, Touched, apply};
+use cfgserver_state::{
+    ApplyOutput, Command, CommandOutcome, DirtyRecords, Entry, Rejection, ResetGroup, State, SwitchProof, apply,
+};
 
 fn at(port: u16) -> Address {
     Address::parse("127.0.0.1", &port.to_string()).unwrap()
@@ -55,7 +58,7 @@ struct TestedState {
 }
 
 impl TestedState {
-    fn apply(&mut self, command: Command) -> Applied {
+    fn apply(&mut self, command: Command) -> ApplyOutput {
         self.now += 1;
         let at = Timestamp(self.now);
         let applied = apply(&mut self.state, &Entry::new(command, at));
@@ -64,7 +67,7 @@ impl TestedState {
     }
 
     /// Writes the records that changed, as a node does. A restart must give the same state.
-    fn store(&mut self, applied: &Applied) {
+    fn store(&mut self, applied: &ApplyOutput) {
         for record in self.state.records(&applied.touched) {
             match record.value {
                 Some(value) => self.stored.insert(record.key, value),
@@ -78,7 +81,7 @@ impl TestedState {
     fn done(&mut self, command: Command) -> Vec<Event> {
         let applied = self.apply(command);
         assert!(
-            !matches!(applied.outcome, Outcome::Rejected(_)),
+            !matches!(applied.outcome, CommandOutcome::Rejected(_)),
             "{:?}",
             applied.outcome
         );
@@ -88,7 +91,7 @@ impl TestedState {
     fn refused(&mut self, command: Command) -> Rejection {
         let before = self.state.clone();
         let applied = self.apply(command);
-        let Outcome::Rejected(rejection) = applied.outcome else {
+        let CommandOutcome::Rejected(rejection) = applied.outcome else {
             panic!("accepted: {:?}", applied.outcome)
         };
         assert!(applied.events.is_empty());
@@ -148,7 +151,7 @@ impl TestedState {
         }
     }
 
-    fn abort(&self, fault: Fault) -> Command {
+    fn abort(&self, fault: FailoverAbortReason) -> Command {
         let Group {
             id: group,
             version: on,
@@ -262,7 +265,7 @@ fn reset_forgets_only_what_it_is_told_and_not_between_the_commits() {
     assert_eq!(world.refused(reset(&world, &[3])), Rejection::InProgress);
     world.done(world.complete(2));
     let applied = world.apply(reset(&world, &[2, 3]));
-    assert_eq!(applied.outcome, Outcome::Count(1));
+    assert_eq!(applied.outcome, CommandOutcome::Count(1));
     let group = world.group("g");
     assert_eq!(
         group.members.keys().copied().collect::<Vec<_>>(),
@@ -308,7 +311,10 @@ fn records_give_the_state_back() {
     let pairs = records.into_iter().map(|record| (record.key, record.value.unwrap()));
     let again = State::from_records(pairs).unwrap();
     assert_eq!(again, world.state);
-    assert!(matches!(world.group("g").failover.unwrap().stage, Stage::Promote));
+    assert!(matches!(
+        world.group("g").failover.unwrap().stage,
+        FailoverStage::Promote
+    ));
 }
 
 /// A node writes once for several entries.
@@ -317,7 +323,7 @@ fn the_merged_changes_of_several_entries_are_what_a_snapshot_holds() {
     let mut world = TestedState::with_group();
     world.done(monitor("h", 7, 1));
     let mut stored = world.stored.clone();
-    let mut touched = Touched::default();
+    let mut touched = DirtyRecords::default();
     for command in [world.open(3), Command::Remove { name: name("h") }, monitor("i", 8, 1)] {
         touched.merge(world.apply(command).touched);
     }

@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage};
-use cfgserver_model::ring::Rules;
+use cfgserver_model::ring::RingConfig;
 use cfgserver_model::{
-    Address, EventKind, FailoverKind, Fault, GroupId, GroupName, HostName, InstanceRef, Member, OwnSettings,
-    ReconfStep, RunId, Setting, Timestamp, Twin,
+    Address, EventKind, FailoverAbortReason, FailoverKind, GroupId, GroupName, HostName, InstanceRef, Member,
+    ReconfStep, RunId, Setting, SettingOverrides, SplitCandidate, Timestamp,
 };
 use cfgserver_state::{
-    Command, Entry, FleetChange, LEVEL, MembersChange, NewGroup, Outcome, PlannedWorkChange, PoolChange, Rejection,
-    ResetGroup, SplitChange, State, SwitchProof, apply, check,
+    Command, CommandOutcome, Entry, FleetChange, LEVEL, MembersChange, NewGroup, PlannedWorkChange, PoolChange,
+    Rejection, ResetGroup, SplitChange, State, SwitchProof, apply, check,
 };
 use proptest::prelude::*;
 
@@ -132,7 +132,7 @@ impl Draft {
                 group,
                 on,
                 epoch,
-                fault: Fault::Timeout,
+                fault: FailoverAbortReason::Timeout,
             },
             13 => {
                 let step = if self.flag { ReconfStep::Sent } else { ReconfStep::Done };
@@ -161,7 +161,7 @@ impl Draft {
                 on,
                 candidate,
                 run_id: run_id(self.port),
-                twin: Twin {
+                twin: SplitCandidate {
                     address: at(self.twin()),
                     run_id: run_id(self.twin()),
                 },
@@ -196,7 +196,7 @@ impl Draft {
             weight: 1,
             group: name(*group),
         };
-        let config = PoolConfig::new(Rules::default(), groups.iter().map(server).collect());
+        let config = PoolConfig::new(RingConfig::default(), groups.iter().map(server).collect());
         let config = (self.port != 5).then(|| config.into());
         let mut change = FleetChange::default();
         change.pools.insert(pool, PoolChange { on, config });
@@ -253,7 +253,7 @@ impl Draft {
             on,
             candidate,
             run_id,
-            twin: Twin { address, run_id: twin },
+            twin: SplitCandidate { address, run_id: twin },
         })
     }
 
@@ -274,7 +274,7 @@ impl Draft {
             kin: BTreeSet::from([from.clone(), new.clone()]),
             instances: instances.into_iter().filter(copies).map(at).collect(),
             quorum: 1,
-            own: OwnSettings::default(),
+            own: SettingOverrides::default(),
             names: 0,
             since: Timestamp(0),
             version: 0,
@@ -357,7 +357,7 @@ proptest! {
             let revision = state.revision();
             let mut told: BTreeMap<GroupName, Address> = known_primaries(&state, &names);
             let applied = apply(&mut state, &entry);
-            let broken = matches!(applied.outcome, Outcome::Rejected(Rejection::Broken(_)));
+            let broken = matches!(applied.outcome, CommandOutcome::Rejected(Rejection::Broken(_)));
             prop_assert!(!broken, "{:?} by {entry:?}", applied.outcome);
             prop_assert_eq!(&applied, &apply(&mut twin, &entry));
             prop_assert_eq!(check(&state, &applied.touched), Ok(()));

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::settings::{Kind, TABLE};
+use cfgserver_model::settings::{SettingValueKind, TABLE};
 use cfgserver_model::{
-    Address, Automatic, ClusterId, FailoverKind, Fault, Group, GroupId, GroupName, HostName, Lineage, Member, MyId,
-    Node, NodeRole, ReconfStep, RunId, Setting, Timestamp,
+    Address, AutoFailover, ClusterId, FailoverAbortReason, FailoverKind, Group, GroupId, GroupName, HostName, Lineage,
+    Member, MyId, Node, NodeRole, ReconfStep, RunId, Setting, Timestamp,
 };
 use cfgserver_state::{Command, ResetGroup, SharedSetting, State, SwitchProof};
 
@@ -73,19 +73,19 @@ fn proof(choices: &mut Choices<'_>) -> SwitchProof {
 fn setting(choices: &mut Choices<'_>) -> Setting {
     let row = TABLE[usize::from(choices.below(TABLE.len() as u8))];
     match &row.kind {
-        Kind::Ms { set, .. } => set(choices.number()),
-        Kind::MsOrNever(set) => set((!choices.one_in(4)).then(|| choices.number())),
-        Kind::Count(set) => set(u32::try_from(choices.number()).unwrap_or(u32::MAX)),
-        Kind::Text(set) | Kind::Program { set, .. } => set(choices.text(8)),
-        Kind::Choice(words) => words[usize::from(choices.below(words.len() as u8))].1.clone(),
-        Kind::Renamed => Setting::RenameCommand {
+        SettingValueKind::Ms { set, .. } => set(choices.number()),
+        SettingValueKind::MsOrNever(set) => set((!choices.one_in(4)).then(|| choices.number())),
+        SettingValueKind::Count(set) => set(u32::try_from(choices.number()).unwrap_or(u32::MAX)),
+        SettingValueKind::Text(set) | SettingValueKind::Program { set, .. } => set(choices.text(8)),
+        SettingValueKind::Choice(words) => words[usize::from(choices.below(words.len() as u8))].1.clone(),
+        SettingValueKind::Renamed => Setting::RenameCommand {
             command: choices.text(4),
             to: choices.text(4),
         },
-        Kind::Automatic => Setting::Automatic(match choices.below(3) {
-            0 => Automatic::On,
-            1 => Automatic::Off,
-            _ => Automatic::OffUntil(Timestamp(choices.number())),
+        SettingValueKind::Automatic => Setting::Automatic(match choices.below(3) {
+            0 => AutoFailover::On,
+            1 => AutoFailover::Off,
+            _ => AutoFailover::OffUntil(Timestamp(choices.number())),
         }),
     }
 }
@@ -124,13 +124,13 @@ fn node(choices: &mut Choices<'_>) -> Node {
     }
 }
 
-fn fault(choices: &mut Choices<'_>) -> Fault {
+fn fault(choices: &mut Choices<'_>) -> FailoverAbortReason {
     match choices.below(5) {
-        0 => Fault::NoGoodReplica,
-        1 => Fault::Candidate(choices.text(8).into()),
-        2 => Fault::PrimaryBack,
-        3 => Fault::Primary(choices.text(8).into()),
-        _ => Fault::Timeout,
+        0 => FailoverAbortReason::NoGoodReplica,
+        1 => FailoverAbortReason::Candidate(choices.text(8).into()),
+        2 => FailoverAbortReason::PrimaryBack,
+        3 => FailoverAbortReason::Primary(choices.text(8).into()),
+        _ => FailoverAbortReason::Timeout,
     }
 }
 

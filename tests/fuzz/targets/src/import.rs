@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_cli::tools::import::{
-    ClusterState, DirectivePlace, ImportChange, ImportOptions, ImportPlan, Value, parse_conf,
+    ClusterState, ImportChange, ImportOptions, ImportPlan, ImportValue, SentinelEndpoint, parse_conf,
 };
 use cfgserver_model::text::decode;
 
@@ -33,15 +33,15 @@ pub(super) fn gives_one_plan(bytes: &[u8]) {
         match &group.change {
             ImportChange::Monitor(new) => {
                 // Names are taken from then on.
-                let names = if matches!(new.primary, DirectivePlace::Named(..)) {
+                let names = if matches!(new.primary, SentinelEndpoint::Named(..)) {
                     5
                 } else {
                     0
                 };
                 // Each command that is called otherwise is an option, the command and its name.
-                let setting = |value: &Value| match value {
-                    Value::Names(names) => 3 * names.len(),
-                    Value::Open(_) | Value::Secret(_) => 2,
+                let setting = |value: &ImportValue| match value {
+                    ImportValue::RenamedCommands(names) => 3 * names.len(),
+                    ImportValue::Plain(_) | ImportValue::Secret(_) => 2,
                 };
                 let settings: usize = new.settings.iter().map(|(_, value)| setting(value)).sum();
                 assert_eq!(words, names + 6 + settings);

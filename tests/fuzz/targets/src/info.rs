@@ -2,8 +2,8 @@
 
 use cfgserver_failover::detection::{INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, parse_info};
 use cfgserver_model::{
-    Address, Aof, Copied, HostName, InstanceInfo, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine,
-    RequestCounts, Role, RunId, ServerRelease,
+    Address, AofState, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes, NamedReplica,
+    ReplicaLine, RequestCounts, Role, RunId, ServerRelease,
 };
 
 /// Any text at all.
@@ -130,7 +130,7 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
             version => ServerRelease::valkey(version),
         },
         role,
-        takes_writes,
+        is_active_replica: takes_writes,
         lineage: replid("master_replid").filter(|_| !takes_writes).map(|first| Lineage {
             replid: first.into(),
             replid2: replid("master_replid2").map(Into::into),
@@ -144,7 +144,7 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
         primary_link_up: up,
         primary_link_down_ms: if up || role == Role::Primary { Some(0) } else { down_ms },
         sync_in_progress: lines.is("master_sync_in_progress", "1"),
-        copied: copied(&lines),
+        sync_progress: copied(&lines),
         loaded_percent: lines
             .last(&["loading_loaded_perc"])
             .map(|percent| &percent[..percent.find('.').unwrap_or(percent.len())])
@@ -175,9 +175,9 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
         aof: aof(&lines),
         evicted_keys: lines.number("evicted_keys"),
         snapshot_failed: lines.is("rdb_last_bgsave_status", "err"),
-        log_failed: lines.is("aof_enabled", "1") && lines.is("aof_last_write_status", "err"),
+        aof_write_failed: lines.is("aof_enabled", "1") && lines.is("aof_last_write_status", "err"),
         needs_replicas: lines.last(&["min_slaves_good_slaves"]).is_some(),
-        has_module_against_atomic: lines
+        module_blocks_atomic_migration: lines
             .0
             .iter()
             .any(|(key, value)| key == "module" && !value.contains("handle-atomic-slot-migration")),
@@ -186,41 +186,43 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
             .map(|state| state != "no-failover"),
         replicas,
         named_replicas,
-        silent_replicas,
+        unresponsive_replicas: silent_replicas,
     })
 }
 
-fn aof(lines: &Lines) -> Aof {
+fn aof(lines: &Lines) -> AofState {
     let base_size = lines.last(&["aof_base_size"]).and_then(|size| size.parse::<u64>().ok());
     match lines.is("aof_enabled", "1") {
-        true if base_size == Some(0) && lines.number("rdb_last_load_keys_loaded") == 0 => Aof::Created,
-        true => Aof::InUse,
-        false => Aof::Off,
+        true if base_size == Some(0) && lines.number("rdb_last_load_keys_loaded") == 0 => AofState::Created,
+        true => AofState::InUse,
+        false => AofState::Off,
     }
 }
 
-fn loaded(lines: &Lines, keys: u64) -> Loaded {
+fn loaded(lines: &Lines, keys: u64) -> LoadedKeys {
     if !lines.is("aof_enabled", "0") {
-        return Loaded::Unknown;
+        return LoadedKeys::Unknown;
     }
     let shown = |key: &str| lines.last(&[key]).and_then(|value| value.parse::<u64>().ok());
     let changes = shown("rdb_changes_since_last_save");
     match shown("rdb_last_load_keys_loaded") {
-        Some(keys) => Loaded::Snapshot(keys.saturating_add(lines.number("rdb_last_load_keys_expired"))),
-        None => changes.map_or(Loaded::Unknown, |changes| Loaded::AtLeast(keys.saturating_sub(changes))),
+        Some(keys) => LoadedKeys::Snapshot(keys.saturating_add(lines.number("rdb_last_load_keys_expired"))),
+        None => changes.map_or(LoadedKeys::Unknown, |changes| {
+            LoadedKeys::AtLeast(keys.saturating_sub(changes))
+        }),
     }
 }
 
-fn copied(lines: &Lines) -> Copied {
+fn copied(lines: &Lines) -> FullSyncProgress {
     let bytes = |key: &str| lines.last(&[key]).and_then(|value| value.parse::<i64>().ok());
     let known = |key: &str| bytes(key).filter(|bytes| *bytes >= 0).map(|bytes| bytes as u64);
     let total = known("master_sync_total_bytes").unwrap_or(0);
     match known("master_sync_read_bytes") {
-        Some(read) if total > 0 => Copied::Part { read, total },
-        Some(0) => Copied::Nothing,
-        Some(read) => Copied::Read(read),
-        None if total > 0 => Copied::Nothing,
-        None => known("master_sync_left_bytes").map_or(Copied::Nothing, Copied::AllBut),
+        Some(read) if total > 0 => FullSyncProgress::Part { read, total },
+        Some(0) => FullSyncProgress::Nothing,
+        Some(read) => FullSyncProgress::Read(read),
+        None if total > 0 => FullSyncProgress::Nothing,
+        None => known("master_sync_left_bytes").map_or(FullSyncProgress::Nothing, FullSyncProgress::AllBut),
     }
 }
 

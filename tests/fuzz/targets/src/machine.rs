@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::Timestamp;
-use cfgserver_state::{Applied, Entry, Outcome, Record, Rejection, State, Touched, apply, check, differences};
+use cfgserver_state::{
+    ApplyOutput, CommandOutcome, DirtyRecords, Entry, Rejection, State, StateRecord, apply, catch_up_events, check,
+};
 
 use super::choices::Choices;
 use super::commands;
@@ -16,7 +18,7 @@ const ENTRIES_MAX: usize = 200;
 struct Disk(BTreeMap<Vec<u8>, Vec<u8>>);
 
 impl Disk {
-    fn write(&mut self, records: Vec<Record>) {
+    fn write(&mut self, records: Vec<StateRecord>) {
         for record in records {
             match record.value {
                 Some(value) => self.0.insert(record.key, value),
@@ -67,9 +69,9 @@ pub(super) fn any_log(bytes: &[u8]) {
     }
 }
 
-fn holds(before: &State, state: &State, applied: &Applied, entry: &Entry) {
+fn holds(before: &State, state: &State, applied: &ApplyOutput, entry: &Entry) {
     assert!(
-        !matches!(applied.outcome, Outcome::Rejected(Rejection::Broken(_))),
+        !matches!(applied.outcome, CommandOutcome::Rejected(Rejection::Broken(_))),
         "{:?} by {entry:?}",
         applied.outcome
     );
@@ -77,11 +79,11 @@ fn holds(before: &State, state: &State, applied: &Applied, entry: &Entry) {
     assert!(state.header().now >= before.header().now && state.revision() >= before.revision());
     assert!(state.header().removed.is_superset(&before.header().removed));
     assert!(applied.events.is_empty() || state.revision() > before.revision());
-    if matches!(applied.outcome, Outcome::Rejected(_)) {
+    if matches!(applied.outcome, CommandOutcome::Rejected(_)) {
         let mut unchanged = before.header().clone();
         unchanged.now = state.header().now;
         assert_eq!(*state.header(), unchanged);
-        assert!(state.groups().eq(before.groups()) && applied.touched == Touched::default());
+        assert!(state.groups().eq(before.groups()) && applied.touched == DirtyRecords::default());
     }
     for group in state.groups() {
         let same = before.group(group.id) == Some(group);
@@ -91,7 +93,7 @@ fn holds(before: &State, state: &State, applied: &Applied, entry: &Entry) {
         );
         assert!(group.id.0 <= state.header().next_group);
     }
-    for event in differences(before, state) {
+    for event in catch_up_events(before, state) {
         assert!(event.revision.is_some_and(|revision| revision <= state.revision()));
     }
 }

@@ -1,9 +1,11 @@
 //! What instances say besides INFO.
 
 use bytes::BytesMut;
-use cfgserver_model::writes::Effect;
+use cfgserver_model::writes::CommandEffect;
 use cfgserver_model::{MyId, OwnCluster};
-use cfgserver_redis::{Answer, CommandReader, LeaderName, StreamCommand, StreamError, stale_leader_connections};
+use cfgserver_redis::{
+    CommandReader, LeaderConnectionName, RedisReply, StreamCommand, StreamError, stale_leader_connections,
+};
 
 /// What the link has that asks, but for its term.
 const OWN: &str = "bbbbbbbb/10.0.0.1:6379";
@@ -11,13 +13,13 @@ const OWN: &str = "bbbbbbbb/10.0.0.1:6379";
 /// CLIENT LIST: only ids of lines that name another leader, or this one and are not the newest, are ever given, each once
 /// per line.
 pub(super) fn client_list(bytes: &[u8]) {
-    let own = LeaderName {
+    let own = LeaderConnectionName {
         node: MyId("bbbbbbbbbb".into()),
         term: 7,
         instance: "10.0.0.1:6379".parse().unwrap(),
         cluster: OwnCluster::default(),
     };
-    let found = stale_leader_connections(&Answer::bulk(bytes), &own, true);
+    let found = stale_leader_connections(&RedisReply::bulk(bytes), &own, true);
     let named: Vec<(u64, String, u64)> = bytes.split(|byte| *byte == b'\n').filter_map(named).collect();
     let own = |(_, place, term): &(u64, String, u64)| *term == 7 && place == OWN;
     let newest = named.iter().filter(|link| own(link)).map(|(id, ..)| *id).max();
@@ -64,11 +66,11 @@ pub(super) fn replication_stream(bytes: &[u8]) {
     assert_eq!(self::commands(&pieces), (commands.clone(), error));
     let mut end = 0;
     for command in &commands {
-        let words: usize = command.words.iter().map(|word| word.len()).sum();
+        let words: usize = command.args.iter().map(|word| word.len()).sum();
         assert!(command.end >= end + words as u64, "{command:?}");
         end = command.end;
-        if let Effect::Write(keys) = Effect::of(&command.words) {
-            assert!(keys.iter().all(|key| command.words[1..].iter().any(|word| word == key)));
+        if let CommandEffect::Write(keys) = CommandEffect::of(&command.args) {
+            assert!(keys.iter().all(|key| command.args[1..].iter().any(|word| word == key)));
         }
     }
     assert!(end <= stream.len() as u64);

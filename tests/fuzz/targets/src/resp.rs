@@ -2,36 +2,36 @@
 
 use bytes::BytesMut;
 use cfgserver_model::resp::{
-    AnswerDecoder, AnswerError, AnswerLimits, Decoder, Limits, Protocol, ProtocolError, Reply, Request, encode,
-    encode_request,
+    Protocol, ProtocolError, Reply, ReplyDecodeError, ReplyDecoder, ReplyLimits, Request, RequestDecoder,
+    RequestLimits, encode, encode_request,
 };
 
-const REQUESTS: [Limits; 2] = [
-    Limits {
+const REQUESTS: [RequestLimits; 2] = [
+    RequestLimits {
         bulk_bytes_max: 100,
         elements_max: 10,
         line_bytes_max: 64,
         request_bytes_max: 600,
-        has_inline: true,
+        allow_inline: true,
     },
-    Limits::CLIENT,
+    RequestLimits::CLIENT,
 ];
-const ANSWERS: [AnswerLimits; 2] = [
-    AnswerLimits {
+const ANSWERS: [ReplyLimits; 2] = [
+    ReplyLimits {
         depth_max: 4,
         elements_max: 100,
         line_bytes_max: 64,
         bulk_bytes_max: 1_000,
-        answer_bytes_max: 2_000,
+        reply_bytes_max: 2_000,
     },
-    AnswerLimits::INSTANCE,
+    ReplyLimits::INSTANCE,
 ];
 
 /// What a stream says: the frames, why it ended, and what is left unread.
 type Said<T, E> = (Vec<T>, Option<E>, Vec<u8>);
 
-fn requests(limits: Limits, pieces: &[&[u8]]) -> Said<Request, ProtocolError> {
-    let (mut decoder, mut buffer, mut read) = (Decoder::new(limits), BytesMut::new(), Vec::new());
+fn requests(limits: RequestLimits, pieces: &[&[u8]]) -> Said<Request, ProtocolError> {
+    let (mut decoder, mut buffer, mut read) = (RequestDecoder::new(limits), BytesMut::new(), Vec::new());
     for piece in pieces {
         buffer.extend_from_slice(piece);
         loop {
@@ -70,17 +70,17 @@ pub(super) fn request(bytes: &[u8]) {
         assert!(counted <= limits.request_bytes_max.max(limits.line_bytes_max));
         encode_request(arguments, &mut again);
     }
-    let unlimited = Limits {
+    let unlimited = RequestLimits {
         elements_max: usize::MAX,
         bulk_bytes_max: usize::MAX / 4,
         request_bytes_max: usize::MAX / 2,
-        ..Limits::CLIENT
+        ..RequestLimits::CLIENT
     };
     assert_eq!(requests(unlimited, &[&again]), (said.0, None, Vec::new()));
 }
 
-fn answers(limits: AnswerLimits, pieces: &[&[u8]]) -> Said<Reply, AnswerError> {
-    let (mut decoder, mut buffer, mut read) = (AnswerDecoder::new(limits), BytesMut::new(), Vec::new());
+fn answers(limits: ReplyLimits, pieces: &[&[u8]]) -> Said<Reply, ReplyDecodeError> {
+    let (mut decoder, mut buffer, mut read) = (ReplyDecoder::new(limits), BytesMut::new(), Vec::new());
     for piece in pieces {
         buffer.extend_from_slice(piece);
         loop {
@@ -90,7 +90,7 @@ fn answers(limits: AnswerLimits, pieces: &[&[u8]]) -> Said<Reply, AnswerError> {
                 Err(error) => return (read, Some(error), Vec::new()),
             }
         }
-        assert!(buffer.len() <= limits.answer_bytes_max + limits.line_bytes_max + 2);
+        assert!(buffer.len() <= limits.reply_bytes_max + limits.line_bytes_max + 2);
     }
     (read, None, buffer.to_vec())
 }
@@ -111,8 +111,8 @@ pub(super) fn answer(bytes: &[u8]) {
     assert_eq!(answers(limits, &pieces), said);
     // A line may lose its line ends when it is written, and invalid text grows: after that it stays.
     let written = encoded(&said.0, Protocol::Resp2);
-    let (read, error, rest) = answers(AnswerLimits::PEER, &[&written]);
-    let too_long = matches!(error, Some(AnswerError::LineTooLong));
+    let (read, error, rest) = answers(ReplyLimits::PEER, &[&written]);
+    let too_long = matches!(error, Some(ReplyDecodeError::LineTooLong));
     assert!(too_long || (error.is_none() && rest.is_empty()), "{error:?}");
     if !too_long {
         assert_eq!(encoded(&read, Protocol::Resp2), written);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_agent::proxy_file::{Placement, ProxyKind, Template};
+use cfgserver_agent::proxy_file::{ProxyKind, ServerAddresses, Template};
 use cfgserver_model::Address;
 
 /// The first byte chooses the proxy and how many replicas are wanted; the rest is the file.
@@ -25,7 +25,7 @@ pub(super) fn stays_itself(bytes: &[u8]) {
         .iter()
         .enumerate()
         .filter(|(_, server)| server.fixed_reason().is_none());
-    let placements: BTreeMap<usize, Placement> = movable
+    let placements: BTreeMap<usize, ServerAddresses> = movable
         .map(|(index, _)| (index, placement(index, choice / 2, kind)))
         .collect();
     let moved = match template.render(&placements) {
@@ -44,13 +44,13 @@ pub(super) fn stays_itself(bytes: &[u8]) {
     assert_eq!(result.render(&placements), Ok(moved), "a second edit changes nothing");
 }
 
-fn placement(index: usize, choice: u8, kind: ProxyKind) -> Placement {
+fn placement(index: usize, choice: u8, kind: ProxyKind) -> ServerAddresses {
     let index = index % 200;
     let address = |part: usize| -> Address { format!("10.0.{index}.{part}:7000").parse().unwrap() };
     let six = || format!("[::{index:x}:1]:7000").parse().unwrap();
     let with_six = kind == ProxyKind::Nutcracker && choice % 2 == 1;
     let replicas = (1..=usize::from(choice % 4)).map(|part| address(part + 1)).collect();
-    Placement {
+    ServerAddresses {
         primary: if with_six { six() } else { address(1) },
         replicas: (kind == ProxyKind::Bdrp && choice & 4 == 0).then_some(replicas),
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddrV4;
 
 use bytes::BytesMut;
-use cfgserver_model::resp::{Decoder, Limits};
+use cfgserver_model::resp::{RequestDecoder, RequestLimits};
 
 use super::script::{self, Case, Kind, Line, Proxy};
 use super::{Action, Double, Player};
@@ -106,7 +106,7 @@ impl Site {
 
     fn ask(&mut self, bytes: &[u8]) -> BytesMut {
         let mut buffer = BytesMut::from(bytes);
-        let mut decoder = Decoder::new(Limits::CLIENT);
+        let mut decoder = RequestDecoder::new(RequestLimits::CLIENT);
         let decode = || decoder.decode(&mut buffer).expect("a proxy's request");
         let requests: Vec<_> = std::iter::from_fn(decode).collect();
         assert!(buffer.is_empty(), "{}: whole requests", self.place);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_leader::messages::{Monitoring, WriteError, WriteReply};
+use cfgserver_leader::messages::{MonitorByHostName, WriteError, WriteReply};
 use cfgserver_model::HostName;
 use cfgserver_state::Command;
 
@@ -10,11 +10,11 @@ use super::TranscriptNode;
 
 impl TranscriptNode {
     /// No name resolves here, but one.
-    pub(super) fn monitor_named(&mut self, wanted: Monitoring) -> Result<WriteReply, WriteError> {
+    pub(super) fn monitor_named(&mut self, wanted: MonitorByHostName) -> Result<WriteReply, WriteError> {
         if wanted.host.as_str() != "localhost" {
             return Err(WriteError::Unresolved);
         }
-        let outcome = self.apply(wanted.at([127, 0, 0, 1].into()));
+        let outcome = self.apply(wanted.into_command([127, 0, 0, 1].into()));
         let revision = self.state.revision();
         Ok(WriteReply::Outcome { outcome, revision })
     }

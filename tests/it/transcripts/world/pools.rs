@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_leader::fleet::{FleetRequest, InstanceFacts, Surroundings, plan};
+use cfgserver_leader::fleet::{FleetPlanInput, FleetRequest, InstancePlanInfo, plan};
 use cfgserver_leader::messages::{WriteError, WriteReply};
-use cfgserver_leader::planned_work::GroupData;
+use cfgserver_leader::planned_work::JoinRequirements;
 use cfgserver_model::GroupName;
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
-use cfgserver_model::ring::{Distribution, HashTag, KeyHash, Rules};
+use cfgserver_model::ring::{Distribution, HashTag, KeyHash, RingConfig};
 use cfgserver_state::{Command, FleetChange, PoolChange};
 
 use super::TranscriptNode;
@@ -15,21 +15,21 @@ use super::TranscriptNode;
 impl TranscriptNode {
     /// No instance answers here.
     pub(super) fn fleet(&mut self, request: &FleetRequest) -> Result<WriteReply, WriteError> {
-        let around = Surroundings {
+        let around = FleetPlanInput {
             seeds: &BTreeMap::new(),
             joined: &BTreeMap::new(),
             keepers: &[],
-            seen: &BTreeMap::new(),
+            new_instances: &BTreeMap::new(),
             keys: &|_| None,
-            newcomers: &BTreeMap::new(),
-            data: &|_| GroupData::default(),
+            joining_instances: &BTreeMap::new(),
+            data: &|_| JoinRequirements::default(),
             samples: &BTreeMap::new(),
-            old_proxies: &|_| Vec::new(),
+            agentless_proxies: &|_| Vec::new(),
             ejecting_proxies: &|_| Vec::new(),
-            outrunning_proxies: &|_, _| Vec::new(),
+            proxies_with_newer_ring: &|_, _| Vec::new(),
             client_lists: &|_| Default::default(),
             sentinels: &BTreeMap::new(),
-            instance: &|_, _| InstanceFacts::default(),
+            instance: &|_, _| InstancePlanInfo::default(),
         };
         let (plan, _) = plan(&self.state, request, &around);
         match plan.refused.first() {
@@ -42,9 +42,9 @@ impl TranscriptNode {
         let [hash, distribution, tag, servers @ ..] = words else {
             panic!("pool NAME HASH DISTRIBUTION TAG GROUP:WEIGHT ...")
         };
-        let rules = Rules {
-            hash: KeyHash::named(hash).unwrap(),
-            distribution: Distribution::named(distribution).unwrap(),
+        let rules = RingConfig {
+            hash: KeyHash::from_name(hash).unwrap(),
+            distribution: Distribution::from_name(distribution).unwrap(),
             hash_tag: HashTag::new(tag).ok(),
         };
         let server = |text: &&str| {

@@ -1,22 +1,22 @@
 //! The proxies that the node of a transcript knows. It leads.
 
 use cfgserver_leader::messages::WriteReply;
-use cfgserver_state::proxies::{KnownProxies, ProxyRequest, Registry};
+use cfgserver_state::proxies::{KnownProxies, ProxyRegistry, ProxyRequest};
 
 use super::TranscriptNode;
 
 #[derive(Default)]
 pub(super) struct Proxies {
     pub(super) known: KnownProxies,
-    registry: Registry,
+    registry: ProxyRegistry,
 }
 
 impl TranscriptNode {
     pub(super) fn ask_registry(&mut self, request: ProxyRequest) -> WriteReply {
         let (state, now) = (&self.state, self.now);
-        let registry = self.proxies.registry.of(1, now);
-        if let Some(seen) = self.proxies.known.take_news(now) {
-            registry.take(1, seen, state, now);
+        let registry = self.proxies.registry.for_term(1, now);
+        if let Some(seen) = self.proxies.known.take_unsent(now) {
+            registry.merge(1, seen, state, now);
         }
         match request {
             ProxyRequest::Seen { .. } | ProxyRequest::News { .. } => WriteReply::Accepted,

@@ -1,17 +1,17 @@
 //! The scripts of a transcript's node.
 
 use cfgserver_model::Instant;
-use cfgserver_state::scripts::{End, JobId, Pending, Queue};
+use cfgserver_state::scripts::{JobId, PendingScript, ScriptExitStatus, ScriptQueue};
 
 /// Scripts that run or wait.
 #[derive(Default)]
 pub(crate) struct Scripts {
-    queue: Queue,
+    queue: ScriptQueue,
     started: Vec<JobId>,
 }
 
 impl Scripts {
-    pub(crate) fn pending(&self) -> Vec<Pending> {
+    pub(crate) fn pending(&self) -> Vec<PendingScript> {
         self.queue.pending()
     }
 
@@ -28,7 +28,8 @@ impl Scripts {
                 self.started.push(id);
             }
             ["fails"] => {
-                self.queue.ended(self.started.remove(0), End::Code(1), now, 30_000);
+                self.queue
+                    .ended(self.started.remove(0), ScriptExitStatus::Code(1), now, 30_000);
             }
             other => panic!("unknown change: script {other:?}"),
         }

@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_api::view::Knowledge;
+use cfgserver_api::view::LocalKnowledge;
 use cfgserver_model::runtime_settings::RuntimeSettings;
 use cfgserver_model::{
-    Address, Aof, Copied, Event, EventKind, GroupId, InstanceInfo, InstanceRef, Instant, LinkState, Loaded,
-    MemorySizes, RequestCounts, Role, ServerRelease, Sighting, Sightings, Verdict,
+    Address, AofState, Event, EventKind, FullSyncProgress, GroupId, InstanceInfo, InstanceRef, Instant, LinkState,
+    LoadedKeys, MemorySizes, RequestCounts, Role, ServerRelease, Sighting, Sightings, Verdict,
 };
-use cfgserver_state::foreign_sentinels::Foreigners;
-use cfgserver_state::proxies::SeenProxy;
-use cfgserver_state::sentinel::{Around, publish_around};
+use cfgserver_state::foreign_sentinels::ForeignSentinels;
+use cfgserver_state::proxies::ObservedProxy;
+use cfgserver_state::sentinel::{StateTransition, render_event_with_hosts};
 
 use super::{TranscriptNode, lineage, run_id};
 
 #[derive(Default)]
 pub(super) struct Seen {
     seen: BTreeMap<(GroupId, Address), Sighting>,
-    pub(super) foreigners: Foreigners,
-    pub(super) proxies: Vec<SeenProxy>,
+    pub(super) foreigners: ForeignSentinels,
+    pub(super) proxies: Vec<ObservedProxy>,
 }
 
 impl Sightings for Seen {
@@ -28,12 +28,12 @@ impl Sightings for Seen {
     }
 
     fn foreign_sentinels(&self, group: GroupId, now: Instant) -> Vec<Address> {
-        self.foreigners.of(group, &RuntimeSettings::default(), now)
+        self.foreigners.addresses(group, &RuntimeSettings::default(), now)
     }
 }
 
-impl Knowledge for Seen {
-    fn proxies(&self, _now: Instant) -> Vec<SeenProxy> {
+impl LocalKnowledge for Seen {
+    fn proxies(&self, _now: Instant) -> Vec<ObservedProxy> {
         self.proxies.clone()
     }
 }
@@ -51,7 +51,7 @@ impl TranscriptNode {
             } else {
                 Role::Replica
             },
-            takes_writes: false,
+            is_active_replica: false,
             cluster_enabled: false,
             lineage: Some(lineage()),
             second_offset: 0,
@@ -63,27 +63,27 @@ impl TranscriptNode {
             primary_link_up: primary.is_some(),
             primary_link_down_ms: Some(0),
             sync_in_progress: false,
-            copied: Copied::Nothing,
+            sync_progress: FullSyncProgress::Nothing,
             loaded_percent: None,
             priority: Some(100),
             announced,
             loading: false,
             keys: 3,
             volatile_keys: 0,
-            loaded: Loaded::Unknown,
-            aof: Aof::Off,
+            loaded: LoadedKeys::Unknown,
+            aof: AofState::Off,
             evicted_keys: 0,
             clients: 1,
             uptime_s: 60,
             memory: MemorySizes::default(),
             snapshot_failed: false,
-            log_failed: false,
+            aof_write_failed: false,
             needs_replicas: false,
-            has_module_against_atomic: false,
+            module_blocks_atomic_migration: false,
             failing_over: Some(false),
             replicas: Vec::new(),
             named_replicas: Vec::new(),
-            silent_replicas: Vec::new(),
+            unresponsive_replicas: Vec::new(),
             requests: RequestCounts::default(),
         };
         let sighting = Sighting {
@@ -92,9 +92,9 @@ impl TranscriptNode {
             watched_since: self.now,
             ok_reply_at: self.now,
             reply_at: self.now,
-            facts: Some(Arc::new(facts)),
-            facts_at: Some(self.now),
-            info: Some(Arc::from(b"# Server\r\n".as_slice())),
+            last_info: Some(Arc::new(facts)),
+            last_info_at: Some(self.now),
+            raw_info: Some(Arc::from(b"# Server\r\n".as_slice())),
             role_since: self.now,
             ..Sighting::default()
         };
@@ -110,7 +110,7 @@ impl TranscriptNode {
             } else {
                 Verdict::Up
             },
-            locked: refused,
+            locked_out: refused,
             error: Some(why.into()),
             ..Sighting::default()
         };
@@ -141,11 +141,11 @@ impl TranscriptNode {
             group: Some(group.id),
             kind: EventKind::Down(instance),
         };
-        let around = Around {
+        let around = StateTransition {
             before: &self.state,
             after: &self.state,
         };
-        self.queue.push_back(publish_around(&event, around));
+        self.queue.push_back(render_event_with_hosts(&event, around));
         self.deliver();
     }
 }

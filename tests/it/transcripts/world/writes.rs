@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_leader::messages::{Write, WriteError, WriteReply};
-use cfgserver_leader::planned_work::{Observed, PlannedRequest, check_drain};
-use cfgserver_model::{Address, GroupId, Instant, Sighting, Times};
-use cfgserver_state::Outcome;
+use cfgserver_leader::planned_work::{FleetObservations, PlannedRequest, check_drain};
+use cfgserver_model::{Address, ClockReading, GroupId, Instant, Sighting};
+use cfgserver_state::CommandOutcome;
 use cfgserver_state::keepers::KeeperRequest;
 
 use super::TranscriptNode;
 
 struct NothingSeen;
 
-impl Observed for NothingSeen {
+impl FleetObservations for NothingSeen {
     fn sightings(&self, _: GroupId) -> BTreeMap<Address, Sighting> {
         BTreeMap::new()
     }
@@ -31,7 +31,7 @@ impl TranscriptNode {
                 let revision = self.state.revision();
                 Ok(WriteReply::Outcome { outcome, revision })
             }
-            Write::RemoveSeen { .. } => self.write(write.into_known().0),
+            Write::RemoveSeen { .. } => self.write(write.into_wire_form().0),
             Write::Failover { name } | Write::FailoverWith { name, .. }
                 if self.state.group_named(name.as_str()).is_none() =>
             {
@@ -49,7 +49,7 @@ impl TranscriptNode {
             ))),
             Write::Failover { .. } | Write::FailoverWith { .. } => Err(WriteError::NoGoodReplica(Vec::new())),
             Write::Reset { .. } => Ok(WriteReply::Outcome {
-                outcome: Outcome::Count(0),
+                outcome: CommandOutcome::Count(0),
                 revision: self.state.revision(),
             }),
             Write::Monitor(wanted) => self.monitor_named(wanted),
@@ -74,7 +74,7 @@ impl TranscriptNode {
         let PlannedRequest::Drain(request) = request else {
             return Err(WriteError::NoLeader);
         };
-        let (times, now) = (Times::default(), Instant(1));
+        let (times, now) = (ClockReading::default(), Instant(1));
         let (plan, _) = check_drain(&self.state, request, &NothingSeen, &BTreeMap::new(), times, now);
         match request.check {
             true => Ok(WriteReply::Told(vec![serde_json::to_string(&plan).unwrap()])),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use cfgserver_io::net::{Stream, connect};
-use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
+use cfgserver_model::resp::{Reply, ReplyDecoder, ReplyLimits, encode_request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// How long a connection may take.
@@ -15,7 +15,7 @@ const CONNECT_LIMIT: Duration = Duration::from_millis(1_000);
 pub(super) struct Line {
     stream: Stream,
     input: BytesMut,
-    decoder: AnswerDecoder,
+    decoder: ReplyDecoder,
 }
 
 impl Line {
@@ -23,7 +23,7 @@ impl Line {
         Ok(Self {
             stream: connect(&to.to_string(), CONNECT_LIMIT).await?,
             input: BytesMut::new(),
-            decoder: AnswerDecoder::new(AnswerLimits::INSTANCE),
+            decoder: ReplyDecoder::new(ReplyLimits::INSTANCE),
         })
     }
 

@@ -7,7 +7,7 @@ use cfgserver_io::net::{Stream, connect};
 use cfgserver_io::testing::host::Host;
 use cfgserver_io::testing::network_faults;
 use cfgserver_model::Address;
-use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
+use cfgserver_model::resp::{Reply, ReplyDecoder, ReplyLimits, encode_request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use turmoil::{Builder, Sim};
@@ -57,7 +57,7 @@ fn fleet() -> Fleet {
 struct Client {
     stream: Stream,
     input: BytesMut,
-    decoder: AnswerDecoder,
+    decoder: ReplyDecoder,
 }
 
 impl Client {
@@ -66,7 +66,7 @@ impl Client {
         Ok(Self {
             stream,
             input: BytesMut::new(),
-            decoder: AnswerDecoder::new(AnswerLimits::INSTANCE),
+            decoder: ReplyDecoder::new(ReplyLimits::INSTANCE),
         })
     }
 
@@ -311,11 +311,11 @@ fn one_way() {
             let mut client = Client::connect(R).await.unwrap();
             client.info().await;
             let way = (address(R).ip, CLIENT.parse().unwrap());
-            network_faults::cut(way);
+            network_faults::partition(way);
             client.send("SLAVEOF NO ONE").await;
             assert!(timeout(Duration::from_millis(300), client.next()).await.is_err());
             assert!(instances.look(|fleet| fleet.servers[R].is_primary()));
-            network_faults::mend(way);
+            network_faults::heal(way);
             assert_eq!(client.next().await, Some(Reply::OK));
         },
     );

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use cfgserver_failover::planner::Order;
 use cfgserver_model::Address;
 use cfgserver_model::resp::{Protocol, Reply};
-use cfgserver_redis::Answer;
+use cfgserver_redis::RedisReply;
 
 use super::stage::{Stage, Wire};
 use super::talk::Talk;
@@ -131,7 +131,7 @@ impl Stage {
             if already {
                 return Reply::Simple("OK Already connected to specified master".into());
             }
-            Order::Follow {
+            Order::ReplicaOf {
                 host: None,
                 primary,
                 disconnect_clients: kills,
@@ -160,7 +160,7 @@ impl Stage {
                 };
                 let keys = self.fleet.keys(who);
                 match self.fleet.fail_over(who, to, ms, now) {
-                    Answer::Error(text) => Reply::error(text.to_string()),
+                    RedisReply::Error(text) => Reply::error(text.to_string()),
                     _ => {
                         self.coverage.mark("instance: fails over by itself");
                         if leader {

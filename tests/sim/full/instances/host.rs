@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use cfgserver_model::resp::{Decoder, Limits, Reply, encode};
+use cfgserver_model::resp::{Reply, RequestDecoder, RequestLimits, encode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 use turmoil::net::{TcpListener, TcpStream};
@@ -83,7 +83,7 @@ async fn converse(instances: Instances, wire: u64, close: Arc<Notify>, mut strea
 /// Answers what comes, until either side ends it. What comes while the process stands still is read, and done, later.
 async fn serve(instances: &Instances, wire: u64, stream: &mut TcpStream) {
     let mut talk = Talk::default();
-    let mut decoder = Decoder::new(Limits::CLIENT);
+    let mut decoder = RequestDecoder::new(RequestLimits::CLIENT);
     let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
     loop {
         if !matches!(stream.read_buf(&mut input).await, Ok(1..)) {

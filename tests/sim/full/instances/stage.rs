@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use cfgserver_failover::planner::Order;
 use cfgserver_io::testing::network_faults;
-use cfgserver_model::{Address, FailoverKind, GroupId, Stage as Step};
+use cfgserver_model::{Address, FailoverKind, FailoverStage as Step, GroupId};
 use cfgserver_state::State;
 use tokio::sync::Notify;
 
@@ -157,8 +157,10 @@ impl Stage {
     pub(super) fn meant(&self, who: Index, order: Order) -> Order {
         match (self.relieved.get(&self.fleet.servers[who].address), &order) {
             (Some((_, true)), Order::Promote) => Order::TakeBack,
-            (Some((to, _)), Order::Follow { primary, .. }) if *primary == STEPPED_DOWN => Order::StepDown { to: *to },
-            (_, Order::Follow { primary, .. }) if *primary == STEPPED_DOWN => Order::Hold,
+            (Some((to, _)), Order::ReplicaOf { primary, .. }) if *primary == STEPPED_DOWN => {
+                Order::StepDown { to: *to }
+            }
+            (_, Order::ReplicaOf { primary, .. }) if *primary == STEPPED_DOWN => Order::Hold,
             _ => order,
         }
     }

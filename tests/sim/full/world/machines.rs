@@ -6,7 +6,7 @@ use std::time::Duration;
 use cfgserver_io::testing::network_faults;
 use cfgserver_leader::messages::AdminRequest;
 use cfgserver_model::{NodeId, NodeRole};
-use cfgserver_node::Founding;
+use cfgserver_node::BootstrapMode;
 use cfgserver_raft::consensus::Tuning;
 use cfgserver_raft::peers::RoundTrip;
 
@@ -35,7 +35,7 @@ pub(super) fn timing(round_trip_ms: u64) -> Tuning {
 /// Who there is.
 impl SimulatedCluster {
     pub(super) fn lease_ms(&self) -> u64 {
-        self.timing.round_trip.stretch_ms(LEASE_MS)
+        self.timing.round_trip.scale_ms(LEASE_MS)
     }
 
     pub(super) fn draw_tuning(&mut self) -> Tuning {
@@ -47,7 +47,7 @@ impl SimulatedCluster {
         }
     }
 
-    pub(super) fn make_machine(&mut self, id: NodeId, founding: Founding, tuning: Tuning) {
+    pub(super) fn make_machine(&mut self, id: NodeId, founding: BootstrapMode, tuning: Tuning) {
         let ledger = self.ledger.clone();
         let parts = Parts {
             founding,
@@ -114,7 +114,7 @@ impl SimulatedCluster {
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let leads = |machine: &&Machine| {
             let process = machine.running();
-            process.is_some_and(|process| process.handle.leadership().borrow().me)
+            process.is_some_and(|process| process.handle.leadership().borrow().is_leader)
         };
         self.machines.iter().find(leads).map(|machine| machine.id)
     }
@@ -158,14 +158,14 @@ impl SimulatedCluster {
         for other in &mute {
             self.sim.partition_oneway(at, *other);
         }
-        network_faults::dies(Some(at));
+        network_faults::set_dying(Some(at));
         self.sim.crash(at);
-        network_faults::dies(None);
+        network_faults::set_dying(None);
         for other in &mute {
             self.sim.repair_oneway(at, *other);
         }
         let machine = self.machine(id);
-        machine.host.go_on();
+        machine.host.resume();
         machine.killed();
         // What a process has written is in its kernel, until that has failed to write it or has no power.
         let torn = power || machine.is_broken();
@@ -175,11 +175,11 @@ impl SimulatedCluster {
         disk.cut(kept);
         if power {
             let ways: Vec<(IpAddr, IpAddr)> = others.iter().flat_map(|other| [(at, *other), (*other, at)]).collect();
-            ways.iter().for_each(|way| network_faults::cut(*way));
+            ways.iter().for_each(|way| network_faults::partition(*way));
             self.dark.insert(id, ways);
         } else {
             network_faults::refuse(at, true);
-            cfgserver_io::net::orphan(at, &mute);
+            cfgserver_io::net::orphan_connections(at, &mute);
         }
         self.conditions.insert(id, Condition::Down);
         self.changed();
@@ -194,7 +194,7 @@ impl SimulatedCluster {
         network_faults::refuse(at, false);
         if let Some(ways) = self.dark.remove(&id) {
             ways.into_iter().for_each(|way| self.cuts.restore(way));
-            cfgserver_io::net::forget(at);
+            cfgserver_io::net::break_connections(at);
         }
         self.conditions.insert(id, Condition::Up);
         self.sim.bounce(at);
@@ -369,7 +369,7 @@ impl SimulatedCluster {
         let seed = self.any_member();
         self.tell("world", &format!("node {id} is started to join"));
         let tuning = self.draw_tuning();
-        self.make_machine(id, Founding::Join(node::host_port(seed)), tuning);
+        self.make_machine(id, BootstrapMode::Join(node::host_port(seed)), tuning);
         self.usual_links_of(id);
         self.wishes.push(AdminRequest::AddNode {
             id,

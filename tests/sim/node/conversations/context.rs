@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use cfgserver_leader::conversations::{FormerClients, LeaderContext, LinkError, OrderLinks, Request};
 use cfgserver_leader::messages::{WriteError, WriteReply};
-use cfgserver_leader::rollout::KnownSettings;
+use cfgserver_leader::rollout::SettingsCache;
 use cfgserver_model::{
-    Address, By, Fork, GroupId, HostName, Instant, LossCount, NodeId, Sighting, Sightings, Term, Times,
+    Address, ClockReading, Fork, GroupId, HostName, Instant, LossCount, NodeId, RequestedBy, Sighting, Sightings, Term,
 };
-use cfgserver_redis_cluster::KnownClusters;
-use cfgserver_state::keepers::Keepers;
-use cfgserver_state::proxies::Registry;
+use cfgserver_redis_cluster::ObservedClusters;
+use cfgserver_state::keepers::KeeperRegistry;
+use cfgserver_state::proxies::ProxyRegistry;
 use cfgserver_state::{Command, State};
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
@@ -31,7 +31,7 @@ pub(super) struct Moment {
     pub(super) state: Arc<State>,
     pub(super) seen: BTreeMap<GroupId, BTreeMap<Address, Sighting>>,
     pub(super) now: Instant,
-    pub(super) times: Times,
+    pub(super) times: ClockReading,
     pub(super) dns: BTreeMap<String, IpAddr>,
 }
 
@@ -135,11 +135,11 @@ impl Wishes {
 
 pub(crate) struct Context {
     moment: Mutex<Arc<Moment>>,
-    registry: Mutex<Registry>,
-    settings: Mutex<KnownSettings>,
-    keepers: Mutex<Keepers>,
+    registry: Mutex<ProxyRegistry>,
+    settings: Mutex<SettingsCache>,
+    keepers: Mutex<KeeperRegistry>,
     former_clients: Mutex<FormerClients>,
-    redis_clusters: Mutex<KnownClusters>,
+    redis_clusters: Mutex<ObservedClusters>,
     orders: AtomicUsize,
     wishes: Arc<Wishes>,
     wires: Wires,
@@ -208,15 +208,15 @@ impl LeaderContext for Context {
         self.moment().seen.get(&group).cloned().unwrap_or_default()
     }
 
-    fn registry(&self) -> MutexGuard<'_, Registry> {
+    fn registry(&self) -> MutexGuard<'_, ProxyRegistry> {
         self.registry.lock().unwrap()
     }
 
-    fn redis_settings(&self) -> MutexGuard<'_, KnownSettings> {
+    fn redis_settings(&self) -> MutexGuard<'_, SettingsCache> {
         self.settings.lock().unwrap()
     }
 
-    fn keepers(&self) -> MutexGuard<'_, Keepers> {
+    fn keepers(&self) -> MutexGuard<'_, KeeperRegistry> {
         self.keepers.lock().unwrap()
     }
 
@@ -224,7 +224,7 @@ impl LeaderContext for Context {
         self.wires.node
     }
 
-    fn redis_clusters(&self) -> MutexGuard<'_, KnownClusters> {
+    fn redis_clusters(&self) -> MutexGuard<'_, ObservedClusters> {
         self.redis_clusters.lock().unwrap()
     }
 
@@ -240,7 +240,7 @@ impl LeaderContext for Context {
         self.moment().now
     }
 
-    fn times(&self) -> Times {
+    fn times(&self) -> ClockReading {
         self.moment().times
     }
 
@@ -261,7 +261,7 @@ impl LeaderContext for Context {
         })
     }
 
-    fn propose(&self, command: Command, _by: By) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
+    fn propose(&self, command: Command, _by: RequestedBy) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
         let proposed = self.wishes.ask(|answer| Wish::Propose(command, answer));
         Box::pin(async move { proposed.await.unwrap_or(Err(WriteError::Unknown)) })
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_failover::planner::Order;
 use cfgserver_leader::conversations::{LinkError, Request};
 use cfgserver_model::{Address, Fork, LossCount, RunId};
-use cfgserver_redis::Answer as Reply;
+use cfgserver_redis::RedisReply as Reply;
 
 use super::context::Waiting;
 use super::wires::Open;
@@ -271,11 +271,11 @@ impl crate::world::Simulation {
 fn order_name(order: &Order) -> &'static str {
     match order {
         Order::Promote => "order: promote",
-        Order::Follow {
+        Order::ReplicaOf {
             disconnect_clients: true,
             ..
         } => "order: follow, disconnect clients",
-        Order::Follow { .. } => "order: follow",
+        Order::ReplicaOf { .. } => "order: follow",
         Order::Hold => "order: hold",
         Order::Pause { .. } => "order: pause",
         Order::Unpause => "order: unpause",

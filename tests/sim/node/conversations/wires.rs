@@ -8,11 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_failover::planner::Order;
 use cfgserver_leader::conversations::{
-    InstanceConnection, Leaver, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks, Request,
+    InstanceConnection, LinkError, LostWritesQuery, MayWrite, OrderConnection, OrderError, OrderLinks, Request,
 };
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, InstanceInfo, InstanceLogin, LossCount, NodeId, OwnCluster, RunId, SavedWrites, Term};
-use cfgserver_redis::{LeaderName, OrderLink, Pipeline, SettingsLink, Transport, call, with_timeout};
+use cfgserver_model::{
+    Address, InstanceConnectInfo, InstanceInfo, LossCount, NodeId, NodeLostWritesFile, OwnCluster, RunId, Term,
+};
+use cfgserver_redis::{LeaderConnectionName, OrderLink, Pipeline, SettingsLink, Transport, call, with_timeout};
 use futures_util::future::BoxFuture;
 
 use super::context::{Wish, Wishes};
@@ -35,8 +37,8 @@ impl Wires {
         }
     }
 
-    fn name(&self, instance: Address, term: Term) -> LeaderName {
-        LeaderName {
+    fn name(&self, instance: Address, term: Term) -> LeaderConnectionName {
+        LeaderConnectionName {
             node: my_id(self.node),
             term,
             instance,
@@ -48,7 +50,7 @@ impl Wires {
 impl OrderLinks for Wires {
     fn open(
         &self,
-        to: InstanceLogin,
+        to: InstanceConnectInfo,
         term: Term,
         limit: Duration,
     ) -> BoxFuture<'static, Result<Box<dyn OrderConnection>, OrderError>> {
@@ -61,7 +63,7 @@ impl OrderLinks for Wires {
 
     fn open_beside(
         &self,
-        to: InstanceLogin,
+        to: InstanceConnectInfo,
         term: Term,
         limit: Duration,
     ) -> BoxFuture<'static, Result<Box<dyn InstanceConnection>, OrderError>> {
@@ -71,7 +73,7 @@ impl OrderLinks for Wires {
 
     fn ask(
         &self,
-        to: InstanceLogin,
+        to: InstanceConnectInfo,
         requests: Vec<Request>,
         limit: Duration,
     ) -> BoxFuture<'static, Result<Vec<Reply>, OrderError>> {
@@ -82,7 +84,10 @@ impl OrderLinks for Wires {
         })
     }
 
-    fn own_writes(&self, leaver: Leaver) -> BoxFuture<'static, (Result<LossCount, String>, Option<SavedWrites>)> {
+    fn own_writes(
+        &self,
+        leaver: LostWritesQuery,
+    ) -> BoxFuture<'static, (Result<LossCount, String>, Option<NodeLostWritesFile>)> {
         let (address, fork) = (leaver.login.address, leaver.fork);
         let count = self.wishes.ask(|answer| Wish::ReadStream { address, fork, answer });
         Box::pin(async move { (count.await.unwrap_or_else(|| Err(LinkError::Closed.to_string())), None) })

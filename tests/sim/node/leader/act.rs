@@ -6,7 +6,7 @@ use cfgserver_failover::planner::{self, PlannerInput};
 use cfgserver_leader::leadership::{LeaderAction, PlanContext};
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::{Group, GroupId, Instant};
-use cfgserver_state::{Command, Outcome, Rejection};
+use cfgserver_state::{Command, CommandOutcome, Rejection};
 
 use super::Reply;
 use crate::core::Core;
@@ -24,7 +24,7 @@ impl Node {
                 group: &group,
                 sightings: self.seen.0.get(&id).unwrap_or(&none),
                 tally: &votes.tally(&group.vote_key(), state.electorate(), now),
-                elsewhere: state.as_ref(),
+                fleet: state.as_ref(),
                 node: self.id,
                 times: state.times(times),
             };
@@ -125,7 +125,7 @@ impl Node {
     pub(crate) fn leader_proposed(&mut self, core: &mut Core, id: GroupId, result: Result<WriteReply, WriteError>) {
         let Some(leader) = &mut self.leader else { return };
         if let Ok(WriteReply::Outcome {
-            outcome: Outcome::Rejected(rejection),
+            outcome: CommandOutcome::Rejected(rejection),
             ..
         }) = &result
         {
@@ -138,7 +138,7 @@ impl Node {
         }
         leader
             .engine
-            .proposed(id, result, self.state.revision(), Instant(core.now));
+            .on_proposal_result(id, result, self.state.revision(), Instant(core.now));
         self.leader_acts(core);
         self.leader_wake_now(core);
     }
@@ -149,7 +149,7 @@ fn check(scene: &PlannerInput<'_>, planned: &PlanContext<'_>, twice: bool) {
     if !twice {
         return;
     }
-    let (memory, now) = (planned.memory, planned.now);
+    let (memory, now) = (planned.planner_state, planned.now);
     let again = match planned.options {
         Some(options) => planner::plan_manual_failover(scene, memory, options, now).unwrap_or_default(),
         None => planner::plan(scene, memory, now).actions,

@@ -1,7 +1,7 @@
 //! Handing over, and what operators ask for: `node::leader::operator_requests`.
 
 use cfgserver_failover::planner::FailoverOptions;
-use cfgserver_leader::leadership::Reset;
+use cfgserver_leader::leadership::ResetRequest;
 use cfgserver_leader::messages::{Write, WriteError, WriteReply};
 use cfgserver_model::{GroupName, Instant, NodeId, Term};
 
@@ -26,7 +26,7 @@ impl Node {
             return;
         }
         if let Some(leader) = &mut self.leader {
-            leader.engine.leads_on();
+            leader.engine.resume_leadership();
         }
         self.leader_wake_now(core);
     }
@@ -37,31 +37,33 @@ impl Node {
         let reply = Reply { request, from };
         match write {
             Write::Command(command) if leads => self.propose(core, command, Waiter::Request { request, from }),
-            Write::RemoveSeen { .. } => self.write_here(core, request, from, write.into_known().0),
-            Write::Failover { name } if self.view.me => self.failover(core, &name, FailoverOptions::default(), reply),
+            Write::RemoveSeen { .. } => self.write_here(core, request, from, write.into_wire_form().0),
+            Write::Failover { name } if self.view.is_leader => {
+                self.failover(core, &name, FailoverOptions::default(), reply)
+            }
             Write::FailoverWith {
                 name,
                 coordinated,
                 to,
                 old_data,
-            } if self.view.me => {
+            } if self.view.is_leader => {
                 let options = FailoverOptions {
                     coordinated,
                     to,
                     twin: None,
-                    old_data,
+                    allow_old_data: old_data,
                 };
                 self.failover(core, &name, options, reply);
             }
-            Write::Reset { pattern } if self.view.me => {
+            Write::Reset { pattern } if self.view.is_leader => {
                 if let Some(leader) = &mut self.leader {
-                    leader.resets.insert(request, Reset::new(pattern));
+                    leader.resets.insert(request, ResetRequest::new(pattern));
                 }
                 self.reset_attempt(core, request, from);
             }
-            Write::Fleet(wanted) if self.view.me => self.apply_fleet(core, (request, from), *wanted),
-            Write::Planned(wanted) if self.view.me => self.planned(core, (request, from), *wanted),
-            Write::Admin(what) if self.view.me => self.admin(core, request, from, &what),
+            Write::Fleet(wanted) if self.view.is_leader => self.apply_fleet(core, (request, from), *wanted),
+            Write::Planned(wanted) if self.view.is_leader => self.planned(core, (request, from), *wanted),
+            Write::Admin(what) if self.view.is_leader => self.admin(core, request, from, &what),
             _ => self.answer_write(core, request, from, Err(WriteError::NoLeader)),
         }
     }
@@ -113,7 +115,7 @@ impl Node {
         from: NodeId,
         result: Result<WriteReply, WriteError>,
     ) {
-        match Reset::answer(result) {
+        match ResetRequest::answer(result) {
             Some(result) => self.answer_write(core, request, from, result),
             None => self.reset_attempt(core, request, from),
         }

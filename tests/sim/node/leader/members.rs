@@ -2,7 +2,7 @@
 
 use cfgserver_leader::messages::{AdminRequest, WriteError, WriteReply};
 use cfgserver_model::{NodeId, NodeRole, Term};
-use cfgserver_state::{Command, Outcome};
+use cfgserver_state::{Command, CommandOutcome};
 
 use crate::core::Core;
 use crate::event::Event;
@@ -224,7 +224,7 @@ impl Node {
                     "operator: node removed"
                 });
                 let revision = state.revision();
-                let outcome = Outcome::Done { revision };
+                let outcome = CommandOutcome::Done { revision };
                 self.change_ends(core, Ok(WriteReply::Outcome { outcome, revision }));
             }
         }

@@ -7,16 +7,16 @@ use std::path::Path;
 use cfgserver_model::Address;
 
 use crate::config::HOSTS_FILE;
-use crate::output::command::Commands;
+use crate::output::command::CommandRunner;
 use crate::output::names::host_name;
 use crate::output::proxy::names_fault;
-use crate::proxy_file::{Server, Template};
+use crate::proxy_file::{ProxyServer, Template};
 use crate::state::read_status;
-use crate::status::Status;
-use crate::{Config, Proxy, ProxyKind, Table};
+use crate::status::AgentStatus;
+use crate::{Config, ProxyConfig, ProxyKind, RoutingTable};
 
 /// How the proxy's servers are pointed at a new primary.
-pub(super) enum Way {
+pub(super) enum SwitchMethod {
     /// By updating host names, as configured in `agent.toml`.
     Names,
     /// By restarting the proxy, although host names would work.
@@ -24,13 +24,13 @@ pub(super) enum Way {
     /// By restarting the proxy, because host names cannot work for the given reason.
     OnlyRestarts(String),
     /// The proxy is not stock twemproxy and tracks primaries on its own.
-    Itself,
+    ProxyNative,
 }
 
-impl Way {
-    pub(super) async fn of(config: &Config, proxy: &Proxy, commands: &Commands) -> Self {
+impl SwitchMethod {
+    pub(super) async fn of(config: &Config, proxy: &ProxyConfig, commands: &CommandRunner) -> Self {
         if proxy.kind != ProxyKind::Nutcracker {
-            return Self::Itself;
+            return Self::ProxyNative;
         }
         let hosts = proxy.names.as_ref().map_or(Path::new(HOSTS_FILE), |names| &names.hosts);
         // Opened as the agent does, and not changed.
@@ -40,7 +40,7 @@ impl Way {
             .map(|error| format!("cannot write {}: {error}", hosts.display()));
         // A full disk, or a name that is taken, is only known to an agent that has written it.
         let status = read_status(&config.state_dir).ok().flatten();
-        let status = status.and_then(|text| serde_json::from_str::<Status>(&text).ok());
+        let status = status.and_then(|text| serde_json::from_str::<AgentStatus>(&text).ok());
         let seen = status.and_then(|status| status.delivering.output.names_fault);
         match (names_fault(proxy, commands).await.or(unwritable).or(seen), &proxy.names) {
             (Some(fault), _) => Self::OnlyRestarts(fault),
@@ -56,7 +56,7 @@ impl Way {
             Self::Names => None,
             Self::Restarts => Some(format!("{COSTS}. Without restarts: names = true in [proxy]")),
             Self::OnlyRestarts(fault) => Some(format!("{COSTS}: {fault}")),
-            Self::Itself => return Vec::new(),
+            Self::ProxyNative => return Vec::new(),
         };
         let pools: BTreeSet<&str> = template.servers().iter().map(|server| server.pool.as_str()).collect();
         let waits = |pool: &&str| matches!(self, Self::Names) && template.setting(pool, "timeout").is_none();
@@ -71,11 +71,17 @@ impl Way {
 
     /// Returns the suffix for a server's report line, saying how the server switches to a new
     /// primary.
-    pub(super) fn of_server(&self, template: &Template, server: &Server, group: &str, table: &Table) -> String {
+    pub(super) fn server_remark(
+        &self,
+        template: &Template,
+        server: &ProxyServer,
+        group: &str,
+        table: &RoutingTable,
+    ) -> String {
         if !matches!(self, Self::Names) {
             return String::new();
         }
-        if !template.takes_names(&server.pool) {
+        if !template.supports_host_names(&server.pool) {
             return ", by restarts: servers in brackets have no names, write one a line".to_owned();
         }
         let port = server.primary().map(|address| address.port);

@@ -15,31 +15,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
-use cfgserver_model::{Address, Age, Instant};
+use cfgserver_model::{Address, DurationMs, Instant};
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::ProxyFile;
-use crate::config::{HOSTS_FILE, Names, Process, Proxy, digest};
-use crate::output::command::{Commands, Job};
-use crate::output::former::{Former, FormerConnections, Stay, connections};
+use super::ManagedProxy;
+use crate::config::{HOSTS_FILE, HostNamesConfig, ProxyConfig, RestartMethod, digest};
+use crate::output::command::{CommandInvocation, CommandRunner};
+use crate::output::former::{FormerConnections, FormerPrimary, RestartReason, connections};
 use crate::output::names::{HostsBlock, cache_fault, host_name, lookup_fault};
 use crate::output::plan::{OutputPlan, ServerGroups, full_name};
 use crate::output::status::OutputStatus;
-use crate::proxy_file::{Server, ServerNames, Template, seen_by_proxy};
-use crate::{ProxyKind, Table};
+use crate::proxy_file::{ProxyServer, ServerNames, Template, strip_address_comments};
+use crate::{ProxyKind, RoutingTable};
 
 const LOOKUP_ORDER: &str = "/etc/nsswitch.conf";
-const VERSION_LIMIT: Duration = Duration::from_secs(2);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first twemproxy release that resolves a server's name for every connection.
-const SINCE: [u64; 3] = [0, 4, 1];
+const MIN_PROXY_VERSION: [u64; 3] = [0, 4, 1];
 /// How long a name service cache may take to notice a change of the hosts file.
-const CACHED_MS: Age = 300;
+const CACHED_MS: DurationMs = 300;
 
 /// The instance address that each host name stands for.
-type Places = BTreeMap<String, Address>;
+type NameTargets = BTreeMap<String, Address>;
 /// Instances that a server no longer or never pointed to, each with the server's pool.
-type Others = BTreeSet<(String, Address)>;
+type PoolInstances = BTreeSet<(String, Address)>;
 
 const UNSEEN: &str =
     "the connections of the proxy cannot be seen: the agent must run as its user or as root, on its host";
@@ -53,9 +53,9 @@ pub(super) struct NamedServers {
     former: FormerConnections,
     clock: Clock,
     /// The address that each name stands for.
-    places: Places,
+    places: NameTargets,
     /// Names that were removed from the config. The proxy keeps using them until it is restarted.
-    former_places: Places,
+    former_places: NameTargets,
     /// The names written in the proxy's config.
     servers: ServerNames,
     /// Names whose new address has not been verified by a lookup yet, with the time of the change.
@@ -71,13 +71,19 @@ pub(super) struct NamedServers {
 }
 
 impl NamedServers {
-    pub(super) fn new(proxy: &Proxy, names: &Names, commands: &Commands, clock: Clock, changed: Arc<Notify>) -> Self {
+    pub(super) fn new(
+        proxy: &ProxyConfig,
+        names: &HostNamesConfig,
+        commands: &CommandRunner,
+        clock: Clock,
+        changed: Arc<Notify>,
+    ) -> Self {
         Self {
             hosts: HostsBlock::new(&names.hosts, &proxy.output),
             former: FormerConnections::new(&commands.tasks, clock, changed),
             clock,
-            places: Places::new(),
-            former_places: Places::new(),
+            places: NameTargets::new(),
+            former_places: NameTargets::new(),
             servers: ServerNames::new(),
             unverified: BTreeMap::new(),
             may_have_strays: true,
@@ -88,8 +94,8 @@ impl NamedServers {
 
     /// Assigns a host name to each tracked server, points it at the planned address, and closes
     /// connections to the previous one.
-    fn give(&mut self, groups: &ServerGroups, planned: &Template, table: &Table) {
-        let (mut places, mut servers, mut others) = (Places::new(), ServerNames::new(), Others::new());
+    fn give(&mut self, groups: &ServerGroups, planned: &Template, table: &RoutingTable) {
+        let (mut places, mut servers, mut others) = (NameTargets::new(), ServerNames::new(), PoolInstances::new());
         self.other_ports.clear();
         let decided = groups
             .groups
@@ -97,7 +103,7 @@ impl NamedServers {
             .filter(|(index, _)| !groups.undecided.contains(index));
         for (index, group) in decided {
             let server = planned.servers().get(*index);
-            let Some(server) = server.filter(|server| planned.takes_names(&server.pool)) else {
+            let Some(server) = server.filter(|server| planned.supports_host_names(&server.pool)) else {
                 continue;
             };
             let Some((name, address)) = self.name_of(server) else {
@@ -117,7 +123,7 @@ impl NamedServers {
             .extend(gone.map(|(name, address)| (name.clone(), *address)));
         self.former_places.retain(|name, _| !places.contains_key(name));
         // Before the names lead there: connections to a primary that is back would count as opened again, and end all names.
-        let present = planned.servers().iter().filter_map(Server::primary).collect();
+        let present = planned.servers().iter().filter_map(ProxyServer::primary).collect();
         self.former
             .close(Vec::new(), &present, planned.listen(), self.clock.now());
         if self.fault.is_none()
@@ -145,11 +151,11 @@ impl NamedServers {
 
     /// Returns the instances in `others` that the proxy is connected to, if stray connections are
     /// possible.
-    fn strays(&mut self, mut others: Others, planned: &Template) -> Others {
+    fn strays(&mut self, mut others: PoolInstances, planned: &Template) -> PoolInstances {
         self.may_have_strays |= std::mem::take(&mut self.hosts.was_edited);
         // Without a node, no instances are known yet.
         if others.is_empty() || !std::mem::take(&mut self.may_have_strays) {
-            return Others::new();
+            return PoolInstances::new();
         }
         let open = connections(planned.listen(), &others.iter().map(|(_, address)| *address).collect());
         others.retain(|(_, address)| open.contains_key(address));
@@ -159,7 +165,7 @@ impl NamedServers {
     /// Resolves the names that recently got a new address. Returns why the proxy would not see that
     /// address.
     async fn verify(&mut self) -> Option<String> {
-        if !self.hosts.is_of_this_host() || self.fault.is_some() {
+        if !self.hosts.is_system_hosts_file() || self.fault.is_some() {
             self.unverified.clear();
         }
         let now = self.clock.now();
@@ -176,7 +182,7 @@ impl NamedServers {
     }
 
     /// Returns a server's host name and address.
-    fn name_of(&self, server: &Server) -> Option<(String, Address)> {
+    fn name_of(&self, server: &ProxyServer) -> Option<(String, Address)> {
         let address = server.primary()?;
         let name = host_name(&server.pool, &server.ring_name(), address.port, &self.hosts.id)?;
         Some((name, address))
@@ -195,7 +201,7 @@ impl NamedServers {
 /// Builds the former primaries from the instances that names no longer point to. If another server
 /// still points to one, only the connections open now are closed: a read pool must not stay
 /// connected to a promoted replica.
-fn formers(left: Others, present: &BTreeSet<Address>, planned: &Template) -> Vec<Former> {
+fn formers(left: PoolInstances, present: &BTreeSet<Address>, planned: &Template) -> Vec<FormerPrimary> {
     let shared = left.iter().map(|(_, address)| *address);
     let shared: BTreeSet<Address> = shared.filter(|address| present.contains(address)).collect();
     let open = match shared.is_empty() {
@@ -204,7 +210,7 @@ fn formers(left: Others, present: &BTreeSet<Address>, planned: &Template) -> Vec
     };
     let former = |(pool, address): (String, Address)| {
         let setting = |name| planned.setting(&pool, name).unwrap_or_default();
-        Former {
+        FormerPrimary {
             address,
             password: setting("redis_auth").to_owned(),
             timeout_ms: setting("timeout").parse().unwrap_or(0),
@@ -226,32 +232,32 @@ fn release_fault(shown: &str) -> Option<String> {
     let release = shown.split("nutcracker-").nth(1)?.split_whitespace().next()?;
     let mut numbers = release.split(['.', '-']).map(|number| number.parse().unwrap_or(0));
     let numbers: [u64; 3] = std::array::from_fn(|_| numbers.next().unwrap_or(0));
-    (numbers < SINCE).then(|| format!("the proxy has release {release}, and follows names from 0.4.1 on"))
+    (numbers < MIN_PROXY_VERSION).then(|| format!("the proxy has release {release}, and follows names from 0.4.1 on"))
 }
 
 /// Returns the proxy's `--version` output.
-async fn shown_release(proxy: &Proxy, commands: &Commands) -> Option<String> {
-    let (Process::Restart(words) | Process::Run(words)) = &proxy.process;
+async fn shown_release(proxy: &ProxyConfig, commands: &CommandRunner) -> Option<String> {
+    let (RestartMethod::Restart(words) | RestartMethod::Run(words)) = &proxy.process;
     let programs = [proxy.check.first(), words.first()];
     let program = programs
         .into_iter()
         .flatten()
         .find(|program| program.ends_with("nutcracker"))?;
-    let job = Job {
-        words: &[program.clone(), "--version".to_owned()],
-        limit: VERSION_LIMIT,
-        ..Job::default()
+    let job = CommandInvocation {
+        args: &[program.clone(), "--version".to_owned()],
+        timeout: VERSION_TIMEOUT,
+        ..CommandInvocation::default()
     };
     commands.run(job).await.ok()
 }
 
 /// Returns why host-name mode cannot work on this host, if it cannot.
-pub(crate) async fn names_fault(proxy: &Proxy, commands: &Commands) -> Option<String> {
+pub(crate) async fn names_fault(proxy: &ProxyConfig, commands: &CommandRunner) -> Option<String> {
     let shown = shown_release(proxy, commands).await.unwrap_or_default();
     lookup_fault(Path::new(LOOKUP_ORDER)).or_else(|| release_fault(&shown))
 }
 
-impl ProxyFile {
+impl ManagedProxy {
     /// Checks that the proxy supports host names, before the first config is written. Also recovers
     /// the names' previous addresses from the current config, since an earlier agent may have
     /// exited before closing connections to former primaries.
@@ -269,7 +275,7 @@ impl ProxyFile {
     }
 
     /// Removes the agent's block from the hosts file once the proxy no longer uses host names.
-    pub(super) fn forget_names(&self) {
+    pub(super) fn remove_unused_names(&self) {
         let may_have_names = self.running.as_ref().is_none_or(|running| running.restart_pending);
         if self.named.is_some() || may_have_names {
             return;
@@ -280,7 +286,7 @@ impl ProxyFile {
     }
 
     /// Records that the proxy was restarted with its current config.
-    pub(super) fn names_are_read(&mut self) {
+    pub(super) fn note_restart(&mut self) {
         if let Some(named) = &mut self.named {
             named.restarted();
         }
@@ -288,13 +294,13 @@ impl ProxyFile {
 
     /// Updates the host names from the last valid template, so that the proxy keeps switching while
     /// an edit is unusable.
-    pub(super) fn give_last_names(&mut self, table: &Table) {
+    pub(super) fn assign_last_names(&mut self, table: &RoutingTable) {
         if let Ok(plan) = self.plan(None, table) {
-            self.give_names(&plan, table);
+            self.assign_names(&plan, table);
         }
     }
 
-    pub(super) fn give_names(&mut self, plan: &OutputPlan, table: &Table) {
+    pub(super) fn assign_names(&mut self, plan: &OutputPlan, table: &RoutingTable) {
         let Some(named) = &mut self.named else { return };
         if let Ok(planned) = Template::parse(&plan.text, ProxyKind::Nutcracker) {
             named.give(&self.groups, &planned, table);
@@ -303,13 +309,13 @@ impl ProxyFile {
 
     /// Immediately points the servers' host names at their new primaries. Returns whether nothing
     /// else requires a proxy restart.
-    pub(crate) fn follow_names(&mut self, table: &Table) -> bool {
+    pub(crate) fn update_host_names(&mut self, table: &RoutingTable) -> bool {
         if self.named.as_ref().is_none_or(|named| named.fault.is_some()) {
             return false;
         }
         let planned = self.present().and_then(|present| self.plan(present.as_ref(), table));
         let Ok(plan) = planned else { return false };
-        self.give_names(&plan, table);
+        self.assign_names(&plan, table);
         self.changes_no_more_than_comments(&self.digest(&plan.text))
     }
 
@@ -331,7 +337,7 @@ impl ProxyFile {
     /// comments.
     pub(super) fn digest_of_names(&self, text: &str) -> String {
         match self.template.with_names(text, &self.server_names()) {
-            Ok(named) if *named != *text => digest(&seen_by_proxy(&named)),
+            Ok(named) if *named != *text => digest(&strip_address_comments(&named)),
             _ => digest(text),
         }
     }
@@ -349,7 +355,7 @@ impl ProxyFile {
 
     /// Returns whether the table must be applied again: another program changed the hosts file, or
     /// names or connections are stuck on a former primary so that only a restart helps.
-    pub(super) async fn look_at_names(&mut self) -> bool {
+    pub(super) async fn poll_names(&mut self) -> bool {
         let Some(named) = &mut self.named else { return false };
         if let Some(fault) = named.verify().await {
             warn!(target: "cfgserver::agent", fault, "servers have addresses instead of names");
@@ -357,14 +363,14 @@ impl ProxyFile {
             return true;
         }
         let mut why = named.former.take_must_restart();
-        if why == Some(Stay::Reopened) && named.hosts.has_changed() {
+        if why == Some(RestartReason::Reopened) && named.hosts.has_changed() {
             // The hosts file itself may have the former address: it is put right first.
             (why, named.may_have_strays) = (None, true);
         }
         match why {
-            Some(Stay::Unseen) => named.fault = Some(UNSEEN.to_owned()),
-            Some(Stay::Reopened) => named.fault = Some(REOPENED.to_owned()),
-            Some(Stay::Open) | None => {}
+            Some(RestartReason::Unseen) => named.fault = Some(UNSEEN.to_owned()),
+            Some(RestartReason::Reopened) => named.fault = Some(REOPENED.to_owned()),
+            Some(RestartReason::Open) | None => {}
         }
         let has_changed = named.fault.is_none() && named.hosts.has_changed();
         if why.is_some() {

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::ProxyFile;
-use crate::config::Process;
-use crate::output::command::Job;
+use super::ManagedProxy;
+use crate::config::RestartMethod;
+use crate::output::command::CommandInvocation;
 
 /// Timeout for the restart command. A service manager may wait for the old process to exit.
-const RESTART_LIMIT: Duration = Duration::from_secs(60);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
-impl ProxyFile {
+impl ManagedProxy {
     /// Restarts the proxy with its current config, and returns the downtime in milliseconds.
     pub(super) async fn restart(&mut self) -> Result<u64, String> {
         let digest = self.present().ok().flatten().map(|present| self.digest(present.text()));
@@ -22,7 +22,7 @@ impl ProxyFile {
                 self.set_running(digest, false);
                 restarted
             }
-            (None, Process::Restart(words)) => {
+            (None, RestartMethod::Restart(words)) => {
                 let words = words.clone();
                 self.service.prepare_restart(self.template.listen()).await;
                 let before = self.clock.now();
@@ -33,21 +33,21 @@ impl ProxyFile {
                 self.service.restarted(restarted.is_ok(), self.template.listen()).await;
                 restarted.map(|()| self.clock.now().since(before))
             }
-            (None, Process::Run(_)) => Ok(0),
+            (None, RestartMethod::Run(_)) => Ok(0),
         };
         if down_ms.is_ok() {
-            self.names_are_read();
-            self.pools.runs();
+            self.note_restart();
+            self.pools.mark_running();
         }
         down_ms.map_err(|reason| format!("the new file is installed, but the restart failed: {reason}"))
     }
 
     /// Checks that a proxy run by a service manager is listening. Returns whether it must be
     /// restarted.
-    pub(super) async fn look_at_service(&mut self) -> bool {
+    pub(super) async fn poll_service(&mut self) -> bool {
         let listen = self.template.listen().filter(|_| self.supervisor.is_none());
         let Some(listen) = listen else { return false };
-        let must_restart = self.service.look(listen).await;
+        let must_restart = self.service.poll(listen).await;
         if must_restart {
             self.set_running(None, true);
         }
@@ -60,12 +60,12 @@ impl ProxyFile {
         let (file, commands) = (self.proxy.output.clone(), self.commands.clone());
         let (reply, done) = oneshot::channel();
         self.commands.tasks.spawn("restart", async move {
-            let job = Job {
-                words: &words,
+            let job = CommandInvocation {
+                args: &words,
                 file: Some(&file),
-                limit: RESTART_LIMIT,
+                timeout: RESTART_TIMEOUT,
                 spares_group: true,
-                ..Job::default()
+                ..CommandInvocation::default()
             };
             // Without a receiver, the agent is stopping. The next agent then restarts the proxy again.
             let _ = reply.send(commands.run(job).await.map(drop));

@@ -7,35 +7,35 @@ use std::path::Path;
 use cfgserver_client::pending_file;
 use tracing::{info, warn};
 
-use super::{EDIT_CHECKS_MAX, EDIT_QUIET, ProxyFile};
+use super::{EDIT_CHECKS_MAX, EDIT_QUIET, ManagedProxy};
 use crate::output::hosts::host_names;
 use crate::output::members::{advice, pools_of_replicas};
 use crate::output::plan::ServerGroups;
-use crate::output::pools::FollowedPools;
-use crate::output::{Unfollowed, read_template, reshaped};
+use crate::output::pools::TrackedPools;
+use crate::output::{UntrackedServer, read_template, reshaped};
 use crate::proxy_file::Template;
-use crate::{PoolDocument, Proxy, Table};
+use crate::{ProxyConfig, RoutingTable, TrackedTopology};
 
 /// Reads a template. Returns it both unchanged and with the cluster's servers substituted into the
 /// tracked pools.
-pub(super) fn read(proxy: &Proxy, path: &Path, pools: &FollowedPools) -> anyhow::Result<(Template, Template)> {
+pub(super) fn read(proxy: &ProxyConfig, path: &Path, pools: &TrackedPools) -> anyhow::Result<(Template, Template)> {
     let source = read_template(proxy, path)?;
     let shaped = reshaped(&source, pools, path)?;
     Ok((source, shaped))
 }
 
-impl ProxyFile {
+impl ManagedProxy {
     /// Resolves the servers' host names, so that they can be matched to group members.
     pub(crate) async fn resolve_hosts(&mut self) {
         let names = host_names([&self.source].into_iter().chain(self.present().ok().flatten().as_ref()));
-        let resolved = self.hosts.want(names).await;
+        let resolved = self.hosts.set_names(names).await;
         self.members.hosts.clone_from(&resolved);
         self.pools.hosts = resolved;
     }
 
     /// Adopts newer topologies where currently possible, and decides which group each server
     /// tracks.
-    pub(crate) fn follow_pools(&mut self, table: &Table) {
+    pub(crate) fn update_tracked_pools(&mut self, table: &RoutingTable) {
         // An unreadable file is reported when the new one is written.
         let present = match table.pools.is_empty() {
             true => None,
@@ -51,7 +51,7 @@ impl ProxyFile {
             }
             self.find_groups();
         }
-        let by_name = self.without_found();
+        let by_name = self.groups_without_discovery();
         if self.found.update(&self.template, &by_name, table, &self.members.hosts) {
             self.found.save();
             self.find_groups();
@@ -60,14 +60,14 @@ impl ProxyFile {
     }
 
     /// Returns the topology of every pool that the proxy serves.
-    pub(crate) fn pools_of_process<'a>(&'a self, table: &'a Table) -> Result<Vec<&'a PoolDocument>, String> {
+    pub(crate) fn pools_of_process<'a>(&'a self, table: &'a RoutingTable) -> Result<Vec<&'a TrackedTopology>, String> {
         self.pools.all(&self.source, table)
     }
 
     pub(crate) async fn template_changed(&mut self) -> bool {
         let found_before = std::mem::take(&mut self.unreported_edit);
-        let must_restart = self.look_at_service().await;
-        let must_apply = self.look_at_names().await || must_restart;
+        let must_restart = self.poll_service().await;
+        let must_apply = self.poll_names().await || must_restart;
         self.read_edit().await || found_before || must_apply || self.hosts.have_changed()
     }
 
@@ -121,7 +121,7 @@ impl ProxyFile {
 
     /// Returns the server-to-group mapping from `[groups]`, cluster pools and server names, without
     /// groups discovered by address.
-    pub(super) fn without_found(&self) -> ServerGroups {
+    pub(super) fn groups_without_discovery(&self) -> ServerGroups {
         self.groups_by(&self.given_names())
     }
 
@@ -142,7 +142,7 @@ impl ProxyFile {
     /// Maps the template's servers to groups. Servers with a shared name stay undecided until the
     /// next routing table.
     pub(super) fn find_groups(&mut self) {
-        self.by_name = self.groups_by(&self.found.with(&self.given_names()));
+        self.by_name = self.groups_by(&self.found.merged_with(&self.given_names()));
         for (index, server) in self.template.servers().iter().enumerate() {
             let name = server.name.as_deref().unwrap_or_default();
             if let Some(replicas) = self.pools.readable(&server.pool, name) {
@@ -157,7 +157,7 @@ impl ProxyFile {
 
     /// Warns about replica-only pools that use other instances than the rest of the config, before
     /// they are pointed at the primaries.
-    pub(super) fn name_pools_of_replicas(&mut self, table: &Table) {
+    pub(super) fn warn_about_replica_pools(&mut self, table: &RoutingTable) {
         let found = pools_of_replicas(&self.template, &self.groups, table, &self.members.hosts);
         for (pool, _) in found.into_iter().filter(|(_, is_beside_others)| *is_beside_others) {
             if self.pools_of_replicas.insert(pool.clone()) {
@@ -167,14 +167,14 @@ impl ProxyFile {
     }
 
     pub(super) fn update_unfollowed(&mut self) {
-        let now = &self.groups.unfollowed;
+        let now = &self.groups.untracked;
         update(&mut self.status.unfollowed, now, "server follows no group");
     }
 }
 
 /// Updates a list of servers that keep their address, and logs the new ones.
-pub(super) fn update(known: &mut Vec<Unfollowed>, now: &[Unfollowed], message: &str) {
-    for Unfollowed { server, reason } in now.iter().filter(|server| !known.contains(server)) {
+pub(super) fn update(known: &mut Vec<UntrackedServer>, now: &[UntrackedServer], message: &str) {
+    for UntrackedServer { server, reason } in now.iter().filter(|server| !known.contains(server)) {
         warn!(target: "cfgserver::agent", server, reason, "{message}");
     }
     *known = now.to_vec();

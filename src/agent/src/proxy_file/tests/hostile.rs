@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::{BDRP, NUTCRACKER, at, own};
-use crate::proxy_file::{Placement, ProxyKind, Template};
+use crate::proxy_file::{ProxyKind, ServerAddresses, Template};
 
 /// Pieces that random texts consist of.
 const PIECES: &[&str] = &[
@@ -122,10 +122,10 @@ proptest! {
         text in prop_oneof![Just(NUTCRACKER.to_owned()), damaged(NUTCRACKER)],
     ) {
         let Ok(template) = Template::parse(&text, ProxyKind::Nutcracker) else { return Ok(()) };
-        let placements: BTreeMap<usize, Placement> = moves
+        let placements: BTreeMap<usize, ServerAddresses> = moves
             .iter()
             .filter(|(index, _)| template.servers().get(**index).is_some_and(|server| server.fixed_reason().is_none()))
-            .map(|(index, address)| (*index, Placement { primary: at(address), replicas: None }))
+            .map(|(index, address)| (*index, ServerAddresses { primary: at(address), replicas: None }))
             .collect();
         let moved = template.render(&placements).unwrap();
         let result = Template::parse(&moved, ProxyKind::Nutcracker).unwrap();
@@ -146,11 +146,11 @@ proptest! {
     ) {
         let text = if carriage_returns { BDRP.replace('\n', "\r\n") } else { BDRP.to_owned() };
         let template = Template::parse(&text, ProxyKind::Bdrp).unwrap();
-        let placements: BTreeMap<usize, Placement> = wanted
+        let placements: BTreeMap<usize, ServerAddresses> = wanted
             .iter()
             .map(|(index, (primary, replicas))| {
                 let replicas = Some(replicas.iter().map(|text| at(text)).collect());
-                (*index, Placement { primary: at(primary), replicas })
+                (*index, ServerAddresses { primary: at(primary), replicas })
             })
             .collect();
         let moved = template.render(&placements).unwrap();

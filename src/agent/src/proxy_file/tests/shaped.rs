@@ -2,35 +2,35 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::ring::{Distribution, HashTag, KeyHash, Rules};
+use cfgserver_model::ring::{Distribution, HashTag, KeyHash, RingConfig};
 
 use super::{BDRP, NUTCRACKER};
-use crate::proxy_file::{ProxyKind, Shape, ShapeServer, Template};
+use crate::proxy_file::{ProxyKind, RingSpec, RingSpecServer, Template};
 
-fn rules(hash: KeyHash, distribution: Distribution, tag: Option<&str>) -> Rules {
-    Rules {
+fn rules(hash: KeyHash, distribution: Distribution, tag: Option<&str>) -> RingConfig {
+    RingConfig {
         hash,
         distribution,
         hash_tag: tag.map(|tag| HashTag::new(tag).unwrap()),
     }
 }
 
-fn shape(rules: Rules, servers: &[(&str, u32, &str)]) -> Shape {
-    let server = |(name, weight, primary): &(&str, u32, &str)| ShapeServer {
+fn shape(rules: RingConfig, servers: &[(&str, u32, &str)]) -> RingSpec {
+    let server = |(name, weight, primary): &(&str, u32, &str)| RingSpecServer {
         name: (*name).to_owned(),
         weight: *weight,
         part_of: None,
         primary: primary.parse().ok(),
     };
-    Shape {
+    RingSpec {
         rules,
         servers: servers.iter().map(server).collect(),
     }
 }
 
-fn reshape(kind: ProxyKind, text: &str, pool: &str, shape: Shape) -> Result<String, String> {
+fn reshape(kind: ProxyKind, text: &str, pool: &str, shape: RingSpec) -> Result<String, String> {
     let template = Template::parse(text, kind).unwrap();
-    let shaped = template.reshaped(&BTreeMap::from([(pool.to_owned(), shape)]));
+    let shaped = template.with_rings(&BTreeMap::from([(pool.to_owned(), shape)]));
     shaped
         .map(|shaped| shaped.text().to_owned())
         .map_err(|error| error.to_string())
@@ -129,7 +129,10 @@ alpha:
 #[test]
 fn a_pool_without_servers_gets_a_list() {
     let text = "a:\n  listen: 127.0.0.1:1\nb:\n  servers:\n  - 10.0.0.1:1:1 x\n";
-    let wanted = shape(Rules::default(), &[("one", 1, "10.0.0.2:1"), ("two", 1, "10.0.0.3:1")]);
+    let wanted = shape(
+        RingConfig::default(),
+        &[("one", 1, "10.0.0.2:1"), ("two", 1, "10.0.0.3:1")],
+    );
     let by_hand = text.replace(
         "127.0.0.1:1\n",
         "127.0.0.1:1\n  servers:\n   - 10.0.0.2:1:1 one\n   - 10.0.0.3:1:1 two\n",
@@ -140,18 +143,24 @@ fn a_pool_without_servers_gets_a_list() {
 #[test]
 fn brackets_are_refused_only_if_lines_change() {
     let same = &[("shard-a", 1, "10.0.0.6:6379"), ("shard-e", 5, "10.0.0.7:6379")];
-    let changed = reshape(ProxyKind::Nutcracker, NUTCRACKER, "beta", shape(Rules::default(), same)).unwrap();
+    let changed = reshape(
+        ProxyKind::Nutcracker,
+        NUTCRACKER,
+        "beta",
+        shape(RingConfig::default(), same),
+    )
+    .unwrap();
     assert_eq!(changed, NUTCRACKER.replace("10.0.0.7:6379:1", "10.0.0.7:6379:5"));
     let refused = reshape(
         ProxyKind::Nutcracker,
         NUTCRACKER,
         "beta",
-        shape(Rules::default(), &same[..1]),
+        shape(RingConfig::default(), &same[..1]),
     )
     .unwrap_err();
     assert!(refused.contains("line 16: pool 'beta' has brackets"), "{refused}");
     let odd = [("shard-a", 1, ""), ("shard-e", 1, ""), ("#odd", 1, "10.0.0.1:1")];
     let text = "beta:\n  listen: 127.0.0.1:1\n  servers:\n   - 10.0.0.6:6379:1 shard-a\n   - 10.0.0.6:6379:1 shard-e\n";
-    let refused = reshape(ProxyKind::Nutcracker, text, "beta", shape(Rules::default(), &odd)).unwrap_err();
+    let refused = reshape(ProxyKind::Nutcracker, text, "beta", shape(RingConfig::default(), &odd)).unwrap_err();
     assert!(refused.contains("unexpected change"), "{refused}");
 }

@@ -4,16 +4,16 @@ use bytes::Bytes;
 use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors;
 
-use super::rows::{Kind, Row};
+use super::rows::{ClientType, Row};
 use crate::commands::client::parse_unsigned;
-use crate::commands::{Effect, Local, Session};
+use crate::commands::{Effect, LocalAction, Session};
 use crate::view::View;
 
 /// Selects the connections to close. A `None` field matches all.
 #[derive(Debug, Default)]
 struct Filter {
     id: Option<u64>,
-    kind: Option<Kind>,
+    kind: Option<ClientType>,
     address: Option<Bytes>,
     local: Option<Bytes>,
     user: Option<Bytes>,
@@ -63,7 +63,7 @@ pub(crate) fn kill(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
     if ids.is_empty() {
         return Ok(then);
     }
-    Ok(Effect::then(Local::Disconnect(ids), then))
+    Ok(Effect::then(LocalAction::Disconnect(ids), then))
 }
 
 /// Parses option-value pairs. If an option is repeated, the last value wins.
@@ -81,7 +81,7 @@ fn parse(view: &View<'_>, mut options: &[Bytes]) -> Result<Filter, Reply> {
                 let id = parse_unsigned(value).filter(|id| *id > 0);
                 filter.id = Some(id.ok_or(Reply::error(errors::CLIENT_ID_TOO_SMALL))?);
             }
-            b"type" => filter.kind = Some(Kind::parse(value)?),
+            b"type" => filter.kind = Some(ClientType::parse(value)?),
             b"addr" => filter.address = Some(value.clone()),
             b"laddr" => filter.local = Some(value.clone()),
             b"user" => {

@@ -18,7 +18,7 @@ pub(super) struct Row<'a> {
 
 /// The connection type in the TYPE filter of CLIENT LIST and CLIENT KILL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ClientType {
     Normal,
     /// A Pub/Sub subscriber.
     Subscriber,
@@ -28,7 +28,7 @@ pub(super) enum Kind {
     Master,
 }
 
-impl Kind {
+impl ClientType {
     pub(super) fn parse(name: &[u8]) -> Result<Self, Reply> {
         Ok(match name.to_ascii_lowercase().as_slice() {
             b"normal" => Self::Normal,
@@ -53,13 +53,13 @@ impl<'a> Row<'a> {
         }
     }
 
-    pub(super) fn kind(&self) -> Kind {
+    pub(super) fn kind(&self) -> ClientType {
         if self.flags.contains('S') {
-            Kind::Peer
+            ClientType::Peer
         } else if self.flags.contains('P') {
-            Kind::Subscriber
+            ClientType::Subscriber
         } else {
-            Kind::Normal
+            ClientType::Normal
         }
     }
 }
@@ -72,8 +72,8 @@ mod tests {
     fn a_row_is_read_back_whatever_the_client_calls_itself() {
         let row = Row::parse("id=7 addr=1.2.3.4:5 laddr=1.2.3.4:26379 fd=-1 name=flags=P age=0 flags=t db=0");
         assert_eq!((row.id, row.address, row.local), (7, "1.2.3.4:5", "1.2.3.4:26379"));
-        assert_eq!(row.kind(), Kind::Normal);
-        assert_eq!(Row::parse("id=8 flags=Pt").kind(), Kind::Subscriber);
-        assert_eq!(Row::parse("id=9 flags=S").kind(), Kind::Peer);
+        assert_eq!(row.kind(), ClientType::Normal);
+        assert_eq!(Row::parse("id=8 flags=Pt").kind(), ClientType::Subscriber);
+        assert_eq!(Row::parse("id=9 flags=S").kind(), ClientType::Peer);
     }
 }

@@ -43,7 +43,7 @@ impl Tracking {
     }
 
     /// Clears the CLIENT CACHING flag, which applies to one request only.
-    pub(crate) fn next_request_passed(&mut self) {
+    pub(crate) fn clear_caching(&mut self) {
         self.caches_next = false;
     }
 

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use cfgserver_model::Revision;
-use cfgserver_model::text::{self, count, span};
+use cfgserver_model::text::{self, count, format_duration};
 use cfgserver_state::{
-    ChangeKind, Changed, ChangedValue, Happened, HistoryRecord, ObjectKind, SwitchKind, Switched, TimedValue,
+    ChangeKind, ChangedValue, HistoryEvent, HistoryRecord, ObjectKind, OperatorChange, SwitchKind, SwitchRecord,
+    TimedValue,
 };
 
 /// Number of object names shown before the rest is summarized as a count.
 const NAMES_SHOWN: usize = 2;
 
 /// Formats one record as lines. `full` lists every object name.
-pub(super) fn of(revision: Revision, record: &HistoryRecord, is_misdated: bool, full: bool) -> Vec<String> {
+pub(super) fn format_record(revision: Revision, record: &HistoryRecord, is_misdated: bool, full: bool) -> Vec<String> {
     let (date, time) = record.dated().date_and_time();
     let mark = if is_misdated { "  (the clock was wrong)" } else { "" };
     let by = record.by.as_ref().map_or_else(String::new, |by| match &*by.reason {
@@ -20,14 +21,14 @@ pub(super) fn of(revision: Revision, record: &HistoryRecord, is_misdated: bool, 
         reason => format!("  ({by}, \"{reason}\")"),
     });
     let texts = match &record.what {
-        Happened::Changed(changed) => changes(changed, full),
-        Happened::Switched(switched) => vec![switch(switched)],
+        HistoryEvent::Changed(changed) => changes(changed, full),
+        HistoryEvent::Switched(switched) => vec![switch(switched)],
     };
     let line = |text: String| format!("{revision}  {date} {time}  {text}{by}{mark}");
     texts.into_iter().map(line).collect()
 }
 
-fn changes(changed: &Changed, full: bool) -> Vec<String> {
+fn changes(changed: &OperatorChange, full: bool) -> Vec<String> {
     let mut lines = Vec::new();
     let mut values = changed.values.as_slice();
     while let Some(first) = values.first() {
@@ -112,8 +113,8 @@ fn readable(value: &str) -> String {
     format!("{head}{date} {time} UTC{tail}")
 }
 
-fn switch(switched: &Switched) -> String {
-    let Switched {
+fn switch(switched: &SwitchRecord) -> String {
+    let SwitchRecord {
         group,
         kind,
         from,
@@ -128,20 +129,20 @@ fn switch(switched: &Switched) -> String {
     } = switched;
     let (switched_kind, kind) = (kind, kind.word());
     if let Some(fault) = fault {
-        let after = promoted_ms.map_or_else(String::new, |ms| format!(" after {}", span(ms)));
+        let after = promoted_ms.map_or_else(String::new, |ms| format!(" after {}", format_duration(ms)));
         return format!("! group {group}: {from} was not replaced ({kind}), given up{after}: {fault}");
     }
-    let lost = lost.as_ref().map(|lost| text::lost(&lost.loss));
+    let lost = lost.as_ref().map(|lost| text::format_loss(&lost.loss));
     if *switched_kind == SwitchKind::Stray {
         let lost = lost.unwrap_or_default();
         return format!("~ group {group}: {from} was a primary as well, and follows again: {lost}");
     }
     let to = to.map_or_else(String::new, |to| to.to_string());
     let phases = [
-        outage_ms.map(|ms| format!("out for {}", span(ms))),
-        opened_ms.map(|ms| format!("opened after {}", span(ms))),
-        promoted_ms.map(|ms| format!("promoted after {}", span(ms))),
-        followed_ms.map(|ms| format!("replicas followed after {}", span(ms))),
+        outage_ms.map(|ms| format!("out for {}", format_duration(ms))),
+        opened_ms.map(|ms| format!("opened after {}", format_duration(ms))),
+        promoted_ms.map(|ms| format!("promoted after {}", format_duration(ms))),
+        followed_ms.map(|ms| format!("replicas followed after {}", format_duration(ms))),
         (*left_behind > 0).then(|| format!("{} did not follow in time", count(*left_behind, "replica"))),
         lost,
     ];

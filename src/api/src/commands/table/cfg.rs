@@ -332,7 +332,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         usage: "[<pool>] [SINCE <version> [READS <version>]|SIDES]",
         summary: "The document that the proxies of a pool route by, if it is newer than a version. SIDES: the pool of each region, for joined ones.",
         since: "0.2.0",
-        leaves_session: true,
+        keeps_list_line: true,
         run: Plain(topology::topology),
         ..STATE_ROW
     },

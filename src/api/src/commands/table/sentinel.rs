@@ -17,7 +17,7 @@ pub(super) const CONTAINER: Spec = Spec {
 };
 
 const SENTINEL_ROW: Spec = Spec {
-    leaves_session: true,
+    keeps_list_line: true,
     ..CONTAINER
 };
 

@@ -15,7 +15,7 @@ type Minutes = [[u16; 3]; MINUTES as usize];
 
 /// The current load of one object and, optionally, its per-minute means for the last hour.
 #[derive(Debug, Default)]
-pub(super) struct Curve {
+pub(super) struct LoadSeries {
     pub(super) now: Load,
     /// Per-minute means; `None` if only the current load is kept.
     minutes: Option<Box<Minutes>>,
@@ -24,7 +24,7 @@ pub(super) struct Curve {
 /// Per-minute means for up to an hour, ending with the current minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Hour {
+pub struct LoadByMinute {
     pub requests_per_second: Vec<u64>,
     pub clients: Vec<u64>,
     pub memory_used: Vec<u64>,
@@ -50,7 +50,7 @@ fn unpack(packed: u16) -> u64 {
     digits << shift | (1 << shift) >> 1
 }
 
-impl Curve {
+impl LoadSeries {
     pub(super) fn with_hour() -> Self {
         Self {
             now: Load::default(),
@@ -73,9 +73,9 @@ impl Curve {
     }
 }
 
-impl Hour {
+impl LoadByMinute {
     /// Sums the series over `minutes`; empty if any of them keeps no history.
-    pub(super) fn of<'a>(curves: impl Iterator<Item = &'a Curve>, minutes: std::ops::Range<u64>) -> Self {
+    pub(super) fn sum<'a>(curves: impl Iterator<Item = &'a LoadSeries>, minutes: std::ops::Range<u64>) -> Self {
         let places = Vec::from_iter(minutes.map(place));
         let mut sums = [(); 3].map(|()| vec![0_u64; places.len()]);
         for curve in curves {

@@ -9,9 +9,9 @@ use cfgserver_model::pools::Pool;
 use cfgserver_state::{Regions, Zones};
 use serde::Serialize;
 
-use super::curve::{Curve, Hour, MINUTES, minute};
-use super::{Load, Loads};
-use crate::status::{Source, Sources};
+use super::curve::{LoadByMinute, LoadSeries, MINUTES, minute};
+use super::{Load, LoadHistory};
+use crate::status::{SnapshotOrigin, StatusInput};
 
 /// Number of rows in the list of busiest pools.
 const POOLS_LISTED: usize = 8;
@@ -21,7 +21,7 @@ const SERVERS_MAX: usize = 2_000;
 
 /// The part of the fleet that a load report covers.
 #[derive(Clone, Debug)]
-pub enum LoadOf {
+pub enum LoadScope {
     Fleet,
     /// A group or a Redis Cluster.
     Group(String),
@@ -35,10 +35,10 @@ pub enum LoadOf {
 #[serde(rename_all = "kebab-case")]
 pub struct LoadReport {
     #[serde(flatten)]
-    pub source: Source,
+    pub source: SnapshotOrigin,
     #[serde(flatten)]
     pub load: Load,
-    pub hour: Hour,
+    pub hour: LoadByMinute,
     /// The busiest pools; only for the fleet.
     pub pools: Vec<PoolLoad>,
     /// For the fleet, the busiest groups and Redis Clusters. For a pool, its groups, fullest first.
@@ -88,35 +88,37 @@ fn most<T, K: Ord>(things: impl Iterator<Item = (T, Load)>, few: usize, by: fn(&
     things
 }
 
-impl Loads {
-    pub fn report(&self, sources: &Sources<'_>, of: &LoadOf) -> LoadReport {
+impl LoadHistory {
+    pub fn report(&self, sources: &StatusInput<'_>, of: &LoadScope) -> LoadReport {
         let (state, mut report) = (sources.state, LoadReport::default());
         let (zones, regions) = (Zones::of(state), Regions::of(state));
         let is_meant = |host: &IpAddr| match of {
-            LoadOf::Fleet => true,
-            LoadOf::Hosts(hosts) => hosts.contains(host),
-            LoadOf::Zone(name) => zones.of_ip(*host) == name,
-            LoadOf::Region(name) => regions.map_or("", |regions| regions.of_ip(*host)) == name,
-            LoadOf::Group(_) | LoadOf::Pool(_) => false,
+            LoadScope::Fleet => true,
+            LoadScope::Hosts(hosts) => hosts.contains(host),
+            LoadScope::Zone(name) => zones.of_ip(*host) == name,
+            LoadScope::Region(name) => regions.map_or("", |regions| regions.of_ip(*host)) == name,
+            LoadScope::Group(_) | LoadScope::Pool(_) => false,
         };
         let hosts = Vec::from_iter(self.hosts.iter().filter(|(host, _)| is_meant(host)));
-        let curves: Vec<&Curve> = match of {
-            LoadOf::Fleet => {
+        let curves: Vec<&LoadSeries> = match of {
+            LoadScope::Fleet => {
                 (report.pools, report.groups) = (self.busiest_pools(sources), self.busiest_groups(sources));
                 self.of_primaries().collect()
             }
-            LoadOf::Group(name) => {
+            LoadScope::Group(name) => {
                 let group = state.group_named(name).and_then(|group| self.groups.get(&group.id));
                 let cluster = state.redis_cluster(name);
                 Vec::from_iter(group.or_else(|| self.redis_clusters.get(&cluster?.name)))
             }
-            LoadOf::Pool(pool) => {
+            LoadScope::Pool(pool) => {
                 let servers = self.servers(state, pool);
                 report.groups = servers.iter().take(SERVERS_MAX).map(super::Server::named).collect();
-                report.uneven = self.uneven(state, pool);
+                report.uneven = self.describe_imbalance(state, pool);
                 servers.iter().map(|server| server.curve).collect()
             }
-            LoadOf::Hosts(_) | LoadOf::Zone(_) | LoadOf::Region(_) => hosts.iter().map(|(_, curve)| *curve).collect(),
+            LoadScope::Hosts(_) | LoadScope::Zone(_) | LoadScope::Region(_) => {
+                hosts.iter().map(|(_, curve)| *curve).collect()
+            }
         };
         let hosts = hosts.iter().map(|(host, curve)| (*host, curve.now));
         let fullest = most(hosts, OTHERS_LISTED, |load| {
@@ -131,15 +133,15 @@ impl Loads {
         }
     }
 
-    fn hour<'a>(&self, curves: impl Iterator<Item = &'a Curve>) -> Hour {
+    fn hour<'a>(&self, curves: impl Iterator<Item = &'a LoadSeries>) -> LoadByMinute {
         let minutes = self.sampled.map_or(0..0, |(first, last)| {
             let end = minute(last) + 1;
             minute(first).max(end.saturating_sub(MINUTES))..end
         });
-        Hour::of(curves, minutes)
+        LoadByMinute::sum(curves, minutes)
     }
 
-    fn busiest_pools(&self, sources: &Sources<'_>) -> Vec<PoolLoad> {
+    fn busiest_pools(&self, sources: &StatusInput<'_>) -> Vec<PoolLoad> {
         let pools = sources.state.pools().map(|pool| {
             let servers = self.servers(sources.state, pool);
             let load = Load::sum(servers.iter().map(|server| server.curve.now));
@@ -157,7 +159,7 @@ impl Loads {
         rows.collect()
     }
 
-    fn busiest_groups(&self, sources: &Sources<'_>) -> Vec<NamedLoad> {
+    fn busiest_groups(&self, sources: &StatusInput<'_>) -> Vec<NamedLoad> {
         let groups = sources.state.groups_by_name();
         let groups = groups.filter_map(|group| Some((group.name.as_str(), self.of_group(group)?)));
         let clusters = self.of_redis_clusters().map(|(name, load)| (name.as_str(), load));

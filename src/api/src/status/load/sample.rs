@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_model::{Address, Age, InstanceInfo, Instant};
+use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant};
 use cfgserver_state::State;
 
-use super::curve::{Curve, minute};
-use super::{Load, Loads};
+use super::curve::{LoadSeries, minute};
+use super::{Load, LoadHistory};
 use crate::status::hosts::Host;
-use crate::status::{MemoryUse, Sources, fleet_size};
+use crate::status::{MemoryUse, StatusInput, fleet_size};
 
 /// Maximum number of hosts with a time series. Further hosts keep only their current load.
 const HOSTS_WITH_HOUR: usize = 2_000;
 /// Minimum interval for computing a meaningful rate.
-const RATE_MS_MIN: Age = 1_000;
+const RATE_MS_MIN: DurationMs = 1_000;
 
 /// An instance's request counter and rate, as of the last INFO that produced a rate.
 #[derive(Clone, Copy, Debug)]
@@ -66,20 +66,20 @@ impl Sample {
             self.counters.insert(address, counter);
             (load.requests_per_second, load.clients) = (counter.per_second, facts.clients);
             *of_host = of_host.plus(load);
-            host.join(&Host::running(facts.memory));
+            host.merge(&Host::running(facts.memory));
         }
         load
     }
 }
 
-impl Loads {
+impl LoadHistory {
     /// Returns the sampling interval. INFO is polled every 10 s, but a small fleet can afford to
     /// show it sooner.
-    pub fn pause_ms(state: &State) -> Age {
+    pub fn interval_ms(state: &State) -> DurationMs {
         (fleet_size(state) * 2).clamp(2_000, 10_000)
     }
 
-    pub fn sample(&mut self, sources: &Sources<'_>) {
+    pub fn sample(&mut self, sources: &StatusInput<'_>) {
         let mut sample = Sample {
             last: std::mem::take(&mut self.counters),
             counters: BTreeMap::new(),
@@ -88,8 +88,8 @@ impl Loads {
         let mut groups = BTreeMap::new();
         sources.each_group(|group, seen| {
             for (address, sighting) in seen {
-                let info = sighting.facts.as_deref().zip(sighting.facts_at);
-                let load = sample.take(*address, info, sighting.locked || sighting.verdict.is_down());
+                let info = sighting.last_info.as_deref().zip(sighting.last_info_at);
+                let load = sample.take(*address, info, sighting.locked_out || sighting.verdict.is_down());
                 groups.extend((*address == group.primary).then_some((group.id, load)));
             }
         });
@@ -99,7 +99,7 @@ impl Loads {
                 continue;
             };
             let loads = picture.nodes.iter().filter_map(|(id, node)| {
-                let info = node.last.as_ref().map(|last| (&*last.facts, last.at));
+                let info = node.last.as_ref().map(|last| (&*last.instance_info, last.at));
                 Some(sample.take(node.address, info, !node.is_up())).filter(|_| picture.is_primary(id))
             });
             clusters.insert(cluster.name.clone(), Load::sum(loads));
@@ -111,7 +111,7 @@ impl Loads {
 
         let (first, last) = self.sampled.unwrap_or((sources.now, sources.now));
         let now = sources.now.max(last);
-        let round = Round {
+        let round = SampledMinutes {
             minutes: (minute(last) + 1).min(minute(now))..=minute(now),
             earlier: if minute(last) == minute(now) { self.samples } else { 0 },
         };
@@ -124,20 +124,24 @@ impl Loads {
 
 /// The minutes that a sample covers since the previous one, and the number of earlier samples in
 /// the current minute.
-struct Round {
+struct SampledMinutes {
     minutes: std::ops::RangeInclusive<u64>,
     earlier: u64,
 }
 
-impl Round {
+impl SampledMinutes {
     /// Adds each load to its series, and drops the series that have no load in this sample.
-    fn add<K: Ord>(&self, curves: &mut BTreeMap<K, Curve>, loads: BTreeMap<K, Load>, with_hour: usize) {
+    fn add<K: Ord>(&self, curves: &mut BTreeMap<K, LoadSeries>, loads: BTreeMap<K, Load>, with_hour: usize) {
         curves.retain(|key, _| loads.contains_key(key));
         for (key, load) in loads {
             let has_room = curves.len() < with_hour;
-            let curve = curves
-                .entry(key)
-                .or_insert_with(|| if has_room { Curve::with_hour() } else { Curve::default() });
+            let curve = curves.entry(key).or_insert_with(|| {
+                if has_room {
+                    LoadSeries::with_hour()
+                } else {
+                    LoadSeries::default()
+                }
+            });
             // The first INFO comes a moment after the first sample: the time without it is no dip.
             let earlier = if curve.now.memory.memory_used == 0 {
                 0

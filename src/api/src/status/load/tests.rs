@@ -1,35 +1,35 @@
 //! Curves from the INFO of a Redis Cluster: its nodes 1 to 3 are primaries.
 
 use cfgserver_leader::messages::NodeStatus;
-use cfgserver_redis_cluster::testing::{Bench, host};
+use cfgserver_redis_cluster::testing::{MockCluster, host};
 
-use super::{LoadOf, LoadReport, Loads};
+use super::{LoadHistory, LoadReport, LoadScope};
 use crate::status::redis_clusters::tests::StatusSources;
 
 struct Watch {
-    bench: Bench,
-    loads: Loads,
+    bench: MockCluster,
+    loads: LoadHistory,
 }
 
 impl Watch {
     fn new() -> Self {
         let mut watch = Self {
-            bench: Bench::new(),
-            loads: Loads::default(),
+            bench: MockCluster::new(),
+            loads: LoadHistory::default(),
         };
-        (1..=6).for_each(|node| watch.bench.facts(node).uptime_s = 1_000);
+        (1..=6).for_each(|node| watch.bench.info(node).uptime_s = 1_000);
         watch.pass(0, 0);
         watch
     }
 
     /// Node 1 serves so many requests in each of these seconds; then a sample is taken.
     fn pass(&mut self, seconds: u64, per_second: u64) {
-        self.bench.facts(1).requests.total += seconds * per_second;
-        self.bench.pass(seconds * 1_000);
+        self.bench.info(1).requests.total += seconds * per_second;
+        self.bench.advance(seconds * 1_000);
         self.loads.sample(&self.bench.sources(&NodeStatus::default()));
     }
 
-    fn report(&self, of: &LoadOf) -> LoadReport {
+    fn report(&self, of: &LoadScope) -> LoadReport {
         self.loads.report(&self.bench.sources(&NodeStatus::default()), of)
     }
 }
@@ -39,13 +39,13 @@ fn each_minute_has_the_mean_of_its_samples() {
     let mut watch = Watch::new();
     [300, 0].into_iter().for_each(|rate| watch.pass(20, rate));
     [900, 900, 600].into_iter().for_each(|rate| watch.pass(20, rate));
-    let report = watch.report(&LoadOf::Fleet);
+    let report = watch.report(&LoadScope::Fleet);
     assert_eq!(report.hour.requests_per_second, [100, 800]);
     assert_eq!(
         (report.load.requests_per_second, report.load.memory.memory_used),
         (600, 3_000_000)
     );
-    assert_eq!(watch.report(&LoadOf::Group("carts".into())).hour, report.hour);
+    assert_eq!(watch.report(&LoadScope::Group("carts".into())).hour, report.hour);
 }
 
 #[test]
@@ -53,13 +53,13 @@ fn a_curve_has_the_last_hour_also_after_a_standstill() {
     let mut watch = Watch::new();
     (1..=70).for_each(|minute| watch.pass(60, minute));
     assert_eq!(
-        watch.report(&LoadOf::Fleet).hour.requests_per_second,
+        watch.report(&LoadScope::Fleet).hour.requests_per_second,
         Vec::from_iter(11..=70)
     );
     watch.pass(180, 5);
     assert!(
         watch
-            .report(&LoadOf::Fleet)
+            .report(&LoadScope::Fleet)
             .hour
             .requests_per_second
             .ends_with(&[70, 5, 5, 5])
@@ -70,22 +70,22 @@ fn a_curve_has_the_last_hour_also_after_a_standstill() {
 fn a_counter_that_begins_again_gives_the_rate_of_the_instance() {
     let mut watch = Watch::new();
     watch.pass(10, 500);
-    let requests = &mut watch.bench.facts(1).requests;
+    let requests = &mut watch.bench.info(1).requests;
     (requests.total, requests.per_second) = (0, 40);
     watch.pass(10, 1);
-    assert_eq!(watch.report(&LoadOf::Fleet).load.requests_per_second, 40);
+    assert_eq!(watch.report(&LoadScope::Fleet).load.requests_per_second, 40);
 }
 
 #[test]
 fn a_host_has_all_its_instances_and_a_dead_primary_only_its_memory() {
     let mut watch = Watch::new();
-    (1..=6).for_each(|node| watch.bench.facts(node).clients = 10);
+    (1..=6).for_each(|node| watch.bench.info(node).clients = 10);
     watch.pass(10, 500);
-    let of_host = watch.report(&LoadOf::Hosts([host(1)].into())).load;
+    let of_host = watch.report(&LoadScope::Hosts([host(1)].into())).load;
     assert_eq!((of_host.requests_per_second, of_host.clients), (500, 20));
     watch.bench.kill(1);
     watch.pass(10, 500);
-    let load = watch.report(&LoadOf::Fleet).load;
+    let load = watch.report(&LoadScope::Fleet).load;
     assert_eq!(
         (load.requests_per_second, load.clients, load.memory.memory_used),
         (0, 20, 3_000_000)
@@ -96,8 +96,8 @@ fn a_host_has_all_its_instances_and_a_dead_primary_only_its_memory() {
 fn a_sum_has_a_limit_only_if_all_parts_have_one() {
     let mut watch = Watch::new();
     for (node, limit) in [(1, 0), (2, 0), (3, 6_000_000)] {
-        watch.bench.facts(node).memory.limit = 2_000_000;
+        watch.bench.info(node).memory.limit = 2_000_000;
         watch.pass(1, 0);
-        assert_eq!(watch.report(&LoadOf::Fleet).load.memory.memory_limit, limit);
+        assert_eq!(watch.report(&LoadScope::Fleet).load.memory.memory_limit, limit);
     }
 }

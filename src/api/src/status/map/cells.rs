@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use cfgserver_model::{Address, ClusterPicture, Group, RedisCluster, ShardNumber, Sighting, Verdict, is_default};
+use cfgserver_model::{Address, Group, RedisCluster, RedisClusterSnapshot, ShardNumber, Sighting, Verdict, is_default};
 use cfgserver_state::{Regions, State, Zones};
 use serde::{Serialize, Serializer};
 
 use crate::status::judge::without_primary;
 use crate::status::write_refusals::write_refusals;
-use crate::status::{GroupHealth, Sources, down_since};
+use crate::status::{GroupHealth, StatusInput, down_since};
 
 #[derive(Serialize)]
 pub(super) struct MapHost<'a> {
@@ -72,7 +72,7 @@ impl Serialize for Cell<'_> {
     }
 }
 
-pub(super) fn hosts<'a>(sources: &Sources<'a>) -> BTreeMap<IpAddr, MapHost<'a>> {
+pub(super) fn hosts<'a>(sources: &StatusInput<'a>) -> BTreeMap<IpAddr, MapHost<'a>> {
     let (state, mut cells) = (sources.state, Vec::new());
     sources.each_group(|group, seen| {
         let members = group.members.keys();
@@ -98,16 +98,16 @@ pub(super) fn hosts<'a>(sources: &Sources<'a>) -> BTreeMap<IpAddr, MapHost<'a>> 
 }
 
 fn member<'a>(
-    sources: &Sources<'_>,
+    sources: &StatusInput<'_>,
     group: &'a Group,
     address: Address,
     seen: &BTreeMap<Address, Sighting>,
 ) -> Cell<'a> {
-    let facts_of = |address: Address| seen.get(&address).and_then(|sighting| sighting.facts.as_deref());
+    let facts_of = |address: Address| seen.get(&address).and_then(|sighting| sighting.last_info.as_deref());
     let (sighting, facts, is_primary) = (seen.get(&address), facts_of(address), address == group.primary);
     let is_down = sighting.and_then(down_since).is_some();
     let is_up = sighting.is_some_and(|sighting| sighting.verdict == Verdict::Up);
-    let is_copy = facts.is_some_and(|facts| facts.is_receiving() && group.is_linked(facts, facts_of));
+    let is_copy = facts.is_some_and(|facts| facts.is_streaming() && group.is_linked(facts, facts_of));
     let state = match is_primary {
         true if without_primary(group, seen) == Some(GroupHealth::NoPrimary) => CellState::Lost,
         false if is_down => CellState::Down,
@@ -119,21 +119,21 @@ fn member<'a>(
         false => CellState::Replica,
     };
     let facts = facts.filter(|_| is_up);
-    let keeper = |facts| group.keeper.filter(|_| group.follows_keeper(facts));
+    let keeper = |facts| group.keeper.filter(|_| group.replicates_from_keeper(facts));
     let feeds = |keeper: &Address| facts.is_some_and(|facts| facts.replicas.iter().any(|line| line.address == *keeper));
     Cell {
         address,
         name: group.name.as_str(),
         state,
         links: Links {
-            copies: facts.and_then(|facts| group.followed_replica(facts).or_else(|| keeper(facts))),
+            copies: facts.and_then(|facts| group.upstream_replica(facts).or_else(|| keeper(facts))),
             feeds: group.keeper.filter(feeds),
             shard: None,
         },
     }
 }
 
-fn nodes<'a>(cluster: &'a RedisCluster, picture: &ClusterPicture) -> Vec<Cell<'a>> {
+fn nodes<'a>(cluster: &'a RedisCluster, picture: &RedisClusterSnapshot) -> Vec<Cell<'a>> {
     let cell = |address, state, shard| Cell {
         address,
         name: cluster.name.as_str(),
@@ -146,15 +146,15 @@ fn nodes<'a>(cluster: &'a RedisCluster, picture: &ClusterPicture) -> Vec<Cell<'a
     let seen = picture.nodes.iter().map(|(id, node)| {
         let primary = node.shard.and_then(|shard| picture.primary(shard));
         // When most nodes are dead, the others never agree on that.
-        let is_down = node.down_ms().is_some() || node.missing_ms().is_some_and(|ms| ms >= picture.node_timeout_ms);
+        let is_down = node.down_ms().is_some() || node.unreachable_ms().is_some_and(|ms| ms >= picture.node_timeout_ms);
         let state = match picture.is_primary(id) {
             true if is_down => CellState::Lost,
             false if is_down => CellState::Down,
             _ if !node.is_up() => CellState::Unknown,
-            true if node.answers().is_some_and(|answers| answers.info.is_ok) => CellState::Primary,
+            true if node.report().is_some_and(|answers| answers.info.is_ok) => CellState::Primary,
             true => CellState::Refusing,
             false => match primary {
-                Some((_, primary)) if node.copies(primary) => CellState::Replica,
+                Some((_, primary)) if node.is_in_sync_with(primary) => CellState::Replica,
                 Some(_) => CellState::Behind,
                 None => CellState::Spare,
             },
@@ -176,21 +176,21 @@ fn nodes<'a>(cluster: &'a RedisCluster, picture: &ClusterPicture) -> Vec<Cell<'a
 
 /// The zones and keepers shown on the map.
 #[derive(Serialize)]
-pub(super) struct Places<'a> {
+pub(super) struct MapLocations<'a> {
     /// Each zone with its region, which is empty in a fleet without regions.
     zones: Vec<(&'a str, &'a str)>,
     /// Each keeper assigned to a group, with its zone.
     keepers: Vec<(Address, &'a str)>,
 }
 
-pub(super) fn places(state: &State) -> Places<'_> {
+pub(super) fn places(state: &State) -> MapLocations<'_> {
     let (zones, regions) = (Zones::of(state), Regions::of(state));
     let regions = regions
         .into_iter()
         .flat_map(Regions::names)
         .chain(std::iter::repeat(""));
     let keepers = BTreeSet::from_iter(state.groups().filter_map(|group| group.keeper));
-    Places {
+    MapLocations {
         zones: zones.names().zip(regions).collect(),
         keepers: Vec::from_iter(keepers.into_iter().map(|keeper| (keeper, zones.of_ip(keeper.ip)))),
     }

@@ -2,15 +2,17 @@
 //! included because a failover can finish between two polls of the web UI.
 
 use cfgserver_model::pools::Split;
-use cfgserver_model::{Address, Age, ClusterPicture, Group, PromotionKind, RedisCluster, Revision, is_default};
+use cfgserver_model::{
+    Address, DurationMs, Group, PromotionKind, RedisCluster, RedisClusterSnapshot, Revision, is_default,
+};
 use cfgserver_redis_cluster::primary_for;
-use cfgserver_state::{ChangeKind, ChangedValue, Happened, State, SwitchKind};
+use cfgserver_state::{ChangeKind, ChangedValue, HistoryEvent, State, SwitchKind};
 use serde::Serialize;
 
-use crate::status::Sources;
+use crate::status::StatusInput;
 
 /// How long a move stays on the map after it ends.
-const SHOWN_MS: Age = 60_000;
+const SHOWN_MS: DurationMs = 60_000;
 
 #[derive(Serialize)]
 pub(super) struct Move<'a> {
@@ -52,7 +54,7 @@ impl<'a> Move<'a> {
     }
 }
 
-pub(super) fn moves<'a>(sources: &Sources<'a>) -> Vec<Move<'a>> {
+pub(super) fn moves<'a>(sources: &StatusInput<'a>) -> Vec<Move<'a>> {
     let state = sources.state;
     let mut moves = Vec::from_iter(state.groups().filter_map(|group| open_failover(group)));
     moves.extend(
@@ -71,7 +73,7 @@ pub(super) fn moves<'a>(sources: &Sources<'a>) -> Vec<Move<'a>> {
     let records = state.history().before(Revision::MAX);
     for (_, record) in records.take_while(|(_, record)| sources.times.log.0.saturating_sub(record.at.0) < SHOWN_MS) {
         match &record.what {
-            Happened::Switched(switched) => {
+            HistoryEvent::Switched(switched) => {
                 let has_failed = matches!(switched.kind, SwitchKind::Automatic | SwitchKind::Emptied);
                 let kind = if has_failed {
                     MoveKind::Failover
@@ -83,7 +85,7 @@ pub(super) fn moves<'a>(sources: &Sources<'a>) -> Vec<Move<'a>> {
                     .filter(|_| switched.fault.is_none() && switched.kind != SwitchKind::Stray);
                 moves.extend(to.map(|to| Move::ended(switched.group.as_str(), kind, switched.from, to)));
             }
-            Happened::Changed(changed) => moves.extend(changed.values.iter().filter_map(elected)),
+            HistoryEvent::Changed(changed) => moves.extend(changed.values.iter().filter_map(elected)),
         }
     }
     moves
@@ -112,7 +114,7 @@ fn parting<'a>(state: &'a State, half: &str, split: &'a Split) -> Option<Move<'a
 }
 
 /// Returns a Redis Cluster's running promotion and slot migration, if any.
-fn in_redis_cluster<'a>(cluster: &'a RedisCluster, picture: &ClusterPicture) -> [Option<Move<'a>>; 2] {
+fn in_redis_cluster<'a>(cluster: &'a RedisCluster, picture: &RedisClusterSnapshot) -> [Option<Move<'a>>; 2] {
     let (name, work) = (cluster.name.as_str(), &cluster.work);
     let primary = |shard| Some(picture.primary(shard)?.1.address);
     let promotion = || {

@@ -1,15 +1,15 @@
 //! The map of a Redis Cluster: its nodes 1 to 3 are primaries, 4 to 6 their replicas, 7 and 8 spares.
 
 use cfgserver_leader::messages::NodeStatus;
-use cfgserver_redis_cluster::testing::{Bench, at};
+use cfgserver_redis_cluster::testing::{MockCluster, at};
 use serde_json::{Value, json};
 
-use super::KnownMap;
+use super::MapCache;
 use crate::status::redis_clusters::tests::StatusSources;
 
-fn read(map: &mut KnownMap, bench: &Bench, known: &Value) -> Value {
+fn read(map: &mut MapCache, bench: &MockCluster, known: &Value) -> Value {
     let picture = known["picture"].as_str().unwrap_or_default();
-    serde_json::from_str(&map.since(&bench.sources(&NodeStatus::default()), 0, picture)).unwrap()
+    serde_json::from_str(&map.changes_since(&bench.sources(&NodeStatus::default()), 0, picture)).unwrap()
 }
 
 fn states(reply: &Value) -> Vec<&str> {
@@ -22,7 +22,7 @@ fn states(reply: &Value) -> Vec<&str> {
 
 #[test]
 fn a_client_gets_only_what_has_changed_since_its_picture() {
-    let (mut map, mut bench) = (KnownMap::default(), Bench::new());
+    let (mut map, mut bench) = (MapCache::default(), MockCluster::new());
     let first = read(&mut map, &bench, &Value::Null);
     assert_eq!(first["whole"], true);
     assert_eq!(
@@ -30,7 +30,7 @@ fn a_client_gets_only_what_has_changed_since_its_picture() {
         [["primary"; 3].as_slice(), &["replica"; 3], &["spare"; 2]].concat()
     );
 
-    bench.pass(1_000);
+    bench.advance(1_000);
     let same = read(&mut map, &bench, &first);
     assert_eq!(
         (&same["picture"], &same["hosts"], &same["places"]),
@@ -38,7 +38,7 @@ fn a_client_gets_only_what_has_changed_since_its_picture() {
     );
 
     bench.kill(4);
-    bench.pass(10_000);
+    bench.advance(10_000);
     let later = read(&mut map, &bench, &first);
     assert_eq!(
         (&later["whole"], later["hosts"].as_array().unwrap().len()),
@@ -47,30 +47,30 @@ fn a_client_gets_only_what_has_changed_since_its_picture() {
     assert!(states(&later).contains(&"down"));
 
     // The picture of a former process has the same numbers.
-    assert_eq!(read(&mut KnownMap::default(), &bench, &first)["whole"], true);
+    assert_eq!(read(&mut MapCache::default(), &bench, &first)["whole"], true);
 }
 
 #[test]
 fn a_redis_cluster_in_which_no_node_answers_is_down() {
-    let mut bench = Bench::new();
+    let mut bench = MockCluster::new();
     (1..=6).for_each(|node| bench.cut(node));
-    bench.look();
-    bench.pass(60_000);
-    let map = read(&mut KnownMap::default(), &bench, &Value::Null);
+    bench.poll();
+    bench.advance(60_000);
+    let map = read(&mut MapCache::default(), &bench, &Value::Null);
     let is_down = |state: &&str| ["lost", "down"].contains(state);
     assert_eq!(states(&map).into_iter().filter(is_down).count(), 6, "{map}");
 }
 
 #[test]
 fn a_new_primary_is_shown_for_a_minute() {
-    let (mut map, mut bench) = (KnownMap::default(), Bench::new());
+    let (mut map, mut bench) = (MapCache::default(), MockCluster::new());
     bench.promote(4, 1);
-    bench.pass(1_000);
+    bench.advance(1_000);
     let moved = read(&mut map, &bench, &Value::Null);
     assert_eq!(
         moved["moves"],
         json!([{"name": "carts", "kind": "failover", "from": at(1), "to": at(4)}])
     );
-    bench.pass(60_000);
+    bench.advance(60_000);
     assert_eq!(read(&mut map, &bench, &moved)["moves"], json!([]));
 }

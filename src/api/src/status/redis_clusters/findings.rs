@@ -1,18 +1,20 @@
 //! Problems and notes for one Redis Cluster.
 
-use cfgserver_leader::planned_work::HELD_MS;
+use cfgserver_leader::planned_work::STUCK_AFTER_MS;
 use cfgserver_model::macros::named_enum;
-use cfgserver_model::text::{count, span};
-use cfgserver_model::{Age, ClusterNodeId, ClusterSettings, Mode, PictureNode, Presence, ShardNumber};
-use cfgserver_redis_cluster::{ClusterScene, choose_spare, lost_nodes, spare_fault, strayed_replicas};
+use cfgserver_model::text::{count, format_duration};
+use cfgserver_model::{
+    ClusterNodeId, ClusterSettings, DurationMs, GroupMode, NodeReachability, ObservedClusterNode, ShardNumber,
+};
+use cfgserver_redis_cluster::{ClusterInput, choose_spare, misdirected_replicas, readdressed_nodes, spare_blocker};
 
 use super::places;
-use crate::status::drains::is_announced;
-use crate::status::{Finding, Sources};
+use crate::status::drains::is_downtime_expected;
+use crate::status::{Finding, StatusInput};
 
 /// How long all nodes must be unresponsive before that is reported. No reachable node is left to
 /// confirm that the others are down.
-const ALL_SILENT_MS: Age = 1_000;
+const ALL_SILENT_MS: DurationMs = 1_000;
 
 named_enum! {
     /// The kinds of problems, the worst first.
@@ -42,14 +44,14 @@ pub(super) fn rank(kind: &str) -> Option<Problem> {
 }
 
 pub(super) struct Findings<'a> {
-    pub(super) sources: &'a Sources<'a>,
-    pub(super) scene: &'a ClusterScene<'a>,
+    pub(super) sources: &'a StatusInput<'a>,
+    pub(super) scene: &'a ClusterInput<'a>,
     problems: Vec<(Problem, Finding)>,
     notes: Vec<Finding>,
 }
 
 /// Returns a Redis Cluster's problems, worst first, and its notes.
-pub(super) fn of(sources: &Sources<'_>, scene: &ClusterScene<'_>) -> (Vec<Finding>, Vec<Finding>) {
+pub(super) fn collect_findings(sources: &StatusInput<'_>, scene: &ClusterInput<'_>) -> (Vec<Finding>, Vec<Finding>) {
     let mut found = Findings {
         sources,
         scene,
@@ -60,7 +62,7 @@ pub(super) fn of(sources: &Sources<'_>, scene: &ClusterScene<'_>) -> (Vec<Findin
     found.slots();
     found.slot_work();
     found.nodes();
-    scene.picture.shards.keys().for_each(|shard| found.shard(*shard));
+    scene.snapshot.shards.keys().for_each(|shard| found.shard(*shard));
     places::add(&mut found);
     found.outsiders();
     found.settings();
@@ -90,14 +92,14 @@ impl Findings<'_> {
     }
 
     /// Whether a node's downtime is expected because its host is drained.
-    fn is_announced(&self, node: &PictureNode) -> bool {
-        is_announced(self.sources, node.address.ip)
+    fn is_announced(&self, node: &ObservedClusterNode) -> bool {
+        is_downtime_expected(self.sources, node.address.ip)
     }
 
     fn majority(&mut self) {
-        let (picture, name) = (self.scene.picture, &self.scene.cluster.name);
-        let lost = lost_nodes(picture);
-        let is_silent = |node: &PictureNode| node.missing_ms().is_some_and(|ms| ms >= ALL_SILENT_MS);
+        let (picture, name) = (self.scene.snapshot, &self.scene.cluster.name);
+        let lost = readdressed_nodes(picture);
+        let is_silent = |node: &ObservedClusterNode| node.unreachable_ms().is_some_and(|ms| ms >= ALL_SILENT_MS);
         if picture.nodes.values().all(is_silent) {
             let text = format!(
                 "are silent: start them. If they have new addresses: cfgserver redis-cluster takeover {name} --at HOST:PORT,..."
@@ -127,40 +129,42 @@ impl Findings<'_> {
     }
 
     fn nodes(&mut self) {
-        let (scene, picture) = (self.scene, self.scene.picture);
-        let silence_ms = scene.state.config_of(&scene.cluster.config).silence_ms();
-        let is_any_up = picture.answering().next().is_some();
+        let (scene, picture) = (self.scene, self.scene.snapshot);
+        let silence_ms = scene.state.config_of(&scene.cluster.config).effective_down_after_ms();
+        let is_any_up = picture.reachable_nodes().next().is_some();
         for (id, node) in &picture.nodes {
             let what = format!("node {}", node.address);
             match &node.presence {
-                Presence::Unknown(why) => self.problem(Problem::Unknown, "nodes cannot be read", what, why.to_string()),
-                Presence::Silent(ms) if *ms >= silence_ms && is_any_up && !self.is_announced(node) => {
+                NodeReachability::Unknown(why) => {
+                    self.problem(Problem::Unknown, "nodes cannot be read", what, why.to_string())
+                }
+                NodeReachability::Unreachable(ms) if *ms >= silence_ms && is_any_up && !self.is_announced(node) => {
                     let text = format!(
                         "does not answer this node for {}, and its neighbours still reach it",
-                        span(*ms)
+                        format_duration(*ms)
                     );
                     self.problem(Problem::Unknown, "nodes cannot be read", what, text);
                 }
-                Presence::Silent(ms) if is_any_up => self.note(
+                NodeReachability::Unreachable(ms) if is_any_up => self.note(
                     "cluster-node-silent",
                     what,
-                    format!("has not answered for {}", span(*ms)),
+                    format!("has not answered for {}", format_duration(*ms)),
                 ),
-                Presence::Down(ms) if self.is_announced(node) && !picture.is_primary(id) => {
+                NodeReachability::Down(ms) if self.is_announced(node) && !picture.is_primary(id) => {
                     self.note(
                         "cluster-node-drained",
                         what,
-                        format!("down for {}: its host is drained", span(*ms)),
+                        format!("down for {}: its host is drained", format_duration(*ms)),
                     );
                 }
-                Presence::Down(ms) if !picture.is_primary(id) => {
+                NodeReachability::Down(ms) if !picture.is_primary(id) => {
                     let role = node
                         .shard
                         .map_or("in no shard".to_owned(), |shard| format!("replica of shard {shard}"));
-                    let text = format!("down for {}: {role}{}", span(*ms), self.fate(id, node));
+                    let text = format!("down for {}: {role}{}", format_duration(*ms), self.fate(id, node));
                     self.problem(Problem::NodeDown, "nodes are down", what, text);
                 }
-                Presence::Up
+                NodeReachability::Up
                     if node.shard.is_none() && picture.uncovered.is_empty() && scene.cluster.work.slots.is_none() =>
                 {
                     self.note(
@@ -172,9 +176,9 @@ impl Findings<'_> {
                 _ => {}
             }
         }
-        for (replica, _, primary) in strayed_replicas(picture) {
+        for (replica, _, primary) in misdirected_replicas(picture) {
             let asks = replica
-                .facts()
+                .info()
                 .map(|facts| format!("{}:{}", facts.primary_host, facts.primary_port));
             let text = format!(
                 "asks {} for data, and its primary is at {}",
@@ -190,7 +194,7 @@ impl Findings<'_> {
         }
         let refusing = picture
             .primaries()
-            .find(|(.., node)| node.answers().is_some_and(|answers| !answers.info.is_ok));
+            .find(|(.., node)| node.report().is_some_and(|answers| !answers.info.is_ok));
         let is_explained = self.problems.iter().any(|(problem, _)| *problem < Problem::Refuses)
             || picture.primaries().any(|(.., node)| node.down_ms().is_some());
         if let Some((.., node)) = refusing.filter(|_| !is_explained) {
@@ -206,7 +210,7 @@ impl Findings<'_> {
     }
 
     /// Describes whether and when a down replica will be replaced, as a suffix for its finding.
-    fn fate(&self, id: &ClusterNodeId, node: &PictureNode) -> String {
+    fn fate(&self, id: &ClusterNodeId, node: &ObservedClusterNode) -> String {
         let scene = self.scene;
         if let Some(replacing) = scene
             .cluster
@@ -220,14 +224,17 @@ impl Findings<'_> {
         let Some((ms, shard)) = scene.replaced_in_ms(id).zip(node.shard) else {
             return String::new();
         };
-        match scene.held().map_or_else(|| choose_spare(scene, shard, id), Err) {
-            Ok(spare) => format!("; {spare} replaces it in {}", span(ms.max(1_000))),
+        match scene
+            .planned_work_blocker()
+            .map_or_else(|| choose_spare(scene, shard, id), Err)
+        {
+            Ok(spare) => format!("; {spare} replaces it in {}", format_duration(ms.max(1_000))),
             Err(why) => format!("; it is not replaced: {why}"),
         }
     }
 
     fn shard(&mut self, shard: ShardNumber) {
-        let picture = self.scene.picture;
+        let picture = self.scene.snapshot;
         let Some((_, primary)) = picture.primary(shard) else {
             return;
         };
@@ -244,12 +251,12 @@ impl Findings<'_> {
             let text = format!(
                 "has no primary: {} is down for {}, {unserved} unserved; {fate}",
                 primary.address,
-                span(ms)
+                format_duration(ms)
             );
             return self.problem(Problem::PrimaryDown, "a primary is down", what, text);
         }
         // Nothing is guessed about nodes that cannot be read, and a promotion interrupts the copies for a moment.
-        let is_unknown = |node: &&PictureNode| !node.is_up() && node.down_ms().is_none();
+        let is_unknown = |node: &&ObservedClusterNode| !node.is_up() && node.down_ms().is_none();
         let is_moving = self
             .scene
             .cluster
@@ -257,7 +264,11 @@ impl Findings<'_> {
             .moving
             .as_ref()
             .is_some_and(|moving| moving.shard == shard);
-        if !primary.is_up() || is_moving || replicas.iter().any(is_unknown) || picture.copies(shard).next().is_some() {
+        if !primary.is_up()
+            || is_moving
+            || replicas.iter().any(is_unknown)
+            || picture.in_sync_replicas(shard).next().is_some()
+        {
             return;
         }
         let why = match replicas.first() {
@@ -285,13 +296,13 @@ impl Findings<'_> {
                 || cluster.work.joining().any(|other| other == address)
         };
         for spare in cluster.spares().filter(|spare| !is_joining(*spare)) {
-            if let Some(why) = spare_fault(scene, spare, None) {
+            if let Some(why) = spare_blocker(scene, spare, None) {
                 self.note("cluster-spare-unfit", format!("spare {spare}"), why);
             }
         }
         for (id, address) in &cluster.work.retired {
             let answers = scene
-                .picture
+                .snapshot
                 .outside
                 .get(address)
                 .and_then(|result| result.as_ref().ok());
@@ -308,26 +319,26 @@ impl Findings<'_> {
             }
         }
         if let Some(why) = scene
-            .picture
+            .snapshot
             .waits
             .first()
-            .filter(|_| scene.picture.waits_ms >= HELD_MS && cluster.work.is_open())
+            .filter(|_| scene.snapshot.waits_ms >= STUCK_AFTER_MS && cluster.work.is_pending())
         {
-            let text = format!("has waited for {}: {why}", span(scene.picture.waits_ms));
+            let text = format!("has waited for {}: {why}", format_duration(scene.snapshot.waits_ms));
             self.note("cluster-work-held", "work".to_owned(), text);
         }
     }
 
     /// Reports Redis settings that interfere with failovers or spares.
     fn settings(&mut self) {
-        let (scene, picture) = (self.scene, self.scene.picture);
+        let (scene, picture) = (self.scene, self.scene.snapshot);
         let has_spares = scene.cluster.spares().next().is_some();
         type Has<'a> = &'a dyn Fn(&ClusterSettings) -> bool;
         let rules: [(&str, &str, Has<'_>); 4] = [
             (
                 "cluster-allow-replica-migration yes",
                 "Redis moves replicas between shards by itself, whatever their hosts and the spares",
-                &|settings| has_spares && settings.replicas_migrate == Some(true),
+                &|settings| has_spares && settings.allow_replica_migration == Some(true),
             ),
             (
                 "cluster-replica-validity-factor 0",
@@ -337,24 +348,24 @@ impl Findings<'_> {
             (
                 "cluster-require-full-coverage yes",
                 "one lost shard stops all others",
-                &|settings| settings.needs_all_slots == Some(true) && picture.shards.len() > 1,
+                &|settings| settings.require_full_coverage == Some(true) && picture.shards.len() > 1,
             ),
             (
                 "cluster-replica-no-failover yes",
                 "such a replica does not take over by itself",
-                &|settings| settings.never_stands == Some(true),
+                &|settings| settings.replica_no_failover == Some(true),
             ),
         ];
         for (setting, effect, has) in rules {
             let nodes = picture
-                .answering()
+                .reachable_nodes()
                 .filter(|(_, answers)| has(&answers.settings))
                 .count() as u64;
             if nodes > 0 {
                 self.note("cluster-setting", count(nodes, "node"), format!("{setting}: {effect}"));
             }
         }
-        if scene.state.config_of(&scene.cluster.config).mode == Mode::Observe {
+        if scene.state.config_of(&scene.cluster.config).mode == GroupMode::Observe {
             self.note("observed", "mode".to_owned(), "observe: it gets no orders".to_owned());
         }
     }

@@ -10,7 +10,7 @@ use cfgserver_state::Zones;
 use super::findings::{Findings, Problem};
 
 pub(super) fn add(found: &mut Findings<'_>) {
-    let (scene, picture) = (found.scene, found.scene.picture);
+    let (scene, picture) = (found.scene, found.scene.snapshot);
     let zones = Zones::of(scene.state);
     let has_zones = zones.names().nth(1).is_some();
     let zone = |ip: IpAddr| Some(zones.of_ip(ip)).filter(|zone| has_zones && !zone.is_empty());

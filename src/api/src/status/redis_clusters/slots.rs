@@ -1,16 +1,18 @@
 //! Slot status of a Redis Cluster: uncovered, disputed, open and migrating slots, and the largest
 //! and hottest.
 
-use cfgserver_model::text::{count, part_of, span};
-use cfgserver_model::{Age, ClusterPicture, EarlyEnd, NotableSlots, PictureNode, SlotGoal, Slots};
-use cfgserver_redis_cluster::{ClusterScene, primary_for};
+use cfgserver_model::text::{count, format_duration, format_size_progress};
+use cfgserver_model::{
+    DurationMs, NotableSlots, ObservedClusterNode, RedisClusterSnapshot, SlotGoal, SlotWorkAbort, Slots,
+};
+use cfgserver_redis_cluster::{ClusterInput, primary_for};
 use serde::{Deserialize, Serialize};
 
 use super::findings::{Findings, Problem};
 
 /// Grace period for open slots and disagreements. Gossip takes a moment, and `redis-cli --cluster
 /// reshard` opens one slot after another.
-const PASSING_MS: Age = 5_000;
+const PASSING_MS: DurationMs = 5_000;
 
 /// Progress of a slot migration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +21,7 @@ pub struct SlotChange {
     /// Human-readable purpose of the migration.
     pub goal: String,
     /// How long the migration has been running, in milliseconds.
-    pub since_ms: Age,
+    pub since_ms: DurationMs,
     pub slots_moved: u64,
     pub slots_left: u64,
     pub bytes_moved: u64,
@@ -31,8 +33,8 @@ pub struct SlotChange {
 }
 
 impl SlotChange {
-    pub(super) fn of(scene: &ClusterScene<'_>) -> Option<Self> {
-        let (picture, work) = (scene.picture, scene.cluster.work.slots.as_ref()?);
+    pub(super) fn of(scene: &ClusterInput<'_>) -> Option<Self> {
+        let (picture, work) = (scene.snapshot, scene.cluster.work.slots.as_ref()?);
         let route = work.batch.as_ref().and_then(|batch| batch.route.as_ref());
         let ends = [
             route.and_then(|route| picture.primary(route.from)),
@@ -43,9 +45,9 @@ impl SlotChange {
             goal: work.goal.to_string(),
             since_ms: scene.times.log.0.saturating_sub(work.since.0),
             slots_moved: work.moved.count(),
-            slots_left: work.left().count(),
+            slots_left: work.remaining_slots().count(),
             bytes_moved: work.moved_bytes,
-            bytes_left: work.left_bytes(),
+            bytes_left: work.remaining_bytes(),
             moving: work.batch.iter().flat_map(|batch| batch.slots.ranges()).collect(),
             from,
             to,
@@ -55,16 +57,16 @@ impl SlotChange {
 
 /// Returns the slots of a cfgserver migration that is proceeding normally. Nodes are polled one
 /// after another, so such a slot may appear to have no owner, or two.
-pub(super) fn in_passing(scene: &ClusterScene<'_>) -> Slots {
-    let picture = scene.picture;
+pub(super) fn in_healthy_migration(scene: &ClusterInput<'_>) -> Slots {
+    let picture = scene.snapshot;
     let is_well = picture.open_ms < PASSING_MS && picture.primaries().all(|(.., node)| node.is_up());
     let work = scene.cluster.work.slots.as_ref();
     let work = work.filter(|work| is_well && work.goal != SlotGoal::Close);
-    work.map(|work| Slots::union([&work.moved, &work.left()]))
+    work.map(|work| Slots::union([&work.moved, &work.remaining_slots()]))
         .unwrap_or_default()
 }
 
-pub(super) fn most_notable(picture: &ClusterPicture) -> NotableSlots {
+pub(super) fn most_notable(picture: &RedisClusterSnapshot) -> NotableSlots {
     let all = || picture.notable.values().copied();
     let largest = all().max_by_key(|one| (one.largest_slot_bytes, one.largest_slot_keys));
     let hottest = all()
@@ -83,10 +85,14 @@ fn slots(slots: &Slots) -> String {
 
 impl Findings<'_> {
     pub(super) fn slots(&mut self) {
-        let (picture, name, passing) = (self.scene.picture, &self.scene.cluster.name, in_passing(self.scene));
+        let (picture, name, passing) = (
+            self.scene.snapshot,
+            &self.scene.cluster.name,
+            in_healthy_migration(self.scene),
+        );
         let [uncovered, disputed, open] =
             [&picture.uncovered, &picture.disputed, &picture.open].map(|slots| slots.without(&passing));
-        let having = |has: &dyn Fn(&PictureNode) -> bool| {
+        let having = |has: &dyn Fn(&ObservedClusterNode) -> bool| {
             let nodes = picture.nodes.values().filter(|node| has(node)).take(2);
             Vec::from_iter(nodes.map(|node| node.address.to_string())).join(" and ")
         };
@@ -95,17 +101,17 @@ impl Findings<'_> {
             self.problem(Problem::Uncovered, "slots are uncovered", slots(&uncovered), text);
         }
         if !disputed.is_empty() {
-            let owners = having(&|node| !Slots::shared([&node.slots, &disputed]).is_empty());
+            let owners = having(&|node| !Slots::overlapping([&node.slots, &disputed]).is_empty());
             let text = format!("disputed: claimed by {owners}: cfgserver redis-cluster close {name}");
             self.problem(Problem::Disputed, "slots are disputed", slots(&disputed), text);
         }
         if !open.is_empty() {
-            let nodes = having(&|node| node.answers().is_some_and(|answers| !answers.view.marks.is_empty()));
+            let nodes = having(&|node| node.report().is_some_and(|answers| !answers.view.marks.is_empty()));
             match picture.open_ms >= PASSING_MS {
                 true => {
                     let text = format!(
                         "open for {} at {nodes}: a migration has not ended: cfgserver redis-cluster close {name}",
-                        span(picture.open_ms)
+                        format_duration(picture.open_ms)
                     );
                     self.problem(Problem::Open, "slots are open", slots(&open), text);
                 }
@@ -116,7 +122,7 @@ impl Findings<'_> {
         if let Some(first) = first.filter(|_| picture.disagree_ms >= PASSING_MS && passing.is_empty()) {
             let (what, since) = (
                 count(picture.disagreeing.len() as u64, "node"),
-                span(picture.disagree_ms),
+                format_duration(picture.disagree_ms),
             );
             let text = format!(
                 "disagree with others about slots or nodes for {since}, such as {}",
@@ -130,9 +136,9 @@ impl Findings<'_> {
         let (cluster, name) = (self.scene.cluster, &self.scene.cluster.name);
         if let Some(change) = SlotChange::of(self.scene) {
             let (moved, all) = (change.slots_moved, change.slots_moved + change.slots_left);
-            let mut text = format!("{} for {}", change.goal, span(change.since_ms));
+            let mut text = format!("{} for {}", change.goal, format_duration(change.since_ms));
             if all > 0 {
-                let bytes = part_of(change.bytes_moved, change.bytes_moved + change.bytes_left);
+                let bytes = format_size_progress(change.bytes_moved, change.bytes_moved + change.bytes_left);
                 text += &format!(": {moved} of {} have moved, {bytes}", count(all, "slot"));
             }
             if !change.to.is_empty() {
@@ -151,8 +157,8 @@ impl Findings<'_> {
             _ => format!("{halted}. To go on: cfgserver changes resume {name}"),
         };
         match halted.end {
-            EarlyEnd::Cancelled => self.note("cluster-change-cancelled", "slots".to_owned(), text),
-            EarlyEnd::Failed(_) => {
+            SlotWorkAbort::Cancelled => self.note("cluster-change-cancelled", "slots".to_owned(), text),
+            SlotWorkAbort::Failed(_) => {
                 let text = format!("{text}. To leave it so: cfgserver changes cancel {name}");
                 self.problem(Problem::Halted, "a change was given up", "slots".to_owned(), text);
             }

@@ -2,24 +2,24 @@
 
 use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::Slots;
-use cfgserver_redis_cluster::testing::{Bench, Case, at, check};
+use cfgserver_redis_cluster::testing::{ClusterTestCase, MockCluster, at, check};
 
-use crate::status::{RedisClusterStatus, Sources};
+use crate::status::{RedisClusterStatus, StatusInput};
 
 /// What the status is made from, for a bench with one Redis Cluster.
 pub(crate) trait StatusSources {
-    fn sources<'a>(&'a self, node: &'a NodeStatus) -> Sources<'a>;
+    fn sources<'a>(&'a self, node: &'a NodeStatus) -> StatusInput<'a>;
 }
 
-impl StatusSources for Bench {
-    fn sources<'a>(&'a self, node: &'a NodeStatus) -> Sources<'a> {
-        Sources {
+impl StatusSources for MockCluster {
+    fn sources<'a>(&'a self, node: &'a NodeStatus) -> StatusInput<'a> {
+        StatusInput {
             state: &self.state,
             sightings: self,
             node,
             now: self.picture.at,
             times: self.scene().times,
-            names_users: true,
+            shows_user_names: true,
         }
     }
 }
@@ -29,7 +29,7 @@ fn slots(first: u16, last: u16) -> Slots {
 }
 
 /// Problems begin with `!`, and notes with `-`.
-fn findings(bench: &mut Bench) -> String {
+fn findings(bench: &mut MockCluster) -> String {
     let node = NodeStatus::default();
     let sources = bench.sources(&node);
     let status = RedisClusterStatus::new(&sources, bench.cluster());
@@ -40,33 +40,33 @@ fn findings(bench: &mut Bench) -> String {
 }
 
 #[rustfmt::skip]
-const FINDINGS: &[Case] = &[
+const FINDINGS: &[ClusterTestCase] = &[
     ("all is well", |_| {}, ""),
-    ("a dead replica", |b| { b.kill(4); b.pass(10_000) },
+    ("a dead replica", |b| { b.kill(4); b.advance(10_000) },
         "!cluster-node-down node h2:7004 ..h3:7007 replaces it in 50.. | !cluster-one-copy shard 1 has one copy: h2:7004 is down"),
     ("a dead primary", |b| b.kill(1), "!cluster-primary-down shard 1 ..no replica was elected yet"),
     ("without a replica", |b| { b.forget(4); b.kill(1) }, "!cluster-primary-down shard 1 ..it is not replaced: start it"),
     ("no majority", |b| { b.kill(1); b.kill(2) }, "!cluster-no-majority 2 of 3 primaries ..takeover carts | !cluster-primary-down.."),
-    ("no node answers", |b| { (1..=6).for_each(|node| b.cut(node)); b.pass(1_000) }, "!cluster-no-majority all nodes ..--at HOST:PORT,..."),
+    ("no node answers", |b| { (1..=6).for_each(|node| b.cut(node)); b.advance(1_000) }, "!cluster-no-majority all nodes ..--at HOST:PORT,..."),
     ("new addresses", |b| b.readdress(4), "!cluster-new-addresses 1 node ..such as h9:7004.."),
-    ("uncovered slots", |b| b.tell_all(1, |line| line.slots = slots(10, 4_999)), "!cluster-slots-uncovered slots 0-9 uncovered: no node has them"),
+    ("uncovered slots", |b| b.update_all_views(1, |line| line.slots = slots(10, 4_999)), "!cluster-slots-uncovered slots 0-9 uncovered: no node has them"),
     ("disputed slots", |b| b.answers(2).view.own.slots = slots(4_999, 9_999), "!cluster-slots-disputed slot 4999 disputed: claimed by h1:7001 and h2:7002: cfgserver redis-cluster close carts"),
     ("a slot has just been opened", |b| b.open(2, 7), "-cluster-slots-open slot 7 open at h2:7002"),
-    ("it stays open", |b| { b.open(2, 7); b.pass(5_000) }, "!cluster-slots-open slot 7 .."),
-    ("late gossip", |b| b.belief(5, 1).slots = slots(0, 9), ""),
-    ("nodes go on disagreeing", |b| { b.belief(5, 1).slots = slots(0, 9); b.pass(5_000) }, "!cluster-nodes-disagree 1 node ..such as h3:7005"),
+    ("it stays open", |b| { b.open(2, 7); b.advance(5_000) }, "!cluster-slots-open slot 7 .."),
+    ("late gossip", |b| b.peer_line(5, 1).slots = slots(0, 9), ""),
+    ("nodes go on disagreeing", |b| { b.peer_line(5, 1).slots = slots(0, 9); b.advance(5_000) }, "!cluster-nodes-disagree 1 node ..such as h3:7005"),
     ("no guess about a node that refuses", |b| b.refuse(4), "!cluster-node-unknown node h2:7004 asks for a login"),
-    ("only cfgserver misses a node", |b| { b.cut(4); b.pass(60_000) }, "!cluster-node-unknown node h2:7004 ..its neighbours still reach it"),
-    ("a replica asks a former address", |b| { let facts = b.facts(4); (facts.primary, facts.primary_link_up) = (Some(at(8)), false) },
+    ("only cfgserver misses a node", |b| { b.cut(4); b.advance(60_000) }, "!cluster-node-unknown node h2:7004 ..its neighbours still reach it"),
+    ("a replica asks a former address", |b| { let facts = b.info(4); (facts.primary, facts.primary_link_up) = (Some(at(8)), false) },
         "!cluster-one-copy shard 1 .. | !cluster-replica-strayed node h2:7004 .."),
     ("CLUSTERDOWN", |b| b.answers(1).info.is_ok = false, "!cluster-refuses-clients node h1:7001 .."),
-    ("a shard on one host", |b| { b.follow(4, 2); b.follow(5, 1) }, "-one-host shard 2 has its primary h2:7002 and the replica h2:7004 on one host"),
+    ("a shard on one host", |b| { b.make_replica(4, 2); b.make_replica(5, 1) }, "-one-host shard 2 has its primary h2:7002 and the replica h2:7004 on one host"),
     ("a majority on one host", |b| b.promote(4, 1), "!cluster-majority-in-one-place host h2 has 2 of 3 primaries..cfgserver balance"),
     ("two zones cannot do better", |b| b.zone(&[1, 2]), "-one-zone shard 1 .. | -cluster-majority-in-one-place zone a .."),
     ("a reboot by plan", |b| { b.promote(4, 1); b.drain(1); b.kill(1) }, "-cluster-node-drained node h1:7001 .. | -cluster-one-copy shard 1 .."),
-    ("an unfit spare", |b| b.facts(7).keys = 1, "-cluster-spare-unfit spare h3:7007 has 1 key"),
+    ("an unfit spare", |b| b.info(7).keys = 1, "-cluster-spare-unfit spare h3:7007 has 1 key"),
     ("a node without a shard", |b| b.meet(8), "-cluster-node-idle node h4:7008 .."),
-    ("a setting", |b| b.answers(4).settings.never_stands = Some(true), "-cluster-setting 1 node cluster-replica-no-failover yes.."),
+    ("a setting", |b| b.answers(4).settings.replica_no_failover = Some(true), "-cluster-setting 1 node cluster-replica-no-failover yes.."),
 ];
 
 #[test]

@@ -13,9 +13,9 @@ const ROOT: u32 = 0;
 
 /// Guard that, on drop, chowns root-owned files in a data directory to the directory's owner.
 /// Declare it before opening the store, so that the store is closed first.
-pub(super) struct KeepOwner<'a>(pub(super) &'a Path);
+pub(super) struct OwnershipGuard<'a>(pub(super) &'a Path);
 
-impl Drop for KeepOwner<'_> {
+impl Drop for OwnershipGuard<'_> {
     fn drop(&mut self) {
         if let Err(error) = hand_over(self.0) {
             let dir = self.0.display();
@@ -28,7 +28,7 @@ impl Drop for KeepOwner<'_> {
 
 /// Whether this process runs as root and root owns the directory. The user that the node runs as is
 /// then unknown.
-pub(super) fn is_of_root(dir: &Path) -> bool {
+pub(super) fn is_owned_by_root(dir: &Path) -> bool {
     rustix::process::geteuid().is_root() && fs::metadata(dir).is_ok_and(|dir| dir.uid() == ROOT)
 }
 
@@ -86,7 +86,7 @@ mod tests {
         symlink(&elsewhere, dir.join("link")).unwrap();
         fs::hard_link(&elsewhere, dir.join("second-name")).unwrap();
         chown(&dir, Some(1_234), Some(1_234)).unwrap();
-        drop(KeepOwner(&dir));
+        drop(OwnershipGuard(&dir));
         let owner = |path: &Path| fs::metadata(path).unwrap().uid();
         assert_eq!(owner(&dir.join("db")), 1_234);
         assert_eq!(owner(&dir.join("db/CURRENT")), 1_234);

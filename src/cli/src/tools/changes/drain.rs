@@ -3,32 +3,39 @@
 
 use std::net::IpAddr;
 
-use cfgserver_client::ask::{DONE, FAILED, LEFT};
-use cfgserver_client::login::Nodes;
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING};
+use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::terminal::{say, unless_zero};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::complain;
-use cfgserver_leader::planned_work::{DrainPhase, DrainPlan, DrainRow, HELD_MS};
-use cfgserver_model::text::{count, count_that, span, until};
-use cfgserver_model::{Age, Timestamp};
+use cfgserver_leader::planned_work::{DrainPhase, DrainPlan, DrainRow, STUCK_AFTER_MS};
+use cfgserver_model::text::{count, count_with_verb, format_duration, until};
+use cfgserver_model::{DurationMs, Timestamp};
 
-use super::run::{ASK_EVERY, carry_out, change, is_confirmed, left_by_now, order, refused};
+use super::run::{
+    POLL_INTERVAL, is_confirmed, remaining_work_with_retry, report_refusal, run_command, send_change, send_command,
+};
 use super::{DrainOptions, DrainedHosts, UndrainOptions};
 
 /// With `--partly`, how long the command waits for a blocked drain before it exits.
-const PARTLY_MS: Age = 5_000;
+const PARTIAL_DRAIN_TIMEOUT_MS: DurationMs = 5_000;
 /// How long `undrain --wait` waits for an instance that makes no progress. Long, because it may be
 /// loading a large snapshot.
-const BACK_MS: Age = 15 * 60_000;
+const UNDRAIN_TIMEOUT_MS: DurationMs = 15 * 60_000;
 /// Placeholder drain duration for `--check` without `--for`. It has no bearing on whether the hosts
 /// can be rebooted.
-const CHECKED_MS: Age = 3_600_000;
+const CHECK_DURATION_MS: DurationMs = 3_600_000;
 
 /// Runs `cfgserver drain`; returns the exit code.
-pub fn drain(of: &DrainedHosts, options: &DrainOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
-    carry_out(nodes, async {
-        let seconds = of.for_ms.unwrap_or(CHECKED_MS).div_ceil(1_000).to_string();
+pub fn drain(
+    of: &DrainedHosts,
+    options: &DrainOptions,
+    operator: &Operator,
+    nodes: &ClusterClient,
+) -> anyhow::Result<u8> {
+    run_command(nodes, async {
+        let seconds = of.for_ms.unwrap_or(CHECK_DURATION_MS).div_ceil(1_000).to_string();
         let mut words = vec!["CFG", "DRAIN"];
         words.extend(of.hosts.iter().map(String::as_str));
         words.extend(["FOR", &seconds, "REASON", &operator.reason]);
@@ -39,37 +46,37 @@ pub fn drain(of: &DrainedHosts, options: &DrainOptions, operator: &Operator, nod
         ];
         words.extend(flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, word)| word));
         words.extend(options.ignore_proxy.iter().flat_map(|proxy| ["IGNORE-PROXY", proxy]));
-        let plan: DrainPlan = change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await?;
+        let plan: DrainPlan = send_change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await?;
         if options.json {
             say(&format!("{}\n", serde_json::to_string(&plan)?));
         }
         if !plan.refused.is_empty() {
-            return Ok(refused(nodes, &plan.refusal().join("\n")));
+            return Ok(report_refusal(nodes, &plan.refusal().join("\n")));
         }
         if !options.json {
-            nodes.say(&format!("{}\n", plan.summary().join("\n")));
+            nodes.print(&format!("{}\n", plan.summary().join("\n")));
         }
         if options.check {
-            return Ok(DONE);
+            return Ok(EXIT_OK);
         }
         if !is_confirmed(options.yes, "drain", "Drain it?")? {
-            return Ok(FAILED);
+            return Ok(EXIT_FAILED);
         }
-        change::<DrainPlan>(operator, nodes, &words).await?;
+        send_change::<DrainPlan>(operator, nodes, &words).await?;
         wait_until_ready(&of.hosts, options, nodes, &plan).await
     })
 }
 
 /// Returns the status of the active drains of these hosts.
-async fn rows(nodes: &Nodes, hosts: &[String]) -> anyhow::Result<Vec<DrainRow>> {
-    let rows = left_by_now(nodes).await?.drains.into_iter();
+async fn rows(nodes: &ClusterClient, hosts: &[String]) -> anyhow::Result<Vec<DrainRow>> {
+    let rows = remaining_work_with_retry(nodes).await?.drains.into_iter();
     Ok(rows.filter(|row| hosts.contains(&row.host)).collect())
 }
 
 async fn wait_until_ready(
     given: &[String],
     options: &DrainOptions,
-    nodes: &Nodes,
+    nodes: &ClusterClient,
     plan: &DrainPlan,
 ) -> anyhow::Result<u8> {
     let clock = Clock::start();
@@ -79,9 +86,12 @@ async fn wait_until_ready(
         let rows = rows(nodes, &plan.hosts).await?;
         if rows.len() < plan.hosts.len() {
             complain!("cfgserver: another operator has ended the drain: the host must not be rebooted");
-            return Ok(FAILED);
+            return Ok(EXIT_FAILED);
         }
-        pause_ms = rows.iter().map(|row| row.longest_pause_ms).fold(pause_ms, Age::max);
+        pause_ms = rows
+            .iter()
+            .map(|row| row.longest_pause_ms)
+            .fold(pause_ms, DurationMs::max);
         let left: u64 = rows.iter().map(|row| row.left).sum();
         let time = time(clock.wall());
         let moved = format!(
@@ -96,8 +106,8 @@ async fn wait_until_ready(
         let hosts = plan.hosts.join(", ");
         if rows.iter().all(|row| row.phase == DrainPhase::Ready) {
             if plan.moves > 0 {
-                let pause = unless_zero(pause_ms, |ms| format!(", longest pause {}", span(ms)));
-                let follow = |some| format!(", {}", count_that(some, "proxy", ["follows", "follow"]));
+                let pause = unless_zero(pause_ms, |ms| format!(", longest pause {}", format_duration(ms)));
+                let follow = |some| format!(", {}", count_with_verb(some, "proxy", ["follows", "follow"]));
                 let proxies = unless_zero(plan.proxies, follow);
                 say(&format!("{time}  {moved} moved{pause}{proxies}\n"));
             }
@@ -108,26 +118,30 @@ async fn wait_until_ready(
             say(&format!(
                 "{time}  {hosts} may be rebooted, {end}. The drain ends when its instances are back in sync.\n"
             ));
-            return Ok(DONE);
+            return Ok(EXIT_OK);
         }
-        let patience_ms = if options.partly { PARTLY_MS } else { HELD_MS };
+        let patience_ms = if options.partly {
+            PARTIAL_DRAIN_TIMEOUT_MS
+        } else {
+            STUCK_AFTER_MS
+        };
         let held: Vec<&DrainRow> = rows.iter().filter(|row| row.waits_ms >= patience_ms).collect();
         if !held.is_empty() {
             for why in held.iter().flat_map(|row| &row.waits) {
-                nodes.complain(&format!("cfgserver: held: {why}"));
+                nodes.print_error(&format!("cfgserver: held: {why}"));
             }
-            nodes.complain(&format!(
+            nodes.print_error(&format!(
                 "{hosts} must not be rebooted yet. The drain goes on by itself: cfgserver changes --watch"
             ));
             if held.iter().any(|row| row.waits_for_proxy()) {
                 complain!("To go on without a proxy: the same command with --ignore-proxy ADDRESS");
             }
             for host in given {
-                nodes.complain(&format!("To end it: cfgserver undrain {host}"));
+                nodes.print_error(&format!("To end it: cfgserver undrain {host}"));
             }
-            return Ok(LEFT);
+            return Ok(EXIT_PENDING);
         }
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -137,18 +151,18 @@ fn time(wall: Timestamp) -> String {
 }
 
 /// Resolves a host to its IP addresses as known to the nodes.
-async fn addresses(nodes: &Nodes, host: &str) -> anyhow::Result<Vec<String>> {
+async fn addresses(nodes: &ClusterClient, host: &str) -> anyhow::Result<Vec<String>> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![ip.to_canonical().to_string()]);
     }
     let check = ["CFG", "DRAIN", host, "FOR", "1", "CHECK"];
-    let plan: DrainPlan = nodes.document(&check).await?.map_err(anyhow::Error::msg)?;
+    let plan: DrainPlan = nodes.query_document(&check).await?.map_err(anyhow::Error::msg)?;
     Ok(plan.hosts)
 }
 
 /// Runs `cfgserver undrain`; returns the exit code.
-pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
-    carry_out(nodes, async {
+pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    run_command(nodes, async {
         let host = options.host.as_str();
         let hosts = addresses(nodes, host).await?;
         let was_drained = options.wait && !rows(nodes, &hosts).await?.is_empty();
@@ -156,10 +170,10 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &Nodes) -> 
         // A host name may have several addresses, and all of them were drained.
         for address in &hosts {
             let words: Vec<&str> = ["CFG", "UNDRAIN", address].into_iter().chain(forget).collect();
-            order(operator, nodes, &words).await?;
+            send_command(operator, nodes, &words).await?;
         }
         if !options.wait {
-            return Ok(DONE);
+            return Ok(EXIT_OK);
         }
         loop {
             let rows = rows(nodes, &hosts).await?;
@@ -170,18 +184,18 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &Nodes) -> 
                     "was not drained"
                 };
                 say(&format!("{}  {host} {what}\n", time(Clock::start().wall())));
-                return Ok(DONE);
+                return Ok(EXIT_OK);
             };
-            if row.waits_ms >= BACK_MS {
+            if row.waits_ms >= UNDRAIN_TIMEOUT_MS {
                 for why in &row.waits {
-                    nodes.complain(&format!("cfgserver: held: {why}"));
+                    nodes.print_error(&format!("cfgserver: held: {why}"));
                 }
-                nodes.complain(&format!(
+                nodes.print_error(&format!(
                     "To leave the primaries where they are: cfgserver undrain {host} --forget"
                 ));
-                return Ok(LEFT);
+                return Ok(EXIT_PENDING);
             }
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     })
 }

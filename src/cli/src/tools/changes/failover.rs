@@ -2,27 +2,27 @@
 
 use anyhow::bail;
 use cfgserver_api::status::{GroupHealth, GroupStatus, InstanceRow, InstanceState};
-use cfgserver_client::ask::{DONE, FAILED, plain};
-use cfgserver_client::login::Nodes;
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, strip_error_code};
+use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_client::replies::Fields;
 use cfgserver_client::terminal::say;
 use cfgserver_io::clock::Clock;
-use cfgserver_model::Age;
-use cfgserver_model::text::{count, data_size, span};
-use cfgserver_state::sentinel::errors::{ReplyKind, split_code};
+use cfgserver_model::DurationMs;
+use cfgserver_model::text::{count, data_size, format_duration};
+use cfgserver_state::sentinel::errors::{ErrorReplyKind, split_code};
 use clap::Args;
 
-use super::run::{ASK_EVERY, Refused, carry_out, is_confirmed, order};
+use super::run::{CommandRefused, POLL_INTERVAL, is_confirmed, run_command, send_command};
 use crate::tools::status::is_at;
 
 /// How long to wait for the new primary. A coordinated failover aborts and rolls back before this
 /// expires.
-const WAIT_MS: Age = 60_000;
+const FAILOVER_TIMEOUT_MS: DurationMs = 60_000;
 /// How long to retry while no replica is eligible, since one may be reconnecting.
-const CONNECTS_MS: Age = 2_000;
+const REPLICA_CONNECT_TIMEOUT_MS: DurationMs = 2_000;
 /// How long to wait for the failover to become visible. A lagging node reports it late.
-const BEGINS_MS: Age = 2_000;
+const FAILOVER_START_TIMEOUT_MS: DurationMs = 2_000;
 
 pub const FAILOVER_HELP: &str = "\
 Gives a group another primary. While the present one is well, no write is lost. Otherwise it says what may be lost, and asks.
@@ -53,14 +53,14 @@ pub struct FailoverOptions {
 }
 
 /// Runs `cfgserver failover`; returns the exit code.
-pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
-    carry_out(nodes, async {
+pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    run_command(nodes, async {
         let asked = nodes
-            .document::<GroupStatus>(&["CFG", "STATUS", &options.group])
+            .query_document::<GroupStatus>(&["CFG", "STATUS", &options.group])
             .await?;
-        let group = asked.map_err(|refusal| match ReplyKind::of(&refusal) {
-            ReplyKind::NoSuchGroup => Refused(format!("there is no group {}", options.group)),
-            _ => Refused(refusal),
+        let group = asked.map_err(|refusal| match ErrorReplyKind::of(&refusal) {
+            ErrorReplyKind::NoSuchGroup => CommandRefused(format!("there is no group {}", options.group)),
+            _ => CommandRefused(refusal),
         })?;
         let target = options.target(&group)?;
         if options.check && !options.allow_old_data {
@@ -68,46 +68,46 @@ pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &Nodes) -
         }
         let words = ["SENTINEL", "FAILOVER", &group.name];
         let to = target.map_or_else(Vec::new, |row| vec!["TO", row.address.as_str()]);
-        let why = match options.against_coordination(&group) {
+        let why = match options.switchover_blocker(&group) {
             Some(why) => why,
             None if options.check => {
                 say(&format!("{}: no write is lost.\n", change(&group, target)));
-                return Ok(DONE);
+                return Ok(EXIT_OK);
             }
             None => match coordinate(operator, nodes, &[&words[..], &["COORDINATED"], &to].concat()).await? {
                 Some(why) => why,
                 None => return wait(&group, target, nodes).await,
             },
         };
-        nodes.say(&format!(
+        nodes.print(&format!(
             "{}: {why}.\n{}\n",
             change(&group, target),
             loss(&group, target) + &overwritten(&group, target.filter(|_| options.allow_old_data))
         ));
         if options.check {
-            return Ok(DONE);
+            return Ok(EXIT_OK);
         }
         if !is_confirmed(options.yes, "failover", "Fail over all the same?")? {
-            return Ok(FAILED);
+            return Ok(EXIT_FAILED);
         }
         let old: &[&str] = if options.allow_old_data {
             &["ALLOW-OLD-DATA"]
         } else {
             &[]
         };
-        order(operator, nodes, &[&words[..], old, &to].concat()).await?;
+        send_command(operator, nodes, &[&words[..], old, &to].concat()).await?;
         wait(&group, target, nodes).await
     })
 }
 
 impl FailoverOptions {
     /// Returns the instance named by `--to`, if any.
-    fn target<'a>(&self, group: &'a GroupStatus) -> Result<Option<&'a InstanceRow>, Refused> {
+    fn target<'a>(&self, group: &'a GroupStatus) -> Result<Option<&'a InstanceRow>, CommandRefused> {
         let Some(to) = &self.to else { return Ok(None) };
         match group.instances.iter().find(|row| is_at(row, to)) {
             // A recorded primary that has become a replica may be promoted again. The nodes check that.
             Some(row) if row.is_primary && !self.allow_old_data => {
-                Err(Refused(format!("{to} is the primary of {} already", group.name)))
+                Err(CommandRefused(format!("{to} is the primary of {} already", group.name)))
             }
             Some(row) => Ok(Some(row)),
             None => {
@@ -117,7 +117,7 @@ impl FailoverOptions {
                     [] => "none".to_owned(),
                     _ => replicas.join(", "),
                 };
-                Err(Refused(format!(
+                Err(CommandRefused(format!(
                     "{to} is no replica of {}, which has {known}",
                     group.name
                 )))
@@ -126,7 +126,7 @@ impl FailoverOptions {
     }
 
     /// Returns why a lossless switchover is impossible, or `None` if the primary can hand over.
-    fn against_coordination(&self, group: &GroupStatus) -> Option<String> {
+    fn switchover_blocker(&self, group: &GroupStatus) -> Option<String> {
         if self.allow_old_data {
             return Some("a replica that was away lacks what was written since".to_owned());
         }
@@ -136,32 +136,34 @@ impl FailoverOptions {
         if primary.state == InstanceState::Up && group.condition.health != GroupHealth::NoPrimary {
             return None;
         }
-        let since = primary.down_ms.map(|ms| format!(" for {}", span(ms)));
+        let since = primary.down_ms.map(|ms| format!(" for {}", format_duration(ms)));
         Some(format!("{} is down{}", primary.address, since.unwrap_or_default()))
     }
 }
 
 /// Requests a coordinated (lossless) failover. Returns `None` if it was accepted, or the reason why
 /// the primary cannot take part.
-async fn coordinate(operator: &Operator, nodes: &Nodes, words: &[&str]) -> anyhow::Result<Option<String>> {
+async fn coordinate(operator: &Operator, nodes: &ClusterClient, words: &[&str]) -> anyhow::Result<Option<String>> {
     let clock = Clock::start();
     let since = clock.now();
     loop {
-        let refusal = match order(operator, nodes, words).await {
+        let refusal = match send_command(operator, nodes, words).await {
             Ok(_) => return Ok(None),
-            Err(error) => error.downcast::<Refused>()?.0,
+            Err(error) => error.downcast::<CommandRefused>()?.0,
         };
-        match ReplyKind::of(&refusal) {
-            ReplyKind::NoGoodPrimary => return Ok(Some(split_code(&refusal).1.to_owned())),
+        match ErrorReplyKind::of(&refusal) {
+            ErrorReplyKind::NoGoodPrimary => return Ok(Some(split_code(&refusal).1.to_owned())),
             // A replica that begins to follow another instance is not connected for a moment.
-            ReplyKind::NoGoodReplica if clock.now().since(since) < CONNECTS_MS => tokio::time::sleep(ASK_EVERY).await,
-            _ => bail!(Refused(refusal)),
+            ErrorReplyKind::NoGoodReplica if clock.now().since(since) < REPLICA_CONNECT_TIMEOUT_MS => {
+                tokio::time::sleep(POLL_INTERVAL).await
+            }
+            _ => bail!(CommandRefused(refusal)),
         }
     }
 }
 
 /// Checks that `target`, or any replica if there is no target, is up and eligible for promotion.
-fn check_candidates(group: &GroupStatus, target: Option<&InstanceRow>) -> Result<(), Refused> {
+fn check_candidates(group: &GroupStatus, target: Option<&InstanceRow>) -> Result<(), CommandRefused> {
     let is_meant = |row: &&InstanceRow| !row.is_primary && target.is_none_or(|target| target.address == row.address);
     let rows: Vec<&InstanceRow> = group.instances.iter().filter(is_meant).collect();
     if rows
@@ -180,7 +182,7 @@ fn check_candidates(group: &GroupStatus, target: Option<&InstanceRow>) -> Result
     } else {
         reasons.join("; ")
     };
-    Err(Refused(format!(
+    Err(CommandRefused(format!(
         "no replica of {} can take over: {reasons}",
         group.name
     )))
@@ -230,44 +232,46 @@ fn overwritten(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
 
 /// Waits until the group has a new primary, or the failover is aborted or times out. Returns the
 /// exit code.
-async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Nodes) -> anyhow::Result<u8> {
+async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let clock = Clock::start();
     let since = clock.now();
     let mut is_open = false;
     loop {
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let passed_ms = clock.now().since(since);
         // Nodes may change their leader meanwhile.
-        if let Ok(Ok(reply)) = nodes.ask(&["SENTINEL", "MASTER", &group.name]).await {
-            let master = Fields::of(&reply)?;
+        if let Ok(Ok(reply)) = nodes.query(&["SENTINEL", "MASTER", &group.name]).await {
+            let master = Fields::parse(&reply)?;
             let now = master.address().map(|address| address.to_string()).unwrap_or_default();
             let is_master = master.get("role-reported").is_some_and(|role| role == "master");
             if now != group.condition.primary || is_master && target.is_some_and(|row| row.is_primary) {
                 say(&format!(
                     "{now} is the primary of {}, after {}.\n",
                     group.name,
-                    span(passed_ms)
+                    format_duration(passed_ms)
                 ));
-                return Ok(DONE);
+                return Ok(EXIT_OK);
             }
             let goes_on = master
                 .get("flags")
                 .is_some_and(|flags| flags.contains("failover_in_progress"));
             is_open |= goes_on;
-            if !goes_on && (is_open || passed_ms >= BEGINS_MS) {
+            if !goes_on && (is_open || passed_ms >= FAILOVER_START_TIMEOUT_MS) {
                 let why = master.get("last-abort").filter(|why| !why.is_empty());
-                let why = why.map(|why| format!(": {}", plain(why))).unwrap_or_default();
-                nodes.complain(&format!("cfgserver: {now} stays the primary of {}{why}", group.name));
-                return Ok(FAILED);
+                let why = why
+                    .map(|why| format!(": {}", strip_error_code(why)))
+                    .unwrap_or_default();
+                nodes.print_error(&format!("cfgserver: {now} stays the primary of {}{why}", group.name));
+                return Ok(EXIT_FAILED);
             }
         }
-        if passed_ms >= WAIT_MS {
-            nodes.complain(&format!(
+        if passed_ms >= FAILOVER_TIMEOUT_MS {
+            nodes.print_error(&format!(
                 "cfgserver: not done after {}: cfgserver status {}",
-                span(WAIT_MS),
+                format_duration(FAILOVER_TIMEOUT_MS),
                 group.name
             ));
-            return Ok(FAILED);
+            return Ok(EXIT_FAILED);
         }
     }
 }

@@ -6,26 +6,26 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use cfgserver_client::ask::{DONE, FAILED, LEFT};
-use cfgserver_client::login::Nodes;
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING};
+use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
-use cfgserver_client::terminal::{say_document, say_plainly};
+use cfgserver_client::terminal::{say_document, say_sanitized};
 use cfgserver_io::clock::Clock;
-use cfgserver_model::text::{count, data_size, span};
-use cfgserver_model::{Age, Instant, Timestamp};
+use cfgserver_model::text::{count, data_size, format_duration};
+use cfgserver_model::{DurationMs, Instant, Timestamp};
 use cfgserver_relay::{JoinedRow, JoinedStatus};
-use cfgserver_state::keepers::{CheckReport, add_counts};
+use cfgserver_state::keepers::{StreamCheckReport, add_counts};
 use clap::Args;
 
-use super::run::{ASK_EVERY, Refused, carry_out, change, is_confirmed, refused};
-use super::time;
-use crate::tools::fleet_file::Detail;
-use crate::tools::status::{Column, Side, table};
+use super::parse_duration_arg;
+use super::run::{CommandRefused, POLL_INTERVAL, is_confirmed, report_refusal, run_command, send_change};
+use crate::tools::fleet_file::PlanDetail;
+use crate::tools::status::{Column, ColumnAlign, table};
 
 /// How long a command waits while the relays are stopped or make no progress.
-const STOPPED_MS: Age = 20_000;
+const STALL_TIMEOUT_MS: DurationMs = 20_000;
 /// Time to allow for a fresh report from the keepers, which report once a second.
-const REPORTED: Duration = Duration::from_millis(2_500);
+const KEEPER_REPORT_DELAY: Duration = Duration::from_millis(2_500);
 
 pub const JOINED_HELP: &str = "\
 Joined pools have the same data in two regions, and clients write in both. The fleet file joins them.
@@ -50,8 +50,8 @@ pub struct JoinedOptions {
     #[arg(long)]
     check: bool,
     /// With --check: read for this time, such as 10s or 5m
-    #[arg(long = "for", value_name = "TIME", value_parser = time, requires = "check")]
-    for_ms: Option<Age>,
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration_arg, requires = "check")]
+    for_ms: Option<DurationMs>,
     /// Compare all keys now, and copy those that differ
     #[arg(long)]
     compare: bool,
@@ -70,8 +70,8 @@ pub struct JoinedOptions {
 }
 
 /// Runs `cfgserver joined`; returns the exit code.
-pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
-    carry_out(nodes, async {
+pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    run_command(nodes, async {
         let name = options.name.as_deref();
         if let Some(name) = name.filter(|_| options.check) {
             return check(options, name, operator, nodes).await;
@@ -80,7 +80,8 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &Nodes) -> an
         let (mut has_new_defects, mut is_copied) = (false, false);
         if let (Some(name), Some(before)) = (name, status.joined.first().cloned()) {
             let order = async |words: &[&str]| {
-                let status: JoinedStatus = change(operator, nodes, &[&["CFG", "JOINED", name], words].concat()).await?;
+                let status: JoinedStatus =
+                    send_change(operator, nodes, &[&["CFG", "JOINED", name], words].concat()).await?;
                 anyhow::Ok(status.joined.first().map_or(0, |row| row.compare_order))
             };
             if options.compare {
@@ -92,45 +93,48 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &Nodes) -> an
                     .iter()
                     .any(|row| row.report.defects > before.report.defects || !is_compared(row));
             } else if options.big && before.report.held > 0 {
-                say_plainly(&if options.json { String::new() } else { details(&before) });
+                say_sanitized(&if options.json { String::new() } else { details(&before) });
                 if !is_confirmed(options.yes, "--big", "Copy them?")? {
-                    return Ok(FAILED);
+                    return Ok(EXIT_FAILED);
                 }
                 order(&["BIG"]).await?;
                 (status, is_copied) = wait_for_big_keys(nodes, name).await?;
             } else if let Some(pool) = &options.fill {
                 if before.report.undecided.is_empty() {
-                    return Ok(refused(nodes, &format!("no server of {name} waits for a decision")));
+                    return Ok(report_refusal(
+                        nodes,
+                        &format!("no server of {name} waits for a decision"),
+                    ));
                 }
                 let question = format!(
                     "Replace the keys of {pool} in {}?",
                     count(before.report.undecided.len() as u64, "server")
                 );
                 if !is_confirmed(options.yes, "--fill", &question)? {
-                    return Ok(FAILED);
+                    return Ok(EXIT_FAILED);
                 }
                 order(&["FILL", pool]).await?;
-                let (clock, mut unsettled) = (Clock::start(), Backlog::default());
+                let (clock, mut unsettled) = (Clock::start(), PendingKeysTracker::default());
                 status = wait(nodes, name, |row| is_fill_over(row, &mut unsettled, clock.now())).await?;
             }
         }
         let now = Clock::start().wall();
         say_document(options.json, &status.joined, || {
-            nodes.typed(&show(&status.joined, name.is_some(), now))
+            nodes.with_node_options(&show(&status.joined, name.is_some(), now))
         })?;
         Ok(
-            if is_copied || status.joined.iter().all(JoinedRow::is_level) && !has_new_defects {
-                DONE
+            if is_copied || status.joined.iter().all(JoinedRow::is_in_sync) && !has_new_defects {
+                EXIT_OK
             } else {
-                LEFT
+                EXIT_PENDING
             },
         )
     })
 }
 
-async fn ask(nodes: &Nodes, name: Option<&str>) -> anyhow::Result<JoinedStatus> {
+async fn ask(nodes: &ClusterClient, name: Option<&str>) -> anyhow::Result<JoinedStatus> {
     let words = Vec::from_iter(["CFG", "JOINED"].into_iter().chain(name));
-    Ok(nodes.document(&words).await?.map_err(Refused)?)
+    Ok(nodes.query_document(&words).await?.map_err(CommandRefused)?)
 }
 
 fn is_filled(row: &JoinedRow) -> bool {
@@ -140,37 +144,37 @@ fn is_filled(row: &JoinedRow) -> bool {
 /// Detects that a count of pending keys has stopped falling. Holds the lowest count so far and when
 /// it was first reported.
 #[derive(Default)]
-struct Backlog(Option<(u64, Instant)>);
+struct PendingKeysTracker(Option<(u64, Instant)>);
 
-impl Backlog {
+impl PendingKeysTracker {
     /// Records the current key count. Returns whether it has not fallen for longer than the stall
     /// timeout.
     fn has_stalled(&mut self, keys: u64, now: Instant) -> bool {
         let lowest = self.0.filter(|(lowest, _)| *lowest <= keys);
         let (_, since) = *self.0.insert(lowest.unwrap_or((keys, now)));
-        now.since(since) > STOPPED_MS
+        now.since(since) > STALL_TIMEOUT_MS
     }
 }
 
 /// Whether `--fill` has nothing left to wait for. The last copies of an initial sync are confirmed after its end. Held keys
 /// need an operator, and clients that write in both regions can keep other keys unsettled indefinitely.
-fn is_fill_over(row: &JoinedRow, unsettled: &mut Backlog, now: Instant) -> bool {
+fn is_fill_over(row: &JoinedRow, unsettled: &mut PendingKeysTracker, now: Instant) -> bool {
     let pending = row.report.unsettled.saturating_sub(row.report.held);
     is_filled(row) && (pending == 0 || unsettled.has_stalled(pending, now))
 }
 
 /// Waits as long as the number of held big keys keeps falling. Returns the status and whether all
 /// were copied. Other keys are ignored, because they may never settle while clients write.
-async fn wait_for_big_keys(nodes: &Nodes, name: &str) -> anyhow::Result<(JoinedStatus, bool)> {
+async fn wait_for_big_keys(nodes: &ClusterClient, name: &str) -> anyhow::Result<(JoinedStatus, bool)> {
     let clock = Clock::start();
-    let (mut held, mut held_at, mut is_copied) = (Backlog::default(), clock.now(), false);
+    let (mut held, mut held_at, mut is_copied) = (PendingKeysTracker::default(), clock.now(), false);
     let is_over = |row: &JoinedRow| {
         let (now, report) = (clock.now(), &row.report);
         if report.held > 0 || !row.is_running() {
             held_at = now;
         }
         // A new relay has not found its big keys yet in its first report.
-        is_copied = row.is_level() || Duration::from_millis(now.since(held_at)) > REPORTED;
+        is_copied = row.is_in_sync() || Duration::from_millis(now.since(held_at)) > KEEPER_REPORT_DELAY;
         is_copied || held.has_stalled(report.held, now)
     };
     let status = wait(nodes, name, is_over).await?;
@@ -179,11 +183,15 @@ async fn wait_for_big_keys(nodes: &Nodes, name: &str) -> anyhow::Result<(JoinedS
 
 /// Polls the status until `is_over` holds, or the relays have been stopped for longer than the
 /// stall timeout.
-async fn wait(nodes: &Nodes, name: &str, mut is_over: impl FnMut(&JoinedRow) -> bool) -> anyhow::Result<JoinedStatus> {
+async fn wait(
+    nodes: &ClusterClient,
+    name: &str,
+    mut is_over: impl FnMut(&JoinedRow) -> bool,
+) -> anyhow::Result<JoinedStatus> {
     let clock = Clock::start();
     let mut ran_at = clock.now();
     loop {
-        let is_late = clock.now().since(ran_at) > STOPPED_MS;
+        let is_late = clock.now().since(ran_at) > STALL_TIMEOUT_MS;
         match ask(nodes, Some(name)).await {
             Ok(status) if is_late || status.joined.iter().all(&mut is_over) => return Ok(status),
             Ok(status) if status.joined.iter().all(JoinedRow::is_running) => ran_at = clock.now(),
@@ -191,20 +199,20 @@ async fn wait(nodes: &Nodes, name: &str, mut is_over: impl FnMut(&JoinedRow) -> 
             // A leader may change meanwhile.
             Ok(_) | Err(_) => {}
         }
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits for the initial sync of pools that `apply` has joined. Returns the exit code.
-pub(crate) async fn wait_until_joined(nodes: &Nodes, name: &str, json: bool) -> anyhow::Result<u8> {
+pub(crate) async fn wait_until_joined(nodes: &ClusterClient, name: &str, json: bool) -> anyhow::Result<u8> {
     let status = wait(nodes, name, is_filled).await?;
     if !json {
-        say_plainly(&nodes.typed(&show(&status.joined, false, Clock::start().wall())));
+        say_sanitized(&nodes.with_node_options(&show(&status.joined, false, Clock::start().wall())));
     }
     Ok(if status.joined.iter().all(is_filled) {
-        DONE
+        EXIT_OK
     } else {
-        LEFT
+        EXIT_PENDING
     })
 }
 
@@ -214,8 +222,12 @@ pub(crate) fn joined_table(rows: &[JoinedRow], now: Timestamp) -> String {
         _ if row.stopped() > 0 => format!("{} of {} stopped", row.stopped(), row.pairs),
         report if report.starting > 0 => "starting".to_owned(),
         report if report.filling > 0 => "filling".to_owned(),
-        report if report.behind_bytes > 0 => format!("{}, {}", span(report.behind_ms), data_size(report.behind_bytes)),
-        report => span(report.behind_ms),
+        report if report.behind_bytes > 0 => format!(
+            "{}, {}",
+            format_duration(report.behind_ms),
+            data_size(report.behind_bytes)
+        ),
+        report => format_duration(report.behind_ms),
     };
     let decides = |row: &JoinedRow| {
         format!(
@@ -226,21 +238,23 @@ pub(crate) fn joined_table(rows: &[JoinedRow], now: Timestamp) -> String {
     };
     let compared = |row: &JoinedRow| match (row.report.compared_at, row.report.defects) {
         (None, 0) => "not yet".to_owned(),
-        (Some(at), 0) => format!("all keys equal, {} ago", span(now.0.saturating_sub(at.0))),
+        (Some(at), 0) => format!("all keys equal, {} ago", format_duration(now.0.saturating_sub(at.0))),
         (_, defects) => format!("{} differed", count(defects, "key")),
     };
     let columns: [Column<'_, JoinedRow>; 7] = [
-        ("JOINED", Side::Left, &|row| row.name.clone()),
-        ("DECIDES", Side::Left, &decides),
-        ("OTHER", Side::Left, &|row| row.regions[1].clone()),
-        ("BEHIND", Side::Left, &behind),
-        ("CONFLICTS TODAY", Side::Right, &|row| {
+        ("JOINED", ColumnAlign::Left, &|row| row.name.clone()),
+        ("DECIDES", ColumnAlign::Left, &decides),
+        ("OTHER", ColumnAlign::Left, &|row| row.regions[1].clone()),
+        ("BEHIND", ColumnAlign::Left, &behind),
+        ("CONFLICTS TODAY", ColumnAlign::Right, &|row| {
             row.report.conflicts_today.to_string()
         }),
-        ("NOT SETTLED", Side::Right, &|row| row.report.unsettled.to_string()),
-        ("COMPARED", Side::Left, &compared),
+        ("NOT SETTLED", ColumnAlign::Right, &|row| {
+            row.report.unsettled.to_string()
+        }),
+        ("COMPARED", ColumnAlign::Left, &compared),
     ];
-    table(&columns, rows, Detail::Full, rows.len(), "", 0)
+    table(&columns, rows, PlanDetail::Full, rows.len(), "", 0)
 }
 
 fn show(rows: &[JoinedRow], has_details: bool, now: Timestamp) -> String {
@@ -254,7 +268,7 @@ fn show(rows: &[JoinedRow], has_details: bool, now: Timestamp) -> String {
         if row.stopped() > undecided.len() as u64 || !row.report.faults.is_empty() {
             _ = writeln!(text, "! {name}: {}", row.why_stopped());
         }
-        if let Some(decision) = row.decision() {
+        if let Some(decision) = row.pending_decision() {
             _ = writeln!(text, "! {name}: {decision}");
         }
         if has_details {
@@ -301,19 +315,19 @@ fn details(row: &JoinedRow) -> String {
     text
 }
 
-async fn check(options: &JoinedOptions, name: &str, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+async fn check(options: &JoinedOptions, name: &str, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let ms = options.for_ms.unwrap_or(60_000);
     let time = format!("{}s", ms.div_ceil(1_000));
-    let begun: JoinedStatus = change(operator, nodes, &["CFG", "JOINED", name, "CHECK", &time]).await?;
+    let begun: JoinedStatus = send_change(operator, nodes, &["CFG", "JOINED", name, "CHECK", &time]).await?;
     if !options.json {
         let groups = begun.check.map_or(0, |check| check.groups.len() as u64);
-        say_plainly(&format!(
+        say_sanitized(&format!(
             "Reading the writes of {} for {}.\n",
             count(groups, "group"),
-            span(ms)
+            format_duration(ms)
         ));
     }
-    tokio::time::sleep(Duration::from_millis(ms) + REPORTED).await;
+    tokio::time::sleep(Duration::from_millis(ms) + KEEPER_REPORT_DELAY).await;
     let check = ask(nodes, None)
         .await?
         .check
@@ -323,10 +337,10 @@ async fn check(options: &JoinedOptions, name: &str, operator: &Operator, nodes: 
         .groups
         .values()
         .all(|group| group.is_read && group.unfit.is_empty());
-    Ok(if fits { DONE } else { LEFT })
+    Ok(if fits { EXIT_OK } else { EXIT_PENDING })
 }
 
-fn show_check(check: &CheckReport) -> String {
+fn show_check(check: &StreamCheckReport) -> String {
     let (mut unfit, groups) = (BTreeMap::new(), || check.groups.values());
     groups().for_each(|group| add_counts(&mut unfit, &group.unfit));
     let (writes, others) = (groups().map(|group| group.writes).sum(), unfit.values().sum::<u64>());
@@ -350,8 +364,8 @@ mod tests {
     use super::*;
 
     /// Whether `--fill` stops waiting after each report: its time, running initial syncs, unsettled keys and held keys.
-    fn is_over_after<const N: usize>(reports: [(Age, u64, u64, u64); N]) -> [bool; N] {
-        let mut backlog = Backlog::default();
+    fn is_over_after<const N: usize>(reports: [(DurationMs, u64, u64, u64); N]) -> [bool; N] {
+        let mut backlog = PendingKeysTracker::default();
         reports.map(|(at, filling, unsettled, held)| {
             let mut row = JoinedRow::default();
             (row.pairs, row.report.running) = (1, 1);

@@ -1,30 +1,30 @@
 //! Options and help texts of the planned-work subcommands.
 
-use cfgserver_model::{Age, parse_time};
+use cfgserver_model::{DurationMs, parse_duration};
 use clap::Args;
 
 /// The action requested with `cfgserver changes`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ChangesWanted {
+pub enum ChangesAction {
     /// Show the remaining planned work.
-    Shown {
+    Show {
         /// Show only this group.
         group: Option<String>,
-        printing: Printing,
+        printing: ChangesOutput,
     },
     /// Pause planned work, for the given time or until it is resumed.
-    Paused(Option<Age>),
+    Pause(Option<DurationMs>),
     /// Resume all planned work.
-    Resumed,
+    Resume,
     /// Retry the blocked work of this group.
-    GroupResumed(String),
+    ResumeGroup(String),
     /// Cancel this group's planned work: its current instances become the desired ones.
-    Cancelled(String),
+    Cancel(String),
 }
 
 /// The output mode of `cfgserver changes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Printing {
+pub enum ChangesOutput {
     /// Print once, as human-readable text.
     Once,
     /// Keep printing updates until no work remains.
@@ -33,8 +33,8 @@ pub enum Printing {
 }
 
 /// Parses a duration argument such as `30m` into milliseconds.
-pub fn time(text: &str) -> Result<Age, String> {
-    parse_time(text).ok_or_else(|| "a number and s, m, h or d is needed, such as 30m".to_owned())
+pub fn parse_duration_arg(text: &str) -> Result<DurationMs, String> {
+    parse_duration(text).ok_or_else(|| "a number and s, m, h or d is needed, such as 30m".to_owned())
 }
 
 pub const FORGET_PROXY_HELP: &str = "\
@@ -70,8 +70,8 @@ pub struct DrainedHosts {
     #[arg(value_name = "HOST", required = true)]
     pub(super) hosts: Vec<String>,
     /// When the hosts are expected back, such as 30m or 1h; after that, status complains
-    #[arg(long = "for", value_name = "TIME", value_parser = time, required_unless_present = "check")]
-    pub(super) for_ms: Option<Age>,
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration_arg, required_unless_present = "check")]
+    pub(super) for_ms: Option<DurationMs>,
 }
 
 #[derive(Debug, Args)]

@@ -6,22 +6,24 @@ use std::time::Duration;
 
 use anyhow::bail;
 use cfgserver_api::status::{ClusterNodeRow, RedisClusterStatus};
-use cfgserver_client::ask::{DONE, FAILED, LEFT};
-use cfgserver_client::login::Nodes;
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING};
+use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
-use cfgserver_client::terminal::{is_answered, say, say_document};
+use cfgserver_client::terminal::{confirm_with, say, say_document};
 use cfgserver_io::clock::Clock;
 use cfgserver_leader::planned_work::PlannedRow;
-use cfgserver_model::{Address, Age, Slots};
+use cfgserver_model::{Address, DurationMs, Slots};
 use cfgserver_redis_cluster::ClusterPlan;
 use clap::{Args, ValueEnum};
 
-use super::run::{NeedsOption, Progress, carry_out, change, is_confirmed, left_by_now, refused};
+use super::run::{
+    NeedsOption, ProgressPrinter, is_confirmed, remaining_work_with_retry, report_refusal, run_command, send_change,
+};
 
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for the result to become visible after the work has ended. Each cfgserver node
 /// polls a Redis Cluster once a second, so it may see the result later than the leader.
-const SHOWN_MS: Age = 3_000;
+const RESULT_TIMEOUT_MS: DurationMs = 3_000;
 
 pub const REDIS_CLUSTER_HELP: &str = "\
 Examples:
@@ -38,7 +40,7 @@ The number of its shards and replicas stands in the fleet file.
 Exit codes: 0 done, 2 something is left, 1 refused or failed, 64 invalid command line.";
 
 #[derive(Debug, Default, Args)]
-struct Asking {
+struct ClusterOperationFlags {
     /// Show what would happen, and do nothing
     #[arg(long)]
     check: bool,
@@ -59,7 +61,7 @@ pub struct PromoteOptions {
     #[arg(value_name = "HOST:PORT")]
     replica: Address,
     #[command(flatten)]
-    asking: Asking,
+    asking: ClusterOperationFlags,
 }
 
 #[derive(Debug, Args)]
@@ -71,11 +73,11 @@ pub struct ReplaceOptions {
     #[arg(long, value_name = "HOST:PORT")]
     by: Option<Address>,
     #[command(flatten)]
-    asking: Asking,
+    asking: ClusterOperationFlags,
 }
 
 #[derive(Debug, Args)]
-pub struct RecoverOptions {
+pub struct ClusterTakeoverOptions {
     /// The Redis Cluster
     #[arg(value_name = "NAME")]
     name: String,
@@ -83,7 +85,7 @@ pub struct RecoverOptions {
     #[arg(long, value_name = "HOST:PORT[,...]", value_delimiter = ',')]
     at: Vec<Address>,
     #[command(flatten)]
-    asking: Asking,
+    asking: ClusterOperationFlags,
 }
 
 #[derive(Debug, Args)]
@@ -95,11 +97,11 @@ pub struct CloseOptions {
     #[arg(long, value_name = "HOST:PORT")]
     keep: Option<Address>,
     #[command(flatten)]
-    asking: Asking,
+    asking: ClusterOperationFlags,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum By {
+enum ReshardMetric {
     Memory,
     Load,
 }
@@ -111,98 +113,97 @@ pub struct ReshardOptions {
     name: String,
     /// What the shards are to have alike. Load is known where the servers have cluster-slot-stats-enabled
     #[arg(long, value_enum, ignore_case = true, default_value = "memory")]
-    by: By,
+    by: ReshardMetric,
     #[command(flatten)]
-    asking: Asking,
+    asking: ClusterOperationFlags,
 }
 
 /// Runs `cfgserver redis-cluster promote`, which makes a replica the primary of its shard. Returns
 /// the exit code.
-pub fn promote(options: &PromoteOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn promote(options: &PromoteOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let replica = options.replica.to_string();
     let is_it = |row: &ClusterNodeRow| row.address == replica && row.is_primary;
-    let work = Work {
-        words: vec!["PROMOTE", &replica],
+    let work = ClusterOperation {
+        args: vec!["PROMOTE", &replica],
         asking: &options.asking,
         // Nothing is lost, as with `cfgserver failover`.
-        is_wanted: &|| Ok(true),
+        confirm: &|| Ok(true),
         is_done: &|status| status.instances.iter().any(is_it),
         done: format!("{replica} is the primary"),
     };
-    carry_out(nodes, work.run(operator, nodes))
+    run_command(nodes, work.run(operator, nodes))
 }
 
 /// Runs `cfgserver redis-cluster replace`, which replaces a Redis Cluster node with a spare.
 /// Returns the exit code.
-pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let (old, by) = (options.old.to_string(), options.by.map(|by| by.to_string()));
     let by = by.iter().flat_map(|by| ["BY", by]);
-    let work = Work {
-        words: ["REPLACE", &old].into_iter().chain(by).collect(),
+    let work = ClusterOperation {
+        args: ["REPLACE", &old].into_iter().chain(by).collect(),
         asking: &options.asking,
-        is_wanted: &|| is_confirmed(options.asking.yes, "redis-cluster replace", "Replace it?"),
+        confirm: &|| is_confirmed(options.asking.yes, "redis-cluster replace", "Replace it?"),
         is_done: &|status| status.instances.iter().all(|row| row.address != old),
         done: format!("{old} is replaced"),
     };
-    carry_out(nodes, work.run(operator, nodes))
+    run_command(nodes, work.run(operator, nodes))
 }
 
 /// Runs `cfgserver redis-cluster takeover`, which recovers a Redis Cluster that lost most of its
 /// primaries or whose addresses changed. Returns the exit code.
-pub fn recover(options: &RecoverOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn recover(options: &ClusterTakeoverOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let (name, at) = (
         &options.name,
         Vec::from_iter(options.at.iter().map(ToString::to_string)),
     );
     let at = at.iter().flat_map(|at| ["AT", at]);
-    let is_wanted =
-        || {
-            if !options.asking.yes && !stdin().is_terminal() {
-                bail!(NeedsOption("redis-cluster takeover needs --yes".to_owned()));
-            }
-            Ok(options.asking.yes
-                || is_answered("Type the name of the Redis Cluster to go on: ", |answer| answer == name)?)
-        };
-    let work = Work {
-        words: ["TAKEOVER", name].into_iter().chain(at).collect(),
+    let is_wanted = || {
+        if !options.asking.yes && !stdin().is_terminal() {
+            bail!(NeedsOption("redis-cluster takeover needs --yes".to_owned()));
+        }
+        Ok(options.asking.yes
+            || confirm_with("Type the name of the Redis Cluster to go on: ", |answer| answer == name)?)
+    };
+    let work = ClusterOperation {
+        args: ["TAKEOVER", name].into_iter().chain(at).collect(),
         asking: &options.asking,
-        is_wanted: &is_wanted,
+        confirm: &is_wanted,
         is_done: &|status| status.redis_cluster.slots_served == u64::from(Slots::COUNT),
         done: "all slots are served".to_owned(),
     };
-    carry_out(nodes, work.run(operator, nodes))
+    run_command(nodes, work.run(operator, nodes))
 }
 
 /// Runs `cfgserver redis-cluster close`, which closes slots left open by a migration or claimed by
 /// two nodes. Returns the exit code.
-pub fn close(options: &CloseOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn close(options: &CloseOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let keep = options.keep.map(|keep| keep.to_string());
     let keep = keep.iter().flat_map(|keep| ["KEEP", keep]);
-    let work = Work {
-        words: ["CLOSE", &options.name].into_iter().chain(keep).collect(),
+    let work = ClusterOperation {
+        args: ["CLOSE", &options.name].into_iter().chain(keep).collect(),
         asking: &options.asking,
-        is_wanted: &|| is_confirmed(options.asking.yes, "redis-cluster close", "Close them?"),
+        confirm: &|| is_confirmed(options.asking.yes, "redis-cluster close", "Close them?"),
         is_done: &has_moved_slots,
         done: "the slots are closed".to_owned(),
     };
-    carry_out(nodes, work.run(operator, nodes))
+    run_command(nodes, work.run(operator, nodes))
 }
 
 /// Runs `cfgserver redis-cluster reshard`, which moves slots to balance memory or load across
 /// shards. Returns the exit code.
-pub fn reshard(options: &ReshardOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn reshard(options: &ReshardOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let by = match options.by {
-        By::Memory => "MEMORY",
-        By::Load => "LOAD",
+        ReshardMetric::Memory => "MEMORY",
+        ReshardMetric::Load => "LOAD",
     };
-    let work = Work {
-        words: vec!["RESHARD", &options.name, "BY", by],
+    let work = ClusterOperation {
+        args: vec!["RESHARD", &options.name, "BY", by],
         asking: &options.asking,
-        is_wanted: &|| is_confirmed(options.asking.yes, "redis-cluster reshard", "Move them?"),
+        confirm: &|| is_confirmed(options.asking.yes, "redis-cluster reshard", "Move them?"),
         is_done: &has_moved_slots,
         done: "the slots have moved".to_owned(),
     };
-    carry_out(nodes, work.run(operator, nodes))
+    run_command(nodes, work.run(operator, nodes))
 }
 
 fn has_moved_slots(status: &RedisClusterStatus) -> bool {
@@ -211,14 +212,14 @@ fn has_moved_slots(status: &RedisClusterStatus) -> bool {
 
 /// Waits until a Redis Cluster has the number of shards and replicas given in the fleet file.
 /// Returns the exit code.
-pub(crate) async fn wait_for_shape(nodes: &Nodes, name: &str, json: bool) -> anyhow::Result<u8> {
-    let work = Work {
-        words: Vec::new(),
-        asking: &Asking {
+pub(crate) async fn wait_for_shape(nodes: &ClusterClient, name: &str, json: bool) -> anyhow::Result<u8> {
+    let work = ClusterOperation {
+        args: Vec::new(),
+        asking: &ClusterOperationFlags {
             json,
-            ..Asking::default()
+            ..ClusterOperationFlags::default()
         },
-        is_wanted: &|| Ok(true),
+        confirm: &|| Ok(true),
         is_done: &has_moved_slots,
         done: format!("redis cluster {name} has its shards and replicas"),
     };
@@ -226,12 +227,12 @@ pub(crate) async fn wait_for_shape(nodes: &Nodes, name: &str, json: bool) -> any
 }
 
 /// One operation on a Redis Cluster, from plan and confirmation to result.
-struct Work<'a> {
+struct ClusterOperation<'a> {
     /// Arguments that follow `CFG REDIS-CLUSTER`.
-    words: Vec<&'a str>,
-    asking: &'a Asking,
+    args: Vec<&'a str>,
+    asking: &'a ClusterOperationFlags,
     /// Asks the operator whether to proceed.
-    is_wanted: &'a dyn Fn() -> anyhow::Result<bool>,
+    confirm: &'a dyn Fn() -> anyhow::Result<bool>,
     /// Whether the status shows the intended result. Needed because work also ends when it is
     /// cancelled or becomes impossible.
     is_done: &'a dyn Fn(&RedisClusterStatus) -> bool,
@@ -239,73 +240,79 @@ struct Work<'a> {
     done: String,
 }
 
-impl Work<'_> {
-    async fn run(&self, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
-        let (words, json) = ([&["CFG", "REDIS-CLUSTER"], &self.words[..]].concat(), self.asking.json);
-        let plan: ClusterPlan = change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await?;
+impl ClusterOperation<'_> {
+    async fn run(&self, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+        let (words, json) = ([&["CFG", "REDIS-CLUSTER"], &self.args[..]].concat(), self.asking.json);
+        let plan: ClusterPlan = send_change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await?;
         say_document(json, &plan, || {
-            plan.lines.iter().map(|line| nodes.typed(line) + "\n").collect()
+            plan.lines
+                .iter()
+                .map(|line| nodes.with_node_options(line) + "\n")
+                .collect()
         })?;
         if !plan.refused.is_empty() {
-            return Ok(refused(nodes, &plan.refused.join("\n")));
+            return Ok(report_refusal(nodes, &plan.refused.join("\n")));
         }
         if !plan.changes || self.asking.check {
-            return Ok(if plan.changes { LEFT } else { DONE });
+            return Ok(if plan.changes { EXIT_PENDING } else { EXIT_OK });
         }
-        if !(self.is_wanted)()? {
-            return Ok(FAILED);
+        if !(self.confirm)()? {
+            return Ok(EXIT_FAILED);
         }
         let ClusterPlan { name, .. } =
-            change(operator, nodes, &[&words[..], &["REASON", &operator.reason]].concat()).await?;
+            send_change(operator, nodes, &[&words[..], &["REASON", &operator.reason]].concat()).await?;
         if self.asking.no_wait {
-            return Ok(DONE);
+            return Ok(EXIT_OK);
         }
         self.wait(nodes, &name).await
     }
 
-    async fn wait(&self, nodes: &Nodes, name: &str) -> anyhow::Result<u8> {
-        let (clock, mut progress) = (Clock::start(), Progress::default());
+    async fn wait(&self, nodes: &ClusterClient, name: &str) -> anyhow::Result<u8> {
+        let (clock, mut progress) = (Clock::start(), ProgressPrinter::default());
         let mut worked_at = clock.now();
         loop {
-            let mut left = left_by_now(nodes).await?;
+            let mut left = remaining_work_with_retry(nodes).await?;
             left.redis_clusters.retain(|row| row.name == name);
             if let Some(row) = left.redis_clusters.first() {
                 if row.is_held() {
                     row.waits
                         .iter()
-                        .for_each(|why| nodes.complain(&format!("cfgserver: held: {why}")));
-                    nodes.complain(&format!(
+                        .for_each(|why| nodes.print_error(&format!("cfgserver: held: {why}")));
+                    nodes.print_error(&format!(
                         "It goes on by itself. To end it: cfgserver changes cancel {name}"
                     ));
-                    return Ok(LEFT);
+                    return Ok(EXIT_PENDING);
                 }
                 worked_at = clock.now();
                 if !self.asking.json {
                     progress.show(&left, &clock, nodes);
                 }
-            } else if let Ok(status) = nodes.document::<RedisClusterStatus>(&["CFG", "STATUS", name]).await? {
+            } else if let Ok(status) = nodes
+                .query_document::<RedisClusterStatus>(&["CFG", "STATUS", name])
+                .await?
+            {
                 if (self.is_done)(&status) {
                     if !self.asking.json {
                         say(&format!("{}\n", self.done));
                     }
-                    return Ok(DONE);
+                    return Ok(EXIT_OK);
                 }
                 // Only work on slots says why it has ended.
                 if (self.is_done)(&RedisClusterStatus {
                     halted: String::new(),
                     ..status.clone()
                 }) {
-                    nodes.complain(&format!("cfgserver: {}", status.halted));
-                    return Ok(FAILED);
+                    nodes.print_error(&format!("cfgserver: {}", status.halted));
+                    return Ok(EXIT_FAILED);
                 }
             }
-            if clock.now().since(worked_at) >= SHOWN_MS {
-                nodes.complain(&format!(
+            if clock.now().since(worked_at) >= RESULT_TIMEOUT_MS {
+                nodes.print_error(&format!(
                     "cfgserver: the work has ended without its result: cfgserver status {name}"
                 ));
-                return Ok(LEFT);
+                return Ok(EXIT_PENDING);
             }
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

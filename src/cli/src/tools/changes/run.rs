@@ -5,30 +5,30 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use anyhow::bail;
-use cfgserver_client::ask::{Answer, DONE, FAILED, LEFT, USAGE, block_on, document};
-use cfgserver_client::login::Nodes;
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING, EXIT_USAGE, NodeResult, block_on, parse_document};
+use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
-use cfgserver_client::terminal::{NOTHING_DONE, is_agreed, say, say_plainly};
+use cfgserver_client::terminal::{NOTHING_DONE, confirm, say, say_sanitized};
 use cfgserver_io::clock::Clock;
 use cfgserver_leader::planned_work::{MembersPhase, MembersRow, PlannedStatus};
-use cfgserver_model::{Age, Instant, Timestamp};
-use cfgserver_state::sentinel::errors::ReplyKind;
+use cfgserver_model::{DurationMs, Instant, Timestamp};
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use serde::de::DeserializeOwned;
 
-use super::{ChangesWanted, ForgetProxyOptions, Printing};
+use super::{ChangesAction, ChangesOutput, ForgetProxyOptions};
 
 /// Polling interval of `changes --watch`.
-const WATCH_EVERY: Duration = Duration::from_secs(1);
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polling interval while a command waits for its work to finish.
-pub(super) const ASK_EVERY: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to keep polling while no node answers.
-const SILENT_MS: Age = 30_000;
+const UNREACHABLE_TIMEOUT_MS: DurationMs = 30_000;
 
 /// Error: the command was refused, for the given reason.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Refused(pub(super) String);
+pub(super) struct CommandRefused(pub(super) String);
 
 /// Error: an option such as `--yes` is required because there is no terminal to prompt on.
 #[derive(Debug, thiserror::Error)]
@@ -37,49 +37,52 @@ pub(super) struct NeedsOption(pub(super) String);
 
 /// Runs an async command to completion and returns its exit code. Prints refusals and missing
 /// options, and maps them to exit codes.
-pub(super) fn carry_out(nodes: &Nodes, command: impl Future<Output = anyhow::Result<u8>>) -> anyhow::Result<u8> {
+pub(super) fn run_command(
+    nodes: &ClusterClient,
+    command: impl Future<Output = anyhow::Result<u8>>,
+) -> anyhow::Result<u8> {
     block_on(command).or_else(|error| match error.downcast() {
-        Ok(Refused(why)) => Ok(refused(nodes, &why)),
+        Ok(CommandRefused(why)) => Ok(report_refusal(nodes, &why)),
         Err(error) => {
             let missing: NeedsOption = error.downcast()?;
-            refused(nodes, &missing.to_string());
-            Ok(USAGE)
+            report_refusal(nodes, &missing.to_string());
+            Ok(EXIT_USAGE)
         }
     })
 }
 
 /// Runs `cfgserver changes`: shows, pauses, resumes or cancels planned work. Returns the exit code.
-pub fn run(wanted: &ChangesWanted, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
-    carry_out(nodes, async {
-        if *wanted == ChangesWanted::Resumed && !may_act(nodes).await? {
-            return Ok(FAILED);
+pub fn run(wanted: &ChangesAction, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    run_command(nodes, async {
+        if *wanted == ChangesAction::Resume && !may_act(nodes).await? {
+            return Ok(EXIT_FAILED);
         }
         let words: &[&str] = match wanted {
-            ChangesWanted::Shown { group, printing } => return show(nodes, group.as_deref(), *printing).await,
-            ChangesWanted::Resumed => &["RESUME"],
-            ChangesWanted::GroupResumed(group) => &["RESUME", group],
-            ChangesWanted::Cancelled(group) => &["CANCEL", group],
-            ChangesWanted::Paused(None) => &["PAUSE"],
-            ChangesWanted::Paused(Some(ms)) => &["PAUSE", "FOR", &ms.div_ceil(1_000).to_string()],
+            ChangesAction::Show { group, printing } => return show(nodes, group.as_deref(), *printing).await,
+            ChangesAction::Resume => &["RESUME"],
+            ChangesAction::ResumeGroup(group) => &["RESUME", group],
+            ChangesAction::Cancel(group) => &["CANCEL", group],
+            ChangesAction::Pause(None) => &["PAUSE"],
+            ChangesAction::Pause(Some(ms)) => &["PAUSE", "FOR", &ms.div_ceil(1_000).to_string()],
         };
-        order(operator, nodes, &[&["CFG", "CHANGES"], words].concat()).await
+        send_command(operator, nodes, &[&["CFG", "CHANGES"], words].concat()).await
     })
 }
 
 /// Removes a proxy from the list of proxies. Returns the exit code.
-pub fn forget_proxy(options: &ForgetProxyOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
-    carry_out(
+pub fn forget_proxy(options: &ForgetProxyOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    run_command(
         nodes,
-        order(operator, nodes, &["CFG", "PROXY", "FORGET", &options.address]),
+        send_command(operator, nodes, &["CFG", "PROXY", "FORGET", &options.address]),
     )
 }
 
 /// Whether resuming may proceed. A cluster that only observes starts to reconfigure instances on
 /// resume, which stops any other cluster that manages them now. In that case, this prints a warning
 /// and, on a terminal, asks for confirmation.
-async fn may_act(nodes: &Nodes) -> anyhow::Result<bool> {
+async fn may_act(nodes: &ClusterClient) -> anyhow::Result<bool> {
     // A node that refuses this refuses the switch as well, and says why.
-    let others = left(nodes, None).await?.ok().and_then(|status| status.others);
+    let others = remaining_work(nodes, None).await?.ok().and_then(|status| status.others);
     let Some(others) = others.filter(|others| !others.is_empty()) else {
         return Ok(true);
     };
@@ -87,23 +90,23 @@ async fn may_act(nodes: &Nodes) -> anyhow::Result<bool> {
         "Nodes of another cluster act on the instances: {others}. They stop as soon as this cluster acts; those of versions \
          before 0.3.0 do not: stop them first.\n"
     ));
-    Ok(!io::stdin().is_terminal() || is_agreed("Let this cluster act instead?")?)
+    Ok(!io::stdin().is_terminal() || confirm("Let this cluster act instead?")?)
 }
 
 /// Sends a mutating command whose reply carries no JSON document. Returns the exit code.
-pub(super) async fn order(operator: &Operator, nodes: &Nodes, words: &[&str]) -> anyhow::Result<u8> {
-    nodes.change(operator, words).await?.map_err(Refused)?;
-    Ok(DONE)
+pub(super) async fn send_command(operator: &Operator, nodes: &ClusterClient, words: &[&str]) -> anyhow::Result<u8> {
+    nodes.send_change(operator, words).await?.map_err(CommandRefused)?;
+    Ok(EXIT_OK)
 }
 
 /// Sends a mutating command, or its dry run, and parses the JSON reply.
-pub(super) async fn change<T: DeserializeOwned>(
+pub(super) async fn send_change<T: DeserializeOwned>(
     operator: &Operator,
-    nodes: &Nodes,
+    nodes: &ClusterClient,
     words: &[&str],
 ) -> anyhow::Result<T> {
-    let plan = document(nodes.change(operator, words).await?)?;
-    Ok(plan.map_err(Refused)?)
+    let plan = parse_document(nodes.send_change(operator, words).await?)?;
+    Ok(plan.map_err(CommandRefused)?)
 }
 
 /// Whether the operator confirms, by `--yes` or at a prompt. Fails if there is neither `--yes` nor
@@ -112,93 +115,98 @@ pub(super) fn is_confirmed(yes: bool, command: &str, question: &str) -> anyhow::
     if !yes && !io::stdin().is_terminal() {
         bail!(NeedsOption(format!("{command} needs --yes")));
     }
-    Ok(yes || is_agreed(question)?)
+    Ok(yes || confirm(question)?)
 }
 
 /// Prints why a request was refused, and returns the exit code.
-pub(super) fn refused(nodes: &Nodes, why: &str) -> u8 {
-    if ReplyKind::of(why).states_outcome() {
-        nodes.complain(&format!("cfgserver: {why}."));
+pub(super) fn report_refusal(nodes: &ClusterClient, why: &str) -> u8 {
+    if ErrorReplyKind::of(why).states_outcome() {
+        nodes.print_error(&format!("cfgserver: {why}."));
     } else {
-        nodes.complain(&format!("cfgserver: {why}\n{NOTHING_DONE}"));
+        nodes.print_error(&format!("cfgserver: {why}\n{NOTHING_DONE}"));
     }
-    FAILED
+    EXIT_FAILED
 }
 
 /// Fetches the remaining planned work from the first node that answers, or that node's refusal.
-pub(crate) async fn left(nodes: &Nodes, group: Option<&str>) -> anyhow::Result<Answer<PlannedStatus>> {
+pub(crate) async fn remaining_work(
+    nodes: &ClusterClient,
+    group: Option<&str>,
+) -> anyhow::Result<NodeResult<PlannedStatus>> {
     let words: Vec<&str> = ["CFG", "CHANGES", "JSON"].into_iter().chain(group).collect();
-    nodes.document(&words).await
+    nodes.query_document(&words).await
 }
 
 /// Fetches the remaining planned work for a waiting command. Retries while no node can answer,
 /// because the leader may be changing.
-pub(super) async fn left_by_now(nodes: &Nodes) -> anyhow::Result<PlannedStatus> {
+pub(super) async fn remaining_work_with_retry(nodes: &ClusterClient) -> anyhow::Result<PlannedStatus> {
     let clock = Clock::start();
     let since = clock.now();
     loop {
-        let is_late = clock.now().since(since) >= SILENT_MS;
-        match left(nodes, None).await {
+        let is_late = clock.now().since(since) >= UNREACHABLE_TIMEOUT_MS;
+        match remaining_work(nodes, None).await {
             Ok(Ok(status)) => return Ok(status),
-            Ok(Err(refusal)) if is_late || ReplyKind::of(&refusal) == ReplyKind::NotPermitted => bail!(refusal),
+            Ok(Err(refusal)) if is_late || ErrorReplyKind::of(&refusal) == ErrorReplyKind::NotPermitted => {
+                bail!(refusal)
+            }
             Err(error) if is_late => return Err(error),
-            Ok(Err(_)) | Err(_) => tokio::time::sleep(ASK_EVERY).await,
+            Ok(Err(_)) | Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
-async fn show(nodes: &Nodes, group: Option<&str>, printing: Printing) -> anyhow::Result<u8> {
+async fn show(nodes: &ClusterClient, group: Option<&str>, printing: ChangesOutput) -> anyhow::Result<u8> {
     let clock = Clock::start();
-    let mut progress = Progress::default();
+    let mut progress = ProgressPrinter::default();
     let mut answered: Option<Instant> = None;
     loop {
-        let reply = left(nodes, group).await;
+        let reply = remaining_work(nodes, group).await;
         // Nodes may restart while a group moves for hours.
-        let is_lately = answered.is_some_and(|at| clock.now().since(at) < SILENT_MS);
-        if reply.is_err() && is_lately && printing == Printing::Watch {
-            tokio::time::sleep(WATCH_EVERY).await;
+        let is_lately = answered.is_some_and(|at| clock.now().since(at) < UNREACHABLE_TIMEOUT_MS);
+        if reply.is_err() && is_lately && printing == ChangesOutput::Watch {
+            tokio::time::sleep(WATCH_INTERVAL).await;
             continue;
         }
         answered = Some(clock.now());
         let status = match reply? {
             Ok(status) => status,
             Err(refusal) => {
-                nodes.complain(&format!("cfgserver: {refusal}"));
-                return Ok(FAILED);
+                nodes.print_error(&format!("cfgserver: {refusal}"));
+                return Ok(EXIT_FAILED);
             }
         };
         match printing {
-            Printing::Json => say(&format!("{}\n", serde_json::to_string(&status)?)),
-            Printing::Once => nodes.say(&format!("{}\n", status.lines(clock.wall()).join("\n"))),
-            Printing::Watch => {
+            ChangesOutput::Json => say(&format!("{}\n", serde_json::to_string(&status)?)),
+            ChangesOutput::Once => nodes.print(&format!("{}\n", status.lines(clock.wall()).join("\n"))),
+            ChangesOutput::Watch => {
                 let lines = progress.lines(&status, clock.wall(), clock.now());
-                lines.iter().for_each(|lines| nodes.say(lines));
+                lines.iter().for_each(|lines| nodes.print(lines));
             }
         }
-        if status.is_done() || printing != Printing::Watch {
-            return Ok(if status.is_done() { DONE } else { LEFT });
+        if status.is_done() || printing != ChangesOutput::Watch {
+            return Ok(if status.is_done() { EXIT_OK } else { EXIT_PENDING });
         }
-        tokio::time::sleep(WATCH_EVERY).await;
+        tokio::time::sleep(WATCH_INTERVAL).await;
     }
 }
 
 /// Interval for reprinting the status when only its counters have changed. Applies to terminals
 /// only, not to logs.
-const FIGURES_EVERY_MS: Age = 10_000;
+const COUNTER_REFRESH_MS: DurationMs = 10_000;
 
 /// Prints the progress of planned work, suppressing output while nothing changes.
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct ProgressPrinter {
     steps: Option<PlannedStatus>,
     printed_at: Instant,
 }
 
-impl Progress {
+impl ProgressPrinter {
     /// Formats the remaining work if a step has been taken since the last output or, on a terminal,
     /// if the counters are due for a refresh.
     pub(crate) fn lines(&mut self, status: &PlannedStatus, wall: Timestamp, now: Instant) -> Option<String> {
-        let is_old = std::io::stdout().is_terminal() && now.since(self.printed_at) >= FIGURES_EVERY_MS;
-        let steps = status.steps();
+        let is_old = std::io::stdout().is_terminal() && now.since(self.printed_at) >= COUNTER_REFRESH_MS;
+        let steps = status.without_progress_counters();
         if self.steps.as_ref() == Some(&steps) && !is_old {
             return None;
         }
@@ -210,21 +218,21 @@ impl Progress {
 
     /// Prints the progress on a terminal. Otherwise logs only newly blocked groups, which need an
     /// operator.
-    pub(crate) fn show(&mut self, status: &PlannedStatus, clock: &Clock, nodes: &Nodes) {
+    pub(crate) fn show(&mut self, status: &PlannedStatus, clock: &Clock, nodes: &ClusterClient) {
         let wall = clock.wall();
         if std::io::stdout().is_terminal() {
             let lines = self.lines(status, wall, clock.now());
-            return lines.iter().for_each(|lines| nodes.say(lines));
+            return lines.iter().for_each(|lines| nodes.print(lines));
         }
         for (group, reason) in self.held(status) {
             let (date, time) = wall.date_and_time();
-            say_plainly(&format!("{date}T{time}Z held group={group} reason={reason:?}\n"));
+            say_sanitized(&format!("{date}T{time}Z held group={group} reason={reason:?}\n"));
         }
     }
 
     /// Returns the groups that have become blocked since the last call, with their reasons.
     fn held(&mut self, status: &PlannedStatus) -> Vec<(String, String)> {
-        let steps = status.steps();
+        let steps = status.without_progress_counters();
         let known = self.steps.take().unwrap_or_default();
         let is_held = |row: &&MembersRow| row.phase == MembersPhase::Held && !known.groups.contains(*row);
         let held = steps.groups.iter().filter(is_held);

@@ -7,28 +7,28 @@ use bytes::{Bytes, BytesMut};
 use cfgserver_model::resp::{Protocol, Reply, Request, encode, glob_matches};
 use cfgserver_model::{Address, InstanceInfo, Instant};
 
-use crate::tools::fake_fleet::listener::{Client, FleetServer};
+use crate::tools::fake_fleet::listener::{FakeFleetClient, FleetServer};
 use crate::tools::fake_fleet::{cluster, info, stream};
 
 /// State of one client connection to a simulated instance.
-pub(super) struct Session {
+pub(super) struct FakeSession {
     pub(super) index: usize,
     pub(super) id: u64,
-    queued: Option<Queue>,
+    queued: Option<MultiQueue>,
 }
 
 /// The commands queued since `MULTI`.
 #[derive(Default)]
-struct Queue {
-    requests: Vec<(Handler, Request)>,
+struct MultiQueue {
+    requests: Vec<(FakeCommandHandler, Request)>,
     /// Whether a command was rejected while queueing, so that `EXEC` must fail.
     has_errors: bool,
 }
 
 /// A function that executes one command, given the session and the arguments.
-type Handler = fn(&mut FleetServer, &Session, &[Bytes], Instant) -> Reply;
+type FakeCommandHandler = fn(&mut FleetServer, &FakeSession, &[Bytes], Instant) -> Reply;
 
-impl Session {
+impl FakeSession {
     pub(super) fn new(index: usize, id: u64) -> Self {
         Self {
             index,
@@ -39,8 +39,8 @@ impl Session {
 }
 
 /// Executes a command, or queues it inside `MULTI`, and returns the reply.
-pub(super) fn answer(server: &mut FleetServer, session: &mut Session, request: Request, now: Instant) -> Reply {
-    let name = word(request.name());
+pub(super) fn answer(server: &mut FleetServer, session: &mut FakeSession, request: Request, now: Instant) -> Reply {
+    let name = uppercase_arg(request.name());
     let Some(handler) = handler(&name) else {
         if let Some(queue) = &mut session.queued {
             queue.has_errors = true;
@@ -51,7 +51,7 @@ pub(super) fn answer(server: &mut FleetServer, session: &mut Session, request: R
     *server.counters.commands.entry(name.clone()).or_default() += 1;
     match (name.as_str(), session.queued.take()) {
         ("MULTI", None) => {
-            session.queued = Some(Queue::default());
+            session.queued = Some(MultiQueue::default());
             Reply::OK
         }
         ("MULTI", Some(queue)) => {
@@ -63,7 +63,8 @@ pub(super) fn answer(server: &mut FleetServer, session: &mut Session, request: R
             Reply::error("EXECABORT Transaction discarded because of previous errors.")
         }
         ("EXEC", Some(queue)) => {
-            let answer = |(handler, request): &(Handler, Request)| handler(server, session, &request.0[1..], now);
+            let answer =
+                |(handler, request): &(FakeCommandHandler, Request)| handler(server, session, &request.0[1..], now);
             Reply::Array(queue.requests.iter().map(answer).collect())
         }
         ("DISCARD", None) => Reply::error("ERR DISCARD without MULTI"),
@@ -78,8 +79,8 @@ pub(super) fn answer(server: &mut FleetServer, session: &mut Session, request: R
 }
 
 /// Returns the handler for an upper-case command name, or `None` for an unknown command.
-fn handler(name: &str) -> Option<Handler> {
-    let handler: Handler = match name {
+fn handler(name: &str) -> Option<FakeCommandHandler> {
+    let handler: FakeCommandHandler = match name {
         "PING" => |_, _, arguments, _| {
             let text = arguments.first();
             text.map_or(Reply::Simple("PONG".into()), |text| Reply::Bulk(text.clone()))
@@ -88,14 +89,14 @@ fn handler(name: &str) -> Option<Handler> {
             let clients = server.clients[session.index].len();
             Reply::bulk(info::info(&mut server.fleet, session.index, clients, now))
         },
-        "PSYNC" => |server, session, arguments, _| stream::synchronise(server, session.index, session.id, arguments),
-        "REPLCONF" => |_, _, arguments, _| match arguments.first().map(word).as_deref() {
+        "PSYNC" => |server, session, arguments, _| stream::psync(server, session.index, session.id, arguments),
+        "REPLCONF" => |_, _, arguments, _| match arguments.first().map(uppercase_arg).as_deref() {
             // An acknowledgement gets no reply.
             Some("ACK") => Reply::NOTHING,
             _ => Reply::OK,
         },
         "ROLE" => |server, session, _, now| info::role(&mut server.fleet, session.index, now),
-        "SLAVEOF" | "REPLICAOF" => |server, session, arguments, now| follow(server, session.index, arguments, now),
+        "SLAVEOF" | "REPLICAOF" => |server, session, arguments, now| replicaof(server, session.index, arguments, now),
         "CLIENT" => client,
         "CLUSTER" => {
             |server, session, arguments, now| cluster::answer(&mut server.fleet, session.index, arguments, now)
@@ -128,7 +129,7 @@ fn confirmation(kind: &str, channel: Option<&Bytes>, count: usize) -> Reply {
     Reply::Array(vec![Reply::bulk(kind), channel, number(count)])
 }
 
-fn subscribe(server: &mut FleetServer, session: &Session, channels: &[Bytes]) -> Reply {
+fn subscribe(server: &mut FleetServer, session: &FakeSession, channels: &[Bytes]) -> Reply {
     let Some(client) = server.clients[session.index].get_mut(&session.id) else {
         return Reply::NOTHING;
     };
@@ -139,7 +140,7 @@ fn subscribe(server: &mut FleetServer, session: &Session, channels: &[Bytes]) ->
     Reply::Many(channels.iter().map(one).collect())
 }
 
-fn unsubscribe(server: &mut FleetServer, session: &Session, channels: &[Bytes]) -> Reply {
+fn unsubscribe(server: &mut FleetServer, session: &FakeSession, channels: &[Bytes]) -> Reply {
     let Some(client) = server.clients[session.index].get_mut(&session.id) else {
         return Reply::NOTHING;
     };
@@ -194,7 +195,7 @@ fn publish(server: &mut FleetServer, index: usize, arguments: &[Bytes]) -> Reply
 const SYNTAX: &str = "ERR syntax error";
 
 /// Converts a command argument to upper case, for comparisons.
-pub(super) fn word(argument: impl AsRef<[u8]>) -> String {
+pub(super) fn uppercase_arg(argument: impl AsRef<[u8]>) -> String {
     String::from_utf8_lossy(argument.as_ref()).to_ascii_uppercase()
 }
 
@@ -204,11 +205,11 @@ pub(super) fn number(number: impl TryInto<i64>) -> Reply {
 }
 
 /// Handles `SLAVEOF host port` and `SLAVEOF NO ONE`.
-pub(super) fn follow(server: &mut FleetServer, index: usize, arguments: &[Bytes], now: Instant) -> Reply {
+pub(super) fn replicaof(server: &mut FleetServer, index: usize, arguments: &[Bytes], now: Instant) -> Reply {
     let [host, port] = arguments else {
         return Reply::error("ERR wrong number of arguments for 'slaveof' command");
     };
-    let primary = if (word(host), word(port)) == ("NO".to_owned(), "ONE".to_owned()) {
+    let primary = if (uppercase_arg(host), uppercase_arg(port)) == ("NO".to_owned(), "ONE".to_owned()) {
         None
     } else if (host.as_ref(), port.as_ref()) == (InstanceInfo::NO_PRIMARY.as_bytes(), b"0") {
         let ip = Ipv4Addr::UNSPECIFIED.into();
@@ -219,7 +220,7 @@ pub(super) fn follow(server: &mut FleetServer, index: usize, arguments: &[Bytes]
             Err(_) => return Reply::error("ERR Invalid master port"),
         }
     };
-    server.fleet.follow(index, primary, now);
+    server.fleet.set_primary(index, primary, now);
     Reply::OK
 }
 
@@ -239,7 +240,7 @@ const SETTINGS: &[(&str, &str)] = &[
 pub(super) fn config(server: &mut FleetServer, index: usize, arguments: &[Bytes]) -> Reply {
     let instance = &mut server.fleet.instances[index];
     let text = |word: &Bytes| String::from_utf8_lossy(word).into_owned();
-    match (arguments.first().map(word).as_deref(), arguments) {
+    match (arguments.first().map(uppercase_arg).as_deref(), arguments) {
         (Some("GET"), [_, pattern]) => {
             let matching = SETTINGS
                 .iter()
@@ -268,9 +269,9 @@ pub(super) fn config(server: &mut FleetServer, index: usize, arguments: &[Bytes]
 }
 
 /// Handles the CLIENT subcommands that monitors use. PAUSE has no effect, because there are no writes to pause.
-pub(super) fn client(server: &mut FleetServer, session: &Session, arguments: &[Bytes], now: Instant) -> Reply {
+pub(super) fn client(server: &mut FleetServer, session: &FakeSession, arguments: &[Bytes], now: Instant) -> Reply {
     let clients = &mut server.clients[session.index];
-    match arguments.first().map(word).as_deref() {
+    match arguments.first().map(uppercase_arg).as_deref() {
         Some("SETNAME") => {
             let name = arguments.get(1).map(|name| String::from_utf8_lossy(name).into_owned());
             if let (Some(client), Some(name)) = (clients.get_mut(&session.id), name) {
@@ -292,7 +293,7 @@ pub(super) fn client(server: &mut FleetServer, session: &Session, arguments: &[B
     }
 }
 
-fn line(id: u64, client: &Client, now: Instant) -> String {
+fn line(id: u64, client: &FakeFleetClient, now: Instant) -> String {
     let age_s = now.since(client.since) / 1_000;
     let (peer, name, channels) = (&client.peer, &client.name, client.channels.len());
     format!(
@@ -301,12 +302,12 @@ fn line(id: u64, client: &Client, now: Instant) -> String {
 }
 
 /// Handles `CLIENT KILL ID id` and `CLIENT KILL TYPE normal|pubsub`. The caller's connection stays open.
-fn kill(server: &mut FleetServer, session: &Session, arguments: &[Bytes]) -> Reply {
+fn kill(server: &mut FleetServer, session: &FakeSession, arguments: &[Bytes]) -> Reply {
     let [filter, value, ..] = arguments else {
         return Reply::error(SYNTAX);
     };
-    let (filter, value) = (word(filter), word(value));
-    let matches = |id: u64, client: &Client| match (filter.as_str(), value.as_str()) {
+    let (filter, value) = (uppercase_arg(filter), uppercase_arg(value));
+    let matches = |id: u64, client: &FakeFleetClient| match (filter.as_str(), value.as_str()) {
         ("ID", value) => value == id.to_string(),
         ("TYPE", "NORMAL") => client.channels.is_empty(),
         ("TYPE", "PUBSUB") => !client.channels.is_empty(),
@@ -330,7 +331,7 @@ mod tests {
 
     struct Connections {
         server: FleetServer,
-        sessions: Vec<Session>,
+        sessions: Vec<FakeSession>,
         outboxes: Vec<tokio::sync::mpsc::Receiver<Bytes>>,
     }
 
@@ -341,7 +342,7 @@ mod tests {
             let (mut sessions, mut outboxes) = (Vec::new(), Vec::new());
             for index in 0..2 {
                 let (id, outbox) = server.add_client(index, "127.0.0.1:1".to_owned(), NOW);
-                sessions.push(Session::new(index, id));
+                sessions.push(FakeSession::new(index, id));
                 outboxes.push(outbox);
             }
             Self {
@@ -359,7 +360,7 @@ mod tests {
 
     #[test]
     fn commands_are_known_in_any_case() {
-        assert!(handler(&word("Ping")).is_some() && handler("NONSENSE").is_none());
+        assert!(handler(&uppercase_arg("Ping")).is_some() && handler("NONSENSE").is_none());
     }
 
     #[test]
@@ -372,7 +373,7 @@ mod tests {
         assert_eq!(connections.call(1, "EXEC"), Reply::Array(vec![Reply::OK, Reply::OK]));
         assert!(connections.server.fleet.instances[1].is_primary());
         assert_eq!(connections.call(0, "SLAVEOF 127.101.0.1 7000"), Reply::OK);
-        assert_eq!(connections.server.fleet.instances[0].unlinked_since, None);
+        assert_eq!(connections.server.fleet.instances[0].link_down_since, None);
         assert_eq!(connections.server.fleet.count().healthy, 1);
     }
 
@@ -390,7 +391,7 @@ mod tests {
     fn published_messages_reach_the_subscribers_of_the_same_instance() {
         let mut connections = Connections::new();
         let (other, mut outbox) = connections.server.add_client(0, "127.0.0.1:2".to_owned(), NOW);
-        let mut subscriber = Session::new(0, other);
+        let mut subscriber = FakeSession::new(0, other);
         let subscribe = Request(split_line(b"SUBSCRIBE __sentinel__:hello").unwrap());
         answer(&mut connections.server, &mut subscriber, subscribe, NOW);
         assert_eq!(connections.call(0, "PUBLISH __sentinel__:hello hi"), Reply::Integer(1));

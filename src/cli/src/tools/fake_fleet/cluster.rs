@@ -10,8 +10,8 @@ use bytes::Bytes;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, Instant, Slots};
 
-use crate::tools::fake_fleet::answer::word;
-use crate::tools::fake_fleet::state::{FleetState, Instance, ProcessState};
+use crate::tools::fake_fleet::answer::uppercase_arg;
+use crate::tools::fake_fleet::state::{FakeInstance, FleetState, ProcessState};
 
 pub(super) fn answer(fleet: &mut FleetState, index: usize, arguments: &[Bytes], now: Instant) -> Reply {
     let Some(shards) = fleet.layout.shards else {
@@ -19,7 +19,7 @@ pub(super) fn answer(fleet: &mut FleetState, index: usize, arguments: &[Bytes], 
     };
     let size = shards as usize * fleet.layout.members();
     let all = index / size * size..(index / size + 1) * size;
-    match arguments.first().map(word).as_deref() {
+    match arguments.first().map(uppercase_arg).as_deref() {
         Some("INFO") => Reply::bulk(info(&fleet.instances[all], &fleet.instances[index])),
         Some("MYID") => Reply::bulk(id(fleet.instances[index].address)),
         Some("NODES") => Reply::bulk(nodes(fleet, all, index)),
@@ -29,9 +29,9 @@ pub(super) fn answer(fleet: &mut FleetState, index: usize, arguments: &[Bytes], 
         Some("FAILOVER") => {
             let address = fleet.instances[index].address;
             fleet.instances[index].epoch = current_epoch(&fleet.instances[all]) + 1;
-            fleet.follow(index, None, now);
+            fleet.set_primary(index, None, now);
             for other in fleet.group_of(index).filter(|other| *other != index) {
-                fleet.follow(other, Some(address), now);
+                fleet.set_primary(other, Some(address), now);
             }
             Reply::OK
         }
@@ -47,11 +47,11 @@ fn id(address: Address) -> String {
     format!("{number:036x}{:04x}", address.port)
 }
 
-fn current_epoch(all: &[Instance]) -> u64 {
+fn current_epoch(all: &[FakeInstance]) -> u64 {
     all.iter().map(|node| node.epoch).max().unwrap_or(0)
 }
 
-fn info(all: &[Instance], own: &Instance) -> String {
+fn info(all: &[FakeInstance], own: &FakeInstance) -> String {
     let primaries = || all.iter().filter(|node| node.is_primary());
     let is_ok = primaries().all(|node| node.process == ProcessState::Running);
     format!(

@@ -6,12 +6,12 @@ use std::ops::RangeInclusive;
 use bytes::BytesMut;
 use cfgserver_io::net::{Listener, Stream};
 use cfgserver_model::Instant;
-use cfgserver_model::resp::{Decoder, Limits, Protocol, Reply, Request, encode};
+use cfgserver_model::resp::{Protocol, Reply, Request, RequestDecoder, RequestLimits, encode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::tools::fake_fleet::answer::{number, word};
-use crate::tools::fake_fleet::listener::{Counters, FleetServer, ListenerState, answer_all};
-use crate::tools::fake_fleet::state::{Action, Selection};
+use crate::tools::fake_fleet::answer::{number, uppercase_arg};
+use crate::tools::fake_fleet::listener::{FakeFleetCounters, FleetServer, ListenerState, answer_all};
+use crate::tools::fake_fleet::state::{FaultAction, RoleFilter};
 
 const HELP: &[&str] = &[
     "FLEET <subcommand>. Subcommands are:",
@@ -46,7 +46,7 @@ async fn serve(shared: ListenerState, mut stream: Stream) {
     if stream.prepare().is_err() {
         return;
     }
-    let mut decoder = Decoder::new(Limits::CLIENT);
+    let mut decoder = RequestDecoder::new(RequestLimits::CLIENT);
     let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
     while matches!(stream.read_buf(&mut input).await, Ok(1..)) {
         let answer = |request: Request| answer(&mut shared.lock(), &request, shared.clock.now());
@@ -62,7 +62,7 @@ async fn serve(shared: ListenerState, mut stream: Stream) {
 }
 
 fn answer(server: &mut FleetServer, request: &Request, now: Instant) -> Reply {
-    let words: Vec<String> = request.0.iter().map(word).collect();
+    let words: Vec<String> = request.0.iter().map(uppercase_arg).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     match words.as_slice() {
         ["PING"] => Reply::Simple("PONG".into()),
@@ -70,7 +70,7 @@ fn answer(server: &mut FleetServer, request: &Request, now: Instant) -> Reply {
         ["FLEET", "STATUS"] => status(server),
         ["FLEET", "STATS"] => stats(server),
         ["FLEET", "STATS", "RESET"] => {
-            server.counters = Counters::default();
+            server.counters = FakeFleetCounters::default();
             Reply::OK
         }
         ["FLEET", "HELP"] | ["HELP"] => {
@@ -86,9 +86,9 @@ fn answer(server: &mut FleetServer, request: &Request, now: Instant) -> Reply {
 }
 
 /// A parsed `FLEET` command: the action, the instances to select, and the range of group numbers.
-type Order = (Action, Selection, RangeInclusive<u32>);
+type FaultCommand = (FaultAction, RoleFilter, RangeInclusive<u32>);
 
-fn action(verb: &str, selection: &str, rest: &[&str]) -> Result<Order, String> {
+fn action(verb: &str, selection: &str, rest: &[&str]) -> Result<FaultCommand, String> {
     let (range, is_empty) = match rest {
         [] => (None, false),
         ["EMPTY"] => (None, true),
@@ -97,18 +97,18 @@ fn action(verb: &str, selection: &str, rest: &[&str]) -> Result<Order, String> {
         _ => return Err("ERR too many words. Try FLEET HELP.".to_owned()),
     };
     let action = match (verb, is_empty) {
-        ("KILL", false) => Action::Kill,
-        ("HANG", false) => Action::Hang,
-        ("REVIVE", false) => Action::Revive,
-        ("REVIVE", true) => Action::ReviveEmpty,
-        ("REFUSE", false) => Action::Refuse,
-        ("ACCEPT", false) => Action::Accept,
+        ("KILL", false) => FaultAction::Kill,
+        ("HANG", false) => FaultAction::Hang,
+        ("REVIVE", false) => FaultAction::Revive,
+        ("REVIVE", true) => FaultAction::ReviveEmpty,
+        ("REFUSE", false) => FaultAction::Refuse,
+        ("ACCEPT", false) => FaultAction::Accept,
         _ => return Err(format!("ERR unknown subcommand '{verb}'. Try FLEET HELP.")),
     };
     let selection = match selection {
-        "PRIMARIES" => Selection::Primaries,
-        "REPLICAS" => Selection::Replicas,
-        "ALL" => Selection::All,
+        "PRIMARIES" => RoleFilter::Primaries,
+        "REPLICAS" => RoleFilter::Replicas,
+        "ALL" => RoleFilter::All,
         other => return Err(format!("ERR '{other}' is not one of primaries, replicas, all")),
     };
     let numbers = range.map_or(Some(0..=u32::MAX), numbers);

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, Instant};
 
-use crate::tools::fake_fleet::state::{FleetState, Instance};
+use crate::tools::fake_fleet::state::{FakeInstance, FleetState};
 
 const VERSION: &str = "7.0.15";
 const NO_REPLID: &str = "0000000000000000000000000000000000000000";
@@ -57,8 +57,8 @@ pub(super) fn info(fleet: &mut FleetState, index: usize, clients: usize, now: In
     text
 }
 
-fn replica_lines(text: &mut String, instance: &Instance, primary: Address, now: Instant) {
-    let status = if instance.unlinked_since.is_none() {
+fn replica_lines(text: &mut String, instance: &FakeInstance, primary: Address, now: Instant) {
+    let status = if instance.link_down_since.is_none() {
         "up"
     } else {
         "down"
@@ -72,7 +72,7 @@ fn replica_lines(text: &mut String, instance: &Instance, primary: Address, now: 
         primary.port,
         offset = instance.data.offset
     );
-    if let Some(since) = instance.unlinked_since {
+    if let Some(since) = instance.link_down_since {
         _ = write!(text, "master_link_down_since_seconds:{}\r\n", now.since(since) / 1_000);
     }
     text.push_str("slave_priority:100\r\nslave_read_only:1\r\nreplica_announced:1\r\n");
@@ -83,7 +83,7 @@ pub(super) fn role(fleet: &mut FleetState, index: usize, now: Instant) -> Reply 
     let instance = &fleet.instances[index];
     let offset = i64::try_from(instance.data.offset).unwrap_or(i64::MAX);
     let Some(primary) = instance.primary else {
-        let replica = |one: &Instance| {
+        let replica = |one: &FakeInstance| {
             let texts = [
                 one.address.ip.to_string(),
                 one.address.port.to_string(),
@@ -98,7 +98,7 @@ pub(super) fn role(fleet: &mut FleetState, index: usize, now: Instant) -> Reply 
             Reply::Array(replicas),
         ]);
     };
-    let is_linked = instance.unlinked_since.is_none();
+    let is_linked = instance.link_down_since.is_none();
     let state = if is_linked { "connected" } else { "connect" };
     Reply::Array(vec![
         Reply::bulk("slave"),
@@ -116,7 +116,7 @@ mod tests {
     use cfgserver_model::Role;
 
     use super::*;
-    use crate::tools::fake_fleet::state::Action;
+    use crate::tools::fake_fleet::state::FaultAction;
     use crate::tools::fake_fleet::state::tests::fleet;
 
     const NOW: Instant = Instant(1_005_000);
@@ -142,11 +142,11 @@ mod tests {
     #[test]
     fn info_of_a_replica_has_the_time_since_the_link_is_down() {
         let mut fleet = fleet(1, 1);
-        fleet.act(0, Action::Kill, NOW);
+        fleet.act(0, FaultAction::Kill, NOW);
         let replica = parse_info(info(&mut fleet, 1, 1, NOW.plus(7_000)).as_bytes()).unwrap();
         assert!(!replica.primary_link_up);
         assert_eq!(replica.primary_link_down_ms, Some(7_000));
-        fleet.act(0, Action::ReviveEmpty, NOW);
+        fleet.act(0, FaultAction::ReviveEmpty, NOW);
         let emptied = parse_info(info(&mut fleet, 1, 1, NOW).as_bytes()).unwrap();
         assert_eq!((emptied.keys, emptied.replica_offset), (0, 0));
     }

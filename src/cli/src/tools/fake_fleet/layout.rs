@@ -8,7 +8,7 @@ use clap::Args;
 /// Groups and addresses of a fleet. Member `m` of group `g` listens on `127.<network + m>.<g / 250>.<g % 250 + 1>`, so that
 /// each member of a group has an IP address of its own. With `per_host`, so many groups count as one there.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
-pub struct Layout {
+pub struct FakeFleetLayout {
     /// Number of groups
     #[arg(long, value_name = "COUNT")]
     pub groups: u32,
@@ -35,7 +35,7 @@ pub struct Layout {
     pub prefix: String,
 }
 
-impl Layout {
+impl FakeFleetLayout {
     const HOSTS_PER_NET: u32 = 250;
     pub const GROUPS_MAX: u32 = Self::HOSTS_PER_NET * 256;
     const SHARDS_MAX: u32 = 500;
@@ -88,7 +88,7 @@ impl Layout {
     }
 
     /// Returns the range of group numbers in this fleet.
-    pub fn numbers(&self) -> std::ops::Range<u32> {
+    pub fn group_numbers(&self) -> std::ops::Range<u32> {
         self.first_group..self.first_group + self.groups
     }
 
@@ -119,10 +119,10 @@ impl Layout {
                     self.address(first, 0)
                 )
             };
-            return self.numbers().step_by(shards as usize).map(section).collect();
+            return self.group_numbers().step_by(shards as usize).map(section).collect();
         }
         let mut lines = String::new();
-        for number in self.numbers() {
+        for number in self.group_numbers() {
             let Address { ip, port } = self.address(number, 0);
             let name = self.name(number);
             lines.push_str(&format!("SENTINEL MONITOR {name} {ip} {port} {quorum}\n"));
@@ -136,8 +136,8 @@ impl Layout {
 pub(super) mod tests {
     use super::*;
 
-    pub(crate) fn layout(groups: u32, replicas: u32) -> Layout {
-        Layout {
+    pub(crate) fn layout(groups: u32, replicas: u32) -> FakeFleetLayout {
+        FakeFleetLayout {
             first_group: 0,
             groups,
             replicas,
@@ -153,7 +153,7 @@ pub(super) mod tests {
     fn each_instance_has_an_address_of_its_own() {
         let layout = layout(600, 2);
         let mut seen = std::collections::BTreeSet::new();
-        for number in layout.numbers() {
+        for number in layout.group_numbers() {
             for member in 0..layout.members() {
                 assert!(seen.insert(layout.address(number, member)));
             }
@@ -166,23 +166,23 @@ pub(super) mod tests {
     #[test]
     fn invalid_layouts_are_refused() {
         assert_eq!(layout(1, 1).check(), Ok(()));
-        assert_eq!(layout(Layout::GROUPS_MAX, 155).check(), Ok(()));
-        let refused = |layout: Layout, fault: &str| {
+        assert_eq!(layout(FakeFleetLayout::GROUPS_MAX, 155).check(), Ok(()));
+        let refused = |layout: FakeFleetLayout, fault: &str| {
             let text = layout.check().unwrap_err();
             assert!(text.contains(fault), "{text}");
         };
         refused(layout(0, 1), "at least one group");
-        let mut beyond = layout(Layout::GROUPS_MAX, 1);
+        let mut beyond = layout(FakeFleetLayout::GROUPS_MAX, 1);
         beyond.first_group = 1;
         refused(beyond, "number 64000, and the largest possible number is 63999");
         refused(layout(1, 156), "with network 100 a group has at most 155 replicas");
-        let named = |prefix: &str| Layout {
+        let named = |prefix: &str| FakeFleetLayout {
             prefix: prefix.to_owned(),
             ..layout(1, 1)
         };
         refused(named(""), "the prefix must be");
         refused(named("a b"), "the prefix must be");
-        let without_port = Layout {
+        let without_port = FakeFleetLayout {
             port: 0,
             ..layout(1, 1)
         };

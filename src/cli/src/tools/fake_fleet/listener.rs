@@ -13,15 +13,15 @@ use cfgserver_io::net::{self, Listener, Stream, TlsPolicy};
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
 use cfgserver_io::{lock, random};
-use cfgserver_model::resp::{Decoder, Limits, Protocol, ProtocolError, Reply, Request, encode};
+use cfgserver_model::resp::{Protocol, ProtocolError, Reply, Request, RequestDecoder, RequestLimits, encode};
 use cfgserver_model::{Address, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{mpsc, watch};
 use tracing::warn;
 
-use crate::tools::fake_fleet::answer::{Session, answer};
-use crate::tools::fake_fleet::layout::Layout;
-use crate::tools::fake_fleet::state::{Action, FleetState, ProcessState, Selection};
+use crate::tools::fake_fleet::answer::{FakeSession, answer};
+use crate::tools::fake_fleet::layout::FakeFleetLayout;
+use crate::tools::fake_fleet::state::{FaultAction, FleetState, ProcessState, RoleFilter};
 use crate::tools::fake_fleet::{control, stream};
 
 /// Initial size of an input buffer. Small, because there can be tens of thousands of connections.
@@ -92,20 +92,20 @@ async fn connection(shared: ListenerState, index: usize, stream: Stream, peer: S
         let (id, outbox) = server.add_client(index, peer.to_string(), shared.clock.now());
         (id, outbox, server.processes[index].subscribe())
     };
-    _ = serve(&shared, Session::new(index, id), stream, outbox, process).await;
+    _ = serve(&shared, FakeSession::new(index, id), stream, outbox, process).await;
     shared.lock().clients[index].remove(&id);
 }
 
 /// Replies to requests until one side closes the connection or the process is killed.
 async fn serve(
     shared: &ListenerState,
-    mut session: Session,
+    mut session: FakeSession,
     mut stream: Stream,
     mut outbox: mpsc::Receiver<Bytes>,
     mut process: watch::Receiver<ProcessState>,
 ) -> anyhow::Result<()> {
     stream.prepare()?;
-    let mut decoder = Decoder::new(Limits::CLIENT);
+    let mut decoder = RequestDecoder::new(RequestLimits::CLIENT);
     let mut input = BytesMut::with_capacity(READ_BYTES);
     let mut output = BytesMut::new();
     loop {
@@ -115,7 +115,7 @@ async fn serve(
             message = outbox.recv() => match message {
                 Some(bytes) => output.extend_from_slice(&bytes),
                 // The connection was removed by CLIENT KILL, or its instance was killed.
-                None => return Ok(stream.reset()?),
+                None => return Ok(stream.reset_on_drop()?),
             },
             changed = process.changed() => {
                 changed?;
@@ -137,7 +137,7 @@ async fn serve(
 /// Decodes all complete requests in `input` and appends their replies to `output`. Stops at the
 /// first protocol error.
 pub(super) fn answer_all(
-    decoder: &mut Decoder,
+    decoder: &mut RequestDecoder,
     input: &mut BytesMut,
     output: &mut BytesMut,
     mut answer: impl FnMut(Request) -> Reply,
@@ -152,7 +152,7 @@ pub(super) fn answer_all(
 pub(super) const OUTBOX_MESSAGES: usize = 64;
 
 /// A client connection to a simulated instance. Dropping it closes the connection.
-pub(super) struct Client {
+pub(super) struct FakeFleetClient {
     pub(super) name: String,
     pub(super) peer: String,
     pub(super) since: Instant,
@@ -166,19 +166,19 @@ pub(super) struct Client {
 pub(super) struct FleetServer {
     pub(super) fleet: FleetState,
     /// The connections of each instance, by client id.
-    pub(super) clients: Vec<BTreeMap<u64, Client>>,
+    pub(super) clients: Vec<BTreeMap<u64, FakeFleetClient>>,
     /// For each instance: publishes the state of its process to its listener and connections.
     pub(super) processes: Vec<watch::Sender<ProcessState>>,
     /// Instances that replicate, or try to replicate, from an address outside the fleet, each with
     /// that address.
-    pub(super) followers: BTreeSet<(usize, Address)>,
-    pub(super) counters: Counters,
+    pub(super) external_links: BTreeSet<(usize, Address)>,
+    pub(super) counters: FakeFleetCounters,
     last_client_id: u64,
 }
 
 /// Connections and commands since the start or the last reset.
 #[derive(Debug, Default)]
-pub(super) struct Counters {
+pub(super) struct FakeFleetCounters {
     pub(super) connections: u64,
     pub(super) commands: BTreeMap<String, u64>,
 }
@@ -192,8 +192,8 @@ impl FleetServer {
             processes: std::iter::repeat_with(|| watch::Sender::new(ProcessState::Running))
                 .take(count)
                 .collect(),
-            followers: BTreeSet::new(),
-            counters: Counters::default(),
+            external_links: BTreeSet::new(),
+            counters: FakeFleetCounters::default(),
             last_client_id: 0,
         }
     }
@@ -203,7 +203,7 @@ impl FleetServer {
         let (outbox, messages) = mpsc::channel(OUTBOX_MESSAGES);
         self.counters.connections += 1;
         self.last_client_id += 1;
-        let client = Client {
+        let client = FakeFleetClient {
             name: String::new(),
             peer,
             since: now,
@@ -223,8 +223,8 @@ impl FleetServer {
     /// Applies `action` to the selected instances; returns how many it changed.
     pub(super) fn act(
         &mut self,
-        action: Action,
-        selection: Selection,
+        action: FaultAction,
+        selection: RoleFilter,
         numbers: RangeInclusive<u32>,
         now: Instant,
     ) -> usize {
@@ -243,8 +243,8 @@ impl FleetServer {
 
 /// Configuration of a simulated fleet.
 #[derive(Clone, Debug)]
-pub struct Config {
-    pub layout: Layout,
+pub struct FakeFleetConfig {
+    pub layout: FakeFleetLayout,
     /// Address of the control port, if any.
     pub control: Option<SocketAddr>,
     /// TLS settings. With a certificate, the instances accept only TLS.
@@ -252,7 +252,7 @@ pub struct Config {
 }
 
 /// Starts all instances, or none if one cannot start. Returns the tasks that serve them.
-pub fn start(config: &Config, clock: Clock) -> anyhow::Result<Tasks> {
+pub fn start(config: &FakeFleetConfig, clock: Clock) -> anyhow::Result<Tasks> {
     let seed: Arc<str> = random::hex::<12>()?.into();
     let mut count = 0_u64;
     // 40 digits: 24 random ones for this run, and a counter.

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Age, Instant};
+use cfgserver_model::{Address, DurationMs, Instant};
 
-use crate::tools::fake_fleet::layout::Layout;
+use crate::tools::fake_fleet::layout::FakeFleetLayout;
 
 /// Generates run ids and replication ids.
 pub(super) type IdGenerator = dyn FnMut() -> Arc<str> + Send;
 
 /// All simulated instances, sorted by group.
 pub(super) struct FleetState {
-    pub(super) layout: Layout,
-    pub(super) instances: Vec<Instance>,
+    pub(super) layout: FakeFleetLayout,
+    pub(super) instances: Vec<FakeInstance>,
     /// Address -> index in `instances`.
     indices: BTreeMap<Address, usize>,
     new_id: Box<IdGenerator>,
@@ -22,7 +22,7 @@ pub(super) struct FleetState {
 
 /// A fault to inject into simulated instances, or to clear, requested on the control port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Action {
+pub(super) enum FaultAction {
     Kill,
     /// Stop replying, but keep the connections open.
     Hang,
@@ -38,7 +38,7 @@ pub(super) enum Action {
 
 /// Selects by role the instances that a fault applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Selection {
+pub(super) enum RoleFilter {
     /// Instances that report the primary role.
     Primaries,
     /// Instances that report the replica role.
@@ -48,7 +48,7 @@ pub(super) enum Selection {
 
 /// Number of instances and groups in each state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Count {
+pub(super) struct FakeFleetCounts {
     pub(super) up: usize,
     pub(super) hung: usize,
     pub(super) killed: usize,
@@ -59,20 +59,20 @@ pub(super) struct Count {
 }
 
 impl FleetState {
-    pub(super) fn new(layout: Layout, mut new_id: Box<IdGenerator>, now: Instant) -> Self {
+    pub(super) fn new(layout: FakeFleetLayout, mut new_id: Box<IdGenerator>, now: Instant) -> Self {
         let mut instances = Vec::with_capacity(layout.instances());
-        for number in layout.numbers() {
-            let data = Data::filled(new_id());
+        for number in layout.group_numbers() {
+            let data = FakeDataset::filled(new_id());
             let primary = layout.address(number, 0);
             for member in 0..layout.members() {
-                instances.push(Instance {
+                instances.push(FakeInstance {
                     address: layout.address(number, member),
                     process: ProcessState::Running,
                     since: now,
                     run_id: new_id(),
                     data: data.clone(),
                     primary: (member > 0).then_some(primary),
-                    unlinked_since: None,
+                    link_down_since: None,
                     settings: BTreeMap::new(),
                     refuses_settings: false,
                     epoch: 0,
@@ -89,10 +89,10 @@ impl FleetState {
     }
 
     /// The replicas that are in sync with an instance.
-    pub(super) fn replicas_of(&self, index: usize) -> impl Iterator<Item = &Instance> {
+    pub(super) fn replicas_of(&self, index: usize) -> impl Iterator<Item = &FakeInstance> {
         let address = self.instances[index].address;
-        let in_sync = move |one: &&Instance| {
-            one.process == ProcessState::Running && one.primary == Some(address) && one.unlinked_since.is_none()
+        let in_sync = move |one: &&FakeInstance| {
+            one.process == ProcessState::Running && one.primary == Some(address) && one.link_down_since.is_none()
         };
         self.instances[self.group_of(index)].iter().filter(in_sync)
     }
@@ -105,13 +105,13 @@ impl FleetState {
     }
 
     /// Applies `SLAVEOF` to an instance. `None` means `NO ONE`.
-    pub(super) fn follow(&mut self, index: usize, primary: Option<Address>, now: Instant) {
+    pub(super) fn set_primary(&mut self, index: usize, primary: Option<Address>, now: Instant) {
         let instance = &mut self.instances[index];
         if instance.primary == primary {
             return;
         }
         instance.primary = primary;
-        instance.unlinked_since = primary.map(|_| now);
+        instance.link_down_since = primary.map(|_| now);
         if primary.is_none() {
             instance.data.branch((self.new_id)());
         }
@@ -119,16 +119,16 @@ impl FleetState {
     }
 
     /// Applies `action` to one instance; returns whether that changed anything.
-    pub(super) fn act(&mut self, index: usize, action: Action, now: Instant) -> bool {
+    pub(super) fn act(&mut self, index: usize, action: FaultAction, now: Instant) -> bool {
         let instance = &mut self.instances[index];
         let before = instance.process;
         let after = match action {
-            Action::Kill => ProcessState::Killed,
-            Action::Hang if before == ProcessState::Killed => ProcessState::Killed,
-            Action::Hang => ProcessState::Hung,
-            Action::Revive | Action::ReviveEmpty => ProcessState::Running,
-            Action::Refuse | Action::Accept => {
-                let refuses = action == Action::Refuse;
+            FaultAction::Kill => ProcessState::Killed,
+            FaultAction::Hang if before == ProcessState::Killed => ProcessState::Killed,
+            FaultAction::Hang => ProcessState::Hung,
+            FaultAction::Revive | FaultAction::ReviveEmpty => ProcessState::Running,
+            FaultAction::Refuse | FaultAction::Accept => {
+                let refuses = action == FaultAction::Refuse;
                 return std::mem::replace(&mut instance.refuses_settings, refuses) != refuses;
             }
         };
@@ -141,13 +141,13 @@ impl FleetState {
             instance.run_id = (self.new_id)();
             let replid = (self.new_id)();
             match action {
-                Action::ReviveEmpty => instance.data = Data::empty(replid),
+                FaultAction::ReviveEmpty => instance.data = FakeDataset::empty(replid),
                 // A restarted primary begins a new replication history, a replica continues the old one.
                 _ if instance.is_primary() => instance.data.branch(replid),
                 _ => {}
             }
             if !instance.is_primary() {
-                instance.unlinked_since = Some(now);
+                instance.link_down_since = Some(now);
             }
         }
         self.update_links(index, now);
@@ -155,7 +155,7 @@ impl FleetState {
     }
 
     /// The indices of the selected instances in the groups `numbers`. Ignores numbers outside of this fleet.
-    pub(super) fn select(&self, selection: Selection, numbers: RangeInclusive<u32>) -> Vec<usize> {
+    pub(super) fn select(&self, selection: RoleFilter, numbers: RangeInclusive<u32>) -> Vec<usize> {
         let members = self.layout.members();
         let first = self.layout.first_group;
         let is_selected = |index: &usize| {
@@ -163,9 +163,9 @@ impl FleetState {
             let is_primary = self.instances[*index].is_primary();
             numbers.contains(&number)
                 && match selection {
-                    Selection::Primaries => is_primary,
-                    Selection::Replicas => !is_primary,
-                    Selection::All => true,
+                    RoleFilter::Primaries => is_primary,
+                    RoleFilter::Replicas => !is_primary,
+                    RoleFilter::All => true,
                 }
         };
         (0..self.instances.len()).filter(is_selected).collect()
@@ -184,15 +184,15 @@ impl FleetState {
     fn update_link(&mut self, index: usize, now: Instant) {
         let instance = &self.instances[index];
         let Some(primary) = instance.primary else { return };
-        if self.outside(index).is_some() {
+        if self.external_primary(index).is_some() {
             return;
         }
         let source = self.indices.get(&primary).map(|source| &self.instances[*source]);
         let source = source.filter(|source| source.address != instance.address);
         let stays_connected = source.is_some_and(|source| source.keeps_replicas(now));
         let reachable =
-            source.is_some_and(|source| source.process == ProcessState::Running && source.unlinked_since.is_none());
-        let unlinked_since = match instance.unlinked_since {
+            source.is_some_and(|source| source.process == ProcessState::Running && source.link_down_since.is_none());
+        let unlinked_since = match instance.link_down_since {
             None => (!stays_connected).then_some(now),
             Some(_) if reachable && instance.process == ProcessState::Running => None,
             since => since,
@@ -202,7 +202,7 @@ impl FleetState {
             .filter(|_| unlinked_since.is_none() && reachable)
             .map(|source| source.data.clone());
         let instance = &mut self.instances[index];
-        instance.unlinked_since = unlinked_since;
+        instance.link_down_since = unlinked_since;
         if let Some(data) = data {
             instance.data = data;
         }
@@ -210,7 +210,7 @@ impl FleetState {
 
     /// Returns the address outside the fleet that a running instance replicates from over a real
     /// connection, if any. Only loopback addresses count.
-    pub(super) fn outside(&self, index: usize) -> Option<Address> {
+    pub(super) fn external_primary(&self, index: usize) -> Option<Address> {
         let instance = &self.instances[index];
         let is_outside = |primary: &Address| {
             let is_known = self.indices.contains_key(primary);
@@ -221,13 +221,13 @@ impl FleetState {
     }
 
     /// Returns an instance after updating its link, which can have timed out since the last call.
-    pub(super) fn refreshed(&mut self, index: usize, now: Instant) -> &Instance {
+    pub(super) fn refreshed(&mut self, index: usize, now: Instant) -> &FakeInstance {
         self.update_link(index, now);
         &self.instances[index]
     }
 
-    pub(super) fn count(&self) -> Count {
-        let mut count = Count::default();
+    pub(super) fn count(&self) -> FakeFleetCounts {
+        let mut count = FakeFleetCounts::default();
         for instance in &self.instances {
             match instance.process {
                 ProcessState::Running => count.up += 1,
@@ -242,7 +242,7 @@ impl FleetState {
                 continue;
             };
             count.one_primary += 1;
-            let in_sync = |one: &Instance| one.primary == Some(primary.address) && one.unlinked_since.is_none();
+            let in_sync = |one: &FakeInstance| one.primary == Some(primary.address) && one.link_down_since.is_none();
             count.healthy += usize::from(running().all(|one| one.is_primary() || in_sync(one)));
         }
         count
@@ -260,18 +260,18 @@ pub(super) enum ProcessState {
 
 /// One simulated Redis instance.
 #[derive(Clone, Debug)]
-pub(super) struct Instance {
+pub(super) struct FakeInstance {
     pub(super) address: Address,
     pub(super) process: ProcessState,
     /// When `process` changed last.
     pub(super) since: Instant,
     pub(super) run_id: Arc<str>,
-    pub(super) data: Data,
+    pub(super) data: FakeDataset,
     /// Address of the instance it replicates from; `None` for a primary.
     pub(super) primary: Option<Address>,
     /// When the replication link to `primary` went down; `None` if the instance is in sync or a
     /// primary.
-    pub(super) unlinked_since: Option<Instant>,
+    pub(super) link_down_since: Option<Instant>,
     pub(super) settings: BTreeMap<String, String>,
     pub(super) refuses_settings: bool,
     /// In a Redis Cluster: the epoch of its last promotion.
@@ -280,7 +280,7 @@ pub(super) struct Instance {
 
 /// The properties of a simulated dataset that `INFO` reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Data {
+pub(super) struct FakeDataset {
     pub(super) replid: Arc<str>,
     pub(super) replid2: Option<Arc<str>>,
     pub(super) offset: u64,
@@ -289,7 +289,7 @@ pub(super) struct Data {
     pub(super) keys: u64,
 }
 
-impl Data {
+impl FakeDataset {
     /// Number of keys that every group starts with.
     const KEYS: u64 = 1_000;
     const OFFSET: u64 = 1_000;
@@ -319,9 +319,9 @@ impl Data {
     }
 }
 
-impl Instance {
+impl FakeInstance {
     /// Time after which replicas disconnect from an unresponsive primary (`repl-timeout`).
-    const REPL_TIMEOUT_MS: Age = 60_000;
+    const REPL_TIMEOUT_MS: DurationMs = 60_000;
 
     pub(super) fn is_primary(&self) -> bool {
         self.primary.is_none()
@@ -374,20 +374,20 @@ pub(super) mod tests {
     fn a_promotion_keeps_the_data_and_begins_a_new_history() {
         let mut fleet = fleet(1, 1);
         let before = fleet.instances[1].data.clone();
-        assert!(fleet.act(0, Action::Kill, START));
-        assert!(!fleet.act(0, Action::Kill, START));
-        assert_eq!(fleet.instances[1].unlinked_since, Some(START));
-        fleet.follow(1, None, START);
+        assert!(fleet.act(0, FaultAction::Kill, START));
+        assert!(!fleet.act(0, FaultAction::Kill, START));
+        assert_eq!(fleet.instances[1].link_down_since, Some(START));
+        fleet.set_primary(1, None, START);
         let after = &fleet.instances[1].data;
         assert_eq!((after.offset, after.keys), (before.offset, before.keys));
         assert_eq!(after.replid2.as_ref(), Some(&before.replid));
         // The old primary restarts as a primary with a new run id, and is then made a replica.
         let run_id = fleet.instances[0].run_id.clone();
-        fleet.act(0, Action::Revive, START);
+        fleet.act(0, FaultAction::Revive, START);
         assert_ne!(fleet.instances[0].run_id, run_id);
         assert_eq!(groups(&fleet), (0, 0));
         let new = fleet.instances[1].address;
-        fleet.follow(0, Some(new), START);
+        fleet.set_primary(0, Some(new), START);
         assert_eq!(groups(&fleet), (1, 1));
         assert_eq!(fleet.instances[0].data, fleet.instances[1].data);
     }
@@ -395,21 +395,21 @@ pub(super) mod tests {
     #[test]
     fn replicas_of_an_emptied_primary_are_emptied() {
         let mut fleet = fleet(1, 1);
-        fleet.act(0, Action::Kill, START);
-        assert_eq!(fleet.instances[1].data.keys, Data::filled("x".into()).keys);
-        fleet.act(0, Action::ReviveEmpty, START);
+        fleet.act(0, FaultAction::Kill, START);
+        assert_eq!(fleet.instances[1].data.keys, FakeDataset::filled("x".into()).keys);
+        fleet.act(0, FaultAction::ReviveEmpty, START);
         assert_eq!((fleet.instances[0].data.keys, fleet.instances[1].data.keys), (0, 0));
     }
 
     #[test]
     fn replicas_disconnect_from_a_hung_primary_after_the_timeout() {
         let mut fleet = fleet(1, 1);
-        fleet.act(0, Action::Hang, START);
-        assert_eq!(fleet.refreshed(1, START.plus(59_000)).unlinked_since, None);
+        fleet.act(0, FaultAction::Hang, START);
+        assert_eq!(fleet.refreshed(1, START.plus(59_000)).link_down_since, None);
         let timeout = START.plus(60_000);
-        assert_eq!(fleet.refreshed(1, timeout).unlinked_since, Some(timeout));
+        assert_eq!(fleet.refreshed(1, timeout).link_down_since, Some(timeout));
         let run_id = fleet.instances[0].run_id.clone();
-        fleet.act(0, Action::Revive, timeout);
+        fleet.act(0, FaultAction::Revive, timeout);
         assert_eq!(fleet.instances[0].run_id, run_id);
         assert_eq!(groups(&fleet), (1, 1));
     }
@@ -417,10 +417,10 @@ pub(super) mod tests {
     #[test]
     fn instances_are_selected_by_role_and_group() {
         let fleet = fleet(10, 2);
-        assert_eq!(fleet.select(Selection::Primaries, 2..=4), [6, 9, 12]);
-        assert_eq!(fleet.select(Selection::Replicas, 0..=0), [1, 2]);
-        assert_eq!(fleet.select(Selection::All, 9..=99).len(), 3);
-        assert_eq!(fleet.select(Selection::All, 10..=99), Vec::<usize>::new());
+        assert_eq!(fleet.select(RoleFilter::Primaries, 2..=4), [6, 9, 12]);
+        assert_eq!(fleet.select(RoleFilter::Replicas, 0..=0), [1, 2]);
+        assert_eq!(fleet.select(RoleFilter::All, 9..=99).len(), 3);
+        assert_eq!(fleet.select(RoleFilter::All, 10..=99), Vec::<usize>::new());
     }
 
     #[test]
@@ -428,8 +428,8 @@ pub(super) mod tests {
         let mut fleet = fleet(1, 1);
         let own = fleet.instances[1].address;
         for primary in [own, "127.9.9.9:1".parse().unwrap()] {
-            fleet.follow(1, Some(primary), START);
-            assert_eq!(fleet.instances[1].unlinked_since, Some(START));
+            fleet.set_primary(1, Some(primary), START);
+            assert_eq!(fleet.instances[1].link_down_since, Some(START));
         }
     }
 }

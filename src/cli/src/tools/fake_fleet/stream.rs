@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, GroupConfig, Instant};
-use cfgserver_redis::{Link, StreamLink, Target, request};
+use cfgserver_redis::{InstanceTarget, Link, StreamLink, request};
 
 use crate::tools::fake_fleet::listener::{FleetServer, ListenerState};
 use crate::tools::fake_fleet::state::ProcessState;
@@ -17,9 +17,9 @@ use crate::tools::fake_fleet::state::ProcessState;
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 /// Tick of the ping loop. Each tick serves one of `PARTS` slices of the groups, so every primary
 /// sends `PING` every ten seconds (`repl-ping-replica-period`).
-const PINGS_EVERY: Duration = Duration::from_millis(100);
+const PING_TICK: Duration = Duration::from_millis(100);
 const PARTS: usize = 100;
-const REPLY_LIMIT: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_secs(1);
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
 
@@ -30,7 +30,7 @@ fn bytes(from: u64, to: u64) -> Bytes {
 }
 
 /// Handles `PSYNC id offset`. A full resync is refused, because there is no data.
-pub(super) fn synchronise(server: &mut FleetServer, index: usize, client: u64, arguments: &[Bytes]) -> Reply {
+pub(super) fn psync(server: &mut FleetServer, index: usize, client: u64, arguments: &[Bytes]) -> Reply {
     let data = &server.fleet.instances[index].data;
     let next = data.offset + 1;
     let [id, from, ..] = arguments else {
@@ -55,14 +55,14 @@ pub(super) fn synchronise(server: &mut FleetServer, index: usize, client: u64, a
 /// Runs until the future is dropped.
 pub(super) async fn run(shared: ListenerState) {
     for round in 0_usize.. {
-        tokio::time::sleep(PINGS_EVERY).await;
+        tokio::time::sleep(PING_TICK).await;
         let now = shared.clock.now();
         let mut server = shared.lock();
         for index in 0..server.fleet.instances.len() {
-            let Some(primary) = server.fleet.outside(index) else {
+            let Some(primary) = server.fleet.external_primary(index) else {
                 continue;
             };
-            if server.followers.insert((index, primary)) {
+            if server.external_links.insert((index, primary)) {
                 shared
                     .tasks
                     .spawn_until_stopped("fleet-replica", follow(shared.clone(), index, primary));
@@ -115,17 +115,17 @@ async fn follow(shared: ListenerState, index: usize, primary: Address) {
         set_link(&shared, index, primary, Some(shared.clock.now()));
         tokio::time::sleep(RETRY).await;
     }
-    shared.lock().followers.remove(&(index, primary));
+    shared.lock().external_links.remove(&(index, primary));
 }
 
 fn follows(shared: &ListenerState, index: usize, primary: Address) -> bool {
-    shared.lock().fleet.outside(index) == Some(primary)
+    shared.lock().fleet.external_primary(index) == Some(primary)
 }
 
 fn set_link(shared: &ListenerState, index: usize, primary: Address, unlinked_since: Option<Instant>) {
     let instance = &mut shared.lock().fleet.instances[index];
     if instance.primary == Some(primary) {
-        instance.unlinked_since = unlinked_since;
+        instance.link_down_since = unlinked_since;
     }
 }
 
@@ -134,16 +134,16 @@ async fn receive(shared: &ListenerState, index: usize, primary: Address) -> anyh
         let instance = &shared.lock().fleet.instances[index];
         (instance.address, instance.data.clone())
     };
-    let mut link = Link::connect(&Target::new(primary, &GroupConfig::default()), REPLY_LIMIT).await?;
+    let mut link = Link::connect(&InstanceTarget::new(primary, &GroupConfig::default()), REPLY_TIMEOUT).await?;
     let (ip, port) = (own.ip.to_string(), own.port.to_string());
     let requests = [
         request(["REPLCONF", "listening-port", &port]),
         request(["REPLCONF", "ip-address", &ip]),
         request(["REPLCONF", "capa", "eof", "capa", "psync2"]),
     ];
-    link.call(&requests, REPLY_LIMIT).await?;
+    link.call(&requests, REPLY_TIMEOUT).await?;
     let mut next = data.offset + 1;
-    let mut stream = tokio::time::timeout(REPLY_LIMIT, StreamLink::begin(link, &data.replid, next)).await??;
+    let mut stream = tokio::time::timeout(REPLY_TIMEOUT, StreamLink::begin(link, &data.replid, next)).await??;
     set_link(shared, index, primary, None);
     let mut tick = tokio::time::interval(ACKNOWLEDGE_EVERY);
     while follows(shared, index, primary) {
@@ -176,7 +176,7 @@ mod tests {
         );
         let ask = |server: &mut FleetServer, from: u64| {
             let words = [replid.to_string(), from.to_string()].map(Bytes::from);
-            synchronise(server, 0, id, &words)
+            psync(server, 0, id, &words)
         };
         assert!(matches!(ask(&mut server, offset + 2), Reply::Error(_)), "it is ahead");
         server.ping_group(0, NOW);

@@ -4,23 +4,23 @@
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 
-use cfgserver_client::ask::{DONE, LEFT, Node};
-use cfgserver_client::login::Nodes;
-use cfgserver_client::terminal::say_plainly;
+use cfgserver_client::ask::{EXIT_OK, EXIT_PENDING, NodeClient};
+use cfgserver_client::login::ClusterClient;
+use cfgserver_client::terminal::say_sanitized;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::complain;
 use cfgserver_leader::fleet::{FleetPlan, FleetPlanLine, RefusalCode};
 use cfgserver_leader::rollout::SettingsReport;
-use cfgserver_model::text::{count, span};
+use cfgserver_model::text::{count, format_duration};
 use cfgserver_redis::request;
 use cfgserver_state::RolloutStage;
 
-use super::run::{AGAIN_MS, PATIENCE_MS, utc};
+use super::run::{APPLY_POLL_INTERVAL_MS, APPLY_STALL_TIMEOUT_MS, utc};
 use crate::tools::fleet_file::FleetRequests;
 
 /// Waits until the rollout ends, and returns the exit code. Keeps waiting if the leader or the
 /// connected node goes away.
-pub(super) async fn follow(node: &mut Node, nodes: &Nodes, json: bool) -> anyhow::Result<u8> {
+pub(super) async fn wait_for_rollout(node: &mut NodeClient, nodes: &ClusterClient, json: bool) -> anyhow::Result<u8> {
     let clock = Clock::start();
     let (mut last, mut answered) = (String::new(), clock.now());
     loop {
@@ -37,32 +37,34 @@ pub(super) async fn follow(node: &mut Node, nodes: &Nodes, json: bool) -> anyhow
                     && key != last
                     && !json
                 {
-                    say_plainly(&format!("{line}\n"));
+                    say_sanitized(&format!("{line}\n"));
                 }
                 last = key;
                 match report.rollout.as_ref().map(|rollout| &rollout.stage) {
                     None | Some(RolloutStage::Done) => return Ok(ended(&report, json)),
-                    Some(RolloutStage::Stopped { .. }) => return Ok(LEFT),
+                    Some(RolloutStage::Stopped { .. }) => return Ok(EXIT_PENDING),
                     Some(_) if report.paused => {
-                        nodes.complain(
+                        nodes.print_error(
                             "cfgserver: planned work is paused, and the roll-out waits: cfgserver changes resume",
                         );
-                        return Ok(LEFT);
+                        return Ok(EXIT_PENDING);
                     }
                     Some(_) => {}
                 }
             }
             Err(error) => {
-                let is_late = clock.now().since(answered) >= PATIENCE_MS;
+                let is_late = clock.now().since(answered) >= APPLY_STALL_TIMEOUT_MS;
                 node.replace(nodes, error, is_late).await?;
             }
         }
-        clock.sleep_until(clock.now().plus(AGAIN_MS)).await;
+        clock.sleep_until(clock.now().plus(APPLY_POLL_INTERVAL_MS)).await;
     }
 }
 
-async fn ask(node: &mut Node) -> anyhow::Result<SettingsReport> {
-    let report = node.read(request(["CFG", "ROLLOUT"]), "the node's roll-out").await?;
+async fn ask(node: &mut NodeClient) -> anyhow::Result<SettingsReport> {
+    let report = node
+        .query_document(request(["CFG", "ROLLOUT"]), "the node's roll-out")
+        .await?;
     report.map_err(|refusal| anyhow::anyhow!(refusal))
 }
 
@@ -102,7 +104,7 @@ fn for_people(report: &SettingsReport) -> Option<String> {
             format!(
                 "{} has its settings; the others follow in {}",
                 first.group,
-                span(report.soak_left_ms)
+                format_duration(report.soak_left_ms)
             )
         }
         RolloutStage::Rest => "The others follow".to_owned(),
@@ -134,14 +136,14 @@ fn ended(report: &SettingsReport, json: bool) -> u8 {
         }
     }
     if report.settings.is_empty() && report.left_alone.is_empty() {
-        DONE
+        EXIT_OK
     } else {
-        LEFT
+        EXIT_PENDING
     }
 }
 
 /// Returns the groups whose instances the plan changes, including the new groups of splits.
-pub(super) fn moved(plan: &FleetPlan) -> BTreeSet<String> {
+pub(super) fn moved_groups(plan: &FleetPlan) -> BTreeSet<String> {
     let moved = plan.changes.iter().filter_map(|change| match change {
         FleetPlanLine::ChangeInstances { group, .. } | FleetPlanLine::SplitGroup { group, .. } => {
             Some(group.to_string())
@@ -153,14 +155,14 @@ pub(super) fn moved(plan: &FleetPlan) -> BTreeSet<String> {
 
 /// Whether the moves in `begun` were aborted: the new plan contains one of them again, or can no
 /// longer plan them.
-pub(super) fn is_given_up(plan: &FleetPlan, begun: &BTreeSet<String>) -> bool {
+pub(super) fn was_aborted(plan: &FleetPlan, begun: &BTreeSet<String>) -> bool {
     let codes = [
         RefusalCode::CannotSplit,
         RefusalCode::CannotJoin,
         RefusalCode::MovesKeys,
     ];
     let is_refused = plan.refused.iter().any(|refusal| codes.contains(&refusal.code));
-    !begun.is_empty() && (is_refused || !moved(plan).is_disjoint(begun))
+    !begun.is_empty() && (is_refused || !moved_groups(plan).is_disjoint(begun))
 }
 
 #[cfg(test)]
@@ -195,12 +197,12 @@ mod tests {
             }],
             ..FleetPlan::default()
         };
-        let begun = moved(&anew);
+        let begun = moved_groups(&anew);
         assert_eq!(begun, BTreeSet::from(["new".to_owned()]));
-        assert!(is_given_up(&anew, &begun) && is_given_up(&refused(RefusalCode::CannotSplit), &begun));
-        assert!(!is_given_up(&refused(RefusalCode::Invalid), &begun) && !is_given_up(&FleetPlan::default(), &begun));
+        assert!(was_aborted(&anew, &begun) && was_aborted(&refused(RefusalCode::CannotSplit), &begun));
+        assert!(!was_aborted(&refused(RefusalCode::Invalid), &begun) && !was_aborted(&FleetPlan::default(), &begun));
         assert!(
-            !is_given_up(&refused(RefusalCode::CannotSplit), &BTreeSet::new()),
+            !was_aborted(&refused(RefusalCode::CannotSplit), &BTreeSet::new()),
             "it had begun nothing"
         );
     }

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cfgserver_agent::proxy_file::{Server, read_pools};
-use cfgserver_client::ask::{DONE, FAILED, FLEET_LIMIT, Node, block_on};
-use cfgserver_client::login::{Login, Nodes};
+use cfgserver_agent::proxy_file::{ProxyServer, read_pools};
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, FLEET_TIMEOUT, NodeClient, block_on};
+use cfgserver_client::login::{ClientCredentials, ClusterClient};
 use cfgserver_client::replies::{Fields, list};
 use cfgserver_client::terminal::say;
 use cfgserver_failover::detection::parse_info;
@@ -23,15 +23,15 @@ use futures_util::future::join_all;
 
 use super::run::content;
 use super::table::{from_text, row};
-use super::{Asked, Known, ProxyFile, import, to_toml};
+use super::{ImportContext, ProxyFile, ServerInfoReply, import, to_toml};
 use crate::tools::fleet_file::FleetRequests;
-use crate::tools::import::{DirectivePlace, Value, WantedGroups, read_sentinel_conf};
+use crate::tools::import::{ImportValue, SentinelEndpoint, SentinelGroup, read_sentinel_conf};
 
-const RESOLVE_LIMIT: Duration = Duration::from_secs(5);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for connecting to a server, and again for its reply.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of servers queried concurrently.
-const AT_ONCE: usize = 200;
+const CONCURRENCY: usize = 200;
 
 /// Prints a fleet file with the pools of the proxies, and returns the exit code. One of the files
 /// may be a sentinel.conf.
@@ -39,9 +39,14 @@ const AT_ONCE: usize = 200;
 /// Servers are matched against the cluster's groups. If the nodes were given explicitly
 /// (`are_named`), it is an error when none answers. Each server is queried with `login` for its
 /// role and its primary.
-pub fn import_files(files: &[PathBuf], nodes: &Nodes, are_named: bool, login: &Login) -> anyhow::Result<u8> {
+pub fn import_files(
+    files: &[PathBuf],
+    nodes: &ClusterClient,
+    are_named: bool,
+    login: &ClientCredentials,
+) -> anyhow::Result<u8> {
     block_on(async {
-        let (mut proxies, mut known, mut notes) = (Vec::new(), Known::default(), Vec::new());
+        let (mut proxies, mut known, mut notes) = (Vec::new(), ImportContext::default(), Vec::new());
         for path in files {
             let (name, content) = (path.display().to_string(), content(path)?);
             if is_conf(&content) {
@@ -53,7 +58,7 @@ pub fn import_files(files: &[PathBuf], nodes: &Nodes, are_named: bool, login: &L
             let pools = read_pools(&content).map_err(|error| anyhow::anyhow!("{name}: {error}"))?;
             proxies.push(ProxyFile { name, pools });
         }
-        match Node::meet(nodes).await {
+        match NodeClient::connect_any(nodes).await {
             Ok(mut node) => {
                 known.cluster = node.fleet(&["CFG", "FLEET"]).await?;
                 known.primaries = primaries(&mut node).await.unwrap_or_default();
@@ -64,7 +69,7 @@ pub fn import_files(files: &[PathBuf], nodes: &Nodes, are_named: bool, login: &L
             )),
         }
         known.hosts = resolve(&proxies).await;
-        known.asked = ask_servers(&proxies, &known, login).await;
+        known.info_replies = ask_servers(&proxies, &known, login).await;
         let mut imported = import(&proxies, &known);
         notes.append(&mut imported.notes);
         for note in &notes {
@@ -73,19 +78,22 @@ pub fn import_files(files: &[PathBuf], nodes: &Nodes, are_named: bool, login: &L
         say("# What is not about routing stays in the proxies' own files: listen, timeout and the like.\n");
         say(&to_toml(&imported.fleet));
         let is_empty = imported.fleet.pools.is_empty() && imported.fleet.groups.is_empty();
-        Ok(if is_empty { FAILED } else { DONE })
+        Ok(if is_empty { EXIT_FAILED } else { EXIT_OK })
     })
 }
 
 /// Returns the primary addresses of all groups, or `None` if they cannot be read, for example for
 /// lack of permission.
-async fn primaries(node: &mut Node) -> Option<BTreeSet<Address>> {
-    let groups = node.answer(&["CFG", "GROUPS"], FLEET_LIMIT).await.ok()?.ok()?;
+async fn primaries(node: &mut NodeClient) -> Option<BTreeSet<Address>> {
+    let groups = node.query(&["CFG", "GROUPS"], FLEET_TIMEOUT).await.ok()?.ok()?;
     let groups = list(&groups, "CFG GROUPS is no list").ok()?;
-    groups.iter().map(|group| Fields::of(group).ok()?.address()).collect()
+    groups
+        .iter()
+        .map(|group| Fields::parse(group).ok()?.address())
+        .collect()
 }
 
-fn servers(proxies: &[ProxyFile]) -> impl Iterator<Item = &Server> {
+fn servers(proxies: &[ProxyFile]) -> impl Iterator<Item = &ProxyServer> {
     proxies
         .iter()
         .flat_map(|file| &file.pools)
@@ -100,7 +108,7 @@ async fn resolve(proxies: &[ProxyFile]) -> BTreeMap<String, IpAddr> {
         if found.contains_key(&host) {
             continue;
         }
-        if let Ok(ips) = net::resolve(host.clone(), RESOLVE_LIMIT).await
+        if let Ok(ips) = net::resolve(host.clone(), RESOLVE_TIMEOUT).await
             && let Some(ip) = ips.iter().find(|ip| ip.is_ipv4()).or(ips.first())
         {
             found.insert(host, ip.to_canonical());
@@ -111,11 +119,15 @@ async fn resolve(proxies: &[ProxyFile]) -> BTreeMap<String, IpAddr> {
 
 /// Sends `INFO` to every server in the files. Servers that accept no connection are omitted from
 /// the result.
-async fn ask_servers(proxies: &[ProxyFile], known: &Known, login: &Login) -> BTreeMap<Address, Asked> {
+async fn ask_servers(
+    proxies: &[ProxyFile],
+    known: &ImportContext,
+    login: &ClientCredentials,
+) -> BTreeMap<Address, ServerInfoReply> {
     let all = servers(proxies).flat_map(|server| known.addresses(server).unwrap_or_default());
     let all: Vec<Address> = all.collect::<BTreeSet<_>>().into_iter().collect();
     let mut asked = BTreeMap::new();
-    for some in all.chunks(AT_ONCE) {
+    for some in all.chunks(CONCURRENCY) {
         let replies = join_all(some.iter().map(|address| ask(*address, login))).await;
         let replies = some.iter().copied().zip(replies);
         asked.extend(replies.filter_map(|(address, reply)| Some((address, reply?))));
@@ -123,18 +135,18 @@ async fn ask_servers(proxies: &[ProxyFile], known: &Known, login: &Login) -> BTr
     asked
 }
 
-async fn ask(address: Address, login: &Login) -> Option<Asked> {
+async fn ask(address: Address, login: &ClientCredentials) -> Option<ServerInfoReply> {
     let place = HostPort {
         host: address.ip.to_string(),
         port: address.port,
     };
-    let mut link = match Link::dial(&place, login.tls.as_ref(), login.request(), ANSWER_LIMIT).await {
+    let mut link = match Link::dial(&place, login.tls.as_ref(), login.request(), SERVER_TIMEOUT).await {
         Ok(link) => link,
         // This machine is short of something: that says nothing about the server.
-        Err(LinkError::OwnWant(why)) => return Some(Asked::Refused(why)),
+        Err(LinkError::OwnWant(why)) => return Some(ServerInfoReply::Failed(why)),
         Err(_) => return None,
     };
-    let replies = link.call(&[request(["INFO"])], ANSWER_LIMIT).await;
+    let replies = link.call(&[request(["INFO"])], SERVER_TIMEOUT).await;
     let facts = match replies.as_deref() {
         Ok([Reply::Bulk(info) | Reply::Verbatim(info)]) => parse_info(info).map_err(|error| error.to_string()),
         Ok([Reply::Error(text)]) => Err(text.to_string()),
@@ -142,8 +154,8 @@ async fn ask(address: Address, login: &Login) -> Option<Asked> {
         Err(error) => Err(error.to_string()),
     };
     Some(match facts {
-        Ok(facts) => Asked::Seen(Box::new(facts)),
-        Err(why) => Asked::Refused(why),
+        Ok(facts) => ServerInfoReply::Info(Box::new(facts)),
+        Err(why) => ServerInfoReply::Failed(why),
     })
 }
 
@@ -178,21 +190,21 @@ fn sentinel_groups(path: &Path) -> anyhow::Result<(Fleet, Vec<String>)> {
     Ok((fleet, notes))
 }
 
-fn group(wanted: &WantedGroups, notes: &mut Vec<String>) -> Option<FleetGroup> {
+fn group(wanted: &SentinelGroup, notes: &mut Vec<String>) -> Option<FleetGroup> {
     let places = std::iter::once(&wanted.primary).chain(&wanted.replicas);
     let addresses = places.filter_map(|place| match place {
-        DirectivePlace::At(address) => Some(*address),
-        DirectivePlace::Named(..) => None,
+        SentinelEndpoint::Ip(address) => Some(*address),
+        SentinelEndpoint::Named(..) => None,
     });
-    if matches!(wanted.primary, DirectivePlace::Named(..)) {
+    if matches!(wanted.primary, SentinelEndpoint::Named(..)) {
         return None;
     }
     let mut settings = vec![Setting::Quorum(wanted.quorum)];
     for (option, value) in &wanted.settings {
         let setting = match (row(option), value) {
-            (Some(row), Value::Open(text)) if row.default_value().to_string() == *text => continue,
-            (Some(row), Value::Open(text)) => from_text(row, text).ok(),
-            (_, Value::Names(names)) => {
+            (Some(row), ImportValue::Plain(text)) if row.default_value().to_string() == *text => continue,
+            (Some(row), ImportValue::Plain(text)) => from_text(row, text).ok(),
+            (_, ImportValue::RenamedCommands(names)) => {
                 let renamed = names.iter().map(|(command, to)| Setting::RenameCommand {
                     command: command.clone(),
                     to: to.clone(),

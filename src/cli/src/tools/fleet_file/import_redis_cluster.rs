@@ -5,29 +5,29 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use cfgserver_client::ask::{DONE, block_on};
-use cfgserver_client::login::Login;
+use cfgserver_client::ask::{EXIT_OK, block_on};
+use cfgserver_client::login::ClientCredentials;
 use cfgserver_client::terminal::say;
 use cfgserver_failover::detection::parse_cluster_nodes;
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{ClusterView, Failing, HostPort, RedisClusterConfig, RedisClusterName, Setting};
+use cfgserver_model::{ClusterView, FailureFlag, HostPort, RedisClusterConfig, RedisClusterName, Setting};
 use cfgserver_redis::Link;
 
 use super::write::redis_cluster_section;
 
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of seed addresses to list: enough that one of them should be up.
 const SEEDS: usize = 3;
 
 /// Prints the fleet-file section for the Redis Cluster that `node` belongs to. Returns the exit
 /// code.
-pub fn import_redis_cluster(node: &HostPort, name: &RedisClusterName, login: &Login) -> anyhow::Result<u8> {
+pub fn import_redis_cluster(node: &HostPort, name: &RedisClusterName, login: &ClientCredentials) -> anyhow::Result<u8> {
     block_on(async {
         let view = ask(node, login).await.with_context(|| node.to_string())?;
         ensure!(view.knows_slots(), "{node} is in no Redis Cluster that has slots");
         // On different hosts, as far as there are any.
         let mut hosts: BTreeSet<_> = view.own.address.map(|address| address.ip).into_iter().collect();
-        let others = view.others.values().filter(|line| line.failing == Failing::No);
+        let others = view.others.values().filter(|line| line.failing == FailureFlag::No);
         let others: BTreeSet<_> = others.filter_map(|line| line.address).collect();
         let others = others
             .iter()
@@ -46,13 +46,17 @@ pub fn import_redis_cluster(node: &HostPort, name: &RedisClusterName, login: &Lo
         if login.password.is_some() {
             say("# Add its password: auth-pass = { file = \"FILE\" }\n");
         }
-        Ok(DONE)
+        Ok(EXIT_OK)
     })
 }
 
-async fn ask(node: &HostPort, login: &Login) -> anyhow::Result<ClusterView> {
-    let mut link = Link::dial(node, login.tls.as_ref(), login.request(), ANSWER_LIMIT).await?;
-    match link.call(&[request(["CLUSTER", "NODES"])], ANSWER_LIMIT).await?.first() {
+async fn ask(node: &HostPort, login: &ClientCredentials) -> anyhow::Result<ClusterView> {
+    let mut link = Link::dial(node, login.tls.as_ref(), login.request(), SERVER_TIMEOUT).await?;
+    match link
+        .call(&[request(["CLUSTER", "NODES"])], SERVER_TIMEOUT)
+        .await?
+        .first()
+    {
         Some(Reply::Error(why)) if why.starts_with("NOAUTH") => bail!("it asks for a login: --auth-pass-file FILE"),
         Some(Reply::Error(why)) => bail!("it refuses CLUSTER NODES: {why}"),
         reply => Ok(parse_cluster_nodes(reply.and_then(Reply::as_text).unwrap_or_default())?),

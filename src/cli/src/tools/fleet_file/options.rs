@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use cfgserver_client::login::Nodes;
+use cfgserver_client::login::ClusterClient;
 use cfgserver_leader::fleet::{ALLOW_REVERT, BESIDE_SENTINELS};
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::{Address, Age, Revision, parse_time};
+use cfgserver_model::{Address, DurationMs, Revision, parse_duration};
 use clap::Args;
 
 pub const HELP: &str = "\
@@ -81,7 +81,7 @@ pub struct ApplyOptions {
     pub(super) no_wait: bool,
     /// How long one group has new Redis settings before the others get them, such as 90s, 10m or 1h [default: 0]
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "0", hide_default_value = true)]
-    pub(super) soak: Age,
+    pub(super) soak: DurationMs,
 }
 
 /// Joins the file paths with spaces, as on the command line.
@@ -90,26 +90,26 @@ pub(super) fn names(files: &[PathBuf]) -> String {
     names.join(" ")
 }
 
-fn time(text: &str) -> Result<Age, String> {
+fn time(text: &str) -> Result<DurationMs, String> {
     match text {
         "0" => Ok(0),
-        text => parse_time(text).ok_or_else(|| "expected a time such as 90s, 10m or 1h".to_owned()),
+        text => parse_duration(text).ok_or_else(|| "expected a time such as 90s, 10m or 1h".to_owned()),
     }
 }
 
 impl PlanOptions {
     /// Returns the file paths as given on the command line.
-    pub(super) fn names(&self) -> String {
+    pub(super) fn file_args(&self) -> String {
         names(&self.files)
     }
 
     /// Returns the `--only` options as given on the command line.
-    pub(super) fn part(&self) -> String {
+    pub(super) fn only_args(&self) -> String {
         self.only.iter().map(|part| format!(" --only {part}")).collect()
     }
 
     /// Returns all given options that affect what `apply` does, as command-line text.
-    pub(super) fn given(&self) -> String {
+    pub(super) fn apply_args(&self) -> String {
         let pools = self.allow_key_moves.iter();
         let pools = pools.map(|pool| format!(" --allow-key-moves {pool}"));
         let instances = self.discard_data.iter();
@@ -127,30 +127,30 @@ impl PlanOptions {
         let rest = pools.chain(instances).chain(prune).chain(overwrite).chain(insists);
         let filled = self.fill.iter().map(|pool| format!(" --fill {pool}"));
         let rest: String = rest.chain(keep).chain(proxies).chain(filled).collect();
-        self.part() + &rest
+        self.only_args() + &rest
     }
 
     /// Adds `options` and the connection options to the commands suggested in `text`. Without them,
     /// a suggested command would not do what the plan shows.
-    pub(super) fn typed(&self, nodes: &Nodes, text: &str, options: &str) -> String {
-        let command = format!("cfgserver apply {}", self.names());
+    pub(super) fn with_options(&self, nodes: &ClusterClient, text: &str, options: &str) -> String {
+        let command = format!("cfgserver apply {}", self.file_args());
         let text = text.replace(&command, &format!("{command}{options}"));
-        nodes.typed(&text)
+        nodes.with_node_options(&text)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use cfgserver_client::login::Login;
+    use cfgserver_client::login::ClientCredentials;
 
     use super::*;
 
     #[test]
     fn a_command_to_type_has_the_options_of_its_plan() {
-        let nodes = Nodes {
-            places: vec!["n1:26379".parse().unwrap()],
-            typed_for: [("apply".to_owned(), " --node n1:26379".to_owned())].into(),
-            login: Login::default(),
+        let nodes = ClusterClient {
+            addresses: vec!["n1:26379".parse().unwrap()],
+            node_options: [("apply".to_owned(), " --node n1:26379".to_owned())].into(),
+            login: ClientCredentials::default(),
         };
         let options = PlanOptions {
             files: vec!["fleet.toml".into()],
@@ -158,7 +158,7 @@ mod tests {
             prune: Some(2),
             ..PlanOptions::default()
         };
-        let typed = options.typed(&nodes, "cfgserver apply fleet.toml --revision 7", &options.given());
+        let typed = options.with_options(&nodes, "cfgserver apply fleet.toml --revision 7", &options.apply_args());
         assert_eq!(
             typed,
             "cfgserver apply --node n1:26379 fleet.toml --only sessions --prune 2 --revision 7"

@@ -9,14 +9,14 @@ mod servers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_agent::proxy_file::{FilePool, Server};
+use cfgserver_agent::proxy_file::{FilePool, ProxyServer};
 use cfgserver_leader::fleet::Fleet;
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName, differences};
-use cfgserver_model::ring::{Distribution, HashTag, KeyHash, Rules, moved};
+use cfgserver_model::ring::{Distribution, HashTag, KeyHash, RingConfig, moved_fraction};
 use cfgserver_model::{Address, GroupName, ValueChange};
-use same_name::sort;
-use servers::Servers;
-pub use servers::{Asked, Known};
+use same_name::classify;
+use servers::ServerIndex;
+pub use servers::{ImportContext, ServerInfoReply};
 
 /// A parsed proxy configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct ProxyFile {
 
 /// The result of importing proxy files: the fleet they describe, and notes for the operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Imported {
+pub struct ProxyImport {
     pub fleet: Fleet,
     /// Notes on differences between proxies, on anything left out, and on proxy settings that move
     /// keys automatically.
@@ -36,9 +36,9 @@ pub struct Imported {
 }
 
 /// Converts the pools in the proxy files into a fleet, matching their servers to known groups.
-pub fn import(files: &[ProxyFile], known: &Known) -> Imported {
-    let mut sorted = sort(files, &Servers::new(known));
-    let mut importer = Importer::new(known, std::mem::take(&mut sorted.old));
+pub fn import(files: &[ProxyFile], known: &ImportContext) -> ProxyImport {
+    let mut sorted = classify(files, &ServerIndex::new(known));
+    let mut importer = Importer::new(known, std::mem::take(&mut sorted.stale_addresses));
     importer.imported.notes.append(&mut sorted.notes);
     importer.match_servers(files, &sorted.names);
     let mut versions: BTreeMap<PoolName, Vec<(&str, PoolConfig)>> = BTreeMap::new();
@@ -90,18 +90,18 @@ fn named(differing: &[ValueChange]) -> String {
 }
 
 struct Importer<'a> {
-    known: &'a Known,
+    known: &'a ImportContext,
     groups: BTreeMap<Address, GroupName>,
     /// The existing group of each pool server, matched by its address in any of the files.
     of_servers: BTreeMap<(PoolName, ServerName), GroupName>,
     /// Former addresses of servers.
     old: BTreeSet<(PoolName, ServerName, Address)>,
-    imported: Imported,
+    imported: ProxyImport,
 }
 
 impl<'a> Importer<'a> {
-    fn new(known: &'a Known, old: BTreeSet<(PoolName, ServerName, Address)>) -> Self {
-        let mut imported = Imported::default();
+    fn new(known: &'a ImportContext, old: BTreeSet<(PoolName, ServerName, Address)>) -> Self {
+        let mut imported = ProxyImport::default();
         imported.fleet.cluster.clone_from(&known.cluster.cluster);
         Self {
             known,
@@ -137,10 +137,10 @@ impl<'a> Importer<'a> {
         if pool.groups.is_empty() && option("redis") != Some("true") {
             return Err("it is for memcached (redis: true is not set)".to_owned());
         }
-        let hash = |text| KeyHash::named(text).ok_or_else(|| format!("its hash '{text}' is unknown"));
+        let hash = |text| KeyHash::from_name(text).ok_or_else(|| format!("its hash '{text}' is unknown"));
         let distribution =
-            |text| Distribution::named(text).ok_or_else(|| format!("its distribution '{text}' is unknown"));
-        let rules = Rules {
+            |text| Distribution::from_name(text).ok_or_else(|| format!("its distribution '{text}' is unknown"));
+        let rules = RingConfig {
             hash: option("hash").map(hash).transpose()?.unwrap_or_default(),
             distribution: option("distribution")
                 .map(distribution)
@@ -164,7 +164,7 @@ impl<'a> Importer<'a> {
             servers.push(self.server(name, server, &addresses)?);
         }
         self.note_password(name, pool, &servers);
-        let ejects = pool.ejects().map(|remark| format!("{place} {remark}"));
+        let ejects = pool.auto_eject_warning().map(|remark| format!("{place} {remark}"));
         self.imported.notes.extend(ejects);
         let mut config = PoolConfig::new(rules, servers);
         config.reads.read_replicas = reads;
@@ -189,14 +189,14 @@ impl<'a> Importer<'a> {
         })
     }
 
-    fn server(&mut self, pool: &PoolName, server: &Server, addresses: &[Address]) -> Result<PoolServer, String> {
+    fn server(&mut self, pool: &PoolName, server: &ProxyServer, addresses: &[Address]) -> Result<PoolServer, String> {
         let name = ServerName::new(&server.ring_name()).map_err(|error| error.to_string())?;
         let place = (pool.clone(), name.clone());
         let group = addresses.iter().find_map(|address| self.groups.get(address));
         let group = match group.or_else(|| self.of_servers.get(&place)).cloned() {
             Some(group) => group,
             None => {
-                let group = pool.group_of(&name).map_err(|error| error.to_string())?;
+                let group = pool.group_name_for(&name).map_err(|error| error.to_string())?;
                 // The cluster may have it, and the file an old address.
                 if !self.known.cluster.groups.contains_key(&group) {
                     self.imported.fleet.groups.entry(group.clone()).or_default();
@@ -244,10 +244,10 @@ impl<'a> Importer<'a> {
     fn agreed(&mut self, name: &PoolName, versions: &[(&str, PoolConfig)]) -> PoolConfig {
         let share = |one: &PoolConfig, other: &PoolConfig| {
             let same = |first: usize, second: usize| one.servers[first].group == other.servers[second].group;
-            moved(one.ring(), other.ring(), same)
+            moved_fraction(one.ring(), other.ring(), same)
         };
         let is_same = |one: &PoolConfig, other: &PoolConfig| {
-            share(one, other).is_none() && one.rules.hash_tag == other.rules.hash_tag
+            share(one, other).is_zero() && one.rules.hash_tag == other.rules.hash_tag
         };
         let followers = |config: &PoolConfig| versions.iter().filter(|(_, other)| is_same(config, other)).count();
         // Of several the first one.
@@ -258,7 +258,7 @@ impl<'a> Importer<'a> {
         for (other, theirs) in versions.iter().filter(|(_, theirs)| !is_same(config, theirs)) {
             let moved = share(config, theirs);
             let has_other_tag = config.rules.hash_tag != theirs.rules.hash_tag;
-            let keys = match (moved.is_none(), has_other_tag) {
+            let keys = match (moved.is_zero(), has_other_tag) {
                 (true, _) => "the keys that have a hash tag".to_owned(),
                 (false, true) => format!("{moved} of the keys, and of others that have a hash tag"),
                 (false, false) => format!("{moved} of the keys"),
@@ -288,7 +288,7 @@ impl<'a> Importer<'a> {
         }
     }
 
-    fn finish(mut self) -> Imported {
+    fn finish(mut self) -> ProxyImport {
         let fleet = &mut self.imported.fleet;
         // Groups of pools that were left out after all.
         let servers = fleet.pools.values().flat_map(|pool| &pool.servers);

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use cfgserver_leader::fleet::Fleet;
-use cfgserver_model::settings::{INHERIT, Kind};
+use cfgserver_model::settings::{INHERIT, SettingValueKind};
 use cfgserver_model::text::closest;
 use cfgserver_model::{
-    Address, GroupName, Network, NetworkError, OwnSettings, Setting, redis_settings, text as encoding,
+    Address, GroupName, Network, NetworkError, Setting, SettingOverrides, redis_settings, text as encoding,
 };
 use toml::de::{DeTable, DeValue};
 
-use super::table::{self, Entry, entries, text, texts};
+use super::table::{self, TomlEntry, entries, text, texts};
 
 /// The path and raw content of a fleet file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct SourceFile {
 /// An error at a specific line of a fleet file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{file}:{line}: {fault}")]
-pub struct FileFault {
+pub struct FleetFileError {
     pub file: String,
     /// The line number, starting at 1.
     pub line: usize,
@@ -39,15 +39,15 @@ pub struct FileFault {
 
 /// A parsed fleet, with the source location of each of its elements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Parsed {
+pub struct ParsedFleet {
     pub fleet: Fleet,
     places: BTreeMap<Vec<String>, (String, usize)>,
 }
 
-impl Parsed {
+impl ParsedFleet {
     /// Returns the file and line of the element at key path `part`, or of its closest enclosing
     /// element.
-    pub fn place(&self, part: &[String]) -> Option<&(String, usize)> {
+    pub fn location(&self, part: &[String]) -> Option<&(String, usize)> {
         (1..=part.len())
             .rev()
             .find_map(|length| self.places.get(&part[..length]))
@@ -81,14 +81,14 @@ pub fn options() -> [(&'static str, Vec<&'static str>); 7] {
 }
 
 /// Parses all files of a fleet together. On failure, returns every error found.
-pub fn parse(files: &[SourceFile]) -> Result<Parsed, Vec<FileFault>> {
-    let mut reader = Reader::default();
+pub fn parse(files: &[SourceFile]) -> Result<ParsedFleet, Vec<FleetFileError>> {
+    let mut reader = FleetParser::default();
     let mut texts = Vec::new();
     for file in files {
         let name = file.path.display().to_string();
         match encoding::read(&file.content) {
             Ok(text) => texts.push((file, name, text)),
-            Err(fault) => reader.faults.push(FileFault {
+            Err(fault) => reader.faults.push(FleetFileError {
                 file: name,
                 line: fault.line,
                 fault: fault.to_string(),
@@ -99,7 +99,7 @@ pub fn parse(files: &[SourceFile]) -> Result<Parsed, Vec<FileFault>> {
     for (file, name, text) in &texts {
         let folder = file.path.parent().unwrap_or(file.path.as_path());
         let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
-        let source = Source {
+        let source = FileContext {
             name,
             line_ends,
             folder,
@@ -109,7 +109,7 @@ pub fn parse(files: &[SourceFile]) -> Result<Parsed, Vec<FileFault>> {
             Err(error) => {
                 let at = error.span().map_or(0, |span| span.start);
                 let line = source.line(at);
-                let overlooked = text.lines().nth(line - 1).and_then(encoding::overlooked);
+                let overlooked = text.lines().nth(line - 1).and_then(encoding::diagnose_line);
                 let mut fault = error.message().replace('\n', " ");
                 if let Some(reason) = overlooked {
                     fault += &format!(" ({reason})");
@@ -133,7 +133,7 @@ pub fn parse(files: &[SourceFile]) -> Result<Parsed, Vec<FileFault>> {
 }
 
 /// The name, line index and directory of the fleet file being parsed.
-struct Source<'a> {
+struct FileContext<'a> {
     name: &'a str,
     /// Byte offsets of the newlines, precomputed because every element of a large file needs its
     /// line number.
@@ -141,7 +141,7 @@ struct Source<'a> {
     folder: &'a std::path::Path,
 }
 
-impl Source<'_> {
+impl FileContext<'_> {
     fn line(&self, at: usize) -> usize {
         1 + self.line_ends.partition_point(|end| *end < at)
     }
@@ -154,15 +154,15 @@ impl Source<'_> {
 
 /// Accumulates the fleet and the errors while fleet files are parsed.
 #[derive(Default)]
-struct Reader {
-    parsed: Parsed,
-    faults: Vec<FileFault>,
+struct FleetParser {
+    parsed: ParsedFleet,
+    faults: Vec<FleetFileError>,
     owners: BTreeMap<Address, (GroupName, String, usize)>,
 }
 
-impl Reader {
-    fn fault(&mut self, source: &Source<'_>, at: usize, fault: impl Into<String>) {
-        self.faults.push(FileFault {
+impl FleetParser {
+    fn fault(&mut self, source: &FileContext<'_>, at: usize, fault: impl Into<String>) {
+        self.faults.push(FleetFileError {
             file: source.name.to_owned(),
             line: source.line(at),
             fault: fault.into(),
@@ -171,7 +171,7 @@ impl Reader {
 
     /// Records the location of an element. Reports an error and returns `false` if it is already
     /// defined elsewhere.
-    fn note(&mut self, source: &Source<'_>, at: usize, part: &[&str]) -> bool {
+    fn note(&mut self, source: &FileContext<'_>, at: usize, part: &[&str]) -> bool {
         let part: Vec<String> = part.iter().map(|word| (*word).to_owned()).collect();
         if let Some((file, line)) = self.parsed.places.get(&part).cloned() {
             self.fault(source, at, format!("{} is in {file}:{line} already", part.join(" ")));
@@ -183,14 +183,14 @@ impl Reader {
 
     /// Reports an error if an option appears twice in a section, which is possible under different
     /// spellings.
-    fn once(&mut self, source: &Source<'_>, entry: &Entry<'_>, given: &mut Vec<String>) {
+    fn once(&mut self, source: &FileContext<'_>, entry: &TomlEntry<'_>, given: &mut Vec<String>) {
         if given.contains(&entry.option) {
             self.fault(source, entry.at, format!("{} is there twice", entry.option));
         }
         given.push(entry.option.clone());
     }
 
-    fn unknown(&mut self, source: &Source<'_>, of: &str, entry: &Entry<'_>, known: &[&str]) {
+    fn unknown(&mut self, source: &FileContext<'_>, of: &str, entry: &TomlEntry<'_>, known: &[&str]) {
         let section = of.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         let section = section.filter(|_| known.contains(&"redis") && redis_settings::find(&entry.option).is_some());
         if let Some(section) = section {
@@ -205,7 +205,7 @@ impl Reader {
         self.fault(source, entry.at, format!("{of} has no option '{}'; {rest}", entry.name));
     }
 
-    fn defaults(&mut self, source: &Source<'_>, defaults: &DeTable<'_>) {
+    fn defaults(&mut self, source: &FileContext<'_>, defaults: &DeTable<'_>) {
         for entry in entries(defaults) {
             if entry.option == "redis" {
                 let redis = self.redis(source, &["defaults", "redis"], &entry);
@@ -218,7 +218,7 @@ impl Reader {
     }
 
     /// Parses a section of Redis configuration parameters.
-    fn redis(&mut self, source: &Source<'_>, part: &[&str], entry: &Entry<'_>) -> BTreeMap<String, String> {
+    fn redis(&mut self, source: &FileContext<'_>, part: &[&str], entry: &TomlEntry<'_>) -> BTreeMap<String, String> {
         let DeValue::Table(redis) = entry.value else {
             let fault = format!("expected [{}], with settings of Redis below", part.join("."));
             self.fault(source, entry.at, fault);
@@ -260,14 +260,20 @@ impl Reader {
 
     /// Parses a group setting. `others` are the other keys allowed in the section, for the
     /// unknown-key message.
-    fn setting(&mut self, source: &Source<'_>, of: &str, entry: &Entry<'_>, others: &[&'static str]) -> Vec<Setting> {
+    fn setting(
+        &mut self,
+        source: &FileContext<'_>,
+        of: &str,
+        entry: &TomlEntry<'_>,
+        others: &[&'static str],
+    ) -> Vec<Setting> {
         let Some(row) = table::row(&entry.option) else {
             let known: Vec<&str> = others.iter().copied().chain(table::names()).collect();
             self.unknown(source, of, entry, &known);
             return Vec::new();
         };
         let word = text(entry.value).unwrap_or_default();
-        if word.eq_ignore_ascii_case(INHERIT) && !matches!(row.kind, Kind::Text(_)) {
+        if word.eq_ignore_ascii_case(INHERIT) && !matches!(row.kind, SettingValueKind::Text(_)) {
             return Vec::new();
         }
         match table::read(row, entry.value, source.folder) {
@@ -279,7 +285,7 @@ impl Reader {
         }
     }
 
-    fn file(&mut self, source: &Source<'_>, table: &DeTable<'_>) {
+    fn file(&mut self, source: &FileContext<'_>, table: &DeTable<'_>) {
         for entry in entries(table) {
             match (entry.option.as_str(), entry.value) {
                 ("defaults", DeValue::Table(defaults)) => self.defaults(source, defaults),
@@ -315,7 +321,7 @@ impl Reader {
         }
     }
 
-    fn cluster(&mut self, source: &Source<'_>, at: usize, value: &DeValue<'_>) {
+    fn cluster(&mut self, source: &FileContext<'_>, at: usize, value: &DeValue<'_>) {
         let id = text(value)
             .filter(|id| !id.is_empty())
             .map(|id| id.to_ascii_lowercase());
@@ -332,7 +338,7 @@ impl Reader {
         }
     }
 
-    fn zones(&mut self, source: &Source<'_>, zones: &DeTable<'_>) {
+    fn zones(&mut self, source: &FileContext<'_>, zones: &DeTable<'_>) {
         for entry in entries(zones) {
             if !self.note(source, entry.at, &["zones", entry.name]) {
                 continue;
@@ -353,7 +359,7 @@ impl Reader {
         }
     }
 
-    fn regions(&mut self, source: &Source<'_>, regions: &DeTable<'_>) {
+    fn regions(&mut self, source: &FileContext<'_>, regions: &DeTable<'_>) {
         for entry in entries(regions) {
             if !self.note(source, entry.at, &["regions", entry.name]) {
                 continue;
@@ -367,7 +373,7 @@ impl Reader {
 
     fn instances(
         &mut self,
-        source: &Source<'_>,
+        source: &FileContext<'_>,
         at: usize,
         group: &GroupName,
         instances: Vec<cfgserver_model::Endpoint>,
@@ -381,19 +387,19 @@ impl Reader {
         }
         let known = self.parsed.fleet.groups.entry(group.clone()).or_default();
         if known.instances.is_empty() {
-            known.set_places(instances);
+            known.set_endpoints(instances);
         }
         self.put_group(source, at, group);
     }
 
     /// Records the location where a group first appears.
-    fn put_group(&mut self, source: &Source<'_>, at: usize, group: &GroupName) {
+    fn put_group(&mut self, source: &FileContext<'_>, at: usize, group: &GroupName) {
         let part = vec!["groups".to_owned(), group.to_string()];
         let places = &mut self.parsed.places;
         places.entry(part).or_insert_with(|| source.place(at));
     }
 
-    fn group(&mut self, source: &Source<'_>, entry: &Entry<'_>) {
+    fn group(&mut self, source: &FileContext<'_>, entry: &TomlEntry<'_>) {
         let (Ok(name), DeValue::Table(group)) = (GroupName::new(entry.name), entry.value) else {
             let fault = "expected [groups.NAME]; a name is 1 to 255 bytes of printable ASCII without space and comma";
             return self.fault(source, entry.at, fault);
@@ -403,11 +409,11 @@ impl Reader {
             return;
         }
         let of = format!("[groups.{name}]");
-        let (mut own, mut given) = (OwnSettings::default(), Vec::new());
+        let (mut own, mut given) = (SettingOverrides::default(), Vec::new());
         for entry in entries(group) {
             self.once(source, &entry, &mut given);
             match entry.option.as_str() {
-                "instances" => match table::places(entry.value) {
+                "instances" => match table::endpoints(entry.value) {
                     Ok(instances) => self.instances(source, entry.at, &name, instances),
                     Err(fault) => self.fault(source, entry.at, format!("instances: {fault}")),
                 },
@@ -422,7 +428,7 @@ impl Reader {
         self.parsed.fleet.groups.entry(name).or_default().own = own;
     }
 
-    fn finish(mut self) -> Result<Parsed, Vec<FileFault>> {
+    fn finish(mut self) -> Result<ParsedFleet, Vec<FleetFileError>> {
         if self.faults.is_empty() {
             return Ok(self.parsed);
         }

@@ -10,34 +10,34 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use bytes::Bytes;
 use cfgserver_client::ask;
-use cfgserver_client::ask::{DONE, FAILED, FLEET_LIMIT, LEFT, Node, USAGE, block_on};
-use cfgserver_client::login::Nodes;
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING, EXIT_USAGE, FLEET_TIMEOUT, NodeClient, block_on};
+use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
-use cfgserver_client::terminal::{NOTHING_DONE, is_agreed, read_file, say, say_plainly};
+use cfgserver_client::terminal::{NOTHING_DONE, confirm, read_file, say, say_sanitized};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::complain;
 use cfgserver_leader::fleet::{
-    ALLOW_REVERT, Fleet, FleetPlan, FleetPlanLine, FleetRefusal, FleetRequest, RefusalCode, Unfinished,
+    ALLOW_REVERT, Fleet, FleetPlan, FleetPlanLine, FleetRefusal, FleetRequest, PendingInstanceChange, RefusalCode,
 };
 use cfgserver_leader::planned_work::{PlannedStatus, SplitPhase};
-use cfgserver_model::text::have;
-use cfgserver_model::{Age, GroupName, HostPort, Timestamp};
+use cfgserver_model::text::count_have;
+use cfgserver_model::{DurationMs, GroupName, HostPort, Timestamp};
 use cfgserver_redis::LinkError;
-use cfgserver_state::sentinel::errors::ReplyKind;
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use serde::de::DeserializeOwned;
 
-use super::follow::{follow, is_given_up, moved};
-use super::show::{has_rest, short};
+use super::follow::{moved_groups, wait_for_rollout, was_aborted};
+use super::show::{has_leftovers, short_cluster_id};
 use super::{
-    ApplyOptions, Detail, Parsed, PlanOptions, SourceFile, parse, show_changes, show_other_modes, show_plan,
-    show_refusal, to_toml,
+    ApplyOptions, ParsedFleet, PlanDetail, PlanOptions, SourceFile, parse, show_changes, show_mode_differences,
+    show_plan, show_refusal, to_toml,
 };
-use crate::tools::changes::{Progress, wait_for_shape, wait_until_joined};
+use crate::tools::changes::{ProgressPrinter, wait_for_shape, wait_until_joined};
 
 /// Interval at which `apply` polls its progress.
-pub(super) const AGAIN_MS: Age = 500;
+pub(super) const APPLY_POLL_INTERVAL_MS: DurationMs = 500;
 /// How long `apply` waits without any progress.
-pub(super) const PATIENCE_MS: Age = 60_000;
+pub(super) const APPLY_STALL_TIMEOUT_MS: DurationMs = 60_000;
 /// Chunk size for the request document, because a node limits the size of a single argument.
 const PART_BYTES: usize = 512 << 10;
 const FAULTS_SHOWN: usize = 20;
@@ -48,11 +48,11 @@ fn unknown(files: &str) -> String {
 }
 
 /// Prints the fleet as a file; returns the exit code.
-pub fn print_fleet(nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn print_fleet(nodes: &ClusterClient) -> anyhow::Result<u8> {
     block_on(async {
-        let fleet = Node::meet(nodes).await?.fleet(&["CFG", "FLEET"]).await?;
+        let fleet = NodeClient::connect_any(nodes).await?.fleet(&["CFG", "FLEET"]).await?;
         say(&to_toml(&fleet));
-        Ok(DONE)
+        Ok(EXIT_OK)
     })
 }
 
@@ -70,7 +70,7 @@ pub(super) fn read_sources(files: &[PathBuf]) -> anyhow::Result<Vec<SourceFile>>
 }
 
 /// Parses the fleet files. On failure, prints the errors and returns `None`.
-pub(super) fn read_fleet(files: &[SourceFile]) -> Option<Parsed> {
+pub(super) fn read_fleet(files: &[SourceFile]) -> Option<ParsedFleet> {
     match parse(files) {
         Ok(parsed) => Some(parsed),
         Err(faults) => {
@@ -89,7 +89,7 @@ fn print_first<Fault>(faults: &[Fault], print: impl Fn(&Fault)) {
     complain!("{NOTHING_DONE}");
 }
 
-fn request(options: &PlanOptions, parsed: &Parsed) -> FleetRequest {
+fn request(options: &PlanOptions, parsed: &ParsedFleet) -> FleetRequest {
     FleetRequest {
         fleet: parsed.fleet.clone(),
         files: options.files.iter().map(|path| file_name(path)).collect(),
@@ -114,16 +114,25 @@ fn file_name(path: &Path) -> String {
         .into_owned()
 }
 
-fn print_refusals(plan: &FleetPlan, parsed: &Parsed, options: &PlanOptions, nodes: &Nodes, node: &HostPort) {
-    let files = options.names();
+fn print_refusals(
+    plan: &FleetPlan,
+    parsed: &ParsedFleet,
+    options: &PlanOptions,
+    nodes: &ClusterClient,
+    node: &HostPort,
+) {
+    let files = options.file_args();
     print_first(&plan.refused, |refusal| {
         if refusal.code == RefusalCode::WrongCluster {
             let wanted = parsed.fleet.cluster.as_deref().unwrap_or_default();
-            let id = short(&plan.cluster);
+            let id = short_cluster_id(&plan.cluster);
             complain!("cfgserver: {files} is for cluster {wanted}, and {node} belongs to {id}.");
         } else {
-            let text = show_refusal(refusal, parsed.place(&refusal.place), &files);
-            complain!("{}", options.typed(nodes, &text, &options.part()).trim_end());
+            let text = show_refusal(refusal, parsed.location(&refusal.place), &files);
+            complain!(
+                "{}",
+                options.with_options(nodes, &text, &options.only_args()).trim_end()
+            );
         }
     });
 }
@@ -140,7 +149,7 @@ fn is_complete(plan: &FleetPlan) -> bool {
 }
 
 /// Fetches the plan for a request. With `--allow-revert`, drops the refusal of a superseded file.
-async fn plan_for(node: &mut Node, request: &FleetRequest, options: &PlanOptions) -> anyhow::Result<FleetPlan> {
+async fn plan_for(node: &mut NodeClient, request: &FleetRequest, options: &PlanOptions) -> anyhow::Result<FleetPlan> {
     let mut plan = node.plan(request).await?;
     plan.refused
         .retain(|refusal| !(options.allow_revert && is_reverting(refusal)));
@@ -150,32 +159,32 @@ async fn plan_for(node: &mut Node, request: &FleetRequest, options: &PlanOptions
 /// Returns the exit code for a plan that is not refused: `DONE` if nothing remains to do, otherwise
 /// `LEFT`.
 fn left(plan: &FleetPlan) -> u8 {
-    if !has_rest(plan) && (plan.applied || plan.changes.is_empty()) {
-        DONE
+    if !has_leftovers(plan) && (plan.applied || plan.changes.is_empty()) {
+        EXIT_OK
     } else {
-        LEFT
+        EXIT_PENDING
     }
 }
 
 /// Prints what the files would change; returns the exit code.
-pub fn plan(options: &PlanOptions, nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn plan(options: &PlanOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
     block_on(async {
         let Some(parsed) = read_fleet(&read_sources(&options.files)?) else {
-            return Ok(FAILED);
+            return Ok(EXIT_FAILED);
         };
-        let mut node = Node::meet(nodes).await?;
+        let mut node = NodeClient::connect_any(nodes).await?;
         let plan = plan_for(&mut node, &request(options, &parsed), options).await?;
         if options.json {
             say(&format!("{}\n", serde_json::to_string(&plan)?));
         } else if is_complete(&plan) {
-            let text = show_plan(&plan, &options.names(), Detail::of(options.full));
-            say_plainly(&options.typed(nodes, &text, &options.given()));
+            let text = show_plan(&plan, &options.file_args(), PlanDetail::from_full_flag(options.full));
+            say_sanitized(&options.with_options(nodes, &text, &options.apply_args()));
         }
         if !plan.refused.is_empty() {
-            print_refusals(&plan, &parsed, options, nodes, &node.place);
+            print_refusals(&plan, &parsed, options, nodes, &node.address);
             // What an earlier file changes is as good a plan as any.
             let is_earlier = plan.refused.iter().all(is_reverting);
-            return Ok(if is_earlier { LEFT } else { FAILED });
+            return Ok(if is_earlier { EXIT_PENDING } else { EXIT_FAILED });
         }
         Ok(left(&plan))
     })
@@ -183,74 +192,81 @@ pub fn plan(options: &PlanOptions, nodes: &Nodes) -> anyhow::Result<u8> {
 
 /// Runs `cfgserver apply`: shows the plan, asks for confirmation, submits it and waits for the
 /// resulting work. Returns the exit code.
-pub fn apply(options: &PlanOptions, own: &ApplyOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn apply(
+    options: &PlanOptions,
+    own: &ApplyOptions,
+    operator: &Operator,
+    nodes: &ClusterClient,
+) -> anyhow::Result<u8> {
     block_on(async {
         let Some(parsed) = read_fleet(&read_sources(&options.files)?) else {
-            return Ok(FAILED);
+            return Ok(EXIT_FAILED);
         };
-        let mut node = Node::meet(nodes).await?;
+        let mut node = NodeClient::connect_any(nodes).await?;
         let mut request = request(options, &parsed);
         request.soak_ms = own.soak;
         let plan = plan_for(&mut node, &request, options).await?;
         if !plan.refused.is_empty() {
-            print_refusals(&plan, &parsed, options, nodes, &node.place);
-            return Ok(FAILED);
+            print_refusals(&plan, &parsed, options, nodes, &node.address);
+            return Ok(EXIT_FAILED);
         }
         if !options.json {
-            let text = show_changes(&plan, &options.names(), Detail::of(options.full));
-            say_plainly(&options.typed(nodes, &text, &options.given()));
+            let text = show_changes(&plan, &options.file_args(), PlanDetail::from_full_flag(options.full));
+            say_sanitized(&options.with_options(nodes, &text, &options.apply_args()));
         }
         if !plan.changes.is_empty() && !own.yes {
             if options.json || !std::io::stdin().is_terminal() {
                 complain!("cfgserver: without a terminal and with --json, apply needs --yes\n{NOTHING_DONE}");
-                return Ok(USAGE);
+                return Ok(EXIT_USAGE);
             }
-            let id = short(&plan.cluster);
-            if !is_agreed(&format!("Apply this to cluster {id}?"))? {
-                return Ok(FAILED);
+            let id = short_cluster_id(&plan.cluster);
+            if !confirm(&format!("Apply this to cluster {id}?"))? {
+                return Ok(EXIT_FAILED);
             }
         }
         request.apply = true;
         // Exactly what was shown.
         request.revision = Some(options.revision.unwrap_or(plan.revision));
-        operator.introduce(&mut node.link, FLEET_LIMIT).await;
+        operator.identify(&mut node.link, FLEET_TIMEOUT).await;
         let mut applied = match node.send("APPLY", &request).await {
             Ok(Ok(applied)) => applied,
-            Ok(Err(refusal)) if ReplyKind::of(&refusal) == ReplyKind::OutcomeUnknown => {
-                bail!(unknown(&options.names()))
+            Ok(Err(refusal)) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::OutcomeUnknown => {
+                bail!(unknown(&options.file_args()))
             }
             Ok(Err(refusal)) => {
                 // Somebody was faster: a new plan says it with the places in the files.
                 request.apply = false;
                 match node.plan(&request).await {
-                    Ok(plan) if !plan.refused.is_empty() => print_refusals(&plan, &parsed, options, nodes, &node.place),
+                    Ok(plan) if !plan.refused.is_empty() => {
+                        print_refusals(&plan, &parsed, options, nodes, &node.address)
+                    }
                     _ => complain!("cfgserver: {refusal}\n{NOTHING_DONE}"),
                 }
-                return Ok(FAILED);
+                return Ok(EXIT_FAILED);
             }
-            Err(error) if error.is::<LinkError>() => return Err(error.context(unknown(&options.names()))),
+            Err(error) if error.is::<LinkError>() => return Err(error.context(unknown(&options.file_args()))),
             Err(error) => return Err(error),
         };
         if options.json {
             say(&format!("{}\n", serde_json::to_string(&applied)?));
         } else if !applied.changes.is_empty() {
-            say_plainly(&show_other_modes(&plan, &applied));
+            say_sanitized(&show_mode_differences(&plan, &applied));
             say(&accepted(&applied));
         }
         if own.no_wait {
-            return Ok(DONE);
+            return Ok(EXIT_OK);
         }
         request.apply = false;
         request.revision = None;
         // So the leader knows a client that asks again and again.
         request.files.clear();
-        let (unfinished, parts) = node.wait(&request, nodes, &moved(&applied), options).await?;
+        let (unfinished, parts) = node.wait(&request, nodes, &moved_groups(&applied), options).await?;
         applied.unfinished = unfinished;
         let settings = match applied.rollout {
-            true => follow(&mut node, nodes, options.json).await?,
-            false => DONE,
+            true => wait_for_rollout(&mut node, nodes, options.json).await?,
+            false => EXIT_OK,
         };
-        let parted = if parts { LEFT } else { DONE };
+        let parted = if parts { EXIT_PENDING } else { EXIT_OK };
         let mut code = left(&applied).max(settings).max(parted);
         for change in &applied.changes {
             if let FleetPlanLine::ReshapeRedisCluster { name, .. } = change {
@@ -285,7 +301,11 @@ pub(super) fn utc(time: Timestamp) -> String {
 pub(crate) trait FleetRequests {
     /// Sends `CFG PLAN` or `CFG APPLY`, as given by `command`. Returns the resulting plan or the
     /// node's refusal.
-    async fn send(&mut self, command: &'static str, request: &FleetRequest) -> anyhow::Result<ask::Answer<FleetPlan>>;
+    async fn send(
+        &mut self,
+        command: &'static str,
+        request: &FleetRequest,
+    ) -> anyhow::Result<ask::NodeResult<FleetPlan>>;
 
     async fn plan(&mut self, request: &FleetRequest) -> anyhow::Result<FleetPlan>;
 
@@ -297,11 +317,11 @@ pub(crate) trait FleetRequests {
 
     /// Reconnects to any node that answers after `error`. Returns the error instead if `is_late`,
     /// that is, the wait has timed out.
-    async fn replace(&mut self, nodes: &Nodes, error: anyhow::Error, is_late: bool) -> anyhow::Result<()>;
+    async fn replace(&mut self, nodes: &ClusterClient, error: anyhow::Error, is_late: bool) -> anyhow::Result<()>;
 
     /// Returns the groups in which an instance is no longer leaving but is still a member. No plan
     /// shows this, because members may be attached manually.
-    async fn not_left(&mut self, before: &[Unfinished], plan: &FleetPlan) -> Vec<GroupName>;
+    async fn not_left(&mut self, before: &[PendingInstanceChange], plan: &FleetPlan) -> Vec<GroupName>;
 
     /// Waits until all joining instances are in sync and all leaving ones have left, or progress
     /// stalls. Returns the unfinished instances, and whether splits are still pending. Keeps
@@ -309,54 +329,61 @@ pub(crate) trait FleetRequests {
     async fn wait(
         &mut self,
         request: &FleetRequest,
-        nodes: &Nodes,
+        nodes: &ClusterClient,
         moved: &BTreeSet<String>,
         options: &PlanOptions,
-    ) -> anyhow::Result<(Vec<Unfinished>, bool)>;
+    ) -> anyhow::Result<(Vec<PendingInstanceChange>, bool)>;
 }
 
-impl FleetRequests for Node {
-    async fn send(&mut self, command: &'static str, request: &FleetRequest) -> anyhow::Result<ask::Answer<FleetPlan>> {
+impl FleetRequests for NodeClient {
+    async fn send(
+        &mut self,
+        command: &'static str,
+        request: &FleetRequest,
+    ) -> anyhow::Result<ask::NodeResult<FleetPlan>> {
         let document = serde_json::to_vec(request)?;
         let secrets = request.fleet.secrets();
-        secrets.for_each(|secret| self.link.hide(secret.as_bytes()));
+        secrets.for_each(|secret| self.link.redact(secret.as_bytes()));
         let mut words = vec![Bytes::from_static(b"CFG"), Bytes::from_static(command.as_bytes())];
         words.extend(document.chunks(PART_BYTES).map(Bytes::copy_from_slice));
-        self.read(words, "the node's plan").await
+        self.query_document(words, "the node's plan").await
     }
 
     async fn plan(&mut self, request: &FleetRequest) -> anyhow::Result<FleetPlan> {
         let plan = self.send("PLAN", request).await?;
-        plan.map_err(|refusal| anyhow::anyhow!("the node at {}: {refusal}", self.place))
+        plan.map_err(|refusal| anyhow::anyhow!("the node at {}: {refusal}", self.address))
     }
 
     async fn fleet<T: DeserializeOwned>(&mut self, words: &[&str]) -> anyhow::Result<T> {
         let with_names = [words, &["NAMES"]].concat();
-        let fleet = match self.read(ask::request(&with_names), "the node's fleet").await? {
+        let fleet = match self
+            .query_document(ask::request(&with_names), "the node's fleet")
+            .await?
+        {
             // A node of an earlier release does not know the option.
-            Err(_) => self.read(ask::request(words), "the node's fleet").await?,
+            Err(_) => self.query_document(ask::request(words), "the node's fleet").await?,
             fleet => fleet,
         };
-        fleet.map_err(|refusal| anyhow::anyhow!("the node at {}: {refusal}", self.place))
+        fleet.map_err(|refusal| anyhow::anyhow!("the node at {}: {refusal}", self.address))
     }
 
     async fn planned(&mut self) -> Option<PlannedStatus> {
         let words = cfgserver_redis::request(["CFG", "CHANGES", "JSON"]);
-        let status: PlannedStatus = self.read(words, "the planned work").await.ok()?.ok()?;
+        let status: PlannedStatus = self.query_document(words, "the planned work").await.ok()?.ok()?;
         Some(status).filter(|status| !status.is_done())
     }
 
-    async fn replace(&mut self, nodes: &Nodes, error: anyhow::Error, is_late: bool) -> anyhow::Result<()> {
+    async fn replace(&mut self, nodes: &ClusterClient, error: anyhow::Error, is_late: bool) -> anyhow::Result<()> {
         if is_late {
             return Err(error.context("it is applied, but how far it is cannot be asked"));
         }
-        if let Ok(node) = Self::meet(nodes).await {
+        if let Ok(node) = Self::connect_any(nodes).await {
             *self = node;
         }
         Ok(())
     }
 
-    async fn not_left(&mut self, before: &[Unfinished], plan: &FleetPlan) -> Vec<GroupName> {
+    async fn not_left(&mut self, before: &[PendingInstanceChange], plan: &FleetPlan) -> Vec<GroupName> {
         let ended = Vec::from_iter(before.iter().filter(|one| one.leaves && !plan.unfinished.contains(one)));
         if ended.is_empty() {
             return Vec::new();
@@ -366,7 +393,7 @@ impl FleetRequests for Node {
             .await
             .map(|fleet| fleet.groups)
             .unwrap_or_default();
-        let stays = |one: &&Unfinished| {
+        let stays = |one: &&PendingInstanceChange| {
             groups
                 .get(&one.group)
                 .is_some_and(|group| group.instances.contains(&one.instance))
@@ -377,18 +404,18 @@ impl FleetRequests for Node {
     async fn wait(
         &mut self,
         request: &FleetRequest,
-        nodes: &Nodes,
+        nodes: &ClusterClient,
         moved: &BTreeSet<String>,
         options: &PlanOptions,
-    ) -> anyhow::Result<(Vec<Unfinished>, bool)> {
-        let (clock, json, files) = (Clock::start(), options.json, options.names());
-        let mut left: Option<Vec<Unfinished>> = None;
-        let (mut since, mut progress) = (clock.now(), Progress::default());
+    ) -> anyhow::Result<(Vec<PendingInstanceChange>, bool)> {
+        let (clock, json, files) = (Clock::start(), options.json, options.file_args());
+        let mut left: Option<Vec<PendingInstanceChange>> = None;
+        let (mut since, mut progress) = (clock.now(), ProgressPrinter::default());
         let mut stayed = BTreeSet::new();
         loop {
-            let is_late = clock.now().since(since) >= PATIENCE_MS;
+            let is_late = clock.now().since(since) >= APPLY_STALL_TIMEOUT_MS;
             match self.plan(request).await {
-                Ok(plan) if plan.unfinished.is_empty() && is_given_up(&plan, moved) => {
+                Ok(plan) if plan.unfinished.is_empty() && was_aborted(&plan, moved) => {
                     bail!(
                         "the nodes have given up what they had begun, as after a restore from a backup: cfgserver plan {files}"
                     )
@@ -404,10 +431,10 @@ impl FleetRequests for Node {
                         .filter(|group| moved.contains(*group))
                         .chain(stayed.iter().map(GroupName::as_str))
                         .collect();
-                    let is_cancelled = |instance: &Unfinished| cancelled.contains(instance.group.as_str());
+                    let is_cancelled = |instance: &PendingInstanceChange| cancelled.contains(instance.group.as_str());
                     before.retain(|instance| !is_cancelled(instance));
                     let joined = before.iter().filter(|instance| !plan.unfinished.contains(instance));
-                    let joined: Vec<&Unfinished> = joined.collect();
+                    let joined: Vec<&PendingInstanceChange> = joined.collect();
                     if !joined.is_empty() {
                         since = clock.now();
                         show_joined(&joined, plan.unfinished.len(), json);
@@ -424,7 +451,7 @@ impl FleetRequests for Node {
                         progress.show(status, &clock, nodes);
                     }
                     // A large copy takes as long as it takes.
-                    if is_late && planned.as_ref().is_some_and(PlannedStatus::copies) {
+                    if is_late && planned.as_ref().is_some_and(PlannedStatus::has_running_resync) {
                         since = clock.now();
                         left = Some(plan.unfinished);
                         continue;
@@ -438,7 +465,7 @@ impl FleetRequests for Node {
                         );
                     }
                     // No order is sent to the instances of an observed group.
-                    let is_observed = |left: &Unfinished| plan.observed.contains(&left.group);
+                    let is_observed = |left: &PendingInstanceChange| plan.observed.contains(&left.group);
                     if plan.unfinished.iter().all(is_observed) && !parts || is_late {
                         for finished in plan.unfinished.iter().take(FAULTS_SHOWN) {
                             let (group, instance) = (&finished.group, finished.instance);
@@ -452,14 +479,14 @@ impl FleetRequests for Node {
                                 .find(|row| row.group == group.as_str())
                                 .and_then(|row| row.waits.first());
                             let why = waits.map_or_else(String::new, |why| format!("{why}: "));
-                            nodes.complain(&format!(
+                            nodes.print_error(&format!(
                                 "cfgserver: {group}: {instance} {what}: {why}cfgserver changes {group}"
                             ));
                         }
                         let splits = planned.iter().flat_map(|status| &status.splits);
                         for split in splits.filter(|split| parts && !split.waits.is_empty()) {
                             let (group, why) = (&split.group, &split.waits[0]);
-                            nodes.complain(&format!("cfgserver: {group}: waits: {why}: cfgserver changes {group}"));
+                            nodes.print_error(&format!("cfgserver: {group}: waits: {why}: cfgserver changes {group}"));
                         }
                         return Ok((plan.unfinished, parts));
                     }
@@ -467,20 +494,20 @@ impl FleetRequests for Node {
                 }
                 Err(error) => self.replace(nodes, error, is_late).await?,
             }
-            clock.sleep_until(clock.now().plus(AGAIN_MS)).await;
+            clock.sleep_until(clock.now().plus(APPLY_POLL_INTERVAL_MS)).await;
         }
     }
 }
 
 /// Reports instances that have joined or left: one line each for logs, or a count on a terminal.
-fn show_joined(joined: &[&Unfinished], left: usize, json: bool) {
+fn show_joined(joined: &[&PendingInstanceChange], left: usize, json: bool) {
     if json {
         return;
     }
     if std::io::stdout().is_terminal() {
         return say(&format!(
             "{} joined or left, {left} to follow\n",
-            have(joined.len() as u64, "instance")
+            count_have(joined.len() as u64, "instance")
         ));
     }
     let time = utc(Clock::start().wall());

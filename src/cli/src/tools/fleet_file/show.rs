@@ -5,26 +5,28 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use cfgserver_client::terminal::unless_zero;
-use cfgserver_leader::fleet::{ALLOW_REVERT, FleetPlan, FleetPlanLine, FleetRefusal, Kept, discard_options, watching};
+use cfgserver_leader::fleet::{
+    ALLOW_REVERT, FleetPlan, FleetPlanLine, FleetRefusal, KeptDrift, describe_sentinels, discard_options,
+};
 use cfgserver_leader::planned_work::MOVES_AT_ONCE;
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::text::{amount, count, count_that};
-use cfgserver_model::{Address, GroupName, Mode, ValueChange};
+use cfgserver_model::text::{count, count_with_verb, format_large_size};
+use cfgserver_model::{Address, GroupMode, GroupName, ValueChange};
 
 use super::table::row;
 
 /// How many entries of each list a printed plan shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Detail {
+pub enum PlanDetail {
     /// Show two examples per list.
     Short,
     /// Show every entry.
     Full,
 }
 
-impl Detail {
+impl PlanDetail {
     /// Returns the detail level for the value of `--full`.
-    pub fn of(full: bool) -> Self {
+    pub fn from_full_flag(full: bool) -> Self {
         if full { Self::Full } else { Self::Short }
     }
 }
@@ -32,12 +34,12 @@ impl Detail {
 const EXAMPLES: usize = 2;
 
 /// Returns the first eight characters of a cluster id.
-pub(super) fn short(cluster: &str) -> &str {
+pub(super) fn short_cluster_id(cluster: &str) -> &str {
     cluster.get(..8).unwrap_or(cluster)
 }
 
 /// Formats the output of `cfgserver plan`: the changes, and the command that applies exactly them.
-pub fn show_plan(plan: &FleetPlan, files: &str, detail: Detail) -> String {
+pub fn show_plan(plan: &FleetPlan, files: &str, detail: PlanDetail) -> String {
     let Some(mut text) = changes(plan, files, detail) else {
         return as_it_should_be(plan, files);
     };
@@ -55,13 +57,13 @@ pub fn show_plan(plan: &FleetPlan, files: &str, detail: Detail) -> String {
 }
 
 /// Formats the changes that `cfgserver apply` prints before it asks for confirmation.
-pub fn show_changes(plan: &FleetPlan, files: &str, detail: Detail) -> String {
+pub fn show_changes(plan: &FleetPlan, files: &str, detail: PlanDetail) -> String {
     let text = changes(plan, files, detail);
     text.map_or_else(|| as_it_should_be(plan, files), |text| text + "\n")
 }
 
 fn as_it_should_be(plan: &FleetPlan, files: &str) -> String {
-    let (cluster, revision) = (short(&plan.cluster), plan.revision);
+    let (cluster, revision) = (short_cluster_id(&plan.cluster), plan.revision);
     let mut text = format!("Cluster {cluster} is as {files} says (revision {revision}).\n");
     // Instances that do not answer, or would lose their settings at a restart.
     put_mind(&mut text, plan);
@@ -70,17 +72,17 @@ fn as_it_should_be(plan: &FleetPlan, files: &str) -> String {
 
 /// Whether the plan reports anything besides changes: drift, unfinished work, entries no longer in
 /// the file, or groups in observe mode.
-pub(super) fn has_rest(plan: &FleetPlan) -> bool {
+pub(super) fn has_leftovers(plan: &FleetPlan) -> bool {
     let is_done = plan.kept.is_empty() && plan.unfinished.is_empty() && plan.unlisted.is_empty();
     !(is_done && plan.observed.is_empty())
 }
 
 /// Formats the changes, costs and notes of a plan, ending with the summary counts. Returns `None`
 /// if there is nothing to report.
-fn changes(plan: &FleetPlan, files: &str, detail: Detail) -> Option<String> {
-    let cluster = short(&plan.cluster);
+fn changes(plan: &FleetPlan, files: &str, detail: PlanDetail) -> Option<String> {
+    let cluster = short_cluster_id(&plan.cluster);
     let revision = plan.revision;
-    let has_rest = has_rest(plan);
+    let has_rest = has_leftovers(plan);
     if plan.changes.is_empty() && !has_rest {
         return None;
     }
@@ -137,7 +139,7 @@ fn changes(plan: &FleetPlan, files: &str, detail: Detail) -> Option<String> {
     Some(text)
 }
 
-fn put_changes(text: &mut String, plan: &FleetPlan, detail: Detail) {
+fn put_changes(text: &mut String, plan: &FleetPlan, detail: PlanDetail) {
     let (mut added, mut removed, mut moved, mut parted) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for change in &plan.changes {
         match change {
@@ -161,7 +163,11 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: Detail) {
             } => {
                 let [shards, nodes, spares] = [(shards, "shard"), (nodes, "node"), (spares, "spare")]
                     .map(|(number, noun)| count(*number as u64, noun));
-                let observed = if *mode == Mode::Observe { " (mode observe)" } else { "" };
+                let observed = if *mode == GroupMode::Observe {
+                    " (mode observe)"
+                } else {
+                    ""
+                };
                 _ = writeln!(text, "+ redis cluster {name}: {shards}, {nodes}, {spares}{observed}");
             }
             FleetPlanLine::ChangeRedisCluster { name, values } => {
@@ -221,7 +227,11 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: Detail) {
                 mode,
             } => {
                 let replicas: Vec<String> = replicas.iter().map(|replica| format!("   {replica}")).collect();
-                let mode = if *mode == Mode::Observe { "   mode observe" } else { "" };
+                let mode = if *mode == GroupMode::Observe {
+                    "   mode observe"
+                } else {
+                    ""
+                };
                 added.push(format!("{group}   {primary} (primary){}{mode}", replicas.concat()));
             }
             FleetPlanLine::ChangeInstances {
@@ -298,7 +308,7 @@ fn put_moves(text: &mut String, plan: &FleetPlan) {
         data = data.saturating_add(bytes.saturating_mul(new.len() as u64));
     }
     if copies > 0 {
-        let size = amount(data).map_or_else(String::new, |size| format!(", {size}"));
+        let size = format_large_size(data).map_or_else(String::new, |size| format!(", {size}"));
         _ = writeln!(
             text,
             "    copies     {}{size}, one at a time per host",
@@ -313,7 +323,7 @@ fn put_moves(text: &mut String, plan: &FleetPlan) {
         );
     }
     if !parted.is_empty() {
-        let groups = count_that(parted.len() as u64, "group", ["becomes two", "become two each"]);
+        let groups = count_with_verb(parted.len() as u64, "group", ["becomes two", "become two each"]);
         _ = writeln!(
             text,
             "    splits     {groups}, all at once, none loses writes, clients wait up to 0.1 s"
@@ -331,7 +341,7 @@ fn put_mind(text: &mut String, plan: &FleetPlan) {
     let leaving: u64 = leaving.sum();
     if leaving > 0 {
         lines.push("Copies start at the replicas, so that no primary runs out of memory.".to_owned());
-        let instances = count_that(leaving, "old instance", ["keeps its", "keep their"]);
+        let instances = count_with_verb(leaving, "old instance", ["keeps its", "keep their"]);
         lines.push(format!("{instances} memory until stopped (cfgserver status unused)."));
     }
     if plan
@@ -367,10 +377,10 @@ fn shown(value: &ValueChange) -> String {
     }
 }
 
-fn put_examples(text: &mut String, lines: Vec<String>, detail: Detail) {
+fn put_examples(text: &mut String, lines: Vec<String>, detail: PlanDetail) {
     let most = match detail {
-        Detail::Short => EXAMPLES,
-        Detail::Full => usize::MAX,
+        PlanDetail::Short => EXAMPLES,
+        PlanDetail::Full => usize::MAX,
     };
     for line in lines.iter().take(most) {
         _ = writeln!(text, "    {line}");
@@ -403,7 +413,7 @@ fn put_keys(text: &mut String, plan: &FleetPlan) {
     text.push_str(&lines.concat());
 }
 
-fn put_observed(text: &mut String, plan: &FleetPlan, detail: Detail) {
+fn put_observed(text: &mut String, plan: &FleetPlan, detail: PlanDetail) {
     if plan.observed.is_empty() {
         return;
     }
@@ -422,7 +432,7 @@ fn put_observed(text: &mut String, plan: &FleetPlan, detail: Detail) {
 
 /// Describes new groups whose applied mode differs from the plan that was shown, because Sentinels
 /// were stopped or started in between.
-pub fn show_other_modes(shown: &FleetPlan, applied: &FleetPlan) -> String {
+pub fn show_mode_differences(shown: &FleetPlan, applied: &FleetPlan) -> String {
     let mut text = String::new();
     let only_in = |one: &FleetPlan, other: &FleetPlan| {
         let groups = one.observed.iter().filter(|group| !other.observed.contains(group));
@@ -440,12 +450,16 @@ pub fn show_other_modes(shown: &FleetPlan, applied: &FleetPlan) -> String {
     let mut watched = applied.sentinels.clone();
     watched.retain(|group, _| observed.contains(group));
     if !watched.is_empty() {
-        _ = writeln!(text, "{}: mode observe, no failover by the nodes.", watching(&watched));
+        _ = writeln!(
+            text,
+            "{}: mode observe, no failover by the nodes.",
+            describe_sentinels(&watched)
+        );
     }
     text
 }
 
-fn put_rest(text: &mut String, plan: &FleetPlan, files: &str, detail: Detail) {
+fn put_rest(text: &mut String, plan: &FleetPlan, files: &str, detail: PlanDetail) {
     put_observed(text, plan, detail);
     if !plan.kept.is_empty() {
         text.push_str("\nChanged since the last apply, and left alone\n");
@@ -454,7 +468,7 @@ fn put_rest(text: &mut String, plan: &FleetPlan, files: &str, detail: Detail) {
             author => format!("{}   {}      {author}", kept.of, shown(&kept.value)),
         });
         put_examples(text, lines.collect(), detail);
-        let is_secret = |kept: &Kept| row(&kept.value.name).is_some_and(|row| row.is_secret);
+        let is_secret = |kept: &KeptDrift| row(&kept.value.name).is_some_and(|row| row.is_secret);
         if !plan.kept.iter().all(is_secret) {
             _ = writeln!(text, "  Take them into the file: cfgserver export --update {files}");
         }
@@ -471,7 +485,7 @@ fn put_rest(text: &mut String, plan: &FleetPlan, files: &str, detail: Detail) {
     }
     if !plan.unfinished.is_empty() {
         text.push_str("\nApplied, and not there yet\n");
-        let line = |waits: &cfgserver_leader::fleet::Unfinished| {
+        let line = |waits: &cfgserver_leader::fleet::PendingInstanceChange| {
             let what = if waits.leaves {
                 "has not left yet"
             } else {

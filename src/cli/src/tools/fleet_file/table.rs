@@ -5,12 +5,12 @@ use std::path::Path;
 
 use cfgserver_io::secret::Secret;
 use cfgserver_leader::fleet::may_be_in_file;
-use cfgserver_model::settings::{self, Kind, Row, TABLE};
+use cfgserver_model::settings::{self, SettingSpec, SettingValueKind, TABLE};
 use cfgserver_model::{Address, Endpoint, Setting};
 use toml::de::{DeTable, DeValue};
 
 /// A key-value pair of a TOML table, with the key's position in the file.
-pub(super) struct Entry<'a> {
+pub(super) struct TomlEntry<'a> {
     /// The normalised key: lower case, with dashes.
     pub(super) option: String,
     /// The key as written in the file.
@@ -21,22 +21,22 @@ pub(super) struct Entry<'a> {
 }
 
 /// Normalises a key: trimmed, lower case, with dashes for underscores.
-pub(super) fn option(key: &str) -> String {
+pub(super) fn normalize_key(key: &str) -> String {
     key.trim().to_ascii_lowercase().replace('_', "-")
 }
 
 /// The entries of a table in the order of the file.
-pub(super) fn entries<'a>(table: &'a DeTable<'a>) -> Vec<Entry<'a>> {
+pub(super) fn entries<'a>(table: &'a DeTable<'a>) -> Vec<TomlEntry<'a>> {
     let entry = |(key, value): (
         &'a toml::Spanned<std::borrow::Cow<'a, str>>,
         &'a toml::Spanned<DeValue<'a>>,
-    )| Entry {
-        option: option(key.get_ref()),
+    )| TomlEntry {
+        option: normalize_key(key.get_ref()),
         name: key.get_ref().trim(),
         at: key.span().start,
         value: value.get_ref(),
     };
-    let mut entries: Vec<Entry<'a>> = table.iter().map(entry).collect();
+    let mut entries: Vec<TomlEntry<'a>> = table.iter().map(entry).collect();
     entries.sort_by_key(|entry| entry.at);
     entries
 }
@@ -89,7 +89,7 @@ pub(super) fn texts(value: &DeValue<'_>) -> Result<Vec<String>, String> {
 }
 
 /// Parses a group's non-empty list of instances, each `IP:PORT` or `NAME:PORT`.
-pub(super) fn places(value: &DeValue<'_>) -> Result<Vec<Endpoint>, String> {
+pub(super) fn endpoints(value: &DeValue<'_>) -> Result<Vec<Endpoint>, String> {
     let place = |text: String| {
         text.parse()
             .map_err(|_| format!("'{text}' is not IP:PORT or NAME:PORT"))
@@ -107,7 +107,7 @@ pub(super) fn addresses(value: &DeValue<'_>) -> Result<Vec<Address>, String> {
         Some(_) => Err(format!("'{place}' has a host name: write the IP address")),
         None => Ok(place.address),
     };
-    places(value)?.into_iter().map(address).collect()
+    endpoints(value)?.into_iter().map(address).collect()
 }
 
 /// Returns the names of the group settings allowed in a fleet file, for "did you mean" suggestions.
@@ -116,20 +116,20 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
 }
 
 /// Looks up an option in the settings table. Returns `None` if it is not a group setting.
-pub(super) fn row(option: &str) -> Option<&'static Row> {
+pub(super) fn row(option: &str) -> Option<&'static SettingSpec> {
     settings::find(option.as_bytes())
 }
 
 /// Parses the value of a group setting. Paths of password files are relative to `folder`.
-pub(super) fn read(row: &Row, value: &DeValue<'_>, folder: &Path) -> Result<Vec<Setting>, String> {
+pub(super) fn read(row: &SettingSpec, value: &DeValue<'_>, folder: &Path) -> Result<Vec<Setting>, String> {
     if row.is_secret {
         return secret(row, value, folder).map(|setting| vec![setting]);
     }
-    if let Kind::Renamed = row.kind {
+    if let SettingValueKind::Renamed = row.kind {
         let DeValue::Table(names) = value else {
             return Err("expected the new name of each command: { CONFIG = \"...\" }".to_owned());
         };
-        let rename = |entry: super::table::Entry<'_>| {
+        let rename = |entry: super::table::TomlEntry<'_>| {
             let to = text(entry.value)
                 .filter(|to| !to.is_empty())
                 .ok_or("expected the name of a command")?;
@@ -143,28 +143,28 @@ pub(super) fn read(row: &Row, value: &DeValue<'_>, folder: &Path) -> Result<Vec<
 }
 
 /// Parses a single-valued, non-secret setting from text.
-pub(super) fn from_text(row: &Row, value: &str) -> Result<Setting, String> {
+pub(super) fn from_text(row: &SettingSpec, value: &str) -> Result<Setting, String> {
     let number = || value.parse::<u64>().map_err(|_| "expected a whole number".to_owned());
     Ok(match &row.kind {
-        Kind::Ms { least, set } => match number()? {
+        SettingValueKind::Ms { least, set } => match number()? {
             ms if ms < *least => return Err(format!("the unit is milliseconds, and the least is {least}")),
             ms => set(ms),
         },
-        Kind::MsOrNever(set) if value.eq_ignore_ascii_case(settings::NEVER) => set(None),
-        Kind::MsOrNever(set) => set(Some(number().map_err(|why| format!("{why} or {}", settings::NEVER))?)),
-        Kind::Count(set) => {
+        SettingValueKind::MsOrNever(set) if value.eq_ignore_ascii_case(settings::NEVER) => set(None),
+        SettingValueKind::MsOrNever(set) => set(Some(number().map_err(|why| format!("{why} or {}", settings::NEVER))?)),
+        SettingValueKind::Count(set) => {
             let count = u32::try_from(number()?).ok().filter(|count| *count > 0);
             set(count.ok_or("expected 1 or more")?)
         }
-        Kind::Text(set) => set(value.to_owned()),
-        Kind::Choice(words) => {
+        SettingValueKind::Text(set) => set(value.to_owned()),
+        SettingValueKind::Choice(words) => {
             let word = value.to_ascii_lowercase();
             let chosen = words.iter().find(|(known, _)| *known == word);
             let known: Vec<&str> = words.iter().map(|(known, _)| *known).collect();
             let chosen = chosen.ok_or_else(|| format!("expected {}", known.join(" or ")))?;
             chosen.1.clone()
         }
-        Kind::Renamed | Kind::Program { .. } | Kind::Automatic => {
+        SettingValueKind::Renamed | SettingValueKind::Program { .. } | SettingValueKind::Automatic => {
             return Err("this cannot be in the file: SENTINEL SET group ...".to_owned());
         }
     })
@@ -172,7 +172,7 @@ pub(super) fn from_text(row: &Row, value: &str) -> Result<Setting, String> {
 
 /// Reads a password setting from the file named by `{ file = "PATH" }`. Inline passwords are
 /// rejected.
-fn secret(row: &Row, value: &DeValue<'_>, folder: &Path) -> Result<Setting, String> {
+fn secret(row: &SettingSpec, value: &DeValue<'_>, folder: &Path) -> Result<Setting, String> {
     let wrong = || "a password does not belong in this file: write { file = \"PATH\" }".to_owned();
     let DeValue::Table(table) = value else {
         return Err(wrong());
@@ -185,7 +185,7 @@ fn secret(row: &Row, value: &DeValue<'_>, folder: &Path) -> Result<Setting, Stri
     let secret = Secret::read(&folder.join(path), row.name).map_err(|error| error.to_string())?;
     let password = std::str::from_utf8(secret.bytes()).map_err(|_| "the password is not UTF-8".to_owned())?;
     match &row.kind {
-        Kind::Text(set) => Ok(set(password.to_owned())),
+        SettingValueKind::Text(set) => Ok(set(password.to_owned())),
         _ => Err(wrong()),
     }
 }

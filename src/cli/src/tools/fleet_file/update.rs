@@ -11,29 +11,30 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_leader::fleet::{Fleet, FleetGroup};
 use cfgserver_model::pools::{ClientRange, PoolConfig, PoolName, PoolServer};
-use cfgserver_model::{GroupName, OwnSettings, redis_settings};
-use document::Document;
-use edit::{Entry, arrange, arrange_sections, find, find_mut, keys, remove, set, set_places};
+use cfgserver_model::{GroupName, SettingOverrides, redis_settings};
+use document::FleetDocument;
+use edit::{ListSlot, arrange, arrange_sections, find, find_mut, keys, remove, set, set_endpoints};
 pub use save::update_files;
 use toml_edit::{Item, Value};
 
-use super::read::{Parsed, SourceFile, parse};
-use super::table::option;
+use super::read::{ParsedFleet, SourceFile, parse};
+use super::table::normalize_key;
 use super::to_toml;
 use super::write::{
-    Inline, additions, client_values, is_same, joined_section, list, lists_section, new_inline_groups, one_server,
-    pool_values, redis_cluster_section, redis_cluster_values, redis_values, server_list, settings_section, values,
+    InlineGroups, additions, client_values, is_same, joined_section, list, lists_section, new_inline_groups,
+    pool_values, redis_cluster_section, redis_cluster_values, redis_values, server_entry, server_list,
+    settings_section, values,
 };
 use crate::to_toml::number;
 
 /// Returns the files that must change, with their new content. `parsed` is their current content,
 /// `wanted` the desired one.
-pub fn update(files: &[SourceFile], parsed: &Parsed, wanted: &Fleet) -> Result<Vec<SourceFile>, String> {
-    let mut documents = files.iter().map(Document::read).collect::<Result<Vec<_>, _>>()?;
-    let mut editor = Editor::new(&parsed.fleet, wanted);
+pub fn update(files: &[SourceFile], parsed: &ParsedFleet, wanted: &Fleet) -> Result<Vec<SourceFile>, String> {
+    let mut documents = files.iter().map(FleetDocument::read).collect::<Result<Vec<_>, _>>()?;
+    let mut editor = FleetFileEditor::new(&parsed.fleet, wanted);
     documents.iter_mut().for_each(|document| editor.change(document));
     editor.add(&mut documents);
-    let changed: Vec<SourceFile> = documents.into_iter().filter_map(Document::finish).collect();
+    let changed: Vec<SourceFile> = documents.into_iter().filter_map(FleetDocument::finish).collect();
     match difference(files, &changed, wanted) {
         None => Ok(changed),
         Some(what) => Err(format!(
@@ -60,14 +61,14 @@ fn difference(files: &[SourceFile], changed: &[SourceFile], wanted: &Fleet) -> O
 }
 
 /// Zones with their networks, or regions with their zones.
-type Lists = BTreeMap<String, Vec<String>>;
+type NamedLists = BTreeMap<String, Vec<String>>;
 
 /// Edits TOML documents so that they describe the desired fleet instead of the parsed one.
-struct Editor<'a> {
+struct FleetFileEditor<'a> {
     file: &'a Fleet,
     wanted: &'a Fleet,
     /// New groups that are written inline in their server entry.
-    inline: Inline<'a>,
+    inline: InlineGroups<'a>,
     /// Fleet-wide sections encountered so far. New entries are added to the first file that has the
     /// section.
     seen: BTreeSet<&'static str>,
@@ -75,7 +76,7 @@ struct Editor<'a> {
     sections: BTreeSet<GroupName>,
 }
 
-impl<'a> Editor<'a> {
+impl<'a> FleetFileEditor<'a> {
     fn new(file: &'a Fleet, wanted: &'a Fleet) -> Self {
         Self {
             file,
@@ -86,13 +87,13 @@ impl<'a> Editor<'a> {
         }
     }
 
-    fn change(&mut self, document: &mut Document) {
+    fn change(&mut self, document: &mut FleetDocument) {
         let mut gone = Vec::new();
         for key in keys(document.toml.as_table()) {
             let Some(section) = document.toml.get_mut(&key) else {
                 continue;
             };
-            match option(&key).as_str() {
+            match normalize_key(&key).as_str() {
                 "zones" => self.lists("zones", section, &self.file.zones, &self.wanted.zones),
                 "regions" => self.lists("regions", section, &self.file.regions, &self.wanted.regions),
                 "defaults" => {
@@ -114,7 +115,7 @@ impl<'a> Editor<'a> {
     }
 
     /// Appends everything that no file has yet, such as new pools, groups and settings sections.
-    fn add(&self, documents: &mut [Document]) {
+    fn add(&self, documents: &mut [FleetDocument]) {
         let place = |section: &str| documents.iter().rposition(|document| document.has(section));
         let (pools, groups) = (place("pools"), place("groups"));
         let mut add = |place: Option<usize>, text: &str| {
@@ -158,7 +159,7 @@ impl<'a> Editor<'a> {
     }
 
     /// Updates the `zones` or `regions` section.
-    fn lists(&mut self, name: &'static str, section: &mut Item, file: &Lists, wanted: &Lists) {
+    fn lists(&mut self, name: &'static str, section: &mut Item, file: &NamedLists, wanted: &NamedLists) {
         let is_first = self.seen.insert(name);
         let [file, wanted] =
             [file, wanted].map(|lists| lists.iter().map(|(name, of)| (name.clone(), list(of))).collect());
@@ -170,7 +171,7 @@ impl<'a> Editor<'a> {
         self.parts(section, |editor, key, pool| {
             let name = PoolName::new(key.trim()).ok()?;
             let (file, wanted) = (editor.file.pools.get(&name)?, editor.wanted.pools.get(&name)?);
-            let none = OwnSettings::default();
+            let none = SettingOverrides::default();
             let settings = |fleet: &'a Fleet| fleet.pool_settings.get(&name);
             own(
                 pool,
@@ -255,11 +256,11 @@ impl<'a> Editor<'a> {
         let order =
             wanted.servers.iter().map(
                 |server| match file.servers.iter().position(|known| known.name == server.name) {
-                    Some(at) => Entry::Known(at),
-                    None => Entry::New(one_server(wanted, server, &self.inline)),
+                    Some(at) => ListSlot::Existing(at),
+                    None => ListSlot::New(server_entry(wanted, server, &self.inline)),
                 },
             );
-        let order: Vec<Entry> = order.collect();
+        let order: Vec<ListSlot> = order.collect();
         let change = |at: usize, item: &mut Item| {
             let known = &file.servers[at];
             if let Some(server) = wanted.servers.iter().find(|server| server.name == known.name) {
@@ -301,7 +302,7 @@ impl<'a> Editor<'a> {
         }
         if file.group != wanted.group {
             remove(item, "instances");
-            match pool.group_of(&wanted.name).as_ref() == Ok(&wanted.group) {
+            match pool.group_name_for(&wanted.name).as_ref() == Ok(&wanted.group) {
                 true => remove(item, "group"),
                 false => set(item, "group", wanted.group.as_str().into()),
             }
@@ -315,19 +316,19 @@ impl<'a> Editor<'a> {
 
 /// Updates an `instances` list in place, in a group section or a server entry.
 fn instances(item: &mut Item, file: &FleetGroup, wanted: &FleetGroup) {
-    if file.places() == wanted.places() {
+    if file.endpoints() == wanted.endpoints() {
         return;
     }
     if let Some(list) = find_mut(item, "instances") {
-        set_places(list, &wanted.places());
+        set_endpoints(list, &wanted.endpoints());
     }
 }
 
 /// Updates the group settings and Redis settings in a section. Adds new ones only if `may_add`.
-fn own(section: &mut Item, file: &OwnSettings, wanted: &OwnSettings, may_add: bool) {
+fn own(section: &mut Item, file: &SettingOverrides, wanted: &SettingOverrides, may_add: bool) {
     change(section, &values(file), &values(wanted), may_add);
     // A setting may stand there under its old name.
-    let is_it = |key: &str, name: &str| redis_settings::find(&option(key)).is_some_and(|row| row.name == name);
+    let is_it = |key: &str, name: &str| redis_settings::find(&normalize_key(key)).is_some_and(|row| row.name == name);
     part(
         section,
         "redis",

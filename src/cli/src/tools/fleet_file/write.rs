@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use cfgserver_leader::fleet::{Fleet, FleetGroup};
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer};
-use cfgserver_model::settings::{self, Shown, TABLE};
+use cfgserver_model::settings::{self, SettingDisplayValue, TABLE};
 use cfgserver_model::{
-    GroupConfig, GroupName, OwnSettings, RedisClusterConfig, RedisClusterName, Timestamp, is_default, redis_settings,
+    GroupConfig, GroupName, RedisClusterConfig, RedisClusterName, SettingOverrides, Timestamp, is_default,
+    redis_settings,
 };
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value};
 
@@ -16,7 +17,7 @@ use crate::to_toml::number;
 const ID_CHARS: usize = 8;
 
 /// Settings as TOML values, by name.
-type Values = BTreeMap<&'static str, Value>;
+type TomlSettings = BTreeMap<&'static str, Value>;
 
 /// Whether two options have the same value, or are both absent.
 pub(super) fn is_same(one: Option<&Value>, other: Option<&Value>) -> bool {
@@ -55,11 +56,11 @@ pub fn to_toml(fleet: &Fleet) -> String {
     text.push_str(&lists_section("zones", &fleet.zones));
     text.push_str(&lists_section("regions", &fleet.regions));
     let groups = fleet.groups.iter();
-    let own: BTreeMap<&GroupName, Values> = groups.map(|(name, group)| (name, values(&group.own))).collect();
+    let own: BTreeMap<&GroupName, TomlSettings> = groups.map(|(name, group)| (name, values(&group.own))).collect();
     let common = common(fleet, &own);
     let mut defaults = values(&fleet.defaults);
     defaults.extend(common.clone());
-    text += &optional_section(&["defaults"], in_order(&defaults, &Values::new()));
+    text += &optional_section(&["defaults"], in_order(&defaults, &TomlSettings::new()));
     text += &redis_section(&["defaults"], &fleet.defaults);
     let inline = inline_groups(fleet, &own, &common);
     for name in fleet.pools.keys() {
@@ -83,14 +84,14 @@ pub(super) fn joined_section(name: &PoolName, pools: &[PoolName; 2]) -> String {
 
 /// Groups whose instances are written inline in their server entry rather than in a section of
 /// their own.
-pub(super) type Inline<'a> = BTreeMap<&'a GroupName, &'a FleetGroup>;
+pub(super) type InlineGroups<'a> = BTreeMap<&'a GroupName, &'a FleetGroup>;
 
 /// Returns the new groups to write inline in a new server entry. `known` is the fleet that the
 /// files already describe.
-pub(super) fn new_inline_groups<'a>(fleet: &'a Fleet, known: &Fleet) -> Inline<'a> {
+pub(super) fn new_inline_groups<'a>(fleet: &'a Fleet, known: &Fleet) -> InlineGroups<'a> {
     let groups = fleet.groups.iter();
     let own = groups.map(|(name, group)| (name, values(&group.own))).collect();
-    let mut inline = inline_groups(fleet, &own, &Values::new());
+    let mut inline = inline_groups(fleet, &own, &TomlSettings::new());
     for (name, pool) in &known.pools {
         let stays = |server: &&PoolServer| pool.servers.iter().any(|known| known.name == server.name);
         let servers = fleet.pools.get(name).map_or(&[][..], |pool| pool.servers.as_slice());
@@ -103,14 +104,14 @@ pub(super) fn new_inline_groups<'a>(fleet: &'a Fleet, known: &Fleet) -> Inline<'
 }
 
 /// Renders the pool sections and the group sections that `known` lacks.
-pub(super) fn additions(fleet: &Fleet, known: &Fleet, inline: &Inline<'_>) -> (String, String) {
+pub(super) fn additions(fleet: &Fleet, known: &Fleet, inline: &InlineGroups<'_>) -> (String, String) {
     let (mut pools, mut groups) = (String::new(), String::new());
     for name in fleet.pools.keys().filter(|name| !known.pools.contains_key(*name)) {
         put_pool(&mut pools, fleet, name, inline);
     }
     let is_new = |name: &&GroupName| !known.groups.contains_key(*name) && !inline.contains_key(name);
     for name in fleet.groups.keys().filter(is_new) {
-        put_group(&mut groups, fleet, name, &Values::new());
+        put_group(&mut groups, fleet, name, &TomlSettings::new());
     }
     (pools, groups)
 }
@@ -121,28 +122,28 @@ pub(super) fn lists_section(name: &str, lists: &BTreeMap<String, Vec<String>>) -
 }
 
 /// A section that only has settings; empty if there are none.
-pub(super) fn settings_section(path: &[&str], own: &OwnSettings) -> String {
-    optional_section(path, in_order(&values(own), &Values::new())) + &redis_section(path, own)
+pub(super) fn settings_section(path: &[&str], own: &SettingOverrides) -> String {
+    optional_section(path, in_order(&values(own), &TomlSettings::new())) + &redis_section(path, own)
 }
 
-fn put_pool(text: &mut String, fleet: &Fleet, name: &PoolName, inline: &Inline<'_>) {
+fn put_pool(text: &mut String, fleet: &Fleet, name: &PoolName, inline: &InlineGroups<'_>) {
     let Some(pool) = fleet.pools.get(name) else { return };
-    let usual: Values = pool_values(&PoolConfig::default()).collect();
+    let usual: TomlSettings = pool_values(&PoolConfig::default()).collect();
     let is_written = |(option, value): &(&str, Value)| {
         ["hash", "distribution"].contains(option) || !is_same(usual.get(option), Some(value))
     };
     let passed_on = fleet.pool_settings.get(name).cloned().unwrap_or_default();
     let options = pool_values(pool).filter(is_written);
-    let options = options.chain(in_order(&values(&passed_on), &Values::new()));
+    let options = options.chain(in_order(&values(&passed_on), &TomlSettings::new()));
     let path = ["pools", name.as_str()];
     *text += &section(&path, options.chain([("servers", server_list(pool, inline))]));
     *text += &optional_section(&["pools", name.as_str(), "clients"], client_values(pool));
     *text += &redis_section(&path, &passed_on);
 }
 
-fn put_group(text: &mut String, fleet: &Fleet, name: &GroupName, common: &Values) {
+fn put_group(text: &mut String, fleet: &Fleet, name: &GroupName, common: &TomlSettings) {
     let Some(group) = fleet.groups.get(name) else { return };
-    let instances = (!group.instances.is_empty()).then(|| ("instances", list(&group.places())));
+    let instances = (!group.instances.is_empty()).then(|| ("instances", list(&group.endpoints())));
     let path = ["groups", name.as_str()];
     *text += &section(
         &path,
@@ -152,7 +153,7 @@ fn put_group(text: &mut String, fleet: &Fleet, name: &GroupName, common: &Values
 }
 
 pub(super) fn redis_cluster_section(name: &RedisClusterName, config: &RedisClusterConfig) -> String {
-    let settings = in_order(&values(&config.settings.clone().into()), &Values::new());
+    let settings = in_order(&values(&config.settings.clone().into()), &TomlSettings::new());
     let options = redis_cluster_values(config).chain(settings);
     section(&["redis-clusters", name.as_str()], options)
 }
@@ -170,15 +171,15 @@ pub(super) fn redis_cluster_values(config: &RedisClusterConfig) -> impl Iterator
     values.into_iter().filter_map(|(option, value)| Some((option, value?)))
 }
 
-fn redis_section(parent: &[&str], own: &OwnSettings) -> String {
+fn redis_section(parent: &[&str], own: &SettingOverrides) -> String {
     optional_section(&[parent, &["redis"]].concat(), redis_values(own))
 }
 
 /// Redis settings as people write them.
-pub(super) fn redis_values(own: &OwnSettings) -> Vec<(String, Value)> {
+pub(super) fn redis_values(own: &SettingOverrides) -> Vec<(String, Value)> {
     let value = |(name, value): (&String, &String)| {
         let setting = redis_settings::find(name);
-        let value = setting.map_or_else(|| value.clone(), |setting| setting.kind.written(value));
+        let value = setting.map_or_else(|| value.clone(), |setting| setting.kind.format_value(value));
         (name.clone(), value.into())
     };
     own.redis.iter().map(value).collect()
@@ -194,7 +195,11 @@ pub(super) fn client_values(pool: &PoolConfig) -> Vec<(String, Value)> {
 
 /// Returns the groups to write inline in their server entry: those that are named after the server,
 /// used by no other server, and have no settings of their own.
-fn inline_groups<'a>(fleet: &'a Fleet, own: &BTreeMap<&GroupName, Values>, common: &Values) -> Inline<'a> {
+fn inline_groups<'a>(
+    fleet: &'a Fleet,
+    own: &BTreeMap<&GroupName, TomlSettings>,
+    common: &TomlSettings,
+) -> InlineGroups<'a> {
     let mut users: BTreeMap<&GroupName, usize> = BTreeMap::new();
     for server in fleet.pools.values().flat_map(|pool| &pool.servers) {
         *users.entry(&server.group).or_default() += 1;
@@ -209,7 +214,7 @@ fn inline_groups<'a>(fleet: &'a Fleet, own: &BTreeMap<&GroupName, Values>, commo
             else {
                 continue;
             };
-            let is_named_after = name.group_of(&server.name).as_ref() == Ok(&server.group);
+            let is_named_after = name.group_name_for(&server.name).as_ref() == Ok(&server.group);
             let own = &own[&server.group];
             let differs = |name| !is_same(own.get(name), common.get(name));
             let has_own = own.keys().chain(common.keys()).any(differs) || !group.own.redis.is_empty();
@@ -222,8 +227,8 @@ fn inline_groups<'a>(fleet: &'a Fleet, own: &BTreeMap<&GroupName, Values>, commo
 }
 
 /// The servers of a pool, one per line.
-pub(super) fn server_list(pool: &PoolConfig, inline: &Inline<'_>) -> Value {
-    let line = |server| one_server(pool, server, inline).decorated("\n  ", "");
+pub(super) fn server_list(pool: &PoolConfig, inline: &InlineGroups<'_>) -> Value {
+    let line = |server| server_entry(pool, server, inline).decorated("\n  ", "");
     let mut list = Array::new();
     pool.servers.iter().for_each(|server| list.push_formatted(line(server)));
     list.set_trailing_comma(true);
@@ -231,14 +236,14 @@ pub(super) fn server_list(pool: &PoolConfig, inline: &Inline<'_>) -> Value {
     list.into()
 }
 
-pub(super) fn one_server(pool: &PoolConfig, server: &PoolServer, inline: &Inline<'_>) -> Value {
+pub(super) fn server_entry(pool: &PoolConfig, server: &PoolServer, inline: &InlineGroups<'_>) -> Value {
     let mut table = InlineTable::new();
     table.insert("name", server.name.as_str().into());
     if let Some(whole) = pool.parts.get(&server.name) {
         table.insert("part-of", whole.as_str().into());
     }
     match inline.get(&server.group) {
-        Some(group) => table.insert("instances", list(&group.places())),
+        Some(group) => table.insert("instances", list(&group.endpoints())),
         None => table.insert("group", server.group.as_str().into()),
     };
     if server.weight != 1 {
@@ -269,7 +274,7 @@ pub(super) fn pool_values(pool: &PoolConfig) -> impl Iterator<Item = (&'static s
 }
 
 /// The values that are not inherited, in the order of the table of settings.
-fn in_order(values: &Values, inherited: &Values) -> Vec<(&'static str, Value)> {
+fn in_order(values: &TomlSettings, inherited: &TomlSettings) -> Vec<(&'static str, Value)> {
     let own = TABLE
         .iter()
         .filter_map(|row| Some((row.name, values.get(row.name)?.clone())));
@@ -278,19 +283,21 @@ fn in_order(values: &Values, inherited: &Values) -> Vec<(&'static str, Value)> {
 }
 
 /// Returns the non-secret group settings in `own` as TOML text.
-pub(super) fn values(own: &OwnSettings) -> Values {
+pub(super) fn values(own: &SettingOverrides) -> TomlSettings {
     let mut config = GroupConfig::default();
     let mut names = Vec::new();
     for setting in &own.settings {
-        settings::put(&mut config, setting);
+        settings::apply(&mut config, setting);
         names.push(settings::row(setting).name);
     }
     let rows = TABLE.iter().filter(|row| names.contains(&row.name) && !row.is_secret);
-    let value = |shown: Shown<'_>| match shown {
-        Shown::Number(value) => number(value),
-        Shown::Text(text) => text.into(),
-        Shown::Renamed(names) => Value::from_iter(names.iter().map(|(command, to)| (command, to.as_str()))),
-        Shown::Automatic(automatic) => automatic.to_string().into(),
+    let value = |shown: SettingDisplayValue<'_>| match shown {
+        SettingDisplayValue::Number(value) => number(value),
+        SettingDisplayValue::Text(text) => text.into(),
+        SettingDisplayValue::Renamed(names) => {
+            Value::from_iter(names.iter().map(|(command, to)| (command, to.as_str())))
+        }
+        SettingDisplayValue::Automatic(automatic) => automatic.to_string().into(),
     };
     rows.map(|row| (row.name, value((row.value)(&config, Timestamp(0)))))
         .collect()
@@ -298,9 +305,9 @@ pub(super) fn values(own: &OwnSettings) -> Values {
 
 /// Returns the settings that all groups share, to be written once as defaults. Empty if the fleet
 /// already has defaults. Omits settings that a pool sets or that Redis Clusters would inherit.
-fn common(fleet: &Fleet, groups: &BTreeMap<&GroupName, Values>) -> Values {
+fn common(fleet: &Fleet, groups: &BTreeMap<&GroupName, TomlSettings>) -> TomlSettings {
     if !fleet.defaults.settings.is_empty() {
-        return Values::new();
+        return TomlSettings::new();
     }
     let mut groups = groups.values();
     let mut common = groups.next().cloned().unwrap_or_default();

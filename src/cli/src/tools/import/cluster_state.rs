@@ -6,10 +6,10 @@ use std::fmt::Write;
 use cfgserver_client::replies::{Fields, Info, ReplyError, list};
 use cfgserver_model::access::Users;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::settings::{self, FAILOVER, InSentinel, Kind, QUORUM, Row, TABLE};
+use cfgserver_model::settings::{self, FAILOVER, QUORUM, SentinelRepresentation, SettingSpec, SettingValueKind, TABLE};
 use cfgserver_model::{Address, GroupName};
 
-use super::source::DirectivePlace;
+use super::source::SentinelEndpoint;
 
 /// The current state of the cluster, as far as import and export need it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,12 +20,12 @@ pub struct ClusterState {
     pub electorate: u32,
     /// Whether the queried node allows scripts to be configured, and runs them.
     pub runs_scripts: bool,
-    pub groups: BTreeMap<GroupName, Standing>,
+    pub groups: BTreeMap<GroupName, ExistingGroup>,
 }
 
 /// A group that already exists in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct ExistingGroup {
     pub primary: Address,
     /// The primary's host name; empty when it has none.
     pub host: String,
@@ -37,7 +37,7 @@ pub struct Standing {
 impl ClusterState {
     /// Parses the replies to `INFO raft` and `CFG GROUPS`.
     pub fn read(info: &Reply, groups: &Reply) -> Result<Self, ReplyError> {
-        let info = Info::of(info)?;
+        let info = Info::parse(info)?;
         let cluster = info.cluster_id()?;
         if cluster.is_empty() {
             return Err(ReplyError::NotReady("the node has not joined a cluster yet".to_owned()));
@@ -50,23 +50,23 @@ impl ClusterState {
             groups: BTreeMap::new(),
         };
         for entry in list(groups, "CFG GROUPS is no list")? {
-            let fields = Fields::of(entry)?;
-            present.groups.insert(fields.name()?, Standing::read(&fields)?);
+            let fields = Fields::parse(entry)?;
+            present.groups.insert(fields.name()?, ExistingGroup::read(&fields)?);
         }
         Ok(present)
     }
 
     /// Returns the group whose primary or replica is at `place`.
-    pub(super) fn group_at(&self, place: &DirectivePlace) -> Option<&GroupName> {
+    pub(super) fn group_at(&self, place: &SentinelEndpoint) -> Option<&GroupName> {
         let replica =
-            |group: &Standing| matches!(place, DirectivePlace::At(address) if group.replicas.contains(address));
-        let has = |group: &Standing| group.is_at(place) || replica(group);
+            |group: &ExistingGroup| matches!(place, SentinelEndpoint::Ip(address) if group.replicas.contains(address));
+        let has = |group: &ExistingGroup| group.has_primary_at(place) || replica(group);
         let found = self.groups.iter().find(|(_, group)| has(group));
         found.map(|(name, _)| name)
     }
 }
 
-impl Standing {
+impl ExistingGroup {
     fn read(fields: &Fields<'_>) -> Result<Self, ReplyError> {
         let primary = fields.address();
         let replicas = fields.get("replicas").unwrap_or_default();
@@ -84,17 +84,17 @@ impl Standing {
     }
 
     /// Returns the primary as it is monitored: by host name if it has one, otherwise by address.
-    pub(super) fn place(&self) -> DirectivePlace {
+    pub(super) fn primary_endpoint(&self) -> SentinelEndpoint {
         match self.host.as_str() {
-            "" => DirectivePlace::At(self.primary),
-            host => DirectivePlace::Named(host.to_owned(), self.primary.port),
+            "" => SentinelEndpoint::Ip(self.primary),
+            host => SentinelEndpoint::Named(host.to_owned(), self.primary.port),
         }
     }
 
     /// Whether the primary is at `place`, by name or by address. Both count because a Sentinel that
     /// was configured with a host name reports the address.
-    pub(super) fn is_at(&self, place: &DirectivePlace) -> bool {
-        *place == DirectivePlace::At(self.primary) || *place == self.place()
+    pub(super) fn has_primary_at(&self, place: &SentinelEndpoint) -> bool {
+        *place == SentinelEndpoint::Ip(self.primary) || *place == self.primary_endpoint()
     }
 
     pub(super) fn setting(&self, option: &str) -> &str {
@@ -104,9 +104,9 @@ impl Standing {
 
 /// Raises a millisecond value to the minimum that an import accepts. Earlier versions allowed
 /// smaller values, which now act as the minimum.
-fn accepted(row: &Row, value: &str) -> String {
+fn accepted(row: &SettingSpec, value: &str) -> String {
     match (&row.kind, value.parse::<u64>()) {
-        (Kind::Ms { least, .. }, Ok(ms)) if ms < *least => least.to_string(),
+        (SettingValueKind::Ms { least, .. }, Ok(ms)) if ms < *least => least.to_string(),
         _ => value.to_owned(),
     }
 }
@@ -146,9 +146,9 @@ fn is_own_command(rule: &str) -> bool {
     command.split('|').next() == Some("cfg")
 }
 
-fn put_group(text: &mut String, name: &GroupName, standing: &Standing) {
+fn put_group(text: &mut String, name: &GroupName, standing: &ExistingGroup) {
     let name = quoted(name.as_str());
-    let (host, port) = standing.place().words();
+    let (host, port) = standing.primary_endpoint().to_args();
     let quorum = standing.setting(QUORUM.name);
     _ = writeln!(text, "\nsentinel monitor {name} {host} {port} {quorum}");
     let (mut renamed, mut secrets) = (String::new(), String::new());
@@ -159,17 +159,17 @@ fn put_group(text: &mut String, name: &GroupName, standing: &Standing) {
             continue;
         }
         match row.in_sentinel {
-            InSentinel::Unknown | InSentinel::Monitor => {}
+            SentinelRepresentation::Unknown | SentinelRepresentation::Monitor => {}
             _ if row.is_secret => {
                 _ = writeln!(
                     secrets,
                     "# sentinel {option} {name} ... (the cluster has one, and does not tell it)"
                 );
             }
-            InSentinel::Number | InSentinel::Text | InSentinel::HiddenText => {
+            SentinelRepresentation::Number | SentinelRepresentation::Text | SentinelRepresentation::HiddenText => {
                 _ = writeln!(text, "sentinel {option} {name} {}", quoted(value));
             }
-            InSentinel::Renamed => {
+            SentinelRepresentation::Renamed => {
                 for (usual, own) in value.split(',').filter_map(|pair| pair.split_once('=')) {
                     _ = writeln!(renamed, "sentinel {option} {name} {} {}", quoted(usual), quoted(own));
                 }

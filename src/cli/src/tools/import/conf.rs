@@ -15,14 +15,16 @@ use cfgserver_io::secret::Secret;
 use cfgserver_model::resp::split_line;
 use cfgserver_model::{GroupName, text};
 
-use super::directive::{Directive, GroupDirective, directive, group_name, number, ordinary, takes};
-use super::group::Group;
-use super::source::{ConfError, Note, RefusedGroup, Source, Spot};
+use super::directive::{
+    GroupDirective, SentinelDirective, accepts_arg_count, directive, group_name, number, redis_directive_note,
+};
+use super::group::SentinelGroupBuilder;
+use super::source::{ConfError, ConfLocation, ImportNote, ImportSource, RefusedGroup};
 use super::users::UserLines;
 
 /// A file loaded for an `include` or `aclfile` directive.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Included {
+pub struct IncludedFile {
     /// The file's path, for messages.
     pub name: String,
     pub content: Vec<u8>,
@@ -30,30 +32,30 @@ pub struct Included {
 
 /// Callback that loads the files matching an `include` path, which may be a glob pattern. The error
 /// says why they cannot be read.
-pub type Open<'a> = dyn FnMut(&Path) -> Result<Vec<Included>, String> + 'a;
+pub type IncludeLoader<'a> = dyn FnMut(&Path) -> Result<Vec<IncludedFile>, String> + 'a;
 
 /// A parsed sentinel.conf, with the lines that were rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Conf {
+pub struct SentinelConf {
     /// The parsed content, including the refused groups.
-    pub source: Source,
+    pub source: ImportSource,
     /// Errors in lines that belong to no group.
-    pub faults: Vec<ConfError>,
+    pub errors: Vec<ConfError>,
 }
 
-impl Conf {
+impl SentinelConf {
     /// Returns the source if no line outside a group was rejected. Otherwise returns all errors,
     /// including those of groups.
-    pub fn checked(self) -> Result<Source, Vec<ConfError>> {
-        match self.faults.is_empty() {
+    pub fn checked(self) -> Result<ImportSource, Vec<ConfError>> {
+        match self.errors.is_empty() {
             true => Ok(self.source),
             false => Err(self.all_faults()),
         }
     }
 
     /// Returns the source, turning the errors of rejected lines into notes.
-    pub fn skip_refused(mut self) -> Source {
-        let notes = self.faults.into_iter().map(|ConfError { at, fault }| Note {
+    pub fn skip_refused(mut self) -> ImportSource {
+        let notes = self.errors.into_iter().map(|ConfError { at, fault }| ImportNote {
             at,
             text: format!("refused, {fault}"),
         });
@@ -62,14 +64,14 @@ impl Conf {
     }
 
     fn all_faults(self) -> Vec<ConfError> {
-        let of_groups = self.source.refused.into_iter().flat_map(|group| group.faults);
-        let all: BTreeSet<ConfError> = self.faults.into_iter().chain(of_groups).collect();
+        let of_groups = self.source.refused.into_iter().flat_map(|group| group.errors);
+        let all: BTreeSet<ConfError> = self.errors.into_iter().chain(of_groups).collect();
         all.into_iter().collect()
     }
 }
 
 /// Parses a sentinel.conf without following includes. On failure, returns the errors of all lines.
-pub fn parse_conf(content: &[u8]) -> Result<Source, Vec<ConfError>> {
+pub fn parse_conf(content: &[u8]) -> Result<ImportSource, Vec<ConfError>> {
     let conf = read_conf(content, &mut |_| Err("other files are not read here".to_owned()));
     match conf.source.refused.is_empty() {
         true => conf.checked(),
@@ -78,8 +80,8 @@ pub fn parse_conf(content: &[u8]) -> Result<Source, Vec<ConfError>> {
 }
 
 /// Parses a sentinel.conf, loading included files and the ACL file through `open`.
-pub fn read_conf(content: &[u8], open: &mut Open<'_>) -> Conf {
-    let mut reader = Reader::default();
+pub fn read_conf(content: &[u8], open: &mut IncludeLoader<'_>) -> SentinelConf {
+    let mut reader = SentinelConfParser::default();
     reader.read_file(content, None, open);
     reader.read_acl_file(open);
     reader.finish()
@@ -91,8 +93,8 @@ const FILES_MAX: usize = 1_000;
 
 /// A line of a sentinel.conf. Its text is kept to hint at the likely cause of an error.
 #[derive(Clone)]
-struct Line {
-    at: Spot,
+struct ConfLine {
+    at: ConfLocation,
     /// Include depth of the file that contains the line.
     depth: usize,
     text: Vec<u8>,
@@ -100,12 +102,12 @@ struct Line {
 
 /// The parser state for a sentinel.conf and its included files.
 #[derive(Default)]
-struct Reader {
-    groups: BTreeMap<GroupName, Group>,
+struct SentinelConfParser {
+    groups: BTreeMap<GroupName, SentinelGroupBuilder>,
     /// Group directives, deferred until all `monitor` lines have been read.
-    later: Vec<(Line, GroupDirective, Vec<Bytes>)>,
+    later: Vec<(ConfLine, GroupDirective, Vec<Bytes>)>,
     refused: BTreeMap<String, Vec<ConfError>>,
-    notes: Vec<Note>,
+    notes: Vec<ImportNote>,
     faults: Vec<ConfError>,
     /// Tokens of rejected `monitor` lines, any of which may be a group name. Further directives for
     /// these groups are not reported as separate errors.
@@ -122,17 +124,17 @@ struct Reader {
     users: UserLines,
     required_password: Option<Secret>,
     /// The first line that defines a user.
-    user_at: Option<Spot>,
-    acl_file: Option<(Line, Bytes)>,
+    user_at: Option<ConfLocation>,
+    acl_file: Option<(ConfLine, Bytes)>,
     speaks_tls: bool,
 }
 
-impl Reader {
-    fn read_file(&mut self, content: &[u8], file: Option<Arc<str>>, open: &mut Open<'_>) {
+impl SentinelConfParser {
+    fn read_file(&mut self, content: &[u8], file: Option<Arc<str>>, open: &mut IncludeLoader<'_>) {
         let content = text::decode(content);
         for (line, text) in (1..).zip(content.split(|byte| *byte == b'\n')) {
-            let line = Line {
-                at: Spot {
+            let line = ConfLine {
+                at: ConfLocation {
                     file: file.clone(),
                     line,
                 },
@@ -148,7 +150,7 @@ impl Reader {
         }
     }
 
-    fn include(&mut self, line: &Line, values: &[Bytes], open: &mut Open<'_>) {
+    fn include(&mut self, line: &ConfLine, values: &[Bytes], open: &mut IncludeLoader<'_>) {
         let [path] = values else {
             return self.refuse(line, format!("include: wrong number of values{}", comment_hint(values)));
         };
@@ -175,7 +177,7 @@ impl Reader {
         }
     }
 
-    fn refuse(&mut self, line: &Line, fault: impl Into<String>) {
+    fn refuse(&mut self, line: &ConfLine, fault: impl Into<String>) {
         let error = line.error(fault.into());
         self.faults.push(error);
         self.lose(line);
@@ -183,7 +185,7 @@ impl Reader {
 
     /// Remembers the tokens of a rejected `monitor` line, to suppress follow-up errors about its
     /// unknown group.
-    fn lose(&mut self, line: &Line) {
+    fn lose(&mut self, line: &ConfLine) {
         let text = String::from_utf8_lossy(&line.text);
         if text.to_ascii_lowercase().contains("monitor") {
             let words = text
@@ -193,18 +195,18 @@ impl Reader {
         }
     }
 
-    fn refuse_group(&mut self, name: &[u8], line: &Line, fault: String) {
+    fn refuse_group(&mut self, name: &[u8], line: &ConfLine, fault: String) {
         let name = printable(&String::from_utf8_lossy(name));
         self.refused.entry(name).or_default().push(line.error(fault));
     }
 
-    fn note(&mut self, line: &Line, text: impl Into<String>) {
+    fn note(&mut self, line: &ConfLine, text: impl Into<String>) {
         let (at, text) = (line.at.clone(), text.into());
-        self.notes.push(Note { at, text });
+        self.notes.push(ImportNote { at, text });
     }
 
     /// Handles a line in the first pass. Group directives other than `monitor` are deferred.
-    fn first_pass(&mut self, line: Line, words: &[Bytes]) {
+    fn first_pass(&mut self, line: ConfLine, words: &[Bytes]) {
         let name = words[0].to_ascii_lowercase();
         if name != b"sentinel" {
             return self.ordinary(&line, &name, &words[1..]);
@@ -221,12 +223,12 @@ impl Reader {
         done.unwrap_or_else(|fault| self.refuse(&line, fault));
     }
 
-    fn ordinary(&mut self, line: &Line, name: &[u8], values: &[Bytes]) {
+    fn ordinary(&mut self, line: &ConfLine, name: &[u8], values: &[Bytes]) {
         let name = std::str::from_utf8(name).unwrap_or_default();
-        let Some(what) = ordinary(name) else {
+        let Some(what) = redis_directive_note(name) else {
             return self.refuse(line, "this is no directive of Redis or Sentinel");
         };
-        if !takes(name, values.len()) {
+        if !accepts_arg_count(name, values.len()) {
             let comment = comment_hint(values);
             return self.refuse(line, format!("{name}: wrong number of values{comment}"));
         }
@@ -254,7 +256,7 @@ impl Reader {
 
     /// Reads the `aclfile`, if any. Like Redis, opens it last, relative to the final `dir`, and
     /// ignores `requirepass`.
-    fn read_acl_file(&mut self, open: &mut Open<'_>) {
+    fn read_acl_file(&mut self, open: &mut IncludeLoader<'_>) {
         let Some((line, path)) = self.acl_file.take() else {
             return;
         };
@@ -277,7 +279,7 @@ impl Reader {
                 if text.is_empty() || text.starts_with(b"#") {
                     continue;
                 }
-                let at = Spot {
+                let at = ConfLocation {
                     file: Some(name.clone()),
                     line: number,
                 };
@@ -297,11 +299,12 @@ impl Reader {
         }
     }
 
-    fn monitor(&mut self, line: &Line, values: &[Bytes]) {
-        let read = group_name(&values[0]).and_then(|name| Ok((name, Group::monitored(&values[1..], line.depth)?)));
+    fn monitor(&mut self, line: &ConfLine, values: &[Bytes]) {
+        let read = group_name(&values[0])
+            .and_then(|name| Ok((name, SentinelGroupBuilder::from_monitor_line(&values[1..], line.depth)?)));
         let done = read.and_then(|(name, group)| match self.groups.get_mut(&name) {
             Some(known) => known
-                .repeated(group)
+                .merge_duplicate(group)
                 .map_err(|fault| format!("monitor: group {name} {fault}")),
             None => {
                 self.groups.insert(name, group);
@@ -314,35 +317,35 @@ impl Reader {
         }
     }
 
-    fn of_sentinel(&mut self, line: &Line, directive: Directive, values: &[Bytes]) -> Result<(), String> {
+    fn of_sentinel(&mut self, line: &ConfLine, directive: SentinelDirective, values: &[Bytes]) -> Result<(), String> {
         let value = &values[0];
         match directive {
-            Directive::Monitor => self.monitor(line, values),
-            Directive::OfGroup(directive) => self.later.push((line.clone(), directive, values.to_vec())),
-            Directive::Elsewhere => {
+            SentinelDirective::Monitor => self.monitor(line, values),
+            SentinelDirective::OfGroup(directive) => self.later.push((line.clone(), directive, values.to_vec())),
+            SentinelDirective::StateConfigFile => {
                 self.incomplete = true;
                 let fault = "state-config-file: the groups are where that file says. Import from the running Sentinel \
                              instead (--from)";
                 return Err(fault.to_owned());
             }
-            Directive::MyId if value.len() != 40 || !value.iter().all(u8::is_ascii_alphanumeric) => {
+            SentinelDirective::MyId if value.len() != 40 || !value.iter().all(u8::is_ascii_alphanumeric) => {
                 return Err("myid: this is no id of a Sentinel".to_owned());
             }
-            Directive::MyId | Directive::CurrentEpoch => {
-                if matches!(directive, Directive::CurrentEpoch) {
+            SentinelDirective::MyId | SentinelDirective::CurrentEpoch => {
+                if matches!(directive, SentinelDirective::CurrentEpoch) {
                     number(value, "current-epoch", 0)?;
                 }
                 if !std::mem::replace(&mut self.state_noted, true) {
                     self.note(line, "ids and epochs of Sentinels: ignored, the cluster has its own");
                 }
             }
-            Directive::YesNo(name, what) => match value.to_ascii_lowercase().as_slice() {
+            SentinelDirective::YesNo(name, what) => match value.to_ascii_lowercase().as_slice() {
                 b"yes" if name != "deny-scripts-reconfig" => self.note(line, format!("{name}: {what}")),
                 b"no" if name == "deny-scripts-reconfig" => self.note(line, format!("{name}: {what}")),
                 b"yes" | b"no" => {}
                 _ => return Err(format!("{name}: yes or no is needed")),
             },
-            Directive::Global(name, what) => {
+            SentinelDirective::Global(name, what) => {
                 if name == "announce-port" {
                     let port = number(value, name, 0)?;
                     u16::try_from(port).map_err(|_| "announce-port: this is no port")?;
@@ -353,7 +356,7 @@ impl Reader {
         Ok(())
     }
 
-    fn about_group(&mut self, line: &Line, directive: GroupDirective, values: &[Bytes]) {
+    fn about_group(&mut self, line: &ConfLine, directive: GroupDirective, values: &[Bytes]) {
         let group = group_name(&values[0]).map(|name| self.groups.get_mut(&name));
         let fault = match group {
             Ok(Some(group)) => match group.set(directive, values) {
@@ -368,35 +371,37 @@ impl Reader {
         }
     }
 
-    fn finish(mut self) -> Conf {
+    fn finish(mut self) -> SentinelConf {
         for (line, directive, values) in std::mem::take(&mut self.later) {
             self.about_group(&line, directive, &values);
         }
         let refused = &self.refused;
-        let good = |(name, _): &(GroupName, Group)| !refused.contains_key(name.as_str());
+        let good = |(name, _): &(GroupName, SentinelGroupBuilder)| !refused.contains_key(name.as_str());
         let groups = self.groups.into_iter().filter(good);
-        let mut groups: Vec<_> = groups.map(|(name, group)| group.wanted(name)).collect();
+        let mut groups: Vec<_> = groups.map(|(name, group)| group.build(name)).collect();
         if self.speaks_tls {
             groups.iter_mut().for_each(|group| group.use_tls("tls-replication yes"));
         }
         let refused = self.refused.into_iter();
         self.faults.sort();
-        Conf {
-            source: Source {
+        SentinelConf {
+            source: ImportSource {
                 groups,
-                refused: refused.map(|(name, faults)| RefusedGroup { name, faults }).collect(),
+                refused: refused
+                    .map(|(name, faults)| RefusedGroup { name, errors: faults })
+                    .collect(),
                 users: self.users.into_users(),
                 required_password: self.required_password,
                 notes: self.notes,
             },
-            faults: self.faults,
+            errors: self.faults,
         }
     }
 }
 
-impl Line {
+impl ConfLine {
     fn error(&self, mut fault: String) -> ConfError {
-        if let Some(reason) = text::overlooked(&String::from_utf8_lossy(&self.text)) {
+        if let Some(reason) = text::diagnose_line(&String::from_utf8_lossy(&self.text)) {
             fault += &format!(" ({reason})");
         }
         let at = self.at.clone();

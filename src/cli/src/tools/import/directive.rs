@@ -5,13 +5,13 @@
 
 use std::ops::RangeInclusive;
 
-use cfgserver_model::settings::{self, InSentinel, Kind, Row};
+use cfgserver_model::settings::{self, SentinelRepresentation, SettingSpec, SettingValueKind};
 use cfgserver_model::text::has_placeholder;
 use cfgserver_model::{GroupName, redis_settings};
 
 /// The kind of a `sentinel ...` directive.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Directive {
+pub(super) enum SentinelDirective {
     Monitor,
     /// A directive about a group that a `monitor` line defines.
     OfGroup(GroupDirective),
@@ -23,14 +23,14 @@ pub(super) enum Directive {
     /// non-default value.
     YesNo(&'static str, &'static str),
     /// `state-config-file`: the groups are stored in another file.
-    Elsewhere,
+    StateConfigFile,
 }
 
 /// A Sentinel directive that applies to one group.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum GroupDirective {
     /// A group setting that cfgserver also has.
-    Setting(&'static Row),
+    Setting(&'static SettingSpec),
     /// One of Sentinel's epoch counters, which is validated but not imported.
     Epoch(&'static str),
     KnownReplica,
@@ -45,9 +45,9 @@ const SCRIPTS: &str = "cfgserver serve has --deny-scripts-reconfig for this";
 
 /// Looks up a Sentinel directive by its lower-case name. Returns its kind and the allowed number of
 /// arguments.
-pub(super) fn directive(name: &[u8]) -> Option<(Directive, RangeInclusive<usize>)> {
-    use Directive::{CurrentEpoch, Elsewhere, Global, Monitor, MyId, OfGroup, YesNo};
+pub(super) fn directive(name: &[u8]) -> Option<(SentinelDirective, RangeInclusive<usize>)> {
     use GroupDirective::{Epoch, KnownReplica, KnownSentinel, Setting};
+    use SentinelDirective::{CurrentEpoch, Global, Monitor, MyId, OfGroup, StateConfigFile, YesNo};
     Some(match name {
         b"monitor" => (Monitor, 4..=4),
         b"config-epoch" => (OfGroup(Epoch("config-epoch")), 2..=2),
@@ -63,13 +63,15 @@ pub(super) fn directive(name: &[u8]) -> Option<(Directive, RangeInclusive<usize>
         b"deny-scripts-reconfig" => (YesNo("deny-scripts-reconfig", SCRIPTS), 1..=1),
         b"resolve-hostnames" => (YesNo("resolve-hostnames", NAMES_TAKEN), 1..=1),
         b"announce-hostnames" => (YesNo("announce-hostnames", NAMES_TOLD), 1..=1),
-        b"state-config-file" => (Elsewhere, 1..=1),
+        b"state-config-file" => (StateConfigFile, 1..=1),
         _ => {
             let row = settings::find(name)?;
             let words = match row.in_sentinel {
-                InSentinel::Unknown | InSentinel::Monitor => return None,
-                InSentinel::Number | InSentinel::Text | InSentinel::HiddenText => 2..=2,
-                InSentinel::Renamed => 3..=3,
+                SentinelRepresentation::Unknown | SentinelRepresentation::Monitor => return None,
+                SentinelRepresentation::Number | SentinelRepresentation::Text | SentinelRepresentation::HiddenText => {
+                    2..=2
+                }
+                SentinelRepresentation::Renamed => 3..=3,
             };
             (OfGroup(Setting(row)), words)
         }
@@ -77,17 +79,19 @@ pub(super) fn directive(name: &[u8]) -> Option<(Directive, RangeInclusive<usize>
 }
 
 /// Returns the numeric settings that every Sentinel has, sorted by name.
-pub(super) fn numbers() -> Vec<&'static Row> {
+pub(super) fn numeric_settings() -> Vec<&'static SettingSpec> {
     let rows = settings::TABLE.iter().copied();
-    let mut numbers: Vec<_> = rows.filter(|row| row.in_sentinel == InSentinel::Number).collect();
+    let mut numbers: Vec<_> = rows
+        .filter(|row| row.in_sentinel == SentinelRepresentation::Number)
+        .collect();
     numbers.sort_by_key(|row| row.name);
     numbers
 }
 
 /// Returns the minimum value that Sentinel accepts for a setting.
-pub(super) fn least(row: &Row) -> i64 {
+pub(super) fn sentinel_minimum(row: &SettingSpec) -> i64 {
     match row.kind {
-        Kind::Ms { least: 1.., .. } => 1,
+        SettingValueKind::Ms { least: 1.., .. } => 1,
         _ => 0,
     }
 }
@@ -103,7 +107,7 @@ pub(super) fn group_name(word: &[u8]) -> Result<GroupName, String> {
 
 /// Parses a text argument. Rejects an unexpanded template placeholder, which would otherwise be
 /// imported as, say, a wrong password.
-pub(super) fn word<'a>(word: &'a [u8], directive: &str) -> Result<&'a str, String> {
+pub(super) fn text_arg<'a>(word: &'a [u8], directive: &str) -> Result<&'a str, String> {
     let text = std::str::from_utf8(word).map_err(|_| format!("{directive}: this is no UTF-8"))?;
     if text.bytes().any(|byte| byte.is_ascii_control()) {
         return Err(format!("{directive}: control characters are not taken over"));
@@ -133,7 +137,7 @@ const SLOW: &str = "cfgserver serve has --subscriber-queue-bytes for slow subscr
 const IGNORED: &str = "ignored, it means nothing to a node";
 
 /// redis.conf directives that are not imported, each with a note on what to use instead.
-const MEANS: &[(&str, &str)] = &[
+const EQUIVALENTS: &[(&str, &str)] = &[
     ("bind", LISTEN),
     ("client-output-buffer-limit", SLOW),
     ("daemonize", PROCESS),
@@ -151,7 +155,7 @@ const MEANS: &[(&str, &str)] = &[
 ];
 
 /// The redis.conf directives that are imported: users and their passwords.
-const TAKEN: &[&str] = &["aclfile", "requirepass", "user"];
+const IMPORTED: &[&str] = &["aclfile", "requirepass", "user"];
 
 const OF_TLS: &[&str] = &[
     "tls-auth-clients",
@@ -180,7 +184,7 @@ const OF_TLS: &[&str] = &[
 
 /// Directives of Redis 2.6 to 8 and Valkey up to 9 that are ignored, besides those in the tables of
 /// `cfgserver_model::redis_settings`.
-const NOTHING: &[&str] = &[
+const IRRELEVANT: &[&str] = &[
     "acl-pubsub-default",
     "always-show-logo",
     "aof-disable-auto-gc",
@@ -296,7 +300,7 @@ const NOTHING: &[&str] = &[
 
 /// Directives that take any number of arguments. Redis has no trailing comments, so for other
 /// directives a comment counts as surplus arguments.
-const ANY_NUMBER: &[&str] = &[
+const VARIADIC: &[&str] = &[
     "bind",
     "client-output-buffer-limit",
     "latency-tracking-info-percentiles",
@@ -308,27 +312,27 @@ const ANY_NUMBER: &[&str] = &[
     "shutdown-on-sigterm",
     "user",
 ];
-const TWO: &[&str] = &["rename-command", "replicaof", "slaveof"];
+const TWO_ARGS: &[&str] = &["rename-command", "replicaof", "slaveof"];
 
 /// Returns the note for a lower-case redis.conf directive: empty if it is imported, `None` if Redis
 /// does not know it.
-pub(super) fn ordinary(name: &str) -> Option<&'static str> {
-    let is_known = redis_settings::find(name).is_some() || redis_settings::is_of_one_instance(name);
-    match MEANS.iter().find(|(known, _)| *known == name) {
+pub(super) fn redis_directive_note(name: &str) -> Option<&'static str> {
+    let is_known = redis_settings::find(name).is_some() || redis_settings::is_per_instance(name);
+    match EQUIVALENTS.iter().find(|(known, _)| *known == name) {
         Some((_, what)) => Some(what),
-        None if TAKEN.contains(&name) => Some(""),
+        None if IMPORTED.contains(&name) => Some(""),
         None if OF_TLS.contains(&name) => Some(TLS),
-        None => (is_known || NOTHING.contains(&name)).then_some(IGNORED),
+        None => (is_known || IRRELEVANT.contains(&name)).then_some(IGNORED),
     }
 }
 
 /// Whether the redis.conf directive `name` accepts this number of arguments.
-pub(super) fn takes(name: &str, words: usize) -> bool {
+pub(super) fn accepts_arg_count(name: &str, words: usize) -> bool {
     match words {
         0 => false,
-        1 => !TWO.contains(&name),
-        2 => TWO.contains(&name) || ANY_NUMBER.contains(&name),
-        _ => ANY_NUMBER.contains(&name),
+        1 => !TWO_ARGS.contains(&name),
+        2 => TWO_ARGS.contains(&name) || VARIADIC.contains(&name),
+        _ => VARIADIC.contains(&name),
     }
 }
 
@@ -338,18 +342,23 @@ mod tests {
 
     #[test]
     fn each_directive_is_found() {
-        for name in NOTHING {
-            assert_eq!(ordinary(name), Some(IGNORED), "{name}");
+        for name in IRRELEVANT {
+            assert_eq!(redis_directive_note(name), Some(IGNORED), "{name}");
             assert!(
                 redis_settings::find(name).is_none(),
                 "{name} is in the other table as well"
             );
         }
         for name in ["maxmemory", "slave-priority", "unixsocket"] {
-            assert_eq!(ordinary(name), Some(IGNORED), "{name}");
+            assert_eq!(redis_directive_note(name), Some(IGNORED), "{name}");
         }
-        assert!(ANY_NUMBER.iter().chain(TWO).all(|name| ordinary(name).is_some()));
-        assert_eq!(ordinary("dance"), None);
-        assert_eq!(ordinary("tls-port"), Some(TLS));
+        assert!(
+            VARIADIC
+                .iter()
+                .chain(TWO_ARGS)
+                .all(|name| redis_directive_note(name).is_some())
+        );
+        assert_eq!(redis_directive_note("dance"), None);
+        assert_eq!(redis_directive_note("tls-port"), Some(TLS));
     }
 }

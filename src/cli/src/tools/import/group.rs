@@ -3,34 +3,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use cfgserver_model::settings::{DOWN_AFTER, InSentinel, Kind, RENAME_COMMAND, Row};
+use cfgserver_model::settings::{DOWN_AFTER, RENAME_COMMAND, SentinelRepresentation, SettingSpec, SettingValueKind};
 use cfgserver_model::{GroupConfig, GroupName};
 
-use super::directive::{GroupDirective, least, number, numbers, word};
-use super::source::{DirectivePlace, Value, WantedGroups};
+use super::directive::{GroupDirective, number, numeric_settings, sentinel_minimum, text_arg};
+use super::source::{ImportValue, SentinelEndpoint, SentinelGroup};
 
 /// The directives read so far for one group of a sentinel.conf.
-pub(super) struct Group {
-    primary: DirectivePlace,
+pub(super) struct SentinelGroupBuilder {
+    primary: SentinelEndpoint,
     quorum: u32,
     /// Include depth of the file that contains the group's `monitor` line.
     depth: usize,
-    settings: BTreeMap<&'static str, Value>,
-    replicas: BTreeSet<DirectivePlace>,
+    settings: BTreeMap<&'static str, ImportValue>,
+    replicas: BTreeSet<SentinelEndpoint>,
     /// Ids of the other Sentinels.
     sentinels: BTreeSet<Bytes>,
     renamed: BTreeMap<String, String>,
     notes: Vec<String>,
 }
 
-impl Group {
+impl SentinelGroupBuilder {
     /// Creates a group from the host, port and quorum of a `monitor` line.
-    pub(super) fn monitored(values: &[Bytes], depth: usize) -> Result<Self, String> {
+    pub(super) fn from_monitor_line(values: &[Bytes], depth: usize) -> Result<Self, String> {
         let primary = place(values, "monitor")?;
         let quorum = number(&values[2], "monitor", 1).map_err(|_| "monitor: the quorum must be 1 or greater")?;
         let quorum = u32::try_from(quorum).map_err(|_| "monitor: the quorum is too large")?;
-        let defaults = numbers().into_iter();
-        let defaults = defaults.map(|row| (row.name, Value::Open(row.default_value().to_string())));
+        let defaults = numeric_settings().into_iter();
+        let defaults = defaults.map(|row| (row.name, ImportValue::Plain(row.default_value().to_string())));
         Ok(Self {
             primary,
             quorum,
@@ -48,7 +48,7 @@ impl Group {
     ///
     /// A running Sentinel repeats the groups of included files in its own file, and keeps their
     /// addresses current only there.
-    pub(super) fn repeated(&mut self, later: Self) -> Result<(), &'static str> {
+    pub(super) fn merge_duplicate(&mut self, later: Self) -> Result<(), &'static str> {
         if (&self.primary, self.quorum) == (&later.primary, later.quorum) {
             return Ok(());
         }
@@ -81,24 +81,26 @@ impl Group {
         Ok(())
     }
 
-    fn put(&mut self, row: &'static Row, values: &[Bytes]) -> Result<(), String> {
+    fn put(&mut self, row: &'static SettingSpec, values: &[Bytes]) -> Result<(), String> {
         let name = row.name;
         match row.in_sentinel {
-            InSentinel::Unknown | InSentinel::Monitor => return Err(format!("{name}: this is no line of its own")),
-            InSentinel::Number => {
-                let number = number(&values[1], name, least(row))?;
-                let number = as_taken(row, number.unsigned_abs(), &mut self.notes)?;
-                self.settings.insert(name, Value::Open(number.to_string()));
+            SentinelRepresentation::Unknown | SentinelRepresentation::Monitor => {
+                return Err(format!("{name}: this is no line of its own"));
             }
-            InSentinel::Text | InSentinel::HiddenText => match word(&values[1], name)? {
+            SentinelRepresentation::Number => {
+                let number = number(&values[1], name, sentinel_minimum(row))?;
+                let number = convert_number(row, number.unsigned_abs(), &mut self.notes)?;
+                self.settings.insert(name, ImportValue::Plain(number.to_string()));
+            }
+            SentinelRepresentation::Text | SentinelRepresentation::HiddenText => match text_arg(&values[1], name)? {
                 // As it does in Sentinel.
                 "" => _ = self.settings.remove(name),
-                text if row.is_secret => _ = self.settings.insert(name, Value::Secret(text.to_owned())),
-                text => _ = self.settings.insert(name, Value::Open(text.to_owned())),
+                text if row.is_secret => _ = self.settings.insert(name, ImportValue::Secret(text.to_owned())),
+                text => _ = self.settings.insert(name, ImportValue::Plain(text.to_owned())),
             },
-            InSentinel::Renamed => {
-                let usual = word(&values[1], name)?.to_ascii_lowercase();
-                let own = word(&values[2], name)?.to_owned();
+            SentinelRepresentation::Renamed => {
+                let usual = text_arg(&values[1], name)?.to_ascii_lowercase();
+                let own = text_arg(&values[2], name)?.to_owned();
                 if usual.is_empty() || own.is_empty() {
                     return Err(format!("{name}: a name is empty"));
                 }
@@ -112,14 +114,15 @@ impl Group {
     }
 
     /// Returns the finished group, once all lines have been read.
-    pub(super) fn wanted(mut self, name: GroupName) -> WantedGroups {
+    pub(super) fn build(mut self, name: GroupName) -> SentinelGroup {
         // While a promotion is not finished, the promoted instance stands among the replicas, too.
         self.replicas.remove(&self.primary);
         if !self.renamed.is_empty() {
-            self.settings.insert(RENAME_COMMAND.name, Value::Names(self.renamed));
+            self.settings
+                .insert(RENAME_COMMAND.name, ImportValue::RenamedCommands(self.renamed));
         }
         self.notes.dedup();
-        WantedGroups {
+        SentinelGroup {
             name,
             primary: self.primary,
             quorum: self.quorum,
@@ -127,36 +130,36 @@ impl Group {
             replicas: self.replicas.into_iter().collect(),
             sentinels: self.sentinels.len(),
             notes: self.notes,
-            fault: None,
+            error: None,
         }
     }
 }
 
 /// Parses the host and port at the start of `values`.
-fn place(values: &[Bytes], directive: &str) -> Result<DirectivePlace, String> {
-    let (host, port) = (word(&values[0], directive)?, word(&values[1], directive)?);
-    DirectivePlace::parse(host, port).ok_or_else(|| format!("{directive}: this is no host and port"))
+fn place(values: &[Bytes], directive: &str) -> Result<SentinelEndpoint, String> {
+    let (host, port) = (text_arg(&values[0], directive)?, text_arg(&values[1], directive)?);
+    SentinelEndpoint::parse(host, port).ok_or_else(|| format!("{directive}: this is no host and port"))
 }
 
 /// Converts a numeric Sentinel setting to the value that a node accepts, and adds a note where its
 /// meaning differs. Fails if a node would reject it.
-pub(super) fn as_taken(row: &Row, number: u64, notes: &mut Vec<String>) -> Result<u64, String> {
+pub(super) fn convert_number(row: &SettingSpec, number: u64, notes: &mut Vec<String>) -> Result<u64, String> {
     let name = row.name;
     match row.kind {
         // A Sentinel takes a number that is meant as seconds; a node would refuse the whole group.
-        Kind::Ms { least, .. } if number < least => {
+        SettingValueKind::Ms { least, .. } if number < least => {
             Err(format!("{name}: the unit is milliseconds, and the least is {least}"))
         }
-        Kind::Count(_) if u32::try_from(number).is_err() => Err(format!("{name}: the number is too large")),
+        SettingValueKind::Count(_) if u32::try_from(number).is_err() => Err(format!("{name}: the number is too large")),
         // A Sentinel waits for the failover's timeout then before it turns the replicas; a node does not.
-        Kind::Count(_) if number == 0 => {
+        SettingValueKind::Count(_) if number == 0 => {
             notes.push(format!(
                 "{name} 0 becomes 1: with 0, the replicas would follow a new primary only after failover-timeout"
             ));
             Ok(1)
         }
         _ => {
-            let counts = GroupConfig::SILENCE_MS_MIN;
+            let counts = GroupConfig::EFFECTIVE_DOWN_AFTER_MS_MIN;
             if name == DOWN_AFTER.name && number < counts {
                 notes.push(format!("{name}: less than {counts} milliseconds counts as {counts}"));
             }

@@ -2,17 +2,17 @@
 
 use cfgserver_client::replies::{Fields, ReplyError, list};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::settings::{InSentinel, Row, TABLE};
+use cfgserver_model::settings::{SentinelRepresentation, SettingSpec, TABLE};
 
-use super::directive::numbers;
-use super::group::as_taken;
-use super::source::{DirectivePlace, Value, WantedGroups};
+use super::directive::numeric_settings;
+use super::group::convert_number;
+use super::source::{ImportValue, SentinelEndpoint, SentinelGroup};
 
 /// Parses the reply to `SENTINEL MASTERS` into groups sorted by name. Their replicas and Sentinels
 /// are not filled in yet.
-pub fn read_masters(masters: &Reply) -> Result<Vec<WantedGroups>, ReplyError> {
+pub fn read_masters(masters: &Reply) -> Result<Vec<SentinelGroup>, ReplyError> {
     let entries = list(masters, "SENTINEL MASTERS is no list")?;
-    let groups: Result<Vec<_>, _> = entries.iter().map(WantedGroups::read).collect();
+    let groups: Result<Vec<_>, _> = entries.iter().map(SentinelGroup::read).collect();
     let mut groups = groups?;
     groups.sort_by(|one, other| one.name.cmp(&other.name));
     if groups.windows(2).any(|pair| pair[0].name == pair[1].name) {
@@ -21,9 +21,9 @@ pub fn read_masters(masters: &Reply) -> Result<Vec<WantedGroups>, ReplyError> {
     Ok(groups)
 }
 
-impl WantedGroups {
+impl SentinelGroup {
     fn read(entry: &Reply) -> Result<Self, ReplyError> {
-        let fields = Fields::of(entry)?;
+        let fields = Fields::parse(entry)?;
         let place = place(&fields).ok_or(ReplyError::Malformed("a master has no address"))?;
         let quorum = fields.number("quorum").and_then(|quorum| u32::try_from(quorum).ok());
         let quorum = quorum.filter(|quorum| *quorum > 0);
@@ -31,24 +31,28 @@ impl WantedGroups {
         let mut notes = Vec::new();
         let mut fault = None;
         let mut untold = Vec::new();
-        for row in numbers() {
-            match fields.number(row.name).map(|number| as_taken(row, number, &mut notes)) {
-                Some(Ok(number)) => settings.push((row.name, Value::Open(number.to_string()))),
+        for row in numeric_settings() {
+            match fields
+                .number(row.name)
+                .map(|number| convert_number(row, number, &mut notes))
+            {
+                Some(Ok(number)) => settings.push((row.name, ImportValue::Plain(number.to_string()))),
                 Some(Err(why)) => fault = Some(why),
                 None => untold.push(row.name),
             }
         }
-        let of_kind = |kind: InSentinel| TABLE.iter().filter(move |row: &&&Row| row.in_sentinel == kind);
-        let hidden = of_kind(InSentinel::HiddenText).chain(of_kind(InSentinel::Renamed));
+        let of_kind =
+            |kind: SentinelRepresentation| TABLE.iter().filter(move |row: &&&SettingSpec| row.in_sentinel == kind);
+        let hidden = of_kind(SentinelRepresentation::HiddenText).chain(of_kind(SentinelRepresentation::Renamed));
         untold.extend(hidden.map(|row| row.name));
         notes.push(format!(
             "{} cannot be read from a live Sentinel: where the group has them, import the Sentinel's file, or set them \
              afterwards (SENTINEL SET; --auth-pass-file for the password)",
             listed(&untold)
         ));
-        for row in of_kind(InSentinel::Text) {
+        for row in of_kind(SentinelRepresentation::Text) {
             if let Some(text) = fields.get(row.name).filter(|text| !text.is_empty()) {
-                settings.push((row.name, Value::Open(text.to_owned())));
+                settings.push((row.name, ImportValue::Plain(text.to_owned())));
             }
         }
         let flags = fields.get("flags").unwrap_or_default();
@@ -71,7 +75,7 @@ impl WantedGroups {
             replicas: Vec::new(),
             sentinels: 0,
             notes,
-            fault,
+            error: fault,
         })
     }
 
@@ -79,7 +83,7 @@ impl WantedGroups {
     /// `SLAVES`) and `SENTINEL SENTINELS`.
     pub fn complete(&mut self, replicas: &Reply, sentinels: &Reply) -> Result<(), ReplyError> {
         for entry in list(replicas, "SENTINEL REPLICAS is no list")? {
-            let place = place(&Fields::of(entry)?);
+            let place = place(&Fields::parse(entry)?);
             self.replicas
                 .push(place.ok_or(ReplyError::Malformed("a replica has no address"))?);
         }
@@ -97,6 +101,6 @@ fn listed(names: &[&str]) -> String {
     }
 }
 
-fn place(fields: &Fields<'_>) -> Option<DirectivePlace> {
-    DirectivePlace::parse(fields.get("ip")?, fields.get("port")?)
+fn place(fields: &Fields<'_>) -> Option<SentinelEndpoint> {
+    SentinelEndpoint::parse(fields.get("ip")?, fields.get("port")?)
 }

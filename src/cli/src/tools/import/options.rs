@@ -2,19 +2,19 @@
 
 use std::path::PathBuf;
 
-use cfgserver_client::login::{Login, Nodes};
+use cfgserver_client::login::{ClientCredentials, ClusterClient};
 use cfgserver_client::operator::Operator;
 use cfgserver_model::resp::glob_matches;
-use cfgserver_model::{HostPort, Mode};
+use cfgserver_model::{GroupMode, HostPort};
 
-use super::source::Value;
+use super::source::ImportValue;
 
 /// Options that filter or override what is imported from the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImportOptions {
     /// Mode for the imported groups. With `None`, new groups get observe mode and existing ones
     /// keep theirs.
-    pub mode: Option<Mode>,
+    pub mode: Option<GroupMode>,
     /// Import only groups whose name matches one of these glob patterns; all groups if empty.
     pub only: Vec<String>,
     /// Skip groups whose name matches one of these glob patterns.
@@ -22,39 +22,39 @@ pub struct ImportOptions {
     /// Skip `notification-script` and `client-reconfig-script`, which are otherwise imported if the
     /// nodes run scripts.
     pub without_scripts: bool,
-    pub users: FoundUsers,
+    pub users: UserImportPolicy,
     /// Remove and re-add a group that the cluster has at another address.
     pub replace: bool,
     /// Whether to overwrite passwords that the cluster already has.
-    pub secrets: Secrets,
+    pub secrets: SecretPolicy,
     /// Redis credentials for groups that have none in the source.
-    pub auth: Vec<(&'static str, Value)>,
+    pub auth: Vec<(&'static str, ImportValue)>,
 }
 
 /// Whether to import the source's ACL users.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum FoundUsers {
+pub enum UserImportPolicy {
     /// Import them, unless that would lock out unauthenticated clients of a cluster that already
     /// has groups.
     #[default]
-    TakeUnlessOpen,
+    ImportUnlessOpen,
     /// Always import them.
-    Take,
+    Import,
     /// Never import them.
-    Leave,
+    Skip,
 }
 
 /// Whether to overwrite a password that the cluster already has, since the two cannot be compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Secrets {
+pub enum SecretPolicy {
     #[default]
     Keep,
-    Set,
+    Overwrite,
 }
 
 impl ImportOptions {
     /// Whether the group name passes the `only` and `without` filters.
-    pub(super) fn asks_for(&self, name: &str) -> bool {
+    pub(super) fn selects(&self, name: &str) -> bool {
         let matches = |pattern: &String| glob_matches(pattern.as_bytes(), name.as_bytes());
         (self.only.is_empty() || self.only.iter().any(matches)) && !self.without.iter().any(matches)
     }
@@ -62,28 +62,28 @@ impl ImportOptions {
 
 /// Where an import reads its groups from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum ImportOrigin {
     /// A sentinel.conf.
     File(PathBuf),
     /// A running Sentinel.
-    Live(Remote),
+    Live(RemoteServer),
     /// The cluster's own groups: only their mode is changed.
-    Cluster(Mode),
+    Cluster(GroupMode),
 }
 
 /// The address of a Sentinel or node, with the credentials for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Remote {
-    pub place: HostPort,
-    pub login: Login,
+pub struct RemoteServer {
+    pub address: HostPort,
+    pub login: ClientCredentials,
 }
 
 /// All parameters of one run of `cfgserver import`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Import {
-    pub origin: Origin,
+pub struct ImportJob {
+    pub origin: ImportOrigin,
     /// Nodes of the target cluster.
-    pub to: Nodes,
+    pub to: ClusterClient,
     pub options: ImportOptions,
     /// Skip refused groups and lines instead of aborting the whole import.
     pub skip_refused: bool,
@@ -94,13 +94,13 @@ pub struct Import {
     pub operator: Operator,
 }
 
-impl Import {
+impl ImportJob {
     /// Describes the source of the import, for messages.
     pub fn origin_text(&self) -> String {
         match &self.origin {
-            Origin::File(path) => path.display().to_string(),
-            Origin::Live(sentinel) => format!("the Sentinel at {}", sentinel.place),
-            Origin::Cluster(_) => "the cluster's own groups".to_owned(),
+            ImportOrigin::File(path) => path.display().to_string(),
+            ImportOrigin::Live(sentinel) => format!("the Sentinel at {}", sentinel.address),
+            ImportOrigin::Cluster(_) => "the cluster's own groups".to_owned(),
         }
     }
 }

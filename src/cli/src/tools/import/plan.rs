@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_client::replies::printable;
-use cfgserver_model::settings::{self, AUTH_PASS, Kind, MODE, QUORUM, TLS, mode_name};
-use cfgserver_model::{GroupName, Mode};
+use cfgserver_model::settings::{self, AUTH_PASS, MODE, QUORUM, SettingValueKind, TLS, mode_name};
+use cfgserver_model::{GroupMode, GroupName};
 
-use super::cluster_state::{ClusterState, Standing};
-use super::options::{ImportOptions, Secrets};
-use super::source::{DirectivePlace, Note, RefusedGroup, Source, Value, WantedGroups};
+use super::cluster_state::{ClusterState, ExistingGroup};
+use super::options::{ImportOptions, SecretPolicy};
+use super::source::{ImportNote, ImportSource, ImportValue, RefusedGroup, SentinelEndpoint, SentinelGroup};
 use super::users::{UserChange, UserPlan};
 
 /// The changes to groups and users that an import would make.
@@ -18,7 +18,7 @@ pub struct ImportPlan {
     pub groups: Vec<GroupPlan>,
     pub users: Vec<UserPlan>,
     /// Notes on anything that is not imported.
-    pub notes: Vec<Note>,
+    pub notes: Vec<ImportNote>,
     /// Number of source groups excluded by the name filters.
     pub left_out: usize,
 }
@@ -30,9 +30,9 @@ pub struct GroupPlan {
     pub name: String,
     pub change: ImportChange,
     /// The primary according to the source; `None` if the group could not be parsed.
-    pub primary: Option<DirectivePlace>,
+    pub primary: Option<SentinelEndpoint>,
     /// Replicas known to the source, for display only: the cluster discovers them itself.
-    pub replicas: Vec<DirectivePlace>,
+    pub replicas: Vec<SentinelEndpoint>,
     /// Number of other Sentinels that monitor this group.
     pub sentinels: usize,
     pub notes: Vec<String>,
@@ -58,23 +58,23 @@ pub struct SettingChange {
     pub option: &'static str,
     /// The cluster's current value. Safe to print.
     pub from: String,
-    pub to: Value,
+    pub to: ImportValue,
 }
 
 /// A group that the import starts monitoring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewGroup {
-    pub primary: DirectivePlace,
+    pub primary: SentinelEndpoint,
     pub quorum: u32,
-    pub settings: Vec<(&'static str, Value)>,
+    pub settings: Vec<(&'static str, ImportValue)>,
     /// The group's current primary, if the cluster has it at another address. The group is then
     /// removed and re-added.
-    pub instead_of: Option<DirectivePlace>,
+    pub replaces: Option<SentinelEndpoint>,
 }
 
 impl ImportChange {
     /// Returns the group to add, if this change adds one.
-    pub(super) fn monitored(&self) -> Option<&NewGroup> {
+    pub(super) fn new_group(&self) -> Option<&NewGroup> {
         match self {
             Self::Monitor(new) => Some(new),
             _ => None,
@@ -84,9 +84,9 @@ impl ImportChange {
 
 impl ImportPlan {
     /// Plans the import by comparing the Sentinel's groups with the cluster's.
-    pub fn new(source: &Source, present: &ClusterState, options: &ImportOptions) -> Self {
-        let asked_for = |group: &&WantedGroups| options.asks_for(group.name.as_str());
-        let wanted: Vec<&WantedGroups> = source.groups.iter().filter(asked_for).collect();
+    pub fn new(source: &ImportSource, present: &ClusterState, options: &ImportOptions) -> Self {
+        let asked_for = |group: &&SentinelGroup| options.selects(group.name.as_str());
+        let wanted: Vec<&SentinelGroup> = source.groups.iter().filter(asked_for).collect();
         let owners = owners(&wanted, present);
         let planned = wanted.iter().map(|wanted| {
             let mut notes = wanted.notes.clone();
@@ -105,7 +105,7 @@ impl ImportPlan {
                 notes,
             }
         });
-        let refused = source.refused.iter().filter(|group| options.asks_for(&group.name));
+        let refused = source.refused.iter().filter(|group| options.selects(&group.name));
         let mut groups: Vec<_> = planned.chain(refused.map(GroupPlan::refused)).collect();
         groups.sort_by(|one, other| one.name.cmp(&other.name));
         Self {
@@ -117,15 +117,12 @@ impl ImportPlan {
     }
 
     /// Plans a change of only the mode of the cluster's existing groups.
-    pub fn of_modes(present: &ClusterState, mode: Mode, options: &ImportOptions) -> Self {
+    pub fn mode_only(present: &ClusterState, mode: GroupMode, options: &ImportOptions) -> Self {
         let all = present.groups.len();
-        let groups = present
-            .groups
-            .iter()
-            .filter(|(name, _)| options.asks_for(name.as_str()));
+        let groups = present.groups.iter().filter(|(name, _)| options.selects(name.as_str()));
         let groups: Vec<_> = groups
             .map(|(name, standing)| {
-                let to = Value::Open(mode_name(mode).to_owned());
+                let to = ImportValue::Plain(mode_name(mode).to_owned());
                 let changes: Vec<_> = change(standing, MODE.name, &to).into_iter().collect();
                 GroupPlan {
                     name: name.to_string(),
@@ -134,7 +131,7 @@ impl ImportPlan {
                     } else {
                         ImportChange::Set(changes)
                     },
-                    primary: Some(standing.place()),
+                    primary: Some(standing.primary_endpoint()),
                     ..GroupPlan::default()
                 }
             })
@@ -153,9 +150,9 @@ impl ImportPlan {
     }
 
     /// Returns the primaries of new groups that are expected to accept connections without TLS.
-    pub fn new_primaries(&self) -> Vec<DirectivePlace> {
+    pub fn new_primaries(&self) -> Vec<SentinelEndpoint> {
         let new = |group: &GroupPlan| {
-            let new = group.change.monitored()?;
+            let new = group.change.new_group()?;
             let is_plain = new.settings.iter().all(|(option, _)| *option != TLS.name);
             is_plain.then(|| new.primary.clone())
         };
@@ -163,9 +160,9 @@ impl ImportPlan {
     }
 
     /// Marks the new groups with one of these primaries as refused.
-    pub fn refuse(&mut self, primaries: &BTreeSet<DirectivePlace>, why: &str) {
+    pub fn refuse(&mut self, primaries: &BTreeSet<SentinelEndpoint>, why: &str) {
         for group in &mut self.groups {
-            let new = group.change.monitored();
+            let new = group.change.new_group();
             if new.is_some_and(|new| primaries.contains(&new.primary)) {
                 group.change = ImportChange::Refused(why.to_owned());
             }
@@ -200,7 +197,7 @@ impl ImportPlan {
     /// Whether the only remaining group changes are passwords, which cannot be compared and are
     /// therefore planned again whenever requested.
     pub fn is_done_but_for_secrets(&self) -> bool {
-        let secret = |change: &SettingChange| matches!(change.to, Value::Secret(_));
+        let secret = |change: &SettingChange| matches!(change.to, ImportValue::Secret(_));
         self.groups.iter().all(|group| match &group.change {
             ImportChange::Nothing => true,
             ImportChange::Set(changes) => changes.iter().all(secret),
@@ -217,7 +214,7 @@ impl ImportPlan {
 
 impl GroupPlan {
     fn refused(group: &RefusedGroup) -> Self {
-        let faults: Vec<_> = group.faults.iter().map(ToString::to_string).collect();
+        let faults: Vec<_> = group.errors.iter().map(ToString::to_string).collect();
         Self {
             name: group.name.clone(),
             change: ImportChange::Refused(faults.join("; ")),
@@ -230,11 +227,11 @@ impl GroupPlan {
     pub fn explain(&self, error: &str) -> String {
         let text = error.trim_start_matches('-');
         let mut rows = settings::TABLE.iter();
-        let program = rows.find(|row| matches!(row.kind, Kind::Program { missing, .. } if missing == text));
+        let program = rows.find(|row| matches!(row.kind, SettingValueKind::Program { missing, .. } if missing == text));
         let Some(option) = program.map(|row| row.name) else {
             return error.to_owned();
         };
-        let mut settings: Vec<(&str, &Value)> = Vec::new();
+        let mut settings: Vec<(&str, &ImportValue)> = Vec::new();
         match &self.change {
             ImportChange::Monitor(new) => settings.extend(new.settings.iter().map(|(option, value)| (*option, value))),
             ImportChange::Set(changes) => settings.extend(changes.iter().map(|change| (change.option, &change.to))),
@@ -256,25 +253,25 @@ impl GroupPlan {
         if let ImportChange::Set(changes) = &self.change {
             let mut request = words(&["SENTINEL", "SET", name]);
             for change in changes {
-                request.extend(change.to.on_the_wire(change.option));
+                request.extend(change.to.to_args(change.option));
             }
             return vec![request];
         }
-        let Some(new) = self.change.monitored() else {
+        let Some(new) = self.change.new_group() else {
             return Vec::new();
         };
         let mut requests = Vec::new();
-        if matches!(new.primary, DirectivePlace::Named(..)) {
+        if matches!(new.primary, SentinelEndpoint::Named(..)) {
             // Without it, no host name is taken at all.
             requests.push(words(&["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"]));
         }
-        if new.instead_of.is_some() {
+        if new.replaces.is_some() {
             requests.push(words(&["SENTINEL", "REMOVE", name]));
         }
-        let (host, port) = new.primary.words();
+        let (host, port) = new.primary.to_args();
         let mut request = words(&["CFG", "MONITOR", name, &host, &port, &new.quorum.to_string()]);
         for (option, value) in &new.settings {
-            request.extend(value.on_the_wire(option));
+            request.extend(value.to_args(option));
         }
         requests.push(request);
         requests
@@ -283,7 +280,7 @@ impl GroupPlan {
 
 /// Maps each primary address to its group. If several groups share an address, the one that the
 /// cluster has there wins, otherwise the first.
-fn owners<'a>(wanted: &[&'a WantedGroups], present: &ClusterState) -> BTreeMap<&'a DirectivePlace, &'a GroupName> {
+fn owners<'a>(wanted: &[&'a SentinelGroup], present: &ClusterState) -> BTreeMap<&'a SentinelEndpoint, &'a GroupName> {
     let mut owners = BTreeMap::new();
     for group in wanted {
         let owner = owners.entry(&group.primary).or_insert(&group.name);
@@ -295,12 +292,12 @@ fn owners<'a>(wanted: &[&'a WantedGroups], present: &ClusterState) -> BTreeMap<&
 }
 
 fn decide(
-    wanted: &WantedGroups,
+    wanted: &SentinelGroup,
     present: &ClusterState,
     options: &ImportOptions,
     notes: &mut Vec<String>,
 ) -> ImportChange {
-    if let Some(fault) = &wanted.fault {
+    if let Some(fault) = &wanted.error {
         return ImportChange::Refused(fault.clone());
     }
     let primary = wanted.primary.clone();
@@ -311,23 +308,23 @@ fn decide(
     if let Some(other) = present.group_at(&primary).filter(|other| **other != wanted.name) {
         return ImportChange::Refused(format!("{primary} belongs to group {other} of the cluster"));
     }
-    let Some(standing) = standing.filter(|standing| standing.is_at(&primary)) else {
-        let instead_of = standing.map(Standing::place);
+    let Some(standing) = standing.filter(|standing| standing.has_primary_at(&primary)) else {
+        let instead_of = standing.map(ExistingGroup::primary_endpoint);
         let new = NewGroup {
             primary,
             quorum,
             settings,
-            instead_of,
+            replaces: instead_of,
         };
         let refusal = standing.and_then(|standing| stays_elsewhere(standing, &new, options));
         return refusal.map_or(ImportChange::Monitor(new), ImportChange::Refused);
     };
-    let quorum = (QUORUM.name, Value::Open(quorum.to_string()));
+    let quorum = (QUORUM.name, ImportValue::Plain(quorum.to_string()));
     let mut changes = Vec::new();
     for (option, to) in std::iter::once(&quorum).chain(&settings) {
-        if let Value::Secret(_) = to
+        if let ImportValue::Secret(_) = to
             && !standing.setting(option).is_empty()
-            && options.secrets == Secrets::Keep
+            && options.secrets == SecretPolicy::Keep
         {
             notes.push(format!(
                 "{option}: the cluster has one, which cannot be compared and is left as it is (--secrets sets it again)"
@@ -342,12 +339,12 @@ fn decide(
     }
 }
 
-fn change(standing: &Standing, option: &'static str, to: &Value) -> Option<SettingChange> {
+fn change(standing: &ExistingGroup, option: &'static str, to: &ImportValue) -> Option<SettingChange> {
     let from = standing.setting(option);
     // A password is never equal to what is shown of one.
-    let same = !matches!(to, Value::Secret(_)) && to.to_string() == from;
+    let same = !matches!(to, ImportValue::Secret(_)) && to.to_string() == from;
     let to = match to {
-        Value::Names(names) => Value::Names(renamed(from, names)),
+        ImportValue::RenamedCommands(names) => ImportValue::RenamedCommands(renamed(from, names)),
         other => other.clone(),
     };
     (!same).then(|| SettingChange {
@@ -369,7 +366,7 @@ fn renamed(from: &str, to: &BTreeMap<String, String>) -> BTreeMap<String, String
 /// Drops script settings with `--without-scripts`, or if the nodes deny scripts, since they would
 /// then refuse the whole group.
 fn leave_out_scripts(
-    settings: &mut Vec<(&'static str, Value)>,
+    settings: &mut Vec<(&'static str, ImportValue)>,
     present: &ClusterState,
     options: &ImportOptions,
     notes: &mut Vec<String>,
@@ -381,7 +378,7 @@ fn leave_out_scripts(
     };
     settings.retain(|(option, _)| {
         let row = settings::find(option.as_bytes());
-        let is_script = row.is_some_and(|row| matches!(row.kind, Kind::Program { .. }));
+        let is_script = row.is_some_and(|row| matches!(row.kind, SettingValueKind::Program { .. }));
         if is_script {
             notes.push(format!("{option} is not taken over: {why}"));
         }
@@ -391,16 +388,16 @@ fn leave_out_scripts(
 
 /// Returns why a group that the cluster has at another address must not be re-added at the new one,
 /// if there is a reason.
-fn stays_elsewhere(standing: &Standing, new: &NewGroup, options: &ImportOptions) -> Option<String> {
-    let (from, primary) = (standing.place(), &new.primary);
-    let password = |(option, _): &(&str, Value)| *option == AUTH_PASS.name;
+fn stays_elsewhere(standing: &ExistingGroup, new: &NewGroup, options: &ImportOptions) -> Option<String> {
+    let (from, primary) = (standing.primary_endpoint(), &new.primary);
+    let password = |(option, _): &(&str, ImportValue)| *option == AUTH_PASS.name;
     if options.replace {
         let is_lost = !standing.setting(AUTH_PASS.name).is_empty() && !new.settings.iter().any(password);
         return is_lost.then(|| {
             format!("the cluster has it at {from} with a password, which --replace would lose: give --auth-pass-file")
         });
     }
-    let why = if matches!(primary, DirectivePlace::At(address) if standing.replicas.contains(address)) {
+    let why = if matches!(primary, SentinelEndpoint::Ip(address) if standing.replicas.contains(address)) {
         "which is a replica there: either the source is old, or a switch is on its way. Ask again, or correct the source"
     } else {
         "which the cluster does not know"
@@ -429,17 +426,21 @@ fn reachable_quorum(quorum: u32, electorate: u32, notes: &mut Vec<String>) -> u3
 }
 
 /// Returns the desired settings of a group, except the quorum.
-fn settings(wanted: &WantedGroups, options: &ImportOptions, standing: Option<&Standing>) -> Vec<(&'static str, Value)> {
-    let mut settings: Vec<(&'static str, Value)> = Vec::new();
+fn settings(
+    wanted: &SentinelGroup,
+    options: &ImportOptions,
+    standing: Option<&ExistingGroup>,
+) -> Vec<(&'static str, ImportValue)> {
+    let mut settings: Vec<(&'static str, ImportValue)> = Vec::new();
     let mode = match (options.mode, standing) {
         (Some(mode), _) => Some(mode),
-        (None, None) => Some(Mode::Observe),
+        (None, None) => Some(GroupMode::Observe),
         // A group that is monitored anew keeps its mode.
-        (None, Some(standing)) if options.replace && standing.setting(MODE.name) == "manage" => Some(Mode::Manage),
-        (None, Some(_)) => options.replace.then_some(Mode::Observe),
+        (None, Some(standing)) if options.replace && standing.setting(MODE.name) == "manage" => Some(GroupMode::Manage),
+        (None, Some(_)) => options.replace.then_some(GroupMode::Observe),
     };
     if let Some(mode) = mode {
-        settings.push((MODE.name, Value::Open(mode_name(mode).to_owned())));
+        settings.push((MODE.name, ImportValue::Plain(mode_name(mode).to_owned())));
     }
     settings.extend(wanted.settings.iter().cloned());
     let has = |option: &str| wanted.settings.iter().any(|(known, _)| *known == option);

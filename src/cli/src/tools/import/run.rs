@@ -8,30 +8,30 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
-use cfgserver_client::ask::{DONE, FAILED, Node, block_on};
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, NodeClient, block_on};
 use cfgserver_client::login::error_text;
-use cfgserver_client::replies::OF_SENTINELS;
+use cfgserver_client::replies::SENTINEL_PROBE_COMMAND;
 use cfgserver_client::terminal::{NOTHING_DONE, say};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::complain;
 use cfgserver_leader::fleet::BESIDE_SENTINELS;
 use cfgserver_model::access::Users;
 use cfgserver_model::settings::{MODE, mode_name};
-use cfgserver_model::{Age, Mode};
-use cfgserver_redis::{Answer, Link, request};
+use cfgserver_model::{DurationMs, GroupMode};
+use cfgserver_redis::{Link, RedisReply, request};
 
-use super::{FoundUsers, Import, Origin, Remote, sentinel_files, tls_only, watching};
+use super::{ImportJob, ImportOrigin, RemoteServer, UserImportPolicy, sentinel_files, tls_only, watching};
 use crate::tools::import::{
-    ClusterState, GroupPlan, ImportChange, ImportPlan, ReplyError, Source, UserPlan, export, export_users, leave_open,
-    read_masters, read_users,
+    ClusterState, GroupPlan, ImportChange, ImportPlan, ImportSource, ReplyError, UserPlan, export, export_users,
+    leave_open, read_masters, read_users,
 };
 
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Request timeout. Longer than a node waits for its leader.
-const CALL_LIMIT: Duration = Duration::from_secs(20);
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for a starting node to know its cluster.
-const READY_MS: Age = 10_000;
-const READY_AGAIN_MS: Age = 100;
+const READY_TIMEOUT_MS: DurationMs = 10_000;
+const READY_POLL_INTERVAL_MS: DurationMs = 100;
 const BEHIND_TLS: &str = "its primary speaks TLS only, and the source has no tls-replication yes: monitor it by hand (CFG MONITOR ... tls yes)";
 /// Maximum number of refusals repeated on stderr. The printed plan lists all of them.
 const REFUSALS_SHOWN: usize = 20;
@@ -39,37 +39,37 @@ const REFUSALS_SHOWN: usize = 20;
 const GROUPS_AT_ONCE: usize = 64;
 
 /// Prints the groups of a cluster as lines of a sentinel.conf, and its users if `with_users`; returns the exit code.
-pub fn print_groups(from: &Remote, with_users: bool) -> anyhow::Result<u8> {
+pub fn print_groups(from: &RemoteServer, with_users: bool) -> anyhow::Result<u8> {
     block_on(async {
-        let mut node = Node::at(&from.login, &from.place).await?;
+        let mut node = NodeClient::connect_only(&from.login, &from.address).await?;
         let mut text = export(&node.look().await?);
         if with_users {
             text += &export_users(&node.users().await?);
         }
         say(&text);
-        Ok(DONE)
+        Ok(EXIT_OK)
     })
 }
 
 /// Prints the import plan and, with `--apply`, applies it. Returns the exit code.
-pub fn run(import: &Import) -> anyhow::Result<u8> {
+pub fn run(import: &ImportJob) -> anyhow::Result<u8> {
     block_on(move_over(import))
 }
 
-async fn move_over(import: &Import) -> anyhow::Result<u8> {
+async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
     let source = read_source(import).await?;
     let mut to = import.to.clone();
     if to.login.user.is_empty() && to.login.password.is_none() {
         // An earlier import may have given this password to the cluster.
         to.login.password.clone_from(&source.required_password);
     }
-    let mut node = Node::meet(&to).await?;
+    let mut node = NodeClient::connect_any(&to).await?;
     let present = node.look().await?;
     let mut plan = make_plan(import, &source, &present);
-    if !source.users.is_empty() && import.options.users != FoundUsers::Leave {
+    if !source.users.is_empty() && import.options.users != UserImportPolicy::Skip {
         let known = node.users().await?;
         plan.users = source.users.plan(&known, import.options.secrets);
-        if import.options.users == FoundUsers::TakeUnlessOpen && !present.groups.is_empty() {
+        if import.options.users == UserImportPolicy::ImportUnlessOpen && !present.groups.is_empty() {
             leave_open(&mut plan.users, &known);
         }
     }
@@ -82,13 +82,13 @@ async fn move_over(import: &Import) -> anyhow::Result<u8> {
         "from {}\nto   cluster {} at {} (nodes: {})\n\n{}",
         import.origin_text(),
         present.cluster,
-        node.place,
+        node.address,
         present.electorate,
         plan.to_text()
     ));
     if plan.groups.is_empty() && plan.users.is_empty() {
         say(&format!("There is nothing to do: {}.\n", nothing(import, &plan)));
-        return Ok(DONE);
+        return Ok(EXIT_OK);
     }
     if plan.is_refused() {
         if !import.skip_refused {
@@ -98,30 +98,30 @@ async fn move_over(import: &Import) -> anyhow::Result<u8> {
             say(
                 "Nothing was done: correct what is refused (!), or leave it out with --skip-refused or --without GROUP.\n",
             );
-            return Ok(FAILED);
+            return Ok(EXIT_FAILED);
         }
         say(&format!("Left out: {}\n", plan.skip_refused().join(", ")));
     }
     if plan.is_done() {
         say("There is nothing to do.\n");
-        return Ok(DONE);
+        return Ok(EXIT_OK);
     }
-    let sentinels = watching::named(&to, &plan).await;
-    let is_refused = sentinels.are_seen && !import.beside_sentinels;
+    let sentinels = watching::find_sentinels(&to, &plan).await;
+    let is_refused = sentinels.any_found && !import.beside_sentinels;
     if !import.apply {
         say(&sentinels.text);
         say(match is_refused {
             true => "Nothing was done: --apply does it, once no Sentinel runs.\n",
             false => "Nothing was done: --apply does it.\n",
         });
-        return Ok(DONE);
+        return Ok(EXIT_OK);
     }
     if is_refused {
         complain!("cfgserver: {}", sentinels.text.trim_end());
         complain!("To let both act: {BESIDE_SENTINELS}\n{NOTHING_DONE}");
-        return Ok(FAILED);
+        return Ok(EXIT_FAILED);
     }
-    import.operator.introduce(&mut node.link, CALL_LIMIT).await;
+    import.operator.identify(&mut node.link, CALL_TIMEOUT).await;
     let carried_out = node.carry_out(&plan, import.beside_sentinels).await;
     // Below the lines of a thousand groups.
     say(&sentinels.text);
@@ -143,12 +143,12 @@ async fn move_over(import: &Import) -> anyhow::Result<u8> {
 }
 
 /// Explains why a plan has no groups.
-fn nothing(import: &Import, plan: &ImportPlan) -> String {
+fn nothing(import: &ImportJob, plan: &ImportPlan) -> String {
     let from = import.origin_text();
     match (&import.origin, plan.left_out) {
-        (Origin::File(_), 0) => format!("{from} has no groups, as no line of it begins with 'sentinel monitor'"),
-        (Origin::Live(_), 0) => format!("{from} has no groups"),
-        (Origin::Cluster(_), 0) => "the cluster has no groups".to_owned(),
+        (ImportOrigin::File(_), 0) => format!("{from} has no groups, as no line of it begins with 'sentinel monitor'"),
+        (ImportOrigin::Live(_), 0) => format!("{from} has no groups"),
+        (ImportOrigin::Cluster(_), 0) => "the cluster has no groups".to_owned(),
         (_, left_out) => format!("--group and --without leave out every group ({left_out})"),
     }
 }
@@ -158,46 +158,46 @@ fn nothing(import: &Import, plan: &ImportPlan) -> String {
 fn finish(failed: usize, again: &ImportPlan) -> anyhow::Result<u8> {
     if failed == 0 && again.is_done_but_for_secrets() {
         say("Done.\n");
-        return Ok(DONE);
+        return Ok(EXIT_OK);
     }
     say(&format!(
         "Not everything is done ({}): run it again.\n",
         again.summary()
     ));
-    Ok(FAILED)
+    Ok(EXIT_FAILED)
 }
 
-fn make_plan(import: &Import, source: &Source, present: &ClusterState) -> ImportPlan {
+fn make_plan(import: &ImportJob, source: &ImportSource, present: &ClusterState) -> ImportPlan {
     match &import.origin {
-        Origin::Cluster(mode) => ImportPlan::of_modes(present, *mode, &import.options),
-        Origin::File(_) | Origin::Live(_) => ImportPlan::new(source, present, &import.options),
+        ImportOrigin::Cluster(mode) => ImportPlan::mode_only(present, *mode, &import.options),
+        ImportOrigin::File(_) | ImportOrigin::Live(_) => ImportPlan::new(source, present, &import.options),
     }
 }
 
-async fn read_source(import: &Import) -> anyhow::Result<Source> {
+async fn read_source(import: &ImportJob) -> anyhow::Result<ImportSource> {
     match &import.origin {
-        Origin::File(path) => {
+        ImportOrigin::File(path) => {
             let conf = sentinel_files::read(path)?;
             match import.skip_refused {
                 true => Ok(conf.skip_refused()),
                 false => sentinel_files::checked(conf, path),
             }
         }
-        Origin::Live(sentinel) => {
-            let (mut source, place) = (ask_sentinel(sentinel).await, &sentinel.place);
-            if source.is_err() && sentinel.login.tls.is_none() && tls_only::speaks(place.to_string()).await {
+        ImportOrigin::Live(sentinel) => {
+            let (mut source, place) = (ask_sentinel(sentinel).await, &sentinel.address);
+            if source.is_err() && sentinel.login.tls.is_none() && tls_only::is_tls_only(place.to_string()).await {
                 source = source.context("it speaks TLS only: --from-tls --tls-ca-cert-file FILE");
             }
             let source = source.with_context(|| format!("the Sentinel at {place}"))?;
             Ok(find_tls(source).await)
         }
-        Origin::Cluster(_) => Ok(Source::default()),
+        ImportOrigin::Cluster(_) => Ok(ImportSource::default()),
     }
 }
 
 /// Enables TLS for groups whose primary accepts only TLS. A Sentinel does not report this, so the
 /// primaries are probed.
-async fn find_tls(mut source: Source) -> Source {
+async fn find_tls(mut source: ImportSource) -> ImportSource {
     let primaries: Vec<_> = source.groups.iter().map(|group| group.primary.clone()).collect();
     let behind_tls = tls_only::among(&primaries).await;
     let speak_tls = source
@@ -208,10 +208,10 @@ async fn find_tls(mut source: Source) -> Source {
     source
 }
 
-async fn ask_sentinel(sentinel: &Remote) -> anyhow::Result<Source> {
+async fn ask_sentinel(sentinel: &RemoteServer) -> anyhow::Result<ImportSource> {
     let mut link = sentinel
         .login
-        .dial_kind(OF_SENTINELS, &sentinel.place, CONNECT_LIMIT)
+        .dial_kind(SENTINEL_PROBE_COMMAND, &sentinel.address, CONNECT_TIMEOUT)
         .await?;
     let masters = call(&mut link, &[request(["SENTINEL", "MASTERS"])]).await?;
     let mut live = read_masters(&masters[0])?;
@@ -223,7 +223,7 @@ async fn ask_sentinel(sentinel: &Remote) -> anyhow::Result<Source> {
         let slaves = ask(|name| ["SENTINEL", "SLAVES", name]);
         let sentinels = ask(|name| ["SENTINEL", "SENTINELS", name]);
         let mut replicas = call(&mut link, &replicas).await?;
-        if replicas.iter().any(|answer| matches!(answer, Answer::Error(_))) {
+        if replicas.iter().any(|answer| matches!(answer, RedisReply::Error(_))) {
             // Before 5.0 there was no other name.
             replicas = call(&mut link, &slaves).await?;
         }
@@ -234,14 +234,14 @@ async fn ask_sentinel(sentinel: &Remote) -> anyhow::Result<Source> {
                 .with_context(|| format!("group {}", group.name))?;
         }
     }
-    Ok(Source {
+    Ok(ImportSource {
         groups: live,
-        ..Source::default()
+        ..ImportSource::default()
     })
 }
 
-async fn call(link: &mut Link, requests: &[Vec<Bytes>]) -> anyhow::Result<Vec<Answer>> {
-    Ok(link.call(requests, CALL_LIMIT).await?)
+async fn call(link: &mut Link, requests: &[Vec<Bytes>]) -> anyhow::Result<Vec<RedisReply>> {
+    Ok(link.call(requests, CALL_TIMEOUT).await?)
 }
 
 /// Import-related requests on a connection to a node.
@@ -263,18 +263,18 @@ trait ImportRequests {
     async fn do_one(&mut self, group: &GroupPlan, insists: bool) -> anyhow::Result<Option<String>>;
 }
 
-impl ImportRequests for Node {
+impl ImportRequests for NodeClient {
     async fn look(&mut self) -> anyhow::Result<ClusterState> {
-        let place = self.place.clone();
+        let place = self.address.clone();
         let context = || format!("the node at {place}");
         let clock = Clock::start();
-        let until = clock.now().plus(READY_MS);
+        let until = clock.now().plus(READY_TIMEOUT_MS);
         let asked = [request(["INFO", "raft"]), request(["CFG", "GROUPS"])];
         loop {
-            let answers = self.ask_all(&asked, CALL_LIMIT).await.with_context(context)?;
+            let answers = self.query_all(&asked, CALL_TIMEOUT).await.with_context(context)?;
             match ClusterState::read(&answers[0], &answers[1]) {
                 Err(ReplyError::NotReady(_)) if clock.now() < until => {
-                    clock.sleep_until(clock.now().plus(READY_AGAIN_MS)).await;
+                    clock.sleep_until(clock.now().plus(READY_POLL_INTERVAL_MS)).await;
                 }
                 read => return read.with_context(context),
             }
@@ -296,9 +296,9 @@ impl ImportRequests for Node {
     }
 
     async fn users(&mut self) -> anyhow::Result<Users> {
-        let place = self.place.clone();
+        let place = self.address.clone();
         let context = || format!("the node at {place}");
-        let answers = self.ask_all(&[request(["ACL", "LIST"])], CALL_LIMIT).await;
+        let answers = self.query_all(&[request(["ACL", "LIST"])], CALL_TIMEOUT).await;
         let answers = answers.with_context(context)?;
         read_users(&answers[0]).with_context(context)
     }
@@ -325,20 +325,20 @@ impl ImportRequests for Node {
         for mut words in group.requests() {
             if insists {
                 // Said twice, it is not refused.
-                let manage = [MODE.name, mode_name(Mode::Manage)].map(str::to_owned);
+                let manage = [MODE.name, mode_name(GroupMode::Manage)].map(str::to_owned);
                 let is_there = words.windows(manage.len()).any(|pair| pair == manage);
                 words.extend(is_there.then_some(manage).into_iter().flatten());
             }
             let words: Vec<Bytes> = words.into_iter().map(Bytes::from).collect();
             let context = || {
-                let (node, name) = (&self.place, &group.name);
+                let (node, name) = (&self.address, &group.name);
                 format!("the node at {node}: whether group {name} is done is not known: run it again")
             };
             let answers = call(&mut self.link, &[words]).await.with_context(context)?;
             match &answers[0] {
-                Answer::Simple(_) => {}
-                Answer::Error(text) => return Ok(Some(text.to_string())),
-                _ => bail!("the node at {} answers what makes no sense", self.place),
+                RedisReply::Simple(_) => {}
+                RedisReply::Error(text) => return Ok(Some(text.to_string())),
+                _ => bail!("the node at {} answers what makes no sense", self.address),
             }
         }
         Ok(None)

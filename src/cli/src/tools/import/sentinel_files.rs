@@ -9,18 +9,18 @@ use std::path::{Path, PathBuf};
 use cfgserver_client::terminal::read_file;
 use cfgserver_model::resp::glob_matches;
 
-use crate::tools::import::{Conf, Included, Source, read_conf};
+use crate::tools::import::{ImportSource, IncludedFile, SentinelConf, read_conf};
 
 /// Maximum number of errors printed: a file of the wrong kind has one on every line.
 const FAULTS_SHOWN: usize = 20;
 
 /// Reads a sentinel.conf with the files that it includes.
-pub(crate) fn read(path: &Path) -> anyhow::Result<Conf> {
+pub(crate) fn read(path: &Path) -> anyhow::Result<SentinelConf> {
     Ok(read_conf(&content(path)?, &mut included))
 }
 
 /// Returns the parsed source, or an error that lists the rejected lines of the file `path`.
-pub(super) fn checked(conf: Conf, path: &Path) -> anyhow::Result<Source> {
+pub(super) fn checked(conf: SentinelConf, path: &Path) -> anyhow::Result<ImportSource> {
     conf.checked().map_err(|faults| {
         let shown = path.display().to_string();
         let lines = faults.iter().take(FAULTS_SHOWN).map(|fault| fault.in_file(&shown));
@@ -38,7 +38,7 @@ fn content(path: &Path) -> anyhow::Result<Vec<u8>> {
 
 /// Loads the files for an `include` path. As in Redis, a glob pattern may match nothing, but a
 /// plain path must exist.
-fn included(path: &Path) -> Result<Vec<Included>, String> {
+fn included(path: &Path) -> Result<Vec<IncludedFile>, String> {
     let files = match is_pattern(path.as_os_str().as_bytes()) {
         true => matching(path),
         false => vec![path.to_owned()],
@@ -49,7 +49,7 @@ fn included(path: &Path) -> Result<Vec<Included>, String> {
             false => format!("{fault:#} (as Redis does, import looks in the folder in which it is started)"),
         })?;
         let name = file.display().to_string();
-        Ok(Included { name, content })
+        Ok(IncludedFile { name, content })
     };
     files.iter().map(open).collect()
 }

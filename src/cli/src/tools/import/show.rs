@@ -5,7 +5,7 @@ use std::fmt::Write;
 use cfgserver_client::terminal::unless_zero;
 
 use super::plan::{GroupPlan, ImportChange, ImportPlan, SettingChange};
-use super::source::Value;
+use super::source::ImportValue;
 use super::users::{UserChange, UserPlan};
 
 /// Maximum number of replicas listed per group; the rest are only counted.
@@ -34,10 +34,10 @@ impl ImportPlan {
     /// Returns a one-line count of the planned changes.
     pub fn summary(&self) -> String {
         let count = |is: fn(&ImportChange) -> bool| self.groups.iter().filter(|group| is(&group.change)).count();
-        let replaces = |change: &ImportChange| change.monitored().is_some_and(|new| new.instead_of.is_some());
+        let replaces = |change: &ImportChange| change.new_group().is_some_and(|new| new.replaces.is_some());
         let replaced = count(replaces);
         let mut parts = vec![
-            format!("{} to monitor", count(|change| change.monitored().is_some()) - replaced),
+            format!("{} to monitor", count(|change| change.new_group().is_some()) - replaced),
             format!("{} to set", count(|change| matches!(change, ImportChange::Set(_)))),
             format!("{} as they are", count(|change| *change == ImportChange::Nothing)),
         ];
@@ -85,7 +85,7 @@ fn show_user(text: &mut String, user: &UserPlan) {
         UserChange::Replace => writeln!(text, "~ user {name}: {shown}"),
         UserChange::Refused(why) => writeln!(text, "! user {name}: refused, {why}"),
     };
-    if user.closes_the_door() {
+    if user.restricts_anonymous_clients() {
         text.push_str(
             "    note: this holds for every client that does not log in, and for cfgserver agent, import and export\n",
         );
@@ -100,7 +100,7 @@ fn show_group(text: &mut String, group: &GroupPlan) {
             writeln!(text, "= {name}: nothing to do ({primary})")
         }
         ImportChange::Monitor(new) => {
-            if let Some(from) = &new.instead_of {
+            if let Some(from) = &new.replaces {
                 _ = writeln!(text, "- {name}: remove it at {from}");
             }
             let (primary, quorum, settings) = (&new.primary, new.quorum, listed(&new.settings));
@@ -131,7 +131,7 @@ fn show_group(text: &mut String, group: &GroupPlan) {
     }
 }
 
-fn listed(settings: &[(&'static str, Value)]) -> String {
+fn listed(settings: &[(&'static str, ImportValue)]) -> String {
     let shown: Vec<_> = settings
         .iter()
         .map(|(option, value)| format!("{option} {value}"))

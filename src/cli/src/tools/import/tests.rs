@@ -11,11 +11,11 @@ mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Address, GroupName, Mode};
+use cfgserver_model::{Address, GroupMode, GroupName};
 
 use super::*;
 
-fn parsed(text: &str) -> Source {
+fn parsed(text: &str) -> ImportSource {
     parse_conf(text.as_bytes()).unwrap_or_else(|faults| panic!("{faults:?}"))
 }
 
@@ -49,7 +49,7 @@ fn having(group: &str, primary: &str, settings: &[(&str, &str)]) -> ClusterState
         ("auth-pass", ""),
     ];
     let settings = defaults.iter().chain(settings);
-    let standing = Standing {
+    let standing = ExistingGroup {
         host: String::new(),
         primary: at(primary),
         replicas: BTreeSet::from([at("10.9.9.9:6379")]),
@@ -66,7 +66,7 @@ fn change(text: &str, present: &ClusterState, options: &ImportOptions) -> Import
     plan.groups.into_iter().next().unwrap().change
 }
 
-fn in_mode(mode: Mode) -> ImportOptions {
+fn in_mode(mode: GroupMode) -> ImportOptions {
     ImportOptions {
         mode: Some(mode),
         ..ImportOptions::default()

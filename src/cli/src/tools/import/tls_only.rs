@@ -8,13 +8,13 @@ use cfgserver_io::net;
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::tools::import::DirectivePlace;
+use crate::tools::import::SentinelEndpoint;
 
 /// Timeout for connecting, and again for the reply. A server that is distant or down is left for
 /// the nodes to handle.
-const ANSWER_LIMIT: Duration = Duration::from_millis(500);
-const WHOLE_LIMIT: Duration = Duration::from_secs(5);
-const AT_ONCE: usize = 200;
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(5);
+const CONCURRENCY: usize = 200;
 
 /// A minimal TLS 1.2 ClientHello: record header, handshake header, version, 32 "random" bytes, no
 /// session, two ciphers, no compression.
@@ -24,22 +24,22 @@ const ALERT: u8 = 0x15;
 const HANDSHAKE: u8 = 0x16;
 
 /// Returns the endpoints that accept only TLS, out of those that this machine can reach in time.
-pub(super) async fn among(places: &[DirectivePlace]) -> BTreeSet<DirectivePlace> {
+pub(super) async fn among(places: &[SentinelEndpoint]) -> BTreeSet<SentinelEndpoint> {
     let mut found = BTreeSet::new();
     let all = async {
-        for places in places.chunks(AT_ONCE) {
-            let asked = join_all(places.iter().map(|place| speaks(place.to_string()))).await;
+        for places in places.chunks(CONCURRENCY) {
+            let asked = join_all(places.iter().map(|place| is_tls_only(place.to_string()))).await;
             let those = places.iter().zip(asked).filter(|(_, speaks)| *speaks);
             found.extend(those.map(|(place, _)| place.clone()));
         }
     };
     // What was not asked by then is no fault.
-    _ = tokio::time::timeout(WHOLE_LIMIT, all).await;
+    _ = tokio::time::timeout(TOTAL_TIMEOUT, all).await;
     found
 }
 
 /// Whether the server closes plaintext connections but responds to a TLS handshake.
-pub(super) async fn speaks(place: String) -> bool {
+pub(super) async fn is_tls_only(place: String) -> bool {
     let closes = matches!(first_byte(&place, b"PING\r\n").await, Ok(None));
     closes && matches!(first_byte(&place, CLIENT_HELLO).await, Ok(Some(ALERT | HANDSHAKE)))
 }
@@ -47,12 +47,12 @@ pub(super) async fn speaks(place: String) -> bool {
 /// Sends `request` and returns the first byte of the reply, or `None` if the server closes the
 /// connection instead.
 async fn first_byte(place: &str, request: &[u8]) -> io::Result<Option<u8>> {
-    let mut stream = net::connect(place, ANSWER_LIMIT).await?;
+    let mut stream = net::connect(place, PROBE_TIMEOUT).await?;
     let answer = async {
         stream.write_all(request).await?;
         stream.read_u8().await
     };
-    match tokio::time::timeout(ANSWER_LIMIT, answer).await {
+    match tokio::time::timeout(PROBE_TIMEOUT, answer).await {
         Ok(Ok(byte)) => Ok(Some(byte)),
         Ok(Err(_)) => Ok(None),
         Err(_) => Err(io::ErrorKind::TimedOut.into()),

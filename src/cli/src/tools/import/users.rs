@@ -5,21 +5,23 @@
 use std::collections::BTreeMap;
 
 use cfgserver_client::replies::{ReplyError, list};
-use cfgserver_model::access::{AclRefusal, AnyVersion, Payload, Rule, User, UserName, Users, merge};
+use cfgserver_model::access::{
+    AclRule, PayloadSanitization, PermissiveVocabulary, SetUserError, User, UserName, Users, merge_selectors,
+};
 use cfgserver_model::resp::Reply;
 
-use super::options::Secrets;
+use super::options::SecretPolicy;
 
 /// The ACL users of an import source, each with the `ACL SETUSER` rules that produce it in the
 /// cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WantedUsers(BTreeMap<UserName, WantedUser>);
+pub struct SourceUsers(BTreeMap<UserName, SourceUser>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct WantedUser {
+struct SourceUser {
     /// The directive that defines the user.
     directive: &'static str,
-    rules: Vec<Rule>,
+    rules: Vec<AclRule>,
 }
 
 /// The import plan for one ACL user.
@@ -30,7 +32,7 @@ pub struct UserPlan {
     pub directive: &'static str,
     pub change: UserChange,
     /// The rules to send with `ACL SETUSER`.
-    pub rules: Vec<Rule>,
+    pub rules: Vec<AclRule>,
     /// The user's resulting rules for display, with passwords masked.
     pub shown: String,
 }
@@ -56,19 +58,19 @@ pub enum UserChange {
 #[derive(Debug, Default)]
 pub(super) struct UserLines {
     /// The password rule from `requirepass`.
-    password: Option<Rule>,
-    defined: BTreeMap<UserName, Vec<Rule>>,
+    password: Option<AclRule>,
+    defined: BTreeMap<UserName, Vec<AclRule>>,
     in_acl_file: bool,
 }
 
-impl WantedUsers {
+impl SourceUsers {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Plans the changes against the cluster's users. The default user comes last, because this
     /// tool may be authenticated as that user.
-    pub fn plan(&self, present: &Users, secrets: Secrets) -> Vec<UserPlan> {
+    pub fn plan(&self, present: &Users, secrets: SecretPolicy) -> Vec<UserPlan> {
         let (default, others): (Vec<_>, Vec<_>) = self.0.iter().partition(|(name, _)| **name == UserName::default());
         let all = others.into_iter().chain(default);
         all.map(|(name, wanted)| UserPlan::new(name, wanted, present, secrets))
@@ -77,16 +79,16 @@ impl WantedUsers {
 }
 
 impl UserPlan {
-    fn new(name: &UserName, wanted: &WantedUser, present: &Users, secrets: Secrets) -> Self {
-        let WantedUser { directive, rules } = wanted;
-        let (change, shown) = match present.after(name, rules, &AnyVersion) {
+    fn new(name: &UserName, wanted: &SourceUser, present: &Users, secrets: SecretPolicy) -> Self {
+        let SourceUser { directive, rules } = wanted;
+        let (change, shown) = match present.preview_rules(name, rules, &PermissiveVocabulary) {
             Err(refusal) => (UserChange::Refused(explain(refusal)), String::new()),
             Ok(wanted) => {
                 let same = |known: &User| without_payload(known) == without_payload(&wanted);
                 let change = match (present.get(name.as_str()), present.record(name)) {
                     (Some(known), _) if same(known) => UserChange::Nothing,
                     (_, None) => UserChange::Add,
-                    _ if secrets == Secrets::Set => UserChange::Replace,
+                    _ if secrets == SecretPolicy::Overwrite => UserChange::Replace,
                     _ => UserChange::Keep,
                 };
                 (change, masked(&wanted))
@@ -113,13 +115,13 @@ impl UserPlan {
     pub fn request(&self) -> Vec<String> {
         let words = ["ACL", "SETUSER", self.name.as_str()].into_iter();
         words
-            .chain(self.rules.iter().map(Rule::as_str))
+            .chain(self.rules.iter().map(AclRule::as_str))
             .map(str::to_owned)
             .collect()
     }
 
     /// Whether this changes the default user, so that unauthenticated clients lose permissions.
-    pub fn closes_the_door(&self) -> bool {
+    pub fn restricts_anonymous_clients(&self) -> bool {
         !self.is_done() && self.name == UserName::default()
     }
 }
@@ -141,7 +143,7 @@ pub fn leave_open(plans: &mut [UserPlan], present: &Users) {
 /// Returns the user without its `sanitize-payload` flag, which nodes ignore.
 fn without_payload(user: &User) -> User {
     User {
-        payload: Payload::Unset,
+        payload: PayloadSanitization::Unset,
         ..user.clone()
     }
 }
@@ -157,9 +159,9 @@ fn masked(user: &User) -> String {
 }
 
 /// Formats an ACL error without the offending rule, which may be a password that lacks its `>`.
-fn explain(refusal: AclRefusal) -> String {
+fn explain(refusal: SetUserError) -> String {
     match refusal {
-        AclRefusal::Rule { fault, .. } => fault.to_string(),
+        SetUserError::Rule { fault, .. } => fault.to_string(),
         other => other.to_string(),
     }
 }
@@ -167,7 +169,7 @@ fn explain(refusal: AclRefusal) -> String {
 impl UserLines {
     /// Records `requirepass`. An empty password means none.
     pub(super) fn require(&mut self, password: &[u8]) {
-        let rule = Rule::new(&[b">", password].concat()).ok();
+        let rule = AclRule::new(&[b">", password].concat()).ok();
         self.password = rule.filter(|_| !password.is_empty());
     }
 
@@ -190,31 +192,31 @@ impl UserLines {
 
     /// Returns the users. As in Redis, an explicit definition of the default user completely
     /// overrides `requirepass`.
-    pub(super) fn into_users(self) -> WantedUsers {
+    pub(super) fn into_users(self) -> SourceUsers {
         let directive = if self.in_acl_file { "aclfile" } else { "user" };
         let defined = self.defined.into_iter();
         let mut users: BTreeMap<_, _> = defined
-            .map(|(name, rules)| (name, WantedUser { directive, rules }))
+            .map(|(name, rules)| (name, SourceUser { directive, rules }))
             .collect();
-        if let (Some(password), Ok(reset)) = (self.password, Rule::new(b"resetpass")) {
-            users.entry(UserName::default()).or_insert(WantedUser {
+        if let (Some(password), Ok(reset)) = (self.password, AclRule::new(b"resetpass")) {
+            users.entry(UserName::default()).or_insert(SourceUser {
                 directive: "requirepass",
                 rules: vec![reset, password],
             });
         }
-        WantedUsers(users)
+        SourceUsers(users)
     }
 }
 
 /// Parses a user definition into its name and the rules that create it from scratch.
-fn definition(words: &[impl AsRef<[u8]>]) -> Result<(UserName, Vec<Rule>), String> {
+fn definition(words: &[impl AsRef<[u8]>]) -> Result<(UserName, Vec<AclRule>), String> {
     let (name, rules) = words.split_first().ok_or("its name is missing")?;
     let name = UserName::new(name).map_err(|fault| fault.to_string())?;
-    let rules = merge(rules).map_err(|_| "a selector is not closed")?;
+    let rules = merge_selectors(rules).map_err(|_| "a selector is not closed")?;
     let rules = std::iter::once(b"reset".to_vec()).chain(rules);
-    let rules: Result<Vec<Rule>, _> = rules.map(|rule| Rule::new(&rule)).collect();
+    let rules: Result<Vec<AclRule>, _> = rules.map(|rule| AclRule::new(&rule)).collect();
     let rules = rules.map_err(|fault| fault.to_string())?;
-    let made = Users::default().after(&name, &rules, &AnyVersion);
+    let made = Users::default().preview_rules(&name, &rules, &PermissiveVocabulary);
     made.map_err(explain)?;
     Ok((name, rules))
 }
@@ -233,9 +235,11 @@ pub fn read_users(reply: &Reply) -> Result<Users, ReplyError> {
             _ => return Err(malformed),
         };
         let (name, rules) = read.map_err(|_| malformed.clone())?;
-        let user = users.after(&name, &rules, &AnyVersion).map_err(|_| malformed)?;
+        let user = users
+            .preview_rules(&name, &rules, &PermissiveVocabulary)
+            .map_err(|_| malformed)?;
         // Listed in any case. Only one that was changed counts as set.
-        let untouched = name == UserName::default() && without_payload(&user) == User::unlimited();
+        let untouched = name == UserName::default() && without_payload(&user) == User::unrestricted();
         if !untouched {
             users.put(name, user);
         }

@@ -7,29 +7,31 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cfgserver_client::ask::Node;
-use cfgserver_client::login::Nodes;
+use cfgserver_client::ask::NodeClient;
+use cfgserver_client::login::ClusterClient;
 use cfgserver_io::net;
-use cfgserver_leader::fleet::{self, Fleet, FleetGroup, FleetRequest, two_managers, unknown_managers};
-use cfgserver_model::settings::{self, Kind, MODE, mode_name};
-use cfgserver_model::{Address, GroupName, Mode, Setting};
+use cfgserver_leader::fleet::{
+    self, Fleet, FleetGroup, FleetRequest, hidden_sentinels_warning, sentinel_conflict_warning,
+};
+use cfgserver_model::settings::{self, MODE, SettingValueKind, mode_name};
+use cfgserver_model::{Address, GroupMode, GroupName, Setting};
 
-use super::{DirectivePlace, GroupPlan, ImportChange, ImportPlan, Value};
+use super::{GroupPlan, ImportChange, ImportPlan, ImportValue, SentinelEndpoint};
 use crate::tools::fleet_file::FleetRequests;
 
-const RESOLVE_LIMIT: Duration = Duration::from_secs(2);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of checking for Sentinels that would manage groups alongside the nodes.
 #[derive(Debug, Default)]
-pub(super) struct Watching {
+pub(super) struct CompetingSentinels {
     /// Warning lines for the operator; empty if there are none.
     pub(super) text: String,
     /// Whether at least one such Sentinel was found.
-    pub(super) are_seen: bool,
+    pub(super) any_found: bool,
 }
 
 /// Finds the Sentinels that would manage groups alongside the nodes once `plan` is applied.
-pub(super) async fn named(nodes: &Nodes, plan: &ImportPlan) -> Watching {
+pub(super) async fn find_sentinels(nodes: &ClusterClient, plan: &ImportPlan) -> CompetingSentinels {
     let (mut wanted, mut asked_as) = (Fleet::default(), BTreeMap::new());
     for group in &plan.groups {
         let Some((new, settings)) = managed(group) else {
@@ -53,7 +55,7 @@ pub(super) async fn named(nodes: &Nodes, plan: &ImportPlan) -> Watching {
         asked_as.insert(name, shown);
     }
     if wanted.groups.is_empty() {
-        return Watching::default();
+        return CompetingSentinels::default();
     }
     let request = FleetRequest {
         fleet: wanted,
@@ -64,7 +66,7 @@ pub(super) async fn named(nodes: &Nodes, plan: &ImportPlan) -> Watching {
         Ok(seen) => seen,
         Err(error) => {
             let text = format!("Whether a Sentinel watches the groups cannot be seen: {error:#}\n");
-            return Watching { text, are_seen: false };
+            return CompetingSentinels { text, any_found: false };
         }
     };
     let shown = |name: &GroupName| asked_as.get(name).cloned();
@@ -73,28 +75,28 @@ pub(super) async fn named(nodes: &Nodes, plan: &ImportPlan) -> Watching {
         .filter_map(|(name, hosts)| Some((shown(&name)?, hosts)))
         .collect();
     let unseen: Vec<GroupName> = seen.unseen_sentinels.iter().filter_map(shown).collect();
-    let lines = [two_managers(&watched), unknown_managers(&unseen)];
-    Watching {
+    let lines = [sentinel_conflict_warning(&watched), hidden_sentinels_warning(&unseen)];
+    CompetingSentinels {
         text: lines.into_iter().flatten().map(|line| line + "\n").collect(),
-        are_seen: !watched.is_empty(),
+        any_found: !watched.is_empty(),
     }
 }
 
-async fn ask(nodes: &Nodes, request: &FleetRequest) -> anyhow::Result<fleet::FleetPlan> {
+async fn ask(nodes: &ClusterClient, request: &FleetRequest) -> anyhow::Result<fleet::FleetPlan> {
     // On a connection of its own: after a reply that comes too late, the other one could not be used.
-    Node::meet(nodes).await?.plan(request).await
+    NodeClient::connect_any(nodes).await?.plan(request).await
 }
 
 /// If the plan puts this group in manage mode, returns its primary (`None` for an existing group)
 /// and the settings needed to reach it.
-fn managed(group: &GroupPlan) -> Option<(Option<&DirectivePlace>, Vec<Setting>)> {
-    let manage = Value::Open(mode_name(Mode::Manage).to_owned());
+fn managed(group: &GroupPlan) -> Option<(Option<&SentinelEndpoint>, Vec<Setting>)> {
+    let manage = ImportValue::Plain(mode_name(GroupMode::Manage).to_owned());
     if let ImportChange::Set(changes) = &group.change {
         let is_managed = |change: &super::SettingChange| change.option == MODE.name && change.to == manage;
         let is_managed = changes.iter().any(is_managed);
-        return is_managed.then(|| (None, vec![Setting::Mode(Mode::Manage)]));
+        return is_managed.then(|| (None, vec![Setting::Mode(GroupMode::Manage)]));
     }
-    let new = group.change.monitored()?;
+    let new = group.change.new_group()?;
     let is_managed = new.settings.contains(&(MODE.name, manage));
     let settings = new
         .settings
@@ -105,15 +107,17 @@ fn managed(group: &GroupPlan) -> Option<(Option<&DirectivePlace>, Vec<Setting>)>
 
 /// Converts an imported setting to its fleet-file form. Numeric settings are dropped, because they
 /// do not affect the check.
-fn settings_of(option: &str, value: &Value) -> Vec<Setting> {
+fn settings_of(option: &str, value: &ImportValue) -> Vec<Setting> {
     let row = settings::find(option.as_bytes());
     match (row.map(|row| &row.kind), value) {
-        (Some(Kind::Text(set)), Value::Open(text) | Value::Secret(text)) => vec![set(text.clone())],
-        (Some(Kind::Choice(words)), Value::Open(text)) => {
+        (Some(SettingValueKind::Text(set)), ImportValue::Plain(text) | ImportValue::Secret(text)) => {
+            vec![set(text.clone())]
+        }
+        (Some(SettingValueKind::Choice(words)), ImportValue::Plain(text)) => {
             let chosen = words.iter().find(|(word, _)| word == text);
             chosen.map(|(_, setting)| setting.clone()).into_iter().collect()
         }
-        (Some(Kind::Renamed), Value::Names(names)) => {
+        (Some(SettingValueKind::Renamed), ImportValue::RenamedCommands(names)) => {
             let renamed = names.iter().map(|(command, to)| Setting::RenameCommand {
                 command: command.clone(),
                 to: to.clone(),
@@ -124,11 +128,11 @@ fn settings_of(option: &str, value: &Value) -> Vec<Setting> {
     }
 }
 
-async fn address(place: &DirectivePlace) -> Option<Address> {
+async fn address(place: &SentinelEndpoint) -> Option<Address> {
     match place {
-        DirectivePlace::At(address) => Some(*address),
-        DirectivePlace::Named(host, port) => {
-            let ips = net::resolve(host.clone(), RESOLVE_LIMIT).await.ok()?;
+        SentinelEndpoint::Ip(address) => Some(*address),
+        SentinelEndpoint::Named(host, port) => {
+            let ips = net::resolve(host.clone(), RESOLVE_TIMEOUT).await.ok()?;
             let ip = ips.iter().find(|ip| ip.is_ipv4()).or(ips.first())?.to_canonical();
             Some(Address { ip, port: *port })
         }

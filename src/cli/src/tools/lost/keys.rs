@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use cfgserver_model::Timestamp;
 use cfgserver_model::text::count;
-use cfgserver_model::writes::Effect;
-use cfgserver_redis::{Answers, CommandReader, KeyLives, StreamCommand, StreamError, WriteTally};
+use cfgserver_model::writes::CommandEffect;
+use cfgserver_redis::{CommandReader, DeletionLookup, ExpiryTracker, StreamCommand, StreamError, WriteTally};
 use serde::Serialize;
 
 /// Maximum number of characters shown of a key or command.
@@ -29,7 +29,7 @@ pub(super) struct LostKey {
 pub(super) fn keys(commands: &[u8]) -> Result<Vec<LostKey>, StreamError> {
     let mut found: BTreeMap<(Option<u32>, Bytes), (u64, Vec<Bytes>)> = BTreeMap::new();
     each(commands, |command| {
-        let Effect::Write(keys) = Effect::of(&command.words) else {
+        let CommandEffect::Write(keys) = CommandEffect::of(&command.args) else {
             return;
         };
         let keys = if keys.is_empty() { vec![&b""[..]] } else { keys };
@@ -37,7 +37,7 @@ pub(super) fn keys(commands: &[u8]) -> Result<Vec<LostKey>, StreamError> {
             let key = Bytes::copy_from_slice(key);
             let (writes, last) = found.entry((command.database, key)).or_default();
             *writes += 1;
-            last.clone_from(&command.words);
+            last.clone_from(&command.args);
         }
     })?;
     let key = |((database, key), (writes, last)): ((Option<u32>, Bytes), (u64, Vec<Bytes>))| LostKey {
@@ -94,12 +94,12 @@ fn shortened(text: &str) -> String {
 
 /// Returns the commands, minus those for keys that have expired by `now`. Replaying one of them
 /// would overwrite a newer value and then delete it.
-pub(super) fn living(commands: &[u8], now: Timestamp) -> Result<Vec<u8>, StreamError> {
-    let mut lives = KeyLives::new(now);
-    each(commands, |command| _ = lives.follow(command))?;
+pub(super) fn without_expired(commands: &[u8], now: Timestamp) -> Result<Vec<u8>, StreamError> {
+    let mut lives = ExpiryTracker::new(now);
+    each(commands, |command| _ = lives.observe(command))?;
     // Other deletions are not saved.
-    let answers = Answers::all_by_clients(lives.questions());
-    let (mut tally, mut living) = (WriteTally::new(lives.again(answers)), Vec::new());
+    let answers = DeletionLookup::all_by_clients(lives.unresolved_keys());
+    let (mut tally, mut living) = (WriteTally::new(lives.second_pass(answers)), Vec::new());
     each(commands, |command| {
         living.extend(tally.add(command).into_iter().flatten());
     })?;
@@ -165,7 +165,7 @@ mod playback_tests {
             "DEL a",
             "SET b 1 PXAT 90000",
         ]);
-        let living = |now| living(&saved, Timestamp(now)).unwrap();
+        let living = |now| without_expired(&saved, Timestamp(now)).unwrap();
         assert_eq!(living(1_000), saved);
         assert_eq!(living(60_000), stream(&["SELECT 2", "DEL a", "SET b 1 PXAT 90000"]));
         assert_eq!(living(200_000), stream(&["SELECT 2", "DEL a"]));

@@ -11,7 +11,7 @@ const NAME_BYTES_MAX: usize = 200;
 
 /// A server entry to add to, or change in, the fleet file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct FileServer {
+pub(super) struct SplitServerEntry {
     pub(super) name: String,
     pub(super) weight: u32,
     /// The server whose keys this one shares.
@@ -20,12 +20,16 @@ pub(super) struct FileServer {
     /// instances.
     pub(super) group: Option<String>,
     /// Whether the server is already in the pool.
-    pub(super) is_known: bool,
+    pub(super) is_existing: bool,
 }
 
 /// Returns the servers to add or change so that the pool has `times` as many groups. If `server` is
 /// given, only that server is split.
-pub(super) fn more_servers(pool: &Topology, times: usize, server: Option<&str>) -> Result<Vec<FileServer>, String> {
+pub(super) fn more_servers(
+    pool: &Topology,
+    times: usize,
+    server: Option<&str>,
+) -> Result<Vec<SplitServerEntry>, String> {
     if let Some(name) = server
         && !pool.servers.iter().any(|server| server.name.as_str() == name)
     {
@@ -52,7 +56,7 @@ fn repeated(
     known: &[&TopologyServer],
     times: usize,
     only: Option<&str>,
-) -> Result<Vec<FileServer>, String> {
+) -> Result<Vec<SplitServerEntry>, String> {
     let lengths = known.iter().map(|server| server.name.as_str().len());
     let (shortest, longest) = (
         lengths.clone().min().unwrap_or_default(),
@@ -71,7 +75,7 @@ fn repeated(
                 pool.pool
             ));
         }
-        servers.extend(known.iter().map(|server| FileServer {
+        servers.extend(known.iter().map(|server| SplitServerEntry {
             name: format!("{prefix}{}", server.name),
             weight: server.weight,
             part_of: None,
@@ -79,7 +83,7 @@ fn repeated(
                 Some(only) if server.name.as_str() != only => Some(server.group.to_string()),
                 _ => None,
             },
-            is_known: false,
+            is_existing: false,
         }));
     }
     Ok(servers)
@@ -88,7 +92,7 @@ fn repeated(
 /// Splits a `ketama` pool, where a new name would take keys from many servers. Instead, names that
 /// share a group get groups of their own, and a server that is alone in its group gets `part-of`
 /// servers.
-fn of_ketama(pool: &Topology, times: usize, only: Option<&str>) -> Result<Vec<FileServer>, String> {
+fn of_ketama(pool: &Topology, times: usize, only: Option<&str>) -> Result<Vec<SplitServerEntry>, String> {
     let whole = |server: &TopologyServer| server.part_of.as_ref().unwrap_or(&server.name).to_string();
     let mut groups: BTreeMap<&str, Vec<&TopologyServer>> = BTreeMap::new();
     for server in pool.servers.iter().filter(|server| server.part_of.is_none()) {
@@ -110,7 +114,7 @@ fn of_ketama(pool: &Topology, times: usize, only: Option<&str>) -> Result<Vec<Fi
                 let of_it = |other: &&TopologyServer| whole(other) == server.name.as_str();
                 let known: Vec<&TopologyServer> = pool.servers.iter().filter(of_it).collect();
                 let parts = repeated(pool, &known, times, only)?;
-                changed.extend(parts.into_iter().map(|part| FileServer {
+                changed.extend(parts.into_iter().map(|part| SplitServerEntry {
                     weight: 1,
                     part_of: Some(server.name.to_string()),
                     ..part
@@ -130,16 +134,16 @@ fn of_ketama(pool: &Topology, times: usize, only: Option<&str>) -> Result<Vec<Fi
 }
 
 /// Spreads servers that share one group over `times` groups, and returns those that move.
-fn regrouped(pool: &Topology, servers: &[&TopologyServer], times: usize) -> Vec<FileServer> {
+fn regrouped(pool: &Topology, servers: &[&TopologyServer], times: usize) -> Vec<SplitServerEntry> {
     let first = |part: usize| (part * servers.len()).div_ceil(times);
     let moved = servers.iter().enumerate().filter_map(|(place, server)| {
         let part = place * times / servers.len();
-        (part > 0).then(|| FileServer {
+        (part > 0).then(|| SplitServerEntry {
             group: (place != first(part)).then(|| format!("{}-{}", pool.pool, servers[first(part)].name)),
             name: server.name.to_string(),
             weight: server.weight,
             part_of: None,
-            is_known: true,
+            is_existing: true,
         })
     });
     moved.collect()
@@ -152,7 +156,7 @@ mod tests {
 
     use cfgserver_model::GroupName;
     use cfgserver_model::pools::{PoolName, ServerName};
-    use cfgserver_model::ring::{Ring, Rules};
+    use cfgserver_model::ring::{Ring, RingConfig};
 
     use super::*;
 
@@ -170,9 +174,9 @@ mod tests {
             pool: PoolName::new("p").unwrap(),
             version: 1,
             moved: 0,
-            rules: Rules {
+            rules: RingConfig {
                 distribution,
-                ..Rules::default()
+                ..RingConfig::default()
             },
             servers: servers.iter().map(server).collect(),
             clients: Default::default(),
@@ -181,7 +185,7 @@ mod tests {
     }
 
     /// The place of each of a thousand keys, by the names before and after.
-    fn ways(pool: &Topology, new: &[FileServer]) -> BTreeMap<String, Vec<String>> {
+    fn ways(pool: &Topology, new: &[SplitServerEntry]) -> BTreeMap<String, Vec<String>> {
         let ring = |servers: &[(&str, u32)]| Ring::new(&pool.rules, servers.iter().copied());
         let before: Vec<(&str, u32)> = pool
             .servers
@@ -236,7 +240,7 @@ mod tests {
         let servers = ["n1", "n2", "n3", "n4"].map(|name| (name, 1, "g"));
         let shared = pool(Distribution::Ketama, &servers);
         let new = more_servers(&shared, 2, None).unwrap();
-        let group = |server: &FileServer| (server.name.clone(), server.group.clone());
+        let group = |server: &SplitServerEntry| (server.name.clone(), server.group.clone());
         let groups: Vec<_> = new.iter().map(group).collect();
         assert_eq!(
             groups,

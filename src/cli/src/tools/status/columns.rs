@@ -1,23 +1,23 @@
 //! Text tables, and the header line shared by all status views.
 
-use cfgserver_api::status::{MemoryUse, Source};
+use cfgserver_api::status::{MemoryUse, SnapshotOrigin};
 use cfgserver_model::Timestamp;
-use cfgserver_model::text::{data_size, part_of, span};
+use cfgserver_model::text::{data_size, format_duration, format_size_progress};
 
-use crate::tools::fleet_file::Detail;
+use crate::tools::fleet_file::PlanDetail;
 
 /// The column at which the timestamp starts in the header line.
 const TIME_COLUMN: usize = 75;
 
 /// The alignment of text within a table column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(crate) enum ColumnAlign {
     Left,
     Right,
 }
 
 /// A table column: its heading, its alignment, and a function that formats a row's cell.
-pub(crate) type Column<'a, Row> = (&'static str, Side, &'a dyn Fn(&Row) -> String);
+pub(crate) type Column<'a, Row> = (&'static str, ColumnAlign, &'a dyn Fn(&Row) -> String);
 
 /// Renders a table with all rows or, at short detail, the first `rows_max`. Empty if there are no
 /// rows; empty columns are omitted. `more` tells the user how to see the hidden rows, and
@@ -25,7 +25,7 @@ pub(crate) type Column<'a, Row> = (&'static str, Side, &'a dyn Fn(&Row) -> Strin
 pub(crate) fn table<Row>(
     columns: &[Column<'_, Row>],
     rows: &[Row],
-    detail: Detail,
+    detail: PlanDetail,
     rows_max: usize,
     more: &str,
     left_out: u64,
@@ -34,8 +34,8 @@ pub(crate) fn table<Row>(
         return String::new();
     }
     let shown = match detail {
-        Detail::Short => rows_max.min(rows.len()),
-        Detail::Full => rows.len(),
+        PlanDetail::Short => rows_max.min(rows.len()),
+        PlanDetail::Full => rows.len(),
     };
     let mut lines = vec![String::new(); shown + 1];
     for (heading, side, cell) in columns {
@@ -50,8 +50,8 @@ pub(crate) fn table<Row>(
                 line.push_str("  ");
             }
             line.push_str(&match side {
-                Side::Left => format!("{cell:<width$}"),
-                Side::Right => format!("{cell:>width$}"),
+                ColumnAlign::Left => format!("{cell:<width$}"),
+                ColumnAlign::Right => format!("{cell:>width$}"),
             });
         }
     }
@@ -73,13 +73,13 @@ pub(super) fn head(left: &str, time: Timestamp) -> String {
 }
 
 /// Describes how long there has been no leader, and how old the node's data is.
-pub(super) fn without_leader(source: &Source) -> String {
+pub(super) fn without_leader(source: &SnapshotOrigin) -> String {
     let node = source.node;
     let Some(ms) = source.contact_ms else {
         return format!("no leader; node {node} has not heard one since it started");
     };
     let (_, time) = Timestamp(source.time_ms.0.saturating_sub(ms)).date_and_time();
-    let since = span(ms);
+    let since = format_duration(ms);
     format!("no leader for {since}; node {node} shows what it knew at {time}")
 }
 
@@ -88,7 +88,7 @@ pub(super) fn memory(memory: &MemoryUse) -> String {
     match (memory.memory_used, memory.memory_limit) {
         (0, 0) => String::new(),
         (used, 0) => data_size(used),
-        (used, limit) => part_of(used, limit),
+        (used, limit) => format_size_progress(used, limit),
     }
 }
 
@@ -115,13 +115,13 @@ mod tests {
     fn a_table_leaves_out_empty_columns_and_says_what_is_missing() {
         let rows = [("orders", 48), ("a", 120), ("b", 1)];
         let columns: &[Column<'_, (&str, u32)>] = &[
-            ("POOL", Side::Left, &|(name, _)| (*name).to_owned()),
-            ("ZONE", Side::Left, &|_| String::new()),
-            ("OK", Side::Right, &|(_, ok)| ok.to_string()),
+            ("POOL", ColumnAlign::Left, &|(name, _)| (*name).to_owned()),
+            ("ZONE", ColumnAlign::Left, &|_| String::new()),
+            ("OK", ColumnAlign::Right, &|(_, ok)| ok.to_string()),
         ];
-        let text = table(columns, &rows, Detail::Short, 2, "--full", 5);
+        let text = table(columns, &rows, PlanDetail::Short, 2, "--full", 5);
         assert_eq!(text, "POOL     OK\norders   48\na       120\nand 6 more (--full)\n");
-        let text = table(columns, &rows, Detail::Full, 2, "--full", 0);
+        let text = table(columns, &rows, PlanDetail::Full, 2, "--full", 0);
         assert_eq!(text.lines().count(), 4, "{text}");
     }
 }

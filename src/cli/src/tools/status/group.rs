@@ -3,11 +3,11 @@
 use std::fmt::Write;
 
 use cfgserver_api::status::{GroupHealth, GroupStatus, InstanceRow, InstanceState, IsolatedPrimary};
-use cfgserver_model::text::{data_size, span};
+use cfgserver_model::text::{data_size, format_duration};
 
-use super::columns::{Column, Side, head, memory, table, without_leader};
-use super::show::in_words;
-use crate::tools::fleet_file::Detail;
+use super::columns::{Column, ColumnAlign, head, memory, table, without_leader};
+use super::show::health_label;
+use crate::tools::fleet_file::PlanDetail;
 
 /// Formats a group's status, including the `explained` lines from `CFG EXPLAIN`.
 pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
@@ -48,8 +48,8 @@ pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
 
 fn headline(status: &GroupStatus) -> String {
     let (name, condition) = (&status.name, &status.condition);
-    let state = in_words(condition.health).to_uppercase();
-    let since = condition.down_ms.map(|ms| format!(" for {}", span(ms)));
+    let state = health_label(condition.health).to_uppercase();
+    let since = condition.down_ms.map(|ms| format!(" for {}", format_duration(ms)));
     match condition.health {
         GroupHealth::Ok if !status.refuses_writes.is_empty() => {
             format!("{name} REFUSES WRITES: {}", status.refuses_writes.join("; "))
@@ -65,21 +65,21 @@ fn instances(rows: &[InstanceRow]) -> String {
         _ => String::new(),
     };
     let columns: &[Column<'_, InstanceRow>] = &[
-        ("INSTANCE", Side::Left, &|row| row.address.clone()),
-        ("HOST NAME", Side::Left, &|row| row.host_name.clone()),
-        ("ZONE", Side::Left, &|row| row.zone.clone()),
-        ("ROLE", Side::Left, &|row| role(row).to_owned()),
-        ("BEHIND", Side::Right, &|row| {
+        ("INSTANCE", ColumnAlign::Left, &|row| row.address.clone()),
+        ("HOST NAME", ColumnAlign::Left, &|row| row.host_name.clone()),
+        ("ZONE", ColumnAlign::Left, &|row| row.zone.clone()),
+        ("ROLE", ColumnAlign::Left, &|row| role(row).to_owned()),
+        ("BEHIND", ColumnAlign::Right, &|row| {
             row.behind_bytes.map_or_else(String::new, data_size)
         }),
-        ("KEYS", Side::Right, &|row| {
+        ("KEYS", ColumnAlign::Right, &|row| {
             if_up(row, row.keys.map_or_else(String::new, |keys| keys.to_string()))
         }),
-        ("MEMORY", Side::Left, &|row| if_up(row, memory(&row.memory))),
-        ("VERSION", Side::Left, &|row| row.version.clone()),
-        ("STATE", Side::Left, &state),
+        ("MEMORY", ColumnAlign::Left, &|row| if_up(row, memory(&row.memory))),
+        ("VERSION", ColumnAlign::Left, &|row| row.version.clone()),
+        ("STATE", ColumnAlign::Left, &state),
     ];
-    table(columns, rows, Detail::Full, rows.len(), "", 0)
+    table(columns, rows, PlanDetail::Full, rows.len(), "", 0)
 }
 
 pub(super) fn role(row: &InstanceRow) -> &'static str {
@@ -93,7 +93,7 @@ pub(super) fn role(row: &InstanceRow) -> &'static str {
 pub(super) fn state(row: &InstanceRow) -> String {
     let answers = match row.state {
         InstanceState::Up => "up".to_owned(),
-        InstanceState::Down => format!("down for {}", span(row.down_ms.unwrap_or_default())),
+        InstanceState::Down => format!("down for {}", format_duration(row.down_ms.unwrap_or_default())),
         InstanceState::Refuses => "refuses the login of the node, or has too many clients".to_owned(),
         InstanceState::Unknown => "not seen yet".to_owned(),
     };
@@ -113,7 +113,7 @@ fn cut_off(status: &GroupStatus) -> String {
     let next = match status.held_back.as_str() {
         "" => format!(
             "The group has a new primary after about {}.",
-            span(status.down_after_ms)
+            format_duration(status.down_after_ms)
         ),
         why => format!("The nodes would not replace it: {why}."),
     };

@@ -3,34 +3,34 @@
 use cfgserver_api::status::{GroupList, GroupRow, InstanceRow, Load, MemoryUse};
 use cfgserver_model::text::count;
 
-use super::columns::{Column, Side, memory, table};
+use super::columns::{Column, ColumnAlign, memory, table};
 use super::group::{role, state};
-use super::show::{ROWS_ALONE, in_words};
-use crate::tools::fleet_file::Detail;
+use super::show::{ROWS_ALONE, health_label};
+use crate::tools::fleet_file::PlanDetail;
 
 /// A row of the group table: the group, its server names in the pool, and its load.
 pub(super) type GroupLine<'a> = (&'a GroupRow, &'a [String], Option<Load>);
 
-pub(super) fn group_table(rows: &[GroupLine<'_>], detail: Detail, left_out: u64) -> String {
+pub(super) fn group_table(rows: &[GroupLine<'_>], detail: PlanDetail, left_out: u64) -> String {
     let of_load = |line: &GroupLine<'_>, text: fn(Load) -> String| line.2.map(text).unwrap_or_default();
     let columns: &[Column<'_, GroupLine<'_>>] = &[
-        ("GROUP", Side::Left, &|(row, ..)| row.name.clone()),
-        ("SERVER", Side::Left, &|(_, servers, _)| servers.join(" ")),
-        ("STATE", Side::Left, &|(row, ..)| {
-            in_words(row.condition.health).to_owned()
+        ("GROUP", ColumnAlign::Left, &|(row, ..)| row.name.clone()),
+        ("SERVER", ColumnAlign::Left, &|(_, servers, _)| servers.join(" ")),
+        ("STATE", ColumnAlign::Left, &|(row, ..)| {
+            health_label(row.condition.health).to_owned()
         }),
-        ("PRIMARY", Side::Left, &|(row, ..)| row.condition.primary.clone()),
-        ("REQ/S", Side::Right, &|line| {
+        ("PRIMARY", ColumnAlign::Left, &|(row, ..)| row.condition.primary.clone()),
+        ("REQ/S", ColumnAlign::Right, &|line| {
             of_load(line, |load| load.requests_per_second.to_string())
         }),
-        ("CLIENTS", Side::Right, &|line| {
+        ("CLIENTS", ColumnAlign::Right, &|line| {
             of_load(line, |load| load.clients.to_string())
         }),
-        ("MEMORY", Side::Left, &|line| {
+        ("MEMORY", ColumnAlign::Left, &|line| {
             of_load(line, |load| fullness(load.memory))
         }),
-        ("POOL", Side::Left, &|(row, ..)| row.pools.join(" ")),
-        ("WHY", Side::Left, &|(row, ..)| row.condition.reason.clone()),
+        ("POOL", ColumnAlign::Left, &|(row, ..)| row.pools.join(" ")),
+        ("WHY", ColumnAlign::Left, &|(row, ..)| row.condition.reason.clone()),
     ];
     table(columns, rows, detail, ROWS_ALONE, "--full", left_out)
 }
@@ -57,7 +57,7 @@ fn pool_load(list: &GroupList) -> String {
 }
 
 /// Formats the groups of a pool or of the whole fleet, or the instances on a host.
-pub(super) fn show_list(list: &GroupList, detail: Detail) -> String {
+pub(super) fn show_list(list: &GroupList, detail: PlanDetail) -> String {
     let instances = list.groups.iter();
     let instances = instances.flat_map(|group| group.instances.iter().map(|row| (group.row.name.as_str(), row)));
     let instances: Vec<(&str, &InstanceRow)> = instances.collect();
@@ -77,10 +77,10 @@ pub(super) fn show_list(list: &GroupList, detail: Detail) -> String {
         };
     }
     let columns: &[Column<'_, (&str, &InstanceRow)>] = &[
-        ("INSTANCE", Side::Left, &|(_, row)| row.address.clone()),
-        ("GROUP", Side::Left, &|(group, _)| (*group).to_owned()),
-        ("ROLE", Side::Left, &|(_, row)| role(row).to_owned()),
-        ("STATE", Side::Left, &|(_, row)| state(row)),
+        ("INSTANCE", ColumnAlign::Left, &|(_, row)| row.address.clone()),
+        ("GROUP", ColumnAlign::Left, &|(group, _)| (*group).to_owned()),
+        ("ROLE", ColumnAlign::Left, &|(_, row)| role(row).to_owned()),
+        ("STATE", ColumnAlign::Left, &|(_, row)| state(row)),
     ];
     table(columns, &instances, detail, ROWS_ALONE, "--full", list.left_out)
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use cfgserver_api::status::{FleetStatus, GroupCounts, GroupList, InstanceRow};
 use cfgserver_model::text::closest;
 
-use super::About;
+use super::StatusView;
 
 /// All views, for "did you mean".
 const VIEWS: [&str; 10] = [
@@ -22,18 +22,18 @@ const VIEWS: [&str; 10] = [
 ];
 
 /// Resolves `word` to a view, or to a pool, region, zone, host, proxy or node.
-pub(super) fn named(status: &FleetStatus, word: &str) -> Option<About> {
+pub(super) fn resolve(status: &FleetStatus, word: &str) -> Option<StatusView> {
     let view = match word {
-        "groups" => About::Groups,
-        "nodes" => About::Nodes,
-        "regions" => About::Regions,
-        "zones" => About::Zones,
+        "groups" => StatusView::Groups,
+        "nodes" => StatusView::Nodes,
+        "regions" => StatusView::Regions,
+        "zones" => StatusView::Zones,
         _ => return thing(status, word),
     };
     Some(view)
 }
 
-fn thing(status: &FleetStatus, word: &str) -> Option<About> {
+fn thing(status: &FleetStatus, word: &str) -> Option<StatusView> {
     let name = word.to_owned();
     let ip = word.parse::<IpAddr>().map(|ip| ip.to_canonical().to_string());
     let host = ip.unwrap_or_default();
@@ -42,33 +42,33 @@ fn thing(status: &FleetStatus, word: &str) -> Option<About> {
     if word.is_empty() {
         None
     } else if status.pools.iter().any(|pool| pool.name == word) {
-        Some(About::Pool(name))
+        Some(StatusView::Pool(name))
     } else if status.regions.iter().any(|region| region.name == word) {
-        Some(About::Region(name))
+        Some(StatusView::Region(name))
     } else if status.zones.iter().any(|zone| zone.name == word) {
-        Some(About::Zone(name))
+        Some(StatusView::Zone(name))
     } else if status.hosts.iter().any(|row| row.host == host) {
-        Some(About::Host(host))
+        Some(StatusView::Host(host))
     } else if proxies.any(|proxy| proxy.address == word) {
-        Some(About::Proxy(name))
+        Some(StatusView::Proxy(name))
     } else {
         let row = status.nodes.iter().find(|row| node(row.id, &row.address))?;
-        Some(About::Node(row.id))
+        Some(StatusView::Node(row.id))
     }
 }
 
 /// Resolves `HOST:PORT` to the instance's group, or a host name to the host's address. `list` holds
 /// the groups on that host.
-pub(super) fn on_host(list: &GroupList, word: &str) -> Option<About> {
+pub(super) fn on_host(list: &GroupList, word: &str) -> Option<StatusView> {
     let rows = list.groups.iter();
     let mut rows = rows.flat_map(|group| group.instances.iter().map(move |row| (&group.row.name, row)));
     if !word.contains(':') {
         let (_, row) = rows.next()?;
         let (host, _) = row.address.rsplit_once(':')?;
-        return Some(About::Host(host.trim_matches(['[', ']']).to_owned()));
+        return Some(StatusView::Host(host.trim_matches(['[', ']']).to_owned()));
     }
     let (group, _) = rows.find(|(_, row)| is_at(row, word))?;
-    Some(About::Group(group.clone()))
+    Some(StatusView::Group(group.clone()))
 }
 
 /// Whether `place` identifies this instance, by address or by host name and port.
@@ -97,9 +97,9 @@ pub(super) fn unknown(status: &FleetStatus, groups: &[&str], word: &str) -> Stri
 }
 
 /// Narrows a fleet status to the rows about one object.
-pub(super) fn only(mut status: FleetStatus, about: &About) -> FleetStatus {
+pub(super) fn filter_status(mut status: FleetStatus, about: &StatusView) -> FleetStatus {
     match about {
-        About::Pool(name) => {
+        StatusView::Pool(name) => {
             status.pools.retain(|row| row.name == *name);
             status.without_pool = GroupCounts::default();
             status.left_out.pools = 0;
@@ -107,21 +107,21 @@ pub(super) fn only(mut status: FleetStatus, about: &About) -> FleetStatus {
                 proxies.retain(|proxy| proxy.pools.iter().any(|pool| pool.name == *name));
             }
         }
-        About::Region(name) => status.regions.retain(|row| row.name == *name),
-        About::Zone(name) => {
+        StatusView::Region(name) => status.regions.retain(|row| row.name == *name),
+        StatusView::Zone(name) => {
             status.zones.retain(|row| row.name == *name);
             status.hosts.retain(|row| row.zone == *name);
         }
-        About::Host(host) => {
+        StatusView::Host(host) => {
             status.hosts.retain(|row| row.host == *host);
             status.left_out.hosts = 0;
         }
-        About::Proxy(address) => {
+        StatusView::Proxy(address) => {
             if let Some(proxies) = &mut status.proxies {
                 proxies.retain(|proxy| proxy.address == *address);
             }
         }
-        About::Node(id) => status.nodes.retain(|row| row.id == *id),
+        StatusView::Node(id) => status.nodes.retain(|row| row.id == *id),
         _ => {}
     }
     status
@@ -177,24 +177,24 @@ mod tests {
     fn everything_that_has_a_name_is_found() {
         let status = fleet();
         for (word, about) in [
-            ("nodes", About::Nodes),
-            ("sigma", About::Pool("sigma".to_owned())),
-            ("nj", About::Region("nj".to_owned())),
-            ("a", About::Zone("a".to_owned())),
-            ("b", About::Pool("b".to_owned())),
-            ("10.1.0.7", About::Host("10.1.0.7".to_owned())),
-            ("0:0::7", About::Host("::7".to_owned())),
-            ("n3:26379", About::Node(3)),
-            ("node-3", About::Node(3)),
+            ("nodes", StatusView::Nodes),
+            ("sigma", StatusView::Pool("sigma".to_owned())),
+            ("nj", StatusView::Region("nj".to_owned())),
+            ("a", StatusView::Zone("a".to_owned())),
+            ("b", StatusView::Pool("b".to_owned())),
+            ("10.1.0.7", StatusView::Host("10.1.0.7".to_owned())),
+            ("0:0::7", StatusView::Host("::7".to_owned())),
+            ("n3:26379", StatusView::Node(3)),
+            ("node-3", StatusView::Node(3)),
         ] {
-            assert_eq!(named(&status, word), Some(about), "{word}");
+            assert_eq!(resolve(&status, word), Some(about), "{word}");
         }
         assert!(
             ["", "sigm", "10.1.0.8", "node-4"]
                 .iter()
-                .all(|word| named(&status, word).is_none())
+                .all(|word| resolve(&status, word).is_none())
         );
-        let zone = only(status, &About::Zone("a".to_owned()));
+        let zone = filter_status(status, &StatusView::Zone("a".to_owned()));
         assert!(
             zone.hosts.len() == 1 && zone.hosts[0].host == "10.1.0.7",
             "{:?}",
@@ -221,12 +221,12 @@ mod tests {
             groups: vec![group("one", "10.1.0.7:6401"), group("two", "10.1.0.7:6402")],
             ..GroupList::default()
         };
-        let two = Some(About::Group("two".to_owned()));
+        let two = Some(StatusView::Group("two".to_owned()));
         assert_eq!(on_host(&list, "10.1.0.7:6402"), two);
         assert_eq!(on_host(&list, "Redis-7.example:6402"), two);
         assert_eq!(
             on_host(&list, "redis-7.example"),
-            Some(About::Host("10.1.0.7".to_owned()))
+            Some(StatusView::Host("10.1.0.7".to_owned()))
         );
         assert_eq!(on_host(&list, "10.1.0.7:6403"), None);
     }

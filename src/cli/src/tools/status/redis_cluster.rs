@@ -2,22 +2,22 @@
 
 use cfgserver_api::status::{ClusterNodeRow, Health, InstanceState, RedisClusterRow, RedisClusterStatus};
 use cfgserver_model::Slots;
-use cfgserver_model::text::{count, data_size, span};
+use cfgserver_model::text::{count, data_size, format_duration};
 
-use super::columns::{Column, Side, head, memory, table, without_leader};
-use super::show::put;
-use crate::tools::fleet_file::Detail;
+use super::columns::{Column, ColumnAlign, head, memory, table, without_leader};
+use super::show::write_finding;
+use crate::tools::fleet_file::PlanDetail;
 
 /// Maximum number of table rows without `--full`.
 const ROWS_MAX: usize = 40;
 /// Maximum number of problems named in the header line.
-const BRIEFS: usize = 2;
+const HEADLINE_PROBLEMS: usize = 2;
 
-pub(super) fn show_redis_cluster(status: &RedisClusterStatus, detail: Detail) -> String {
+pub(super) fn show_redis_cluster(status: &RedisClusterStatus, detail: PlanDetail) -> String {
     let row = &status.redis_cluster;
     let mut briefs: Vec<&str> = status.problems.iter().map(|problem| problem.brief.as_str()).collect();
     briefs.dedup();
-    briefs.truncate(BRIEFS);
+    briefs.truncate(HEADLINE_PROBLEMS);
     let health = match row.health {
         Health::Ok => "OK".to_owned(),
         Health::Degraded => format!("DEGRADED: {}", briefs.join(", ")),
@@ -40,11 +40,11 @@ pub(super) fn show_redis_cluster(status: &RedisClusterStatus, detail: Detail) ->
     status
         .problems
         .iter()
-        .for_each(|problem| put(&mut findings, '!', problem, detail));
+        .for_each(|problem| write_finding(&mut findings, '!', problem, detail));
     status
         .notes
         .iter()
-        .for_each(|note| put(&mut findings, ' ', note, detail));
+        .for_each(|note| write_finding(&mut findings, ' ', note, detail));
     let fit = status.spares.iter().filter(|spare| spare.unfit.is_empty());
     let spares = match Vec::from_iter(fit.map(|spare| spare.address.as_str())).as_slice() {
         [] => String::new(),
@@ -62,15 +62,15 @@ fn served(row: &RedisClusterRow) -> String {
     }
 }
 
-fn nodes(rows: &[ClusterNodeRow], detail: Detail) -> String {
+fn nodes(rows: &[ClusterNodeRow], detail: PlanDetail) -> String {
     let role = |row: &ClusterNodeRow| match (row.is_primary, row.shard) {
         (true, _) => "primary",
         (false, Some(_)) => "replica",
         (false, None) => "-",
     };
     let state = |row: &ClusterNodeRow| match (row.state, row.down_ms) {
-        (InstanceState::Down, Some(ms)) => format!("down {}", span(ms)),
-        (_, Some(ms)) => format!("silent {}", span(ms)),
+        (InstanceState::Down, Some(ms)) => format!("down {}", format_duration(ms)),
+        (_, Some(ms)) => format!("silent {}", format_duration(ms)),
         (InstanceState::Up, _) if row.in_sync => "in sync".to_owned(),
         (InstanceState::Up, _) if !row.is_primary && row.shard.is_some() => "not in sync".to_owned(),
         (InstanceState::Up, _) => "up".to_owned(),
@@ -82,41 +82,46 @@ fn nodes(rows: &[ClusterNodeRow], detail: Detail) -> String {
         0 => slot(row.notable.largest_slot, count(row.notable.largest_slot_keys, "key")),
         bytes => slot(row.notable.largest_slot, data_size(bytes)),
     };
-    let hottest = |row: &ClusterNodeRow| slot(row.notable.hottest_slot, span(row.notable.hottest_slot_cpu_ms));
+    let hottest = |row: &ClusterNodeRow| {
+        slot(
+            row.notable.hottest_slot,
+            format_duration(row.notable.hottest_slot_cpu_ms),
+        )
+    };
     let columns: [Column<'_, ClusterNodeRow>; 11] = [
-        ("SHARD", Side::Right, &|row| number(row.shard.map(u64::from))),
-        ("NODE", Side::Left, &|row| row.address.clone()),
-        ("ZONE", Side::Left, &|row| row.zone.clone()),
-        ("ROLE", Side::Left, &|row| role(row).to_owned()),
-        ("STATE", Side::Left, &state),
-        ("SLOTS", Side::Right, &|row| {
+        ("SHARD", ColumnAlign::Right, &|row| number(row.shard.map(u64::from))),
+        ("NODE", ColumnAlign::Left, &|row| row.address.clone()),
+        ("ZONE", ColumnAlign::Left, &|row| row.zone.clone()),
+        ("ROLE", ColumnAlign::Left, &|row| role(row).to_owned()),
+        ("STATE", ColumnAlign::Left, &state),
+        ("SLOTS", ColumnAlign::Right, &|row| {
             number(Some(row.slots).filter(|slots| *slots > 0))
         }),
-        ("KEYS", Side::Right, &|row| number(row.keys)),
-        ("MEMORY", Side::Left, &|row| memory(&row.memory)),
-        ("LARGEST SLOT", Side::Left, &largest),
-        ("HOTTEST SLOT", Side::Left, &hottest),
-        ("VERSION", Side::Left, &|row| row.version.clone()),
+        ("KEYS", ColumnAlign::Right, &|row| number(row.keys)),
+        ("MEMORY", ColumnAlign::Left, &|row| memory(&row.memory)),
+        ("LARGEST SLOT", ColumnAlign::Left, &largest),
+        ("HOTTEST SLOT", ColumnAlign::Left, &hottest),
+        ("VERSION", ColumnAlign::Left, &|row| row.version.clone()),
     ];
     table(&columns, rows, detail, ROWS_MAX, "--full", 0)
 }
 
 /// Renders the table of Redis Clusters; at short detail, only the first `rows_max`.
-pub(super) fn redis_clusters(rows: &[RedisClusterRow], detail: Detail, rows_max: usize) -> String {
+pub(super) fn redis_clusters(rows: &[RedisClusterRow], detail: PlanDetail, rows_max: usize) -> String {
     let health = |row: &RedisClusterRow| match row.health {
         Health::Ok => "ok",
         Health::Degraded => "degraded",
         Health::Unknown => "unknown",
     };
     let columns: [Column<'_, RedisClusterRow>; 6] = [
-        ("REDIS CLUSTER", Side::Left, &|row| row.name.clone()),
-        ("HEALTH", Side::Left, &|row| health(row).to_owned()),
-        ("SHARDS", Side::Right, &|row| row.shards.to_string()),
-        ("NODES UP", Side::Right, &|row| {
+        ("REDIS CLUSTER", ColumnAlign::Left, &|row| row.name.clone()),
+        ("HEALTH", ColumnAlign::Left, &|row| health(row).to_owned()),
+        ("SHARDS", ColumnAlign::Right, &|row| row.shards.to_string()),
+        ("NODES UP", ColumnAlign::Right, &|row| {
             format!("{} of {}", row.nodes_up, row.nodes)
         }),
-        ("SERVED", Side::Left, &served),
-        ("MEMORY", Side::Left, &|row| memory(&row.memory)),
+        ("SERVED", ColumnAlign::Left, &served),
+        ("MEMORY", ColumnAlign::Left, &|row| memory(&row.memory)),
     ];
     table(&columns, rows, detail, rows_max, "--full", 0)
 }

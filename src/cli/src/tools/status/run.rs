@@ -4,31 +4,31 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
-use cfgserver_api::status::{Document, FleetStatus, GroupHealth, GroupList, Health, NamedStatus, Source};
-use cfgserver_client::ask::{DONE, LEFT, Node, block_on, document};
-use cfgserver_client::login::Nodes;
+use cfgserver_api::status::{Document, FleetStatus, GroupHealth, GroupList, Health, NamedStatus, SnapshotOrigin};
+use cfgserver_client::ask::{EXIT_OK, EXIT_PENDING, NodeClient, block_on, parse_document};
+use cfgserver_client::login::ClusterClient;
 use cfgserver_client::replies::{Fields, list};
 use cfgserver_client::terminal::say_document;
 use cfgserver_io::complain;
 use cfgserver_leader::planned_work::UnusedRow;
 use cfgserver_model::HostPort;
 use cfgserver_model::resp::Reply;
-use cfgserver_state::sentinel::errors::ReplyKind;
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
 
 use super::lists::show_list;
-use super::names::{named, on_host, only, unknown};
+use super::names::{filter_status, on_host, resolve, unknown};
 use super::redis_cluster::show_redis_cluster;
-use super::{About, StatusOptions, show, show_group};
-use crate::tools::changes::left;
-use crate::tools::fleet_file::Detail;
+use super::{StatusOptions, StatusView, show, show_group};
+use crate::tools::changes::remaining_work;
+use crate::tools::fleet_file::PlanDetail;
 
-const CALL_LIMIT: Duration = Duration::from_secs(8);
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Timeout for the other nodes once one has replied, and for leader-only data. Short, because the
 /// leader may just have died.
-const MORE_LIMIT: Duration = Duration::from_millis(800);
+const FOLLOW_UP_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// Error: the node has no group of the requested name.
 #[derive(Debug, thiserror::Error)]
@@ -38,11 +38,11 @@ struct NoSuchGroup;
 const NOTHING_UNUSED: &str = "No instance is unused.\n";
 
 /// Runs `cfgserver status`. Returns the exit code.
-pub fn run(options: &StatusOptions, nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn run(options: &StatusOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
     block_on(async {
-        match options.about.as_ref().unwrap_or(&About::Everything) {
-            About::Unused => unused(options, nodes).await,
-            About::Group(name) => match one_group(options, nodes, name).await {
+        match options.about.as_ref().unwrap_or(&StatusView::Overview) {
+            StatusView::Unused => unused(options, nodes).await,
+            StatusView::Group(name) => match one_group(options, nodes, name).await {
                 Err(fault) if fault.is::<NoSuchGroup>() => another_thing(options, nodes, name).await,
                 shown => shown,
             },
@@ -52,8 +52,8 @@ pub fn run(options: &StatusOptions, nodes: &Nodes) -> anyhow::Result<u8> {
 }
 
 /// Lists the instances that have left their groups. Stopping them is up to their owners.
-async fn unused(options: &StatusOptions, nodes: &Nodes) -> anyhow::Result<u8> {
-    let rows = left(nodes, None).await?.map_err(anyhow::Error::msg)?.unused;
+async fn unused(options: &StatusOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
+    let rows = remaining_work(nodes, None).await?.map_err(anyhow::Error::msg)?.unused;
     say_document(options.json, &rows, || {
         if rows.is_empty() {
             return NOTHING_UNUSED.to_owned();
@@ -65,110 +65,118 @@ async fn unused(options: &StatusOptions, nodes: &Nodes) -> anyhow::Result<u8> {
         let lines: String = rows.iter().map(line).collect();
         lines + "Stop them. To use one for another group: CFG REPLICA FORGET ip:port\n"
     })?;
-    Ok(DONE)
+    Ok(EXIT_OK)
 }
 
 /// Shows the view or object named `word`, when no group has that name.
-async fn another_thing(options: &StatusOptions, nodes: &Nodes, word: &str) -> anyhow::Result<u8> {
+async fn another_thing(options: &StatusOptions, nodes: &ClusterClient, word: &str) -> anyhow::Result<u8> {
     let (status, is_whole) = ask(nodes, &["CFG", "STATUS"], |status: &FleetStatus| &status.source).await?;
-    let about = match named(&status, word) {
+    let about = match resolve(&status, word) {
         Some(about) => about,
         None => {
             let host = word
                 .rsplit_once(':')
                 .map_or(word, |(host, _)| host.trim_matches(['[', ']']));
-            let on_it = nodes.document::<GroupList>(&["CFG", "STATUS", "HOST", host]).await?;
+            let on_it = nodes
+                .query_document::<GroupList>(&["CFG", "STATUS", "HOST", host])
+                .await?;
             match on_it.ok().and_then(|list| on_host(&list, word)) {
-                Some(About::Group(group)) => return one_group(options, nodes, &group).await,
+                Some(StatusView::Group(group)) => return one_group(options, nodes, &group).await,
                 Some(about) => about,
                 None => {
-                    let groups = nodes.ask(&["CFG", "GROUPS"]).await?.unwrap_or(Reply::Null);
+                    let groups = nodes.query(&["CFG", "GROUPS"]).await?.unwrap_or(Reply::Null);
                     let groups = list(&groups, "").unwrap_or_default().iter();
-                    let groups: Vec<&str> = groups.filter_map(|group| Fields::of(group).ok()?.get("name")).collect();
+                    let groups: Vec<&str> = groups
+                        .filter_map(|group| Fields::parse(group).ok()?.get("name"))
+                        .collect();
                     bail!(unknown(&status, &groups, word));
                 }
             }
         }
     };
     let listed = match &about {
-        About::Groups => Some(["FIND", ""]),
-        About::Host(host) => Some(["HOST", host]),
-        About::Pool(pool) => Some(["POOL", pool]),
+        StatusView::Groups => Some(["FIND", ""]),
+        StatusView::Host(host) => Some(["HOST", host]),
+        StatusView::Pool(pool) => Some(["POOL", pool]),
         _ => None,
     };
     let is_well = status.health == Health::Ok && is_whole;
-    let status = only(status, &about);
-    let detail = Detail::of(options.full);
+    let status = filter_status(status, &about);
+    let detail = PlanDetail::from_full_flag(options.full);
     match listed {
-        None => say_document(options.json, &status, || nodes.typed(&show(&status, &about, detail)))?,
+        None => say_document(options.json, &status, || {
+            nodes.with_node_options(&show(&status, &about, detail))
+        })?,
         Some([kind, of]) => {
-            let list = nodes.document::<GroupList>(&["CFG", "STATUS", kind, of]).await?;
+            let list = nodes.query_document::<GroupList>(&["CFG", "STATUS", kind, of]).await?;
             let list = list.map_err(anyhow::Error::msg)?;
             say_document(options.json, &list, || {
-                nodes.typed(&(show(&status, &about, detail) + &show_list(&list, detail)))
+                nodes.with_node_options(&(show(&status, &about, detail) + &show_list(&list, detail)))
             })?;
         }
     }
-    Ok(if is_well { DONE } else { LEFT })
+    Ok(if is_well { EXIT_OK } else { EXIT_PENDING })
 }
 
-async fn fleet(options: &StatusOptions, nodes: &Nodes, about: &About) -> anyhow::Result<u8> {
+async fn fleet(options: &StatusOptions, nodes: &ClusterClient, about: &StatusView) -> anyhow::Result<u8> {
     let (status, is_whole) = ask(nodes, &["CFG", "STATUS"], |status: &FleetStatus| &status.source).await?;
     say_document(options.json, &status, || {
-        nodes.typed(&show(&status, about, Detail::of(options.full)))
+        nodes.with_node_options(&show(&status, about, PlanDetail::from_full_flag(options.full)))
     })?;
     let is_well = status.health == Health::Ok && is_whole;
-    Ok(if is_well { DONE } else { LEFT })
+    Ok(if is_well { EXIT_OK } else { EXIT_PENDING })
 }
 
-async fn one_group(options: &StatusOptions, nodes: &Nodes, name: &str) -> anyhow::Result<u8> {
+async fn one_group(options: &StatusOptions, nodes: &ClusterClient, name: &str) -> anyhow::Result<u8> {
     let words = ["CFG", "STATUS", name];
     let (status, is_whole) = match ask(nodes, &words, NamedStatus::source).await? {
         (NamedStatus::Group(status), is_whole) => (status, is_whole),
         (NamedStatus::RedisCluster(status), _) => {
-            let detail = Detail::of(options.full);
+            let detail = PlanDetail::from_full_flag(options.full);
             say_document(options.json, &status, || {
-                nodes.typed(&show_redis_cluster(&status, detail))
+                nodes.with_node_options(&show_redis_cluster(&status, detail))
             })?;
             let is_well = status.redis_cluster.health == Health::Ok && status.source.is_current();
-            return Ok(if is_well { DONE } else { LEFT });
+            return Ok(if is_well { EXIT_OK } else { EXIT_PENDING });
         }
     };
     say_document(options.json, &status, || {
-        nodes.typed(&show_group(&status, status.explained.as_deref().unwrap_or_default()))
+        nodes.with_node_options(&show_group(&status, status.explained.as_deref().unwrap_or_default()))
     })?;
     let takes_writes = status.condition.health == GroupHealth::Ok && status.refuses_writes.is_empty();
     let is_well = takes_writes && status.source.is_current() && is_whole;
-    Ok(if is_well { DONE } else { LEFT })
+    Ok(if is_well { EXIT_OK } else { EXIT_PENDING })
 }
 
 /// A status document, and whether it includes the data that only the leader has.
-type Shown<T> = (T, bool);
+type StatusReply<T> = (T, bool);
 
 /// Returns the document of the first node whose state is current, or else the one with the highest
 /// revision. Queries all nodes concurrently, so that a dead node does not delay the others.
 async fn ask<T: Document + DeserializeOwned>(
-    nodes: &Nodes,
+    nodes: &ClusterClient,
     words: &[&str],
-    source: fn(&T) -> &Source,
-) -> anyhow::Result<Shown<T>> {
-    let mut best: Option<Shown<T>> = None;
+    source: fn(&T) -> &SnapshotOrigin,
+) -> anyhow::Result<StatusReply<T>> {
+    let mut best: Option<StatusReply<T>> = None;
     let (mut faults, mut is_unknown) = (Vec::new(), false);
     let asked = nodes
-        .places
+        .addresses
         .iter()
         .map(async |place| (place, call::<T>(nodes, place, words).await));
     let mut asked: FuturesUnordered<_> = asked.collect();
     loop {
         let next = match best {
             None => asked.next().await,
-            Some(_) => tokio::time::timeout(MORE_LIMIT, asked.next()).await.unwrap_or(None),
+            Some(_) => tokio::time::timeout(FOLLOW_UP_TIMEOUT, asked.next())
+                .await
+                .unwrap_or(None),
         };
         match next {
             None => break,
             Some((_, Ok(answer))) => {
                 let is_current = source(&answer.0).is_current();
-                let revision = |answer: &Shown<T>| source(&answer.0).revision;
+                let revision = |answer: &StatusReply<T>| source(&answer.0).revision;
                 if is_current || best.as_ref().is_none_or(|known| revision(&answer) > revision(known)) {
                     best = Some(answer);
                 }
@@ -194,21 +202,21 @@ async fn ask<T: Document + DeserializeOwned>(
 }
 
 async fn call<T: Document + DeserializeOwned>(
-    nodes: &Nodes,
+    nodes: &ClusterClient,
     place: &HostPort,
     words: &[&str],
-) -> anyhow::Result<Shown<T>> {
-    let mut node = Node::reach(nodes, place).await?;
-    let mut status: T = match document(node.answer(words, CALL_LIMIT).await?)? {
+) -> anyhow::Result<StatusReply<T>> {
+    let mut node = NodeClient::connect_to(nodes, place).await?;
+    let mut status: T = match parse_document(node.query(words, CALL_TIMEOUT).await?)? {
         Ok(status) => status,
-        Err(refusal) if ReplyKind::of(&refusal) == ReplyKind::NoSuchGroup => bail!(NoSuchGroup),
+        Err(refusal) if ErrorReplyKind::of(&refusal) == ErrorReplyKind::NoSuchGroup => bail!(NoSuchGroup),
         Err(refusal) => bail!(refusal),
     };
     let further: Vec<Vec<Bytes>> = status.further().into_iter().map(|request| request.0).collect();
     // There is something to show without them.
     let replies = match further.is_empty() {
         true => Some(Vec::new()),
-        false => node.link.call(&further, MORE_LIMIT).await.ok(),
+        false => node.link.call(&further, FOLLOW_UP_TIMEOUT).await.ok(),
     };
     let is_whole = replies.is_some();
     status.add(&replies.unwrap_or_default());

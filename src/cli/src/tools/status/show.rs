@@ -6,51 +6,51 @@
 use std::fmt::Write;
 
 use cfgserver_api::status::{
-    Finding, FleetStatus, GroupCounts, GroupHealth, Health, HostRow, KEEPER, NodeRow, PlaceRow, PoolRow, ProxyRow,
-    RegionRow, SinceApply, ZoneRow,
+    ColocatedGroupRow, Finding, FleetStatus, GroupCounts, GroupHealth, Health, HostRow, KEEPER_KIND_PREFIX, NodeRow,
+    PoolRow, ProxyRow, RegionRow, SinceApply, ZoneRow,
 };
 use cfgserver_client::terminal::unless_zero;
-use cfgserver_leader::planned_work::paused;
+use cfgserver_leader::planned_work::pause_notice;
 use cfgserver_model::Timestamp;
-use cfgserver_model::text::{are, count, data_size, day_and_time, span};
+use cfgserver_model::text::{count, count_are, data_size, day_and_time, format_duration};
 
-use super::About;
-use super::columns::{Column, Side, head, memory, table, without_leader};
+use super::StatusView;
+use super::columns::{Column, ColumnAlign, head, memory, table, without_leader};
 use super::lists::{GroupLine, group_table};
 use super::redis_cluster::redis_clusters;
 use crate::tools::changes::joined_table;
-use crate::tools::fleet_file::Detail;
+use crate::tools::fleet_file::PlanDetail;
 
 /// Maximum number of names listed per finding without `--full`.
 const NAMES_SHOWN: usize = 2;
 /// Width of the column with a finding's subject.
 const WHAT_WIDTH: usize = 21;
 /// Maximum number of problems named in the header line.
-const BRIEFS: usize = 2;
+const HEADLINE_PROBLEMS: usize = 2;
 /// Maximum rows, without `--full`, of a table that is shown among others.
 const ROWS_AMONG_OTHERS: usize = 20;
 /// Maximum rows, without `--full`, of a table that is a view of its own.
 pub(super) const ROWS_ALONE: usize = 40;
 
 /// Formats the selected view of a fleet status, preceded by the header lines.
-pub fn show(status: &FleetStatus, about: &About, detail: Detail) -> String {
+pub fn show(status: &FleetStatus, about: &StatusView, detail: PlanDetail) -> String {
     let time = status.source.time_ms;
-    let paused = paused(status.planned_work, time).map(|line| line + "\n");
+    let paused = pause_notice(status.planned_work, time).map(|line| line + "\n");
     let mut text = paused.unwrap_or_default() + &head(&headline(status), time);
     text.push_str(&cluster_line(status));
     let tables = match about {
-        About::Everything => return text + &everything(status, detail),
-        About::Hosts => hosts(status, detail),
-        About::Pools => pools(status, detail, ROWS_ALONE, "--full"),
-        About::OneCopy => groups(status, detail),
-        About::OnePlace => one_place(status, detail),
-        About::Regions | About::Region(_) => regions(status),
-        About::Proxies | About::Proxy(_) => proxies(status, detail),
-        About::Nodes | About::Node(_) => nodes(status),
-        About::Zones => zones(&status.zones, detail),
-        About::Zone(_) => format!("{}\n{}", zones(&status.zones, detail), hosts(status, detail)),
-        About::Host(_) => hosts(status, detail) + "\n",
-        About::Pool(_) => {
+        StatusView::Overview => return text + &everything(status, detail),
+        StatusView::Hosts => hosts(status, detail),
+        StatusView::Pools => pools(status, detail, ROWS_ALONE, "--full"),
+        StatusView::OneCopy => groups(status, detail),
+        StatusView::OnePlace => one_place(status, detail),
+        StatusView::Regions | StatusView::Region(_) => regions(status),
+        StatusView::Proxies | StatusView::Proxy(_) => proxies(status, detail),
+        StatusView::Nodes | StatusView::Node(_) => nodes(status),
+        StatusView::Zones => zones(&status.zones, detail),
+        StatusView::Zone(_) => format!("{}\n{}", zones(&status.zones, detail), hosts(status, detail)),
+        StatusView::Host(_) => hosts(status, detail) + "\n",
+        StatusView::Pool(_) => {
             let proxies = match &status.proxies {
                 Some(all) if !all.is_empty() => proxies(status, detail) + "\n",
                 _ => String::new(),
@@ -58,7 +58,7 @@ pub fn show(status: &FleetStatus, about: &About, detail: Detail) -> String {
             format!("{}\n{proxies}", pools(status, detail, ROWS_ALONE, "--full"))
         }
         // They are not about this picture.
-        About::Unused | About::Groups | About::Group(_) => String::new(),
+        StatusView::Unused | StatusView::Groups | StatusView::Group(_) => String::new(),
     };
     format!("{text}\n{tables}")
 }
@@ -76,10 +76,10 @@ fn headline(status: &FleetStatus) -> String {
             let briefs = status
                 .problems
                 .iter()
-                .take(BRIEFS)
+                .take(HEADLINE_PROBLEMS)
                 .map(|problem| problem.brief.as_str());
             let briefs: Vec<&str> = briefs.collect();
-            let more = status.problems.len().saturating_sub(BRIEFS) as u64;
+            let more = status.problems.len().saturating_sub(HEADLINE_PROBLEMS) as u64;
             let more = unless_zero(more, |more| format!(", {more} more"));
             format!("{cluster} DEGRADED: {}{more}", briefs.join(", "))
         }
@@ -100,16 +100,16 @@ fn cluster_line(status: &FleetStatus) -> String {
     text
 }
 
-fn everything(status: &FleetStatus, detail: Detail) -> String {
+fn everything(status: &FleetStatus, detail: PlanDetail) -> String {
     let mut findings = String::new();
     status
         .problems
         .iter()
-        .for_each(|problem| put(&mut findings, '!', problem, detail));
+        .for_each(|problem| write_finding(&mut findings, '!', problem, detail));
     status
         .notes
         .iter()
-        .for_each(|note| put(&mut findings, ' ', note, detail));
+        .for_each(|note| write_finding(&mut findings, ' ', note, detail));
     let groups = if status.pools.is_empty() {
         all_groups(&status.groups)
     } else {
@@ -133,44 +133,46 @@ fn everything(status: &FleetStatus, detail: Detail) -> String {
 }
 
 /// Appends a finding as one line, followed by the names of the affected objects.
-pub(super) fn put(text: &mut String, mark: char, finding: &Finding, detail: Detail) {
+pub(super) fn write_finding(text: &mut String, mark: char, finding: &Finding, detail: PlanDetail) {
     _ = writeln!(text, "{mark}  {:<WHAT_WIDTH$}  {}", finding.what, finding.text);
     if finding.count < 2 || finding.names.is_empty() {
         return;
     }
     let indent = " ".repeat(WHAT_WIDTH + 5);
     let shown = match detail {
-        Detail::Short => finding.names.len().min(NAMES_SHOWN),
-        Detail::Full => finding.names.len(),
+        PlanDetail::Short => finding.names.len().min(NAMES_SHOWN),
+        PlanDetail::Full => finding.names.len(),
     };
     match detail {
-        Detail::Short => _ = write!(text, "{indent}{}", finding.names[..shown].join(", ")),
-        Detail::Full => {
+        PlanDetail::Short => _ = write!(text, "{indent}{}", finding.names[..shown].join(", ")),
+        PlanDetail::Full => {
             let lines: Vec<String> = finding.names.iter().map(|name| format!("{indent}{name}")).collect();
             text.push_str(&lines.join("\n"));
         }
     }
     match finding.count - shown as u64 {
         0 => text.push('\n'),
-        more if detail == Detail::Full => _ = writeln!(text, "\n{indent}and {more} more"),
+        more if detail == PlanDetail::Full => _ = writeln!(text, "\n{indent}and {more} more"),
         more => _ = writeln!(text, " and {more} more (--full)"),
     }
 }
 
 fn all_groups(groups: &GroupCounts) -> String {
     let columns: &[Column<'_, GroupCounts>] = &[
-        ("GROUPS", Side::Right, &|groups| groups.total().to_string()),
-        ("OK", Side::Right, &|groups| groups.ok.to_string()),
-        ("ONE COPY", Side::Right, &|groups| groups.one_copy.to_string()),
-        ("NO PRIMARY", Side::Right, &|groups| groups.no_primary.to_string()),
-        ("UNKNOWN", Side::Right, &|groups| {
+        ("GROUPS", ColumnAlign::Right, &|groups| groups.total().to_string()),
+        ("OK", ColumnAlign::Right, &|groups| groups.ok.to_string()),
+        ("ONE COPY", ColumnAlign::Right, &|groups| groups.one_copy.to_string()),
+        ("NO PRIMARY", ColumnAlign::Right, &|groups| {
+            groups.no_primary.to_string()
+        }),
+        ("UNKNOWN", ColumnAlign::Right, &|groups| {
             unless_zero(groups.unknown, |number| number.to_string())
         }),
     ];
-    table(columns, std::slice::from_ref(groups), Detail::Full, 1, "", 0)
+    table(columns, std::slice::from_ref(groups), PlanDetail::Full, 1, "", 0)
 }
 
-fn pools(status: &FleetStatus, detail: Detail, rows_max: usize, more: &str) -> String {
+fn pools(status: &FleetStatus, detail: PlanDetail, rows_max: usize, more: &str) -> String {
     if status.pools.is_empty() {
         return "There are no pools. cfgserver apply makes them from a fleet file.\n".to_owned();
     }
@@ -183,18 +185,22 @@ fn pools(status: &FleetStatus, detail: Detail, rows_max: usize, more: &str) -> S
     let others = Some(&others).filter(|others| others.servers > 0);
     let rows: Vec<&PoolRow> = others.into_iter().chain(&status.pools).collect();
     let columns: &[Column<'_, &PoolRow>] = &[
-        ("POOL", Side::Left, &|pool| pool.name.clone()),
-        ("SERVERS", Side::Right, &|pool| pool.servers.to_string()),
-        ("OK", Side::Right, &|pool| pool.groups.ok.to_string()),
-        ("ONE COPY", Side::Right, &|pool| pool.groups.one_copy.to_string()),
-        ("NO PRIMARY", Side::Right, &|pool| pool.groups.no_primary.to_string()),
-        ("UNKNOWN", Side::Right, &|pool| {
+        ("POOL", ColumnAlign::Left, &|pool| pool.name.clone()),
+        ("SERVERS", ColumnAlign::Right, &|pool| pool.servers.to_string()),
+        ("OK", ColumnAlign::Right, &|pool| pool.groups.ok.to_string()),
+        ("ONE COPY", ColumnAlign::Right, &|pool| pool.groups.one_copy.to_string()),
+        ("NO PRIMARY", ColumnAlign::Right, &|pool| {
+            pool.groups.no_primary.to_string()
+        }),
+        ("UNKNOWN", ColumnAlign::Right, &|pool| {
             unless_zero(pool.groups.unknown, |number| number.to_string())
         }),
-        ("PROXIES", Side::Right, &|pool| {
+        ("PROXIES", ColumnAlign::Right, &|pool| {
             unless_zero(pool.proxies, |all| format!("{} of {all}", pool.proxies_following))
         }),
-        ("REQUESTS/S", Side::Right, &|pool| requests(pool.requests_per_second)),
+        ("REQUESTS/S", ColumnAlign::Right, &|pool| {
+            requests(pool.requests_per_second)
+        }),
     ];
     table(columns, &rows, detail, rows_max, more, status.left_out.pools)
 }
@@ -203,20 +209,20 @@ fn requests(per_second: Option<u64>) -> String {
     per_second.map(|number| number.to_string()).unwrap_or_default()
 }
 
-fn zones(zones: &[ZoneRow], detail: Detail) -> String {
+fn zones(zones: &[ZoneRow], detail: PlanDetail) -> String {
     let has_names = zones.iter().any(|zone| !zone.name.is_empty());
     let columns: &[Column<'_, ZoneRow>] = &[
-        ("ZONE", Side::Left, &|zone| match zone.name.as_str() {
+        ("ZONE", ColumnAlign::Left, &|zone| match zone.name.as_str() {
             "" if has_names => "(none)".to_owned(),
             name => name.to_owned(),
         }),
-        ("HOSTS", Side::Right, &|zone| zone.hosts.to_string()),
-        ("DOWN", Side::Right, &|zone| zone.down.to_string()),
-        ("DRAINED", Side::Right, &|zone| zone.drained.to_string()),
-        ("PRIMARIES", Side::Right, &|zone| zone.primaries.to_string()),
-        ("REPLICAS", Side::Right, &|zone| zone.replicas.to_string()),
-        ("MEMORY", Side::Left, &|zone| memory(&zone.memory)),
-        ("FULLEST HOST", Side::Left, &|zone| match zone.fullest.as_str() {
+        ("HOSTS", ColumnAlign::Right, &|zone| zone.hosts.to_string()),
+        ("DOWN", ColumnAlign::Right, &|zone| zone.down.to_string()),
+        ("DRAINED", ColumnAlign::Right, &|zone| zone.drained.to_string()),
+        ("PRIMARIES", ColumnAlign::Right, &|zone| zone.primaries.to_string()),
+        ("REPLICAS", ColumnAlign::Right, &|zone| zone.replicas.to_string()),
+        ("MEMORY", ColumnAlign::Left, &|zone| memory(&zone.memory)),
+        ("FULLEST HOST", ColumnAlign::Left, &|zone| match zone.fullest.as_str() {
             "" => String::new(),
             host => format!("{host}  {} %", zone.fullest_percent),
         }),
@@ -224,22 +230,22 @@ fn zones(zones: &[ZoneRow], detail: Detail) -> String {
     table(columns, zones, detail, ROWS_AMONG_OTHERS, "--full", 0)
 }
 
-fn hosts(status: &FleetStatus, detail: Detail) -> String {
+fn hosts(status: &FleetStatus, detail: PlanDetail) -> String {
     let columns: &[Column<'_, HostRow>] = &[
-        ("HOST", Side::Left, &|host| host.host.clone()),
-        ("ZONE", Side::Left, &|host| host.zone.clone()),
-        ("STATE", Side::Left, &|host| {
+        ("HOST", ColumnAlign::Left, &|host| host.host.clone()),
+        ("ZONE", ColumnAlign::Left, &|host| host.zone.clone()),
+        ("STATE", ColumnAlign::Left, &|host| {
             if host.drained { "drained" } else { "" }.to_owned()
         }),
-        ("INSTANCES", Side::Right, &|host| host.instances.to_string()),
-        ("DOWN", Side::Right, &|host| host.down.to_string()),
-        ("PRIMARIES", Side::Right, &|host| host.primaries.to_string()),
-        ("REPLICAS", Side::Right, &|host| host.replicas.to_string()),
-        ("MEMORY", Side::Left, &|host| match host.down_ms {
-            Some(ms) => format!("down for {}", span(ms)),
+        ("INSTANCES", ColumnAlign::Right, &|host| host.instances.to_string()),
+        ("DOWN", ColumnAlign::Right, &|host| host.down.to_string()),
+        ("PRIMARIES", ColumnAlign::Right, &|host| host.primaries.to_string()),
+        ("REPLICAS", ColumnAlign::Right, &|host| host.replicas.to_string()),
+        ("MEMORY", ColumnAlign::Left, &|host| match host.down_ms {
+            Some(ms) => format!("down for {}", format_duration(ms)),
             None => memory(&host.memory),
         }),
-        ("USED", Side::Right, &|host| match host.memory.memory_limit {
+        ("USED", ColumnAlign::Right, &|host| match host.memory.memory_limit {
             0 => String::new(),
             _ => format!("{} %", host.memory.percent()),
         }),
@@ -250,13 +256,13 @@ fn hosts(status: &FleetStatus, detail: Detail) -> String {
 
 fn nodes(status: &FleetStatus) -> String {
     let columns: &[Column<'_, NodeRow>] = &[
-        ("NODE", Side::Right, &|node| node.id.to_string()),
-        ("ADDRESS", Side::Left, &|node| node.address.clone()),
-        ("ZONE", Side::Left, &|node| node.zone.clone()),
-        ("VERSION", Side::Left, &|node| node.version.clone()),
-        ("STATE", Side::Left, &|node| {
+        ("NODE", ColumnAlign::Right, &|node| node.id.to_string()),
+        ("ADDRESS", ColumnAlign::Left, &|node| node.address.clone()),
+        ("ZONE", ColumnAlign::Left, &|node| node.zone.clone()),
+        ("VERSION", ColumnAlign::Left, &|node| node.version.clone()),
+        ("STATE", ColumnAlign::Left, &|node| {
             let state = match (node.down, node.contact_ms) {
-                (true, Some(ms)) => format!("down for {}", span(ms)),
+                (true, Some(ms)) => format!("down for {}", format_duration(ms)),
                 (true, None) => "down".to_owned(),
                 (false, _) if status.source.leader == Some(node.id) => "leader".to_owned(),
                 (false, _) => "up".to_owned(),
@@ -264,10 +270,10 @@ fn nodes(status: &FleetStatus) -> String {
             state + if node.drained { ", drained" } else { "" }
         }),
     ];
-    table(columns, &status.nodes, Detail::Full, status.nodes.len(), "", 0)
+    table(columns, &status.nodes, PlanDetail::Full, status.nodes.len(), "", 0)
 }
 
-fn proxies(status: &FleetStatus, detail: Detail) -> String {
+fn proxies(status: &FleetStatus, detail: PlanDetail) -> String {
     let proxies = match &status.proxies {
         None if !status.source.is_current() => return "Only a leader knows the proxies.\n".to_owned(),
         None => {
@@ -278,32 +284,36 @@ fn proxies(status: &FleetStatus, detail: Detail) -> String {
         Some(proxies) => proxies,
     };
     let columns: &[Column<'_, ProxyRow>] = &[
-        ("PROXY", Side::Left, &|proxy| proxy.address.clone()),
-        ("KIND", Side::Left, &|proxy| proxy.kind.clone()),
-        ("POOLS", Side::Left, &|proxy| {
+        ("PROXY", ColumnAlign::Left, &|proxy| proxy.address.clone()),
+        ("KIND", ColumnAlign::Left, &|proxy| proxy.kind.clone()),
+        ("POOLS", ColumnAlign::Left, &|proxy| {
             let pools: Vec<&str> = proxy.pools.iter().map(|pool| pool.name.as_str()).collect();
             pools.join(" ")
         }),
-        ("REQUESTS/S", Side::Right, &|proxy| {
+        ("REQUESTS/S", ColumnAlign::Right, &|proxy| {
             requests(proxy.requests_per_second())
         }),
-        ("NODE", Side::Right, &|proxy| proxy.node.to_string()),
-        ("REPORTED", Side::Right, &|proxy| match proxy.state.as_str() {
+        ("NODE", ColumnAlign::Right, &|proxy| proxy.node.to_string()),
+        ("REPORTED", ColumnAlign::Right, &|proxy| match proxy.state.as_str() {
             "connected" => String::new(),
-            _ => format!("{} ago", span(proxy.silent_ms)),
+            _ => format!("{} ago", format_duration(proxy.silent_ms)),
         }),
-        ("STATE", Side::Left, &|proxy| {
-            let state = if proxy.is_silent() { "silent" } else { &proxy.state };
+        ("STATE", ColumnAlign::Left, &|proxy| {
+            let state = if proxy.is_agent_unreachable() {
+                "silent"
+            } else {
+                &proxy.state
+            };
             match proxy.behind_ms() {
                 0 => state.to_owned(),
-                ms => format!("{state}, behind for {}", span(ms)),
+                ms => format!("{state}, behind for {}", format_duration(ms)),
             }
         }),
     ];
     table(columns, proxies, detail, ROWS_ALONE, "--full", 0)
 }
 
-fn groups(status: &FleetStatus, detail: Detail) -> String {
+fn groups(status: &FleetStatus, detail: PlanDetail) -> String {
     if status.attention.is_empty() {
         return "Every group has a primary, and a replica that could take over.\n".to_owned();
     }
@@ -311,21 +321,21 @@ fn groups(status: &FleetStatus, detail: Detail) -> String {
     group_table(&rows, detail, status.left_out.attention)
 }
 
-fn one_place(status: &FleetStatus, detail: Detail) -> String {
+fn one_place(status: &FleetStatus, detail: PlanDetail) -> String {
     if status.one_place.is_empty() {
         return "No group has all its instances in one place, as far as there are other hosts and zones.\n".to_owned();
     }
-    let columns: &[Column<'_, PlaceRow>] = &[
-        ("GROUP", Side::Left, &|row| row.group.clone()),
-        ("INSTANCES", Side::Right, &|row| row.instances.to_string()),
-        ("HOST", Side::Left, &|row| row.host.clone()),
-        ("ZONE", Side::Left, &|row| row.zone.clone()),
+    let columns: &[Column<'_, ColocatedGroupRow>] = &[
+        ("GROUP", ColumnAlign::Left, &|row| row.group.clone()),
+        ("INSTANCES", ColumnAlign::Right, &|row| row.instances.to_string()),
+        ("HOST", ColumnAlign::Left, &|row| row.host.clone()),
+        ("ZONE", ColumnAlign::Left, &|row| row.zone.clone()),
     ];
     let left_out = status.left_out.one_place;
     table(columns, &status.one_place, detail, ROWS_ALONE, "--full", left_out)
 }
 
-pub(super) fn in_words(health: GroupHealth) -> &'static str {
+pub(super) fn health_label(health: GroupHealth) -> &'static str {
     match health {
         GroupHealth::Ok => "ok",
         GroupHealth::OneCopy => "one copy",
@@ -390,33 +400,33 @@ pub(super) fn regions(status: &FleetStatus) -> String {
         return NONE.to_owned();
     }
     let columns: &[Column<'_, RegionRow>] = &[
-        ("REGION", Side::Left, &name),
-        ("PRIMARIES", Side::Right, &|region| region.primaries.to_string()),
-        ("REPLICAS", Side::Right, &|region| region.replicas.to_string()),
-        ("IN SYNC", Side::Right, &|region| region.in_sync.to_string()),
+        ("REGION", ColumnAlign::Left, &name),
+        ("PRIMARIES", ColumnAlign::Right, &|region| region.primaries.to_string()),
+        ("REPLICAS", ColumnAlign::Right, &|region| region.replicas.to_string()),
+        ("IN SYNC", ColumnAlign::Right, &|region| region.in_sync.to_string()),
         (
             "FURTHEST BEHIND",
-            Side::Left,
+            ColumnAlign::Left,
             &|region| match region.furthest.as_str() {
                 "" => String::new(),
                 group => {
-                    let (size, age) = (data_size(region.behind_bytes), span(region.behind_ms));
+                    let (size, age) = (data_size(region.behind_bytes), format_duration(region.behind_ms));
                     format!("{group}: {size}, {age}")
                 }
             },
         ),
-        ("NODES", Side::Left, &|region| {
+        ("NODES", ColumnAlign::Left, &|region| {
             format!("{} of {}", region.nodes_up, region.nodes)
         }),
     ];
-    let mut text = table(columns, &status.regions, Detail::Full, 1, "", 0);
+    let mut text = table(columns, &status.regions, PlanDetail::Full, 1, "", 0);
     text.push('\n');
     for region in status.regions.iter().filter(|region| region.elsewhere > 0) {
         let all = count(region.elsewhere, "group");
         _ = writeln!(text, "{} can take over {} of {all}.", name(region), region.ready);
     }
     for region in status.regions.iter().filter(|region| region.away > 0) {
-        let groups_are = are(region.away, "group");
+        let groups_are = count_are(region.away, "group");
         _ = writeln!(text, "{groups_are} away from {}: cfgserver region home", name(region));
     }
     for region in &status.regions {
@@ -430,7 +440,7 @@ pub(super) fn regions(status: &FleetStatus) -> String {
         }
     }
     let of_keepers = status.problems.iter().chain(&status.notes);
-    for finding in of_keepers.filter(|finding| finding.kind.starts_with(KEEPER)) {
+    for finding in of_keepers.filter(|finding| finding.kind.starts_with(KEEPER_KIND_PREFIX)) {
         let what = if finding.what == "note" {
             ""
         } else {

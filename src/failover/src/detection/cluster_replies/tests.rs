@@ -1,7 +1,9 @@
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{ClusterInfo, ClusterSettings, ClusterView, Failing, NodeLine};
+use cfgserver_model::{ClusterInfo, ClusterSettings, ClusterView, FailureFlag, NodeLine};
 
-use crate::detection::{ViewError, connection_ages, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings};
+use crate::detection::{
+    ClusterNodesError, connection_ages, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
+};
 
 const ID: &str = "768c2f74f46877160f69c5cbdb53c7491776adff";
 const OWN: &str = "6b3fa60588464b8601ed5ae6852bbda5d8d0f262 :7001@17001 myself,master - 0 0 0 connected\n";
@@ -13,13 +15,13 @@ fn in_words(line: &NodeLine) -> String {
         line.bus_port.map(|port| format!("@{port}")),
         line.primary.as_ref().map(|id| format!("of {:.4}", id.as_str())),
         Some(format!("e{}", line.epoch)),
-        (line.failing != Failing::No).then(|| format!("{:?}", line.failing)),
+        (line.failing != FailureFlag::No).then(|| format!("{:?}", line.failing)),
         (!line.slots.is_empty()).then(|| format!("{:?}", Vec::from_iter(line.slots.ranges()))),
     ];
     Vec::from_iter(words.into_iter().flatten()).join(" ")
 }
 
-fn with_line(rest: &str) -> Result<ClusterView, ViewError> {
+fn with_line(rest: &str) -> Result<ClusterView, ClusterNodesError> {
     parse_cluster_nodes(&format!("{OWN}{ID} {rest}\n"))
 }
 
@@ -68,7 +70,7 @@ fn the_views_of_real_servers_are_read() {
     for (text, expected) in releases {
         let view = parse_cluster_nodes(text).unwrap();
         assert_eq!(Vec::from_iter(view.lines().map(|(_, line)| in_words(line))), expected);
-        assert_eq!(Vec::from_iter(view.open().ranges()), [(77, 77), (9_000, 9_000)]);
+        assert_eq!(Vec::from_iter(view.open_slots().ranges()), [(77, 77), (9_000, 9_000)]);
         assert!(view.has_handshake && view.knows_slots());
     }
 }
@@ -114,12 +116,15 @@ fn one_unreadable_line_spoils_the_view() {
         "10.0.0.2:7002@17002 master - 0 0 2 connected 9-3",
         "10.0.0.2:7002@17002 master - 0 0 2 connected [x->-y]",
     ] {
-        assert!(matches!(with_line(rest), Err(ViewError::Line(_))), "{rest}");
+        assert!(matches!(with_line(rest), Err(ClusterNodesError::Line(_))), "{rest}");
     }
-    assert_eq!(parse_cluster_nodes(""), Err(ViewError::Myself));
-    assert_eq!(parse_cluster_nodes(&OWN.repeat(2)), Err(ViewError::Myself));
+    assert_eq!(parse_cluster_nodes(""), Err(ClusterNodesError::Myself));
+    assert_eq!(parse_cluster_nodes(&OWN.repeat(2)), Err(ClusterNodesError::Myself));
     let many = (0..1_000).map(|id| format!("{id:040} :0@0 master - 0 0 0 connected\n"));
-    assert_eq!(parse_cluster_nodes(&String::from_iter(many)), Err(ViewError::TooMany));
+    assert_eq!(
+        parse_cluster_nodes(&String::from_iter(many)),
+        Err(ClusterNodesError::TooMany)
+    );
 }
 
 #[test]
@@ -131,7 +136,7 @@ fn cluster_info_is_read_without_its_counters() {
         is_ok: true,
         current_epoch: 4,
         own_epoch: 3,
-        has_stood: true,
+        has_requested_votes: true,
         migrations: 0,
         counts: vec![16_384, 0, 5, 2],
     };
@@ -158,7 +163,7 @@ fn settings_are_read_by_their_old_and_new_names() {
         let expected = ClusterSettings {
             node_timeout_ms: Some(2_000),
             validity_factor: Some(0),
-            never_stands: Some(true),
+            replica_no_failover: Some(true),
             ..ClusterSettings::default()
         };
         assert_eq!(parse_cluster_settings(&reply), expected);

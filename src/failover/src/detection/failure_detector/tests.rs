@@ -4,20 +4,20 @@ use super::*;
 use crate::detection::{StallDetector, parse_info};
 
 const RULES: DetectorRules = DetectorRules {
-    recorded: Role::Primary,
+    recorded_role: Role::Primary,
     down_after_ms: 1_000,
     refused_after_ms: 0,
     reboot_down_after_ms: 0,
-    floor_ms: 50,
-    ceiling_ms: 1_000,
-    pace: ProbeLevel::Calm,
+    min_interval_ms: 50,
+    max_interval_ms: 1_000,
+    level: ProbeLevel::Calm,
 };
 const REPLICA: DetectorRules = DetectorRules {
-    recorded: Role::Replica,
+    recorded_role: Role::Replica,
     ..RULES
 };
 const REMOTE: DetectorRules = DetectorRules {
-    pace: ProbeLevel::Remote,
+    level: ProbeLevel::Remote,
     ..RULES
 };
 const UP: Option<Verdict> = Some(Verdict::Up);
@@ -33,9 +33,9 @@ fn down(ms: u64) -> Option<Verdict> {
 /// A detector that was created at 0 and got PONG at 100.
 fn up(rules: DetectorRules) -> FailureDetector {
     let mut detector = FailureDetector::new(rules, at(0));
-    detector.asked(at(99));
-    detector.answered(PingAnswer::Pong, at(100));
-    assert_eq!(detector.judge(at(100)), UP);
+    detector.on_probe_sent(at(99));
+    detector.on_ping_reply(PingReply::Pong, at(100));
+    assert_eq!(detector.update_verdict(at(100)), UP);
     detector
 }
 
@@ -46,27 +46,27 @@ fn facts(run_id: &str, role: &str) -> InstanceInfo {
 #[test]
 fn the_verdict_is_unknown_before_the_first_reply() {
     let mut detector = FailureDetector::new(RULES, at(0));
-    assert_eq!(detector.judge(at(999)), None);
+    assert_eq!(detector.update_verdict(at(999)), None);
     assert_eq!(detector.verdict(), Verdict::Unknown);
 }
 
 #[test]
 fn an_instance_that_never_answers_is_down_after_down_after() {
     let mut detector = FailureDetector::new(RULES, at(0));
-    assert_eq!(detector.judge(at(999)), None);
-    assert_eq!(detector.judge(at(1_000)), down(1_000));
-    assert_eq!(detector.cause(at(1_000)), Some(Cause::Silence));
+    assert_eq!(detector.update_verdict(at(999)), None);
+    assert_eq!(detector.update_verdict(at(1_000)), down(1_000));
+    assert_eq!(detector.cause(at(1_000)), Some(DownCause::Silence));
 }
 
 #[test]
 fn the_verdict_falls_at_down_after_to_the_millisecond_and_keeps_its_moment() {
     let mut detector = up(RULES);
-    detector.asked(at(200));
-    assert_eq!(detector.judge(at(1_099)), None);
+    detector.on_probe_sent(at(200));
+    assert_eq!(detector.update_verdict(at(1_099)), None);
     assert_eq!(detector.deadline(at(200)), Some(at(600)));
     assert_eq!(detector.deadline(at(600)), Some(at(1_100)));
-    assert_eq!(detector.judge(at(1_100)), down(1_100));
-    assert_eq!(detector.judge(at(5_000)), None);
+    assert_eq!(detector.update_verdict(at(1_100)), down(1_100));
+    assert_eq!(detector.update_verdict(at(5_000)), None);
     assert_eq!(detector.verdict(), Verdict::Down { since: at(1_100) });
     assert_eq!(detector.deadline(at(1_100)), None);
 }
@@ -74,21 +74,21 @@ fn the_verdict_falls_at_down_after_to_the_millisecond_and_keeps_its_moment() {
 #[test]
 fn loading_and_masterdown_count_like_pong() {
     let mut detector = up(RULES);
-    detector.answered(PingAnswer::Busy, at(900));
-    assert_eq!(detector.judge(at(1_899)), None);
+    detector.on_ping_reply(PingReply::Busy, at(900));
+    assert_eq!(detector.update_verdict(at(1_899)), None);
     assert_eq!(detector.ok_at(), Some(at(900)));
-    assert_eq!(detector.judge(at(1_900)), down(1_900));
+    assert_eq!(detector.update_verdict(at(1_900)), down(1_900));
 }
 
 #[test]
 fn other_replies_to_ping_do_not_count() {
     let mut detector = up(RULES);
     for ms in [300, 600, 900] {
-        detector.answered(PingAnswer::Unacceptable, at(ms));
+        detector.on_ping_reply(PingReply::Unacceptable, at(ms));
     }
-    assert_eq!(detector.judge(at(1_100)), down(1_100));
-    detector.answered(PingAnswer::Unacceptable, at(1_200));
-    assert_eq!(detector.judge(at(1_200)), None);
+    assert_eq!(detector.update_verdict(at(1_100)), down(1_100));
+    detector.on_ping_reply(PingReply::Unacceptable, at(1_200));
+    assert_eq!(detector.update_verdict(at(1_200)), None);
 }
 
 /// An instance that refuses the password is alive and may serve others, until it falls silent.
@@ -97,19 +97,19 @@ fn a_refused_password_is_a_cause_of_its_own_until_the_instance_is_silent() {
     let mut detector = up(RULES);
     let mut cause = None;
     for ms in [300, 1_300, 2_300, 3_300] {
-        detector.answered(PingAnswer::Locked, at(ms));
-        detector.judge(at(ms + 999));
+        detector.on_ping_reply(PingReply::Locked, at(ms));
+        detector.update_verdict(at(ms + 999));
         cause = detector.cause(at(ms + 999));
     }
     assert!(detector.verdict().is_down());
-    assert_eq!(cause, Some(Cause::Locked));
+    assert_eq!(cause, Some(DownCause::Locked));
     // During a restart connections are refused for a moment: no proof either.
-    detector.refused(at(4_400));
-    assert_eq!(detector.cause(at(4_400)), Some(Cause::Locked));
+    detector.on_connection_refused(at(4_400));
+    assert_eq!(detector.cause(at(4_400)), Some(DownCause::Locked));
     assert_eq!(detector.deadline(at(4_400)), Some(at(5_300)));
-    assert_eq!(detector.cause(at(5_300)), Some(Cause::Silence));
-    detector.answered(PingAnswer::Pong, at(5_400));
-    assert_eq!(detector.judge(at(5_400)), UP);
+    assert_eq!(detector.cause(at(5_300)), Some(DownCause::Silence));
+    detector.on_ping_reply(PingReply::Pong, at(5_400));
+    assert_eq!(detector.update_verdict(at(5_400)), UP);
 }
 
 #[test]
@@ -118,26 +118,26 @@ fn refused_connections_outweigh_a_refused_password() {
         refused_after_ms: 100,
         ..RULES
     });
-    detector.answered(PingAnswer::Locked, at(1_200));
-    detector.refused(at(1_300));
-    detector.refused(at(1_400));
-    assert_eq!(detector.cause(at(1_400)), Some(Cause::Refused));
+    detector.on_ping_reply(PingReply::Locked, at(1_200));
+    detector.on_connection_refused(at(1_300));
+    detector.on_connection_refused(at(1_400));
+    assert_eq!(detector.cause(at(1_400)), Some(DownCause::Refused));
 }
 
 #[test]
 fn an_acceptable_reply_makes_the_instance_up_again() {
     let mut detector = up(RULES);
-    detector.judge(at(1_100));
-    detector.answered(PingAnswer::Busy, at(1_300));
-    assert_eq!(detector.judge(at(1_300)), UP);
+    detector.update_verdict(at(1_100));
+    detector.on_ping_reply(PingReply::Busy, at(1_300));
+    assert_eq!(detector.update_verdict(at(1_300)), UP);
 }
 
 #[test]
 fn primaries_are_probed_ten_times_within_down_after_between_50_ms_and_3_s() {
     let rules = |down_after_ms, recorded, pace| DetectorRules {
         down_after_ms,
-        recorded,
-        pace,
+        recorded_role: recorded,
+        level: pace,
         ..RULES
     };
     let period = |down_after_ms, recorded, pace| rules(down_after_ms, recorded, pace).period_ms();
@@ -178,8 +178,8 @@ fn primaries_are_probed_ten_times_within_down_after_between_50_ms_and_3_s() {
         assert_eq!(period(3_000, role, ProbeLevel::Remote), 60_000);
     }
     let hastened = DetectorRules {
-        ceiling_ms: 200,
-        pace: ProbeLevel::Distant,
+        max_interval_ms: 200,
+        level: ProbeLevel::Distant,
         ..REPLICA
     };
     assert_eq!(hastened.period_ms(), 200, "set by the operator");
@@ -188,20 +188,20 @@ fn primaries_are_probed_ten_times_within_down_after_between_50_ms_and_3_s() {
 #[test]
 fn silence_of_a_replica_counts_from_the_ping() {
     let mut detector = up(REPLICA);
-    assert_eq!(detector.judge(at(1_200)), None);
+    assert_eq!(detector.update_verdict(at(1_200)), None);
     assert_eq!(detector.deadline(at(1_200)), None);
-    detector.asked(at(1_250));
-    detector.asked(at(2_000));
-    assert_eq!(detector.judge(at(2_249)), None);
-    assert_eq!(detector.judge(at(2_250)), down(2_250));
+    detector.on_probe_sent(at(1_250));
+    detector.on_probe_sent(at(2_000));
+    assert_eq!(detector.update_verdict(at(2_249)), None);
+    assert_eq!(detector.update_verdict(at(2_250)), down(2_250));
 }
 
 #[test]
 fn a_promoted_replica_gets_all_of_down_after_for_its_first_ping() {
     let mut detector = up(REPLICA);
     detector.configure(RULES, at(1_050));
-    assert_eq!(detector.judge(at(2_049)), None);
-    assert_eq!(detector.judge(at(2_050)), down(2_050));
+    assert_eq!(detector.update_verdict(at(2_049)), None);
+    assert_eq!(detector.update_verdict(at(2_050)), down(2_050));
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn a_second_connection_is_wanted_at_half_of_down_after() {
     let mut detector = up(RULES);
     assert!(!detector.wants_second_connection(at(599)));
     assert!(detector.wants_second_connection(at(600)));
-    detector.answered(PingAnswer::Pong, at(650));
+    detector.on_ping_reply(PingReply::Pong, at(650));
     assert!(!detector.wants_second_connection(at(700)));
 }
 
@@ -220,12 +220,12 @@ fn a_shorter_down_after_counts_at_once_for_an_unanswered_ping() {
         ..RULES
     };
     let mut detector = up(long);
-    detector.asked(at(1_100));
-    assert_eq!(detector.judge(at(5_000)), None);
+    detector.on_probe_sent(at(1_100));
+    assert_eq!(detector.update_verdict(at(5_000)), None);
     detector.configure(RULES, at(5_000));
-    assert_eq!(detector.judge(at(5_000)), down(5_000));
+    assert_eq!(detector.update_verdict(at(5_000)), down(5_000));
     detector.configure(long, at(6_000));
-    assert_eq!(detector.judge(at(6_000)), UP);
+    assert_eq!(detector.update_verdict(at(6_000)), UP);
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_shorter_down_after_leaves_time_to_reply_to_the_next_ping() {
     };
     let mut detector = up(long);
     detector.configure(RULES, at(1_090));
-    assert_eq!(detector.judge(at(1_100)), None);
+    assert_eq!(detector.update_verdict(at(1_100)), None);
     assert_eq!(detector.deadline(at(1_100)), Some(at(1_590)));
 }
 
@@ -249,42 +249,42 @@ const REFUSED: DetectorRules = DetectorRules {
 #[test]
 fn refused_connections_make_an_instance_down_after_refused_after() {
     let mut detector = up(REFUSED);
-    detector.refused(at(300));
+    detector.on_connection_refused(at(300));
     assert_eq!(detector.refused_due(), Some(at(500)));
-    detector.refused(at(400));
-    assert_eq!(detector.judge(at(500)), None, "only another refusal proves it");
-    detector.refused(at(500));
-    assert_eq!(detector.judge(at(500)), down(500));
-    assert_eq!(detector.cause(at(500)), Some(Cause::Refused));
+    detector.on_connection_refused(at(400));
+    assert_eq!(detector.update_verdict(at(500)), None, "only another refusal proves it");
+    detector.on_connection_refused(at(500));
+    assert_eq!(detector.update_verdict(at(500)), down(500));
+    assert_eq!(detector.cause(at(500)), Some(DownCause::Refused));
     assert_eq!(detector.refused_due(), None);
-    detector.answered(PingAnswer::Busy, at(700));
-    assert_eq!(detector.judge(at(700)), UP);
+    detector.on_ping_reply(PingReply::Busy, at(700));
+    assert_eq!(detector.update_verdict(at(700)), UP);
 }
 
 #[test]
 fn a_reply_ends_a_streak_of_refused_connections() {
     let mut detector = up(REFUSED);
-    detector.refused(at(300));
-    detector.informed(&facts("a", "master"), at(400));
-    detector.refused(at(500));
-    assert_eq!(detector.judge(at(500)), None);
+    detector.on_connection_refused(at(300));
+    detector.on_info(&facts("a", "master"), at(400));
+    detector.on_connection_refused(at(500));
+    assert_eq!(detector.update_verdict(at(500)), None);
 }
 
 #[test]
 fn refusals_far_apart_are_no_streak() {
     let mut detector = up(REFUSED);
-    detector.refused(at(300));
-    detector.refused(at(9_000));
-    assert_eq!(detector.judge(at(9_000)), None);
+    detector.on_connection_refused(at(300));
+    detector.on_connection_refused(at(9_000));
+    assert_eq!(detector.update_verdict(at(9_000)), None);
 }
 
 #[test]
 fn refused_connections_mean_nothing_when_that_is_off() {
     let mut detector = up(RULES);
     for ms in [300, 600, 900] {
-        detector.refused(at(ms));
+        detector.on_connection_refused(at(ms));
     }
-    assert_eq!(detector.judge(at(1_000)), None);
+    assert_eq!(detector.update_verdict(at(1_000)), None);
     assert_eq!(detector.refused_due(), None);
 }
 
@@ -296,17 +296,17 @@ const REBOOT: DetectorRules = DetectorRules {
 #[test]
 fn a_restarted_primary_that_only_loads_is_down_after_its_time() {
     let mut detector = up(REBOOT);
-    assert_eq!(detector.informed(&facts("a", "master"), at(100)), Seen::default());
-    assert!(detector.informed(&facts("b", "master"), at(200)).rebooted);
+    assert_eq!(detector.on_info(&facts("a", "master"), at(100)), InfoChanges::default());
+    assert!(detector.on_info(&facts("b", "master"), at(200)).rebooted);
     for ms in [900, 1_500, 2_100] {
-        detector.answered(PingAnswer::Busy, at(ms));
-        assert_eq!(detector.judge(at(ms)), None);
+        detector.on_ping_reply(PingReply::Busy, at(ms));
+        assert_eq!(detector.update_verdict(at(ms)), None);
     }
     assert_eq!(detector.deadline(at(2_100)), Some(at(2_200)));
-    assert_eq!(detector.judge(at(2_200)), down(2_200));
-    assert_eq!(detector.cause(at(2_200)), Some(Cause::Reboot));
-    detector.answered(PingAnswer::Pong, at(2_300));
-    assert_eq!(detector.judge(at(2_300)), UP);
+    assert_eq!(detector.update_verdict(at(2_200)), down(2_200));
+    assert_eq!(detector.cause(at(2_200)), Some(DownCause::Reboot));
+    detector.on_ping_reply(PingReply::Pong, at(2_300));
+    assert_eq!(detector.update_verdict(at(2_300)), UP);
 }
 
 #[test]
@@ -314,16 +314,16 @@ fn a_restart_does_not_count_for_replicas_or_when_it_is_off() {
     for rules in [
         RULES,
         DetectorRules {
-            recorded: Role::Replica,
+            recorded_role: Role::Replica,
             ..REBOOT
         },
     ] {
         let mut detector = up(rules);
-        detector.informed(&facts("a", "slave"), at(100));
-        detector.informed(&facts("b", "slave"), at(200));
+        detector.on_info(&facts("a", "slave"), at(100));
+        detector.on_info(&facts("b", "slave"), at(200));
         for ms in [900, 1_500, 2_100, 2_700] {
-            detector.answered(PingAnswer::Busy, at(ms));
-            assert_eq!(detector.judge(at(ms)), None);
+            detector.on_ping_reply(PingReply::Busy, at(ms));
+            assert_eq!(detector.update_verdict(at(ms)), None);
         }
     }
 }
@@ -333,43 +333,43 @@ fn a_recorded_primary_that_says_replica_for_long_is_down() {
     let mut detector = up(RULES);
     let mut verdicts = Vec::new();
     for ms in (500..=3_600).step_by(100) {
-        detector.answered(PingAnswer::Pong, at(ms));
+        detector.on_ping_reply(PingReply::Pong, at(ms));
         if ms % 1_000 == 500 {
-            detector.informed(&facts("a", "slave"), at(ms));
+            detector.on_info(&facts("a", "slave"), at(ms));
         }
-        verdicts.extend(detector.judge(at(ms)));
+        verdicts.extend(detector.update_verdict(at(ms)));
     }
     assert_eq!(verdicts.first().copied(), down(3_500));
-    assert_eq!(detector.cause(at(3_600)), Some(Cause::WrongRole));
-    detector.informed(&facts("a", "master"), at(4_000));
-    assert_eq!(detector.judge(at(4_000)), UP);
+    assert_eq!(detector.cause(at(3_600)), Some(DownCause::WrongRole));
+    detector.on_info(&facts("a", "master"), at(4_000));
+    assert_eq!(detector.update_verdict(at(4_000)), UP);
 }
 
 #[test]
 fn a_changed_recorded_role_clears_the_wrong_role() {
     let mut detector = up(RULES);
-    detector.informed(&facts("a", "slave"), at(500));
-    assert!(detector.says_wrong_role());
+    detector.on_info(&facts("a", "slave"), at(500));
+    assert!(detector.reports_wrong_role());
     detector.configure(REPLICA, at(600));
-    assert!(!detector.says_wrong_role());
-    detector.informed(&facts("a", "slave"), at(700));
-    assert!(!detector.says_wrong_role());
+    assert!(!detector.reports_wrong_role());
+    detector.on_info(&facts("a", "slave"), at(700));
+    assert!(!detector.reports_wrong_role());
 }
 
 #[test]
 fn the_first_info_is_compared_with_the_recorded_role() {
     let mut detector = up(RULES);
     assert_eq!(
-        detector.informed(&facts("a", "slave"), at(200)).new_role,
+        detector.on_info(&facts("a", "slave"), at(200)).new_role,
         Some(Role::Replica)
     );
     assert_eq!(detector.role_since(), at(200));
-    assert_eq!(detector.informed(&facts("a", "slave"), at(300)).new_role, None);
+    assert_eq!(detector.on_info(&facts("a", "slave"), at(300)).new_role, None);
     assert_eq!(
-        detector.informed(&facts("a", "master"), at(400)).new_role,
+        detector.on_info(&facts("a", "master"), at(400)).new_role,
         Some(Role::Primary)
     );
-    assert_eq!(up(RULES).informed(&facts("a", "master"), at(200)).new_role, None);
+    assert_eq!(up(RULES).on_info(&facts("a", "master"), at(200)).new_role, None);
 }
 
 #[test]
@@ -381,11 +381,11 @@ fn a_stall_of_this_node_is_subtracted_from_the_silence() {
     }
     let stall = stalls.tick(at(5_000)).unwrap();
     assert_eq!((stall.from, stall.to), (at(300), at(5_000)));
-    detector.excuse(stall);
-    assert_eq!(detector.judge(at(5_000)), None);
-    assert_eq!(detector.judge(at(5_799)), None);
+    detector.discount_stall(stall);
+    assert_eq!(detector.update_verdict(at(5_000)), None);
+    assert_eq!(detector.update_verdict(at(5_799)), None);
     assert_eq!(
-        detector.judge(at(5_800)),
+        detector.update_verdict(at(5_800)),
         down(5_800),
         "200 ms before the stall and 800 ms after it"
     );
@@ -394,25 +394,25 @@ fn a_stall_of_this_node_is_subtracted_from_the_silence() {
 #[test]
 fn a_stall_does_not_take_back_a_verdict() {
     let mut detector = up(RULES);
-    detector.judge(at(1_100));
-    detector.excuse(Stall {
+    detector.update_verdict(at(1_100));
+    detector.discount_stall(Stall {
         from: at(1_200),
         to: at(9_000),
     });
-    assert_eq!(detector.judge(at(9_000)), None);
+    assert_eq!(detector.update_verdict(at(9_000)), None);
     assert!(detector.verdict().is_down());
 }
 
 #[test]
 fn a_stall_is_subtracted_from_refused_connections_too() {
     let mut detector = up(REFUSED);
-    detector.refused(at(300));
-    detector.excuse(Stall {
+    detector.on_connection_refused(at(300));
+    detector.discount_stall(Stall {
         from: at(350),
         to: at(1_350),
     });
-    detector.refused(at(1_360));
-    assert_eq!(detector.judge(at(1_360)), None);
+    detector.on_connection_refused(at(1_360));
+    assert_eq!(detector.update_verdict(at(1_360)), None);
     assert_eq!(detector.refused_due(), Some(at(1_500)));
 }
 
@@ -424,19 +424,19 @@ fn a_stall_is_subtracted_from_silence_while_the_instance_is_down_for_another_cau
         ..REFUSED
     });
     for ms in (300..=700).step_by(100) {
-        detector.refused(at(ms));
+        detector.on_connection_refused(at(ms));
     }
-    assert_eq!(detector.judge(at(700)), down(700));
-    detector.excuse(Stall {
+    assert_eq!(detector.update_verdict(at(700)), down(700));
+    detector.discount_stall(Stall {
         from: at(800),
         to: at(9_000),
     });
-    assert_eq!(detector.judge(at(9_000)), None, "still refusing");
-    detector.informed(&facts("new", "master"), at(9_000));
-    assert_eq!(detector.judge(at(9_000)), UP);
-    assert_eq!(detector.judge(at(9_299)), None);
+    assert_eq!(detector.update_verdict(at(9_000)), None, "still refusing");
+    detector.on_info(&facts("new", "master"), at(9_000));
+    assert_eq!(detector.update_verdict(at(9_000)), UP);
+    assert_eq!(detector.update_verdict(at(9_299)), None);
     assert_eq!(
-        detector.judge(at(9_300)),
+        detector.update_verdict(at(9_300)),
         down(9_300),
         "700 ms before it and 300 ms after it"
     );
@@ -445,19 +445,19 @@ fn a_stall_is_subtracted_from_silence_while_the_instance_is_down_for_another_cau
 #[test]
 fn silence_of_a_remote_primary_counts_from_the_ping() {
     let mut detector = up(REMOTE);
-    assert_eq!(detector.judge(at(59_000)), None, "no PING was sent");
-    detector.asked(at(60_000));
-    assert_eq!(detector.judge(at(60_999)), None);
-    assert_eq!(detector.judge(at(61_000)), down(61_000));
+    assert_eq!(detector.update_verdict(at(59_000)), None, "no PING was sent");
+    detector.on_probe_sent(at(60_000));
+    assert_eq!(detector.update_verdict(at(60_999)), None);
+    assert_eq!(detector.update_verdict(at(61_000)), down(61_000));
 }
 
 #[test]
 fn a_node_that_begins_to_probe_closely_waits_for_all_of_down_after() {
     let mut detector = up(REMOTE);
     detector.configure(RULES, at(50_000));
-    detector.asked(at(50_001));
-    assert_eq!(detector.judge(at(50_999)), None);
-    assert_eq!(detector.judge(at(51_000)), down(51_000));
+    detector.on_probe_sent(at(50_001));
+    assert_eq!(detector.update_verdict(at(50_999)), None);
+    assert_eq!(detector.update_verdict(at(51_000)), down(51_000));
 }
 
 #[test]
@@ -466,7 +466,7 @@ fn without_a_run_id_a_restart_is_seen_by_the_uptime() {
     let mut informed = |uptime_s: u64| {
         let text = format!("tcp_port:1\r\nprocess_id:1\r\nrole:master\r\nuptime_in_seconds:{uptime_s}\r\n");
         detector
-            .informed(&parse_info(text.as_bytes()).unwrap(), at(200))
+            .on_info(&parse_info(text.as_bytes()).unwrap(), at(200))
             .rebooted
     };
     assert_eq!([5, 5, 9, 0, 1].map(&mut informed), [false, false, false, true, false]);
@@ -475,22 +475,26 @@ fn without_a_run_id_a_restart_is_seen_by_the_uptime() {
 #[test]
 fn a_node_that_cannot_open_connections_reaches_no_down_verdict() {
     let mut detector = up(RULES);
-    detector.unable(at(150));
-    detector.unable(at(900));
-    assert_eq!(detector.judge(at(1_099)), None, "the last PONG is too recent");
-    assert_eq!(detector.judge(at(1_100)), Some(Verdict::Unknown));
-    detector.unable(at(60_000));
-    assert_eq!(detector.judge(at(60_000)), None);
+    detector.on_local_error(at(150));
+    detector.on_local_error(at(900));
+    assert_eq!(detector.update_verdict(at(1_099)), None, "the last PONG is too recent");
+    assert_eq!(detector.update_verdict(at(1_100)), Some(Verdict::Unknown));
+    detector.on_local_error(at(60_000));
+    assert_eq!(detector.update_verdict(at(60_000)), None);
     // The silence before that counts, and the silence since connections could be opened again.
-    detector.able(at(61_000));
-    assert_eq!(detector.judge(at(61_949)), None, "neither silent for long nor up");
-    assert_eq!(detector.judge(at(61_950)), down(61_950));
-    detector.unable(at(62_000));
+    detector.on_local_recovery(at(61_000));
     assert_eq!(
-        detector.judge(at(90_000)),
+        detector.update_verdict(at(61_949)),
+        None,
+        "neither silent for long nor up"
+    );
+    assert_eq!(detector.update_verdict(at(61_950)), down(61_950));
+    detector.on_local_error(at(62_000));
+    assert_eq!(
+        detector.update_verdict(at(90_000)),
         None,
         "a Down verdict stays until the instance replies"
     );
-    detector.answered(PingAnswer::Pong, at(90_100));
-    assert_eq!(detector.judge(at(90_100)), UP);
+    detector.on_ping_reply(PingReply::Pong, at(90_100));
+    assert_eq!(detector.update_verdict(at(90_100)), UP);
 }

@@ -68,16 +68,26 @@ fn a_replica_is_read() {
 
 #[test]
 fn how_much_of_a_copy_is_there_depends_on_the_version_and_the_source() {
-    let copied = |lines: &str| info(&format!("role:slave\nmaster_sync_in_progress:1\n{lines}")).copied;
+    let copied = |lines: &str| info(&format!("role:slave\nmaster_sync_in_progress:1\n{lines}")).sync_progress;
     let prepares = "master_sync_total_bytes:-1\nmaster_sync_read_bytes:0\nmaster_sync_left_bytes:-1\n";
-    assert_eq!(copied(prepares), Copied::Nothing);
+    assert_eq!(copied(prepares), FullSyncProgress::Nothing);
     let part = copied("master_sync_total_bytes:800\nmaster_sync_read_bytes:200\nmaster_sync_left_bytes:600\n");
-    assert_eq!(part, Copied::Part { read: 200, total: 800 });
-    assert_eq!(part.of(4_000), 1_000, "a copy is smaller than the data in memory");
+    assert_eq!(part, FullSyncProgress::Part { read: 200, total: 800 });
+    assert_eq!(
+        part.estimate_transferred(4_000),
+        1_000,
+        "a copy is smaller than the data in memory"
+    );
     let diskless = copied("master_sync_total_bytes:0\nmaster_sync_read_bytes:200\nmaster_sync_left_bytes:-200\n");
-    assert_eq!((diskless, diskless.of(100)), (Copied::Read(200), 100));
+    assert_eq!(
+        (diskless, diskless.estimate_transferred(100)),
+        (FullSyncProgress::Read(200), 100)
+    );
     let before_6_2 = copied("master_sync_left_bytes:600\nmaster_sync_last_io_seconds_ago:0\n");
-    assert_eq!((before_6_2, before_6_2.of(4_000)), (Copied::AllBut(600), 3_400));
+    assert_eq!(
+        (before_6_2, before_6_2.estimate_transferred(4_000)),
+        (FullSyncProgress::AllBut(600), 3_400)
+    );
     let loads = info("role:slave\nloading:1\nloading_loaded_perc:62.50\n");
     assert_eq!(loads.loaded_percent, Some(62));
     assert_eq!(
@@ -88,7 +98,7 @@ fn how_much_of_a_copy_is_there_depends_on_the_version_and_the_source() {
 
 #[test]
 fn one_module_that_does_not_declare_it_is_against_atomic_migrations() {
-    let is_against = |lines: &[&str]| info(&format!("role:master\n{}", lines.concat())).has_module_against_atomic;
+    let is_against = |lines: &[&str]| info(&format!("role:master\n{}", lines.concat())).module_blocks_atomic_migration;
     let with = "module:name=a,ver=1,options=[handle-io-errors|handle-atomic-slot-migration]\n";
     let without = "module:name=b,ver=1,options=[handle-io-errors]\n";
     assert!(!is_against(&[]) && !is_against(&[with]));
@@ -99,11 +109,11 @@ fn one_module_that_does_not_declare_it_is_against_atomic_migrations() {
 fn what_a_process_had_at_its_start_depends_on_the_version() {
     let loaded = |lines: &str| info(&format!("role:master\ndb0:keys=30,expires=0,avg_ttl=0\n{lines}")).loaded;
     let old = "aof_enabled:0\nrdb_changes_since_last_save:12\n";
-    assert_eq!(loaded(old), Loaded::AtLeast(18));
+    assert_eq!(loaded(old), LoadedKeys::AtLeast(18));
     let new = "rdb_last_load_keys_expired:2\nrdb_last_load_keys_loaded:20\n";
-    assert_eq!(loaded(&format!("{old}{new}")), Loaded::Snapshot(22));
-    assert_eq!(loaded(&format!("{new}aof_enabled:1\n")), Loaded::Unknown);
-    assert_eq!(loaded(""), Loaded::Unknown);
+    assert_eq!(loaded(&format!("{old}{new}")), LoadedKeys::Snapshot(22));
+    assert_eq!(loaded(&format!("{new}aof_enabled:1\n")), LoadedKeys::Unknown);
+    assert_eq!(loaded(""), LoadedKeys::Unknown);
 }
 
 #[test]
@@ -113,11 +123,11 @@ fn the_base_size_shows_whether_an_append_only_file_was_loaded() {
             .unwrap()
             .aof
     };
-    assert_eq!(aof("aof_enabled:0\n"), Aof::Off);
-    assert_eq!(aof("aof_enabled:1\naof_base_size:0\n"), Aof::Created);
-    assert_eq!(aof("aof_enabled:1\naof_base_size:89\n"), Aof::InUse);
+    assert_eq!(aof("aof_enabled:0\n"), AofState::Off);
+    assert_eq!(aof("aof_enabled:1\naof_base_size:0\n"), AofState::Created);
+    assert_eq!(aof("aof_enabled:1\naof_base_size:89\n"), AofState::InUse);
     let turned_on_later = "aof_enabled:1\naof_base_size:0\nrdb_last_load_keys_loaded:7\n";
-    assert_eq!(aof(turned_on_later), Aof::InUse);
+    assert_eq!(aof(turned_on_later), AofState::InUse);
 }
 
 #[test]
@@ -138,7 +148,7 @@ fn a_link_that_was_never_up_has_no_age() {
 fn what_would_refuse_writes_is_read_of_replicas_too() {
     let read = |lines| {
         let facts = info(&format!("role:slave\n{lines}"));
-        (facts.snapshot_failed, facts.log_failed, facts.needs_replicas)
+        (facts.snapshot_failed, facts.aof_write_failed, facts.needs_replicas)
     };
     let well = "rdb_last_bgsave_status:ok\naof_last_write_status:ok\n";
     assert_eq!(read(well), (false, false, false));
@@ -180,7 +190,7 @@ fn an_instance_without_a_run_id_is_identified_by_port_and_process_id() {
                    slave0:ip=10.0.0.2,port=6379,state=stable_sync,lag=0\nmaster_replid:aa\n";
     let facts = read(primary).unwrap();
     assert_eq!(facts.run_id, RunId::substitute(6380, None));
-    assert!(!facts.run_id.is_drawn());
+    assert!(!facts.run_id.is_real());
     assert_eq!((facts.role, facts.replicas.len()), (Role::Primary, 1));
     let replica = "process_id:17\ntcp_port:6380\nrole:replica\nmaster_host:10.0.0.1\nmaster_port:6379\n\
                    master_link_status:up\nmaster_replid:aa\nslave_repl_offset:7\n";
@@ -195,11 +205,15 @@ fn an_instance_without_a_run_id_is_identified_by_port_and_process_id() {
 #[test]
 fn an_active_replica_is_a_replica_unless_it_is_on_record_as_the_primary() {
     let facts = info("role:active-replica\nmaster_host:10.0.0.1\nmaster_port:6379\nmaster_replid:aa\n");
-    assert_eq!((facts.role, facts.takes_writes), (Role::Replica, true));
+    assert_eq!((facts.role, facts.is_active_replica), (Role::Replica, true));
     assert_eq!(facts.lineage, None, "its replication id is its own, whatever it copies");
-    assert_eq!(facts.of_primary().role, Role::Primary);
+    assert_eq!(facts.as_recorded_primary().role, Role::Primary);
     let replica = info("role:slave\n");
-    assert_eq!(replica.of_primary().role, Role::Replica, "it was made a replica");
+    assert_eq!(
+        replica.as_recorded_primary().role,
+        Role::Replica,
+        "it was made a replica"
+    );
 }
 
 #[test]
@@ -339,5 +353,5 @@ fn a_replica_that_acknowledges_nothing_is_silent() {
          slave1:ip=10.0.0.3,port=6379,state=online,offset=7,lag=3\nslave2:ip=10.0.0.4,port=6379,state=wait_bgsave,offset=0,lag=0\n",
     );
     assert_eq!(facts.replicas.len(), 3);
-    assert_eq!(facts.silent_replicas, ["10.0.0.3:6379".parse().unwrap()]);
+    assert_eq!(facts.unresponsive_replicas, ["10.0.0.3:6379".parse().unwrap()]);
 }

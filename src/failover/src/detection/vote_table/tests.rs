@@ -15,7 +15,7 @@ fn key(group: u64) -> VoteKey {
     }
 }
 
-fn vote(group: u64, verdict: Judgement) -> Vote {
+fn vote(group: u64, verdict: VoteVerdict) -> Vote {
     Vote {
         key: key(group),
         verdict,
@@ -52,13 +52,13 @@ fn counts(table: &VoteTable, key: &VoteKey, now: u64) -> (u32, u32) {
 #[test]
 fn a_whole_report_is_accepted_and_counted() {
     let mut table = VoteTable::new(1_500);
-    let report = whole(7, &[vote(1, Judgement::Down), vote(2, Judgement::Up)]);
+    let report = whole(7, &[vote(1, VoteVerdict::Down), vote(2, VoteVerdict::Up)]);
     let (ack, changed) = table.receive(1, &report, Instant(0));
     assert_eq!((ack, changed), (VoteAck::Taken, groups(&[1, 2])));
     assert_eq!(counts(&table, &key(1), 10), (1, 0));
     assert_eq!(counts(&table, &key(2), 10), (0, 1));
     let tally = table.tally(&key(1), VOTERS.into_iter(), Instant(10));
-    assert_eq!(tally.reach, BTreeMap::from([(1, vote(1, Judgement::Down).reach)]));
+    assert_eq!(tally.reachable, BTreeMap::from([(1, vote(1, VoteVerdict::Down).reach)]));
 }
 
 #[test]
@@ -67,12 +67,12 @@ fn a_vote_without_candidates_counts_for_all_replicas_that_the_node_reaches() {
         let mut table = VoteTable::new(1_500);
         let vote = Vote {
             fit,
-            ..vote(1, Judgement::Down)
+            ..vote(1, VoteVerdict::Down)
         };
         table.receive(1, &whole(7, &[vote]), Instant(0));
-        table.tally(&key(1), VOTERS.into_iter(), Instant(10)).fit
+        table.tally(&key(1), VOTERS.into_iter(), Instant(10)).eligible
     };
-    assert_eq!(counted(None), BTreeMap::from([(1, vote(1, Judgement::Down).reach)]));
+    assert_eq!(counted(None), BTreeMap::from([(1, vote(1, VoteVerdict::Down).reach)]));
     assert_eq!(counted(Some(BTreeSet::new())), BTreeMap::from([(1, BTreeSet::new())]));
 }
 
@@ -81,10 +81,10 @@ fn a_partial_report_is_accepted_when_none_before_it_is_missing() {
     let mut table = VoteTable::new(1_500);
     table.receive(
         1,
-        &whole(7, &[vote(1, Judgement::Up), vote(2, Judgement::Up)]),
+        &whole(7, &[vote(1, VoteVerdict::Up), vote(2, VoteVerdict::Up)]),
         Instant(0),
     );
-    let (ack, changed) = table.receive(1, &part(8, &[vote(1, Judgement::Down)]), Instant(50));
+    let (ack, changed) = table.receive(1, &part(8, &[vote(1, VoteVerdict::Down)]), Instant(50));
     assert_eq!((ack, changed), (VoteAck::Taken, groups(&[1])));
     assert_eq!(counts(&table, &key(1), 50), (1, 0));
     assert_eq!(
@@ -97,12 +97,12 @@ fn a_partial_report_is_accepted_when_none_before_it_is_missing() {
 #[test]
 fn a_report_after_a_gap_or_from_an_unknown_node_is_answered_with_want_whole() {
     let mut table = VoteTable::new(1_500);
-    let change = [vote(1, Judgement::Down)];
+    let change = [vote(1, VoteVerdict::Down)];
     assert_eq!(
         table.receive(1, &part(1, &change), Instant(0)),
         (VoteAck::WantWhole, groups(&[]))
     );
-    table.receive(1, &whole(7, &[vote(1, Judgement::Up)]), Instant(0));
+    table.receive(1, &whole(7, &[vote(1, VoteVerdict::Up)]), Instant(0));
     assert_eq!(table.receive(1, &part(9, &change), Instant(10)).0, VoteAck::WantWhole);
     assert_eq!(
         counts(&table, &key(1), 10),
@@ -116,10 +116,12 @@ fn a_report_after_a_gap_or_from_an_unknown_node_is_answered_with_want_whole() {
 #[test]
 fn a_delayed_duplicate_does_not_bring_back_an_old_verdict() {
     let mut table = VoteTable::new(1_500);
-    table.receive(1, &whole(7, &[vote(1, Judgement::Down)]), Instant(0));
-    table.receive(1, &whole(8, &[vote(1, Judgement::Up)]), Instant(10));
+    table.receive(1, &whole(7, &[vote(1, VoteVerdict::Down)]), Instant(0));
+    table.receive(1, &whole(8, &[vote(1, VoteVerdict::Up)]), Instant(10));
     assert_eq!(
-        table.receive(1, &whole(7, &[vote(1, Judgement::Down)]), Instant(20)).0,
+        table
+            .receive(1, &whole(7, &[vote(1, VoteVerdict::Down)]), Instant(20))
+            .0,
         VoteAck::WantWhole
     );
     assert_eq!(counts(&table, &key(1), 20), (0, 1));
@@ -130,10 +132,10 @@ fn a_group_that_a_whole_report_does_not_name_has_no_vote() {
     let mut table = VoteTable::new(1_500);
     table.receive(
         1,
-        &whole(7, &[vote(1, Judgement::Down), vote(2, Judgement::Up)]),
+        &whole(7, &[vote(1, VoteVerdict::Down), vote(2, VoteVerdict::Up)]),
         Instant(0),
     );
-    let (_, changed) = table.receive(1, &whole(8, &[vote(2, Judgement::Up)]), Instant(10));
+    let (_, changed) = table.receive(1, &whole(8, &[vote(2, VoteVerdict::Up)]), Instant(10));
     assert_eq!(changed, groups(&[1]));
     assert_eq!(counts(&table, &key(1), 10), (0, 0));
 }
@@ -141,7 +143,7 @@ fn a_group_that_a_whole_report_does_not_name_has_no_vote() {
 #[test]
 fn votes_expire_unless_they_are_refreshed() {
     let mut table = VoteTable::new(1_500);
-    table.receive(1, &whole(7, &[vote(1, Judgement::Down)]), Instant(0));
+    table.receive(1, &whole(7, &[vote(1, VoteVerdict::Down)]), Instant(0));
     assert_eq!(table.next_expiry(Instant(0)), Some(Instant(1_500)));
     table.receive(1, &part(8, &[]), Instant(1_000));
     assert_eq!(counts(&table, &key(1), 2_499), (1, 0));
@@ -159,8 +161,8 @@ fn votes_expire_unless_they_are_refreshed() {
 #[test]
 fn groups_of_expired_votes_are_returned_with_the_next_report() {
     let mut table = VoteTable::new(1_500);
-    table.receive(1, &whole(7, &[vote(1, Judgement::Down)]), Instant(0));
-    let (_, changed) = table.receive(2, &whole(7, &[vote(2, Judgement::Up)]), Instant(1_600));
+    table.receive(1, &whole(7, &[vote(1, VoteVerdict::Down)]), Instant(0));
+    let (_, changed) = table.receive(2, &whole(7, &[vote(2, VoteVerdict::Up)]), Instant(1_600));
     assert_eq!(changed, groups(&[1, 2]));
 }
 
@@ -168,7 +170,7 @@ fn groups_of_expired_votes_are_returned_with_the_next_report() {
 fn only_the_electorate_counts() {
     let mut table = VoteTable::new(1_500);
     for node in [1, 3, 8] {
-        table.receive(node, &whole(1, &[vote(1, Judgement::Down)]), Instant(0));
+        table.receive(node, &whole(1, &[vote(1, VoteVerdict::Down)]), Instant(0));
     }
     assert_eq!(counts(&table, &key(1), 0), (2, 0));
     let tally = table.tally(&key(1), [1].into_iter(), Instant(0));
@@ -178,7 +180,7 @@ fn only_the_electorate_counts() {
 #[test]
 fn a_vote_for_another_key_does_not_count() {
     let mut table = VoteTable::new(1_500);
-    table.receive(1, &whole(1, &[vote(1, Judgement::Down)]), Instant(0));
+    table.receive(1, &whole(1, &[vote(1, VoteVerdict::Down)]), Instant(0));
     let other = [
         VoteKey { epoch: 5, ..key(1) },
         VoteKey {
@@ -200,7 +202,7 @@ fn a_vote_for_another_key_does_not_count() {
 #[test]
 fn a_vote_without_a_run_id_counts() {
     let mut table = VoteTable::new(1_500);
-    let mut early = vote(1, Judgement::Down);
+    let mut early = vote(1, VoteVerdict::Down);
     early.key.run_id = None;
     table.receive(1, &whole(1, &[early]), Instant(0));
     assert_eq!(counts(&table, &key(1), 0), (1, 0));
@@ -209,15 +211,15 @@ fn a_vote_without_a_run_id_counts() {
 #[test]
 fn an_unknown_verdict_is_not_counted_but_its_reach_is() {
     let mut table = VoteTable::new(1_500);
-    table.receive(1, &whole(1, &[vote(1, Judgement::Unknown)]), Instant(0));
+    table.receive(1, &whole(1, &[vote(1, VoteVerdict::Unknown)]), Instant(0));
     let tally = table.tally(&key(1), VOTERS.into_iter(), Instant(0));
-    assert_eq!((tally.down, tally.up, tally.reach.len()), (0, 0, 1));
+    assert_eq!((tally.down, tally.up, tally.reachable.len()), (0, 0, 1));
 }
 
 #[test]
 fn a_cleared_table_has_no_votes_and_wants_whole_reports() {
     let mut table = VoteTable::new(1_500);
-    table.receive(1, &whole(7, &[vote(1, Judgement::Down)]), Instant(0));
+    table.receive(1, &whole(7, &[vote(1, VoteVerdict::Down)]), Instant(0));
     table.clear();
     assert_eq!(counts(&table, &key(1), 0), (0, 0));
     assert_eq!(table.receive(1, &part(8, &[]), Instant(10)).0, VoteAck::WantWhole);
@@ -225,7 +227,7 @@ fn a_cleared_table_has_no_votes_and_wants_whole_reports() {
 
 #[test]
 fn a_report_is_the_same_after_encoding() {
-    let report = part(8, &[vote(1, Judgement::Down)]);
+    let report = part(8, &[vote(1, VoteVerdict::Down)]);
     let bytes = rmp_serde::to_vec_named(&report).unwrap();
     assert_eq!(rmp_serde::from_slice::<VoteReport>(&bytes).unwrap(), report);
 }

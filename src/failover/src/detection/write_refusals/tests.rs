@@ -16,8 +16,8 @@ fn info(lines: &str) -> Vec<u8> {
 
 /// What is found in one INFO after the other, ten seconds apart.
 fn found(infos: &[&str]) -> Vec<Vec<WriteRefusal>> {
-    let mut refusals = WriteRefusals::default();
-    let look = |(number, lines): (u64, &&str)| refusals.informed(&info(lines), Instant(number * 10_000));
+    let mut refusals = WriteRefusalDetector::default();
+    let look = |(number, lines): (u64, &&str)| refusals.on_info(&info(lines), Instant(number * 10_000));
     (0..).zip(infos).map(look).collect()
 }
 

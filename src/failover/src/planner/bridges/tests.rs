@@ -1,6 +1,6 @@
 //! Which replica is the bridge, and how the others come to follow it.
 
-use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
 use cfgserver_model::{Group, ServerRelease, Sighting, Switch, Timestamp};
 
 use super::*;
@@ -33,27 +33,30 @@ impl Fleet {
         group.members.extend([(BRIDGE, member("b")), (OTHER, member("c"))]);
         group.bridges = bridges.iter().copied().collect();
         let seen = [
-            (PRIMARY, facts("a", Role::Primary)),
-            (BRIDGE, facts("b", Role::Replica)),
-            (OTHER, facts("c", Role::Replica)),
+            (PRIMARY, healthy_info("a", Role::Primary)),
+            (BRIDGE, healthy_info("b", Role::Replica)),
+            (OTHER, healthy_info("c", Role::Replica)),
         ];
         Self {
             group,
-            seen: seen.into_iter().map(|(at, facts)| (at, seen_up(facts, NOW))).collect(),
+            seen: seen
+                .into_iter()
+                .map(|(at, facts)| (at, up_sighting(facts, NOW)))
+                .collect(),
             memory: PlannerState::new(Instant(0)),
         }
     }
 
     fn change(&mut self, address: Address, change: impl FnOnce(&mut InstanceInfo)) {
         let seen = self.seen.get_mut(&address).unwrap();
-        change(Arc::make_mut(seen.facts.as_mut().unwrap()));
+        change(Arc::make_mut(seen.last_info.as_mut().unwrap()));
     }
 
     fn actions(&self) -> Vec<Action> {
         let scene = PlannerInput {
             group: &self.group,
             sightings: &self.seen,
-            elsewhere: &Regions,
+            fleet: &Regions,
             ..scene()
         };
         let mut builder = PlanBuilder::new(&scene, &self.memory, NOW);
@@ -72,7 +75,7 @@ impl Fleet {
     /// The order to the other replica, on a connection on which its present INFO was read.
     fn order(&mut self) -> Option<Order> {
         for address in [BRIDGE, OTHER] {
-            let facts = self.seen[&address].facts.as_deref().unwrap().clone();
+            let facts = self.seen[&address].last_info.as_deref().unwrap().clone();
             self.memory.info_read(address, Ok(facts), NOW);
         }
         self.actions().into_iter().find_map(|action| match action {
@@ -165,13 +168,13 @@ fn only_a_replica_that_could_not_reach_its_bridge_stays_with_the_primary() {
         let scene = PlannerInput {
             group: &fleet.group,
             sightings: &fleet.seen,
-            elsewhere: &Regions,
+            fleet: &Regions,
             ..scene()
         };
         let repair = Action::Order {
             address: OTHER,
-            run_id: facts("c", Role::Replica).run_id,
-            order: Order::Follow {
+            run_id: healthy_info("c", Role::Replica).run_id,
+            order: Order::ReplicaOf {
                 primary: PRIMARY,
                 host: None,
                 disconnect_clients: false,
@@ -184,7 +187,7 @@ fn only_a_replica_that_could_not_reach_its_bridge_stays_with_the_primary() {
             was_primary: false,
         });
         for action in [repair, repaired] {
-            fleet.memory.started(&scene, &action, NOW);
+            fleet.memory.on_action_started(&scene, &action, NOW);
         }
         fleet.change(OTHER, |facts| facts.primary = Some(PRIMARY));
         assert_eq!(fleet.order(), next, "it followed {followed:?}");
@@ -199,7 +202,7 @@ fn a_replica_waits_until_the_bridge_has_as_much() {
     fleet.change(OTHER, |facts| facts.replica_offset += 1);
     assert_eq!(fleet.order(), None, "the bridge has less");
     fleet.change(BRIDGE, |facts| facts.replica_offset += 1);
-    let follow = Order::Follow {
+    let follow = Order::ReplicaOf {
         primary: BRIDGE,
         host: None,
         disconnect_clients: false,

@@ -13,7 +13,7 @@ const HEADROOM_PART: u64 = 16;
 
 /// Why a replica would refuse writes, or drop keys, as the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hindrance {
+pub enum PromotionRisk {
     /// The data nearly fills or exceeds the replica's `maxmemory`.
     Memory {
         /// Used memory in bytes.
@@ -22,20 +22,20 @@ pub enum Hindrance {
         limit: u64,
     },
     /// The replica cannot write its append-only file.
-    Log,
+    AofFailed,
     /// The replica's last RDB save failed. This matters only if it saves automatically (`save`,
     /// `stop-writes-on-bgsave-error`).
-    Snapshot,
+    SnapshotFailed,
 }
 
-impl Hindrance {
+impl PromotionRisk {
     /// Whether INFO alone proves the risk, without checking the configuration.
     pub fn is_certain(self) -> bool {
-        self != Self::Snapshot
+        self != Self::SnapshotFailed
     }
 }
 
-impl fmt::Display for Hindrance {
+impl fmt::Display for PromotionRisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Memory { used, limit } => write!(
@@ -44,8 +44,10 @@ impl fmt::Display for Hindrance {
                 data_size(*limit),
                 data_size(*used)
             ),
-            Self::Log => f.write_str("cannot write its append-only file, so it would refuse writes: its log says why"),
-            Self::Snapshot => {
+            Self::AofFailed => {
+                f.write_str("cannot write its append-only file, so it would refuse writes: its log says why")
+            }
+            Self::SnapshotFailed => {
                 f.write_str("could not save its last snapshot, so it would refuse writes: its log says why")
             }
         }
@@ -100,37 +102,37 @@ pub(super) fn too_little_memory(replica: &InstanceInfo, primary: Option<&Instanc
 }
 
 /// Returns a risk that the replica has and the current primary, if known, does not.
-pub fn hindrance(replica: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<Hindrance> {
+pub fn promotion_risk(replica: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<PromotionRisk> {
     let (used, limit) = (replica.memory.used, replica.memory.limit);
     // A cache is always full. Where the primary is as small, a switch changes nothing.
     let has_less = primary.is_none_or(|primary| primary.memory.limit == 0 || primary.memory.limit > limit);
     if is_full(replica.memory) && has_less {
-        return Some(Hindrance::Memory { used, limit });
+        return Some(PromotionRisk::Memory { used, limit });
     }
     let is_worse = |failed: fn(&InstanceInfo) -> bool| failed(replica) && !primary.is_some_and(failed);
-    if is_worse(|facts| facts.log_failed) {
-        return Some(Hindrance::Log);
+    if is_worse(|facts| facts.aof_write_failed) {
+        return Some(PromotionRisk::AofFailed);
     }
-    is_worse(|facts| facts.snapshot_failed).then_some(Hindrance::Snapshot)
+    is_worse(|facts| facts.snapshot_failed).then_some(PromotionRisk::SnapshotFailed)
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
     use cfgserver_model::{Address, Instant, Role};
 
     use super::*;
     use crate::planner::testing::scene;
-    use crate::planner::{PlannerInput, PlannerState, Purpose, select};
+    use crate::planner::{PlannerInput, PlannerState, SelectionPurpose, select};
 
     const NOW: Instant = Instant(100_000);
 
     #[test]
     fn a_replica_is_hindered_by_what_the_primary_does_not_have() {
         let with = |role, limit, used, snapshot_failed| {
-            let mut facts = facts("a", role);
+            let mut facts = healthy_info("a", role);
             facts.memory = MemorySizes {
                 used,
                 limit,
@@ -140,20 +142,23 @@ mod tests {
             facts
         };
         let small = with(Role::Replica, 100, 98, false);
-        let memory = Some(Hindrance::Memory { used: 98, limit: 100 });
-        assert_eq!(hindrance(&small, None), memory);
+        let memory = Some(PromotionRisk::Memory { used: 98, limit: 100 });
+        assert_eq!(promotion_risk(&small, None), memory);
         for (limit, expected) in [(0, memory), (200, memory), (100, None), (50, None)] {
             assert_eq!(
-                hindrance(&small, Some(&with(Role::Primary, limit, 98, false))),
+                promotion_risk(&small, Some(&with(Role::Primary, limit, 98, false))),
                 expected,
                 "{limit}"
             );
         }
-        assert_eq!(hindrance(&with(Role::Replica, 100, 90, false), None), None);
+        assert_eq!(promotion_risk(&with(Role::Replica, 100, 90, false), None), None);
         let unsaved = with(Role::Replica, 0, 98, true);
         let primary = |snapshot_failed| with(Role::Primary, 0, 98, snapshot_failed);
-        assert_eq!(hindrance(&unsaved, Some(&primary(false))), Some(Hindrance::Snapshot));
-        assert_eq!(hindrance(&unsaved, Some(&primary(true))), None);
+        assert_eq!(
+            promotion_risk(&unsaved, Some(&primary(false))),
+            Some(PromotionRisk::SnapshotFailed)
+        );
+        assert_eq!(promotion_risk(&unsaved, Some(&primary(true))), None);
     }
 
     #[test]
@@ -167,25 +172,25 @@ mod tests {
         ];
         let last = |fault: fn(&mut InstanceInfo), at: Address, written: u64, purpose| {
             let seen = |run_id: &str, address: Address| {
-                let mut facts = facts(run_id, Role::Replica);
+                let mut facts = healthy_info(run_id, Role::Replica);
                 if address == at {
                     fault(&mut facts);
                     facts.replica_offset += written;
                 }
-                (address, seen_up(facts, NOW))
+                (address, up_sighting(facts, NOW))
             };
             let sightings = BTreeMap::from([seen("b", ADDRESSES[1]), seen("c", ADDRESSES[2])]);
             let mut scene: PlannerInput<'_> = scene();
             (scene.group, scene.sightings) = (&group, &sightings);
-            select(&scene, &PlannerState::new(NOW), purpose, NOW).fit[1]
+            select(&scene, &PlannerState::new(NOW), purpose, NOW).eligible[1]
         };
         for at in [ADDRESSES[1], ADDRESSES[2]] {
             for fault in faults {
-                assert_eq!(last(fault, at, 0, Purpose::Outage), at);
+                assert_eq!(last(fault, at, 0, SelectionPurpose::Outage), at);
             }
             // After an outage the data decides. While the primary is well, nothing is lost whoever takes over.
-            assert_ne!(last(faults[0], at, 50, Purpose::Outage), at);
-            assert_eq!(last(faults[0], at, 50, Purpose::Standby), at);
+            assert_ne!(last(faults[0], at, 50, SelectionPurpose::Outage), at);
+            assert_eq!(last(faults[0], at, 50, SelectionPurpose::Standby), at);
         }
     }
 }

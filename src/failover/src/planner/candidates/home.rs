@@ -6,14 +6,14 @@ use std::sync::Arc;
 use cfgserver_model::{Address, FailoverRegion, Member};
 
 use crate::planner::candidates::selection::PRIORITY_DEFAULT;
-use crate::planner::candidates::unfit::Unfit;
+use crate::planner::candidates::unfit::Ineligible;
 use crate::planner::data::missing_keys::missing;
 use crate::planner::plan_builder::PlanBuilder;
 
 /// Rejects a replica in another region, unless `failover-region` or a region takeover allows an
 /// automatic failover to it.
-pub(super) fn check(builder: &PlanBuilder<'_>, address: Address) -> Result<(), Unfit> {
-    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
+pub(super) fn check(builder: &PlanBuilder<'_>, address: Address) -> Result<(), Ineligible> {
+    let (group, elsewhere) = (builder.group, builder.input.fleet);
     let (home, its) = (elsewhere.region(group.primary), elsewhere.region(address));
     if !elsewhere.are_apart(group.primary, address) {
         return Ok(());
@@ -26,7 +26,7 @@ pub(super) fn check(builder: &PlanBuilder<'_>, address: Address) -> Result<(), U
     if may_leave || taken_over_by(builder) == Some(its) {
         return Ok(());
     }
-    Err(Unfit::Abroad {
+    Err(Ineligible::RemoteRegion {
         home: Arc::from(home),
         its: Arc::from(its),
     })
@@ -34,7 +34,7 @@ pub(super) fn check(builder: &PlanBuilder<'_>, address: Address) -> Result<(), U
 
 /// Whether a replica is outside the region where the primary should be.
 pub(super) fn is_abroad(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    let elsewhere = builder.scene.elsewhere;
+    let elsewhere = builder.input.fleet;
     let wanted = taken_over_by(builder).unwrap_or_else(|| elsewhere.region(builder.group.primary));
     elsewhere.region(address) != wanted && !leads_back(builder, address)
 }
@@ -42,10 +42,10 @@ pub(super) fn is_abroad(builder: &PlanBuilder<'_>, address: Address) -> bool {
 /// Whether a replica is in its pool's home region while the primary is not, and a failover may move
 /// the primary there.
 pub(super) fn leads_back(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    let (group, scene) = (builder.group, builder.scene);
-    let is_given_up = |address| scene.elsewhere.taken_over_by(address, scene.times.log).is_some();
-    scene.elsewhere.home(&group.name) == Some(scene.elsewhere.region(address))
-        && scene.elsewhere.are_apart(group.primary, address)
+    let (group, scene) = (builder.group, builder.input);
+    let is_given_up = |address| scene.fleet.taken_over_by(address, scene.times.log).is_some();
+    scene.fleet.home(&group.name) == Some(scene.fleet.region(address))
+        && scene.fleet.are_apart(group.primary, address)
         && group.config.failover_region != FailoverRegion::Same
         && !is_given_up(address)
         && !is_given_up(group.primary)
@@ -53,8 +53,8 @@ pub(super) fn leads_back(builder: &PlanBuilder<'_>, address: Address) -> bool {
 
 /// Returns the region that takes over from the primary's region, if that was declared lost.
 pub(super) fn taken_over_by<'a>(builder: &PlanBuilder<'a>) -> Option<&'a str> {
-    let scene = builder.scene;
-    scene.elsewhere.taken_over_by(scene.group.primary, scene.times.log)
+    let scene = builder.input;
+    scene.fleet.taken_over_by(scene.group.primary, scene.times.log)
 }
 
 /// Whether the group has a promotable replica in the primary's region, regardless of its current
@@ -62,12 +62,12 @@ pub(super) fn taken_over_by<'a>(builder: &PlanBuilder<'a>) -> Option<&'a str> {
 fn has_another_at_home(builder: &PlanBuilder<'_>, home: &str) -> bool {
     let may_lead = |address: Address, member: &Member| {
         let has_priority = member.priority.unwrap_or(PRIORITY_DEFAULT) > 0;
-        let facts = builder.facts(address);
+        let facts = builder.info(address);
         let lacks_keys = || facts.is_some_and(|(facts, _)| missing(builder, address, &facts).is_some());
-        member.quarantine.is_none() && member.has_copy() && has_priority && !lacks_keys()
+        member.quarantine.is_none() && member.has_current_data() && has_priority && !lacks_keys()
     };
     let mut replicas = builder.group.replicas();
-    replicas.any(|(address, member)| builder.scene.elsewhere.region(*address) == home && may_lead(*address, member))
+    replicas.any(|(address, member)| builder.input.fleet.region(*address) == home && may_lead(*address, member))
 }
 
 #[cfg(test)]
@@ -75,12 +75,12 @@ fn has_another_at_home(builder: &PlanBuilder<'_>, home: &str) -> bool {
 mod tests {
     use std::collections::BTreeMap;
 
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
     use cfgserver_model::{Group, GroupName, Instant, Role, Timestamp};
 
     use super::*;
     use crate::planner::testing::scene;
-    use crate::planner::{FleetLookup, PlannerInput, PlannerState, Purpose, select};
+    use crate::planner::{FleetLookup, PlannerInput, PlannerState, SelectionPurpose, select};
 
     const NOW: Instant = Instant(100_000);
 
@@ -105,7 +105,7 @@ mod tests {
     }
 
     /// The replica that is promoted, if these are up.
-    fn chosen(up: &[usize], rule: FailoverRegion, purpose: Purpose, is_lost: bool) -> Option<usize> {
+    fn chosen(up: &[usize], rule: FailoverRegion, purpose: SelectionPurpose, is_lost: bool) -> Option<usize> {
         chosen_of(&[1, 2], up, rule, purpose, is_lost)
     }
 
@@ -113,7 +113,7 @@ mod tests {
         replicas: &[usize],
         up: &[usize],
         rule: FailoverRegion,
-        purpose: Purpose,
+        purpose: SelectionPurpose,
         is_lost: bool,
     ) -> Option<usize> {
         let mut group = group();
@@ -125,22 +125,27 @@ mod tests {
         chosen_in(&group, up, purpose, is_lost)
     }
 
-    fn chosen_in(group: &Group, up: &[usize], purpose: Purpose, is_lost: bool) -> Option<usize> {
+    fn chosen_in(group: &Group, up: &[usize], purpose: SelectionPurpose, is_lost: bool) -> Option<usize> {
         let up = Vec::from_iter(up.iter().map(|at| (*at, 100)));
         chosen_by_offsets(group, &up, purpose, Regions { is_lost, home: None })
     }
 
-    fn chosen_by_offsets(group: &Group, up: &[(usize, u64)], purpose: Purpose, regions: Regions) -> Option<usize> {
+    fn chosen_by_offsets(
+        group: &Group,
+        up: &[(usize, u64)],
+        purpose: SelectionPurpose,
+        regions: Regions,
+    ) -> Option<usize> {
         let seen = up.iter().map(|(at, offset)| {
-            let mut facts = facts(["a", "b", "c"][*at], Role::Replica);
+            let mut facts = healthy_info(["a", "b", "c"][*at], Role::Replica);
             facts.replica_offset = *offset;
-            (ADDRESSES[*at], seen_up(facts, NOW))
+            (ADDRESSES[*at], up_sighting(facts, NOW))
         });
         let sightings = seen.collect::<BTreeMap<_, _>>();
         let scene = PlannerInput {
             group,
             sightings: &sightings,
-            elsewhere: &regions,
+            fleet: &regions,
             ..scene()
         };
         let (address, _) = select(&scene, &PlannerState::new(NOW), purpose, NOW).chosen?;
@@ -149,11 +154,11 @@ mod tests {
 
     #[test]
     fn an_automatic_failover_stays_in_its_region_while_the_group_has_another_instance_there() {
-        let outage = |up: &[usize], rule| chosen(up, rule, Purpose::Outage, false);
+        let outage = |up: &[usize], rule| chosen(up, rule, SelectionPurpose::Outage, false);
         assert_eq!(outage(&[1, 2], FailoverRegion::Auto), Some(1));
         assert_eq!(outage(&[2], FailoverRegion::Auto), None, "the other one there is down");
         assert_eq!(outage(&[2], FailoverRegion::Any), Some(2));
-        let alone = |rule| chosen_of(&[2], &[2], rule, Purpose::Outage, false);
+        let alone = |rule| chosen_of(&[2], &[2], rule, SelectionPurpose::Outage, false);
         assert_eq!(alone(FailoverRegion::Auto), Some(2));
         assert_eq!(alone(FailoverRegion::Same), None);
         // One that never had the data will not be promoted, however long the others wait.
@@ -161,7 +166,7 @@ mod tests {
         group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
         let empty = group.members.get_mut(&ADDRESSES[1]).unwrap();
         empty.synced = false;
-        assert_eq!(chosen_in(&group, &[1, 2], Purpose::Outage, false), Some(2));
+        assert_eq!(chosen_in(&group, &[1, 2], SelectionPurpose::Outage, false), Some(2));
     }
 
     #[test]
@@ -176,43 +181,43 @@ mod tests {
             chosen_by_offsets(group, up, purpose, regions)
         };
         let (equal, behind, alone) = ([(1, 100), (2, 100)], [(1, 100), (2, 90)], [(2, 100)]);
-        assert_eq!(chosen(&group, &equal, Purpose::Outage, "nj"), Some(2));
-        assert_eq!(chosen(&group, &equal, Purpose::Forced, "nj"), Some(2));
-        assert_eq!(chosen(&group, &equal, Purpose::Outage, "bj"), Some(1));
-        assert_eq!(chosen(&group, &behind, Purpose::Outage, "nj"), Some(1));
+        assert_eq!(chosen(&group, &equal, SelectionPurpose::Outage, "nj"), Some(2));
+        assert_eq!(chosen(&group, &equal, SelectionPurpose::Forced, "nj"), Some(2));
+        assert_eq!(chosen(&group, &equal, SelectionPurpose::Outage, "bj"), Some(1));
+        assert_eq!(chosen(&group, &behind, SelectionPurpose::Outage, "nj"), Some(1));
         assert_eq!(
-            chosen(&group, &alone, Purpose::Outage, "nj"),
+            chosen(&group, &alone, SelectionPurpose::Outage, "nj"),
             None,
             "the link may be cut"
         );
-        assert_eq!(chosen(&group, &alone, Purpose::Standby, "nj"), None);
+        assert_eq!(chosen(&group, &alone, SelectionPurpose::Standby, "nj"), None);
         assert_eq!(
-            chosen(&group, &behind, Purpose::Planned, "nj"),
+            chosen(&group, &behind, SelectionPurpose::Planned, "nj"),
             Some(2),
             "it catches up"
         );
-        assert_eq!(chosen(&group, &alone, Purpose::Planned, "nj"), Some(2));
+        assert_eq!(chosen(&group, &alone, SelectionPurpose::Planned, "nj"), Some(2));
         group.config.failover_region = FailoverRegion::Same;
-        assert_eq!(chosen(&group, &equal, Purpose::Outage, "nj"), Some(1));
-        assert_eq!(chosen(&group, &equal, Purpose::Planned, "nj"), Some(1));
+        assert_eq!(chosen(&group, &equal, SelectionPurpose::Outage, "nj"), Some(1));
+        assert_eq!(chosen(&group, &equal, SelectionPurpose::Planned, "nj"), Some(1));
     }
 
     #[test]
     fn operators_may_leave_the_region() {
         let rule = FailoverRegion::Same;
-        assert_eq!(chosen(&[2], rule, Purpose::Forced, false), Some(2));
+        assert_eq!(chosen(&[2], rule, SelectionPurpose::Forced, false), Some(2));
         assert_eq!(
-            chosen(&[1, 2], rule, Purpose::Forced, false),
+            chosen(&[1, 2], rule, SelectionPurpose::Forced, false),
             Some(1),
             "the nearest first"
         );
         assert_eq!(
-            chosen(&[2], rule, Purpose::Planned, false),
+            chosen(&[2], rule, SelectionPurpose::Planned, false),
             None,
             "that is a switch of regions"
         );
         assert_eq!(
-            chosen(&[1, 2], rule, Purpose::Outage, true),
+            chosen(&[1, 2], rule, SelectionPurpose::Outage, true),
             Some(2),
             "the region is given up"
         );

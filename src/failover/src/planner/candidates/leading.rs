@@ -12,71 +12,72 @@ use std::sync::Arc;
 
 use cfgserver_model::{Address, InstanceInfo, KeyCount};
 
-use crate::planner::candidates::hindrance::{hindrance, too_little_memory};
-use crate::planner::candidates::release::left_behind;
-use crate::planner::candidates::selection::Purpose;
-use crate::planner::candidates::unfit::Unfit;
+use crate::planner::candidates::hindrance::{promotion_risk, too_little_memory};
+use crate::planner::candidates::release::stranded_replica;
+use crate::planner::candidates::selection::SelectionPurpose;
+use crate::planner::candidates::unfit::Ineligible;
 use crate::planner::data::missing_keys::{MissingKeys, missing};
 use crate::planner::plan_builder::PlanBuilder;
 
 /// Returns all blockers to promoting this replica, other than the age of its data.
 pub(super) fn check(
     builder: &PlanBuilder<'_>,
-    purpose: Purpose,
+    purpose: SelectionPurpose,
     address: Address,
     facts: &InstanceInfo,
-) -> Result<(), Unfit> {
-    if !purpose.has_primary() {
-        let is_back = matches!(purpose, Purpose::Returned { .. });
+) -> Result<(), Ineligible> {
+    if !purpose.has_healthy_primary() {
+        let is_back = matches!(purpose, SelectionPurpose::Returned { .. });
         let fault = is_back.then(|| keeps_fewer_keys(builder, address, facts)).flatten();
         return fault.map_or(Ok(()), Err);
     }
-    let primary = builder.facts(builder.group.primary).map(|(facts, _)| facts);
+    let primary = builder.info(builder.group.primary).map(|(facts, _)| facts);
     let primary = primary.as_deref();
-    let mut faults: Vec<Unfit> = missing(builder, address, facts)
-        .map(Unfit::MissingKeys)
+    let mut faults: Vec<Ineligible> = missing(builder, address, facts)
+        .map(Ineligible::MissingKeys)
         .into_iter()
         .collect();
-    let hindered = hindrance(facts, primary).filter(|found| purpose.moves_by_plan() && found.is_certain());
+    let hindered = promotion_risk(facts, primary).filter(|found| purpose.is_switchover() && found.is_certain());
     faults.extend(match hindered {
-        Some(hindered) => Some(Unfit::Hindered(hindered)),
-        None => too_little_memory(facts, primary).map(Unfit::TooLittleMemory),
+        Some(hindered) => Some(Ineligible::Risky(hindered)),
+        None => too_little_memory(facts, primary).map(Ineligible::TooLittleMemory),
     });
-    if purpose.moves_by_plan() {
+    if purpose.is_switchover() {
         faults.extend(copies_left_behind(builder, purpose, address, facts));
     }
     match faults.len() {
         0 => Ok(()),
         1 => faults.pop().map_or(Ok(()), Err),
-        _ => Err(Unfit::Several(faults.into())),
+        _ => Err(Ineligible::Several(faults.into())),
     }
 }
 
 /// Returns a blocker if the keys that a replica has dropped, or would evict as primary, leave it
 /// with fewer than the current primary has.
-fn keeps_fewer_keys(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Option<Unfit> {
-    let (primary, _) = builder.facts(builder.group.primary)?;
+fn keeps_fewer_keys(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Option<Ineligible> {
+    let (primary, _) = builder.info(builder.group.primary)?;
     let would_keep = || {
         let fault = too_little_memory(facts, Some(&primary))?;
         let used = facts.memory.used.saturating_sub(facts.memory.uncounted).max(1);
         let kept = u128::from(facts.keys) * u128::from(fault.limit) / u128::from(used);
-        Some((Unfit::TooLittleMemory(fault), kept))
+        Some((Ineligible::TooLittleMemory(fault), kept))
     };
-    let missing = missing(builder, address, facts).map(|fault| (Unfit::MissingKeys(fault), u128::from(facts.keys)));
+    let missing =
+        missing(builder, address, facts).map(|fault| (Ineligible::MissingKeys(fault), u128::from(facts.keys)));
     let (fault, kept) = missing.or_else(would_keep)?;
     (kept < u128::from(primary.keys)).then_some(fault)
 }
 
 /// Returns a blocker to promoting a replica that has caught up with its primary, given fresh INFO
 /// of both.
-pub fn fault_beside(replica: &InstanceInfo, primary: &InstanceInfo) -> Option<Unfit> {
+pub fn blocker_after_catch_up(replica: &InstanceInfo, primary: &InstanceInfo) -> Option<Ineligible> {
     let counts = KeyCount::of(replica).zip(KeyCount::of(primary));
     let counts = counts.filter(|(has, wanted)| has.offset >= wanted.offset);
     let missing = counts.and_then(|(has, wanted)| MissingKeys::between(has, wanted));
-    let hindered = || hindrance(replica, Some(primary)).filter(|found| found.is_certain());
+    let hindered = || promotion_risk(replica, Some(primary)).filter(|found| found.is_certain());
     missing
-        .map(Unfit::MissingKeys)
-        .or_else(|| hindered().map(Unfit::Hindered))
+        .map(Ineligible::MissingKeys)
+        .or_else(|| hindered().map(Ineligible::Risky))
 }
 
 /// Finds a replica in another region that can replicate from the current primary but not from this
@@ -84,18 +85,18 @@ pub fn fault_beside(replica: &InstanceInfo, primary: &InstanceInfo) -> Option<Un
 /// about to be upgraded.
 fn copies_left_behind(
     builder: &PlanBuilder<'_>,
-    purpose: Purpose,
+    purpose: SelectionPurpose,
     address: Address,
     facts: &InstanceInfo,
-) -> Option<Unfit> {
-    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
+) -> Option<Ineligible> {
+    let (group, elsewhere) = (builder.group, builder.input.fleet);
     let stays = |other: Address| {
         let is_elsewhere = elsewhere.are_apart(other, address) && !elsewhere.is_drained(other);
-        let follows = purpose != Purpose::Twin || elsewhere.part_together(address, other);
+        let follows = purpose != SelectionPurpose::Twin || elsewhere.part_together(address, other);
         is_elsewhere && follows && other != group.primary
     };
-    let (other, its) = left_behind(group, builder.scene.sightings, address, stays)?;
-    Some(Unfit::LeavesBehind {
+    let (other, its) = stranded_replica(group, builder.input.sightings, address, stays)?;
+    Some(Ineligible::StrandsReplica {
         other,
         why: Arc::from(format!(
             "runs {}, and {other} in region {} runs {its}",
@@ -110,12 +111,12 @@ fn copies_left_behind(
 mod tests {
     use std::collections::BTreeMap;
 
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
     use cfgserver_model::{Instant, MemorySizes, Role, ServerRelease, Sighting, StreamHistory};
 
     use super::*;
     use crate::planner::testing::scene;
-    use crate::planner::{FleetLookup, PlannerInput, PlannerState, replica_fault};
+    use crate::planner::{FleetLookup, PlannerInput, PlannerState, promotion_blocker};
 
     const NOW: Instant = Instant(100_000);
     const REPLICA: Address = ADDRESSES[1];
@@ -137,17 +138,17 @@ mod tests {
 
     fn seen(facts: InstanceInfo) -> Sighting {
         let mut history = StreamHistory::default();
-        history.note(&facts, NOW);
+        history.record(&facts, NOW);
         Sighting {
-            written: history.into(),
-            ..seen_up(facts, NOW)
+            offset_history: history.into(),
+            ..up_sighting(facts, NOW)
         }
     }
 
     /// What speaks against a replica at home, for each purpose; there is another one in nj.
-    fn against(purpose: Purpose, change: impl Fn(&mut InstanceInfo, &mut InstanceInfo)) -> Option<Unfit> {
+    fn against(purpose: SelectionPurpose, change: impl Fn(&mut InstanceInfo, &mut InstanceInfo)) -> Option<Ineligible> {
         look(change, |scene, memory| {
-            replica_fault(scene, memory, purpose, REPLICA, NOW)
+            promotion_blocker(scene, memory, purpose, REPLICA, NOW)
         })
     }
 
@@ -157,7 +158,7 @@ mod tests {
     ) -> T {
         let mut group = group();
         group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
-        let (mut primary, mut replica) = (facts("a", Role::Primary), facts("b", Role::Replica));
+        let (mut primary, mut replica) = (healthy_info("a", Role::Primary), healthy_info("b", Role::Replica));
         (primary.keys, replica.keys) = (10_000, 10_000);
         let mut far = replica.clone();
         far.run_id = cfgserver_model::RunId::new("c");
@@ -167,19 +168,19 @@ mod tests {
         let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
-            elsewhere: &Regions { part_together: false },
+            fleet: &Regions { part_together: false },
             ..scene()
         };
         see(&scene, &PlannerState::new(NOW))
     }
 
-    const EACH: [Purpose; 6] = [
-        Purpose::Outage,
-        Purpose::Forced,
-        Purpose::Standby,
-        Purpose::Planned,
-        Purpose::Coordinated,
-        Purpose::OldData,
+    const EACH: [SelectionPurpose; 6] = [
+        SelectionPurpose::Outage,
+        SelectionPurpose::Forced,
+        SelectionPurpose::Standby,
+        SelectionPurpose::Planned,
+        SelectionPurpose::Coordinated,
+        SelectionPurpose::OldData,
     ];
 
     #[test]
@@ -218,18 +219,21 @@ mod tests {
     #[test]
     fn the_half_that_parts_may_run_a_newer_release_than_the_copies_that_stay() {
         let newer = |_: &mut InstanceInfo, replica: &mut InstanceInfo| replica.release = ServerRelease::redis("8.2.3");
-        assert_eq!(against(Purpose::Twin, newer), None);
+        assert_eq!(against(SelectionPurpose::Twin, newer), None);
         let with_the_far_copy = look(newer, |scene, memory| {
             let elsewhere = &Regions { part_together: true };
-            replica_fault(
-                &PlannerInput { elsewhere, ..*scene },
+            promotion_blocker(
+                &PlannerInput {
+                    fleet: elsewhere,
+                    ..*scene
+                },
                 memory,
-                Purpose::Twin,
+                SelectionPurpose::Twin,
                 REPLICA,
                 NOW,
             )
         });
-        assert!(matches!(with_the_far_copy, Some(Unfit::LeavesBehind { .. })));
+        assert!(matches!(with_the_far_copy, Some(Ineligible::StrandsReplica { .. })));
     }
 
     /// It lacks the last writes, and the replica most keys.
@@ -237,8 +241,8 @@ mod tests {
     fn a_primary_that_is_back_stays_if_the_replica_would_keep_fewer_keys() {
         let is_worse = |scene: &PlannerInput<'_>, memory: &PlannerState| {
             let builder = PlanBuilder::new(scene, memory, NOW);
-            let replica = builder.facts(REPLICA).unwrap().0;
-            check(&builder, Purpose::Returned { since: NOW }, REPLICA, &replica).is_err()
+            let replica = builder.info(REPLICA).unwrap().0;
+            check(&builder, SelectionPurpose::Returned { since: NOW }, REPLICA, &replica).is_err()
         };
         let has_fewer = |keys| look(|_, replica| replica.keys = keys, is_worse);
         assert_eq!([10_000, 1_400].map(has_fewer), [false, true]);
@@ -265,7 +269,7 @@ mod tests {
             ..MemorySizes::default()
         };
         let unfit = |primary: u64, replica: u64| {
-            against(Purpose::Standby, |one, other| {
+            against(SelectionPurpose::Standby, |one, other| {
                 (one.memory, other.memory) = (memory(primary), memory(replica));
                 other.memory.used = one.memory.used;
             })
@@ -278,12 +282,12 @@ mod tests {
     #[test]
     fn a_replica_may_not_drop_a_single_key_that_the_primary_has_room_for() {
         let is_unfit = |primary_limit: u64, used: u64| {
-            let unfit = against(Purpose::Standby, |primary, replica| {
+            let unfit = against(SelectionPurpose::Standby, |primary, replica| {
                 for (facts, limit) in [(primary, primary_limit), (replica, 1 << 30)] {
                     (facts.memory.used, facts.memory.limit, facts.memory.evicts) = (used, limit, true);
                 }
             });
-            matches!(unfit, Some(Unfit::TooLittleMemory(_)))
+            matches!(unfit, Some(Ineligible::TooLittleMemory(_)))
         };
         for primary_limit in [0, 4 << 30] {
             assert!(is_unfit(primary_limit, (1 << 30) + 1));
@@ -293,7 +297,7 @@ mod tests {
 
     #[test]
     fn all_reasons_are_named_at_once() {
-        let unfit = against(Purpose::Planned, |_, replica| {
+        let unfit = against(SelectionPurpose::Planned, |_, replica| {
             (replica.keys, replica.release) = (1_400, ServerRelease::redis("8.2.3"));
         });
         let text = unfit.unwrap().to_string();

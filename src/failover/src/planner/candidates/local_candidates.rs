@@ -5,20 +5,20 @@ use std::collections::BTreeSet;
 
 use cfgserver_model::{Address, Group, Instant};
 
-use crate::planner::candidates::selection::{Purpose, select};
+use crate::planner::candidates::selection::{SelectionPurpose, select};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::{PlannerInput, PlannerState, record_members};
 
 /// Whether the group has an outage but no failover yet. Every node then reports the replicas that
 /// it would promote.
-pub fn lacks_candidate(group: &Group) -> bool {
+pub fn needs_candidate(group: &Group) -> bool {
     group.outage.is_some() && group.failover.is_none()
 }
 
 /// Returns the replicas that this node would promote if it led. Member updates that it would record
 /// first are taken into account: a replica that the leader cannot reach may have restarted since it
 /// was recorded.
-pub fn fit_replicas(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
+pub fn eligible_replicas(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
     let memory = PlannerState::new(Instant::default());
     let mut group = scene.group.clone();
     let changes = record_members::changed_members(&mut PlanBuilder::new(scene, &memory, now));
@@ -27,7 +27,7 @@ pub fn fit_replicas(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address>
         group: &group,
         ..*scene
     };
-    let unfit = select(&scene, &memory, Purpose::Outage, now).unfit;
+    let unfit = select(&scene, &memory, SelectionPurpose::Outage, now).ineligible;
     let replicas = group.replicas().map(|(address, _)| *address);
     replicas.filter(|address| !unfit.contains_key(address)).collect()
 }
@@ -37,7 +37,7 @@ pub fn fit_replicas(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address>
 mod tests {
     use std::collections::BTreeMap;
 
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
     use cfgserver_model::{InstanceInfo, Role, RunId};
 
     use super::*;
@@ -49,15 +49,15 @@ mod tests {
         let mut group = group();
         group.members.insert(ADDRESSES[1], member("b"));
         group.members.insert(ADDRESSES[2], member("c"));
-        let mut facts = facts("b", Role::Replica);
+        let mut facts = healthy_info("b", Role::Replica);
         change(&mut facts);
-        let seen = seen_up(facts, NOW);
+        let seen = up_sighting(facts, NOW);
         let scene = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from([(ADDRESSES[1], seen)]),
             ..scene()
         };
-        let fit = fit_replicas(&scene, NOW);
+        let fit = eligible_replicas(&scene, NOW);
         assert!(!fit.contains(&ADDRESSES[2]), "this replica was never seen");
         fit.contains(&ADDRESSES[1])
     }

@@ -8,24 +8,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Age, InstanceInfo, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict};
+use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict};
 
-use crate::planner::candidates::hindrance::{hindrance, too_little_memory};
+use crate::planner::candidates::hindrance::{promotion_risk, too_little_memory};
 use crate::planner::candidates::release::needs_upgrade;
-use crate::planner::candidates::unfit::Unfit;
+use crate::planner::candidates::unfit::Ineligible;
 use crate::planner::candidates::{home, leading};
-use crate::planner::data::{self, Grade, Replica};
+use crate::planner::data::{self, DataGrade, ObservedReplica};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::in_sync;
-use crate::planner::safety::identity::{claimed_elsewhere, evidence, related};
+use crate::planner::safety::identity::{claimed_elsewhere, foreign_evidence, related};
 use crate::planner::{PlannerInput, PlannerState, same_process};
 
 /// A replica without an acceptable reply for this long is no candidate: five of Sentinel's ping periods.
-const SILENCE_MS_MAX: Age = 5_000;
+const SILENCE_MS_MAX: DurationMs = 5_000;
 /// Maximum age of INFO while the primary is down: five of Sentinel's ping periods.
-const INFO_AGE_MS_OUTAGE: Age = 5_000;
+const INFO_AGE_MS_OUTAGE: DurationMs = 5_000;
 /// Maximum age of INFO in a healthy group: three of Sentinel's INFO periods.
-const INFO_AGE_MS_PEACE: Age = 30_000;
+const INFO_AGE_MS_PEACE: DurationMs = 30_000;
 /// Replication lag that a replica makes up almost immediately.
 const SMALL_LAG_BYTES: u64 = 16 << 20;
 
@@ -34,7 +34,7 @@ pub(crate) const PRIORITY_DEFAULT: u32 = 100;
 
 /// The situation for which a candidate is selected. Determines which checks apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum SelectionPurpose {
     /// An automatic failover: the primary is down.
     Outage,
     /// The primary is down, and an operator requests a failover now. The candidate may be in
@@ -61,9 +61,9 @@ pub enum Purpose {
     },
 }
 
-impl Purpose {
+impl SelectionPurpose {
     /// Whether the replica with the most data wins, regardless of other preferences.
-    pub(super) fn wants_most(self) -> bool {
+    pub(super) fn prefers_most_data(self) -> bool {
         matches!(self, Self::Returned { .. }) || self.accepts_old_data()
     }
 
@@ -74,11 +74,11 @@ impl Purpose {
     /// Whether the primary must stay in its region. Other purposes may leave it, because a remote
     /// replica may hold the only copy of lost data.
     fn stays_home(self) -> bool {
-        matches!(self, Self::Outage | Self::Standby) || self.moves_by_plan()
+        matches!(self, Self::Outage | Self::Standby) || self.is_switchover()
     }
 
     /// Whether this is a planned switchover from a healthy primary.
-    pub(super) fn moves_by_plan(self) -> bool {
+    pub(super) fn is_switchover(self) -> bool {
         self == Self::Planned || self.is_coordinated()
     }
 
@@ -88,8 +88,8 @@ impl Purpose {
     }
 
     /// Whether the current primary is healthy.
-    pub(crate) fn has_primary(self) -> bool {
-        self == Self::Standby || self.moves_by_plan()
+    pub(crate) fn has_healthy_primary(self) -> bool {
+        self == Self::Standby || self.is_switchover()
     }
 }
 
@@ -99,20 +99,20 @@ pub struct Selection {
     /// The candidate's address and run id.
     pub chosen: Option<(Address, RunId)>,
     /// The replicas that can be promoted, best first.
-    pub fit: Vec<Address>,
+    pub eligible: Vec<Address>,
     /// The reason for each replica that cannot be promoted.
-    pub unfit: BTreeMap<Address, Unfit>,
+    pub ineligible: BTreeMap<Address, Ineligible>,
     /// Number of replicas that have the group's data, even if they are otherwise ineligible.
-    pub copies: u64,
+    pub replicas_with_data: u64,
 }
 
 impl Selection {
     /// Returns the instance that a failover is waiting for, and the deadline (`None` if only an
     /// operator can end the wait).
     pub fn wait(&self) -> Option<(Address, Option<Timestamp>)> {
-        let mut unfit = self.unfit.values().filter(|_| self.chosen.is_none());
+        let mut unfit = self.ineligible.values().filter(|_| self.chosen.is_none());
         unfit.find_map(|why| match why {
-            Unfit::Waiting { on, until, .. } => Some((*on, *until)),
+            Ineligible::Waiting { on, until, .. } => Some((*on, *until)),
             _ => None,
         })
     }
@@ -132,7 +132,7 @@ impl Selection {
     /// Returns the reasons for ineligibility as text. They contain no ages, so that a text changes
     /// only with its reason.
     pub fn reasons(&self) -> BTreeMap<Address, Arc<str>> {
-        self.unfit
+        self.ineligible
             .iter()
             .map(|(address, unfit)| (*address, unfit.to_string().into()))
             .collect()
@@ -143,7 +143,7 @@ impl Selection {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     /// Worse data is promoted only if there is no other candidate.
-    grade: Grade,
+    grade: DataGrade,
     /// A stray master may have different data, so it is a last resort.
     stray: bool,
     /// The replica would evict keys that the current primary keeps, so it is a last resort.
@@ -183,14 +183,14 @@ struct Rank {
 }
 
 /// Selects the replica to promote.
-pub fn select(scene: &PlannerInput<'_>, memory: &PlannerState, purpose: Purpose, now: Instant) -> Selection {
+pub fn select(scene: &PlannerInput<'_>, memory: &PlannerState, purpose: SelectionPurpose, now: Instant) -> Selection {
     let builder = PlanBuilder::new(scene, memory, now);
     let mut selection = Selection::default();
     let mut fit: Vec<(Rank, Address, RunId)> = Vec::new();
     for (address, member) in scene.group.replicas() {
-        selection.copies += u64::from(has_copy(&builder, *address, member));
+        selection.replicas_with_data += u64::from(has_copy(&builder, *address, member));
         match fitness_by_place(&builder, purpose, *address, member) {
-            Err(unfit) => _ = selection.unfit.insert(*address, explained(scene, *address, unfit)),
+            Err(unfit) => _ = selection.ineligible.insert(*address, explained(scene, *address, unfit)),
             Ok((facts, grade)) => {
                 let rank = rank(&builder, purpose, (*address, member), &facts, grade);
                 fit.push((rank, *address, facts.run_id.clone()));
@@ -198,13 +198,13 @@ pub fn select(scene: &PlannerInput<'_>, memory: &PlannerState, purpose: Purpose,
         }
     }
     fit.sort_unstable();
-    selection.fit = fit.iter().map(|(_, address, _)| *address).collect();
+    selection.eligible = fit.iter().map(|(_, address, _)| *address).collect();
     selection.chosen = fit.into_iter().next().map(|(_, address, run_id)| (address, run_id));
     selection
 }
 
 /// Whether a replica can be promoted: [`select`] without the order and the reasons.
-pub fn has_candidate(scene: &PlannerInput<'_>, memory: &PlannerState, purpose: Purpose, now: Instant) -> bool {
+pub fn has_candidate(scene: &PlannerInput<'_>, memory: &PlannerState, purpose: SelectionPurpose, now: Instant) -> bool {
     let builder = PlanBuilder::new(scene, memory, now);
     let mut replicas = scene.group.replicas();
     replicas.any(|(address, member)| fitness_by_place(&builder, purpose, *address, member).is_ok())
@@ -213,12 +213,12 @@ pub fn has_candidate(scene: &PlannerInput<'_>, memory: &PlannerState, purpose: P
 /// Checks a replica that was not named explicitly, including the region rules.
 fn fitness_by_place(
     builder: &PlanBuilder<'_>,
-    purpose: Purpose,
+    purpose: SelectionPurpose,
     address: Address,
     member: &Member,
-) -> Result<(Arc<InstanceInfo>, Grade), Unfit> {
+) -> Result<(Arc<InstanceInfo>, DataGrade), Ineligible> {
     let fit = fitness(builder, purpose, address, member);
-    let would_be_fit = matches!(fit, Ok(_) | Err(Unfit::Waiting { .. }));
+    let would_be_fit = matches!(fit, Ok(_) | Err(Ineligible::Waiting { .. }));
     if would_be_fit && purpose.stays_home() && !may_return(builder, purpose, address) {
         home::check(builder, address)?;
     }
@@ -228,53 +228,53 @@ fn fitness_by_place(
 /// Whether a failover may return to a replica in the pool's home region. A primary that is
 /// unreachable along with its whole region may only be partitioned and still accept writes, so a
 /// replica in that region must be eligible too.
-fn may_return(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address) -> bool {
-    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
+fn may_return(builder: &PlanBuilder<'_>, purpose: SelectionPurpose, address: Address) -> bool {
+    let (group, elsewhere) = (builder.group, builder.input.fleet);
     let is_candidate_beside = |(other, member): (&Address, &Member)| {
         elsewhere.region(*other) == elsewhere.region(group.primary) && fitness(builder, purpose, *other, member).is_ok()
     };
-    home::leads_back(builder, address) && (purpose.moves_by_plan() || group.replicas().any(is_candidate_beside))
+    home::leads_back(builder, address) && (purpose.is_switchover() || group.replicas().any(is_candidate_beside))
 }
 
 /// Returns why a given replica cannot be promoted, ignoring the region rules.
-pub fn replica_fault(
+pub fn promotion_blocker(
     scene: &PlannerInput<'_>,
     memory: &PlannerState,
-    purpose: Purpose,
+    purpose: SelectionPurpose,
     address: Address,
     now: Instant,
-) -> Option<Unfit> {
-    let fault = judge(scene, memory, purpose, address, now).err()?;
+) -> Option<Ineligible> {
+    let fault = check_candidate(scene, memory, purpose, address, now).err()?;
     Some(explained(scene, address, fault))
 }
 
 /// Replaces a missing-data reason with `TooOld` if the replica needs an upgrade before it can
 /// resync.
-fn explained(scene: &PlannerInput<'_>, address: Address, unfit: Unfit) -> Unfit {
+fn explained(scene: &PlannerInput<'_>, address: Address, unfit: Ineligible) -> Ineligible {
     // One that cannot load a copy loses its data, and asks for the next copy at once.
     let is_without_copy = matches!(
         unfit,
-        Unfit::NeverInSync
-            | Unfit::NothingReceived
-            | Unfit::NotConnected
-            | Unfit::Resyncing
-            | Unfit::Loading
-            | Unfit::Empty
-            | Unfit::MissingKeys(_)
+        Ineligible::NeverInSync
+            | Ineligible::NothingReceived
+            | Ineligible::NotConnected
+            | Ineligible::Resyncing
+            | Ineligible::Loading
+            | Ineligible::Empty
+            | Ineligible::MissingKeys(_)
     );
     let too_old = needs_upgrade(scene.group, scene.sightings, address).filter(|_| is_without_copy);
-    too_old.map_or(unfit, |why| Unfit::TooOld(why.into()))
+    too_old.map_or(unfit, |why| Ineligible::NeedsUpgrade(why.into()))
 }
 
 /// Returns a replica's run id if it can be promoted, or the reason why not.
-pub(crate) fn judge(
+pub(crate) fn check_candidate(
     scene: &PlannerInput<'_>,
     memory: &PlannerState,
-    purpose: Purpose,
+    purpose: SelectionPurpose,
     address: Address,
     now: Instant,
-) -> Result<RunId, Unfit> {
-    let member = scene.group.members.get(&address).ok_or(Unfit::Unseen)?;
+) -> Result<RunId, Ineligible> {
+    let member = scene.group.members.get(&address).ok_or(Ineligible::NotProbed)?;
     let (facts, _) = fitness(&PlanBuilder::new(scene, memory, now), purpose, address, member)?;
     Ok(facts.run_id.clone())
 }
@@ -286,12 +286,12 @@ fn priority(member: &Member, facts: &InstanceInfo) -> u32 {
 
 fn rank(
     builder: &PlanBuilder<'_>,
-    purpose: Purpose,
+    purpose: SelectionPurpose,
     (address, member): (Address, &Member),
     facts: &InstanceInfo,
-    grade: Grade,
+    grade: DataGrade,
 ) -> Rank {
-    let scene = builder.scene;
+    let scene = builder.input;
     let lineage = scene.group.primary_lineage();
     let offset = if defects::is_on(Mutation::OffsetIgnored) {
         0
@@ -300,20 +300,20 @@ fn rank(
     };
     // A coordinated failover waits until the candidate has everything: offsets that were read at different moments differ.
     let data = match purpose {
-        Purpose::Coordinated | Purpose::Twin => offset / SMALL_LAG_BYTES,
+        SelectionPurpose::Coordinated | SelectionPurpose::Twin => offset / SMALL_LAG_BYTES,
         _ => offset,
     };
     let left_behind = left_behind(builder, facts);
-    let primary = builder.facts(builder.group.primary);
+    let primary = builder.info(builder.group.primary);
     let primary = primary.as_ref().map(|(facts, _)| &**facts);
     // A restarted primary goes on record only after its replicas.
     let continued = primary.and_then(|primary| primary.lineage.as_ref());
     let its = facts.lineage.as_ref();
     let is_ours = related(lineage, its) || related(lineage, continued) && related(continued, its);
-    let is_hindered = hindrance(facts, primary).is_some();
-    let is_planned = purpose.has_primary();
+    let is_hindered = promotion_risk(facts, primary).is_some();
+    let is_planned = purpose.has_healthy_primary();
     let stays_away = !home::leads_back(builder, address);
-    let most = if purpose.wants_most() || grade > Grade::Incomplete {
+    let most = if purpose.prefers_most_data() || grade > DataGrade::Incomplete {
         (offset, facts.keys)
     } else {
         (0, 0)
@@ -322,22 +322,22 @@ fn rank(
         grade,
         // An instance that is restarted without its configuration is a master, whatever it has. One that others promoted has most.
         stray: facts.role == Role::Primary && !purpose.accepts_old_data() && !member.promoted,
-        evicts: !purpose.wants_most() && too_little_memory(facts, primary).is_some(),
+        evicts: !purpose.prefers_most_data() && too_little_memory(facts, primary).is_some(),
         most: std::cmp::Reverse(most),
-        drained: scene.elsewhere.is_drained(address),
+        drained: scene.fleet.is_drained(address),
         abroad: (!purpose.stays_home() || home::taken_over_by(builder).is_some()) && home::is_abroad(builder, address),
         hindered_by_plan: is_planned && is_hindered,
         left_behind_by_plan: if is_planned { left_behind } else { 0 },
         priority: priority(member, facts),
-        stays_away_by_plan: purpose.moves_by_plan() && stays_away,
+        stays_away_by_plan: purpose.is_switchover() && stays_away,
         other_lineage: lineage.is_some() && !is_ours,
         data: std::cmp::Reverse(data),
         hindered: is_hindered,
         needs_replicas: facts.needs_replicas,
         left_behind,
         stays_away,
-        behind_bridge: scene.group.followed_bridge(facts).is_some(),
-        other_zone: !scene.elsewhere.share_zone(address, scene.group.primary),
+        behind_bridge: scene.group.upstream_bridge(facts).is_some(),
+        other_zone: !scene.fleet.share_zone(address, scene.group.primary),
         offset: std::cmp::Reverse(offset),
         run_id: facts.run_id.as_str().to_ascii_lowercase(),
     }
@@ -351,59 +351,59 @@ fn left_behind(builder: &PlanBuilder<'_>, candidate: &InstanceInfo) -> usize {
         .group
         .members
         .keys()
-        .filter_map(|address| builder.facts(*address));
+        .filter_map(|address| builder.info(*address));
     facts
-        .filter(|(other, _)| !other.release.can_follow(&candidate.release))
+        .filter(|(other, _)| !other.release.can_replicate_from(&candidate.release))
         .count()
 }
 
 fn fitness(
     builder: &PlanBuilder<'_>,
-    purpose: Purpose,
+    purpose: SelectionPurpose,
     address: Address,
     member: &Member,
-) -> Result<(Arc<InstanceInfo>, Grade), Unfit> {
-    if purpose == Purpose::Override {
-        return reachable_member(builder, address).map(|facts| (facts, Grade::Unproven));
+) -> Result<(Arc<InstanceInfo>, DataGrade), Ineligible> {
+    if purpose == SelectionPurpose::Override {
+        return reachable_member(builder, address).map(|facts| (facts, DataGrade::Unproven));
     }
     if let Some(why) = &member.quarantine {
-        return Err(Unfit::Quarantined(why.clone()));
+        return Err(Ineligible::Quarantined(why.clone()));
     }
     let (facts, facts_at) = check_replies(builder, address)?;
     check_age(builder, purpose, facts_at)?;
     if priority(member, &facts) == 0 && !defects::is_on(Mutation::PriorityZeroChosen) {
-        return Err(Unfit::PriorityZero);
+        return Err(Ineligible::PriorityZero);
     }
     if facts.is_detached() {
-        return Err(Unfit::Detached);
+        return Err(Ineligible::Detached);
     }
     if facts.loading {
-        return Err(Unfit::Loading);
+        return Err(Ineligible::Loading);
     }
-    if purpose.has_primary() && same_process::is_primary_itself(builder.group, &facts.run_id) {
-        return Err(Unfit::IsPrimary);
+    if purpose.has_healthy_primary() && same_process::is_primary_itself(builder.group, &facts.run_id) {
+        return Err(Ineligible::IsPrimary);
     }
     if purpose.is_coordinated() && facts.role == Role::Primary {
-        return Err(Unfit::Master);
+        return Err(Ineligible::Master);
     }
     if member.run_id.as_ref() != Some(&facts.run_id) {
-        return Err(Unfit::Restarted);
+        return Err(Ineligible::Restarted);
     }
     // The present INFO may show evidence that is not recorded yet.
-    if let Some(why) = evidence(builder.group, builder.scene.elsewhere, address, member, &facts) {
-        return Err(Unfit::Quarantined(why));
+    if let Some(why) = foreign_evidence(builder.group, builder.input.fleet, address, member, &facts) {
+        return Err(Ineligible::Quarantined(why));
     }
-    if let Some(failed) = builder.left_out_candidate(address, &facts.run_id) {
-        return Err(Unfit::Failed(failed.why.clone()));
+    if let Some(failed) = builder.excluded_candidate(address, &facts.run_id) {
+        return Err(Ineligible::Failed(failed.why.clone()));
     }
-    let replica = Replica {
+    let replica = ObservedReplica {
         address,
         member,
         facts: &facts,
     };
-    let grade = data::judge(builder, purpose, replica);
+    let grade = data::grade_data(builder, purpose, replica);
     // A planned failover names all reasons at once.
-    if matches!(grade, Ok(_) | Err(Unfit::MissingKeys(_))) {
+    if matches!(grade, Ok(_) | Err(Ineligible::MissingKeys(_))) {
         leading::check(builder, purpose, address, &facts)?;
     }
     Ok((facts.clone(), grade?))
@@ -411,16 +411,20 @@ fn fitness(
 
 /// Checks only that a member is reachable, is not loading, and is neither another group's instance
 /// nor the primary at another address.
-fn reachable_member(builder: &PlanBuilder<'_>, address: Address) -> Result<Arc<InstanceInfo>, Unfit> {
+fn reachable_member(builder: &PlanBuilder<'_>, address: Address) -> Result<Arc<InstanceInfo>, Ineligible> {
     let (facts, facts_at) = check_replies(builder, address)?;
-    check_age(builder, Purpose::Override, facts_at)?;
-    if let Some(why) = claimed_elsewhere(builder.group, builder.scene.elsewhere, address, &facts) {
-        return Err(Unfit::Quarantined(why));
+    check_age(builder, SelectionPurpose::Override, facts_at)?;
+    if let Some(why) = claimed_elsewhere(builder.group, builder.input.fleet, address, &facts) {
+        return Err(Ineligible::Quarantined(why));
     }
     if address != builder.group.primary && same_process::is_primary_itself(builder.group, &facts.run_id) {
-        return Err(Unfit::IsPrimary);
+        return Err(Ineligible::IsPrimary);
     }
-    if facts.loading { Err(Unfit::Loading) } else { Ok(facts) }
+    if facts.loading {
+        Err(Ineligible::Loading)
+    } else {
+        Ok(facts)
+    }
 }
 
 /// Whether a replica's data is as good as a candidate's has to be.
@@ -429,54 +433,54 @@ fn has_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> boo
         return false;
     };
     let is_known = member.run_id.as_ref() == Some(&facts.run_id) || in_sync(builder.group, &facts);
-    let is_ours = || evidence(builder.group, builder.scene.elsewhere, address, member, &facts).is_none();
+    let is_ours = || foreign_evidence(builder.group, builder.input.fleet, address, member, &facts).is_none();
     let is_another = !same_process::is_primary_itself(builder.group, &facts.run_id);
     let is_there = member.quarantine.is_none() && !facts.is_detached() && !facts.loading && is_another;
     let facts = &facts;
-    let replica = Replica { address, member, facts };
-    is_there && is_known && is_ours() && data::judge(builder, Purpose::Planned, replica).is_ok()
+    let replica = ObservedReplica { address, member, facts };
+    is_there && is_known && is_ours() && data::grade_data(builder, SelectionPurpose::Planned, replica).is_ok()
 }
 
 /// Checks that the replica is Up and replied to this node recently.
-fn check_replies(builder: &PlanBuilder<'_>, address: Address) -> Result<(Arc<InstanceInfo>, Instant), Unfit> {
-    let sighting = builder.sighting(address).ok_or(Unfit::Unseen)?;
+fn check_replies(builder: &PlanBuilder<'_>, address: Address) -> Result<(Arc<InstanceInfo>, Instant), Ineligible> {
+    let sighting = builder.sighting(address).ok_or(Ineligible::NotProbed)?;
     match sighting.verdict {
-        Verdict::Unknown => return Err(Unfit::Unseen),
-        Verdict::Down { .. } if sighting.locked => return Err(Unfit::Locked),
-        Verdict::Down { .. } => return Err(Unfit::Down),
+        Verdict::Unknown => return Err(Ineligible::NotProbed),
+        Verdict::Down { .. } if sighting.locked_out => return Err(Ineligible::Locked),
+        Verdict::Down { .. } => return Err(Ineligible::Down),
         Verdict::Up => {}
     }
     // An acceptable reply since then means that the replica was restarted.
-    let refused_at = builder.memory.link_refused_at(address);
+    let refused_at = builder.state.link_refused_at(address);
     if refused_at.is_some_and(|at| sighting.ok_reply_at <= at) {
-        return Err(Unfit::Disconnected);
+        return Err(Ineligible::Disconnected);
     }
-    let (facts, facts_at) = builder.facts(address).ok_or(Unfit::NoInfo)?;
+    let (facts, facts_at) = builder.info(address).ok_or(Ineligible::NoInfo)?;
     let replied_at = sighting.ok_reply_at.max(facts_at);
     if builder.now.since(replied_at) > SILENCE_MS_MAX {
-        return Err(Unfit::Silent);
+        return Err(Ineligible::Unresponsive);
     }
-    let linked = sighting.link == LinkState::Connected || builder.memory.link_is_open(address);
+    let linked = sighting.link == LinkState::Connected || builder.state.link_is_open(address);
     if linked {
         Ok((facts, facts_at))
     } else {
-        Err(Unfit::Disconnected)
+        Err(Ineligible::Disconnected)
     }
 }
 
-fn check_age(builder: &PlanBuilder<'_>, purpose: Purpose, facts_at: Instant) -> Result<(), Unfit> {
+fn check_age(builder: &PlanBuilder<'_>, purpose: SelectionPurpose, facts_at: Instant) -> Result<(), Ineligible> {
     let age = builder.now.since(facts_at);
     let good = match purpose {
-        Purpose::Outage | Purpose::Forced => age <= INFO_AGE_MS_OUTAGE,
-        Purpose::Standby
-        | Purpose::Planned
-        | Purpose::Coordinated
-        | Purpose::Twin
-        | Purpose::OldData
-        | Purpose::Override => age <= INFO_AGE_MS_PEACE,
-        Purpose::Returned { since } => facts_at >= since,
+        SelectionPurpose::Outage | SelectionPurpose::Forced => age <= INFO_AGE_MS_OUTAGE,
+        SelectionPurpose::Standby
+        | SelectionPurpose::Planned
+        | SelectionPurpose::Coordinated
+        | SelectionPurpose::Twin
+        | SelectionPurpose::OldData
+        | SelectionPurpose::Override => age <= INFO_AGE_MS_PEACE,
+        SelectionPurpose::Returned { since } => facts_at >= since,
     };
-    if good { Ok(()) } else { Err(Unfit::InfoTooOld) }
+    if good { Ok(()) } else { Err(Ineligible::InfoTooOld) }
 }
 
 #[cfg(test)]

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use cfgserver_model::{Address, Quarantine, Sighting, Timestamp};
 
-use crate::planner::candidates::hindrance::{Hindrance, TooLittleMemory};
+use crate::planner::candidates::hindrance::{PromotionRisk, TooLittleMemory};
 use crate::planner::data::missing_keys::MissingKeys;
 
 /// Why a replica cannot be promoted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unfit {
+pub enum Ineligible {
     /// The replica belongs to another group, or its identity is unknown.
     Quarantined(Quarantine),
     /// An earlier attempt to promote the replica failed.
     Failed(Arc<str>),
     /// The replica has no verdict yet.
-    Unseen,
+    NotProbed,
     /// This node sees the replica Down.
     Down,
     /// The replica rejects the nodes' credentials, or has reached `maxclients`.
@@ -24,7 +24,7 @@ pub enum Unfit {
     /// This node has no connection to the replica.
     Disconnected,
     /// The replica has given no acceptable reply for 5 s.
-    Silent,
+    Unresponsive,
     /// The replica's `replica-priority` is 0.
     PriorityZero,
     /// No INFO has been read from the replica.
@@ -44,56 +44,56 @@ pub enum Unfit {
     /// The replica was never in sync with this group.
     NeverInSync,
     /// The replica's release cannot load the primary's data.
-    TooOld(Arc<str>),
+    NeedsUpgrade(Arc<str>),
     /// The replica never received data.
     NothingReceived,
     /// The replica has no keys, but the group does.
     Empty,
     /// The replica stopped receiving writes long before the primary went down.
-    CutOffTooLong,
+    DisconnectedTooLong,
     /// The replica restarted, and has not been in sync since.
-    OldCopy,
+    StaleAfterRestart,
     /// The replica has no persistence, and loaded the outdated RDB file of its last full resync.
-    Leftover,
+    StaleSyncFile,
     /// The replica is promoted at `until`, unless `on` returns with more data. Without `until`,
     /// only an operator can promote it.
     Waiting {
         on: Address,
         until: Option<Timestamp>,
-        why: Arc<Unfit>,
+        why: Arc<Ineligible>,
     },
     /// The replica's link to the live primary is down.
     NotConnected,
     /// The instance is a second master alongside the primary.
-    Astray,
+    StrayMaster,
     /// The replica has no more data than the primary, which restarted with stale data.
-    NothingMore,
+    NotAhead,
     /// The replica has dropped keys.
     MissingKeys(MissingKeys),
     /// The replica would evict keys once promoted.
     TooLittleMemory(TooLittleMemory),
     /// The replica would reject writes or evict keys once promoted.
-    Hindered(Hindrance),
+    Risky(PromotionRisk),
     /// A replica in another region is too old to replicate from this one.
-    LeavesBehind {
+    StrandsReplica {
         other: Address,
         why: Arc<str>,
     },
     /// Multiple reasons apply.
-    Several(Arc<[Unfit]>),
+    Several(Arc<[Ineligible]>),
     /// The replica is in a different region than the primary.
-    Abroad {
+    RemoteRegion {
         home: Arc<str>,
         its: Arc<str>,
     },
 }
 
-impl Unfit {
+impl Ineligible {
     /// Whether the replica's data is fine, although it cannot be promoted.
-    pub fn is_good_copy(&self) -> bool {
+    pub fn has_good_data(&self) -> bool {
         match self {
-            Self::TooLittleMemory(_) | Self::Hindered(_) | Self::LeavesBehind { .. } => true,
-            Self::Several(all) => all.iter().all(Self::is_good_copy),
+            Self::TooLittleMemory(_) | Self::Risky(_) | Self::StrandsReplica { .. } => true,
+            Self::Several(all) => all.iter().all(Self::has_good_data),
             _ => false,
         }
     }
@@ -106,34 +106,34 @@ macro_rules! accepted {
     };
 }
 
-impl fmt::Display for Unfit {
+impl fmt::Display for Ineligible {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self {
             Self::Quarantined(why) => return write!(f, "quarantined: {why}"),
             Self::Failed(why) => return write!(f, "failed as a candidate: {why}"),
-            Self::TooOld(why) => return f.write_str(why),
+            Self::NeedsUpgrade(why) => return f.write_str(why),
             Self::MissingKeys(missing) => return write!(f, accepted!("{}"), missing),
             Self::Waiting { on, why, .. } => return write!(f, "{why}; waiting for {on}, which may have more"),
             Self::TooLittleMemory(why) => return why.fmt(f),
-            Self::Hindered(why) => return why.fmt(f),
-            Self::LeavesBehind { other, why } => {
+            Self::Risky(why) => return why.fmt(f),
+            Self::StrandsReplica { other, why } => {
                 return write!(f, "{why}, which could not follow it: upgrade {other} first");
             }
             Self::Several(all) => {
                 let all: Vec<String> = all.iter().map(ToString::to_string).collect();
                 return f.write_str(&all.join(", and "));
             }
-            Self::Abroad { home, its } => {
+            Self::RemoteRegion { home, its } => {
                 return write!(
                     f,
                     "stands in region {its}, and the primary stays in {home} (failover-region)"
                 );
             }
-            Self::Unseen => "not seen yet",
+            Self::NotProbed => "not seen yet",
             Self::Down => "down",
             Self::Locked => Sighting::LOCKED,
             Self::Disconnected => "disconnected",
-            Self::Silent => "no acceptable reply for 5 s",
+            Self::Unresponsive => "no acceptable reply for 5 s",
             Self::PriorityZero => "priority 0: raise replica-priority to allow it",
             Self::NoInfo => "no INFO reply yet",
             Self::InfoTooOld => "INFO too old",
@@ -146,12 +146,12 @@ impl fmt::Display for Unfit {
             Self::NeverInSync => "never in sync with the group",
             Self::NothingReceived => "has received nothing from its primary",
             Self::Empty => "empty while the group has keys",
-            Self::CutOffTooLong => accepted!("cut off from the primary for too long: its data is old"),
-            Self::OldCopy => accepted!("restarted and not in sync since: its data may be old"),
-            Self::Leftover => "persists nothing, and has loaded the outdated file of its last full sync",
+            Self::DisconnectedTooLong => accepted!("cut off from the primary for too long: its data is old"),
+            Self::StaleAfterRestart => accepted!("restarted and not in sync since: its data may be old"),
+            Self::StaleSyncFile => "persists nothing, and has loaded the outdated file of its last full sync",
             Self::NotConnected => "not connected to the primary",
-            Self::NothingMore => "has no more than the primary",
-            Self::Astray => "a master itself: it receives nothing from the primary",
+            Self::NotAhead => "has no more than the primary",
+            Self::StrayMaster => "a master itself: it receives nothing from the primary",
         };
         f.write_str(text)
     }

@@ -3,21 +3,21 @@
 //! The heuristics apply when Redis reports no ancestry: after loading an append-only file, and
 //! before Redis 7. They rank candidates, raise warnings, and protect data from being overwritten.
 
-use cfgserver_model::{Age, GroupConfig, InstanceInfo, KeyCount, Loaded};
+use cfgserver_model::{DurationMs, GroupConfig, InstanceInfo, KeyCount, LoadedKeys};
 
 use crate::planner::data::missing_keys::KEY_BYTES;
 
 /// Data is stale if it lacks the writes of this many down-after periods (Sentinel's rule).
 const STALE_DOWN_AFTERS: u64 = 10;
 /// Replication lag that is tolerated on a busy replica, however short down-after is.
-const LAG_MS: Age = 20_000;
+const LAG_MS: DurationMs = 20_000;
 /// Replication gaps shorter than this are ignored: a broken link is back within a second or two.
-pub(crate) const MOMENT_MS: Age = 5_000;
+pub(crate) const SHORT_GAP_MS: DurationMs = 5_000;
 /// Age beyond which a snapshot is not promoted automatically. By then the clients of a replaced
 /// primary have found the new one, and any delayed order has taken effect.
-pub(crate) const LONG_AGO_MS: Age = 600_000;
+pub(crate) const LONG_AGO_MS: DurationMs = 600_000;
 /// Window within which instances that lose power together are judged down, or start again.
-pub(crate) const TOGETHER_MS: Age = 30_000;
+pub(crate) const SIMULTANEOUS_MS: DurationMs = 30_000;
 /// Up to this uptime, having more changes than keys means that a process may have started empty.
 const JUST_STARTED_S: u64 = 10;
 /// A key count below 1/N of another counts as far fewer.
@@ -32,19 +32,19 @@ const NEGLIGIBLE_PART: u64 = 100;
 pub(crate) const FEW_KEYS: u64 = 10;
 
 /// Returns how long a replica's link may have been down before its primary went down.
-pub(super) fn cut_off_limit_ms(config: &GroupConfig) -> Age {
-    config.silence_ms().saturating_mul(STALE_DOWN_AFTERS)
+pub(super) fn max_link_down_ms(config: &GroupConfig) -> DurationMs {
+    config.effective_down_after_ms().saturating_mul(STALE_DOWN_AFTERS)
 }
 
 /// Returns the replication lag beyond which data is stale.
-pub(crate) fn lag_limit_ms(config: &GroupConfig) -> Age {
-    cut_off_limit_ms(config).max(LAG_MS)
+pub(crate) fn max_lag_ms(config: &GroupConfig) -> DurationMs {
+    max_link_down_ms(config).max(LAG_MS)
 }
 
 /// Whether a process may have started without keys. For versions that do not report what they
 /// loaded.
 pub(crate) fn may_have_started_empty(facts: &InstanceInfo) -> bool {
-    facts.loaded == Loaded::AtLeast(0) && facts.uptime_s <= JUST_STARTED_S
+    facts.loaded == LoadedKeys::AtLeast(0) && facts.uptime_s <= JUST_STARTED_S
 }
 
 /// Whether a process has just started empty, and has no more keys than a health check or load
@@ -58,8 +58,8 @@ pub(crate) fn has_first_keys(facts: &InstanceInfo) -> bool {
 pub(crate) fn loaded_keys(facts: &InstanceInfo) -> u64 {
     match facts.loaded {
         _ if facts.loaded_nothing() => 0,
-        Loaded::Snapshot(keys) | Loaded::AtLeast(keys) => keys,
-        Loaded::Unknown => facts.keys,
+        LoadedKeys::Snapshot(keys) | LoadedKeys::AtLeast(keys) => keys,
+        LoadedKeys::Unknown => facts.keys,
     }
 }
 
@@ -86,8 +86,9 @@ pub(crate) fn has_lost_keys(
     lately: &[KeyCount],
     may_be_new: bool,
 ) -> bool {
-    let expected = fewest_lasting(lately).map_or(lasting(other), |fewest| fewest.min(lasting(other)));
-    let lacks_lasting = expected > FEW_KEYS && lasting(restarted) * ORDINARY_PART < expected * (ORDINARY_PART - 1);
+    let expected = fewest_lasting(lately).map_or(persistent_keys(other), |fewest| fewest.min(persistent_keys(other)));
+    let lacks_lasting =
+        expected > FEW_KEYS && persistent_keys(restarted) * ORDINARY_PART < expected * (ORDINARY_PART - 1);
     lacks_lasting || may_be_new && is_far_fewer(restarted.keys, other.keys)
 }
 
@@ -117,7 +118,7 @@ pub(crate) fn is_far_more(keys: u64, lately: &[KeyCount]) -> bool {
 pub(crate) fn is_too_large_for_former_primary(facts: &InstanceInfo, lately: &[KeyCount], unseen: u64) -> bool {
     let keys = loaded_keys(facts).saturating_sub(unseen / KEY_BYTES);
     // Producers may have filled its queue since, which an append-only file does not show.
-    let may_be_filled = facts.loaded == Loaded::Unknown && may_swing(lately);
+    let may_be_filled = facts.loaded == LoadedKeys::Unknown && may_swing(lately);
     is_far_more(if may_be_filled { keys / NEGLIGIBLE_PART } else { keys }, lately)
 }
 
@@ -138,21 +139,21 @@ fn fewest_lasting(counts: &[KeyCount]) -> Option<u64> {
 }
 
 /// Returns the number of keys without an expiry.
-pub(crate) fn lasting(facts: &InstanceInfo) -> u64 {
+pub(crate) fn persistent_keys(facts: &InstanceInfo) -> u64 {
     facts.keys.saturating_sub(facts.volatile_keys)
 }
 
 #[cfg(test)]
 mod tests {
     use cfgserver_model::Role;
-    use cfgserver_model::testing::facts;
+    use cfgserver_model::testing::healthy_info;
 
     use super::*;
 
     fn with_keys(keys: u64) -> InstanceInfo {
         InstanceInfo {
             keys,
-            ..facts("a", Role::Primary)
+            ..healthy_info("a", Role::Primary)
         }
     }
 
@@ -160,7 +161,7 @@ mod tests {
     fn counts(keys: [u64; 3]) -> Vec<KeyCount> {
         let count = |(place, keys): (u64, u64)| KeyCount {
             offset: place * 6_000,
-            ..KeyCount::shown(&with_keys(keys))
+            ..KeyCount::from_info_unchecked(&with_keys(keys))
         };
         (1..).zip(keys).map(count).collect()
     }

@@ -1,29 +1,35 @@
 //! Determines how stale a member's data is: for a stopped, detached or partitioned instance by the
 //! length of its absence, and for one that loaded a snapshot by the snapshot's age.
 
-use cfgserver_model::{Age, Aof, Group, InstanceInfo, Instant, OldCopy, Position, Role, Verdict};
-use cfgserver_state::OLD_COPIES_LEVEL;
+use cfgserver_model::{
+    AofState, DurationMs, Group, InstanceInfo, Instant, ReplicationPosition, Role, StaleReason, Verdict,
+};
+use cfgserver_state::STALE_DATA_LEVEL;
 
-use crate::planner::data::estimate::{self, LONG_AGO_MS, MOMENT_MS};
-use crate::planner::data::marks::absent_since;
+use crate::planner::data::estimate::{self, LONG_AGO_MS, SHORT_GAP_MS};
+use crate::planner::data::marks::out_of_sync_since;
 use crate::planner::data::missing_keys::is_only_pings;
-use crate::planner::data::{Grade, Replica, recent_key_counts, waiting};
+use crate::planner::data::{DataGrade, ObservedReplica, recent_key_counts, waiting};
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::{Purpose, Unfit};
+use crate::planner::{Ineligible, SelectionPurpose};
 
 /// Allowance for Redis reporting link downtime in whole seconds.
-const LINK_ROUNDING_MS: Age = 2_000;
+const LINK_ROUNDING_MS: DurationMs = 2_000;
 
 /// Returns the grade and the reason if a member's data is not current.
-pub(super) fn objection(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Option<(Grade, Unfit)> {
-    let Replica { address, member, facts } = replica;
-    let stale = Some((Grade::Stale, Unfit::CutOffTooLong));
+pub(super) fn staleness(
+    builder: &PlanBuilder<'_>,
+    purpose: SelectionPurpose,
+    replica: ObservedReplica<'_>,
+) -> Option<(DataGrade, Ineligible)> {
+    let ObservedReplica { address, member, facts } = replica;
+    let stale = Some((DataGrade::Stale, Ineligible::DisconnectedTooLong));
     let is_linked = facts.role == Role::Replica && facts.primary_link_up;
     let is_restarted = !is_linked && is_restarted(builder, replica);
-    if is_restarted && !purpose.has_primary() {
+    if is_restarted && !purpose.has_healthy_primary() {
         return match grade_of_restarted(builder, replica) {
-            Grade::Stale => stale,
-            grade => Some((grade, Unfit::OldCopy)),
+            DataGrade::Stale => stale,
+            grade => Some((grade, Ineligible::StaleAfterRestart)),
         };
     }
     if facts.role == Role::Replica && lags_too_far(builder, replica) {
@@ -33,46 +39,45 @@ pub(super) fn objection(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Re
         return None;
     }
     if purpose.is_coordinated() {
-        return Some((Grade::Recent, Unfit::NotConnected));
+        return Some((DataGrade::Recent, Ineligible::NotConnected));
     }
     if is_restarted {
-        return Some((Grade::Uncertain, Unfit::OldCopy));
+        return Some((DataGrade::Uncertain, Ineligible::StaleAfterRestart));
     }
-    if purpose.has_primary() && absent_since(builder, address, facts).is_some() {
+    if purpose.has_healthy_primary() && out_of_sync_since(builder, address, facts).is_some() {
         return Some(match facts.role {
-            Role::Primary => (Grade::Recent, Unfit::Astray),
-            Role::Replica => (Grade::Recent, Unfit::NotConnected),
+            Role::Primary => (DataGrade::Recent, Ineligible::StrayMaster),
+            Role::Replica => (DataGrade::Recent, Ineligible::NotConnected),
         });
     }
     let link_ms = facts.primary_link_down_ms.filter(|_| facts.role == Role::Replica);
     // INFO can be newer than the record: it may have been in sync since.
     let marked_ms = match member.old.filter(|_| !is_complete(builder.group, facts)) {
-        Some(OldCopy::Since(since)) => Some(builder.scene.times.log.0.saturating_sub(since.0)),
+        Some(StaleReason::Since(since)) => Some(builder.input.times.log.0.saturating_sub(since.0)),
         _ => None,
     };
     stale.filter(|_| link_ms.max(marked_ms).is_some_and(|ms| is_too_long_ago(builder, ms)))
 }
 
 /// Whether the process has its data from a file, and has not been in sync since.
-fn is_restarted(builder: &PlanBuilder<'_>, Replica { member, facts, .. }: Replica<'_>) -> bool {
-    let never_connected =
-        facts.role == Role::Replica && facts.primary_link_down_ms.is_none() && facts.run_id.is_drawn();
-    let is_unmarked = never_connected && !builder.scene.elsewhere.has_level(OLD_COPIES_LEVEL);
-    let is_marked = member.old == Some(OldCopy::Restarted) || member.was_restarted(facts);
+fn is_restarted(builder: &PlanBuilder<'_>, ObservedReplica { member, facts, .. }: ObservedReplica<'_>) -> bool {
+    let never_connected = facts.role == Role::Replica && facts.primary_link_down_ms.is_none() && facts.run_id.is_real();
+    let is_unmarked = never_connected && !builder.input.fleet.has_level(STALE_DATA_LEVEL);
+    let is_marked = member.old == Some(StaleReason::Restarted) || member.was_restarted(facts);
     is_unmarked || is_marked && !is_complete(builder.group, facts)
 }
 
 /// Sentinel's rule: a replica may be out of sync for as long as the primary is down, plus ten times down-after.
-fn is_too_long_ago(builder: &PlanBuilder<'_>, ms: Age) -> bool {
-    ms > primary_down_ms(builder).saturating_add(estimate::cut_off_limit_ms(&builder.group.config))
+fn is_too_long_ago(builder: &PlanBuilder<'_>, ms: DurationMs) -> bool {
+    ms > primary_down_ms(builder).saturating_add(estimate::max_link_down_ms(&builder.group.config))
 }
 
-fn grade_of_restarted(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> Grade {
+fn grade_of_restarted(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> DataGrade {
     let (group, seen) = (builder.group, builder.sighting(replica.address));
     // A primary that answers can be reinstated, with everything.
-    let recent = match builder.takes_orders(group.primary) {
-        true => Grade::Uncertain,
-        false => Grade::Recent,
+    let recent = match builder.accepts_commands(group.primary) {
+        true => DataGrade::Uncertain,
+        false => DataGrade::Recent,
     };
     if has_recent_offset(builder, replica.facts) {
         return recent;
@@ -81,27 +86,29 @@ fn grade_of_restarted(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> Grade 
     let synced_ms = in_sync_at.map(|at| builder.now.since(at));
     let watched_ms = seen.map_or(0, |seen| builder.now.since(seen.watched_since));
     let replaced = group.switches_from(replica.address).next_back();
-    let replaced_ms = replaced.map_or(Age::MAX, |switch| builder.scene.times.log.0.saturating_sub(switch.at.0));
+    let replaced_ms = replaced.map_or(DurationMs::MAX, |switch| {
+        builder.input.times.log.0.saturating_sub(switch.at.0)
+    });
     // The file of an instance that persists nothing is as old as its last full sync. The wait decides whether better data exists.
     let is_old_file = !waiting::is_ephemeral(builder, replica.address)
-        && lag_ms(builder, replica) > LONG_AGO_MS.max(estimate::lag_limit_ms(&group.config));
+        && lag_ms(builder, replica) > LONG_AGO_MS.max(estimate::max_lag_ms(&group.config));
     if is_old_file || is_too_long_ago(builder, synced_ms.unwrap_or(watched_ms).min(replaced_ms)) {
-        return Grade::Stale;
+        return DataGrade::Stale;
     }
-    let has_every_write = replica.facts.aof == Aof::InUse && synced_ms.is_some_and(|ms| ms < replaced_ms);
-    let (primary, lately) = (builder.facts(group.primary), recent_key_counts(builder));
+    let has_every_write = replica.facts.aof == AofState::InUse && synced_ms.is_some_and(|ms| ms < replaced_ms);
+    let (primary, lately) = (builder.info(group.primary), recent_key_counts(builder));
     let is_short = primary.is_some_and(|(primary, _)| estimate::has_lost_keys(replica.facts, &primary, &lately, false));
     if has_every_write && !is_short {
         recent
     } else {
-        Grade::Uncertain
+        DataGrade::Uncertain
     }
 }
 
 /// Returns where the data ends in each stream that a primary may have had: its own, and the one it
 /// forked from.
-fn positions(facts: &InstanceInfo) -> impl Iterator<Item = Position> {
-    let fork = facts.fork_position().map(|fork| Position {
+fn positions(facts: &InstanceInfo) -> impl Iterator<Item = ReplicationPosition> {
+    let fork = facts.fork_position().map(|fork| ReplicationPosition {
         offset: fork.offset.min(facts.data_offset()),
         ..fork
     });
@@ -113,53 +120,56 @@ fn has_recent_offset(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     let Some(primary) = builder.sighting(builder.group.primary) else {
         return false;
     };
-    positions(facts).any(|Position { replid, offset }| {
-        let written = |at: Instant| primary.written.until(&replid, at);
+    positions(facts).any(|ReplicationPosition { replid, offset }| {
+        let written = |at: Instant| primary.offset_history.offset_at(&replid, at);
         let is_idle = |written: u64| {
-            let since = primary.written.beyond(&replid, offset).unwrap_or(primary.ok_reply_at);
+            let since = primary
+                .offset_history
+                .first_exceeded_at(&replid, offset)
+                .unwrap_or(primary.ok_reply_at);
             is_only_pings(written.saturating_sub(offset), primary.ok_reply_at.since(since))
         };
-        let shortly_before = written(primary.ok_reply_at.minus(MOMENT_MS));
+        let shortly_before = written(primary.ok_reply_at.minus(SHORT_GAP_MS));
         shortly_before.is_some_and(|written| written <= offset) || written(builder.now).is_some_and(is_idle)
     })
 }
 
 /// Returns a lower bound for the member's replication lag. Also detects a replica that stalled, or
 /// whose packets were dropped, while its link is up.
-fn lag_ms(builder: &PlanBuilder<'_>, Replica { address, facts, .. }: Replica<'_>) -> Age {
+fn lag_ms(builder: &PlanBuilder<'_>, ObservedReplica { address, facts, .. }: ObservedReplica<'_>) -> DurationMs {
     let group = builder.group;
     let Some(primary) = builder.sighting(group.primary) else {
         return 0;
     };
-    let read_at = builder.facts(address).map_or(builder.now, |(_, at)| at);
+    let read_at = builder.info(address).map_or(builder.now, |(_, at)| at);
     // Offsets continue over switches: a snapshot from an earlier timeline lacks what came later in the present one.
-    let is_earlier = |at: &Position| group.histories.contains(&at.replid);
+    let is_earlier = |at: &ReplicationPosition| group.histories.contains(&at.replid);
     let earlier = positions(facts).find(is_earlier).zip(group.primary_lineage());
-    let continued = earlier.map(|(at, present)| Position {
+    let continued = earlier.map(|(at, present)| ReplicationPosition {
         replid: present.replid.clone(),
         ..at
     });
     let lag = positions(facts)
         .chain(continued)
-        .find_map(|Position { replid, offset }| {
-            let since = primary.written.beyond(&replid, offset)?;
-            let until = primary.written.ended_at(&replid).unwrap_or(primary.ok_reply_at);
+        .find_map(|ReplicationPosition { replid, offset }| {
+            let since = primary.offset_history.first_exceeded_at(&replid, offset)?;
+            let until = primary.offset_history.ended_at(&replid).unwrap_or(primary.ok_reply_at);
             Some(until.min(read_at).since(since))
         });
     lag.unwrap_or_default()
 }
 
 /// Whether a member is known to lack writes from long before the primary's last one.
-pub(crate) fn lags_too_far(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bool {
-    lag_ms(builder, replica) > estimate::lag_limit_ms(&builder.group.config)
+pub(crate) fn lags_too_far(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> bool {
+    lag_ms(builder, replica) > estimate::max_lag_ms(&builder.group.config)
 }
 
 /// Whether a member without persistence has loaded the now outdated RDB file of its last full
 /// resync.
-pub(crate) fn is_leftover(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bool {
+pub(crate) fn loaded_stale_sync_file(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> bool {
     is_restarted(builder, replica)
         && waiting::is_ephemeral(builder, replica.address)
-        && lag_ms(builder, replica) > MOMENT_MS
+        && lag_ms(builder, replica) > SHORT_GAP_MS
         && !has_recent_offset(builder, replica.facts)
 }
 
@@ -183,13 +193,13 @@ pub(crate) fn is_complete_copy(replid: &str, facts: &InstanceInfo) -> bool {
 /// primary was lost. If it has received nothing, or has no keys yet, it merely lacks the last
 /// writes like any other replica: Redis sends the first ones up to a second after it reports a new
 /// replica as online.
-pub(super) fn followed_to_the_end(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
+pub(super) fn replicated_until_outage(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     // A primary that is back as a replica may have everything itself.
-    let primary = builder.facts(builder.group.primary);
+    let primary = builder.info(builder.group.primary);
     if primary.is_some_and(|(primary, _)| primary.role == Role::Replica) {
         return false;
     }
-    let lost_ms = primary_down_ms(builder) + builder.group.config.silence_ms() + LINK_ROUNDING_MS;
+    let lost_ms = primary_down_ms(builder) + builder.group.config.effective_down_after_ms() + LINK_ROUNDING_MS;
     let until_the_end = facts.primary_link_up || facts.primary_link_down_ms.is_some_and(|ms| ms <= lost_ms);
     until_the_end && is_complete(builder.group, facts)
 }
@@ -197,33 +207,33 @@ pub(super) fn followed_to_the_end(builder: &PlanBuilder<'_>, facts: &InstanceInf
 /// Returns how long the primary has been down. A node that never got a reply does not know when it
 /// died (all nodes may have been offline), and assumes that it was alive until the last replica
 /// lost its link.
-pub(super) fn primary_down_ms(builder: &PlanBuilder<'_>) -> Age {
+pub(super) fn primary_down_ms(builder: &PlanBuilder<'_>) -> DurationMs {
     let Some(sighting) = builder.sighting(builder.group.primary) else {
         return 0;
     };
     let seen_ms = match sighting.verdict {
         Verdict::Down { since } => {
             // A node that stood still judges late, and must not take the replicas for older than that.
-            let silence_ms = builder.group.config.silence_ms();
+            let silence_ms = builder.group.config.effective_down_after_ms();
             builder.now.since(since.min(sighting.ok_reply_at.plus(silence_ms)))
         }
         _ => 0,
     };
     // A primary that is judged down for loading too long has served nothing since its start.
-    let loading = builder.facts(builder.group.primary).filter(|(facts, _)| facts.loading);
+    let loading = builder.info(builder.group.primary).filter(|(facts, _)| facts.loading);
     let seen_ms = loading.map_or(seen_ms, |(facts, at)| {
         seen_ms.max(facts.uptime_s * 1_000 + builder.now.since(at))
     });
     // A primary that came back as a replica replies, but does not serve: its replicas report since when.
     let demoted = builder
-        .facts(builder.group.primary)
+        .info(builder.group.primary)
         .is_some_and(|(facts, _)| facts.role == Role::Replica);
     let ever_replied = sighting.ok_reply_at > sighting.watched_since;
     if !demoted && (ever_replied || !sighting.verdict.is_down()) {
         return seen_ms;
     }
     let lost_ms = builder.group.replicas().filter_map(|(address, member)| {
-        let (facts, _) = builder.facts(*address).filter(|_| member.synced)?;
+        let (facts, _) = builder.info(*address).filter(|_| member.synced)?;
         facts.primary_link_down_ms.filter(|_| facts.role == Role::Replica)
     });
     let demoted_ms = demoted.then(|| builder.now.since(sighting.role_since));

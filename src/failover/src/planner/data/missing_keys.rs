@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, Age, Group, InstanceInfo, KeyCount, Sighting};
+use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, KeyCount, Sighting};
 
-use crate::planner::data::estimate::{self, TOGETHER_MS};
+use crate::planner::data::estimate::{self, SIMULTANEOUS_MS};
 use crate::planner::plan_builder::PlanBuilder;
 
 /// Minimum number of replication stream bytes that write one key: `$1 k $0` in an MSET.
@@ -21,22 +21,22 @@ pub(super) const KEY_BYTES: u64 = 12;
 /// this size.
 const PING_BYTES: u64 = 14;
 /// Default interval at which a primary sends PING to its replicas.
-const PING_EVERY_MS: Age = 10_000;
+const PING_EVERY_MS: DurationMs = 10_000;
 
 /// The key counts of a replica that has fewer keys than its primary had at the same offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MissingKeys {
-    pub has: u64,
-    pub of: u64,
+    pub actual: u64,
+    pub expected: u64,
 }
 
 impl fmt::Display for MissingKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let of = count(self.of, "key");
+        let of = count(self.expected, "key");
         write!(
             f,
             "has only {} of {of}: it evicted the others, or they were deleted there",
-            self.has
+            self.actual
         )
     }
 }
@@ -48,8 +48,8 @@ impl MissingKeys {
         let written_later = wanted.offset.saturating_sub(has.offset) / KEY_BYTES;
         let may_differ = estimate::tolerated_gap(wanted) + written_later;
         (has.keys.saturating_add(may_differ) < wanted.keys).then_some(Self {
-            has: has.keys,
-            of: wanted.keys,
+            actual: has.keys,
+            expected: wanted.keys,
         })
     }
 }
@@ -71,7 +71,7 @@ pub fn missing_keys(
     let replid = &facts.lineage.as_ref()?.replid;
     let counts = |address: &Address| {
         seen.get(address)
-            .map_or(&[][..], |seen| seen.written.key_counts(replid))
+            .map_or(&[][..], |seen| seen.offset_history.key_counts(replid))
     };
     let now = KeyCount::of(facts)?;
     let own = counts(&address);
@@ -86,7 +86,7 @@ pub fn missing_keys(
 
 /// Calls [`missing_keys`] with the planner's input.
 pub(crate) fn missing(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Option<MissingKeys> {
-    missing_keys(builder.group, builder.scene.sightings, address, facts)
+    missing_keys(builder.group, builder.input.sightings, address, facts)
 }
 
 /// Compares the counts of a replica, `own` and then `now`, with those of its primary.
@@ -102,7 +102,7 @@ fn compare(own: &[KeyCount], now: KeyCount, wanted: &[KeyCount]) -> Option<Missi
         match wanted.iter().find(|place| place.offset >= has.offset) {
             // A full sync may have replaced what it had there.
             Some(next) => Some(as_of(next).and(MissingKeys::between(*has, *next))),
-            None => is_only_pings(has.offset - last.offset, TOGETHER_MS).then(|| MissingKeys::between(*has, *last)),
+            None => is_only_pings(has.offset - last.offset, SIMULTANEOUS_MS).then(|| MissingKeys::between(*has, *last)),
         }
     });
     let is_evicting = own.first().is_some_and(|first| first.evicted_keys < now.evicted_keys);
@@ -111,8 +111,8 @@ fn compare(own: &[KeyCount], now: KeyCount, wanted: &[KeyCount]) -> Option<Missi
 }
 
 /// Whether a stream that grew by `bytes` in about `ms` has nothing but PINGs.
-pub(crate) fn is_only_pings(bytes: u64, ms: Age) -> bool {
-    bytes.is_multiple_of(PING_BYTES) && bytes / PING_BYTES <= (ms + TOGETHER_MS) / PING_EVERY_MS
+pub(crate) fn is_only_pings(bytes: u64, ms: DurationMs) -> bool {
+    bytes.is_multiple_of(PING_BYTES) && bytes / PING_BYTES <= (ms + SIMULTANEOUS_MS) / PING_EVERY_MS
 }
 
 #[cfg(test)]
@@ -130,7 +130,7 @@ mod tests {
 
     fn missing(own: &[KeyCount], wanted: &[KeyCount]) -> Option<u64> {
         let (now, earlier) = own.split_last()?;
-        compare(earlier, *now, wanted).map(|found| found.of - found.has)
+        compare(earlier, *now, wanted).map(|found| found.expected - found.actual)
     }
 
     #[test]

@@ -1,10 +1,12 @@
 use std::collections::BTreeMap;
 
-use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
-use cfgserver_model::{Age, Instant, OldCopy, Role, RunId, Sighting, StreamHistory, Times, Timestamp, Verdict};
+use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
+use cfgserver_model::{
+    ClockReading, DurationMs, Instant, Role, RunId, Sighting, StaleReason, StreamHistory, Timestamp, Verdict,
+};
 
 use super::freshness::is_complete;
-use super::marks::mark;
+use super::marks::stale_mark;
 use super::*;
 use crate::planner::testing::{OtherGroup, scene};
 use crate::planner::{PlannerInput, PlannerState};
@@ -15,20 +17,20 @@ const LOG: Timestamp = Timestamp(1_000_000_000);
 /// A primary that died `down_ms` ago, and a replica that lost it then.
 struct Case {
     replica: InstanceInfo,
-    old: Option<OldCopy>,
-    down_ms: Option<Age>,
+    old: Option<StaleReason>,
+    down_ms: Option<DurationMs>,
     /// How long the node stood still before it judged the primary.
-    stalled_ms: Age,
+    stalled_ms: DurationMs,
 }
 
-fn replica<'a>(member: &'a Member, facts: &'a InstanceInfo) -> Replica<'a> {
+fn replica<'a>(member: &'a Member, facts: &'a InstanceInfo) -> ObservedReplica<'a> {
     let address = ADDRESSES[1];
-    Replica { address, member, facts }
+    ObservedReplica { address, member, facts }
 }
 
 impl Case {
-    fn new(down_ms: Option<Age>) -> Self {
-        let mut replica = facts("b", Role::Replica);
+    fn new(down_ms: Option<DurationMs>) -> Self {
+        let mut replica = healthy_info("b", Role::Replica);
         (replica.primary_link_up, replica.primary_link_down_ms) = (false, down_ms.or(Some(60_000)));
         let old = None;
         let stalled_ms = 0;
@@ -47,7 +49,7 @@ impl Case {
             ..member("b")
         };
         group.members.insert(ADDRESSES[1], replica.clone());
-        let mut primary = seen_up(facts("a", Role::Primary), NOW);
+        let mut primary = up_sighting(healthy_info("a", Role::Primary), NOW);
         if let Some(ms) = self.down_ms {
             let since = NOW.minus(ms);
             (primary.verdict, primary.ok_reply_at) = (Verdict::Down { since }, since.minus(self.stalled_ms));
@@ -55,25 +57,25 @@ impl Case {
         let replica_seen = Sighting {
             role_since: NOW.minus(60_000),
             watched_since: NOW.minus(60_000),
-            ..seen_up(self.replica.clone(), NOW)
+            ..up_sighting(self.replica.clone(), NOW)
         };
         let scene = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from([(ADDRESSES[0], primary), (ADDRESSES[1], replica_seen)]),
-            times: Times::both(LOG),
-            elsewhere: &OtherGroup,
+            times: ClockReading::both(LOG),
+            fleet: &OtherGroup,
             ..scene()
         };
         let memory = PlannerState::new(NOW);
         look(&PlanBuilder::new(&scene, &memory, NOW), &replica)
     }
 
-    fn unfit(&self, purpose: Purpose) -> Option<Unfit> {
-        self.look(|builder, member| judge(builder, purpose, replica(member, &self.replica)).err())
+    fn unfit(&self, purpose: SelectionPurpose) -> Option<Ineligible> {
+        self.look(|builder, member| grade_data(builder, purpose, replica(member, &self.replica)).err())
     }
 
-    fn mark(&self) -> Option<OldCopy> {
-        self.look(|builder, member| mark(builder, ADDRESSES[1], member, &self.replica))
+    fn mark(&self) -> Option<StaleReason> {
+        self.look(|builder, member| stale_mark(builder, ADDRESSES[1], member, &self.replica))
     }
 }
 
@@ -83,15 +85,18 @@ fn a_restarted_replica_is_old_until_it_is_in_sync() {
     let mut case = Case::new(Some(1_000));
     case.replica.run_id = RunId::new("restarted");
     case.replica.primary_link_down_ms = None;
-    assert_eq!(case.mark(), Some(OldCopy::Restarted));
+    assert_eq!(case.mark(), Some(StaleReason::Restarted));
     case.old = case.mark();
-    assert!(matches!(case.unfit(Purpose::Outage), Some(Unfit::Waiting { on, .. }) if on == ADDRESSES[0]));
-    assert_eq!(case.unfit(Purpose::Planned), Some(Unfit::OldCopy));
-    assert_eq!(case.unfit(Purpose::OldData), None, "an operator accepts it");
+    assert!(matches!(case.unfit(SelectionPurpose::Outage), Some(Ineligible::Waiting { on, .. }) if on == ADDRESSES[0]));
+    assert_eq!(
+        case.unfit(SelectionPurpose::Planned),
+        Some(Ineligible::StaleAfterRestart)
+    );
+    assert_eq!(case.unfit(SelectionPurpose::OldData), None, "an operator accepts it");
     case.replica.run_id = RunId::new("b");
     case.replica.primary_link_down_ms = Some(1_000);
     assert_eq!(case.mark(), None, "it was in sync until a second ago");
-    assert_eq!(case.unfit(Purpose::Outage), None);
+    assert_eq!(case.unfit(SelectionPurpose::Outage), None);
 }
 
 /// An outage must not wait for a log entry about each replica that lost its primary.
@@ -100,8 +105,8 @@ fn a_replica_is_marked_only_if_the_primary_outlives_its_link() {
     assert_eq!(Case::new(Some(60_000)).mark(), None);
     let since = Timestamp(LOG.0 - 60_000);
     let mut absent = Case::new(None);
-    assert_eq!(absent.mark(), Some(OldCopy::Since(since)));
-    absent.old = Some(OldCopy::Since(Timestamp(since.0 - 700)));
+    assert_eq!(absent.mark(), Some(StaleReason::Since(since)));
+    absent.old = Some(StaleReason::Since(Timestamp(since.0 - 700)));
     assert_eq!(absent.mark(), absent.old, "Redis counts in whole seconds");
     absent.replica.primary_link_down_ms = Some(4_000);
     absent.old = None;
@@ -112,20 +117,23 @@ fn a_replica_is_marked_only_if_the_primary_outlives_its_link() {
 fn a_detached_replica_is_as_old_as_that() {
     let mut detached = Case::new(None);
     (detached.replica.role, detached.replica.primary_link_down_ms) = (Role::Primary, Some(0));
-    assert_eq!(detached.unfit(Purpose::Planned), Some(Unfit::Astray));
+    assert_eq!(detached.unfit(SelectionPurpose::Planned), Some(Ineligible::StrayMaster));
     detached.old = detached.mark();
-    assert_eq!(detached.old, Some(OldCopy::Since(Timestamp(LOG.0 - 60_000))));
+    assert_eq!(detached.old, Some(StaleReason::Since(Timestamp(LOG.0 - 60_000))));
     detached.down_ms = Some(1_000);
     assert_eq!(
-        detached.unfit(Purpose::Outage),
+        detached.unfit(SelectionPurpose::Outage),
         None,
         "ten times the default down-after"
     );
-    detached.old = Some(OldCopy::Since(Timestamp(LOG.0 - 302_000)));
-    assert_eq!(detached.unfit(Purpose::Outage), Some(Unfit::CutOffTooLong));
+    detached.old = Some(StaleReason::Since(Timestamp(LOG.0 - 302_000)));
+    assert_eq!(
+        detached.unfit(SelectionPurpose::Outage),
+        Some(Ineligible::DisconnectedTooLong)
+    );
     detached.down_ms = Some(3_000);
     assert_eq!(
-        detached.unfit(Purpose::Outage),
+        detached.unfit(SelectionPurpose::Outage),
         None,
         "the primary died just after that"
     );
@@ -137,22 +145,22 @@ fn a_replica_without_old_writes_is_old_whatever_its_link_shows() {
     for link in [(true, None), (false, Some(1_000))] {
         let mut case = Case::new(Some(1_000));
         (case.replica.primary_link_up, case.replica.primary_link_down_ms) = link;
-        let unfit = |written: &[(Age, u64)], case: &Case| {
+        let unfit = |written: &[(DurationMs, u64)], case: &Case| {
             let mut known = StreamHistory::default();
             for (age_ms, offset) in written {
-                let mut primary = facts("a", Role::Primary);
+                let mut primary = healthy_info("a", Role::Primary);
                 primary.primary_offset = *offset;
-                known.note(&primary, NOW.minus(*age_ms));
+                known.record(&primary, NOW.minus(*age_ms));
             }
             case.look(|builder, member| {
-                let mut sightings = builder.scene.sightings.clone();
-                sightings.get_mut(&ADDRESSES[0]).unwrap().written = known.into();
+                let mut sightings = builder.input.sightings.clone();
+                sightings.get_mut(&ADDRESSES[0]).unwrap().offset_history = known.into();
                 let scene = PlannerInput {
                     sightings: &sightings,
-                    ..*builder.scene
+                    ..*builder.input
                 };
-                let builder = PlanBuilder::new(&scene, builder.memory, NOW);
-                judge(&builder, Purpose::Outage, replica(member, &case.replica)).err()
+                let builder = PlanBuilder::new(&scene, builder.state, NOW);
+                grade_data(&builder, SelectionPurpose::Outage, replica(member, &case.replica)).err()
             })
         };
         let has = case.replica.data_offset();
@@ -162,7 +170,7 @@ fn a_replica_without_old_writes_is_old_whatever_its_link_shows() {
             "it is behind"
         );
         let old = unfit(&[(400_000, has + 1), (100_000, has + 9)], &case);
-        assert_eq!(old, Some(Unfit::CutOffTooLong));
+        assert_eq!(old, Some(Ineligible::DisconnectedTooLong));
     }
 }
 
@@ -171,24 +179,30 @@ fn a_replica_without_old_writes_is_old_whatever_its_link_shows() {
 fn a_late_judgement_makes_no_replica_old() {
     let mut case = Case::new(Some(1_000));
     case.replica.primary_link_down_ms = Some(400_000);
-    assert_eq!(case.unfit(Purpose::Outage), Some(Unfit::CutOffTooLong));
+    assert_eq!(
+        case.unfit(SelectionPurpose::Outage),
+        Some(Ineligible::DisconnectedTooLong)
+    );
     case.stalled_ms = 400_000;
-    assert_eq!(case.unfit(Purpose::Outage), None);
+    assert_eq!(case.unfit(SelectionPurpose::Outage), None);
 }
 
 /// Writes would wait while it copies everything.
 #[test]
 fn a_planned_move_needs_a_connected_replica() {
     let lost = Case::new(None);
-    assert_eq!(lost.unfit(Purpose::Coordinated), Some(Unfit::NotConnected));
-    assert_eq!(lost.unfit(Purpose::Planned), Some(Unfit::NotConnected));
-    assert_eq!(lost.unfit(Purpose::Outage), None);
+    assert_eq!(
+        lost.unfit(SelectionPurpose::Coordinated),
+        Some(Ineligible::NotConnected)
+    );
+    assert_eq!(lost.unfit(SelectionPurpose::Planned), Some(Ineligible::NotConnected));
+    assert_eq!(lost.unfit(SelectionPurpose::Outage), None);
 }
 
 #[test]
 fn a_copy_is_complete_if_the_process_was_in_sync_and_knows_its_place() {
     let complete = |change: fn(&mut InstanceInfo)| {
-        let mut facts = facts("b", Role::Replica);
+        let mut facts = healthy_info("b", Role::Replica);
         change(&mut facts);
         is_complete(&group(), &facts)
     };

@@ -3,13 +3,18 @@
 
 use cfgserver_model::{Address, InstanceInfo, Member, Role, Sighting, Timestamp};
 
-use crate::planner::Unfit;
-use crate::planner::data::{Grade, Replica, freshness};
+use crate::planner::Ineligible;
+use crate::planner::data::{DataGrade, ObservedReplica, freshness};
 use crate::planner::plan_builder::PlanBuilder;
 
 /// Checks that a replica with doubtful data may replace the primary now. `why` is the problem with
 /// its data.
-pub(super) fn check(builder: &PlanBuilder<'_>, replica: Replica<'_>, grade: Grade, why: Unfit) -> Result<(), Unfit> {
+pub(super) fn check(
+    builder: &PlanBuilder<'_>,
+    replica: ObservedReplica<'_>,
+    grade: DataGrade,
+    why: Ineligible,
+) -> Result<(), Ineligible> {
     let group = builder.group;
     let others = || {
         let members = group.members.iter();
@@ -20,10 +25,10 @@ pub(super) fn check(builder: &PlanBuilder<'_>, replica: Replica<'_>, grade: Grad
         .map(|(address, _)| *address)
         .collect();
     awaited.sort_by_key(|address| *address != group.primary);
-    if grade == Grade::Empty {
+    if grade == DataGrade::Empty {
         // Whoever has the keys would be overwritten as a replica of this one.
         let has_more = |(address, member): (&Address, &Member)| {
-            let facts = builder.facts(*address).filter(|_| builder.takes_orders(*address));
+            let facts = builder.info(*address).filter(|_| builder.accepts_commands(*address));
             facts.is_some_and(|(facts, _)| {
                 facts.keys > replica.facts.keys && (member.synced || *address == group.primary)
             })
@@ -37,14 +42,17 @@ pub(super) fn check(builder: &PlanBuilder<'_>, replica: Replica<'_>, grade: Grad
         }
         // Older keys on the disk of a replica that left earlier are still more than none.
         let has_file = |(address, member): &(&Address, &Member)| {
-            member.synced && member.non_empty && !builder.takes_orders(**address) && !is_ephemeral(builder, **address)
+            member.synced
+                && member.non_empty
+                && !builder.accepts_commands(**address)
+                && !is_ephemeral(builder, **address)
         };
         awaited.extend(others().filter(has_file).map(|(address, _)| *address));
     }
     let Some(on) = awaited.first().copied() else {
         return Ok(());
     };
-    let now = builder.scene.times.log;
+    let now = builder.input.times.log;
     let since = group.outage.as_ref().map_or(now, |outage| outage.since);
     let wait_ms = group.config.accept_loss_after_ms;
     let until = wait_ms.map(|ms| Timestamp(since.0.saturating_add(ms)));
@@ -52,14 +60,14 @@ pub(super) fn check(builder: &PlanBuilder<'_>, replica: Replica<'_>, grade: Grad
         return Ok(());
     }
     let why = why.into();
-    Err(Unfit::Waiting { on, until, why })
+    Err(Ineligible::Waiting { on, until, why })
 }
 
 /// Whether a member had the latest data, and may be available with it soon.
 fn may_return_with_more(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
     let is_primary = address == builder.group.primary;
-    if builder.takes_orders(address) {
-        let facts = builder.facts(address).map(|(facts, _)| facts);
+    if builder.accepts_commands(address) {
+        let facts = builder.info(address).map(|(facts, _)| facts);
         let may_have_more = |facts: &InstanceInfo| match is_primary {
             // Its source may be a successor that the nodes do not know.
             true if facts.role == Role::Replica => {
@@ -71,7 +79,7 @@ fn may_return_with_more(builder: &PlanBuilder<'_>, address: Address, member: &Me
         return facts.is_none_or(|facts| facts.loading || may_have_more(&facts));
     }
     let lost_at = builder.now.minus(freshness::primary_down_ms(builder));
-    let had_it = member.has_copy() && builder.memory.was_lost_with_primary(builder.scene, address, lost_at);
+    let had_it = member.has_current_data() && builder.state.was_lost_with_primary(builder.input, address, lost_at);
     (is_primary || had_it) && !is_gone_with_its_data(builder, address)
 }
 

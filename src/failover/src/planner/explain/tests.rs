@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::testing::{ADDRESSES, facts, group, member};
-use cfgserver_model::{Automatic, Group, LinkState, Outage, Sighting, Times, Timestamp};
+use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
+use cfgserver_model::{AutoFailover, ClockReading, Group, LinkState, Outage, Sighting, Timestamp};
 
 use super::*;
 use crate::detection::Tally;
@@ -31,11 +31,11 @@ impl Case {
             verdict,
             link: LinkState::Connected,
             ok_reply_at: NOW,
-            facts: Some(Arc::new(facts(run_id, role))),
-            facts_at: Some(NOW),
+            last_info: Some(Arc::new(healthy_info(run_id, role))),
+            last_info_at: Some(NOW),
             ..Sighting::default()
         };
-        let mut loading = facts("c", Role::Replica);
+        let mut loading = healthy_info("c", Role::Replica);
         loading.loading = true;
         let sightings = BTreeMap::from([
             (
@@ -52,7 +52,7 @@ impl Case {
             (
                 second,
                 Sighting {
-                    facts: Some(Arc::new(loading)),
+                    last_info: Some(Arc::new(loading)),
                     ..seen("c", Role::Replica, Verdict::Up)
                 },
             ),
@@ -61,7 +61,7 @@ impl Case {
             down: 2,
             up: 0,
             electorate: 3,
-            reach: BTreeMap::from([(1, BTreeSet::from([first, second])), (2, BTreeSet::new())]),
+            reachable: BTreeMap::from([(1, BTreeSet::from([first, second])), (2, BTreeSet::new())]),
             ..Tally::default()
         };
         Self {
@@ -76,10 +76,10 @@ impl Case {
             group: &self.group,
             sightings: &self.sightings,
             tally: &self.tally,
-            times: Times::both(WALL),
+            times: ClockReading::both(WALL),
             ..scene()
         };
-        let voices = BTreeMap::from([(1, Some(Judgement::Down)), (2, Some(Judgement::Down)), (3, None)]);
+        let voices = BTreeMap::from([(1, Some(VoteVerdict::Down)), (2, Some(VoteVerdict::Down)), (3, None)]);
         explain(&scene, &PlannerState::new(Instant(0)), Some(&voices), NOW)
     }
 
@@ -98,7 +98,7 @@ fn all_causes_are_explained() {
         votes: 2,
         silent_ms: None,
     });
-    case.group.config.automatic = Automatic::OffUntil(Timestamp(WALL.0 + 700_000));
+    case.group.config.automatic = AutoFailover::OffUntil(Timestamp(WALL.0 + 700_000));
     let expected = [
         "group g: primary 10.0.0.1:6379, epoch 0, config epoch 0, version 1",
         "state: the primary is down, agreed 12 s ago",
@@ -128,12 +128,12 @@ fn the_next_attempt_is_explained_for_each_cause() {
         case.line("replica 10.0.0.2")
             .ends_with("not seen yet; cannot be promoted: not seen yet")
     );
-    case.group.config.automatic = Automatic::Off;
+    case.group.config.automatic = AutoFailover::Off;
     assert_eq!(
         case.line("next attempt"),
         "next attempt: after SENTINEL SET g failover on"
     );
-    case.group.config.automatic = Automatic::On;
+    case.group.config.automatic = AutoFailover::On;
     case.tally.down = 1;
     let waits = "next attempt: when the quorum of 2 nodes sees the primary down";
     assert_eq!(case.line("next attempt"), waits);
@@ -169,7 +169,7 @@ fn a_primary_that_replies_without_usable_info_is_not_called_healthy() {
     );
     let refused = Sighting {
         verdict: Verdict::Down { since: NOW },
-        locked: true,
+        locked_out: true,
         ..seen
     };
     case.sightings.insert(ADDRESSES[0], refused);

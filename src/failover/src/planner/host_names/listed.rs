@@ -10,19 +10,16 @@ use std::collections::BTreeMap;
 use cfgserver_model::{Address, Group, InstanceInfo, NamedReplica, Role};
 use cfgserver_state::{Command, NAMES_LEVEL};
 
-use super::moves::{Holder, relocation};
-use super::{CALM_MS, Pace, UNSETTLED_MS, fresh_lookup, request_lookup};
+use super::moves::{AddressHolder, relocation};
+use super::{CALM_MS, LookupSchedule, UNSETTLED_MS, fresh_lookup, request_lookup};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::same_replid;
 
 /// Proposes to release a listed replica's address from an obsolete record. The replica is then
 /// discovered like any other.
 pub(crate) fn claim_listed(builder: &mut PlanBuilder<'_>) {
-    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
-    let Some((facts, _)) = builder
-        .facts(group.primary)
-        .filter(|_| elsewhere.has_level(NAMES_LEVEL))
-    else {
+    let (group, elsewhere) = (builder.group, builder.input.fleet);
+    let Some((facts, _)) = builder.info(group.primary).filter(|_| elsewhere.has_level(NAMES_LEVEL)) else {
         return;
     };
     let resolved = |line: &NamedReplica| {
@@ -35,8 +32,8 @@ pub(crate) fn claim_listed(builder: &mut PlanBuilder<'_>) {
         .chain(facts.named_replicas.iter().filter_map(resolved))
         .collect();
     for address in listed {
-        if let Some(Holder::Group(holder)) = elsewhere.holder(address)
-            && !builder.proposes()
+        if let Some(AddressHolder::Group(holder)) = elsewhere.holder(address)
+            && !builder.has_proposal()
             && yields(builder, holder, address)
         {
             let groups = vec![relocation(holder, BTreeMap::from([(address, None)]))];
@@ -51,22 +48,22 @@ fn yields(builder: &mut PlanBuilder<'_>, holder: &Group, address: Address) -> bo
     let host = holder
         .hosts
         .get(&address)
-        .filter(|_| builder.scene.elsewhere.resolves_names());
-    if holder.counted_at(address) == holder.primary || is_own && host.is_none() {
+        .filter(|_| builder.input.fleet.resolves_names());
+    if holder.canonical_address(address) == holder.primary || is_own && host.is_none() {
         return false;
     }
     let mut is_name_gone = false;
     if let Some(host) = host {
-        request_lookup(builder, host, address.port, Pace::every(UNSETTLED_MS));
+        request_lookup(builder, host, address.port, LookupSchedule::every(UNSETTLED_MS));
         match fresh_lookup(builder, host, address.port) {
             Some(lookup) if !lookup.leads_to(address) => is_name_gone = lookup.found.is_none(),
             _ => return false,
         }
     }
-    request_lookup(builder, address.ip, address.port, Pace::every(CALM_MS));
+    request_lookup(builder, address.ip, address.port, LookupSchedule::every(CALM_MS));
     let there =
-        fresh_lookup(builder, address.ip, address.port).and_then(|lookup| lookup.found.as_ref()?.there.as_ref());
-    let (Some((_, facts)), Some(member)) = (there, holder.members.get(&holder.counted_at(address))) else {
+        fresh_lookup(builder, address.ip, address.port).and_then(|lookup| lookup.found.as_ref()?.instance.as_ref());
+    let (Some((_, facts)), Some(member)) = (there, holder.members.get(&holder.canonical_address(address))) else {
         return false;
     };
     // While the name of an own member fails, a new pod that replicates from the group goes on record in its place.
@@ -77,7 +74,7 @@ fn yields(builder: &mut PlanBuilder<'_>, holder: &Group, address: Address) -> bo
 
 fn is_our_replica(group: &Group, facts: &InstanceInfo) -> bool {
     let source = group
-        .with_names_found(facts)
+        .canonicalize_info(facts)
         .map_or(facts.primary, |named| named.primary);
     let is_in_sync = facts.primary_link_up && same_replid(facts.lineage.as_ref(), group.primary_lineage());
     facts.role == Role::Replica && (source == Some(group.primary) || is_in_sync)

@@ -14,44 +14,44 @@ use std::collections::BTreeMap;
 use cfgserver_model::{Address, Group, InstanceInfo, Member, Membership, Role, Verdict};
 use cfgserver_state::{Command, NAMES_LEVEL, Relocation, State};
 
-use super::{Lookup, Pace, SILENT_MS, UNSETTLED_MS, answers, fresh_lookup, is_attached, request_lookup};
+use super::{HostLookup, LookupSchedule, SILENT_MS, UNSETTLED_MS, answers, fresh_lookup, is_attached, request_lookup};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::of_group_lineage;
 use crate::planner::safety::stranger::{self, Occupant};
 
 /// The record that holds an address.
-pub enum Holder<'a> {
+pub enum AddressHolder<'a> {
     /// A member of this group.
     Group(&'a Group),
     /// An instance that is joining a group, or has left it through planned work.
     Outsider(&'a Membership),
 }
 
-impl<'a> Holder<'a> {
+impl<'a> AddressHolder<'a> {
     pub(crate) fn of(state: &'a State, address: Address) -> Option<Self> {
         match state.group_at(address) {
             Some(group) => Some(Self::Group(group)),
-            None => Some(Self::Outsider(state.membership(state.outsider(address)?)?)),
+            None => Some(Self::Outsider(state.membership(state.joining_or_left_group(address)?)?)),
         }
     }
 }
 
 /// The outcome of a member's claim to the address that its name resolves to.
-enum Claim<'a> {
+enum AddressClaim<'a> {
     Free,
     /// A member of this group yields the address; with the lookup of its name, if it has one.
-    Yielded(&'a Group, Option<&'a Lookup>),
+    Yielded(&'a Group, Option<&'a HostLookup>),
     /// The name of the holder is being looked up.
     Pending,
     Refused,
 }
 
 /// New addresses by old address; `None` if the member loses its address.
-type Moves = BTreeMap<Address, Option<Address>>;
+type AddressMoves = BTreeMap<Address, Option<Address>>;
 
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let group = builder.group;
-    let (mut moves, mut yielded, mut is_pending) = (Moves::new(), Vec::new(), false);
+    let (mut moves, mut yielded, mut is_pending) = (AddressMoves::new(), Vec::new(), false);
     for (address, host) in &group.hosts {
         let (Some(member), Some(lookup)) = (group.members.get(address), fresh_lookup(builder, host, address.port))
         else {
@@ -59,12 +59,12 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         };
         let found = destination(builder, *address, member, lookup).filter(|(to, _)| !is_claimed(&moves, *to));
         match found.map(|(to, facts)| (*to, claim(builder, *address, *to, facts))) {
-            Some((to, Claim::Free)) => _ = moves.insert(*address, Some(to)),
-            Some((to, Claim::Yielded(holder, lookup))) => {
+            Some((to, AddressClaim::Free)) => _ = moves.insert(*address, Some(to)),
+            Some((to, AddressClaim::Yielded(holder, lookup))) => {
                 moves.insert(*address, Some(to));
                 yielded.push((holder, to, lookup));
             }
-            Some((_, Claim::Pending)) => is_pending = true,
+            Some((_, AddressClaim::Pending)) => is_pending = true,
             _ if is_displaced(builder, *address, member, lookup) => _ = moves.insert(*address, None),
             _ => {}
         }
@@ -72,7 +72,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     if moves.is_empty() || is_pending {
         return;
     }
-    if !builder.scene.elsewhere.has_level(NAMES_LEVEL) {
+    if !builder.input.fleet.has_level(NAMES_LEVEL) {
         return readdress(builder, &moves);
     }
     let mut vacated: Vec<Address> = moves
@@ -87,7 +87,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         let swap = vacated.iter().position(is_its).filter(|_| holder.id != group.id);
         let theirs = groups
             .entry(holder.id)
-            .or_insert_with(|| relocation(holder, Moves::new()));
+            .or_insert_with(|| relocation(holder, AddressMoves::new()));
         theirs.moves.entry(address).or_insert(swap.map(|at| vacated.remove(at)));
     }
     builder.propose(Command::Relocate {
@@ -95,12 +95,12 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     });
 }
 
-pub(super) fn relocation(group: &Group, moves: Moves) -> Relocation {
+pub(super) fn relocation(group: &Group, moves: AddressMoves) -> Relocation {
     let (group, on) = (group.id, group.version);
     Relocation { group, on, moves }
 }
 
-fn is_claimed(moves: &Moves, address: Address) -> bool {
+fn is_claimed(moves: &AddressMoves, address: Address) -> bool {
     moves.values().any(|to| *to == Some(address))
 }
 
@@ -109,21 +109,21 @@ fn destination<'a>(
     builder: &PlanBuilder<'_>,
     address: Address,
     member: &Member,
-    lookup: &'a Lookup,
+    lookup: &'a HostLookup,
 ) -> Option<&'a (Address, InstanceInfo)> {
     let there = lookup
         .found
         .as_ref()
         .filter(|_| !lookup.leads_to(address))?
-        .there
+        .instance
         .as_ref()?;
-    let named = builder.group.with_names_found(&there.1);
+    let named = builder.group.canonicalize_info(&there.1);
     let facts = named.as_ref().unwrap_or(&there.1);
-    let is_same_process = member.run_id.as_ref() == Some(&facts.run_id) && facts.run_id.is_drawn();
+    let is_same_process = member.run_id.as_ref() == Some(&facts.run_id) && facts.run_id.is_real();
     // A replica moves in any case, and is quarantined there with advice for operators. Clients would follow the primary at once.
     let is_suspect = address == builder.group.primary
-        && (stranger::why_no_orders(builder.scene, address, member, facts).is_some()
-            || Occupant::of(builder.scene, builder.group.primary, member, facts).is_unrelated_primary());
+        && (stranger::quarantine_reason(builder.input, address, member, facts).is_some()
+            || Occupant::of(builder.input, builder.group.primary, member, facts).is_unrelated_primary());
     let is_ours = !is_suspect && !is_of_another_group(builder, member, facts);
     (is_ours && (is_same_process || is_gone(builder, address, member))).then_some(there)
 }
@@ -136,19 +136,19 @@ fn is_gone(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool
     let was_tried = seen.verdict != Verdict::Unknown || builder.now.since(seen.watched_since) >= SILENT_MS;
     let is_other = |facts: &InstanceInfo| member.run_id.as_ref() != Some(&facts.run_id);
     let is_lost = address.is_placeholder() || was_tried && !answers(builder, address);
-    is_lost || seen.verdict.is_down() || seen.facts.as_deref().is_some_and(is_other)
+    is_lost || seen.verdict.is_down() || seen.last_info.as_deref().is_some_and(is_other)
 }
 
 fn is_of_another_group(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> bool {
-    let (id, elsewhere) = (builder.group.id, builder.scene.elsewhere);
+    let (id, elsewhere) = (builder.group.id, builder.input.fleet);
     let mut replids = facts.lineage.iter().flat_map(|lineage| lineage.ids());
     let has_their_data = replids.any(|replid| elsewhere.replid(id, replid).is_some());
     elsewhere.run_id(id, &facts.run_id).is_some() || has_their_data && !of_group_lineage(builder.group, member, facts)
 }
 
 /// Whether an unrelated process has the address of a member, and the name does not resolve there.
-fn is_displaced(builder: &PlanBuilder<'_>, address: Address, member: &Member, lookup: &Lookup) -> bool {
-    let Some((facts, _)) = builder.facts(address).filter(|_| builder.is_connected(address)) else {
+fn is_displaced(builder: &PlanBuilder<'_>, address: Address, member: &Member, lookup: &HostLookup) -> bool {
+    let Some((facts, _)) = builder.info(address).filter(|_| builder.is_connected(address)) else {
         return false;
     };
     let is_new = member.was_restarted(&facts) && lookup.is_about(&facts);
@@ -165,14 +165,18 @@ fn is_displaced(builder: &PlanBuilder<'_>, address: Address, member: &Member, lo
 
 /// Decides whether the member at `from` can move to `to`, where a process answered with the given
 /// INFO.
-fn claim<'a>(builder: &mut PlanBuilder<'a>, from: Address, to: Address, facts: &InstanceInfo) -> Claim<'a> {
-    let holder = match builder.scene.elsewhere.holder(to) {
-        None => return Claim::Free,
-        Some(Holder::Group(holder)) => holder,
-        Some(Holder::Outsider(membership)) => {
+fn claim<'a>(builder: &mut PlanBuilder<'a>, from: Address, to: Address, facts: &InstanceInfo) -> AddressClaim<'a> {
+    let holder = match builder.input.fleet.holder(to) {
+        None => return AddressClaim::Free,
+        Some(AddressHolder::Group(holder)) => holder,
+        Some(AddressHolder::Outsider(membership)) => {
             let former = membership.left.get(&to);
             let is_gone = former.is_some_and(|former| former.run_id.as_ref() != Some(&facts.run_id));
-            return if is_gone { Claim::Free } else { Claim::Refused };
+            return if is_gone {
+                AddressClaim::Free
+            } else {
+                AddressClaim::Refused
+            };
         }
     };
     let host = holder.hosts.get(&to);
@@ -181,26 +185,26 @@ fn claim<'a>(builder: &mut PlanBuilder<'a>, from: Address, to: Address, facts: &
     let changes_role =
         to == holder.primary || from == builder.group.primary && facts.role != Role::Primary && host.is_none();
     if recorded == Some(&facts.run_id) && changes_role {
-        return Claim::Refused;
+        return AddressClaim::Refused;
     }
     let Some(host) = host else {
-        return Claim::Yielded(holder, None);
+        return AddressClaim::Yielded(holder, None);
     };
-    request_lookup(builder, host, to.port, Pace::every(UNSETTLED_MS));
+    request_lookup(builder, host, to.port, LookupSchedule::every(UNSETTLED_MS));
     match fresh_lookup(builder, host, to.port) {
-        None => Claim::Pending,
-        Some(lookup) if lookup.leads_to(to) => Claim::Refused,
-        lookup => Claim::Yielded(holder, lookup),
+        None => AddressClaim::Pending,
+        Some(lookup) if lookup.leads_to(to) => AddressClaim::Refused,
+        lookup => AddressClaim::Yielded(holder, lookup),
     }
 }
 
 /// While nodes of an earlier version are in the cluster, members move one at a time, to free addresses, and outside failovers.
-fn readdress(builder: &mut PlanBuilder<'_>, moves: &Moves) {
+fn readdress(builder: &mut PlanBuilder<'_>, moves: &AddressMoves) {
     let group = builder.group;
     let is_free = |(from, to): &(Address, Address)| {
         let is_own =
             group.hosts.contains_key(to) || group.members.contains_key(to) && [*from, *to].contains(&group.primary);
-        !is_own && builder.scene.elsewhere.address(group.id, *to).is_none()
+        !is_own && builder.input.fleet.address(group.id, *to).is_none()
     };
     let first = moves
         .iter()

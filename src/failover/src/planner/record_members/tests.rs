@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
-use cfgserver_model::{GroupId, Instant, LinkState, Loaded, RunId, Sighting, Verdict};
+use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
+use cfgserver_model::{GroupId, Instant, LinkState, LoadedKeys, RunId, Sighting, Verdict};
 
 use super::*;
 use crate::planner::testing::scene;
@@ -14,7 +14,7 @@ const NOW: Instant = Instant(1_000_000);
 fn planning<T>(group: &Group, seen: &[(Address, &InstanceInfo)], ask: impl FnOnce(&PlanBuilder<'_>) -> T) -> T {
     let sightings = seen
         .iter()
-        .map(|(address, facts)| (*address, seen_up(InstanceInfo::clone(facts), NOW)));
+        .map(|(address, facts)| (*address, up_sighting(InstanceInfo::clone(facts), NOW)));
     let scene = PlannerInput {
         group,
         sightings: &sightings.collect(),
@@ -29,7 +29,7 @@ fn planning<T>(group: &Group, seen: &[(Address, &InstanceInfo)], ask: impl FnOnc
 #[test]
 fn a_replica_that_loaded_its_append_only_file_has_kept_its_data() {
     let kept = |change: fn(&mut InstanceInfo)| {
-        let mut restarted = facts("b, restarted", Role::Replica);
+        let mut restarted = healthy_info("b, restarted", Role::Replica);
         restarted.lineage.as_mut().unwrap().replid = "fresh".into();
         (restarted.replica_offset, restarted.primary_link_up) = (1, false);
         change(&mut restarted);
@@ -63,7 +63,7 @@ fn a_replica_that_loaded_its_append_only_file_has_kept_its_data() {
 /// A stranger had the address of the primary for a while, and the replicas copied it.
 #[test]
 fn the_append_only_file_of_one_in_quarantine_may_have_any_data() {
-    let mut restarted = facts("b, restarted", Role::Replica);
+    let mut restarted = healthy_info("b, restarted", Role::Replica);
     restarted.lineage.as_mut().unwrap().replid = "fresh".into();
     (restarted.replica_offset, restarted.primary_link_up) = (1, false);
     let kept = |known: &Member| planning(&group(), &[], |builder| kept_its_data(builder, known, &restarted));
@@ -76,10 +76,10 @@ fn the_append_only_file_of_one_in_quarantine_may_have_any_data() {
 /// An emptied primary was copied, and then all were restarted. The copy was over before it was on record.
 #[test]
 fn a_restarted_replica_with_the_id_of_others_has_not_kept_its_data() {
-    let mut restarted = facts("b, restarted", Role::Replica);
+    let mut restarted = healthy_info("b, restarted", Role::Replica);
     restarted.lineage.as_mut().unwrap().replid = "emptied".into();
     (restarted.replica_offset, restarted.primary_link_up) = (0, false);
-    let mut primary = facts("a, restarted", Role::Primary);
+    let mut primary = healthy_info("a, restarted", Role::Primary);
     let kept = |group: &Group, seen: &InstanceInfo| {
         planning(group, &[(ADDRESSES[0], seen)], |builder| {
             kept_its_data(builder, &member("b"), &restarted)
@@ -100,14 +100,14 @@ fn a_restarted_replica_with_the_id_of_others_has_not_kept_its_data() {
 fn a_primary_that_is_down_for_its_role_alone_is_recorded() {
     let mut group = group();
     group.members.insert(ADDRESSES[1], member("b"));
-    let mut restarted = facts("restarted", Role::Replica);
+    let mut restarted = healthy_info("restarted", Role::Replica);
     restarted.primary_link_up = false;
     let learns = |link| {
         let seen = Sighting {
             verdict: Verdict::Down { since: NOW },
             link,
-            facts: Some(Arc::new(restarted.clone())),
-            facts_at: Some(NOW),
+            last_info: Some(Arc::new(restarted.clone())),
+            last_info_at: Some(NOW),
             ..Sighting::default()
         };
         let scene = PlannerInput {
@@ -135,14 +135,14 @@ fn a_primary_restarted_as_a_replica_is_recorded_without_its_former_quarantine() 
         quarantine: Some("unknown run id".into()),
         ..member("a")
     };
-    let mut restarted = facts("restarted", Role::Replica);
+    let mut restarted = healthy_info("restarted", Role::Replica);
     restarted.primary_link_up = false;
     let updated = planning(&group(), &[], |builder| {
         primary_by_info(builder, &quarantined, &restarted)
     });
     let expected = Member {
         run_id: Some(RunId::new("restarted")),
-        old: Some(OldCopy::Restarted),
+        old: Some(StaleReason::Restarted),
         ..member("a")
     };
     assert_eq!(updated, Some(expected));
@@ -154,7 +154,7 @@ fn a_primary_restarted_as_a_replica_is_recorded_without_its_former_quarantine() 
 fn a_primary_that_loaded_its_append_only_file_as_a_replica_is_recorded_with_its_new_lineage() {
     let mut group = group();
     group.members.insert(ADDRESSES[1], member("b"));
-    let mut restarted = facts("restarted", Role::Replica);
+    let mut restarted = healthy_info("restarted", Role::Replica);
     restarted.primary = Some(ADDRESSES[1]);
     restarted.primary_link_up = false;
     restarted.replica_offset = 1;
@@ -162,7 +162,7 @@ fn a_primary_that_loaded_its_append_only_file_as_a_replica_is_recorded_with_its_
     let updated = |facts: &InstanceInfo| planning(&group, &[], |builder| primary_by_info(builder, &member("a"), facts));
     let expected = Member {
         run_id: Some(RunId::new("restarted")),
-        old: Some(OldCopy::Restarted),
+        old: Some(StaleReason::Restarted),
         lineage: restarted.lineage.clone(),
         ..member("a")
     };
@@ -185,18 +185,18 @@ impl crate::planner::FleetLookup for Forgotten {
 #[test]
 fn an_instance_that_left_is_not_discovered_from_an_older_info() {
     let group = group();
-    let mut primary = facts("a", Role::Primary);
+    let mut primary = healthy_info("a", Role::Primary);
     primary.replicas = vec![ReplicaLine {
         address: ADDRESSES[1],
         offset: 100,
     }];
-    let seen_at = |at| BTreeMap::from([(ADDRESSES[0], seen_up(primary.clone(), at))]);
+    let seen_at = |at| BTreeMap::from([(ADDRESSES[0], up_sighting(primary.clone(), at))]);
     let mut memory = PlannerState::new(NOW);
     let mut discovers = |is_forgotten, read_at: Instant, now| {
         let scene = PlannerInput {
             group: &group,
             sightings: &seen_at(read_at),
-            elsewhere: &Forgotten(is_forgotten),
+            fleet: &Forgotten(is_forgotten),
             ..scene()
         };
         memory.observe(&scene, now);
@@ -220,7 +220,7 @@ fn a_restart_that_makes_a_master_is_on_record_also_without_sync() {
         synced: false,
         ..member("b")
     };
-    let mut restarted = facts("b, restarted", Role::Primary);
+    let mut restarted = healthy_info("b, restarted", Role::Primary);
     let recorded = |known: &Member, facts: &InstanceInfo| {
         let (group, sightings) = (group(), BTreeMap::new());
         let scene = PlannerInput {
@@ -233,7 +233,7 @@ fn a_restart_that_makes_a_master_is_on_record_also_without_sync() {
         member_by_info(&builder, ADDRESSES[1], known, facts).unwrap()
     };
     let after = recorded(&known, &restarted);
-    assert_eq!((after.synced, after.old), (false, Some(OldCopy::Restarted)));
+    assert_eq!((after.synced, after.old), (false, Some(StaleReason::Restarted)));
     assert_eq!(recorded(&after, &restarted).old, after.old, "that stays");
     restarted.role = Role::Replica;
     restarted.primary_link_up = true;
@@ -250,12 +250,12 @@ fn a_new_copy_is_on_record_before_the_restarted_primary_that_it_may_beat() {
     };
     known.members.insert(ADDRESSES[1], before);
     let recorded = |run_id| {
-        let primary = facts(run_id, Role::Primary);
-        let mut copy = facts("b", Role::Replica);
+        let primary = healthy_info(run_id, Role::Primary);
+        let mut copy = healthy_info("b", Role::Replica);
         (copy.primary_link_up, copy.primary_link_down_ms) = (false, Some(2_000));
         let seen = [(ADDRESSES[0], &primary), (ADDRESSES[1], &copy)];
         let changes = planning(&known, &seen, |builder| {
-            let mut builder = PlanBuilder::new(builder.scene, builder.memory, NOW);
+            let mut builder = PlanBuilder::new(builder.input, builder.state, NOW);
             changed_members(&mut builder)
         });
         changes.into_keys().collect::<Vec<_>>()
@@ -268,7 +268,7 @@ fn a_new_copy_is_on_record_before_the_restarted_primary_that_it_may_beat() {
 #[test]
 fn a_listed_replica_that_is_silent_is_not_discovered() {
     let group = group();
-    let mut primary = facts("a", Role::Primary);
+    let mut primary = healthy_info("a", Role::Primary);
     primary.replicas = vec![ReplicaLine {
         address: ADDRESSES[1],
         offset: 100,
@@ -276,13 +276,13 @@ fn a_listed_replica_that_is_silent_is_not_discovered() {
     let discovers = |primary: &InstanceInfo| {
         planning(&group, &[(ADDRESSES[0], primary)], |builder| {
             let mut changes = BTreeMap::new();
-            let mut builder = PlanBuilder::new(builder.scene, builder.memory, NOW);
+            let mut builder = PlanBuilder::new(builder.input, builder.state, NOW);
             discover(&mut builder, &mut changes);
             changes.contains_key(&ADDRESSES[1])
         })
     };
     assert!(discovers(&primary));
-    primary.silent_replicas = vec![ADDRESSES[1]];
+    primary.unresponsive_replicas = vec![ADDRESSES[1]];
     assert!(!discovers(&primary));
 }
 
@@ -298,7 +298,7 @@ impl crate::planner::FleetLookup for Regions {
 /// people had promoted, and then the former primary was named.
 #[test]
 fn who_was_promoted_since_the_backup_is_not_marked_before_the_primary_is_proven() {
-    let mut promoted = facts("b", Role::Primary);
+    let mut promoted = healthy_info("b", Role::Primary);
     let lineage = promoted.lineage.as_mut().unwrap();
     (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
     let is_marked = |unproven, before| {
@@ -310,7 +310,7 @@ fn who_was_promoted_since_the_backup_is_not_marked_before_the_primary_is_proven(
         group.members.insert(ADDRESSES[1], known.clone());
         let scene = PlannerInput {
             group: &group,
-            elsewhere: &Regions,
+            fleet: &Regions,
             ..scene()
         };
         is_promoted(&scene, ADDRESSES[1], &known, &promoted)
@@ -323,22 +323,22 @@ fn who_was_promoted_since_the_backup_is_not_marked_before_the_primary_is_proven(
 /// It would count as a member that was restarted, and lose its keys once the primary is proven.
 #[test]
 fn a_server_of_others_at_an_address_from_a_backup_does_not_go_on_record() {
-    let mut found = facts("of others", Role::Primary);
+    let mut found = healthy_info("of others", Role::Primary);
     found.lineage.as_mut().unwrap().replid = "theirs".into();
-    (found.keys, found.loaded) = (10, Loaded::Snapshot(0));
+    (found.keys, found.loaded) = (10, LoadedKeys::Snapshot(0));
     let recorded = |found: &InstanceInfo| {
         let mut group = Group {
             unproven: true,
             ..group()
         };
         group.members.insert(ADDRESSES[1], member("b"));
-        let seen = facts("a", Role::Primary);
+        let seen = healthy_info("a", Role::Primary);
         planning(&group, &[(ADDRESSES[0], &seen), (ADDRESSES[1], found)], |builder| {
             member_by_info(builder, ADDRESSES[1], &member("b"), found)
         })
     };
     assert!(recorded(&found).is_none());
     found.lineage.as_mut().unwrap().replid2 = Some("data".into());
-    found.loaded = Loaded::Snapshot(10);
+    found.loaded = LoadedKeys::Snapshot(10);
     assert!(recorded(&found).is_some(), "it goes on with the data of the group");
 }

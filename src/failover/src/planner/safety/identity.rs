@@ -4,14 +4,14 @@
 //! unknown one, that appears at the address of a member must be reported and never ordered.
 
 use cfgserver_model::{
-    Address, Group, GroupName, Identity, InstanceInfo, Lineage, Member, Quarantine, RedisCluster, Role, RunId,
+    Address, Group, GroupName, IdentityPolicy, InstanceInfo, Lineage, Member, Quarantine, RedisCluster, Role, RunId,
 };
 
 use crate::planner::FleetLookup;
 
 /// Returns why the instance at `address` does not belong to `group`, or `None` if there is no
 /// evidence of that.
-pub(crate) fn evidence(
+pub(crate) fn foreign_evidence(
     group: &Group,
     elsewhere: &dyn FleetLookup,
     address: Address,
@@ -29,7 +29,7 @@ pub(crate) fn evidence(
         return Some(with_advice(group, address, &why));
     }
     // MONITOR named the primary, so its role, replicas and data are no evidence; other checks handle them.
-    if address == group.primary || of_group_lineage(group, member, facts) || group.has_history_of(facts) {
+    if address == group.primary || of_group_lineage(group, member, facts) || group.shares_history_with(facts) {
         return None;
     }
     let why = foreign_replication(group, elsewhere, facts)?;
@@ -70,14 +70,14 @@ pub(crate) fn with_advice(group: &Group, address: Address, why: &str) -> Quarant
 /// named is trusted.
 fn is_unknown_in_strict_group(group: &Group, address: Address, member: &Member, run_id: &RunId) -> bool {
     let vouched = address == group.primary && member.run_id.is_none();
-    group.config.identity == Identity::Strict && !vouched && member.run_id.as_ref() != Some(run_id)
+    group.config.identity == IdentityPolicy::Strict && !vouched && member.run_id.as_ref() != Some(run_id)
 }
 
 /// Whether the data descends from that of the group, or from the recorded data of this member.
 pub(crate) fn of_group_lineage(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
     let own = member.lineage.as_ref().filter(|_| member.synced);
     let its = facts.lineage.as_ref();
-    related(its, group.primary_lineage()) || related(its, own) || member.synced && has_id_of_its_own(member, facts)
+    related(its, group.primary_lineage()) || related(its, own) || member.synced && has_opaque_replid(member, facts)
 }
 
 /// Returns the other group whose data the instance has, if a group has recorded that data.
@@ -138,19 +138,19 @@ pub(crate) fn same_replid(one: Option<&Lineage>, other: Option<&Lineage>) -> boo
 /// Whether the recorded process is a master whose replication id does not reveal where its data
 /// came from. A restarted Redis generates a new id for its first replica, as do Dragonfly and KeyDB
 /// on promotion, without a second id that shows the origin.
-pub(crate) fn has_id_of_its_own(member: &Member, facts: &InstanceInfo) -> bool {
+pub(crate) fn has_opaque_replid(member: &Member, facts: &InstanceInfo) -> bool {
     let same_process = member.run_id.as_ref() == Some(&facts.run_id);
     let has_no_origin = member.old.is_some() && facts.lineage.as_ref().is_none_or(|its| its.replid2.is_none());
     facts.role == Role::Primary
         && same_process
-        && (has_no_origin || !facts.run_id.is_drawn() || member.lineage.is_none())
+        && (has_no_origin || !facts.run_id.is_real() || member.lineage.is_none())
 }
 
 /// Whether the instance has resynced data that is neither the group's nor its own recorded data. A
 /// restarted master has a new id but its own data; a master that is still the recorded process was
 /// promoted after such a resync.
-pub(crate) fn copied_other_data(group: &Group, member: Option<&Member>, facts: &InstanceInfo) -> bool {
-    if member.is_some_and(|member| has_id_of_its_own(member, facts)) {
+pub(crate) fn synced_foreign_data(group: &Group, member: Option<&Member>, facts: &InstanceInfo) -> bool {
+    if member.is_some_and(|member| has_opaque_replid(member, facts)) {
         return false;
     }
     let known = [
@@ -168,7 +168,7 @@ pub(crate) fn copied_other_data(group: &Group, member: Option<&Member>, facts: &
 /// Whether the data was copied from a replica of the group, as after `REPLICAOF` on a primary.
 fn is_copy_of_replica(group: &Group, facts: &InstanceInfo) -> bool {
     // Its source may have been promoted by hand and restarted since, under an id that the group never had on record.
-    let source = group.followed_replica(facts);
+    let source = group.upstream_replica(facts);
     let has_data =
         |address, replica: &Member| (replica.synced || source == Some(address)) && replica.quarantine.is_none();
     let mut sources = group
@@ -179,7 +179,7 @@ fn is_copy_of_replica(group: &Group, facts: &InstanceInfo) -> bool {
 
 /// Whether a replica is loading, as in a full resync. Its own data is already deleted then, though
 /// it still reports the old lineage.
-pub(crate) fn is_loading_copy(facts: &InstanceInfo) -> bool {
+pub(crate) fn is_loading_resync(facts: &InstanceInfo) -> bool {
     facts.role == Role::Replica && facts.loading
 }
 

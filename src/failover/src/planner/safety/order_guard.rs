@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, Failover, FailoverKind, Group, InstanceInfo, RunId, Sighting, Stage, Timestamp, Verdict,
+    Address, Failover, FailoverKind, FailoverStage, Group, InstanceInfo, RunId, Sighting, Timestamp, Verdict,
 };
 
 use crate::planner::Order;
@@ -16,45 +16,47 @@ use crate::planner::same_process::is_primary_itself;
 
 /// The input of the check right before an order is written.
 #[derive(Clone, Copy, Debug)]
-pub struct Read<'a> {
+pub struct OrderCheckInput<'a> {
     /// The last INFO that was read on the connection of the order.
-    pub facts: &'a InstanceInfo,
+    pub info: &'a InstanceInfo,
     /// The wall clock of this node.
     pub wall: Timestamp,
 }
 
 /// Whether a planned order may still be sent, given the committed state, this node's sightings and
 /// the latest INFO.
-pub fn still_stands(
+pub fn is_order_still_valid(
     group: &Group,
     sightings: &BTreeMap<Address, Sighting>,
     address: Address,
-    read: Read<'_>,
+    read: OrderCheckInput<'_>,
     run_id: &RunId,
     order: &Order,
 ) -> bool {
-    if broken_rule(group, (address, run_id), Some(read.facts), order, read.wall).is_some() {
+    if broken_rule(group, (address, run_id), Some(read.info), order, read.wall).is_some() {
         return false;
     }
     match order {
         // *Proven data*: the candidate was chosen for its data, and may have copied another group's since.
         Order::Promote => {
-            let seen = sightings.get(&address).and_then(|sighting| sighting.facts.as_deref());
-            let known = [Some(read.facts), seen].into_iter().flatten();
+            let seen = sightings
+                .get(&address)
+                .and_then(|sighting| sighting.last_info.as_deref());
+            let known = [Some(read.info), seen].into_iter().flatten();
             let member = group.members.get(&address);
             let mut same_process = known.filter(|facts| facts.run_id == *run_id);
             !same_process
-                .any(|facts| identity::copied_other_data(group, member, facts) || identity::is_loading_copy(facts))
+                .any(|facts| identity::synced_foreign_data(group, member, facts) || identity::is_loading_resync(facts))
         }
         // *Known identity*: the data may have come since the order was planned.
-        Order::Follow { .. } if would_lose_foreign_data(group, address, read.facts) => false,
-        Order::Follow { .. } if is_stranger(group, sightings, address, read) => false,
+        Order::ReplicaOf { .. } if would_lose_foreign_data(group, address, read.info) => false,
+        Order::ReplicaOf { .. } if is_stranger(group, sightings, address, read) => false,
         // Bridges and keepers pass on the data of the primary. The primary may have been restarted without data after the order was
         // planned, and the log may have recorded the empty process.
-        Order::Follow { .. } if lacks_source_data(group, sightings, read.facts) => false,
+        Order::ReplicaOf { .. } if lacks_source_data(group, sightings, read.info) => false,
         // *Careful repair*: no replica is sent to a primary or a bridge that is not seen up, or that was restarted since and may
         // have come back with less data.
-        Order::Follow { primary: source, .. } => {
+        Order::ReplicaOf { primary: source, .. } => {
             // What a keeper passes on is that of the primary.
             let source = if group.keeper == Some(*source) {
                 &group.primary
@@ -64,7 +66,7 @@ pub fn still_stands(
             let is_as_recorded = sightings.get(source).is_some_and(|seen| {
                 let recorded = group.members.get(source).and_then(|member| member.run_id.as_ref());
                 let as_recorded = |facts: &InstanceInfo| recorded == Some(&facts.run_id);
-                seen.verdict == Verdict::Up && seen.facts.as_deref().is_none_or(as_recorded)
+                seen.verdict == Verdict::Up && seen.last_info.as_deref().is_none_or(as_recorded)
             });
             is_as_recorded || defects::is_on(Mutation::CarelessRepair)
         }
@@ -78,21 +80,26 @@ pub fn still_stands(
 }
 
 fn lacks_source_data(group: &Group, sightings: &BTreeMap<Address, Sighting>, copier: &InstanceInfo) -> bool {
-    let primary = sightings.get(&group.primary).and_then(|seen| seen.facts.as_deref());
+    let primary = sightings.get(&group.primary).and_then(|seen| seen.last_info.as_deref());
     primary.is_some_and(|primary| has_lost_data(group, primary, Some(copier)))
         && !defects::is_on(Mutation::CarelessRepair)
 }
 
-fn is_stranger(group: &Group, sightings: &BTreeMap<Address, Sighting>, address: Address, read: Read<'_>) -> bool {
+fn is_stranger(
+    group: &Group,
+    sightings: &BTreeMap<Address, Sighting>,
+    address: Address,
+    read: OrderCheckInput<'_>,
+) -> bool {
     let occupant = group.members.get(&address).map(|member| Occupant {
         group,
         sightings,
         now: read.wall,
         address,
         member,
-        facts: read.facts,
+        facts: read.info,
     });
-    occupant.and_then(Occupant::why_strange).is_some()
+    occupant.and_then(Occupant::why_unrelated).is_some()
 }
 
 /// Returns the rule that an order would break, as text; `None` if the order is allowed.
@@ -106,16 +113,19 @@ pub(crate) fn broken_rule(
     let Some(member) = group.members.get(&address) else {
         return Some("orders are sent to members only");
     };
-    let promoting = group.failover.as_ref().filter(|open| open.stage == Stage::Promote);
+    let promoting = group
+        .failover
+        .as_ref()
+        .filter(|open| open.stage == FailoverStage::Promote);
     // This program has put it behind the keeper, and takes it away again also while automatic failover is off: the primary may refuse
     // writes until it has that replica.
-    let leaves_keeper = || facts.is_some_and(|facts| group.source_outside(facts).is_some());
+    let leaves_keeper = || facts.is_some_and(|facts| group.external_upstream(facts).is_some());
     match order {
         Order::Promote => {
             let committed = promoting.is_some_and(|open| open.candidates().any(|one| one == (address, run_id)));
             (!committed).then_some("only the committed candidate is promoted")
         }
-        Order::Follow { primary, .. } => {
+        Order::ReplicaOf { primary, .. } => {
             if member.quarantine.is_some() {
                 Some("a quarantined instance is never ordered")
             } else if *primary != group.primary && !group.bridges.contains(primary) && group.keeper != Some(*primary) {
@@ -151,7 +161,7 @@ pub(crate) fn broken_rule(
             let undone = group
                 .failover
                 .as_ref()
-                .filter(|open| matches!(open.stage, Stage::Undo { .. }));
+                .filter(|open| matches!(open.stage, FailoverStage::Undo { .. }));
             let wanted = |open: &Failover| open.old_primary == address && open.old_run_id.as_ref() == Some(run_id);
             (!undone.is_some_and(wanted))
                 .then_some("an old primary gets its role back only while a coordinated failover is undone")
@@ -164,8 +174,8 @@ pub(crate) fn broken_rule(
 mod tests {
     use std::sync::Arc;
 
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member};
-    use cfgserver_model::{Automatic, Role};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
+    use cfgserver_model::{AutoFailover, Role};
 
     use super::*;
 
@@ -185,14 +195,14 @@ mod tests {
             old_run_id: None,
             opened_at: cfgserver_model::Timestamp(0),
             twin: None,
-            stage: Stage::Promote,
+            stage: FailoverStage::Promote,
         });
         group
     }
 
     /// The order to follow the first primary.
     fn follow() -> Order {
-        Order::Follow {
+        Order::ReplicaOf {
             host: None,
             primary: ADDRESSES[0],
             disconnect_clients: false,
@@ -200,12 +210,9 @@ mod tests {
     }
 
     fn is_allowed(group: &Group, address: Address, run_id: &str, order: &Order) -> bool {
-        let read = facts(run_id, Role::Replica);
-        let read = Read {
-            facts: &read,
-            wall: NOW,
-        };
-        still_stands(group, &BTreeMap::new(), address, read, &RunId::new(run_id), order)
+        let read = healthy_info(run_id, Role::Replica);
+        let read = OrderCheckInput { info: &read, wall: NOW };
+        is_order_still_valid(group, &BTreeMap::new(), address, read, &RunId::new(run_id), order)
     }
 
     /// The first form of the order was delayed and refused. Before the bare form is sent, the candidate may have copied
@@ -213,16 +220,16 @@ mod tests {
     #[test]
     fn a_candidate_that_copied_other_data_does_not_get_the_second_form_of_the_order() {
         let open = promoting(ADDRESSES[1], "b");
-        let (own, mut other) = (facts("b", Role::Replica), facts("b", Role::Replica));
+        let (own, mut other) = (healthy_info("b", Role::Replica), healthy_info("b", Role::Replica));
         other.lineage.as_mut().unwrap().replid = "fresh".into();
         let is_allowed = |read: &InstanceInfo, probed: &InstanceInfo| {
             let seen = Sighting {
-                facts: Some(Arc::new(probed.clone())),
+                last_info: Some(Arc::new(probed.clone())),
                 ..Sighting::default()
             };
             let sightings = BTreeMap::from([(ADDRESSES[1], seen)]);
-            let read = Read { facts: read, wall: NOW };
-            still_stands(&open, &sightings, ADDRESSES[1], read, &RunId::new("b"), &Order::Promote)
+            let read = OrderCheckInput { info: read, wall: NOW };
+            is_order_still_valid(&open, &sightings, ADDRESSES[1], read, &RunId::new("b"), &Order::Promote)
         };
         assert!(is_allowed(&own, &own));
         assert!(!is_allowed(&other, &own), "read on the connection of the order");
@@ -267,21 +274,18 @@ mod tests {
         group.failover = None;
         let follow = follow();
         let is_allowed = |run_id: &str, keys: u64, replid: &str| {
-            let mut primary = facts(run_id, Role::Primary);
+            let mut primary = healthy_info(run_id, Role::Primary);
             primary.keys = keys;
             primary.lineage.as_mut().unwrap().replid = replid.into();
             let seen = Sighting {
                 verdict: Verdict::Up,
-                facts: Some(Arc::new(primary)),
+                last_info: Some(Arc::new(primary)),
                 ..Sighting::default()
             };
-            let read = facts("b", Role::Replica);
-            let read = Read {
-                facts: &read,
-                wall: NOW,
-            };
+            let read = healthy_info("b", Role::Replica);
+            let read = OrderCheckInput { info: &read, wall: NOW };
             let sightings = BTreeMap::from([(ADDRESSES[0], seen)]);
-            still_stands(&group, &sightings, ADDRESSES[1], read, &RunId::new("b"), &follow)
+            is_order_still_valid(&group, &sightings, ADDRESSES[1], read, &RunId::new("b"), &follow)
         };
         assert!(is_allowed("a", 1, "data"));
         assert!(is_allowed("a", 0, "data"), "its clients deleted everything");
@@ -295,7 +299,7 @@ mod tests {
 
     #[test]
     fn no_instance_is_repaired_while_automatic_failover_is_off() {
-        let follow = Order::Follow {
+        let follow = Order::ReplicaOf {
             primary: ADDRESSES[0],
             host: None,
             disconnect_clients: true,
@@ -306,10 +310,10 @@ mod tests {
             group.config.automatic = automatic;
             broken_rule(&group, (ADDRESSES[1], &RunId::new("b")), None, &follow, NOW).is_none()
         };
-        assert!(allowed(Automatic::On));
-        assert!(!allowed(Automatic::Off));
-        assert!(!allowed(Automatic::OffUntil(Timestamp(NOW.0 + 1))));
-        assert!(allowed(Automatic::OffUntil(NOW)), "maintenance is over");
+        assert!(allowed(AutoFailover::On));
+        assert!(!allowed(AutoFailover::Off));
+        assert!(!allowed(AutoFailover::OffUntil(Timestamp(NOW.0 + 1))));
+        assert!(allowed(AutoFailover::OffUntil(NOW)), "maintenance is over");
     }
 
     #[test]
@@ -318,8 +322,8 @@ mod tests {
         let allowed = |followed, present| {
             let mut group = promoting(ADDRESSES[1], "b");
             (group.failover, group.keeper) = (None, present);
-            group.config.automatic = Automatic::Off;
-            let mut replica = facts("b", Role::Replica);
+            group.config.automatic = AutoFailover::Off;
+            let mut replica = healthy_info("b", Role::Replica);
             replica.primary = followed;
             let to = (ADDRESSES[1], &replica.run_id);
             broken_rule(&group, to, Some(&replica), &follow(), NOW).is_none()

@@ -2,7 +2,7 @@
 //! unreachable cluster that took that region over. The writes they have accepted since exist
 //! nowhere else, so they are never demoted automatically.
 
-use cfgserver_model::{Address, Group, InstanceInfo, Lineage, Member, OldCopy, Role, Timestamp};
+use cfgserver_model::{Address, Group, InstanceInfo, Lineage, Member, Role, StaleReason, Timestamp};
 
 use crate::planner::FleetLookup;
 use crate::planner::data::estimate::LONG_AGO_MS;
@@ -10,7 +10,7 @@ use crate::planner::data::estimate::LONG_AGO_MS;
 /// Whether this master was promoted outside the primary's region, other than by a failover of this
 /// cluster. The result is recorded, because a restart of the primary or of the instance changes the
 /// replication ids.
-pub fn is_promoted_abroad(
+pub fn is_promoted_in_remote_region(
     group: &Group,
     elsewhere: &dyn FleetLookup,
     address: Address,
@@ -44,8 +44,8 @@ fn has_left(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
     // A former primary that has not been in sync since the last switch.
     let switched_at = group.switches.last().map_or(Timestamp(0), |switch| switch.at);
     let is_promoted = |member: &&Member| match member.old {
-        Some(OldCopy::Restarted) => false,
-        Some(OldCopy::Since(since)) => since > switched_at,
+        Some(StaleReason::Restarted) => false,
+        Some(StaleReason::Since(since)) => since > switched_at,
         None => true,
     };
     let left = facts.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
@@ -59,7 +59,7 @@ fn has_left(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
 
     use super::*;
 
@@ -78,11 +78,11 @@ mod tests {
         let mut group = group();
         group.members.insert(ADDRESSES[1], member("b"));
         let is_left_alone = |region, change: fn(&mut InstanceInfo)| {
-            let mut promoted = facts("b", Role::Primary);
+            let mut promoted = healthy_info("b", Role::Primary);
             let lineage = promoted.lineage.as_mut().unwrap();
             (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
             change(&mut promoted);
-            is_promoted_abroad(&group, &Regions(region), ADDRESSES[1], &promoted, NOW)
+            is_promoted_in_remote_region(&group, &Regions(region), ADDRESSES[1], &promoted, NOW)
         };
         assert!(is_left_alone("nj", |_| {}));
         assert!(!is_left_alone("bj", |_| {}));
@@ -97,10 +97,10 @@ mod tests {
         });
         for promoted in [false, true] {
             since.members.get_mut(&ADDRESSES[1]).unwrap().promoted = promoted;
-            let mut replaced = facts("b", Role::Primary);
+            let mut replaced = healthy_info("b", Role::Primary);
             let lineage = replaced.lineage.as_mut().unwrap();
             (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
-            assert!(!is_promoted_abroad(
+            assert!(!is_promoted_in_remote_region(
                 &since,
                 &Regions("nj"),
                 ADDRESSES[1],
@@ -110,7 +110,7 @@ mod tests {
         }
         let former = |facts: &mut InstanceInfo| facts.lineage.as_mut().unwrap().replid2 = Some("older".into());
         assert!(!is_left_alone("nj", former));
-        let mut promoted = facts("b", Role::Primary);
+        let mut promoted = healthy_info("b", Role::Primary);
         let lineage = promoted.lineage.as_mut().unwrap();
         (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
         let mut is_left_alone = |old, given_up: &[Address]| {
@@ -118,11 +118,11 @@ mod tests {
             let member = group.members.get_mut(&ADDRESSES[1]).unwrap();
             (member.old, member.lineage) = (old, promoted.lineage.clone());
             group.given_up = given_up.iter().map(|address| (*address, NOW)).collect();
-            is_promoted_abroad(&group, &Regions("nj"), ADDRESSES[1], &promoted, NOW)
+            is_promoted_in_remote_region(&group, &Regions("nj"), ADDRESSES[1], &promoted, NOW)
         };
         assert!(is_left_alone(None, &[]));
-        assert!(!is_left_alone(Some(OldCopy::Restarted), &[]));
-        let never = Some(OldCopy::Since(Timestamp(0)));
+        assert!(!is_left_alone(Some(StaleReason::Restarted), &[]));
+        let never = Some(StaleReason::Since(Timestamp(0)));
         assert!(!is_left_alone(never, &[]), "not in sync since the last switch");
         assert!(!is_left_alone(None, &[ADDRESSES[1]]), "the order may be our own");
     }
@@ -140,11 +140,12 @@ mod tests {
             })
         };
         group.members.get_mut(&ADDRESSES[0]).unwrap().lineage = fresh("of the restarted primary");
-        let mut promoted = facts("b", Role::Primary);
+        let mut promoted = healthy_info("b", Role::Primary);
         let lineage = promoted.lineage.as_mut().unwrap();
         (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
-        let is_left_alone =
-            |group: &Group, facts: &InstanceInfo| is_promoted_abroad(group, &Regions("nj"), ADDRESSES[1], facts, NOW);
+        let is_left_alone = |group: &Group, facts: &InstanceInfo| {
+            is_promoted_in_remote_region(group, &Regions("nj"), ADDRESSES[1], facts, NOW)
+        };
         assert!(is_left_alone(&group, &promoted));
         let recorded = Member {
             promoted: true,

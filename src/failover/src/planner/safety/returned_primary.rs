@@ -10,25 +10,26 @@
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, Age, Aof, FailoverKind, InstanceInfo, Instant, LeftAlone, Lineage, Loaded, Member, Role, RunId,
+    Address, AofState, DurationMs, FailoverKind, InstanceInfo, Instant, Lineage, LoadedKeys, Member, Role, RunId,
+    UnmanagedReason,
 };
 
-use crate::planner::candidates::selection::{Purpose, select};
-use crate::planner::data::estimate::{self, FEW_KEYS, MOMENT_MS, lasting};
-use crate::planner::data::{Replica, freshness, recent_key_counts, waiting};
+use crate::planner::candidates::selection::{SelectionPurpose, select};
+use crate::planner::data::estimate::{self, FEW_KEYS, SHORT_GAP_MS, persistent_keys};
+use crate::planner::data::{ObservedReplica, freshness, recent_key_counts, waiting};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::{in_sync, kept_its_data};
 use crate::planner::safety::identity::{related, same_replid};
 use crate::planner::stages::no_failover;
-use crate::planner::{PlannerInput, PlannerState, Unfit, host_names, maintenance};
+use crate::planner::{Ineligible, PlannerInput, PlannerState, host_names, maintenance};
 
 /// How long to wait for fresh INFO of the replicas.
-const FRESH_WITHIN_MS: Age = 500;
+const FRESH_WITHIN_MS: DurationMs = 500;
 
 /// A primary that may have less data than its replicas, because it restarted or was promoted with
 /// stale data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Returned {
+pub(crate) struct SuspectPrimary {
     /// When this leader first noticed it.
     pub(crate) at: Instant,
     is_restarted: bool,
@@ -45,7 +46,7 @@ pub(crate) struct Returned {
     end: Option<u64>,
 }
 
-impl Returned {
+impl SuspectPrimary {
     /// Updates the suspicion from the primary's latest INFO. Returns `None` if the primary need not
     /// be compared with its replicas.
     pub(crate) fn observe(
@@ -58,21 +59,21 @@ impl Returned {
         let member = group.primary_member()?;
         // The last INFO at an address that the primary has just got is that of its former owner.
         let is_recorded_for = |other: &Member| other.run_id.as_ref() == Some(&primary.run_id);
-        if primary.run_id.is_drawn() && group.replicas().any(|(_, other)| is_recorded_for(other)) {
+        if primary.run_id.is_real() && group.replicas().any(|(_, other)| is_recorded_for(other)) {
             return None;
         }
         // Keys may have expired or been deleted since a file was loaded. A snapshot shows its place, if only in the timeline of a process
         // that nobody saw; an append-only file has no history.
         let place = primary.fork_position().map(|fork| fork.offset);
         let has_history = place.is_some() || related(group.primary_lineage(), primary.lineage.as_ref());
-        let has_nothing = primary.keys == 0 && primary.aof != Aof::InUse && !has_history;
+        let has_nothing = primary.keys == 0 && primary.aof != AofState::InUse && !has_history;
         // Without a run id only the replication id shows a restart.
-        let is_restarted = member.was_restarted(primary) || has_nothing && !primary.run_id.is_drawn();
+        let is_restarted = member.was_restarted(primary) || has_nothing && !primary.run_id.is_real();
         let is_emptied = is_restarted && has_nothing && member.non_empty;
-        let is_compared = match group.config.left_alone(scene.times.wall) {
-            Some(LeftAlone::Observed) => false,
+        let is_compared = match group.config.unmanaged_reason(scene.times.wall) {
+            Some(UnmanagedReason::Observed) => false,
             // An operator may have put a backup in place of the data.
-            Some(LeftAlone::FailoverOff(_)) => is_emptied,
+            Some(UnmanagedReason::FailoverOff(_)) => is_emptied,
             None => is_emptied || (is_restarted || member.old.is_some()) && !defects::is_on(Mutation::OldSnapshotStays),
         };
         // The process of a quarantined primary is never recorded.
@@ -92,7 +93,7 @@ impl Returned {
             may_be_new: is_restarted && estimate::may_have_started_empty(primary),
             lineage: primary.lineage.clone(),
             // A snapshot without a place is from before the first replica came.
-            end: place.or(matches!(primary.loaded, Loaded::Snapshot(_)).then_some(0)),
+            end: place.or(matches!(primary.loaded, LoadedKeys::Snapshot(_)).then_some(0)),
         };
         let known = known.filter(|known| known.run_id == primary.run_id);
         Some(Self {
@@ -105,7 +106,7 @@ impl Returned {
 /// Opens a failover to the replica with the most data, if the primary came back with less. Returns
 /// whether other planning has to wait for that decision.
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
-    let Some(since) = builder.memory.returned.as_ref().map(|returned| returned.at) else {
+    let Some(since) = builder.state.suspect_primary.as_ref().map(|returned| returned.at) else {
         return false;
     };
     builder.open_links_early();
@@ -119,7 +120,12 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
         builder.wake_by(deadline);
         return true;
     }
-    let selection = select(builder.scene, builder.memory, Purpose::Returned { since }, builder.now);
+    let selection = select(
+        builder.input,
+        builder.state,
+        SelectionPurpose::Returned { since },
+        builder.now,
+    );
     let Some((candidate, run_id)) = selection.chosen else {
         no_failover::wake_for_failed_candidates(builder);
         return false;
@@ -132,17 +138,17 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
 pub(crate) fn is_suspected(builder: &PlanBuilder<'_>) -> bool {
     let has_more =
         |(address, member): (&Address, &Member)| builder.is_connected(*address) && had_more(builder, *address, member);
-    builder.memory.returned.is_some() && builder.group.replicas().any(has_more)
+    builder.state.suspect_primary.is_some() && builder.group.replicas().any(has_more)
 }
 
 /// Whether the primary's new process must stay unrecorded because a replica may yet replace it. No
 /// replica is pointed at it meanwhile.
 pub(crate) fn is_undecided(builder: &mut PlanBuilder<'_>) -> bool {
-    let (group, returned) = (builder.group, builder.memory.returned.as_ref());
+    let (group, returned) = (builder.group, builder.state.suspect_primary.as_ref());
     let Some(returned) = returned.filter(|returned| returned.is_restarted || group.failover.is_none()) else {
         return false;
     };
-    let limit = returned.at.plus(PlannerState::back_within_ms(group));
+    let limit = returned.at.plus(PlannerState::replica_wait_ms(group));
     let copies = || {
         group
             .replicas()
@@ -161,22 +167,22 @@ pub(crate) fn is_undecided(builder: &mut PlanBuilder<'_>) -> bool {
 
 /// Whether to wait for a connected replica without a timeout: it is loading, or it has more data
 /// and must first be recorded or wait for maintenance to end.
-fn is_back(builder: &PlanBuilder<'_>, address: Address, member: &Member, returned: &Returned) -> bool {
-    let Some((facts, _)) = builder.facts(address).filter(|_| builder.is_connected(address)) else {
+fn is_back(builder: &PlanBuilder<'_>, address: Address, member: &Member, returned: &SuspectPrimary) -> bool {
+    let Some((facts, _)) = builder.info(address).filter(|_| builder.is_connected(address)) else {
         return false;
     };
     if facts.loading {
         return member.was_restarted(&facts) || returned.is_emptied;
     }
-    (member.was_restarted(&facts) || maintenance::is_on(builder.scene)) && had_more(builder, address, member)
+    (member.was_restarted(&facts) || maintenance::is_on(builder.input)) && had_more(builder, address, member)
 }
 
 /// Whether a replica has fully synced with the suspect primary: with its unrecorded process, or
 /// with the one before the restart.
-pub(crate) fn is_copied_by(builder: &PlanBuilder<'_>, replica: &InstanceInfo) -> bool {
+pub(crate) fn is_fully_synced_replica(builder: &PlanBuilder<'_>, replica: &InstanceInfo) -> bool {
     let primary = builder
-        .facts(builder.group.primary)
-        .filter(|_| builder.memory.returned.is_some());
+        .info(builder.group.primary)
+        .filter(|_| builder.state.suspect_primary.is_some());
     let mut timelines = primary
         .iter()
         .flat_map(|(primary, _)| &primary.lineage)
@@ -187,39 +193,44 @@ pub(crate) fn is_copied_by(builder: &PlanBuilder<'_>, replica: &InstanceInfo) ->
 /// Whether a replica that does not answer, or has just failed as a candidate, may have more than the primary, which came back at `since`.
 fn may_return(builder: &PlanBuilder<'_>, address: Address, member: &Member, since: Instant) -> bool {
     // A node that was just started does not know what the replica had.
-    let facts = builder.facts(address);
+    let facts = builder.info(address);
     let may_have_more = facts.is_none() || had_more(builder, address, member);
     if !builder.is_connected(address) {
-        let was_lost = builder.memory.was_lost_with_primary(builder.scene, address, since);
+        let was_lost = builder.state.was_lost_with_primary(builder.input, address, since);
         return may_have_more && was_lost && !waiting::is_gone_with_its_data(builder, address);
     }
     facts.is_none_or(|(facts, at)| {
         // One that replies again counts as up with its next reply.
-        let is_passed_over = !builder.sees_up(address) || builder.left_out_candidate(address, &facts.run_id).is_some();
+        let is_passed_over = !builder.sees_up(address) || builder.excluded_candidate(address, &facts.run_id).is_some();
         at < since || is_passed_over && may_have_more
     })
 }
 
 /// Whether a replica had more data than the primary, by its last INFO.
 fn had_more(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
-    let has_more = |facts: &InstanceInfo| check(builder, Replica { address, member, facts }).is_ok();
-    builder.facts(address).is_some_and(|(facts, _)| has_more(&facts))
+    let has_more = |facts: &InstanceInfo| check(builder, ObservedReplica { address, member, facts }).is_ok();
+    builder.info(address).is_some_and(|(facts, _)| has_more(&facts))
 }
 
 /// Checks that a replica has more of the group's history than the primary.
-pub(crate) fn check(builder: &PlanBuilder<'_>, rival: Replica<'_>) -> Result<(), Unfit> {
+pub(crate) fn check(builder: &PlanBuilder<'_>, rival: ObservedReplica<'_>) -> Result<(), Ineligible> {
     let primary = builder
-        .facts(builder.group.primary)
-        .zip(builder.memory.returned.as_ref());
+        .info(builder.group.primary)
+        .zip(builder.state.suspect_primary.as_ref());
     match primary {
-        _ if !rival.member.synced => Err(Unfit::NeverInSync),
-        _ if freshness::is_leftover(builder, rival) => Err(Unfit::Leftover),
+        _ if !rival.member.synced => Err(Ineligible::NeverInSync),
+        _ if freshness::loaded_stale_sync_file(builder, rival) => Err(Ineligible::StaleSyncFile),
         Some(((primary, _), returned)) if has_more(builder, rival, &primary, returned) => Ok(()),
-        _ => Err(Unfit::NothingMore),
+        _ => Err(Ineligible::NotAhead),
     }
 }
 
-fn has_more(builder: &PlanBuilder<'_>, rival: Replica<'_>, primary: &InstanceInfo, returned: &Returned) -> bool {
+fn has_more(
+    builder: &PlanBuilder<'_>,
+    rival: ObservedReplica<'_>,
+    primary: &InstanceInfo,
+    returned: &SuspectPrimary,
+) -> bool {
     let (group, member, replica) = (builder.group, rival.member, rival.facts);
     let copies_it = match &replica.lineage {
         Some(_) => same_replid(replica.lineage.as_ref(), primary.lineage.as_ref()),
@@ -227,7 +238,7 @@ fn has_more(builder: &PlanBuilder<'_>, rival: Replica<'_>, primary: &InstanceInf
     };
     // An instance that was promoted in another region has more itself.
     let source = group
-        .followed_replica(replica)
+        .upstream_replica(replica)
         .and_then(|source| group.members.get(&source));
     if copies_it || replica.keys == 0 || replica.loading || source.is_some_and(|source| source.promoted) {
         return false;
@@ -235,13 +246,13 @@ fn has_more(builder: &PlanBuilder<'_>, rival: Replica<'_>, primary: &InstanceInf
     // Clients write to the primary meanwhile: it stays if they have had the time to write more than they would get back.
     let written_keys = match primary.loaded {
         _ if returned.began_empty => primary.keys,
-        Loaded::Snapshot(keys) => primary.keys.saturating_sub(keys),
+        LoadedKeys::Snapshot(keys) => primary.keys.saturating_sub(keys),
         _ => 0,
     };
     let served_ms = builder.now.since(returned.at).max(primary.uptime_s * 1_000);
     // Where the version does not show that it started empty, it may have loaded the replica's few jobs and finished them.
     let may_be_done = !primary.loaded_nothing() && replica.keys < FEW_KEYS;
-    if replica.keys <= written_keys && (served_ms > MOMENT_MS || may_be_done) {
+    if replica.keys <= written_keys && (served_ms > SHORT_GAP_MS || may_be_done) {
         return false;
     }
     // A primary that serves is not replaced by stale data.
@@ -267,7 +278,8 @@ fn has_more(builder: &PlanBuilder<'_>, rival: Replica<'_>, primary: &InstanceInf
         .map_or(0, |at| at.offset);
     let written = primary.primary_offset.saturating_sub(end);
     // A replica that was promoted by hand has no backlog, so only its keys show that clients have written to it.
-    let was_written_to = replica.role == Role::Primary && !member.promoted && lasting(replica) > lasting(primary);
+    let was_written_to =
+        replica.role == Role::Primary && !member.promoted && persistent_keys(replica) > persistent_keys(primary);
     has.saturating_sub(end) > written || written == 0 && has >= end.max(1) && was_written_to
 }
 

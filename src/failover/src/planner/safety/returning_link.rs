@@ -2,13 +2,13 @@
 //! a different moment for each node. If a replica appears first, its primary is still voted Down
 //! although it served clients throughout, and a failover would lose their last writes.
 
-use cfgserver_model::{Address, Age, Instant};
+use cfgserver_model::{Address, DurationMs, Instant};
 
 use crate::planner::{PlannerInput, PlannerState};
 
 /// Time within which every node has observed an instance that became reachable: one failing
 /// connection attempt, the backoff, and a vote report. A shorter down-after shortens these.
-const SEEN_MS_MAX: Age = 3_500;
+const SEEN_MS_MAX: DurationMs = 3_500;
 
 /// Returns until when a failover to this candidate waits for the primary, if the candidate became
 /// reachable during the outage and is still connected to it.
@@ -19,7 +19,7 @@ pub(crate) fn awaits_primary_until(
     now: Instant,
 ) -> Option<Instant> {
     let agreed_at = memory.agreed_at.filter(|_| !scene.is_taken_over())?;
-    let (facts, _) = memory.newest_facts(scene, candidate)?;
+    let (facts, _) = memory.latest_info(scene, candidate)?;
     let came_back_at = memory.came_back_at(candidate).filter(|at| *at >= agreed_at);
     // This node may lead because it was the first to see the candidate again.
     let abort = scene.group.outage.as_ref().and(scene.group.abort.as_ref());

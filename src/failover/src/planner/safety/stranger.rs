@@ -23,28 +23,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_model::{
-    Address, Group, InstanceInfo, KeyCount, Lineage, Loaded, Member, OldCopy, Position, Quarantine, QuarantineKind,
-    Role, Sighting, Switch, Timestamp,
+    Address, Group, InstanceInfo, KeyCount, Lineage, LoadedKeys, Member, Quarantine, QuarantineKind,
+    ReplicationPosition, Role, Sighting, StaleReason, Switch, Timestamp,
 };
 
-use crate::planner::data::estimate::{self, LONG_AGO_MS, MOMENT_MS, TOGETHER_MS};
+use crate::planner::data::estimate::{self, LONG_AGO_MS, SHORT_GAP_MS, SIMULTANEOUS_MS};
 use crate::planner::data::key_counts;
-use crate::planner::safety::identity::{evidence, related, same_replid, was_primary, with_advice};
+use crate::planner::safety::identity::{foreign_evidence, related, same_replid, was_primary, with_advice};
 use crate::planner::{PlannerInput, PlannerState};
 
 const NEVER_FOLLOWED: &str = "is a master, and was never seen as a replica of this group";
 
 /// Returns why the instance at a member's address must not be reconfigured, or `None` if it may be.
 /// Where applicable, the text ends with the command that adds it to the group.
-pub(crate) fn why_no_orders(
+pub(crate) fn quarantine_reason(
     scene: &PlannerInput<'_>,
     address: Address,
     member: &Member,
     facts: &InstanceInfo,
 ) -> Option<Quarantine> {
     let occupant = Occupant::of(scene, address, member, facts);
-    evidence(scene.group, scene.elsewhere, address, member, facts).or_else(|| {
-        let why = occupant.why_strange().map(str::to_owned);
+    foreign_evidence(scene.group, scene.fleet, address, member, facts).or_else(|| {
+        let why = occupant.why_unrelated().map(str::to_owned);
         let why = why.or_else(|| occupant.follows_by_name())?;
         Some(with_advice(scene.group, address, &why))
     })
@@ -75,7 +75,7 @@ impl<'a> Occupant<'a> {
     }
 
     /// Returns why this master is not the member. Always `None` while a restored group is unproven.
-    pub(super) fn why_strange(self) -> Option<&'static str> {
+    pub(super) fn why_unrelated(self) -> Option<&'static str> {
         self.looks_strange().filter(|_| !self.group.unproven)
     }
 
@@ -89,7 +89,7 @@ impl<'a> Occupant<'a> {
     /// answer may be stale.
     pub(crate) fn is_unrelated_primary(self) -> bool {
         // A name that keeps leading there is the member: the group does not stay without a primary.
-        let is_overdue = self.now.0.saturating_sub(self.lost_at().0) >= PlannerState::back_within_ms(self.group);
+        let is_overdue = self.now.0.saturating_sub(self.lost_at().0) >= PlannerState::replica_wait_ms(self.group);
         !self.group.unproven && !is_overdue && !self.has_our_history() && self.has_other_keys()
     }
 
@@ -103,7 +103,7 @@ impl<'a> Occupant<'a> {
         }
         let was_primary = was_primary(group, self.address);
         // It may have gone on record in an outage, when there were no key counts to compare with.
-        let is_unproven = member.old == Some(OldCopy::Restarted) && facts.fork_position().is_none() && !was_primary;
+        let is_unproven = member.old == Some(StaleReason::Restarted) && facts.fork_position().is_none() && !was_primary;
         let is_too_large =
             || estimate::is_far_more(estimate::loaded_keys(facts), &self.key_counts(group.primary_lineage()));
         if is_unproven && !member.was_restarted(facts) && is_too_large() {
@@ -123,9 +123,9 @@ impl<'a> Occupant<'a> {
     /// instances that have replicas.
     fn has_only_written_keys(self) -> bool {
         let Self { member, facts, .. } = self;
-        let is_new = member.was_restarted(facts) || member.old == Some(OldCopy::Restarted);
+        let is_new = member.was_restarted(facts) || member.old == Some(StaleReason::Restarted);
         let others = self.sightings.iter().filter(|(other, _)| **other != self.address);
-        let mut theirs = others.filter_map(|(_, seen)| seen.facts.as_ref());
+        let mut theirs = others.filter_map(|(_, seen)| seen.last_info.as_ref());
         let is_followed = theirs.any(|other| same_replid(other.lineage.as_ref(), facts.lineage.as_ref()));
         is_new && facts.keys > 0 && facts.loaded_nothing() && !is_followed
     }
@@ -167,7 +167,7 @@ impl<'a> Occupant<'a> {
         }
         let began_empty = facts.loaded_nothing() || estimate::may_have_started_empty(facts);
         // A replica saves its place in the history of its primary: a start as a master shows that as well.
-        let is_no_replicas_file = matches!(facts.loaded, Loaded::Snapshot(_));
+        let is_no_replicas_file = matches!(facts.loaded, LoadedKeys::Snapshot(_));
         is_on_record
             || is_no_replicas_file
             || began_empty
@@ -181,7 +181,7 @@ impl<'a> Occupant<'a> {
         };
         // The counts of its replicas alone say nothing: they may lag.
         let own = self.own_stream().zip(self.sightings.get(&self.address));
-        let was_seen = own.is_some_and(|(stream, seen)| !seen.written.key_counts(&stream.replid).is_empty());
+        let was_seen = own.is_some_and(|(stream, seen)| !seen.offset_history.key_counts(&stream.replid).is_empty());
         was_seen && estimate::is_far_more(keys, &self.key_counts(self.own_stream()))
     }
 
@@ -210,11 +210,11 @@ impl<'a> Occupant<'a> {
         // Another restarted instance may be an unrelated server itself.
         let is_proven = |(other, _, shown): &(Address, &Sighting, &InstanceInfo)| {
             let member = &self.group.members[other];
-            *other == self.group.primary || member.old != Some(OldCopy::Restarted) && !member.was_restarted(shown)
+            *other == self.group.primary || member.old != Some(StaleReason::Restarted) && !member.was_restarted(shown)
         };
         for (_, seen, shown) in self.other_copies().filter(is_proven) {
-            counts.extend(seen.written.all_key_counts());
-            counts.extend((!shown.loading).then(|| KeyCount::shown(shown)));
+            counts.extend(seen.offset_history.all_key_counts());
+            counts.extend((!shown.loading).then(|| KeyCount::from_info_unchecked(shown)));
         }
         counts
     }
@@ -225,8 +225,12 @@ impl<'a> Occupant<'a> {
 
     /// Whether the instance's replication offset has grown in the last few seconds.
     fn is_written_to(self) -> bool {
-        let earlier = |(seen, end): (&Sighting, Position)| {
-            Some(seen.written.until(&end.replid, seen.facts_at?.minus(MOMENT_MS))? < end.offset)
+        let earlier = |(seen, end): (&Sighting, ReplicationPosition)| {
+            Some(
+                seen.offset_history
+                    .offset_at(&end.replid, seen.last_info_at?.minus(SHORT_GAP_MS))?
+                    < end.offset,
+            )
         };
         self.sightings
             .get(&self.address)
@@ -243,7 +247,7 @@ impl<'a> Occupant<'a> {
                 .sightings
                 .get(other)
                 .filter(|_| is_copy && *other != self.address)?;
-            Some((*other, seen, seen.facts.as_deref()?))
+            Some((*other, seen, seen.last_info.as_deref()?))
         })
     }
 
@@ -251,7 +255,7 @@ impl<'a> Occupant<'a> {
     /// replica since.
     fn was_just_replaced(self, switch: &Switch) -> bool {
         // That mark goes once it has followed the new primary: its clients know that one by then.
-        let Some(OldCopy::Since(since)) = self.member.old else {
+        let Some(StaleReason::Since(since)) = self.member.old else {
             return false;
         };
         // Another server has been there for longer.
@@ -266,7 +270,7 @@ impl<'a> Occupant<'a> {
 
     /// Whether the process can be the successor of one that was judged down at `lost_at`.
     fn started_after(self, lost_at: Timestamp) -> bool {
-        self.started_at() + 2 * TOGETHER_MS >= lost_at.0
+        self.started_at() + 2 * SIMULTANEOUS_MS >= lost_at.0
     }
 
     fn started_at(self) -> u64 {
@@ -284,7 +288,7 @@ impl<'a> Occupant<'a> {
         let vouches = |(other, ..): &(Address, _, _)| *other == group.primary || !self.is_known_for_keys();
         let seen = self.other_copies().filter(vouches).map(|(.., other)| &other.lineage);
         let mut known = recorded.map(|copy| &copy.lineage).chain(seen);
-        group.has_history_of(facts) || known.any(|known| related(facts.lineage.as_ref(), known.as_ref()))
+        group.shares_history_with(facts) || known.any(|known| related(facts.lineage.as_ref(), known.as_ref()))
     }
 
     /// Returns a reason if the instance replicates unrelated data from a host name that no member
@@ -292,16 +296,16 @@ impl<'a> Occupant<'a> {
     fn follows_by_name(self) -> Option<String> {
         let Self { group, facts, .. } = self;
         let is_named = facts.primary.is_none() && facts.primary_host.parse::<IpAddr>().is_err();
-        if self.address == group.primary || !is_named || !facts.is_receiving() || facts.keys == 0 {
+        if self.address == group.primary || !is_named || !facts.is_streaming() || facts.keys == 0 {
             return None;
         }
         // The primary gets a new replication id with its first replica: its INFO must not be older.
-        let read_at = self.sightings.get(&self.address)?.facts_at?;
+        let read_at = self.sightings.get(&self.address)?.last_info_at?;
         let primary = self
             .sightings
             .get(&group.primary)
-            .filter(|seen| seen.facts_at >= Some(read_at))?;
-        let (its, ours) = (facts.lineage.as_ref()?, primary.facts.as_ref()?.lineage.as_ref()?);
+            .filter(|seen| seen.last_info_at >= Some(read_at))?;
+        let (its, ours) = (facts.lineage.as_ref()?, primary.last_info.as_ref()?.lineage.as_ref()?);
         let (host, port) = (&facts.primary_host, facts.primary_port);
         (!its.related(ours) && !self.has_our_history())
             .then(|| format!("follows {host}:{port}, which is not in this group"))

@@ -7,7 +7,7 @@ use cfgserver_model::{Address, Fork, Group, InstanceInfo, Relation, Role, Sighti
 /// Whether another instance may be pointed at the primary: it is the recorded process, a master,
 /// not loading, and has not lost data that the other instance has. The caller checks that `primary`
 /// is fresh.
-pub(crate) fn is_worth_copying(group: &Group, primary: &InstanceInfo, copier: Option<&InstanceInfo>) -> bool {
+pub(crate) fn is_safe_sync_source(group: &Group, primary: &InstanceInfo, copier: Option<&InstanceInfo>) -> bool {
     let Some(member) = group.primary_member() else {
         return false;
     };
@@ -29,7 +29,7 @@ pub(crate) fn has_lost_data(group: &Group, primary: &InstanceInfo, copier: Optio
 /// authoritative even if it is empty.
 fn was_promoted(group: &Group, primary: &InstanceInfo) -> bool {
     group.switches.last().is_some_and(|last| match &last.to_run_id {
-        Some(promoted) => *promoted == primary.run_id && promoted.is_drawn(),
+        Some(promoted) => *promoted == primary.run_id && promoted.is_real(),
         // Recorded by an earlier release.
         None => last.fork.is_some() && last.fork == Fork::of(primary),
     })
@@ -43,19 +43,20 @@ pub(crate) fn has_keys_alone(group: &Group, primary: &InstanceInfo, instance: &I
 /// Whether an instance is not repaired because it has keys and the primary has none. An operator
 /// has to decide.
 pub fn has_the_only_keys(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) -> bool {
-    let Some(facts) = seen.get(&address).and_then(|sighting| sighting.facts.as_deref()) else {
+    let Some(facts) = seen.get(&address).and_then(|sighting| sighting.last_info.as_deref()) else {
         return false;
     };
     let primary = seen
         .get(&group.primary)
         .filter(|primary| primary.verdict == Verdict::Up);
-    let primary = primary.and_then(|primary| primary.facts.as_deref());
+    let primary = primary.and_then(|primary| primary.last_info.as_deref());
     let primary = primary.filter(|primary| primary.role == Role::Primary && !primary.loading);
     let is_trusted = group
         .members
         .get(&address)
         .is_some_and(|member| member.quarantine.is_none());
-    let is_at_rest = group.failover.is_none() && group.outage.is_none() && !facts.is_receiving() && !facts.is_copying();
+    let is_at_rest =
+        group.failover.is_none() && group.outage.is_none() && !facts.is_streaming() && !facts.is_syncing_or_loading();
     let is_alone = address != group.primary && primary.is_some_and(|primary| has_keys_alone(group, primary, facts));
     is_trusted && is_at_rest && is_alone
 }
@@ -83,15 +84,15 @@ fn has_all_sent_data(group: &Group, primary: &InstanceInfo, copier: &InstanceInf
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
     use cfgserver_model::{Instant, Lineage, RunId, Switch, Timestamp};
 
     use super::*;
 
     fn may_be_copied(change: impl FnOnce(&mut InstanceInfo, &mut InstanceInfo)) -> bool {
-        let (mut primary, mut copier) = (facts("a", Role::Primary), facts("b", Role::Replica));
+        let (mut primary, mut copier) = (healthy_info("a", Role::Primary), healthy_info("b", Role::Replica));
         change(&mut primary, &mut copier);
-        is_worth_copying(&group(), &primary, Some(&copier))
+        is_safe_sync_source(&group(), &primary, Some(&copier))
     }
 
     #[test]
@@ -109,18 +110,18 @@ mod tests {
     fn an_instance_that_is_loading_is_not_sent_to_an_empty_primary() {
         let mut group = group();
         group.members.values_mut().for_each(|member| member.non_empty = false);
-        let (mut primary, mut copier) = (facts("a", Role::Primary), facts("b", Role::Replica));
+        let (mut primary, mut copier) = (healthy_info("a", Role::Primary), healthy_info("b", Role::Replica));
         primary.keys = 0;
         primary.lineage.as_mut().unwrap().replid = "fresh".into();
         copier.keys = 0;
         assert!(
-            is_worth_copying(&group, &primary, Some(&copier)),
+            is_safe_sync_source(&group, &primary, Some(&copier)),
             "no instance has keys"
         );
         copier.loading = true;
-        assert!(!is_worth_copying(&group, &primary, Some(&copier)));
+        assert!(!is_safe_sync_source(&group, &primary, Some(&copier)));
         primary.keys = 1;
-        assert!(is_worth_copying(&group, &primary, Some(&copier)));
+        assert!(is_safe_sync_source(&group, &primary, Some(&copier)));
     }
 
     #[test]
@@ -167,9 +168,9 @@ mod tests {
                 from_run_id: None,
                 to_run_id: Some(RunId::new(promoted)),
             });
-            let (mut primary, mut former) = (facts("a", Role::Primary), facts("b", Role::Primary));
+            let (mut primary, mut former) = (healthy_info("a", Role::Primary), healthy_info("b", Role::Primary));
             (primary.keys, former.lineage) = (0, None);
-            is_worth_copying(&group, &primary, Some(&former))
+            is_safe_sync_source(&group, &primary, Some(&former))
         };
         assert!(may_be_copied("a"));
         assert!(!may_be_copied("before its restart"));
@@ -182,11 +183,11 @@ mod tests {
         let former = ADDRESSES[1];
         group.members.insert(former, member("b"));
         let is_left = |primary_keys, role| {
-            let mut primary = facts("a", Role::Primary);
+            let mut primary = healthy_info("a", Role::Primary);
             primary.keys = primary_keys;
             primary.lineage.as_mut().unwrap().replid = "restarted without data".into();
-            let seen = [(group.primary, primary), (former, facts("b", role))];
-            let seen = seen.map(|(address, facts)| (address, seen_up(facts, Instant(0))));
+            let seen = [(group.primary, primary), (former, healthy_info("b", role))];
+            let seen = seen.map(|(address, facts)| (address, up_sighting(facts, Instant(0))));
             has_the_only_keys(&group, &BTreeMap::from(seen), former)
         };
         assert!(is_left(0, Role::Primary));
@@ -200,7 +201,7 @@ mod tests {
         let mut group = group();
         let address = cfgserver_model::testing::ADDRESSES[1];
         let loses = |group: &Group, role, keys| {
-            let mut facts = facts("b", role);
+            let mut facts = healthy_info("b", role);
             facts.keys = keys;
             would_lose_foreign_data(group, address, &facts)
         };

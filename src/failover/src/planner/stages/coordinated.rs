@@ -18,61 +18,66 @@
 use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Age, Failover, Fault, HostName, InstanceInfo, Instant, NamedReplica, Role, RunId};
+use cfgserver_model::{
+    Address, DurationMs, Failover, FailoverAbortReason, HostName, InstanceInfo, Instant, NamedReplica, Role, RunId,
+};
 
 use super::promote::{RETRY_MS, abort};
 use crate::planner::candidates::leading;
-use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
+use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::stages::promote::fence::{
-    Gate, PAUSE_MS, Pausing, Written, has_all, pause, promoted_before, read_meanwhile, written,
+    PAUSE_MS, PrimaryOffset, PromotionGate, WritePauseStatus, candidates_caught_up, pause, prefetch_candidate_info,
+    promoted_before, read_primary_offset,
 };
-use crate::planner::state::{Attempt, LinkMemory, OrderMemory};
-use crate::planner::{Action, Order, OrderFault};
+use crate::planner::state::{FailoverAttempt, OrderLinkState, SentOrder};
+use crate::planner::{Action, Order, OrderFailure};
 
 /// Timeout for the old primary to step down, which also bounds the write pause. Longer than
 /// FAILOVER waits for the replica's next report, and shorter than the pause.
-pub(crate) const STEP_DOWN_MS: Age = 2_500;
+pub(crate) const STEP_DOWN_MS: DurationMs = 2_500;
 /// Maximum replication lag of the candidate when writes are paused. It catches up while clients
 /// wait.
 const BEHIND_BYTES_MAX: u64 = 1 << 20;
 /// How long to wait for a lagging candidate while writes continue. After that they are paused
 /// anyway, since the candidate may be unable to keep up.
-const CATCH_UP_MS: Age = 10_000;
+const CATCH_UP_MS: DurationMs = 10_000;
 /// Maximum age of the old primary's INFO when the order to promote is sent.
-const FRESH_MS: Age = 500;
+const FRESH_MS: DurationMs = 500;
 /// INFO polling interval while offsets are compared or Redis's own FAILOVER runs.
-const POLL_MS: Age = 20;
+const POLL_MS: DurationMs = 20;
 /// How long to wait for an unreachable old primary when the candidate is already a master.
-const GONE_MS: Age = 1_000;
+const GONE_MS: DurationMs = 1_000;
 
 /// Whether the candidate may be promoted. Orders the old primary to step down first.
-pub(super) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> Gate {
+pub(super) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> PromotionGate {
     let primary = failover.old_primary;
     let Some(run_id) = failover.old_run_id.clone() else {
-        return Gate::Hopeless("its run id is not recorded".into());
+        return PromotionGate::Abort("its run id is not recorded".into());
     };
     let promoted = promoted_before(builder, failover, attempt);
     let promoted_by_this_failover = promoted && may_be_promoted_by_this_failover(builder, failover, attempt);
     let (facts, facts_at, reading) = match builder.link(primary, &run_id) {
-        LinkView::Ready {
+        OrderLinkStatus::Ready {
             facts,
             facts_at,
             reading,
         } => (facts, facts_at, reading),
         // The candidate is a master because the old primary had stepped down, so the old primary is not needed any
         // more.
-        LinkView::Refused | LinkView::OtherProcess if promoted_by_this_failover => return Gate::Open,
-        LinkView::NotYet
-            if promoted_by_this_failover
-                && (builder.out_of_reach(primary) || old_primary_had_time(builder, attempt)) =>
-        {
-            return Gate::Open;
+        OrderLinkStatus::Refused | OrderLinkStatus::OtherProcess if promoted_by_this_failover => {
+            return PromotionGate::Open;
         }
-        LinkView::Refused => return Gate::Hopeless("connection refused".into()),
-        LinkView::OtherProcess => return Gate::Hopeless("restarted".into()),
-        LinkView::NotYet => return Gate::Shut,
+        OrderLinkStatus::NotYet
+            if promoted_by_this_failover
+                && (builder.is_unreachable(primary) || old_primary_had_time(builder, attempt)) =>
+        {
+            return PromotionGate::Open;
+        }
+        OrderLinkStatus::Refused => return PromotionGate::Abort("connection refused".into()),
+        OrderLinkStatus::OtherProcess => return PromotionGate::Abort("restarted".into()),
+        OrderLinkStatus::NotYet => return PromotionGate::Wait,
     };
-    let facts = builder.scene.with_names_found(facts);
+    let facts = builder.input.with_resolved_names(facts);
     let fresh_since = if facts.role == Role::Replica {
         attempt.entered_at.max(builder.now.minus(FRESH_MS))
     } else {
@@ -82,31 +87,35 @@ pub(super) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
         if !reading {
             builder.act(Action::ReadInfo(primary));
         }
-        read_meanwhile(builder, failover, attempt);
-        return Gate::Shut;
+        prefetch_candidate_info(builder, failover, attempt);
+        return PromotionGate::Wait;
     }
     if facts.failing_over == Some(true) {
         poll_info(builder, primary);
         poll_info(builder, failover.candidate);
-        return Gate::Shut;
+        return PromotionGate::Wait;
     }
     // Its own FAILOVER, and older versions of cfgserver, make it a replica of the candidate.
     let has_stepped_down = facts.has_stepped_down() || facts.primary == Some(failover.candidate);
     match facts.role {
-        Role::Replica if has_stepped_down && promoted => Gate::Open,
+        Role::Replica if has_stepped_down && promoted => PromotionGate::Open,
         Role::Replica if has_stepped_down => {
             let written = facts.primary_offset;
-            match has_all(builder, failover, attempt, written) {
-                Gate::Shut if cannot_catch_up(builder, failover, facts_at) => {
-                    Gate::Hopeless("wrote more than its candidate has".into())
+            match candidates_caught_up(builder, failover, attempt, written) {
+                PromotionGate::Wait if cannot_catch_up(builder, failover, facts_at) => {
+                    PromotionGate::Abort("wrote more than its candidate has".into())
                 }
                 gate => gate,
             }
         }
-        Role::Replica => Gate::Hopeless("follows another instance".into()),
-        Role::Primary if promoted => Gate::Hopeless("is still a master, and the candidate was promoted by hand".into()),
+        Role::Replica => PromotionGate::Abort("follows another instance".into()),
+        Role::Primary if promoted => {
+            PromotionGate::Abort("is still a master, and the candidate was promoted by hand".into())
+        }
         // The end of the failover may take time to commit. Until then no writes are paused again.
-        Role::Primary if !attempt.promote_sent && builder.now >= deadline(builder, failover, attempt) => Gate::Shut,
+        Role::Primary if !attempt.promote_sent && builder.now >= deadline(builder, failover, attempt) => {
+            PromotionGate::Wait
+        }
         Role::Primary => step_down(builder, failover, attempt, &run_id, &facts),
     }
 }
@@ -117,15 +126,19 @@ pub(super) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
 fn cannot_catch_up(builder: &mut PlanBuilder<'_>, failover: &Failover, stepped_down_at: Instant) -> bool {
     failover.candidates().any(|(candidate, run_id)| {
         let link = builder.link(candidate, run_id);
-        matches!(link, LinkView::Ready { facts, facts_at, .. } if facts_at > stepped_down_at && !facts.primary_link_up)
+        matches!(link, OrderLinkStatus::Ready { facts, facts_at, .. } if facts_at > stepped_down_at && !facts.primary_link_up)
     })
 }
 
 /// Aborts the failover if the old primary has not stepped down in time.
-pub(super) fn expire(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) {
+pub(super) fn expire(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) {
     let deadline = deadline(builder, failover, attempt);
     if builder.now >= deadline {
-        abort(builder, failover, Fault::Primary("did not step down in time".into()));
+        abort(
+            builder,
+            failover,
+            FailoverAbortReason::Primary("did not step down in time".into()),
+        );
     } else {
         builder.wake_by(deadline);
     }
@@ -133,8 +146,8 @@ pub(super) fn expire(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt
 
 /// Returns when the old primary must have stepped down, counted from the start of the pause, or
 /// from when this leader first saw the stage.
-fn deadline(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> Instant {
-    let paused = builder.memory.paused.as_ref();
+fn deadline(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> Instant {
+    let paused = builder.state.paused.as_ref();
     let since = paused
         .and_then(|paused| paused.since)
         .filter(|since| *since >= attempt.entered_at);
@@ -150,18 +163,18 @@ fn deadline(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -
 /// Whether this failover may have promoted the candidate: a former leader sent the order after the old primary had
 /// stepped down, or the old primary carried out its own FAILOVER. Otherwise the candidate was promoted by hand, and the
 /// old primary may still acknowledge writes.
-fn may_be_promoted_by_this_failover(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> bool {
+fn may_be_promoted_by_this_failover(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> bool {
     let yields = |order: &Order| matches!(order, Order::Yield { .. });
     let ordered = match builder.last_order(failover.old_primary, attempt.entered_at, yields) {
-        OrderView::None => false,
-        OrderView::UnderWay => true,
+        LastOrderStatus::None => false,
+        LastOrderStatus::InFlight => true,
         // A FAILOVER that was refused or never sent promoted nothing.
-        OrderView::Ended(order) => matches!(order.answer, Some(Ok(_) | Err(OrderFault::Unknown))),
+        LastOrderStatus::Ended(order) => matches!(order.answer, Some(Ok(_) | Err(OrderFailure::Unknown))),
     };
     !attempt.mine || attempt.promote_sent || ordered
 }
 
-fn old_primary_had_time(builder: &mut PlanBuilder<'_>, attempt: &Attempt) -> bool {
+fn old_primary_had_time(builder: &mut PlanBuilder<'_>, attempt: &FailoverAttempt) -> bool {
     let until = attempt.entered_at.plus(GONE_MS);
     if builder.now < until {
         builder.wake_by(until);
@@ -171,7 +184,7 @@ fn old_primary_had_time(builder: &mut PlanBuilder<'_>, attempt: &Attempt) -> boo
 
 /// Reads INFO on a connection every [`POLL_MS`].
 fn poll_info(builder: &mut PlanBuilder<'_>, address: Address) {
-    let Some(LinkMemory::Open { facts_at, reading, .. }) = builder.memory.links.get(&address) else {
+    let Some(OrderLinkState::Open { facts_at, reading, .. }) = builder.state.links.get(&address) else {
         return;
     };
     let due = facts_at.plus(POLL_MS);
@@ -189,60 +202,60 @@ fn poll_info(builder: &mut PlanBuilder<'_>, address: Address) {
 fn step_down(
     builder: &mut PlanBuilder<'_>,
     failover: &Failover,
-    attempt: &Attempt,
+    attempt: &FailoverAttempt,
     run_id: &RunId,
     facts: &InstanceInfo,
-) -> Gate {
+) -> PromotionGate {
     let primary = failover.old_primary;
     let is_any = |_: &Order| true;
     let (order, answer) = match builder.last_order(primary, attempt.entered_at, is_any) {
-        OrderView::None if wait_for_catch_up(builder, failover, attempt) => {
-            read_meanwhile(builder, failover, attempt);
+        LastOrderStatus::None if wait_for_catch_up(builder, failover, attempt) => {
+            prefetch_candidate_info(builder, failover, attempt);
             poll_info(builder, primary);
             for (candidate, _) in failover.candidates() {
                 poll_info(builder, candidate);
             }
-            return Gate::Shut;
+            return PromotionGate::Wait;
         }
-        OrderView::None if has_lost_its_link(builder, failover, attempt) => {
-            return Gate::Hopeless("its candidate is not connected to it".into());
+        LastOrderStatus::None if has_lost_its_link(builder, failover, attempt) => {
+            return PromotionGate::Abort("its candidate is not connected to it".into());
         }
-        OrderView::None => return pause_and_step_down(builder, failover, attempt, run_id, facts),
-        OrderView::UnderWay => {
-            read_meanwhile(builder, failover, attempt);
-            return Gate::Shut;
+        LastOrderStatus::None => return pause_and_step_down(builder, failover, attempt, run_id, facts),
+        LastOrderStatus::InFlight => {
+            prefetch_candidate_info(builder, failover, attempt);
+            return PromotionGate::Wait;
         }
-        OrderView::Ended(OrderMemory { order, answer, at, .. }) => {
-            if let Some(Err(OrderFault::Unknown | OrderFault::LeaseLost)) = answer
+        LastOrderStatus::Ended(SentOrder { order, answer, at, .. }) => {
+            if let Some(Err(OrderFailure::Unknown | OrderFailure::LeaseLost)) = answer
                 && builder.now < at.plus(RETRY_MS)
             {
                 builder.wake_by(at.plus(RETRY_MS));
-                return Gate::Shut;
+                return PromotionGate::Wait;
             }
             (order.clone(), answer.clone())
         }
     };
     match (order, answer) {
         (Order::Pause { .. }, _) => pause_and_step_down(builder, failover, attempt, run_id, facts),
-        (_, Some(Err(OrderFault::OtherProcess))) => Gate::Hopeless("restarted".into()),
-        (_, Some(Err(OrderFault::Unreachable))) => Gate::Hopeless("connection refused".into()),
-        (Order::StepDown { .. }, Some(Err(OrderFault::Refused(text)))) => {
+        (_, Some(Err(OrderFailure::OtherProcess))) => PromotionGate::Abort("restarted".into()),
+        (_, Some(Err(OrderFailure::Unreachable))) => PromotionGate::Abort("connection refused".into()),
+        (Order::StepDown { .. }, Some(Err(OrderFailure::Refused(text)))) => {
             order_own_failover(builder, failover, run_id, facts, &text)
         }
-        (Order::Yield { .. }, Some(Err(OrderFault::Refused(text)))) => Gate::Hopeless(text),
+        (Order::Yield { .. }, Some(Err(OrderFailure::Refused(text)))) => PromotionGate::Abort(text),
         (Order::Yield { .. }, Some(Err(_))) => order_own_failover(builder, failover, run_id, facts, "no answer"),
         // The order had no effect. The pause may have run out meanwhile, so it is ordered again first.
         (Order::StepDown { .. }, Some(Err(_))) => {
             builder.order(primary, run_id, Order::Pause { ms: PAUSE_MS });
-            Gate::Shut
+            PromotionGate::Wait
         }
-        (Order::Yield { .. }, _) => Gate::Hopeless("gave up its own FAILOVER".into()),
-        _ => Gate::Hopeless("is a master again".into()),
+        (Order::Yield { .. }, _) => PromotionGate::Abort("gave up its own FAILOVER".into()),
+        _ => PromotionGate::Abort("is a master again".into()),
     }
 }
 
 /// Whether the candidate is too far behind to pause writes now, or not connected, or its offset is not known yet.
-fn wait_for_catch_up(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> bool {
+fn wait_for_catch_up(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> bool {
     let waits = builder.now < attempt.entered_at.plus(CATCH_UP_MS);
     let behind = behind(builder, failover, attempt);
     let is_far = behind.is_none_or(|bytes| bytes > BEHIND_BYTES_MAX) || has_lost_its_link(builder, failover, attempt);
@@ -251,7 +264,7 @@ fn wait_for_catch_up(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &A
 
 /// Returns the largest replication lag of the candidates in bytes; `None` until all offsets were
 /// read in this stage.
-fn behind(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> Option<u64> {
+fn behind(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> Option<u64> {
     let primary = read_in_stage(builder, failover.old_primary, attempt)?;
     let mut most = 0;
     for (candidate, _) in failover.candidates() {
@@ -266,7 +279,7 @@ fn behind(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> 
 
 /// Whether a candidate has lost the link to its primary. It may need a full resync, which writes
 /// must not wait for.
-fn has_lost_its_link(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> bool {
+fn has_lost_its_link(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> bool {
     let mut candidates = failover.candidates();
     candidates.any(|(candidate, _)| {
         let facts = read_in_stage(builder, candidate, attempt);
@@ -275,9 +288,9 @@ fn has_lost_its_link(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &A
 }
 
 /// The last INFO on an order connection, if it was read in this stage.
-fn read_in_stage(builder: &PlanBuilder<'_>, address: Address, attempt: &Attempt) -> Option<Arc<InstanceInfo>> {
-    match builder.memory.links.get(&address) {
-        Some(LinkMemory::Open { facts, facts_at, .. }) if *facts_at >= attempt.entered_at => Some(facts.clone()),
+fn read_in_stage(builder: &PlanBuilder<'_>, address: Address, attempt: &FailoverAttempt) -> Option<Arc<InstanceInfo>> {
+    match builder.state.links.get(&address) {
+        Some(OrderLinkState::Open { facts, facts_at, .. }) if *facts_at >= attempt.entered_at => Some(facts.clone()),
         _ => None,
     }
 }
@@ -286,32 +299,34 @@ fn read_in_stage(builder: &PlanBuilder<'_>, address: Address, attempt: &Attempt)
 fn pause_and_step_down(
     builder: &mut PlanBuilder<'_>,
     failover: &Failover,
-    attempt: &Attempt,
+    attempt: &FailoverAttempt,
     run_id: &RunId,
     facts: &InstanceInfo,
-) -> Gate {
+) -> PromotionGate {
     let primary = failover.old_primary;
     let since = match pause(builder, primary, run_id, attempt) {
-        Pausing::Done { at } => at,
-        Pausing::UnderWay => {
-            read_meanwhile(builder, failover, attempt);
-            return Gate::Shut;
+        WritePauseStatus::Done { at } => at,
+        WritePauseStatus::Pending => {
+            prefetch_candidate_info(builder, failover, attempt);
+            return PromotionGate::Wait;
         }
-        Pausing::Impossible => return order_own_failover(builder, failover, run_id, facts, "does not pause writes"),
-        Pausing::Hopeless => return Gate::Hopeless("connection refused".into()),
+        WritePauseStatus::Unsupported => {
+            return order_own_failover(builder, failover, run_id, facts, "does not pause writes");
+        }
+        WritePauseStatus::NoPrimary => return PromotionGate::Abort("connection refused".into()),
     };
-    match written(builder, primary, run_id, since) {
-        Written::Unknown => Gate::Shut,
-        Written::Hopeless => Gate::Hopeless("connection refused".into()),
-        Written::Offset(offset) => match has_all(builder, failover, attempt, offset) {
-            Gate::Open if defects::is_on(Mutation::PromotedBeside) => Gate::Open,
-            Gate::Open => {
+    match read_primary_offset(builder, primary, run_id, since) {
+        PrimaryOffset::Pending => PromotionGate::Wait,
+        PrimaryOffset::Gone => PromotionGate::Abort("connection refused".into()),
+        PrimaryOffset::Offset(offset) => match candidates_caught_up(builder, failover, attempt, offset) {
+            PromotionGate::Open if defects::is_on(Mutation::PromotedBeside) => PromotionGate::Open,
+            PromotionGate::Open => {
                 if let Some(why) = unfit_at_end(builder, failover, run_id) {
-                    return Gate::Hopeless(why);
+                    return PromotionGate::Abort(why);
                 }
                 let to = failover.candidate;
                 builder.order(primary, run_id, Order::StepDown { to });
-                Gate::Shut
+                PromotionGate::Wait
             }
             waits => waits,
         },
@@ -322,13 +337,13 @@ fn pause_and_step_down(
 /// INFO may be half a minute old.
 fn unfit_at_end(builder: &mut PlanBuilder<'_>, failover: &Failover, run_id: &RunId) -> Option<Arc<str>> {
     let mut read = |address: Address, run_id: &RunId| match builder.link(address, run_id) {
-        LinkView::Ready { facts, .. } => Some(facts),
+        OrderLinkStatus::Ready { facts, .. } => Some(facts),
         _ => None,
     };
     let primary = read(failover.old_primary, run_id)?;
     failover.candidates().find_map(|(candidate, run_id)| {
         let its = read(candidate, run_id)?;
-        let why = leading::fault_beside(&its, &primary)?;
+        let why = leading::blocker_after_catch_up(&its, &primary)?;
         Some(format!("its candidate {candidate} {why}").into())
     })
 }
@@ -340,10 +355,10 @@ fn order_own_failover(
     run_id: &RunId,
     facts: &InstanceInfo,
     why: &str,
-) -> Gate {
+) -> PromotionGate {
     if facts.failing_over.is_none() {
         let why: Arc<str> = format!("{why}, and has no FAILOVER").into();
-        return Gate::Hopeless(why);
+        return PromotionGate::Abort(why);
     }
     let order = Order::Yield {
         to: failover.candidate,
@@ -351,12 +366,12 @@ fn order_own_failover(
         ms: PAUSE_MS,
     };
     builder.order(failover.old_primary, run_id, order);
-    Gate::Shut
+    PromotionGate::Wait
 }
 
 /// The host name that the candidate has announced to the old primary, if there is one.
 fn announced_name(builder: &PlanBuilder<'_>, failover: &Failover) -> Option<HostName> {
-    let Some(LinkMemory::Open { facts, .. }) = builder.memory.links.get(&failover.old_primary) else {
+    let Some(OrderLinkState::Open { facts, .. }) = builder.state.links.get(&failover.old_primary) else {
         return None;
     };
     let is_it = |line: &&NamedReplica| builder.group.member_named(&line.host, line.port) == Some(failover.candidate);

@@ -2,10 +2,10 @@
 //! repairs replication.
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Age, FailoverKind, Fault, Instant, LeftAlone, Role, RunId};
+use cfgserver_model::{Address, DurationMs, FailoverAbortReason, FailoverKind, Instant, Role, RunId, UnmanagedReason};
 use cfgserver_state::Command;
 
-use crate::planner::candidates::selection::{Purpose, Selection, select};
+use crate::planner::candidates::selection::{Selection, SelectionPurpose, select};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::returning_link::awaits_primary_until;
 use crate::planner::safety::{brake, returned_primary};
@@ -15,40 +15,40 @@ use crate::planner::{
 };
 
 /// How long the selection waits for fresh INFO of the replicas.
-const FRESH_INFO_MS: Age = 200;
+const FRESH_INFO_MS: DurationMs = 200;
 /// INFO from this long before the outage still counts as fresh.
-const FRESH_ENOUGH_MS: Age = 100;
+const FRESH_ENOUGH_MS: DurationMs = 100;
 /// Maximum age of the INFO in which a primary reports `role:slave`; after a stall of the leader it
 /// is read again.
-const DEMOTED_FRESH_MS: Age = 2_000;
+const DEMOTED_FRESH_MS: DurationMs = 2_000;
 /// How long a primary must report `role:slave` before that counts as an outage.
-pub(crate) const DEMOTED_MS: Age = 1_000;
+pub(crate) const DEMOTED_MS: DurationMs = 1_000;
 /// How long the Down votes of a minority wait for the other votes. Nodes report ten times a second, and repeat a lost
 /// report after half a second.
-const MINORITY_SETTLE_MS: Age = 1_000;
+const MINORITY_SETTLE_MS: DurationMs = 1_000;
 /// How long a new leader collects votes before it ends an outage.
-const VOTES_SETTLE_MS: Age = 1_000;
+const VOTES_SETTLE_MS: DurationMs = 1_000;
 
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     release_writes(builder);
     proven::plan(builder);
     same_process::plan(builder);
     first_primary::plan(builder);
-    if builder.proposes() {
+    if builder.has_proposal() {
         return;
     }
-    match builder.group.config.left_alone(builder.scene.times.wall) {
-        Some(LeftAlone::Observed) => return observe(builder),
-        Some(LeftAlone::FailoverOff(_)) => return maintenance::plan(builder),
+    match builder.group.config.unmanaged_reason(builder.input.times.wall) {
+        Some(UnmanagedReason::Observed) => return observe(builder),
+        Some(UnmanagedReason::FailoverOff(_)) => return maintenance::plan(builder),
         None => {}
     }
     if returned_primary::plan(builder) {
         return;
     }
-    if builder.scene.alarm() {
+    if builder.input.any_node_sees_down() {
         prepare(builder);
     }
-    if builder.scene.outage_agreed() {
+    if builder.input.outage_agreed() {
         match others_may_disagree(builder) {
             Some(settled) => builder.wake_by(settled),
             None => outage(builder),
@@ -56,9 +56,9 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
         return;
     }
     match demoted(builder) {
-        Demoted::No => {}
-        Demoted::Wait => return,
-        Demoted::Yes => {
+        DemotionStatus::No => {}
+        DemotionStatus::Wait => return,
+        DemotionStatus::Yes => {
             if let Some(command) = adopt::followed_by_primary(builder) {
                 builder.propose(command);
             } else {
@@ -68,7 +68,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
         }
     }
     end_outage(builder);
-    if !builder.proposes() {
+    if !builder.has_proposal() {
         record_members::plan(builder);
     }
     bridges::plan(builder);
@@ -82,12 +82,12 @@ fn observe(builder: &mut PlanBuilder<'_>) {
         builder.propose(command);
         return;
     }
-    if builder.scene.outage_agreed() {
+    if builder.input.outage_agreed() {
         announce_outage(builder, &Selection::default());
     } else {
         end_outage(builder);
     }
-    if !builder.proposes() {
+    if !builder.has_proposal() {
         record_members::plan(builder);
     }
 }
@@ -95,9 +95,9 @@ fn observe(builder: &mut PlanBuilder<'_>) {
 /// Opens connections and reads INFO while the first votes arrive, so that the failover does not wait for them.
 fn prepare(builder: &mut PlanBuilder<'_>) {
     builder.open_links_early();
-    if let Some(alarm_at) = builder.memory.alarm_at {
+    if let Some(alarm_at) = builder.state.alarm_at {
         // One node may have been cut off from the primary for hours: the alarm alone can be old.
-        let fresh_since = builder.memory.agreed_at.map_or(Instant(0), fresh_since);
+        let fresh_since = builder.state.agreed_at.map_or(Instant(0), fresh_since);
         builder.refresh_info_since(fresh_since.max(alarm_at));
     }
 }
@@ -106,13 +106,13 @@ fn prepare(builder: &mut PlanBuilder<'_>) {
 /// Up. This applies when vote collection for this primary began recently (a new leader or process),
 /// or when the votes of an Up majority have just expired.
 pub(crate) fn others_may_disagree(builder: &PlanBuilder<'_>) -> Option<Instant> {
-    let tally = builder.scene.tally;
+    let tally = builder.input.tally;
     if tally.down.saturating_mul(2) > tally.electorate || tally.down + tally.up >= tally.electorate {
         return None;
     }
-    let (_, collected_at) = builder.memory.collected.as_ref()?;
+    let (_, collected_at) = builder.state.collected.as_ref()?;
     let since = builder
-        .memory
+        .state
         .undisputed_at
         .map_or(*collected_at, |at| at.max(*collected_at));
     let settled = since.plus(MINORITY_SETTLE_MS);
@@ -130,26 +130,25 @@ fn outage(builder: &mut PlanBuilder<'_>) {
     if let Some(command) = builder.group.unproven.then(|| after_restore::plan(builder)).flatten() {
         return builder.propose(command);
     }
-    if let Some(held_ms) = held_ms(builder).filter(|_| !builder.scene.is_taken_over()) {
+    if let Some(held_ms) = held_ms(builder).filter(|_| !builder.input.is_taken_over()) {
         if let Some((candidate, run_id)) = reinstate::stepped_down_primary(builder) {
             return open(builder, FailoverKind::Automatic, candidate, run_id);
         }
         find_present_primary(builder);
-        if !builder.proposes() {
+        if !builder.has_proposal() {
             announce_outage(builder, &Selection::default());
         }
         builder.wake_by(builder.now.plus(held_ms));
         return;
     }
     // A demoted primary is no agreed outage: INFO of its replicas was read when the new role was noticed.
-    let agreed_at = builder.memory.agreed_at;
+    let agreed_at = builder.state.agreed_at;
     if agreed_at.is_some_and(|at| waits_for_info(builder, fresh_since(at), at.plus(FRESH_INFO_MS))) {
         return;
     }
-    let selection = select(builder.scene, builder.memory, Purpose::Outage, builder.now);
-    let awaits = |(candidate, _): &(Address, RunId)| {
-        awaits_primary_until(builder.scene, builder.memory, *candidate, builder.now)
-    };
+    let selection = select(builder.input, builder.state, SelectionPurpose::Outage, builder.now);
+    let awaits =
+        |(candidate, _): &(Address, RunId)| awaits_primary_until(builder.input, builder.state, *candidate, builder.now);
     if let Some(until) = selection.chosen.as_ref().and_then(awaits) {
         return builder.wake_by(until);
     }
@@ -164,7 +163,7 @@ fn outage(builder: &mut PlanBuilder<'_>) {
         return builder.propose(command);
     }
     record_members::plan(builder);
-    if builder.proposes() {
+    if builder.has_proposal() {
         return;
     }
     if same_process::primary_elsewhere(builder) {
@@ -172,11 +171,11 @@ fn outage(builder: &mut PlanBuilder<'_>) {
     }
     wake_for_failed_candidates(builder);
     if let Some((_, Some(until))) = selection.wait() {
-        builder.wake_by(builder.now.plus(until.0.saturating_sub(builder.scene.times.log.0)));
+        builder.wake_by(builder.now.plus(until.0.saturating_sub(builder.input.times.log.0)));
     }
     // Committed before a hand-over: only then the other nodes report the replicas that they would promote.
     announce_outage(builder, &selection);
-    if builder.proposes() {
+    if builder.has_proposal() {
         return;
     }
     match leader_handover::node_with_candidates(builder, &selection) {
@@ -191,7 +190,7 @@ fn outage(builder: &mut PlanBuilder<'_>) {
 /// first.
 fn find_present_primary(builder: &mut PlanBuilder<'_>) {
     let primary = builder.group.primary;
-    let facts = builder.facts(primary).filter(|_| builder.is_connected(primary));
+    let facts = builder.info(primary).filter(|_| builder.is_connected(primary));
     if facts.is_none_or(|(facts, _)| facts.role != Role::Replica) {
         return;
     }
@@ -208,24 +207,24 @@ pub(crate) fn open(builder: &mut PlanBuilder<'_>, kind: FailoverKind, candidate:
         group,
         on,
         kind,
-        votes: builder.scene.tally.down,
-        silent_ms: builder.scene.silent_ms(builder.now),
+        votes: builder.input.tally.down,
+        silent_ms: builder.input.silent_ms(builder.now),
         candidate,
         run_id,
     });
 }
 
 /// Returns how much longer the *brake on flapping* blocks an automatic failover.
-fn held_ms(builder: &PlanBuilder<'_>) -> Option<Age> {
-    if builder.scene.primary_is_gone() {
+fn held_ms(builder: &PlanBuilder<'_>) -> Option<DurationMs> {
+    if builder.input.primary_is_gone() {
         return None;
     }
     let known_at = if defects::is_on(Mutation::BrakeOfLeader) {
-        builder.memory.took_over_at
+        builder.state.took_over_at
     } else {
-        builder.memory.switch_known.map_or(builder.now, |(_, at)| at)
+        builder.state.switch_known.map_or(builder.now, |(_, at)| at)
     };
-    brake::held_ms(builder.group, builder.scene.times.log, builder.now.since(known_at))
+    brake::braked_for_ms(builder.group, builder.input.times.log, builder.now.since(known_at))
 }
 
 /// Returns the earliest time of INFO that counts as fresh for an outage agreed at `agreed_at`.
@@ -239,7 +238,7 @@ pub(crate) fn waits_for_info(builder: &mut PlanBuilder<'_>, since: Instant, dead
     if builder.now >= deadline {
         return false;
     }
-    let fresh = |address: Address| builder.facts(address).is_some_and(|(_, at)| at >= since);
+    let fresh = |address: Address| builder.info(address).is_some_and(|(_, at)| at >= since);
     let stale = builder
         .group
         .replicas()
@@ -258,7 +257,7 @@ pub(crate) fn announce_outage(builder: &mut PlanBuilder<'_>, selection: &Selecti
         .group
         .abort
         .as_ref()
-        .filter(|abort| abort.fault == Fault::NoGoodReplica)
+        .filter(|abort| abort.fault == FailoverAbortReason::NoGoodReplica)
         .map(|abort| &abort.replicas);
     let recorded = builder.group.outage.is_some() && (replicas.is_empty() || known == Some(&replicas));
     if recorded {
@@ -268,15 +267,15 @@ pub(crate) fn announce_outage(builder: &mut PlanBuilder<'_>, selection: &Selecti
     builder.propose(Command::Outage {
         group,
         on,
-        votes: builder.scene.tally.down,
-        silent_ms: builder.scene.silent_ms(builder.now),
+        votes: builder.input.tally.down,
+        silent_ms: builder.input.silent_ms(builder.now),
         replicas,
     });
 }
 
 pub(crate) fn wake_for_failed_candidates(builder: &mut PlanBuilder<'_>) {
     let now = builder.now;
-    let ends = builder.memory.failed_candidates.values().map(|failed| failed.until);
+    let ends = builder.state.failed_candidates.values().map(|failed| failed.until);
     if let Some(next) = ends.filter(|until| *until > now).min() {
         builder.wake_by(next);
     }
@@ -284,33 +283,33 @@ pub(crate) fn wake_for_failed_candidates(builder: &mut PlanBuilder<'_>) {
 
 /// Whether the committed primary is confirmed to be a replica; `Wait` while confirmation is
 /// pending.
-pub(crate) enum Demoted {
+pub(crate) enum DemotionStatus {
     No,
     Wait,
     Yes,
 }
 
 /// Whether the committed primary keeps reporting `role:slave`, after a delayed order of a former leader or by hand.
-pub(crate) fn demoted(builder: &mut PlanBuilder<'_>) -> Demoted {
+pub(crate) fn demoted(builder: &mut PlanBuilder<'_>) -> DemotionStatus {
     let primary = builder.group.primary;
-    let (Some((_, since)), true) = (builder.memory.demoted, builder.sees_up(primary)) else {
-        return Demoted::No;
+    let (Some((_, since)), true) = (builder.state.demoted, builder.sees_up(primary)) else {
+        return DemotionStatus::No;
     };
     let due = since.plus(DEMOTED_MS);
     if builder.now < due {
         builder.wake_by(due);
-        return Demoted::Wait;
+        return DemotionStatus::Wait;
     }
     // Needs a recent report from after the wait, and INFO of the replicas that is as fresh.
     let fresh = due.max(builder.now.minus(DEMOTED_FRESH_MS));
     builder.open_links_early();
     builder.refresh_info_since(fresh);
-    let reported_again = builder.facts(primary).is_some_and(|(_, at)| at >= fresh);
+    let reported_again = builder.info(primary).is_some_and(|(_, at)| at >= fresh);
     if reported_again {
-        return Demoted::Yes;
+        return DemotionStatus::Yes;
     }
     builder.wake_by(builder.now.plus(DEMOTED_FRESH_MS));
-    Demoted::Wait
+    DemotionStatus::Wait
 }
 
 /// Commits the end of an outage when the primary is Up again.
@@ -318,10 +317,10 @@ pub(crate) fn end_outage(builder: &mut PlanBuilder<'_>) {
     if builder.group.outage.is_none() || !builder.sees_up(builder.group.primary) {
         return;
     }
-    if builder.scene.tally.down >= builder.group.config.quorum {
+    if builder.input.tally.down >= builder.group.config.quorum {
         return;
     }
-    let settled = builder.memory.took_over_at.plus(VOTES_SETTLE_MS);
+    let settled = builder.state.took_over_at.plus(VOTES_SETTLE_MS);
     if builder.now < settled {
         builder.wake_by(settled);
         return;
@@ -332,9 +331,9 @@ pub(crate) fn end_outage(builder: &mut PlanBuilder<'_>) {
 
 /// Releases writes that were paused for a failover that ended without a switch.
 fn release_writes(builder: &mut PlanBuilder<'_>) {
-    let Some(paused) = &builder.memory.paused else { return };
+    let Some(paused) = &builder.state.paused else { return };
     let member = builder.group.members.contains_key(&paused.address);
-    if member && !builder.order_under_way(paused.address) {
+    if member && !builder.order_in_flight(paused.address) {
         builder.order(paused.address, &paused.run_id, Order::Unpause);
     }
 }

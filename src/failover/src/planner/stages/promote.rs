@@ -10,44 +10,46 @@ pub(super) mod fence;
 use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Age, Failover, FailoverKind, Fault, InstanceInfo, Instant, Role, Verdict};
+use cfgserver_model::{
+    Address, DurationMs, Failover, FailoverAbortReason, FailoverKind, InstanceInfo, Instant, Role, Verdict,
+};
 use cfgserver_state::{Command, SwitchProof};
 pub(crate) use fence::PAUSE_MS;
-use fence::{Gate, fence};
+use fence::{PromotionGate, fence};
 
-use crate::planner::candidates::selection::{Purpose, select};
-use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
+use crate::planner::candidates::selection::{SelectionPurpose, select};
+use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::safety::identity;
 use crate::planner::safety::identity::related;
-use crate::planner::state::{Attempt, OrderMemory};
-use crate::planner::{Action, Order, OrderFault, leader_handover};
+use crate::planner::state::{FailoverAttempt, SentOrder};
+use crate::planner::{Action, Order, OrderFailure, leader_handover};
 
 /// Maximum age of the candidate's INFO when the order is sent.
-const FRESH_MS: Age = 2_000;
+const FRESH_MS: DurationMs = 2_000;
 /// Backoff before an order with an unknown outcome is repeated.
-pub(super) const RETRY_MS: Age = 100;
+pub(super) const RETRY_MS: DurationMs = 100;
 /// How long a candidate must be unreachable before another node's report that it reaches the
 /// candidate counts.
-const REACH_SETTLE_MS: Age = 1_000;
+const REACH_SETTLE_MS: DurationMs = 1_000;
 
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover) {
     let attempt = builder.attempt();
     builder.open_links_early();
     match candidate_state(builder, failover, &attempt) {
-        Candidate::Promoted(facts) => match &failover.twin {
+        CandidateStatus::Promoted(facts) => match &failover.twin {
             None => complete(builder, failover, &facts),
             Some(twin) => super::twin::promote(builder, failover, &attempt, &facts, twin),
         },
-        Candidate::Lost(why) => abort(builder, failover, Fault::Candidate(why)),
+        CandidateStatus::Lost(why) => abort(builder, failover, FailoverAbortReason::Candidate(why)),
         // The primary is healthy: the failover is undone instead of looking for another way.
-        Candidate::OutOfReach { why, .. } if is_coordinated(failover) => {
-            abort(builder, failover, Fault::Candidate(why))
+        CandidateStatus::Unreachable { why, .. } if is_coordinated(failover) => {
+            abort(builder, failover, FailoverAbortReason::Candidate(why))
         }
-        Candidate::OutOfReach { why, since } => out_of_reach(builder, failover, why, since),
-        Candidate::Wait => expire(builder, failover, &attempt),
-        Candidate::Ready => {
+        CandidateStatus::Unreachable { why, since } => out_of_reach(builder, failover, why, since),
+        CandidateStatus::Wait => expire(builder, failover, &attempt),
+        CandidateStatus::Ready => {
             if may_cancel(builder, failover, &attempt) {
-                return abort(builder, failover, Fault::PrimaryBack);
+                return abort(builder, failover, FailoverAbortReason::PrimaryBack);
             }
             let gate = if is_coordinated(failover) {
                 super::coordinated::gate(builder, failover, &attempt)
@@ -55,16 +57,16 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover) {
                 fence(builder, failover, &attempt)
             };
             match gate {
-                Gate::Open => builder.order(failover.candidate, &failover.candidate_run_id, Order::Promote),
-                Gate::Shut => expire(builder, failover, &attempt),
-                Gate::Hopeless(why) => abort(builder, failover, Fault::Primary(why)),
+                PromotionGate::Open => builder.order(failover.candidate, &failover.candidate_run_id, Order::Promote),
+                PromotionGate::Wait => expire(builder, failover, &attempt),
+                PromotionGate::Abort(why) => abort(builder, failover, FailoverAbortReason::Primary(why)),
             }
         }
     }
 }
 
 /// State of the committed candidate.
-enum Candidate {
+enum CandidateStatus {
     /// The committed process reported `role:master` on the connection of the order.
     Promoted(Arc<InstanceInfo>),
     /// The order can be sent as soon as the old primary is fenced.
@@ -72,49 +74,49 @@ enum Candidate {
     /// A connection or a reply is pending.
     Wait,
     /// Down, but maybe only for this node.
-    OutOfReach { why: Arc<str>, since: Instant },
+    Unreachable { why: Arc<str>, since: Instant },
     /// The candidate cannot be promoted, for this reason.
     Lost(Arc<str>),
 }
 
-fn candidate_state(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> Candidate {
+fn candidate_state(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> CandidateStatus {
     let candidate = failover.candidate;
     let is_promote = |order: &Order| *order == Order::Promote;
     let last = builder.last_order(candidate, attempt.entered_at, is_promote);
-    if let OrderView::Ended(memory) = &last
+    if let LastOrderStatus::Ended(memory) = &last
         && let Some(verdict) = state_by_reply(builder, failover, memory)
     {
         return verdict;
     }
     if let Some(since) = down_since(builder, failover) {
         let why = "down".into();
-        return Candidate::OutOfReach { why, since };
+        return CandidateStatus::Unreachable { why, since };
     }
     if defects::is_on(Mutation::AnyProcessCompletes)
-        && let Some((facts, at)) = builder.facts(candidate)
+        && let Some((facts, at)) = builder.info(candidate)
         && at > attempt.entered_at
         && facts.role == Role::Primary
     {
-        return Candidate::Promoted(facts);
+        return CandidateStatus::Promoted(facts);
     }
     if restarted(builder, failover, attempt) {
-        return Candidate::Lost("restarted".into());
+        return CandidateStatus::Lost("restarted".into());
     }
     // An order from before this stage counts as well, such as the end of a pause from when the candidate was the
     // primary.
-    if builder.order_under_way(candidate) {
-        return Candidate::Wait;
+    if builder.order_in_flight(candidate) {
+        return CandidateStatus::Wait;
     }
     if copied_other_data(builder, failover) {
-        return Candidate::Lost("copied other data".into());
+        return CandidateStatus::Lost("copied other data".into());
     }
     // Its own data is deleted while a copy is loaded.
-    let newest = builder.facts(candidate);
-    if newest.is_some_and(|(facts, _)| identity::is_loading_copy(&facts)) {
-        return Candidate::Lost("loading its data".into());
+    let newest = builder.info(candidate);
+    if newest.is_some_and(|(facts, _)| identity::is_loading_resync(&facts)) {
+        return CandidateStatus::Lost("loading its data".into());
     }
     match builder.link(candidate, &failover.candidate_run_id) {
-        LinkView::Ready {
+        OrderLinkStatus::Ready {
             facts,
             facts_at,
             reading,
@@ -125,19 +127,19 @@ fn candidate_state(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
             if !reading {
                 builder.act(Action::ReadInfo(candidate));
             }
-            Candidate::Wait
+            CandidateStatus::Wait
         }
-        LinkView::Ready { .. } => Candidate::Ready,
-        LinkView::NotYet => {
+        OrderLinkStatus::Ready { .. } => CandidateStatus::Ready,
+        OrderLinkStatus::NotYet => {
             // The old primary is fenced meanwhile. A coordinated failover pauses no writes before the candidate is
             // reached.
             if !is_coordinated(failover) {
                 fence(builder, failover, attempt);
             }
-            Candidate::Wait
+            CandidateStatus::Wait
         }
-        LinkView::Refused => Candidate::Lost("connection refused".into()),
-        LinkView::OtherProcess => Candidate::Lost("restarted".into()),
+        OrderLinkStatus::Refused => CandidateStatus::Lost("connection refused".into()),
+        OrderLinkStatus::OtherProcess => CandidateStatus::Lost("restarted".into()),
     }
 }
 
@@ -153,14 +155,14 @@ fn down_since(builder: &PlanBuilder<'_>, failover: &Failover) -> Option<Instant>
 
 /// Whether the INFO of the candidate is too old, after a stall of this node or a delayed order.
 fn info_is_too_old(builder: &PlanBuilder<'_>, candidate: Address) -> bool {
-    let newest = builder.facts(candidate);
+    let newest = builder.info(candidate);
     newest.is_none_or(|(_, at)| builder.now.since(at) > FRESH_MS)
 }
 
 /// Whether the order was blocked because of INFO on its own connection, and no newer INFO was read
 /// there.
-fn order_was_held_back(last: &OrderView<'_>, read_at: Instant) -> bool {
-    matches!(last, OrderView::Ended(memory) if matches!(memory.answer, Some(Err(OrderFault::LeaseLost))) && read_at <= memory.at)
+fn order_was_held_back(last: &LastOrderStatus<'_>, read_at: Instant) -> bool {
+    matches!(last, LastOrderStatus::Ended(memory) if matches!(memory.answer, Some(Err(OrderFailure::LeaseLost))) && read_at <= memory.at)
 }
 
 /// Whether the last INFO on the connection is from before the candidate had the group's data.
@@ -168,18 +170,18 @@ fn order_was_held_back(last: &OrderView<'_>, read_at: Instant) -> bool {
 /// has newer INFO.
 fn connection_info_is_outdated(builder: &PlanBuilder<'_>, failover: &Failover, read: &InstanceInfo) -> bool {
     let member = builder.group.members.get(&failover.candidate);
-    identity::copied_other_data(builder.group, member, read) || identity::is_loading_copy(read)
+    identity::synced_foreign_data(builder.group, member, read) || identity::is_loading_resync(read)
 }
 
 /// Whether the candidate has resynced other data since it was selected, such as from a primary that
 /// came back empty while the order was delayed or lost.
 fn copied_other_data(builder: &PlanBuilder<'_>, failover: &Failover) -> bool {
-    let newest = builder.facts(failover.candidate);
+    let newest = builder.info(failover.candidate);
     let Some((facts, _)) = newest.filter(|(facts, _)| facts.run_id == failover.candidate_run_id) else {
         return false;
     };
     let member = builder.group.members.get(&failover.candidate);
-    identity::copied_other_data(builder.group, member, &facts)
+    identity::synced_foreign_data(builder.group, member, &facts)
 }
 
 /// Whether the candidate completed a full resync from an empty primary just before its promotion.
@@ -197,28 +199,30 @@ fn lost_its_data(builder: &PlanBuilder<'_>, failover: &Failover, facts: &Instanc
 fn has_data_of_another_group(builder: &PlanBuilder<'_>, failover: &Failover, facts: &InstanceInfo) -> bool {
     let (group, address) = (builder.group, failover.candidate);
     let member = group.members.get(&address);
-    member.is_some_and(|member| identity::data_owner(group, builder.scene.elsewhere, address, member, facts).is_some())
+    member.is_some_and(|member| identity::data_owner(group, builder.input.fleet, address, member, facts).is_some())
 }
 
 /// Derives the candidate's state from the reply to Promote; `None` if the order must be repeated.
-fn state_by_reply(builder: &mut PlanBuilder<'_>, failover: &Failover, memory: &OrderMemory) -> Option<Candidate> {
+fn state_by_reply(builder: &mut PlanBuilder<'_>, failover: &Failover, memory: &SentOrder) -> Option<CandidateStatus> {
     match memory.answer.as_ref()? {
-        Ok(Some(facts)) if is_other_process(failover, facts) => Some(Candidate::Lost("restarted".into())),
+        Ok(Some(facts)) if is_other_process(failover, facts) => Some(CandidateStatus::Lost("restarted".into())),
         // The candidate stays a stray master, and the next failover selects a replica that still has the data.
-        Ok(Some(facts)) if lost_its_data(builder, failover, facts) => Some(Candidate::Lost("lost its data".into())),
-        Ok(Some(facts)) if has_data_of_another_group(builder, failover, facts) => {
-            Some(Candidate::Lost("copied other data".into()))
+        Ok(Some(facts)) if lost_its_data(builder, failover, facts) => {
+            Some(CandidateStatus::Lost("lost its data".into()))
         }
-        Ok(Some(facts)) if facts.role == Role::Primary => Some(Candidate::Promoted(facts.clone())),
-        Ok(Some(_)) => Some(Candidate::Lost("stayed a replica".into())),
-        Err(OrderFault::OtherProcess) => Some(Candidate::Lost("restarted".into())),
-        Err(OrderFault::Unreachable) => Some(Candidate::Lost("connection refused".into())),
-        Err(OrderFault::Refused(text)) => Some(Candidate::Lost(format!("refused: {text}").into())),
-        Ok(None) | Err(OrderFault::LeaseLost | OrderFault::Unknown) => {
+        Ok(Some(facts)) if has_data_of_another_group(builder, failover, facts) => {
+            Some(CandidateStatus::Lost("copied other data".into()))
+        }
+        Ok(Some(facts)) if facts.role == Role::Primary => Some(CandidateStatus::Promoted(facts.clone())),
+        Ok(Some(_)) => Some(CandidateStatus::Lost("stayed a replica".into())),
+        Err(OrderFailure::OtherProcess) => Some(CandidateStatus::Lost("restarted".into())),
+        Err(OrderFailure::Unreachable) => Some(CandidateStatus::Lost("connection refused".into())),
+        Err(OrderFailure::Refused(text)) => Some(CandidateStatus::Lost(format!("refused: {text}").into())),
+        Ok(None) | Err(OrderFailure::LeaseLost | OrderFailure::Unknown) => {
             let retry_at = memory.at.plus(RETRY_MS);
             if builder.now < retry_at && down_since(builder, failover).is_none() {
                 builder.wake_by(retry_at);
-                return Some(Candidate::Wait);
+                return Some(CandidateStatus::Wait);
             }
             None
         }
@@ -226,11 +230,11 @@ fn state_by_reply(builder: &mut PlanBuilder<'_>, failover: &Failover, memory: &O
 }
 
 /// Whether the probe has seen another process at the address since this leader first saw the stage.
-fn restarted(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> bool {
+fn restarted(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> bool {
     builder.sighting(failover.candidate).is_some_and(|sighting| {
         let other = |facts: &Arc<InstanceInfo>| facts.run_id != failover.candidate_run_id;
-        let fresh = sighting.facts_at.is_some_and(|at| at > attempt.entered_at);
-        fresh && sighting.facts.as_ref().is_some_and(other)
+        let fresh = sighting.last_info_at.is_some_and(|at| at > attempt.entered_at);
+        fresh && sighting.last_info.as_ref().is_some_and(other)
     })
 }
 
@@ -256,7 +260,7 @@ fn is_coordinated(failover: &Failover) -> bool {
 }
 
 /// Proposes to abort the failover. A coordinated one goes through stage Undo first.
-pub(super) fn abort(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: Fault) {
+pub(super) fn abort(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: FailoverAbortReason) {
     let (group, on) = builder.target();
     let epoch = failover.epoch;
     builder.propose(if is_coordinated(failover) {
@@ -277,13 +281,13 @@ pub(super) fn abort(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: F
 }
 
 /// Aborts the failover after failover-timeout, counted from when this leader first saw the stage.
-fn expire(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) {
+fn expire(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) {
     if is_coordinated(failover) && !attempt.promote_sent {
         return super::coordinated::expire(builder, failover, attempt);
     }
     let deadline = attempt.entered_at.plus(builder.group.config.failover_timeout_ms);
     if builder.now >= deadline {
-        abort(builder, failover, Fault::Timeout);
+        abort(builder, failover, FailoverAbortReason::Timeout);
     } else {
         builder.wake_by(deadline);
     }
@@ -292,7 +296,7 @@ fn expire(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &Attempt)
 /// Handles a candidate that is Down for this node: another candidate is the quickest way; without one, a node that
 /// reaches this candidate should lead.
 fn out_of_reach(builder: &mut PlanBuilder<'_>, failover: &Failover, why: Arc<str>, since: Instant) {
-    let others = select(builder.scene, builder.memory, Purpose::Outage, builder.now);
+    let others = select(builder.input, builder.state, SelectionPurpose::Outage, builder.now);
     if others.chosen.is_none()
         && let leader_handover::Handover::Node(node) = leader_handover::node_for_candidate(builder, failover.candidate)
     {
@@ -304,18 +308,18 @@ fn out_of_reach(builder: &mut PlanBuilder<'_>, failover: &Failover, why: Arc<str
         }
         return;
     }
-    abort(builder, failover, Fault::Candidate(why));
+    abort(builder, failover, FailoverAbortReason::Candidate(why));
 }
 
 /// Whether the failover may be cancelled. *No way back* allows that only when the primary is back and this leader knows
 /// that the order was never sent.
-fn may_cancel(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> bool {
+fn may_cancel(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> bool {
     let cancellable = attempt.mine && !attempt.promote_sent && failover.kind == FailoverKind::Automatic;
-    let agreed_down = builder.scene.tally.down >= builder.group.config.quorum;
+    let agreed_down = builder.input.tally.down >= builder.group.config.quorum;
     if !cancellable || agreed_down || !builder.sees_up(failover.old_primary) {
         return false;
     }
-    builder.facts(failover.old_primary).is_some_and(|(facts, _)| {
+    builder.info(failover.old_primary).is_some_and(|(facts, _)| {
         let same = failover.old_run_id.as_ref() == Some(&facts.run_id);
         same && facts.role == Role::Primary
     })

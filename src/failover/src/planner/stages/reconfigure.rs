@@ -4,27 +4,29 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Age, Failover, FailoverKind, InstanceInfo, Instant, Mode, ReconfStep, Role, Stage};
+use cfgserver_model::{
+    Address, DurationMs, Failover, FailoverKind, FailoverStage, GroupMode, InstanceInfo, Instant, ReconfStep, Role,
+};
 use cfgserver_state::Command;
 
 use crate::planner::candidates::release::needs_upgrade;
-use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
+use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::safety::identity::same_replid;
 use crate::planner::safety::returned_primary;
 use crate::planner::safety::sync_source::has_keys_alone;
-use crate::planner::sources::{Source, may_copy_new_primary, order_to_copy, recorded_process};
-use crate::planner::{Order, OrderFault, record_members, same_process};
+use crate::planner::sources::{DesiredSource, may_sync_from_new_primary, order_replicaof, recorded_process};
+use crate::planner::{Order, OrderFailure, record_members, same_process};
 
 /// Timeout for a replica to start replicating from the new primary after it got the order
 /// (Sentinel's 10 s).
-const SENT_MS_MAX: Age = 10_000;
+const SENT_MS_MAX: DurationMs = 10_000;
 /// Timeout for a replica with an older release. If it is not in sync by then, it needs a full
 /// resync that it cannot load before its upgrade.
-const TOO_OLD_MS: Age = 3_000;
+const TOO_OLD_MS: DurationMs = 3_000;
 /// Backoff before a failed order is repeated.
-const RETRY_MS: Age = 1_000;
+const RETRY_MS: DurationMs = 1_000;
 /// INFO polling interval while replicas are reconfigured.
-const REFRESH_MS: Age = 200;
+const REFRESH_MS: DurationMs = 200;
 
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Address, ReconfStep>) {
     let reached = reached(builder, steps);
@@ -43,15 +45,15 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &B
         .map(|(address, step)| (*address, now_at(address, *step)))
         .collect();
     // A replica that has more than the new primary would lose that.
-    if builder.group.config.mode == Mode::Manage && !returned_primary::is_suspected(builder) {
+    if builder.group.config.mode == GroupMode::Manage && !returned_primary::is_suspected(builder) {
         reconfigure_old_primary(builder, failover, &steps);
         reconfigure_replicas(builder, failover, &steps);
     }
-    if !builder.proposes() {
+    if !builder.has_proposal() {
         end(builder, failover, &steps);
     }
     same_process::plan(builder);
-    if !builder.proposes() {
+    if !builder.has_proposal() {
         record_members::plan(builder);
     }
     watch_progress(builder, &steps);
@@ -78,30 +80,37 @@ fn next_step(builder: &PlanBuilder<'_>, address: Address, step: ReconfStep) -> R
     }
     // An old primary that stepped down before the switch follows already, but its clients must still be disconnected.
     let order = follow_order(builder, address);
-    let no_follow_order = !matches!(order, FollowOrder::Accepted { .. } | FollowOrder::Refused);
+    let no_follow_order = !matches!(
+        order,
+        ReconfigureOrderStatus::Accepted { .. } | ReconfigureOrderStatus::Refused
+    );
     if step == ReconfStep::Waiting && no_follow_order && stepped_down(builder, address) {
         return step;
     }
     // The order was sent while the bridge was out of reach. It ends the replication from the bridge.
-    let seen = builder.facts(address);
+    let seen = builder.info(address);
     let is_leaving = match order {
-        FollowOrder::UnderWay | FollowOrder::Accepted { .. } => true,
-        FollowOrder::Failed { at, maybe_done } => maybe_done && seen.as_ref().is_none_or(|(_, read_at)| *read_at <= at),
-        FollowOrder::None | FollowOrder::Refused => false,
+        ReconfigureOrderStatus::InFlight | ReconfigureOrderStatus::Accepted { .. } => true,
+        ReconfigureOrderStatus::Failed { at, maybe_done } => {
+            maybe_done && seen.as_ref().is_none_or(|(_, read_at)| *read_at <= at)
+        }
+        ReconfigureOrderStatus::None | ReconfigureOrderStatus::Refused => false,
     };
     match behind_bridge(builder, address) {
         _ if is_leaving => {}
-        Behind::InSync => return ReconfStep::Done,
+        BridgeLinkStatus::InSync => return ReconfStep::Done,
         // One that cannot load the copy of its bridge would keep the failover open. A later repair looks after it.
-        Behind::CutOff if builder.now.since(builder.attempt().entered_at) >= SENT_MS_MAX => return ReconfStep::GivenUp,
-        Behind::CutOff => return step,
-        Behind::Nothing => {}
+        BridgeLinkStatus::Disconnected if builder.now.since(builder.attempt().entered_at) >= SENT_MS_MAX => {
+            return ReconfStep::GivenUp;
+        }
+        BridgeLinkStatus::Disconnected => return step,
+        BridgeLinkStatus::NotBridged => {}
     }
     let following = seen.filter(|(facts, _)| follows(builder, facts));
     let entered_at = builder.attempt().entered_at;
     if let Some((facts, _)) = following {
         let synced = facts.primary_link_up && !facts.sync_in_progress;
-        let is_too_old = needs_upgrade(builder.group, builder.scene.sightings, address).is_some();
+        let is_too_old = needs_upgrade(builder.group, builder.input.sightings, address).is_some();
         return match synced {
             true => ReconfStep::Done,
             // It begins a copy again and again that it cannot load.
@@ -110,26 +119,28 @@ fn next_step(builder: &PlanBuilder<'_>, address: Address, step: ReconfStep) -> R
         };
     }
     match order {
-        FollowOrder::Refused => ReconfStep::GivenUp,
-        FollowOrder::Accepted { at } if builder.now.since(at) >= SENT_MS_MAX => ReconfStep::GivenUp,
-        FollowOrder::Accepted { .. } => step.max(ReconfStep::Sent),
+        ReconfigureOrderStatus::Refused => ReconfStep::GivenUp,
+        ReconfigureOrderStatus::Accepted { at } if builder.now.since(at) >= SENT_MS_MAX => ReconfStep::GivenUp,
+        ReconfigureOrderStatus::Accepted { .. } => step.max(ReconfStep::Sent),
         // A former leader sent the order, or the replica followed once and was then reconfigured by another order.
-        FollowOrder::None | FollowOrder::Failed { .. } | FollowOrder::UnderWay
+        ReconfigureOrderStatus::None | ReconfigureOrderStatus::Failed { .. } | ReconfigureOrderStatus::InFlight
             if step > ReconfStep::Waiting && builder.now.since(entered_at) >= SENT_MS_MAX =>
         {
             ReconfStep::GivenUp
         }
         // It gets no order, and `status` leaves its keys to an operator only when no failover is open.
-        FollowOrder::None if has_the_only_keys(builder, address) && builder.now.since(entered_at) >= SENT_MS_MAX => {
+        ReconfigureOrderStatus::None
+            if has_the_only_keys(builder, address) && builder.now.since(entered_at) >= SENT_MS_MAX =>
+        {
             ReconfStep::GivenUp
         }
-        FollowOrder::None | FollowOrder::Failed { .. } | FollowOrder::UnderWay => step,
+        ReconfigureOrderStatus::None | ReconfigureOrderStatus::Failed { .. } | ReconfigureOrderStatus::InFlight => step,
     }
 }
 
 /// Whether a member has keys, and the new primary has none.
 fn has_the_only_keys(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    let both = builder.facts(builder.group.primary).zip(builder.facts(address));
+    let both = builder.info(builder.group.primary).zip(builder.info(address));
     both.is_some_and(|((primary, _), (own, _))| has_keys_alone(builder.group, &primary, &own))
 }
 
@@ -155,40 +166,41 @@ fn follows(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
 /// Whether a replica receives the new primary's writes through its region's bridge. If so, only the
 /// bridge needs the order.
 #[derive(PartialEq, Eq)]
-enum Behind {
+enum BridgeLinkStatus {
     /// The replica does not replicate from a bridge, or its bridge receives no writes.
-    Nothing,
+    NotBridged,
     /// The bridge is still being reconfigured.
-    CutOff,
+    Disconnected,
     InSync,
 }
 
-fn behind_bridge(builder: &PlanBuilder<'_>, address: Address) -> Behind {
-    let (Source::Bridge(bridge), Some((facts, _))) = (Source::of(builder.scene, address), builder.facts(address))
+fn behind_bridge(builder: &PlanBuilder<'_>, address: Address) -> BridgeLinkStatus {
+    let (DesiredSource::Bridge(bridge), Some((facts, _))) =
+        (DesiredSource::of(builder.input, address), builder.info(address))
     else {
-        return Behind::Nothing;
+        return BridgeLinkStatus::NotBridged;
     };
     // The new primary may need each of them before it accepts writes.
-    let primary = builder.facts(builder.group.primary);
+    let primary = builder.info(builder.group.primary);
     if primary.is_some_and(|(primary, _)| primary.needs_replicas) {
-        return Behind::Nothing;
+        return BridgeLinkStatus::NotBridged;
     }
     let stage = builder.group.failover.as_ref().map(|failover| &failover.stage);
     let is_given_up =
-        matches!(stage, Some(Stage::Reconfigure { steps }) if steps.get(&bridge) == Some(&ReconfStep::GivenUp));
+        matches!(stage, Some(FailoverStage::Reconfigure { steps }) if steps.get(&bridge) == Some(&ReconfStep::GivenUp));
     if facts.primary != Some(bridge) || is_given_up || !builder.sees_up(bridge) {
-        return Behind::Nothing;
+        return BridgeLinkStatus::NotBridged;
     }
-    match facts.is_receiving() {
-        true => Behind::InSync,
-        false => Behind::CutOff,
+    match facts.is_streaming() {
+        true => BridgeLinkStatus::InSync,
+        false => BridgeLinkStatus::Disconnected,
     }
 }
 
 /// Status of this leader's order to replicate from the new primary.
-enum FollowOrder {
+enum ReconfigureOrderStatus {
     None,
-    UnderWay,
+    InFlight,
     Accepted {
         at: Instant,
     },
@@ -200,18 +212,18 @@ enum FollowOrder {
     Refused,
 }
 
-fn follow_order(builder: &PlanBuilder<'_>, address: Address) -> FollowOrder {
+fn follow_order(builder: &PlanBuilder<'_>, address: Address) -> ReconfigureOrderStatus {
     let primary = builder.group.primary;
-    let is_follow = |order: &Order| matches!(order, Order::Follow { primary: followed, .. } if *followed == primary);
+    let is_follow = |order: &Order| matches!(order, Order::ReplicaOf { primary: followed, .. } if *followed == primary);
     match builder.last_order(address, builder.attempt().entered_at, is_follow) {
-        OrderView::None => FollowOrder::None,
-        OrderView::UnderWay => FollowOrder::UnderWay,
-        OrderView::Ended(memory) => match &memory.answer {
-            Some(Ok(_)) => FollowOrder::Accepted { at: memory.at },
-            Some(Err(OrderFault::Refused(_))) => FollowOrder::Refused,
-            answer => FollowOrder::Failed {
+        LastOrderStatus::None => ReconfigureOrderStatus::None,
+        LastOrderStatus::InFlight => ReconfigureOrderStatus::InFlight,
+        LastOrderStatus::Ended(memory) => match &memory.answer {
+            Some(Ok(_)) => ReconfigureOrderStatus::Accepted { at: memory.at },
+            Some(Err(OrderFailure::Refused(_))) => ReconfigureOrderStatus::Refused,
+            answer => ReconfigureOrderStatus::Failed {
                 at: memory.at,
-                maybe_done: matches!(answer, Some(Err(OrderFault::Unknown))),
+                maybe_done: matches!(answer, Some(Err(OrderFailure::Unknown))),
             },
         },
     }
@@ -223,13 +235,13 @@ fn unreachable(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let Some(member) = builder.group.members.get(&address) else {
         return true;
     };
-    let seen = builder.facts(address).map(|(facts, _)| facts);
+    let seen = builder.info(address).map(|(facts, _)| facts);
     let is_left_alone = seen
         .as_ref()
-        .is_some_and(|facts| builder.scene.is_left_abroad(address, facts));
+        .is_some_and(|facts| builder.input.is_in_remote_promotion(address, facts));
     let process = seen.map(|facts| facts.run_id.clone()).or_else(|| member.run_id.clone());
     let is_primary = process.is_some_and(|run_id| same_process::is_primary_itself(builder.group, &run_id));
-    member.quarantine.is_some() || is_left_alone || is_primary || builder.out_of_reach(address)
+    member.quarantine.is_some() || is_left_alone || is_primary || builder.is_unreachable(address)
 }
 
 fn reconfigure_old_primary(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Address, ReconfStep>) {
@@ -237,16 +249,16 @@ fn reconfigure_old_primary(builder: &mut PlanBuilder<'_>, failover: &Failover, s
     if let Some(step) = steps.get(&address) {
         reconfigure(builder, failover, address, *step);
     }
-    let Some(paused) = builder.memory.paused.clone().filter(|paused| paused.address == address) else {
+    let Some(paused) = builder.state.paused.clone().filter(|paused| paused.address == address) else {
         return;
     };
     // The order has disconnected its clients; the pause may still hold up its replication link.
     let reconfigured = steps.get(&address).is_none_or(|step| *step > ReconfStep::Waiting);
-    let settled = reconfigured || matches!(follow_order(builder, address), FollowOrder::Refused);
+    let settled = reconfigured || matches!(follow_order(builder, address), ReconfigureOrderStatus::Refused);
     // A new leader knows of the pause from the log, and may have no connection yet.
     let reachable = failover.kind != FailoverKind::Coordinated
-        || matches!(builder.link(address, &paused.run_id), LinkView::Ready { .. });
-    if settled && reachable && builder.group.members.contains_key(&address) && !builder.order_under_way(address) {
+        || matches!(builder.link(address, &paused.run_id), OrderLinkStatus::Ready { .. });
+    if settled && reachable && builder.group.members.contains_key(&address) && !builder.order_in_flight(address) {
         builder.order(address, &paused.run_id, Order::Unpause);
     }
 }
@@ -255,13 +267,13 @@ fn reconfigure_replicas(builder: &mut PlanBuilder<'_>, failover: &Failover, step
     let replicas = || steps.iter().filter(|(address, _)| **address != failover.old_primary);
     let in_progress = |address: Address, step: ReconfStep| {
         let ordered = matches!(step, ReconfStep::Sent | ReconfStep::InProgress);
-        (ordered && !unreachable(builder, address)) || builder.order_under_way(address)
+        (ordered && !unreachable(builder, address)) || builder.order_in_flight(address)
     };
     // It may be copying already: it keeps its slot, and gets the order again.
     let in_doubt = |address: Address, step: ReconfStep| {
         let maybe_done = matches!(
             follow_order(builder, address),
-            FollowOrder::Failed { maybe_done: true, .. }
+            ReconfigureOrderStatus::Failed { maybe_done: true, .. }
         );
         maybe_done && step == ReconfStep::Waiting && !unreachable(builder, address)
     };
@@ -295,16 +307,16 @@ fn reconfigure_replicas(builder: &mut PlanBuilder<'_>, failover: &Failover, step
 /// Orders an instance to replicate from the new primary, if that is due. Returns whether the order
 /// was planned.
 fn reconfigure(builder: &mut PlanBuilder<'_>, failover: &Failover, address: Address, step: ReconfStep) -> bool {
-    if step != ReconfStep::Waiting || !builder.takes_orders(address) || unreachable(builder, address) {
+    if step != ReconfStep::Waiting || !builder.accepts_commands(address) || unreachable(builder, address) {
         return false;
     }
-    if behind_bridge(builder, address) != Behind::Nothing {
+    if behind_bridge(builder, address) != BridgeLinkStatus::NotBridged {
         return false;
     }
-    if builder.order_under_way(address) || !may_copy_new_primary(builder, address) {
+    if builder.order_in_flight(address) || !may_sync_from_new_primary(builder, address) {
         return false;
     }
-    if let FollowOrder::Failed { at, .. } = follow_order(builder, address) {
+    if let ReconfigureOrderStatus::Failed { at, .. } = follow_order(builder, address) {
         let retry_at = at.plus(RETRY_MS);
         if builder.now < retry_at {
             builder.wake_by(retry_at);
@@ -315,10 +327,10 @@ fn reconfigure(builder: &mut PlanBuilder<'_>, failover: &Failover, address: Addr
         return false;
     };
     let is_master = builder
-        .facts(address)
+        .info(address)
         .is_some_and(|(facts, _)| facts.role == Role::Primary);
     let was_primary = address == failover.old_primary || is_master;
-    order_to_copy(builder, (address, &run_id), builder.group.primary, was_primary)
+    order_replicaof(builder, (address, &run_id), builder.group.primary, was_primary)
 }
 
 /// Ends the failover when all replicas are settled, the time is over, the new primary is down or lost its data, or no
@@ -332,10 +344,10 @@ fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Addr
         matches!(step, ReconfStep::Done | ReconfStep::GivenUp) || unreachable(builder, *address)
     };
     let all_settled = steps.iter().all(|(address, step)| settled(address, step));
-    let down_again = builder.scene.outage_agreed()
-        || builder.memory.emptied_at().is_some()
+    let down_again = builder.input.outage_agreed()
+        || builder.state.emptied_at().is_some()
         || returned_primary::is_suspected(builder);
-    let out_of_time = builder.now >= deadline || builder.group.config.mode == Mode::Observe;
+    let out_of_time = builder.now >= deadline || builder.group.config.mode == GroupMode::Observe;
     if !all_settled && !down_again && !out_of_time {
         builder.wake_by(deadline);
         return;
@@ -369,7 +381,7 @@ fn watch_progress(builder: &mut PlanBuilder<'_>, steps: &BTreeMap<Address, Recon
         return;
     }
     let asked_at = builder
-        .memory
+        .state
         .info_asked_at
         .unwrap_or_default()
         .max(builder.attempt().entered_at);

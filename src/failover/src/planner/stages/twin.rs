@@ -6,18 +6,18 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Age, Failover, Fault, Fork, InstanceInfo, Role, Twin};
+use cfgserver_model::{DurationMs, Failover, FailoverAbortReason, Fork, InstanceInfo, Role, SplitCandidate};
 use cfgserver_state::{Command, SwitchProof};
 
 use super::promote::{RETRY_MS, abort};
-use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
-use crate::planner::state::Attempt;
-use crate::planner::{Action, Order, OrderFault};
+use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
+use crate::planner::state::FailoverAttempt;
+use crate::planner::{Action, Order, OrderFailure};
 
 /// Timeout for the second promotion, during which the clients of both halves wait.
-const LIMIT_MS: Age = 2_000;
+const TIMEOUT_MS: DurationMs = 2_000;
 
-enum Second {
+enum TwinStatus {
     Promoted(Arc<InstanceInfo>),
     Wait,
     /// The second candidate cannot be promoted, for this reason.
@@ -28,12 +28,12 @@ enum Second {
 pub(super) fn promote(
     builder: &mut PlanBuilder<'_>,
     failover: &Failover,
-    attempt: &Attempt,
+    attempt: &FailoverAttempt,
     first: &InstanceInfo,
-    twin: &Twin,
+    twin: &SplitCandidate,
 ) {
     match second(builder, attempt, first, twin) {
-        Second::Promoted(facts) => {
+        TwinStatus::Promoted(facts) => {
             let (group, on) = builder.target();
             builder.propose(Command::CompleteSplit {
                 group,
@@ -43,19 +43,19 @@ pub(super) fn promote(
                 twin: SwitchProof::of(&facts),
             });
         }
-        Second::Lost(why) => {
+        TwinStatus::Lost(why) => {
             let why = format!("{}: {why}", twin.address);
-            abort(builder, failover, Fault::Candidate(why.into()));
+            abort(builder, failover, FailoverAbortReason::Candidate(why.into()));
         }
-        Second::Wait => {
+        TwinStatus::Wait => {
             let is_promote = |order: &Order| *order == Order::Promote;
             let since = match builder.last_order(failover.candidate, attempt.entered_at, is_promote) {
-                OrderView::Ended(memory) => memory.at,
-                OrderView::None | OrderView::UnderWay => attempt.entered_at,
+                LastOrderStatus::Ended(memory) => memory.at,
+                LastOrderStatus::None | LastOrderStatus::InFlight => attempt.entered_at,
             };
-            let deadline = since.plus(LIMIT_MS);
+            let deadline = since.plus(TIMEOUT_MS);
             if builder.now >= deadline {
-                abort(builder, failover, Fault::Timeout);
+                abort(builder, failover, FailoverAbortReason::Timeout);
             } else {
                 builder.wake_by(deadline);
             }
@@ -63,51 +63,56 @@ pub(super) fn promote(
     }
 }
 
-fn second(builder: &mut PlanBuilder<'_>, attempt: &Attempt, first: &InstanceInfo, twin: &Twin) -> Second {
+fn second(
+    builder: &mut PlanBuilder<'_>,
+    attempt: &FailoverAttempt,
+    first: &InstanceInfo,
+    twin: &SplitCandidate,
+) -> TwinStatus {
     let is_promote = |order: &Order| *order == Order::Promote;
     match builder.last_order(twin.address, attempt.entered_at, is_promote) {
-        OrderView::UnderWay => return Second::Wait,
-        OrderView::Ended(memory) => match &memory.answer {
-            Some(Ok(Some(facts))) if facts.run_id != twin.run_id => return Second::Lost("restarted".into()),
-            Some(Ok(Some(facts))) if facts.role == Role::Primary => return Second::Promoted(facts.clone()),
-            Some(Ok(Some(_))) => return Second::Lost("stayed a replica".into()),
-            Some(Err(OrderFault::OtherProcess)) => return Second::Lost("restarted".into()),
-            Some(Err(OrderFault::Unreachable)) => return Second::Lost("connection refused".into()),
-            Some(Err(OrderFault::Refused(text))) => return Second::Lost(format!("refused: {text}").into()),
-            Some(Ok(None) | Err(OrderFault::LeaseLost | OrderFault::Unknown)) | None => {
+        LastOrderStatus::InFlight => return TwinStatus::Wait,
+        LastOrderStatus::Ended(memory) => match &memory.answer {
+            Some(Ok(Some(facts))) if facts.run_id != twin.run_id => return TwinStatus::Lost("restarted".into()),
+            Some(Ok(Some(facts))) if facts.role == Role::Primary => return TwinStatus::Promoted(facts.clone()),
+            Some(Ok(Some(_))) => return TwinStatus::Lost("stayed a replica".into()),
+            Some(Err(OrderFailure::OtherProcess)) => return TwinStatus::Lost("restarted".into()),
+            Some(Err(OrderFailure::Unreachable)) => return TwinStatus::Lost("connection refused".into()),
+            Some(Err(OrderFailure::Refused(text))) => return TwinStatus::Lost(format!("refused: {text}").into()),
+            Some(Ok(None) | Err(OrderFailure::LeaseLost | OrderFailure::Unknown)) | None => {
                 let retry_at = memory.at.plus(RETRY_MS);
                 if builder.now < retry_at {
                     builder.wake_by(retry_at);
-                    return Second::Wait;
+                    return TwinStatus::Wait;
                 }
             }
         },
-        OrderView::None => {}
+        LastOrderStatus::None => {}
     }
     let (facts, facts_at, reading) = match builder.link(twin.address, &twin.run_id) {
-        LinkView::Ready {
+        OrderLinkStatus::Ready {
             facts,
             facts_at,
             reading,
         } => (facts, facts_at, reading),
-        LinkView::OtherProcess => return Second::Lost("restarted".into()),
-        LinkView::Refused => return Second::Lost("connection refused".into()),
-        LinkView::NotYet => return Second::Wait,
+        OrderLinkStatus::OtherProcess => return TwinStatus::Lost("restarted".into()),
+        OrderLinkStatus::Refused => return TwinStatus::Lost("connection refused".into()),
+        OrderLinkStatus::NotYet => return TwinStatus::Wait,
     };
     let is_of_stage = facts_at >= attempt.entered_at;
     if is_of_stage && facts.role == Role::Primary {
         // By the order of a former leader.
-        return Second::Promoted(facts);
+        return TwinStatus::Promoted(facts);
     }
     let has_all = Fork::of(first).is_some_and(|fork| facts.replica_offset + 1 >= fork.first);
     if is_of_stage && has_all {
-        if !builder.order_under_way(twin.address) {
+        if !builder.order_in_flight(twin.address) {
             builder.order(twin.address, &twin.run_id, Order::Promote);
         }
     } else if is_of_stage && !facts.primary_link_up {
-        return Second::Lost("has less data than the other candidate".into());
+        return TwinStatus::Lost("has less data than the other candidate".into());
     } else if !reading {
         builder.act(Action::ReadInfo(twin.address));
     }
-    Second::Wait
+    TwinStatus::Wait
 }

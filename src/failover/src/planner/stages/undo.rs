@@ -2,20 +2,20 @@
 //! primary is a master and accepts writes again, so that a new leader continues the rollback if the
 //! current one dies.
 
-use cfgserver_model::{Age, Failover, Fault, InstanceInfo, Role};
+use cfgserver_model::{DurationMs, Failover, FailoverAbortReason, InstanceInfo, Role};
 use cfgserver_state::Command;
 
-use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
+use crate::planner::plan_builder::{LastOrderStatus, OrderLinkStatus, PlanBuilder};
 use crate::planner::stages::promote::PAUSE_MS;
-use crate::planner::{Order, OrderFault};
+use crate::planner::{Order, OrderFailure};
 
 /// Timeout of this stage. Any write pause has expired by then, and an old primary that does not
 /// reply is left to a repair or to the next failover.
-const UNDO_MS: Age = PAUSE_MS + 1_000;
+const UNDO_MS: DurationMs = PAUSE_MS + 1_000;
 /// Backoff before the order is repeated.
-const RETRY_MS: Age = 100;
+const RETRY_MS: DurationMs = 100;
 
-pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: &Fault) {
+pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: &FailoverAbortReason) {
     match undo(builder, failover) {
         Undone::Yes => end(builder, failover, fault),
         Undone::NotYet => {
@@ -41,19 +41,19 @@ fn undo(builder: &mut PlanBuilder<'_>, failover: &Failover) -> Undone {
         return Undone::Yes;
     };
     match builder.link(primary, &run_id) {
-        LinkView::Ready { .. } => {}
+        OrderLinkStatus::Ready { .. } => {}
         // A pause ends with its process.
-        LinkView::Refused | LinkView::OtherProcess => return Undone::Yes,
+        OrderLinkStatus::Refused | OrderLinkStatus::OtherProcess => return Undone::Yes,
         // The next failover does not wait for an old primary that may be dead.
-        LinkView::NotYet if builder.scene.outage_agreed() => return Undone::Yes,
-        LinkView::NotYet => return Undone::NotYet,
+        OrderLinkStatus::NotYet if builder.input.outage_agreed() => return Undone::Yes,
+        OrderLinkStatus::NotYet => return Undone::NotYet,
     }
     let is_take_back = |order: &Order| *order == Order::TakeBack;
     match builder.last_order(primary, builder.attempt().entered_at, is_take_back) {
-        OrderView::UnderWay => return Undone::NotYet,
-        OrderView::Ended(memory) => match &memory.answer {
+        LastOrderStatus::InFlight => return Undone::NotYet,
+        LastOrderStatus::Ended(memory) => match &memory.answer {
             Some(Ok(Some(facts))) if accepts_writes(facts) => return Undone::Yes,
-            Some(Err(OrderFault::OtherProcess | OrderFault::Unreachable)) => return Undone::Yes,
+            Some(Err(OrderFailure::OtherProcess | OrderFailure::Unreachable)) => return Undone::Yes,
             _ => {
                 let retry_at = memory.at.plus(RETRY_MS);
                 if builder.now < retry_at {
@@ -62,9 +62,9 @@ fn undo(builder: &mut PlanBuilder<'_>, failover: &Failover) -> Undone {
                 }
             }
         },
-        OrderView::None => {}
+        LastOrderStatus::None => {}
     }
-    if !builder.order_under_way(primary) {
+    if !builder.order_in_flight(primary) {
         builder.order(primary, &run_id, Order::TakeBack);
     }
     Undone::NotYet
@@ -74,7 +74,7 @@ fn accepts_writes(facts: &InstanceInfo) -> bool {
     facts.role == Role::Primary && facts.failing_over != Some(true)
 }
 
-fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: &Fault) {
+fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: &FailoverAbortReason) {
     let (group, on) = builder.target();
     builder.propose(Command::AbortFailover {
         group,
@@ -89,14 +89,14 @@ fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: &Fault) {
 mod tests {
     use std::sync::Arc;
 
-    use cfgserver_model::testing::{ADDRESSES, facts, group, member};
-    use cfgserver_model::{FailoverKind, Group, Instant, RunId, Stage, Timestamp};
+    use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
+    use cfgserver_model::{FailoverKind, FailoverStage, Group, Instant, RunId, Timestamp};
 
     use super::*;
     use crate::detection::Tally;
-    use crate::planner::state::{LinkMemory, OrderMemory};
+    use crate::planner::state::{OrderLinkState, SentOrder};
     use crate::planner::testing::scene;
-    use crate::planner::{self, Action, LinkFault, PlannerInput, PlannerState};
+    use crate::planner::{self, Action, OrderLinkError, PlannerInput, PlannerState};
 
     const NOW: Instant = Instant(1_000_000);
 
@@ -121,7 +121,9 @@ mod tests {
                 old_run_id: Some(RunId::new("a")),
                 opened_at: Timestamp(0),
                 twin: None,
-                stage: Stage::Undo { fault: Fault::Timeout },
+                stage: FailoverStage::Undo {
+                    fault: FailoverAbortReason::Timeout,
+                },
             });
             Self {
                 group,
@@ -146,7 +148,7 @@ mod tests {
                 matches!(
                     action,
                     Action::Propose(Command::AbortFailover {
-                        fault: Fault::Timeout,
+                        fault: FailoverAbortReason::Timeout,
                         ..
                     })
                 )
@@ -154,8 +156,8 @@ mod tests {
         }
 
         fn open(&mut self, role: Role) {
-            let open = LinkMemory::Open {
-                facts: Arc::new(facts("a", role)),
+            let open = OrderLinkState::Open {
+                facts: Arc::new(healthy_info("a", role)),
                 facts_at: NOW,
                 reading: false,
             };
@@ -163,11 +165,11 @@ mod tests {
         }
 
         fn answered(&mut self, role: Role) {
-            let answered = OrderMemory {
+            let answered = SentOrder {
                 order: Order::TakeBack,
                 at: NOW,
                 epoch: Some(1),
-                answer: Some(Ok(Some(Arc::new(facts("a", role))))),
+                answer: Some(Ok(Some(Arc::new(healthy_info("a", role))))),
             };
             self.memory.orders.insert(ADDRESSES[0], answered);
         }
@@ -190,7 +192,7 @@ mod tests {
     #[test]
     fn an_old_primary_without_a_reply_is_waited_for_until_its_pause_has_ended() {
         let mut case = Case::new();
-        case.memory.links.insert(ADDRESSES[0], LinkMemory::Opening);
+        case.memory.links.insert(ADDRESSES[0], OrderLinkState::Opening);
         assert!(!case.ends_at(NOW.plus(UNDO_MS - 1)));
         assert!(case.ends_at(NOW.plus(UNDO_MS)));
         case.tally.down = 1;
@@ -200,9 +202,9 @@ mod tests {
     #[test]
     fn the_failover_ends_when_the_process_of_the_old_primary_is_gone() {
         let mut case = Case::new();
-        let refused = LinkMemory::Failed {
+        let refused = OrderLinkState::Failed {
             at: NOW,
-            fault: LinkFault::Refused,
+            fault: OrderLinkError::Refused,
         };
         case.memory.links.insert(ADDRESSES[0], refused);
         assert!(case.ends_at(NOW));

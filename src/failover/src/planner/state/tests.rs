@@ -1,5 +1,5 @@
 use cfgserver_model::Lineage;
-use cfgserver_model::testing::{ADDRESSES, facts, seen_up};
+use cfgserver_model::testing::{ADDRESSES, healthy_info, up_sighting};
 
 use super::*;
 use crate::planner::testing::scene;
@@ -10,7 +10,7 @@ use crate::planner::testing::scene;
 fn an_order_that_was_not_sent_does_not_hide_an_earlier_one_that_was() {
     let now = Instant(1);
     let mut memory = PlannerState::new(now);
-    memory.attempt = Some(Attempt {
+    memory.attempt = Some(FailoverAttempt {
         epoch: 1,
         promoting: true,
         entered_at: now,
@@ -22,12 +22,12 @@ fn an_order_that_was_not_sent_does_not_hide_an_earlier_one_that_was() {
     let sent = |memory: &PlannerState| memory.attempt.unwrap().promote_sent;
     let give = |memory: &mut PlannerState, fault| {
         memory.ordered(ADDRESSES[1], &run_id, &Order::Promote, now);
-        memory.answered(ADDRESSES[1], Err(fault), now);
+        memory.on_order_reply(ADDRESSES[1], Err(fault), now);
     };
-    give(&mut memory, OrderFault::LeaseLost);
+    give(&mut memory, OrderFailure::LeaseLost);
     assert!(!sent(&memory), "nothing was ever sent");
-    give(&mut memory, OrderFault::Unknown);
-    give(&mut memory, OrderFault::LeaseLost);
+    give(&mut memory, OrderFailure::Unknown);
+    give(&mut memory, OrderFailure::LeaseLost);
     assert!(sent(&memory));
 }
 
@@ -38,19 +38,19 @@ fn a_late_answer_to_an_unpause_does_not_hide_the_pause_of_another_primary() {
     let run_id = RunId::new("a");
     memory.ordered(ADDRESSES[1], &run_id, &Order::Unpause, Instant(1));
     memory.ordered(ADDRESSES[0], &run_id, &Order::Pause { ms: 3_000 }, Instant(2));
-    memory.answered(ADDRESSES[1], Err(OrderFault::Unknown), Instant(3));
+    memory.on_order_reply(ADDRESSES[1], Err(OrderFailure::Unknown), Instant(3));
     assert_eq!(memory.paused.unwrap().since, Some(Instant(2)));
 }
 
 /// The loss of the data was recorded as normal, because the probe had not connected to the new process yet.
 #[test]
 fn a_primary_that_lost_its_data_is_noticed_on_its_order_connection() {
-    let seen = BTreeMap::from([(ADDRESSES[0], seen_up(facts("a", Role::Primary), Instant(1)))]);
+    let seen = BTreeMap::from([(ADDRESSES[0], up_sighting(healthy_info("a", Role::Primary), Instant(1)))]);
     let scene = PlannerInput {
         sightings: &seen,
         ..scene()
     };
-    let mut emptied = facts("restarted", Role::Primary);
+    let mut emptied = healthy_info("restarted", Role::Primary);
     emptied.keys = 0;
     emptied.lineage = Some(Lineage {
         replid: "fresh".into(),
@@ -71,8 +71,8 @@ fn an_active_replica_that_is_the_recorded_primary_was_not_demoted() {
     let demoted = |takes_writes| {
         let mut memory = PlannerState::new(Instant(0));
         let read = InstanceInfo {
-            takes_writes,
-            ..facts("a", Role::Replica)
+            is_active_replica: takes_writes,
+            ..healthy_info("a", Role::Replica)
         };
         memory.link_opened(ADDRESSES[0], Ok(read), Instant(1));
         memory.observe(&scene(), Instant(1));

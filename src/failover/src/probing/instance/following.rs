@@ -3,46 +3,46 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::runtime_settings::Period;
-use cfgserver_model::{Address, Age, Group, GroupConfig, InstanceInfo, Instant, Role, Verdict};
+use cfgserver_model::runtime_settings::DebugPeriod;
+use cfgserver_model::{Address, DurationMs, Group, GroupConfig, InstanceInfo, Instant, Role, Verdict};
 
-use super::{Action, Connection, InstanceProbe, Request, Slot, Turn};
+use super::{ConnectionSlot, InstanceProbe, ProbeAction, ProbeConnection, ProbeRequest, ProbeTurn};
 use crate::detection::{DetectorRules, ProbeLevel, REMOTE_MS};
 use crate::probing::{GroupContext, ProbeSettings};
 
 /// INFO interval while the group is on alert or the instance is unsettled.
-const INFO_FAST_MS: Age = 1_000;
+const INFO_FAST_MS: DurationMs = 1_000;
 /// INFO interval for a primary without replicas: a new replica can replace it only once it is
 /// discovered.
-const INFO_ALONE_MS: Age = 2_000;
+const INFO_ALONE_MS: DurationMs = 2_000;
 /// The down-after for a member without an address. Another process has its former one, so there is
 /// no point in waiting longer.
-const NO_ADDRESS_MS: Age = 1_000;
+const NO_ADDRESS_MS: DurationMs = 1_000;
 
 impl InstanceProbe {
     /// Applies changes of the context, the settings or the probe level. `old` is the previous
     /// context, if it has just changed.
-    pub(super) fn follow(&mut self, old: Option<&GroupContext>, turn: &mut Turn<'_>) {
+    pub(super) fn apply_context(&mut self, old: Option<&GroupContext>, turn: &mut ProbeTurn<'_>) {
         let now = turn.now;
         let same_settings = Arc::ptr_eq(turn.runtime_settings, &self.runtime_settings);
         let before = *self.detector.rules();
         let pace = self.pace(now);
-        if old.is_none() && same_settings && pace == before.pace {
+        if old.is_none() && same_settings && pace == before.level {
             return;
         }
         self.runtime_settings = turn.runtime_settings.clone();
         let rules = rules(&self.context.group, self.address, pace, turn);
         self.detector.configure(rules, now);
         let requested = old.is_some_and(|old| self.context.wants_info_since(old));
-        let now_alert = rules.pace == ProbeLevel::Alert && before.pace != ProbeLevel::Alert;
-        if rules.recorded != before.recorded || now_alert {
+        let now_alert = rules.level == ProbeLevel::Alert && before.level != ProbeLevel::Alert;
+        if rules.recorded_role != before.recorded_role || now_alert {
             self.ping_at = now;
             self.info_at = now;
         } else if requested {
             self.info_at = now;
         }
         self.ping_at = self.ping_at.min(self.phase.next(now, rules.period_ms()));
-        if before.pace == ProbeLevel::Remote && !matches!(rules.pace, ProbeLevel::Remote | ProbeLevel::Alert) {
+        if before.level == ProbeLevel::Remote && !matches!(rules.level, ProbeLevel::Remote | ProbeLevel::Alert) {
             // A new leader looks at thousands: not at all of them in the same moment.
             let soon = self.phase.next(now, INFO_FAST_MS);
             self.info_asked_at = soon.minus(self.info_period_ms(turn.settings));
@@ -51,7 +51,7 @@ impl InstanceProbe {
         if let Some(old) = old.filter(|old| !Arc::ptr_eq(&old.group, &self.context.group)) {
             self.follow_config(&old.group.config, turn);
         }
-        if rules.recorded != before.recorded {
+        if rules.recorded_role != before.recorded_role {
             // Subscribers know the instance as down under its former role: publish it as down under the new one, too.
             self.announce_verdict(Verdict::Unknown, turn);
         }
@@ -63,11 +63,13 @@ impl InstanceProbe {
             return ProbeLevel::Alert;
         }
         let recorded = self.context.group.recorded_role(self.address);
-        self.context.levels.pace(recorded, &self.detector, self.is_connected())
+        self.context
+            .levels
+            .level_for(recorded, &self.detector, self.is_connected())
     }
 
     /// Returns the current INFO interval.
-    pub(super) fn info_period_ms(&self, settings: &ProbeSettings) -> Age {
+    pub(super) fn info_period_ms(&self, settings: &ProbeSettings) -> DurationMs {
         let rules = self.detector.rules();
         // What comes after loading, which instance is a master without being the primary, and that writes are accepted again,
         // must not wait.
@@ -75,19 +77,19 @@ impl InstanceProbe {
             facts.loading
                 || match facts.role {
                     Role::Replica => !facts.primary_link_up,
-                    Role::Primary => rules.recorded == Role::Replica,
+                    Role::Primary => rules.recorded_role == Role::Replica,
                 }
         };
-        let fast = rules.pace == ProbeLevel::Alert
-            || self.detector.says_wrong_role()
+        let fast = rules.level == ProbeLevel::Alert
+            || self.detector.reports_wrong_role()
             || self.sighting.facts().is_none_or(unsettled)
             || self.sighting.lacks_info()
             || self.sighting.refuses_writes();
-        let usual_ms = match rules.pace {
+        let usual_ms = match rules.level {
             ProbeLevel::Remote => settings.info_every_ms.max(REMOTE_MS),
             _ => settings.info_every_ms,
         };
-        let calm_ms = self.runtime_settings.changed_ms(Period::Info).unwrap_or(usual_ms);
+        let calm_ms = self.runtime_settings.changed_ms(DebugPeriod::Info).unwrap_or(usual_ms);
         if fast {
             INFO_FAST_MS.min(calm_ms)
         } else if self.may_get_its_first_replica() {
@@ -104,23 +106,23 @@ impl InstanceProbe {
     }
 
     /// Sends `CLIENT SETNAME` again if the client name has changed.
-    pub(super) fn rename(&mut self, turn: &mut Turn<'_>) {
-        if std::mem::replace(&mut self.named, turn.name) != turn.name {
-            for slot in [Slot::A, Slot::B] {
-                self.send(slot, Request::Name, turn);
+    pub(super) fn rename(&mut self, turn: &mut ProbeTurn<'_>) {
+        if std::mem::replace(&mut self.named, turn.name_version) != turn.name_version {
+            for slot in [ConnectionSlot::A, ConnectionSlot::B] {
+                self.send(slot, ProbeRequest::Name, turn);
             }
         }
     }
 
     pub(super) fn is_connected(&self) -> bool {
-        matches!(self.connections[self.main as usize], Connection::Open(_))
+        matches!(self.connections[self.main as usize], ProbeConnection::Open(_))
     }
 
     /// Reconnects if the group's credentials or TLS setting changed, and applies changed command
     /// renames.
-    fn follow_config(&mut self, old: &GroupConfig, turn: &mut Turn<'_>) {
+    fn follow_config(&mut self, old: &GroupConfig, turn: &mut ProbeTurn<'_>) {
         let new = &self.context.group.config;
-        let same_login = old.access() == new.access();
+        let same_login = old.connection_params() == new.connection_params();
         if same_login && old.renamed == new.renamed {
             return;
         }
@@ -131,7 +133,7 @@ impl InstanceProbe {
         {
             // Nothing that counts on the connection is lost for a name.
             open.hides_sentinels = false;
-            turn.actions.push(Action::RenameCommands(main));
+            turn.actions.push(ProbeAction::RenameCommands(main));
             self.ping_at = now;
             self.info_at = now;
             return;
@@ -143,18 +145,18 @@ impl InstanceProbe {
     }
 }
 
-pub(super) fn rules(group: &Group, address: Address, pace: ProbeLevel, turn: &Turn<'_>) -> DetectorRules {
+pub(super) fn rules(group: &Group, address: Address, pace: ProbeLevel, turn: &ProbeTurn<'_>) -> DetectorRules {
     let config = &group.config;
     DetectorRules {
-        recorded: group.recorded_role(address),
+        recorded_role: group.recorded_role(address),
         down_after_ms: match address.is_placeholder() {
-            true => config.silence_ms().min(NO_ADDRESS_MS),
-            false => config.silence_ms(),
+            true => config.effective_down_after_ms().min(NO_ADDRESS_MS),
+            false => config.effective_down_after_ms(),
         },
         refused_after_ms: config.refused_after_ms,
         reboot_down_after_ms: config.reboot_down_after_ms,
-        floor_ms: turn.settings.floor_ms,
-        ceiling_ms: turn.runtime_settings.period_ms(Period::Ping),
-        pace,
+        min_interval_ms: turn.settings.min_interval_ms,
+        max_interval_ms: turn.runtime_settings.period_ms(DebugPeriod::Ping),
+        level: pace,
     }
 }

@@ -1,7 +1,7 @@
 use std::collections::VecDeque;
 
-use Request::{Info, Name, Ping, ScriptKill, SentinelList, Sentinels};
-use Slot::{A, B};
+use ConnectionSlot::{A, B};
+use ProbeRequest::{Info, Name, Ping, ScriptKill, SentinelList, Sentinels};
 use cfgserver_model::{EventKind, Group, Setting};
 
 use super::*;
@@ -19,11 +19,11 @@ struct Bench {
     leads: bool,
     is_borrowing: bool,
     /// What every attempt to connect ends with; `None`: with a connection.
-    failure: Option<Failure>,
+    failure: Option<ConnectionFailure>,
     /// What is still to be carried out.
-    wanted: VecDeque<Action>,
+    wanted: VecDeque<ProbeAction>,
     /// All that the probe wanted since the test looked last.
-    done: Vec<Action>,
+    done: Vec<ProbeAction>,
 }
 
 impl Bench {
@@ -32,17 +32,17 @@ impl Bench {
         let now = Instant(3_600_000);
         let (settings, runtime_settings) = (ProbeSettings::default(), Arc::default());
         let mut health = NodeHealth::new(settings.stall_ms, now);
-        let turn = Turn {
+        let turn = ProbeTurn {
             now,
             settings: &settings,
             runtime_settings: &runtime_settings,
             health: &mut health,
-            leads: false,
-            name: 0,
+            is_leader: false,
+            name_version: 0,
             is_borrowing: false,
             actions: &mut Vec::new(),
         };
-        let phase = Phase::of(group.id, address(port));
+        let phase = ProbePhase::of(group.id, address(port));
         let context = GroupContext::new(group, ProbeLevels::ALL);
         let probe = InstanceProbe::new(address(port), phase, context, &turn);
         let mut bench = Self {
@@ -58,19 +58,19 @@ impl Bench {
             wanted: VecDeque::new(),
             done: Vec::new(),
         };
-        bench.handle(Happening::Time);
+        bench.handle(ProbeEvent::Time);
         bench
     }
 
-    fn handle(&mut self, happening: Happening<'_>) {
+    fn handle(&mut self, happening: ProbeEvent<'_>) {
         let mut actions = Vec::new();
-        let mut turn = Turn {
+        let mut turn = ProbeTurn {
             now: self.now,
             settings: &self.settings,
             runtime_settings: &self.runtime_settings,
             health: &mut self.health,
-            leads: self.leads,
-            name: 0,
+            is_leader: self.leads,
+            name_version: 0,
             is_borrowing: self.is_borrowing,
             actions: &mut actions,
         };
@@ -80,18 +80,18 @@ impl Bench {
     }
 
     /// Lets time pass. `answer`: what the instance answers; `None` for nothing.
-    fn run(&mut self, ms: Age, answer: impl Fn(Slot, Request) -> Option<Reply>) {
+    fn run(&mut self, ms: DurationMs, answer: impl Fn(ConnectionSlot, ProbeRequest) -> Option<Reply>) {
         let until = self.now.plus(ms);
         loop {
             while let Some(action) = self.wanted.pop_front() {
                 match action {
-                    Action::Connect { slot, .. } => self.handle(match self.failure.clone() {
-                        Some(failure) => Happening::Ended(slot, failure),
-                        None => Happening::Connected(slot),
+                    ProbeAction::Connect { slot, .. } => self.handle(match self.failure.clone() {
+                        Some(failure) => ProbeEvent::Ended(slot, failure),
+                        None => ProbeEvent::Connected(slot),
                     }),
-                    Action::Send(slot, request) => {
+                    ProbeAction::Send(slot, request) => {
                         if let Some(reply) = answer(slot, request) {
-                            self.handle(Happening::Answered(slot, request, &reply));
+                            self.handle(ProbeEvent::Answered(slot, request, &reply));
                         }
                     }
                     _ => {}
@@ -105,31 +105,31 @@ impl Bench {
             if self.now == until {
                 return;
             }
-            self.handle(Happening::Time);
+            self.handle(ProbeEvent::Time);
         }
     }
 
-    fn done(&mut self) -> Vec<Action> {
+    fn done(&mut self) -> Vec<ProbeAction> {
         std::mem::take(&mut self.done)
     }
 
     /// The requests since the test looked last.
-    fn sent(&mut self) -> Vec<(Slot, Request)> {
+    fn sent(&mut self) -> Vec<(ConnectionSlot, ProbeRequest)> {
         let sent = self.done().into_iter().filter_map(|action| match action {
-            Action::Send(slot, request) => Some((slot, request)),
+            ProbeAction::Send(slot, request) => Some((slot, request)),
             _ => None,
         });
         sent.collect()
     }
 
-    fn count(&mut self, request: Request) -> usize {
+    fn count(&mut self, request: ProbeRequest) -> usize {
         self.sent().iter().filter(|(_, sent)| *sent == request).count()
     }
 
     fn follow(&mut self, change: impl FnOnce(&mut GroupContext)) {
         let mut context = self.probe.context().clone();
         change(&mut context);
-        self.handle(Happening::Context(context));
+        self.handle(ProbeEvent::Context(context));
     }
 
     fn verdict(&self) -> Verdict {
@@ -137,14 +137,14 @@ impl Bench {
     }
 }
 
-const DOWN_AFTER_MS: Age = 10_000;
+const DOWN_AFTER_MS: DurationMs = 10_000;
 
 fn bench(port: usize) -> Bench {
     Bench::new(port, group(&[Setting::DownAfterMs(DOWN_AFTER_MS)]))
 }
 
 /// What the instance at this port answers while all is well.
-fn well(port: usize) -> impl Fn(Slot, Request) -> Option<Reply> {
+fn well(port: usize) -> impl Fn(ConnectionSlot, ProbeRequest) -> Option<Reply> {
     let role = match port {
         1 => "role:master\r\n",
         _ => "role:slave\r\nmaster_host:10.0.0.1\r\nmaster_port:1\r\nmaster_link_status:up\r\n",
@@ -159,7 +159,7 @@ fn well(port: usize) -> impl Fn(Slot, Request) -> Option<Reply> {
     }
 }
 
-fn silent(_: Slot, _: Request) -> Option<Reply> {
+fn silent(_: ConnectionSlot, _: ProbeRequest) -> Option<Reply> {
     None
 }
 
@@ -168,12 +168,12 @@ fn a_new_connection_is_asked_for_info_first() {
     let mut bench = bench(1);
     assert!(matches!(
         bench.done()[0],
-        Action::Connect {
+        ProbeAction::Connect {
             slot: A,
-            limit_ms: 2_000
+            timeout_ms: 2_000
         }
     ));
-    bench.handle(Happening::Connected(A));
+    bench.handle(ProbeEvent::Connected(A));
     assert_eq!(bench.sent(), [(A, Info), (A, Ping), (A, Name)]);
 }
 
@@ -235,9 +235,11 @@ fn when_only_the_first_connection_is_silent_the_second_one_replaces_it() {
     bench.run(20_000, |slot, request| well(1)(slot, request).filter(|_| slot == B));
     assert_eq!(bench.verdict(), Verdict::Up);
     let done = bench.done();
-    assert!(done.contains(&Action::Log(Finding::SecondAnswers)));
-    assert!(done.contains(&Action::Close(A)));
-    let connects = done.iter().filter(|action| matches!(action, Action::Connect { .. }));
+    assert!(done.contains(&ProbeAction::Log(ProbeLogEntry::SecondAnswers)));
+    assert!(done.contains(&ProbeAction::Close(A)));
+    let connects = done
+        .iter()
+        .filter(|action| matches!(action, ProbeAction::Connect { .. }));
     assert_eq!(connects.count(), 1);
     bench.run(20_000, well(1));
     assert!(bench.sent().iter().all(|(slot, _)| *slot == B));
@@ -249,12 +251,14 @@ fn a_silent_primary_is_suspected_before_it_is_down() {
     bench.run(2_000, well(1));
     bench.done();
     bench.run(DOWN_AFTER_MS / 2 + 1_000, silent);
-    let suspicion = |suspect, newly_down| Action::Suspect(Suspicion { suspect, newly_down });
+    let suspicion = |suspect, newly_down| ProbeAction::Suspect(Suspicion { suspect, newly_down });
     assert!(bench.done().contains(&suspicion(true, false)));
     bench.run(DOWN_AFTER_MS / 2, silent);
     let done = bench.done();
     assert!(bench.verdict().is_down() && done.contains(&suspicion(true, true)));
-    assert!(done.contains(&Action::Vote) && done.contains(&Action::Log(Finding::Down(Cause::Silence))));
+    assert!(
+        done.contains(&ProbeAction::Vote) && done.contains(&ProbeAction::Log(ProbeLogEntry::Down(DownCause::Silence)))
+    );
     bench.run(3_000, well(1));
     assert!(bench.done().contains(&suspicion(false, false)));
 }
@@ -266,7 +270,12 @@ fn a_silent_second_address_of_the_primary_raises_no_suspicion() {
     let mut bench = Bench::new(3, Arc::new(group));
     bench.run(2 * DOWN_AFTER_MS, silent);
     assert!(bench.verdict().is_down());
-    assert!(!bench.done().iter().any(|action| matches!(action, Action::Suspect(_))));
+    assert!(
+        !bench
+            .done()
+            .iter()
+            .any(|action| matches!(action, ProbeAction::Suspect(_)))
+    );
 }
 
 #[test]
@@ -279,7 +288,7 @@ fn a_replica_is_asked_at_once_when_its_primary_goes_down() {
             suspect: true,
             newly_down: true,
         };
-        assert!(context.take_suspicion(suspicion));
+        assert!(context.apply_suspicion(suspicion));
     });
     assert_eq!(bench.sent(), [(A, Ping), (A, Info)]);
     bench.run(5_000, well(2));
@@ -291,16 +300,16 @@ fn a_connection_is_lent_when_nothing_is_unanswered_on_it_and_nothing_is_asked_un
     let mut bench = bench(2);
     bench.is_borrowing = true;
     bench.wanted.clear();
-    bench.handle(Happening::Connected(A));
-    assert!(!bench.done().contains(&Action::Lend(A)));
+    bench.handle(ProbeEvent::Connected(A));
+    assert!(!bench.done().contains(&ProbeAction::Lend(A)));
     bench.run(1, well(2));
-    assert!(bench.done().contains(&Action::Lend(A)));
+    assert!(bench.done().contains(&ProbeAction::Lend(A)));
     bench.wanted.clear();
     bench.is_borrowing = false;
     bench.run(3 * DOWN_AFTER_MS, silent);
     assert_eq!(bench.sent(), []);
     assert_eq!(bench.verdict(), Verdict::Up, "it was not asked");
-    bench.handle(Happening::Connected(A));
+    bench.handle(ProbeEvent::Connected(A));
     assert_eq!(bench.sent(), [(A, Info), (A, Ping), (A, Name)]);
 }
 
@@ -316,20 +325,20 @@ fn another_password_needs_another_connection_and_another_name_of_a_command_does_
     });
     bench.follow(|context| context.group = renamed);
     let done = bench.done();
-    assert!(done.contains(&Action::RenameCommands(A)) && !done.contains(&Action::Close(A)));
+    assert!(done.contains(&ProbeAction::RenameCommands(A)) && !done.contains(&ProbeAction::Close(A)));
     bench.run(100, well(1));
     bench.done();
     let other = with(Setting::AuthPass("other".to_owned().into()));
     bench.follow(|context| context.group = other);
     let done = bench.done();
-    assert_eq!(done[0], Action::Close(A));
-    assert!(matches!(done[1], Action::Connect { slot: A, .. }));
+    assert_eq!(done[0], ProbeAction::Close(A));
+    assert!(matches!(done[1], ProbeAction::Connect { slot: A, .. }));
 }
 
 #[test]
 fn only_the_leader_kills_a_script_and_only_once() {
     let mut bench = bench(1);
-    let busy = |_: Slot, request| match request {
+    let busy = |_: ConnectionSlot, request| match request {
         Ping => Some(Reply::error("BUSY Redis is busy running a script.")),
         request => well(1)(A, request),
     };
@@ -349,7 +358,7 @@ fn sentinels_are_listed_when_there_are_some_and_an_instance_that_does_not_tell_i
         SentinelList => Some(Reply::bulk("addr=10.0.0.9:51000 name=sentinel-0123abcd-pubsub\n")),
         request => well(1)(slot, request),
     });
-    let noted = |action: &Action| matches!(action, Action::NoteSentinel(hello) if hello.id == "0123abcd");
+    let noted = |action: &ProbeAction| matches!(action, ProbeAction::NoteSentinel(hello) if hello.id == "0123abcd");
     assert!(bench.done().iter().any(noted));
     let refuses = |slot, request| match request {
         Sentinels => Some(Reply::error("NOPERM this user has no permissions")),
@@ -363,8 +372,8 @@ fn sentinels_are_listed_when_there_are_some_and_an_instance_that_does_not_tell_i
 fn an_instance_is_unknown_when_this_node_cannot_open_connections() {
     let mut bench = bench(1);
     let text = "this node cannot open a connection: too many open files".to_owned();
-    bench.failure = Some(Failure {
-        kind: FailureKind::OwnWant("too many open files".to_owned()),
+    bench.failure = Some(ConnectionFailure {
+        kind: ConnectionFailureKind::LocalError("too many open files".to_owned()),
         text: text.clone(),
     });
     bench.run(2 * DOWN_AFTER_MS, silent);
@@ -372,12 +381,12 @@ fn an_instance_is_unknown_when_this_node_cannot_open_connections() {
     assert_eq!(bench.verdict(), Verdict::Unknown);
     let warnings = done
         .iter()
-        .filter(|action| matches!(action, Action::Log(Finding::OwnWant(_))));
+        .filter(|action| matches!(action, ProbeAction::Log(ProbeLogEntry::LocalError(_))));
     assert_eq!(warnings.count(), 2, "every ten seconds");
     assert!(
         !done
             .iter()
-            .any(|action| matches!(action, Action::Log(Finding::Down(_))))
+            .any(|action| matches!(action, ProbeAction::Log(ProbeLogEntry::Down(_))))
     );
     assert_eq!(bench.probe.last_error(), text);
 }
@@ -385,13 +394,13 @@ fn an_instance_is_unknown_when_this_node_cannot_open_connections() {
 #[test]
 fn a_refused_password_is_tried_once_a_second() {
     let mut bench = bench(1);
-    bench.failure = Some(Failure {
-        kind: FailureKind::Login,
+    bench.failure = Some(ConnectionFailure {
+        kind: ConnectionFailureKind::Login,
         text: "WRONGPASS invalid username-password pair".to_owned(),
     });
     bench.run(10_500, silent);
     let attempts = bench.done().into_iter();
-    let attempts = attempts.filter(|action| matches!(action, Action::Connect { .. }));
+    let attempts = attempts.filter(|action| matches!(action, ProbeAction::Connect { .. }));
     assert_eq!(attempts.count(), 11);
 }
 
@@ -403,9 +412,12 @@ fn an_info_that_cannot_be_used_is_logged_once_and_asked_for_again_soon() {
         request => well(1)(slot, request),
     });
     let done = bench.done();
-    let logged = |action: &&Action| matches!(action, Action::Log(Finding::UnusableInfo(_)));
+    let logged = |action: &&ProbeAction| matches!(action, ProbeAction::Log(ProbeLogEntry::UnusableInfo(_)));
     assert_eq!(done.iter().filter(logged).count(), 1);
-    let infos = done.iter().filter(|action| **action == Action::Send(A, Info)).count();
+    let infos = done
+        .iter()
+        .filter(|action| **action == ProbeAction::Send(A, Info))
+        .count();
     assert!((9..=11).contains(&infos), "{infos} in ten seconds");
     assert!(!bench.probe.last_error().is_empty());
 }
@@ -417,10 +429,12 @@ fn a_verdict_is_published_before_the_vote_and_announced_under_the_role_on_record
     bench.done();
     bench.run(3 * DOWN_AFTER_MS, silent);
     let done = bench.done();
-    let down = |action: &Action| matches!(action, Action::Announce(event) if matches!(event.kind, EventKind::Down(_)));
+    let down = |action: &ProbeAction| matches!(action, ProbeAction::Announce(event) if matches!(event.kind, EventKind::Down(_)));
     assert_eq!(done.iter().filter(|action| down(action)).count(), 1);
-    let vote = done.iter().position(|action| *action == Action::Vote).unwrap();
-    assert!(matches!(&done[vote - 1], Action::Publish(sighting, Change::News) if sighting.verdict.is_down()));
+    let vote = done.iter().position(|action| *action == ProbeAction::Vote).unwrap();
+    assert!(
+        matches!(&done[vote - 1], ProbeAction::Publish(sighting, SightingChange::Significant) if sighting.verdict.is_down())
+    );
 
     let mut switched = Group::clone(&bench.probe.context().group);
     switched.primary = address(2);

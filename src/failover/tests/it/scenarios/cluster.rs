@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{
-    self, Action, FailoverOptions, FoundHost, LinkFault, Order, OrderFault, PlannerInput, PlannerState,
+    self, Action, FailoverOptions, Order, OrderFailure, OrderLinkError, PlannerInput, PlannerState, ResolvedHost,
 };
 use cfgserver_model::{
-    Address, Group, GroupId, Host, HostName, InstanceInfo, Instant, Node, NodeId, RunId, Sighting, Times, Timestamp,
+    Address, ClockReading, Group, GroupId, Host, HostName, InstanceInfo, Instant, Node, NodeId, RunId, Sighting,
+    Timestamp,
 };
-use cfgserver_state::{Command, Entry, LEVEL, Outcome, State};
+use cfgserver_state::{Command, CommandOutcome, Entry, LEVEL, State};
 
 use super::points::{commit_point, order_point};
 use super::render::{self, Names};
@@ -30,7 +31,7 @@ enum Pending {
     LinkOpened(GroupId, Address),
     InfoRead(GroupId, Address),
     Ordered(GroupId, Address, RunId, Order),
-    Answered(GroupId, Address, Box<Result<Option<InstanceInfo>, OrderFault>>),
+    Answered(GroupId, Address, Box<Result<Option<InstanceInfo>, OrderFailure>>),
     Looked(GroupId, Host, u16, Option<Address>),
 }
 
@@ -138,8 +139,8 @@ impl FakeCluster {
         Timestamp(WALL + self.now)
     }
 
-    pub(super) fn times(&self) -> Times {
-        self.state.times(Times::both(self.wall()))
+    pub(super) fn times(&self) -> ClockReading {
+        self.state.times(ClockReading::both(self.wall()))
     }
 
     /// The clock of some node was ahead by so much, and is right again: the log keeps that time.
@@ -153,7 +154,7 @@ impl FakeCluster {
     }
 
     /// Applies a command at once, and prints its events.
-    pub(super) fn commit(&mut self, command: &Command) -> Outcome {
+    pub(super) fn commit(&mut self, command: &Command) -> CommandOutcome {
         let entry = Entry::new(command.clone(), self.wall());
         let applied = cfgserver_state::apply(&mut self.state, &entry);
         let names = self.names();
@@ -244,31 +245,37 @@ impl FakeCluster {
             Pending::Ordered(group, address, run_id, order) => self.ordered(group, address, &run_id, order),
             Pending::Looked(group, host, port, known) => {
                 let found = self.find(&host, port, known);
-                self.memories.entry(group).or_default().looked(&host, port, found, now);
+                self.memories
+                    .entry(group)
+                    .or_default()
+                    .on_host_resolved(&host, port, found, now);
                 self.dirty.insert(group);
             }
             Pending::Answered(group, address, answer) => {
-                self.memories.entry(group).or_default().answered(address, *answer, now);
+                self.memories
+                    .entry(group)
+                    .or_default()
+                    .on_order_reply(address, *answer, now);
                 self.dirty.insert(group);
             }
         }
     }
 
-    fn read_on_link(&self, address: Address) -> Result<InstanceInfo, LinkFault> {
+    fn read_on_link(&self, address: Address) -> Result<InstanceInfo, OrderLinkError> {
         if self.reaches(self.leader, address) {
             return Ok(self.facts_at(address));
         }
         let dead = self.at(address).is_some_and(|server| !server.alive);
         let cut = self.cut.contains(&(self.leader, address));
         Err(if dead && !cut {
-            LinkFault::Refused
+            OrderLinkError::Refused
         } else {
-            LinkFault::Failed
+            OrderLinkError::Failed
         })
     }
 
     /// The address of a host, with the instance there unless it is the one on record.
-    fn find(&self, host: &Host, port: u16, known: Option<Address>) -> Option<FoundHost> {
+    fn find(&self, host: &Host, port: u16, known: Option<Address>) -> Option<ResolvedHost> {
         let ip = match host {
             Host::Name(name) => *self.hosts.get(name)?,
             Host::Ip(ip) => *ip,
@@ -277,7 +284,10 @@ impl FakeCluster {
         let address = Address { ip, port };
         let facts = self.read_on_link(address).ok().filter(|_| is_asked);
         let there = facts.map(|facts| (address, facts));
-        Some(FoundHost { ips: vec![ip], there })
+        Some(ResolvedHost {
+            ips: vec![ip],
+            instance: there,
+        })
     }
 
     fn committed(&mut self, group: GroupId, command: &Command) {
@@ -287,7 +297,7 @@ impl FakeCluster {
             return;
         }
         let outcome = self.commit(command);
-        if let Outcome::Rejected(rejection) = outcome {
+        if let CommandOutcome::Rejected(rejection) = outcome {
             self.print(format!("rejected: {rejection}"));
             self.memories.entry(group).or_default().proposal_failed();
         }
@@ -304,21 +314,21 @@ impl FakeCluster {
         let now = self.now;
         let order = self.at_known_addresses(order);
         let answer = if !self.lease {
-            Err(OrderFault::LeaseLost)
+            Err(OrderFailure::LeaseLost)
         } else if !self.reaches(self.leader, address) {
             match self.read_on_link(address) {
-                Err(LinkFault::Refused) => Err(OrderFault::Unreachable),
-                _ => Err(OrderFault::Unknown),
+                Err(OrderLinkError::Refused) => Err(OrderFailure::Unreachable),
+                _ => Err(OrderFailure::Unknown),
             }
         } else if self.facts_at(address).run_id != *run_id {
-            Err(OrderFault::OtherProcess)
+            Err(OrderFailure::OtherProcess)
         } else if std::mem::take(&mut self.at_mut(address).drops) {
-            Err(OrderFault::Unknown)
+            Err(OrderFailure::Unknown)
         } else {
             let result = self.at_mut(address).carry_out(&order, now);
             match result {
                 Ok(()) => Ok(Some(self.facts_at(address))),
-                Err(text) => Err(OrderFault::Refused(text.into())),
+                Err(text) => Err(OrderFailure::Refused(text.into())),
             }
         };
         if let Err(fault) = &answer {
@@ -327,7 +337,7 @@ impl FakeCluster {
         if self.stop_point(&format!("after {point}")) {
             return;
         }
-        let wait_ms = if answer == Err(OrderFault::Unknown) && !self.reaches(self.leader, address) {
+        let wait_ms = if answer == Err(OrderFailure::Unknown) && !self.reaches(self.leader, address) {
             LIMIT_MS
         } else {
             ROUND_TRIP_MS
@@ -339,11 +349,11 @@ impl FakeCluster {
     /// Instances of the model follow others at their first address.
     fn at_known_addresses(&self, order: Order) -> Order {
         match order {
-            Order::Follow {
+            Order::ReplicaOf {
                 primary,
                 host,
                 disconnect_clients,
-            } => Order::Follow {
+            } => Order::ReplicaOf {
                 primary: self.at(primary).map_or(primary, |server| server.address),
                 host,
                 disconnect_clients,
@@ -391,7 +401,7 @@ impl FakeCluster {
             );
             assert_eq!(plan.defect, None, "it must never be planned");
             for action in &plan.actions {
-                memory.started(scene, action, now);
+                memory.on_action_started(scene, action, now);
             }
             plan
         });
@@ -412,7 +422,7 @@ impl FakeCluster {
             group,
             sightings: self.sightings.get(&self.leader).unwrap_or(&nothing),
             tally: &tally,
-            elsewhere: &self.state,
+            fleet: &self.state,
             node: self.leader,
             times: self.times(),
         })
@@ -429,7 +439,7 @@ impl FakeCluster {
         let asked = self.with_scene(&group, |scene| {
             let asked = planner::plan_manual_failover(scene, &memory, options, now);
             for action in asked.iter().flatten() {
-                memory.started(scene, action, now);
+                memory.on_action_started(scene, action, now);
             }
             asked
         });
@@ -464,7 +474,7 @@ impl FakeCluster {
                     .push((self.now + ROUND_TRIP_MS, Pending::Ordered(id, address, run_id, order)));
             }
             Action::OpenLink(address) => {
-                let wait_ms = if self.read_on_link(address) == Err(LinkFault::Failed) {
+                let wait_ms = if self.read_on_link(address) == Err(OrderLinkError::Failed) {
                     LIMIT_MS
                 } else {
                     ROUND_TRIP_MS
@@ -476,7 +486,7 @@ impl FakeCluster {
                 self.pending
                     .push((self.now + ROUND_TRIP_MS, Pending::InfoRead(id, address)));
             }
-            Action::Look { host, port, known } => {
+            Action::ResolveHost { host, port, known } => {
                 self.pending
                     .push((self.now + ROUND_TRIP_MS, Pending::Looked(id, host, port, known)));
             }

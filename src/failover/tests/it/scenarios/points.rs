@@ -16,7 +16,7 @@ pub(super) fn commit_point(command: &Command) -> Option<&'static str> {
 pub(super) fn order_point(order: &Order) -> &'static str {
     match order {
         Order::Promote => "promote",
-        Order::Follow { .. } => "follow",
+        Order::ReplicaOf { .. } => "follow",
         Order::Hold => "hold",
         Order::Pause { .. } => "pause",
         Order::Unpause => "unpause",

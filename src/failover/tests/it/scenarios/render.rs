@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, EventKind, Fault, InstanceRef, OldCopy};
+use cfgserver_model::{Address, EventKind, FailoverAbortReason, InstanceRef, StaleReason};
 use cfgserver_state::Command;
 
 /// Names of instances in place of their addresses.
@@ -32,8 +32,8 @@ pub(super) fn command(names: &Names, command: &Command) -> String {
                     text.push_str(" non-empty");
                 }
                 match member.old {
-                    Some(OldCopy::Restarted) => text.push_str(" old: restarted"),
-                    Some(OldCopy::Since(_)) => text.push_str(" old"),
+                    Some(StaleReason::Restarted) => text.push_str(" old: restarted"),
+                    Some(StaleReason::Since(_)) => text.push_str(" old"),
                     None => {}
                 }
                 if let Some(priority) = member.priority.filter(|priority| *priority != 100) {
@@ -62,7 +62,7 @@ pub(super) fn command(names: &Names, command: &Command) -> String {
         Command::CompletePromotion { epoch, .. } => format!("complete promotion epoch {epoch}"),
         Command::AbortFailover { epoch, fault, .. } => {
             let why = match fault {
-                Fault::Candidate(text) => format!("candidate {text}"),
+                FailoverAbortReason::Candidate(text) => format!("candidate {text}"),
                 other => format!("{other:?}"),
             };
             format!("abort failover epoch {epoch}: {why}")

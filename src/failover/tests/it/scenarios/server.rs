@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use cfgserver_failover::planner::Order;
 use cfgserver_model::{
-    Address, Aof, Copied, HostName, InstanceInfo, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine,
-    RequestCounts, Role, RunId, ServerRelease,
+    Address, AofState, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys, MemorySizes, NamedReplica,
+    ReplicaLine, RequestCounts, Role, RunId, ServerRelease,
 };
 
 /// How long a full copy of the data takes.
@@ -62,7 +62,7 @@ pub(super) struct Server {
     /// It evicts keys by itself when it has more.
     pub(super) keys_max: u64,
     /// What it had when it was started, as far as its version shows that.
-    pub(super) loaded: Loaded,
+    pub(super) loaded: LoadedKeys,
     pub(super) disk: Disk,
     evicted_keys: u64,
     pub(super) priority: u32,
@@ -107,7 +107,7 @@ impl Server {
             second_offset: 0,
             keys: 0,
             keys_max: u64::MAX,
-            loaded: Loaded::Unknown,
+            loaded: LoadedKeys::Unknown,
             disk: Disk::Snapshots,
             evicted_keys: 0,
             priority: 100,
@@ -154,7 +154,7 @@ impl Server {
         self.ever_linked = false;
         self.syncing_until = None;
         self.paused_until = 0;
-        self.loaded = Loaded::Unknown;
+        self.loaded = LoadedKeys::Unknown;
         if !keeps_data {
             self.keys = 0;
             self.offset = 0;
@@ -172,9 +172,9 @@ impl Server {
     /// From Redis 7 on, INFO has how many keys a process has loaded. Before that, only how much was changed since.
     fn shows_loaded(&mut self) {
         self.loaded = match self.version.as_str() {
-            _ if self.is_dragonfly() => Loaded::Unknown,
-            version if version.starts_with('7') => Loaded::Snapshot(self.keys),
-            _ => Loaded::AtLeast(self.keys),
+            _ if self.is_dragonfly() => LoadedKeys::Unknown,
+            version if version.starts_with('7') => LoadedKeys::Snapshot(self.keys),
+            _ => LoadedKeys::AtLeast(self.keys),
         };
     }
 
@@ -254,7 +254,7 @@ impl Server {
                 self.give_failover_up();
                 self.become_primary();
             }
-            Order::Follow { primary, .. } => {
+            Order::ReplicaOf { primary, .. } => {
                 self.give_failover_up();
                 self.become_replica(*primary, now);
             }
@@ -317,7 +317,7 @@ impl Server {
             run_id: self.run_id(),
             release: ServerRelease::redis(self.version.clone()),
             role: if replica { Role::Replica } else { Role::Primary },
-            takes_writes: false,
+            is_active_replica: false,
             cluster_enabled: false,
             lineage: Some(self.lineage.clone()),
             second_offset: self.second_offset,
@@ -333,7 +333,7 @@ impl Server {
                 self.ever_linked.then(|| now - self.link_lost_at)
             },
             sync_in_progress: self.syncing_until.is_some(),
-            copied: Copied::Nothing,
+            sync_progress: FullSyncProgress::Nothing,
             loaded_percent: None,
             priority: replica.then_some(self.priority),
             announced: true,
@@ -342,18 +342,18 @@ impl Server {
             volatile_keys: 0,
             loaded: self.loaded,
             aof: if self.disk == Disk::AppendOnly {
-                Aof::InUse
+                AofState::InUse
             } else {
-                Aof::Off
+                AofState::Off
             },
             evicted_keys: self.evicted_keys,
             clients: 1,
             uptime_s: 1,
             memory: MemorySizes::default(),
             snapshot_failed: false,
-            log_failed: false,
+            aof_write_failed: false,
             needs_replicas: false,
-            has_module_against_atomic: false,
+            module_blocks_atomic_migration: false,
             failing_over: (!self.version.starts_with('5')).then_some(self.failing_over.is_some()),
             replicas: lines()
                 .filter(|other| !other.announces)
@@ -372,7 +372,7 @@ impl Server {
                     })
                 })
                 .collect(),
-            silent_replicas: Vec::new(),
+            unresponsive_replicas: Vec::new(),
             requests: RequestCounts::default(),
         }
     }

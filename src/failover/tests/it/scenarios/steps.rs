@@ -13,9 +13,9 @@
 //! ```
 
 use cfgserver_failover::planner::{self, FailoverOptions, PlannerState};
-use cfgserver_model::settings::{self, Kind};
-use cfgserver_model::{Address, Automatic, GroupName, HostName, Setting, Stage, Timestamp};
-use cfgserver_state::{Command, Outcome, ResetGroup, SharedSetting};
+use cfgserver_model::settings::{self, SettingValueKind};
+use cfgserver_model::{Address, AutoFailover, FailoverStage, GroupName, HostName, Setting, Timestamp};
+use cfgserver_state::{Command, CommandOutcome, ResetGroup, SharedSetting};
 
 use super::cluster::FakeCluster;
 use super::server::{Disk, Server};
@@ -57,7 +57,7 @@ pub(super) fn run(cluster: &mut FakeCluster, line: &str) {
         }
         ["set", name, "failover", "off", "for", ms] => {
             let end = Timestamp(cluster.wall().0 + number::<u64>(ms));
-            put(cluster, name, Setting::Automatic(Automatic::OffUntil(end)));
+            put(cluster, name, Setting::Automatic(AutoFailover::OffUntil(end)));
         }
         ["set", name, option, value] => set(cluster, name, option, value),
         ["clock", "was", "ahead", ms] => cluster.clock_was_ahead(number(ms)),
@@ -122,7 +122,7 @@ fn monitor(cluster: &mut FakeCluster, name: &str, primary: &str, quorum: &str) {
         quorum: number(quorum),
         settings: Vec::new(),
     };
-    assert!(matches!(cluster.commit(&command), Outcome::Done { .. }));
+    assert!(matches!(cluster.commit(&command), CommandOutcome::Done { .. }));
 }
 
 /// Turns on `resolve-hostnames`.
@@ -130,7 +130,7 @@ fn resolve_names(cluster: &mut FakeCluster) {
     let settings = vec![SharedSetting::ResolveHostnames(true)];
     assert!(matches!(
         cluster.commit(&Command::Share { settings }),
-        Outcome::Done { .. }
+        CommandOutcome::Done { .. }
     ));
 }
 
@@ -155,17 +155,17 @@ fn set(cluster: &mut FakeCluster, name: &str, option: &str, value: &str) {
     };
     let row = settings::find(option.as_bytes()).unwrap_or_else(|| panic!("what is {option:?}?"));
     let setting = match &row.kind {
-        Kind::Ms { set, .. } => set(number(value)),
-        Kind::MsOrNever(set) => set((value != settings::NEVER).then(|| number(value))),
-        Kind::Count(set) => set(number(value)),
-        Kind::Text(set) | Kind::Program { set, .. } => set(value.to_owned()),
-        Kind::Choice(words) => {
+        SettingValueKind::Ms { set, .. } => set(number(value)),
+        SettingValueKind::MsOrNever(set) => set((value != settings::NEVER).then(|| number(value))),
+        SettingValueKind::Count(set) => set(number(value)),
+        SettingValueKind::Text(set) | SettingValueKind::Program { set, .. } => set(value.to_owned()),
+        SettingValueKind::Choice(words) => {
             let chosen = words.iter().find(|(word, _)| *word == value);
             chosen.unwrap_or_else(|| panic!("{option} {value}?")).1.clone()
         }
-        Kind::Automatic if value == "off" => Setting::Automatic(Automatic::Off),
-        Kind::Automatic => Setting::Automatic(Automatic::On),
-        Kind::Renamed => panic!("instances of scenarios know no other names"),
+        SettingValueKind::Automatic if value == "off" => Setting::Automatic(AutoFailover::Off),
+        SettingValueKind::Automatic => Setting::Automatic(AutoFailover::On),
+        SettingValueKind::Renamed => panic!("instances of scenarios know no other names"),
     };
     put(cluster, name, setting);
 }
@@ -175,12 +175,12 @@ fn put(cluster: &mut FakeCluster, name: &str, setting: Setting) {
         name: GroupName::new(name).unwrap(),
         settings: vec![setting],
     };
-    assert!(matches!(cluster.commit(&command), Outcome::Done { .. }));
+    assert!(matches!(cluster.commit(&command), CommandOutcome::Done { .. }));
 }
 
 fn reset(cluster: &mut FakeCluster, name: &str) {
     let group = cluster.group(name);
-    let forget = cluster.with_scene(&group, |scene| planner::unreachable(scene, cluster.instant()));
+    let forget = cluster.with_scene(&group, |scene| planner::replicas_to_forget(scene, cluster.instant()));
     let outcome = cluster.commit(&Command::Reset {
         groups: vec![ResetGroup {
             group: group.id,
@@ -188,7 +188,7 @@ fn reset(cluster: &mut FakeCluster, name: &str) {
             forget,
         }],
     });
-    if let Outcome::Rejected(rejection) = outcome {
+    if let CommandOutcome::Rejected(rejection) = outcome {
         cluster.print(format!("rejected: {rejection}"));
     }
 }
@@ -255,7 +255,7 @@ fn parse_options(words: &[&str]) -> FailoverOptions {
         coordinated: words.first() == Some(&"coordinated"),
         to,
         twin: None,
-        old_data: words.first() == Some(&"allow-old-data"),
+        allow_old_data: words.first() == Some(&"allow-old-data"),
     }
 }
 
@@ -272,9 +272,9 @@ fn next_attempt(cluster: &mut FakeCluster, name: &str) {
 fn show(cluster: &mut FakeCluster, name: &str) {
     let group = cluster.group(name);
     let failover = group.failover.as_ref().map(|failover| match &failover.stage {
-        Stage::Promote => format!(", promoting {}", failover.candidate),
-        Stage::Undo { fault } => format!(", undoing: {fault:?}"),
-        Stage::Reconfigure { steps } => {
+        FailoverStage::Promote => format!(", promoting {}", failover.candidate),
+        FailoverStage::Undo { fault } => format!(", undoing: {fault:?}"),
+        FailoverStage::Reconfigure { steps } => {
             let each = steps.iter().map(|(address, step)| format!("{address} {step:?}"));
             format!(", reconfiguring {}", each.collect::<Vec<_>>().join(", "))
         }

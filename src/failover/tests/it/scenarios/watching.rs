@@ -48,7 +48,7 @@ impl FakeCluster {
         let now = self.instant();
         let before = sighting.verdict;
         let mut facts = false;
-        let silent = now.since(sighting.ok_reply_at) >= group.config.silence_ms();
+        let silent = now.since(sighting.ok_reply_at) >= group.config.effective_down_after_ms();
         let newly_down = silent && !sighting.verdict.is_down();
         let server = self.at(address);
         let refused = server.is_some_and(|server| !server.alive) && !self.cut.contains(&(node, address));
@@ -65,13 +65,13 @@ impl FakeCluster {
             } else if newly_down {
                 sighting.verdict = Verdict::Down { since: now };
             }
-            let due = sighting.facts_at.is_none_or(|at| now.since(at) >= INFO_EVERY_MS);
+            let due = sighting.last_info_at.is_none_or(|at| now.since(at) >= INFO_EVERY_MS);
             if reconnected || due || before != sighting.verdict {
-                let known = sighting.facts.clone();
+                let known = sighting.last_info.clone();
                 self.read_info(sighting, address, now);
-                facts = known != sighting.facts;
+                facts = known != sighting.last_info;
             }
-            if sighting.facts.as_ref().is_some_and(|facts| facts.is_receiving()) {
+            if sighting.last_info.as_ref().is_some_and(|facts| facts.is_streaming()) {
                 sighting.in_sync_at = Some(sighting.ok_reply_at);
             }
         } else {
@@ -88,14 +88,14 @@ impl FakeCluster {
 
     fn read_info(&self, sighting: &mut Sighting, address: Address, now: Instant) {
         let facts = self.facts_at(address);
-        if sighting.facts.as_ref().is_none_or(|known| known.role != facts.role) {
+        if sighting.last_info.as_ref().is_none_or(|known| known.role != facts.role) {
             sighting.role_since = now;
         }
-        if sighting.written.lacks(&facts, now) {
-            Arc::make_mut(&mut sighting.written).note(&facts, now);
+        if sighting.offset_history.needs_sample(&facts, now) {
+            Arc::make_mut(&mut sighting.offset_history).record(&facts, now);
         }
-        sighting.facts = Some(Arc::new(facts));
-        sighting.facts_at = Some(now);
+        sighting.last_info = Some(Arc::new(facts));
+        sighting.last_info_at = Some(now);
     }
 
     pub(super) fn refresh_info(&mut self, group: &Group) {
@@ -130,26 +130,26 @@ impl FakeCluster {
                     .is_some_and(|sighting| sighting.verdict == Verdict::Up)
             };
             let reach = group.replicas().map(|(address, _)| *address).filter(up).collect();
-            tally.reach.insert(*node, reach);
-            tally.fit.insert(*node, self.fit(*node, group));
+            tally.reachable.insert(*node, reach);
+            tally.eligible.insert(*node, self.fit(*node, group));
         }
         tally
     }
 
     /// The replicas that a node would promote if it led.
     fn fit(&self, node: NodeId, group: &Group) -> BTreeSet<Address> {
-        if !planner::lacks_candidate(group) {
+        if !planner::needs_candidate(group) {
             return BTreeSet::new();
         }
         let scene = PlannerInput {
             group,
             sightings: &self.sightings[&node],
             tally: &Tally::default(),
-            elsewhere: &self.state,
+            fleet: &self.state,
             node,
             times: self.times(),
         };
-        planner::fit_replicas(&scene, self.instant())
+        planner::eligible_replicas(&scene, self.instant())
     }
 
     pub(super) fn count_votes(&mut self) {

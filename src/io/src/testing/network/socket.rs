@@ -77,11 +77,11 @@ impl Socket {
         lock(&self.inner)
     }
 
-    fn way(&self) -> network_faults::Way {
+    fn way(&self) -> network_faults::LinkDirection {
         (self.local.ip(), self.peer.ip())
     }
 
-    fn way_back(&self) -> network_faults::Way {
+    fn way_back(&self) -> network_faults::LinkDirection {
         (self.peer.ip(), self.local.ip())
     }
 
@@ -161,7 +161,7 @@ impl Socket {
             return;
         }
         inner.sending = true;
-        let kept = Kept(self.clone());
+        let kept = KernelSocketRef(self.clone());
         tasks::spawn_in_kernel(async move {
             let socket = &kept.0;
             network_faults::open(socket.way()).await;
@@ -181,9 +181,9 @@ impl Socket {
 
 /// Keeps a connection open for a kernel task. If dropped while the machine is being killed, closes
 /// the machine's connections in the order in which they were opened.
-struct Kept(Arc<Socket>);
+struct KernelSocketRef(Arc<Socket>);
 
-impl Drop for Kept {
+impl Drop for KernelSocketRef {
     fn drop(&mut self) {
         if turmoil::sim_elapsed().is_some() && network_faults::is_dying(self.0.local.ip()) {
             end_all(self.0.local.ip());
@@ -193,12 +193,12 @@ impl Drop for Kept {
 
 impl Inner {
     /// Whether new bytes must be buffered: during a partition, or behind other buffered bytes.
-    fn holds(&self, way: network_faults::Way) -> bool {
+    fn holds(&self, way: network_faults::LinkDirection) -> bool {
         self.sending || !network_faults::is_open(way)
     }
 
     /// Whether the peer is gone and this side is able to notice.
-    fn found_dead(&mut self, way_back: network_faults::Way, context: &mut Context<'_>) -> bool {
+    fn found_dead(&mut self, way_back: network_faults::LinkDirection, context: &mut Context<'_>) -> bool {
         self.dead |= self.orphaned && network_faults::poll_open(way_back, context).is_ready();
         self.dead
     }
@@ -234,7 +234,7 @@ impl Inner {
 
 /// All connections of the simulation, the oldest first.
 #[derive(Default)]
-struct Open {
+struct OpenSockets {
     next: u64,
     /// [`end_all`] is running.
     ending: bool,
@@ -242,19 +242,19 @@ struct Open {
 }
 
 thread_local! {
-    static OPEN: RefCell<Open> = RefCell::default();
+    static OPEN: RefCell<OpenSockets> = RefCell::default();
 }
 
 /// Breaks the connections to a machine that lost power and has rebooted. Its peers find them dead,
 /// as they would through TCP keepalive.
-pub fn forget(machine: IpAddr) {
+pub fn break_connections(machine: IpAddr) {
     change_those_to(machine, |_, inner| inner.dead = true);
 }
 
 /// Breaks the connections to a machine whose process has exited, for the `deaf` machines that are
 /// partitioned from it. They notice when the partition heals, because a kernel sends resets
 /// repeatedly.
-pub fn orphan(machine: IpAddr, deaf: &[IpAddr]) {
+pub fn orphan_connections(machine: IpAddr, deaf: &[IpAddr]) {
     change_those_to(machine, |local, inner| inner.orphaned |= deaf.contains(&local));
 }
 

@@ -2,17 +2,18 @@
 
 use bytes::Bytes;
 use cfgserver_model::text::{count, data_size};
-use cfgserver_model::{Address, Age, DAY_MS, Instant, Timestamp};
-use cfgserver_relay::{Counts, Filling, Relay, Side};
+use cfgserver_model::{Address, DAY_MS, DurationMs, Instant, Timestamp};
+use cfgserver_relay::{FillMode, Relay, RelayCounters, RelaySide};
 use cfgserver_state::keepers::{
-    CLOCK_MS_MAX, EXAMPLES_MAX, JoinedReport, KeyExample, OutdatedWrites, Pair, add_counts, add_examples,
+    EXAMPLES_MAX, JOINED_CLOCK_SKEW_MS_MAX, JoinedReport, KeyExample, RelayPair, SupersededWrites, add_counts,
+    add_examples,
 };
 use tracing::warn;
 
-use super::Halt;
+use super::RelayStopReason;
 
 /// A relay that has been down for this long is reported as failing. Longer than a failover takes.
-const FAULT_MS: Age = 8_000;
+const FAULT_MS: DurationMs = 8_000;
 /// Number of successive relays that attempt one request to copy big keys. Limited, because the copy
 /// itself may be what stops them.
 const BIG_RELAYS: u8 = 3;
@@ -20,7 +21,7 @@ const KEY_BYTES_MAX: usize = 100;
 
 /// The statistics and status of one pair, accumulated across relay restarts.
 #[derive(Debug, Default)]
-pub(super) struct Account {
+pub(super) struct PairStats {
     /// The cumulative counters; the report's other fields are unused.
     counted: JoinedReport,
     /// The day of `conflicts_today`.
@@ -53,7 +54,7 @@ fn example(server: &str, key: &[u8], at: Timestamp, text: String) -> KeyExample 
     }
 }
 
-impl Account {
+impl PairStats {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             stopped_at: now,
@@ -64,30 +65,34 @@ impl Account {
 
     /// Records that the relay stopped or failed to start. Returns whether this is worth logging: it
     /// was running, or the reason has changed.
-    pub(super) fn halt(&mut self, halt: &Halt, now: Instant) -> bool {
+    pub(super) fn record_stop(&mut self, halt: &RelayStopReason, now: Instant) -> bool {
         let has_run = self.running.take().is_some();
         if has_run {
             self.stopped_at = now;
         }
-        self.is_undecided = matches!(halt, Halt::Undecided);
+        self.is_undecided = matches!(halt, RelayStopReason::Undecided);
         let before = std::mem::replace(&mut self.why, halt.to_string());
         has_run || before != self.why
     }
 
     /// Adds a relay's counters. `regions` holds the decider's region, then the follower's.
-    pub(super) fn count(&mut self, counts: &Counts, server: &str, regions: [&str; 2], now: Timestamp) {
+    pub(super) fn add_counters(&mut self, counts: &RelayCounters, server: &str, regions: [&str; 2], now: Timestamp) {
         self.begin_day(now);
         let counted = &mut self.counted;
-        counted.writes += counts.passed.iter().sum::<u64>();
+        counted.writes += counts.forwarded.iter().sum::<u64>();
         counted.copies += counts.copied;
         counted.conflicts_today += counts.conflicts.values().sum::<u64>();
         add_counts(&mut counted.conflicts, &counts.conflicts);
-        for what in counts.unfit.keys().filter(|what| !counted.unfit.contains_key(*what)) {
+        for what in counts
+            .unsupported
+            .keys()
+            .filter(|what| !counted.unfit.contains_key(*what))
+        {
             warn!(target: "cfgserver::keeper", server, what, "clients write what is not passed on");
         }
-        add_counts(&mut counted.unfit, &counts.unfit);
+        add_counts(&mut counted.unfit, &counts.unsupported);
         let recent = counts.recent.iter().map(|conflict| {
-            let [own, other] = if conflict.side == Side::Decider {
+            let [own, other] = if conflict.side == RelaySide::Decider {
                 regions
             } else {
                 [regions[1], regions[0]]
@@ -108,7 +113,7 @@ impl Account {
     }
 
     /// Records the current status of the running relay.
-    pub(super) fn runs(&mut self, relay: &Relay, decider: usize, server: &str, no_copies: Option<&str>) {
+    pub(super) fn record_running(&mut self, relay: &Relay, decider: usize, server: &str, no_copies: Option<&str>) {
         let unsettled = relay.unsettled_keys() as u64;
         let big = relay.big_keys().take(EXAMPLES_MAX).map(|big| {
             let size = if big.elements > 1 {
@@ -126,9 +131,9 @@ impl Account {
         let no_copies = no_copies.filter(|_| unsettled > 0);
         let report = JoinedReport {
             running: 1,
-            filling: u64::from(relay.filling() != Filling::No),
-            behind_ms: relay.behind_ms(),
-            behind_bytes: relay.behind_bytes(),
+            filling: u64::from(relay.filling() != FillMode::No),
+            behind_ms: relay.lag_ms(),
+            behind_bytes: relay.lag_bytes(),
             unsettled,
             held: no_copies.map_or(relay.big_count() as u64, |_| unsettled),
             held_keys: big.collect(),
@@ -142,19 +147,22 @@ impl Account {
     }
 
     /// Records the skew between each primary's clock and the keeper's.
-    pub(super) fn clocks(&mut self, differences: [(Age, Address); 2]) {
+    pub(super) fn record_clock_skew(&mut self, differences: [(DurationMs, Address); 2]) {
         if let Some((report, _)) = &mut self.running {
-            report.wrong_clock = differences.into_iter().filter(|(ms, _)| *ms > CLOCK_MS_MAX).max();
+            report.wrong_clock = differences
+                .into_iter()
+                .filter(|(ms, _)| *ms > JOINED_CLOCK_SKEW_MS_MAX)
+                .max();
         }
     }
 
     /// Records that a side rejects writes. `None` keeps the last refusal, because a new relay
     /// rediscovers it only with its next write.
-    pub(super) fn refused(&mut self, why: Option<String>, now: Instant) {
+    pub(super) fn record_refusal(&mut self, why: Option<String>, now: Instant) {
         self.refusal = why.map(|why| (why, now)).or(self.refusal.take());
     }
 
-    pub(super) fn outdated(&mut self, mut new: OutdatedWrites) {
+    pub(super) fn record_outdated(&mut self, mut new: SupersededWrites) {
         if let Some(place) = self.counted.lost.iter().position(|known| known.group == new.group) {
             let known = self.counted.lost.swap_remove(place);
             new.writes += known.writes;
@@ -163,7 +171,7 @@ impl Account {
         self.counted.lost.push(new);
     }
 
-    pub(super) fn differed(&mut self, keys: &[Bytes], server: &str, now: Timestamp) {
+    pub(super) fn record_diverged_keys(&mut self, keys: &[Bytes], server: &str, now: Timestamp) {
         self.counted.defects += keys.len() as u64;
         let examples = keys.iter().take(EXAMPLES_MAX);
         add_examples(
@@ -172,7 +180,7 @@ impl Account {
         );
     }
 
-    pub(super) fn compared(&mut self, order: u64, now: Timestamp) {
+    pub(super) fn record_comparison(&mut self, order: u64, now: Timestamp) {
         self.compared = (Some(now), order.max(self.compared.1));
     }
 
@@ -182,15 +190,15 @@ impl Account {
 
     /// Passes a request to copy big keys to the relay: a new one, or one that the previous relay
     /// left unfinished. `taken` is the last request that this relay has seen.
-    pub(super) fn order_big(&mut self, order: u64, taken: &mut Option<u64>, relay: &mut Relay) {
+    pub(super) fn forward_big_key_request(&mut self, order: u64, taken: &mut Option<u64>, relay: &mut Relay) {
         if order > self.big_order {
             (self.big_order, self.big_relays) = (order, BIG_RELAYS);
         }
         if taken.replace(self.big_order) != Some(self.big_order) && self.big_relays > 0 {
             self.big_relays -= 1;
-            relay.order_big();
+            relay.request_big_copies();
         }
-        if !relay.has_big_order() {
+        if !relay.has_pending_big_copies() {
             self.big_relays = 0;
         }
     }
@@ -201,8 +209,8 @@ impl Account {
         let mut counts = other.counts(now);
         std::mem::take(&mut counts.lost)
             .into_iter()
-            .for_each(|lost| self.outdated(lost));
-        self.counted.add(&counts);
+            .for_each(|lost| self.record_outdated(lost));
+        self.counted.merge(&counts);
     }
 
     pub(super) fn counts(&self, now: Timestamp) -> JoinedReport {
@@ -217,7 +225,7 @@ impl Account {
         }
     }
 
-    pub(super) fn report(&self, pair: &Pair, now: Instant, wall: Timestamp) -> JoinedReport {
+    pub(super) fn report(&self, pair: &RelayPair, now: Instant, wall: Timestamp) -> JoinedReport {
         let (mut report, server) = (JoinedReport::default(), || pair.server.clone());
         match &self.running {
             Some((running, decider)) => {
@@ -236,7 +244,7 @@ impl Account {
                 .insert(server(), format!("writes of the other region wait: {why}"));
         }
         (report.compared_at, report.compared_order) = self.compared;
-        report.add(&self.counts(wall));
+        report.merge(&self.counts(wall));
         report
     }
 }

@@ -2,32 +2,35 @@
 //! first marks.
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{databases, parse_info};
+use cfgserver_failover::detection::{keys_per_database, parse_info};
 use cfgserver_io::random;
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{Age, InstanceInfo, Instant, Role, ServerRelease};
-use cfgserver_relay::{APPLY_SCRIPT, CLAIM_SCRIPT, COPY_SCRIPT, Filling, Found, Mark, Stamp, Start, UNSETTLED, Wish};
-use cfgserver_state::keepers::{Ids, Pair, PairSide};
+use cfgserver_model::{DurationMs, InstanceInfo, Instant, Role, ServerRelease};
+use cfgserver_relay::{
+    APPLY_SCRIPT, BatchStamp, CLAIM_SCRIPT, COPY_SCRIPT, DesiredRoles, FillMode, ObservedSide, RelayMark, StartPlan,
+    UNSETTLED_SET_KEY,
+};
+use cfgserver_state::keepers::{PairSide, RelayPair, ReplicationIds};
 use tracing::{info, warn};
 
 use super::super::Keeper;
-use super::Halt;
-use super::primary::{FIRST_CURSOR, Primary, REPLY_LIMIT, word};
-use super::streams::{Feed, NoFeed};
+use super::RelayStopReason;
+use super::primary::{FIRST_CURSOR, PrimaryConnection, REPLY_TIMEOUT, arg};
+use super::streams::{KeeperStream, OpenStreamError};
 
 /// History counts as lost only after no keeper has had it for this long, since the one that has it
 /// may be restarting.
-const GONE_MS: Age = 15_000;
+const GONE_MS: DurationMs = 15_000;
 const NAMES_AT_ONCE: usize = 10_000;
 
 /// For each side, the replication ID that cannot be read from the required offset, and since when.
 #[derive(Default)]
-pub(super) struct Gaps([Option<(String, Instant)>; 2]);
+pub(super) struct HistoryGaps([Option<(String, Instant)>; 2]);
 
 /// One side of a started relay: the connection to its primary and its replication stream.
-pub(super) struct Claimed {
-    pub(super) primary: Primary,
-    pub(super) feed: Feed,
+pub(super) struct ClaimedSide {
+    pub(super) primary: PrimaryConnection,
+    pub(super) feed: KeeperStream,
     pub(super) id: String,
     /// SHA1 digests of the apply and copy scripts loaded on the primary.
     pub(super) scripts: [Bytes; 2],
@@ -38,33 +41,37 @@ pub(super) struct Claimed {
 }
 
 /// The result of relay startup: the start plan and both claimed sides.
-pub(super) struct Begun {
-    pub(super) start: Start,
-    pub(super) sides: [Claimed; 2],
+pub(super) struct StartedRelay {
+    pub(super) start: StartPlan,
+    pub(super) sides: [ClaimedSide; 2],
     /// The follower's unsettled keys.
-    pub(super) names: Vec<Bytes>,
+    pub(super) unsettled_keys: Vec<Bytes>,
 }
 
 /// The state of a side as observed when claiming it.
-struct Seen {
-    found: Found,
-    facts: InstanceInfo,
+struct ClaimResult {
+    found: ObservedSide,
+    info: InstanceInfo,
     has_mark: bool,
 }
 
 /// Claims both sides of the pair, plans where to resume, opens both streams and writes the first
 /// marks.
-pub(super) async fn begin(keeper: &Keeper, pair: &Pair, gaps: &mut Gaps) -> Result<Begun, Halt> {
+pub(super) async fn start_relay(
+    keeper: &Keeper,
+    pair: &RelayPair,
+    gaps: &mut HistoryGaps,
+) -> Result<StartedRelay, RelayStopReason> {
     // A claim stops the last relay, and is a write: none is made while this one cannot run.
     if let Some(side) = pair.sides.iter().find(|side| side.keepers.is_empty()) {
-        return Err(Halt::Fault(format!("no keeper in {} is heard", side.region)));
+        return Err(RelayStopReason::Fault(format!("no keeper in {} is heard", side.region)));
     }
     let ((mut one, scripts), (mut other, other_scripts)) =
         tokio::try_join!(prepare(keeper, pair, 0), prepare(keeper, pair, 1))?;
     let number = random::bytes()
         .map(u64::from_le_bytes)
-        .map_err(|error| Halt::Fault(error.to_string()))?;
-    let claim = Stamp {
+        .map_err(|error| RelayStopReason::Fault(error.to_string()))?;
+    let claim = BatchStamp {
         relay: number,
         batch: 0,
     };
@@ -73,76 +80,84 @@ pub(super) async fn begin(keeper: &Keeper, pair: &Pair, gaps: &mut Gaps) -> Resu
     // A second claim shows whether the first one still holds.
     let mut again = look(&mut one, &pair.sides[0], claim).await?;
     if again.found.mark.as_ref().map(|mark| mark.stamp) != first.has_mark.then_some(claim) {
-        return Err(Halt::Replaced);
+        return Err(RelayStopReason::Replaced);
     }
     again.found.mark = first.found.mark;
     let (mut seen, mut primaries) = ([again, second], [one, other]);
     let (start, [feed, other_feed]) = open_streams(keeper, pair, &mut seen, number, gaps).await?;
     let (decider, follower) = (start.decider, 1 - start.decider);
     let names = match start.marks[follower].filling {
-        Filling::No if seen[follower].found.has_names => names(&mut primaries[follower]).await?,
+        FillMode::No if seen[follower].found.has_unsettled_keys => names(&mut primaries[follower]).await?,
         _ => Vec::new(),
     };
     let mut times = [(0, Instant::default()); 2];
     for side in [decider, follower] {
         let (primary, mark) = (&mut primaries[side], &start.marks[side]);
-        let forgets = u8::from(mark.decides || mark.filling != Filling::No);
-        let behind = if seen[side].has_mark { word(claim) } else { Bytes::new() };
-        let first = claim_request(primary, [behind, mark.text(), word(forgets)]);
+        let forgets = u8::from(mark.is_decider || mark.filling != FillMode::No);
+        let behind = if seen[side].has_mark { arg(claim) } else { Bytes::new() };
+        let first = claim_request(primary, [behind, mark.text(), arg(forgets)]);
         let asked_at = keeper.clock.now();
-        let replies = primary.call(&[first, request(["TIME"])], REPLY_LIMIT).await?;
+        let replies = primary.call(&[first, request(["TIME"])], REPLY_TIMEOUT).await?;
         times[side] = (
             replies
                 .last()
                 .and_then(milliseconds)
-                .ok_or_else(|| primary.senseless())?,
+                .ok_or_else(|| primary.unexpected_reply())?,
             asked_at,
         );
     }
     let (joined, server, decides) = (&pair.joined, &pair.server, &pair.sides[decider].region);
     match start.marks[follower].filling {
-        Filling::No => info!(target: "cfgserver::keeper", joined, server, decides, "relay runs"),
+        FillMode::No => info!(target: "cfgserver::keeper", joined, server, decides, "relay runs"),
         _ => {
             warn!(target: "cfgserver::keeper", joined, server, decides, filled = %pair.sides[follower].group, "relay runs, and copies all keys")
         }
     }
-    let claimed = |side: usize, primary, feed, scripts| Claimed {
+    let claimed = |side: usize, primary, feed, scripts| ClaimedSide {
         primary,
         feed,
         scripts,
         id: seen[side].found.ids.id.clone(),
         time: times[side],
         was_empty: seen[side].found.is_empty,
-        release: seen[side].facts.release.clone(),
+        release: seen[side].info.release.clone(),
     };
     let [one, other] = primaries;
     let sides = [
         claimed(0, one, feed, scripts),
         claimed(1, other, other_feed, other_scripts),
     ];
-    Ok(Begun { start, sides, names })
+    Ok(StartedRelay {
+        start,
+        sides,
+        unsettled_keys: names,
+    })
 }
 
 /// Connects to a side's primary and loads the scripts. Fails unless it is the recorded process, so
 /// that no other process is written to.
-async fn prepare(keeper: &Keeper, pair: &Pair, side: usize) -> Result<(Primary, [Bytes; 2]), Halt> {
-    let mut primary = Primary::connect(pair, side, &keeper.config.tls).await?;
+async fn prepare(
+    keeper: &Keeper,
+    pair: &RelayPair,
+    side: usize,
+) -> Result<(PrimaryConnection, [Bytes; 2]), RelayStopReason> {
+    let mut primary = PrimaryConnection::connect(pair, side, &keeper.config.tls).await?;
     let requests = [
         request(["INFO"]),
         request(["SCRIPT", "LOAD", APPLY_SCRIPT]),
         request(["SCRIPT", "LOAD", COPY_SCRIPT]),
     ];
-    match primary.call(&requests, REPLY_LIMIT).await?.as_slice() {
+    match primary.call(&requests, REPLY_TIMEOUT).await?.as_slice() {
         [Reply::Bulk(info), Reply::Bulk(apply), Reply::Bulk(copy)] => {
             facts(info, &pair.sides[side])?;
             Ok((primary, [apply.clone(), copy.clone()]))
         }
-        _ => Err(primary.senseless()),
+        _ => Err(primary.unexpected_reply()),
     }
 }
 
-fn facts(info: &[u8], side: &PairSide) -> Result<InstanceInfo, Halt> {
-    let fault = |why: &str| Halt::Fault(format!("{}: {why}", side.primary));
+fn facts(info: &[u8], side: &PairSide) -> Result<InstanceInfo, RelayStopReason> {
+    let fault = |why: &str| RelayStopReason::Fault(format!("{}: {why}", side.primary));
     let facts = parse_info(info).map_err(|error| fault(&error.to_string()))?;
     if facts.role != Role::Primary || facts.loading {
         return Err(fault("it is no primary at the moment"));
@@ -153,8 +168,8 @@ fn facts(info: &[u8], side: &PairSide) -> Result<InstanceInfo, Halt> {
     Ok(facts)
 }
 
-fn claim_request<const N: usize>(primary: &Primary, arguments: [Bytes; N]) -> Vec<Bytes> {
-    let keys = [primary.mark.clone(), word(UNSETTLED)];
+fn claim_request<const N: usize>(primary: &PrimaryConnection, arguments: [Bytes; N]) -> Vec<Bytes> {
+    let keys = [primary.mark_key.clone(), arg(UNSETTLED_SET_KEY)];
     request(["EVAL", CLAIM_SCRIPT, "2"])
         .into_iter()
         .chain(keys)
@@ -163,72 +178,86 @@ fn claim_request<const N: usize>(primary: &Primary, arguments: [Bytes; N]) -> Ve
 }
 
 /// Claims a side, and reads its mark and replication state.
-async fn look(primary: &mut Primary, side: &PairSide, claim: Stamp) -> Result<Seen, Halt> {
+async fn look(
+    primary: &mut PrimaryConnection,
+    side: &PairSide,
+    claim: BatchStamp,
+) -> Result<ClaimResult, RelayStopReason> {
     let requests = [
-        claim_request(primary, [word(claim)]),
-        request(["EXISTS", UNSETTLED]),
+        claim_request(primary, [arg(claim)]),
+        request(["EXISTS", UNSETTLED_SET_KEY]),
         request(["INFO"]),
     ];
-    let replies = primary.call(&requests, REPLY_LIMIT).await?;
+    let replies = primary.call(&requests, REPLY_TIMEOUT).await?;
     let [text, Reply::Integer(names), Reply::Bulk(info)] = replies.as_slice() else {
-        return Err(primary.senseless());
+        return Err(primary.unexpected_reply());
     };
     let (facts, has_mark) = (facts(info, side)?, matches!(text, Reply::Bulk(_)));
-    let mark = text.as_text().and_then(|text| Mark::parse(text.as_bytes()));
+    let mark = text.as_text().and_then(|text| RelayMark::parse(text.as_bytes()));
     if has_mark && mark.is_none() {
-        let name = String::from_utf8_lossy(&primary.mark);
-        return Err(Halt::Fault(format!(
+        let name = String::from_utf8_lossy(&primary.mark_key);
+        return Err(RelayStopReason::Fault(format!(
             "{}: the key {name} is not a mark that this version can read",
             primary.address
         )));
     }
-    let lineage = facts.lineage.as_ref().ok_or_else(|| primary.senseless())?;
-    let found = Found {
+    let lineage = facts.lineage.as_ref().ok_or_else(|| primary.unexpected_reply())?;
+    let found = ObservedSide {
         mark,
-        ids: Ids {
+        ids: ReplicationIds {
             id: lineage.replid.to_string(),
             former: lineage.replid2.as_ref().map(|id| (id.to_string(), facts.second_offset)),
         },
         head: facts.primary_offset,
-        kept_behind: 0,
-        is_empty: databases(&String::from_utf8_lossy(info)).get(&0).copied().unwrap_or(0)
+        retained_after: 0,
+        is_empty: keys_per_database(&String::from_utf8_lossy(info))
+            .get(&0)
+            .copied()
+            .unwrap_or(0)
             <= u64::from(has_mark) + names.unsigned_abs(),
-        has_names: *names > 0,
+        has_unsettled_keys: *names > 0,
     };
-    Ok(Seen { found, facts, has_mark })
+    Ok(ClaimResult {
+        found,
+        info: facts,
+        has_mark,
+    })
 }
 
 /// Plans the start and opens both streams, replanning when a required offset is no longer
 /// available.
 async fn open_streams(
     keeper: &Keeper,
-    pair: &Pair,
-    seen: &mut [Seen; 2],
+    pair: &RelayPair,
+    seen: &mut [ClaimResult; 2],
     number: u64,
-    gaps: &mut Gaps,
-) -> Result<(Start, [Feed; 2]), Halt> {
-    let wish = Wish {
+    gaps: &mut HistoryGaps,
+) -> Result<(StartPlan, [KeeperStream; 2]), RelayStopReason> {
+    let wish = DesiredRoles {
         epoch: pair.epoch,
         decider: pair.decider,
         fill: pair.fill,
     };
     loop {
         let found = seen.each_ref().map(|seen| seen.found.clone());
-        let start = Start::plan(&found, wish, number, keeper.clock.wall().0).map_err(|_| Halt::Undecided)?;
+        let start =
+            StartPlan::plan(&found, wish, number, keeper.clock.wall().0).map_err(|_| RelayStopReason::Undecided)?;
         let open = |side: usize| {
-            Feed::open(
+            KeeperStream::open(
                 &pair.sides[side],
                 &found[side].ids.id,
-                start.behind[side],
+                start.read_after[side],
                 &keeper.config.tls,
             )
         };
         let feeds = match tokio::join!(open(0), open(1)) {
             (Ok(one), Ok(other)) => {
-                *gaps = Gaps::default();
+                *gaps = HistoryGaps::default();
                 return Ok((start, [one, other]));
             }
-            (Err(NoFeed::Fault(why)), _) | (_, Err(NoFeed::Fault(why))) => return Err(Halt::Fault(why)),
+            (Err(OpenStreamError::Fault(why)), _) | (_, Err(OpenStreamError::Fault(why))) => {
+                return Err(RelayStopReason::Fault(why));
+            }
             (one, other) => [one.is_ok(), other.is_ok()],
         };
         let now = keeper.clock.now();
@@ -237,23 +266,25 @@ async fn open_streams(
             let (found, gap) = (&mut seen[side].found, &mut gaps.0[side]);
             gap.take_if(|(id, _)| *id != found.ids.id);
             let (_, since) = gap.get_or_insert_with(|| (found.ids.id.clone(), now));
-            if now.since(*since) < GONE_MS || start.behind[side] >= found.head {
+            if now.since(*since) < GONE_MS || start.read_after[side] >= found.head {
                 patient = Some(&pair.sides[side]);
             }
-            found.kept_behind = start.behind[side] + 1;
+            found.retained_after = start.read_after[side] + 1;
         }
         if let Some(PairSide { group, region, .. }) = patient {
-            return Err(Halt::Fault(format!(
+            return Err(RelayStopReason::Fault(format!(
                 "no keeper in {region} has all writes of {group} since the last relay"
             )));
         }
     }
 }
 
-async fn names(primary: &mut Primary) -> Result<Vec<Bytes>, Halt> {
-    let (mut names, mut cursor) = (Vec::new(), Some(word(FIRST_CURSOR)));
+async fn names(primary: &mut PrimaryConnection) -> Result<Vec<Bytes>, RelayStopReason> {
+    let (mut names, mut cursor) = (Vec::new(), Some(arg(FIRST_CURSOR)));
     while let Some(from) = cursor {
-        let (page, next) = primary.scan(&["SSCAN", UNSETTLED], &from, NAMES_AT_ONCE).await?;
+        let (page, next) = primary
+            .scan(&["SSCAN", UNSETTLED_SET_KEY], &from, NAMES_AT_ONCE)
+            .await?;
         names.extend(page);
         cursor = next;
     }

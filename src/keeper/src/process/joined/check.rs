@@ -7,20 +7,22 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use cfgserver_io::lock;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Age, Timestamp};
-use cfgserver_redis::{Link, Target};
-use cfgserver_relay::{BIG_KEYS, BIG_SCRIPT, Item, Units, script_with_limits, unfit};
-use cfgserver_state::keepers::{CheckReport, CheckedGroup};
+use cfgserver_model::{DurationMs, Timestamp};
+use cfgserver_redis::{InstanceTarget, Link};
+use cfgserver_relay::{
+    BIG_KEYS_REASON, COUNT_BIG_KEYS_SCRIPT, StreamItem, UnitAssembler, incompatibility, script_with_limits,
+};
+use cfgserver_state::keepers::{CheckedGroup, StreamCheckReport};
 
 use super::super::Keeper;
-use super::super::kept::Kept;
-use super::notes::head;
-use super::primary::REPLY_LIMIT;
-use super::streams::OwnFeed;
+use super::super::kept::HostedGroup;
+use super::notes::stream_head;
+use super::primary::REPLY_TIMEOUT;
+use super::streams::LocalStream;
 
 const RETRY: Duration = Duration::from_millis(200);
 /// Interval at which the primary is queried for the sizes of written keys.
-const SAMPLE_MS: Age = 200;
+const SAMPLE_MS: DurationMs = 200;
 /// Maximum number of keys per size query.
 const SAMPLE_KEYS: usize = 200;
 /// Maximum number of keys sampled per group in one check.
@@ -28,12 +30,12 @@ const SAMPLED_MAX: usize = 10_000;
 
 /// The written keys sampled for size queries.
 #[derive(Default)]
-struct Sample {
+struct KeySample {
     all: BTreeSet<Bytes>,
     next: Vec<Bytes>,
 }
 
-impl Sample {
+impl KeySample {
     fn take(&mut self, key: &[u8]) {
         if self.next.len() < SAMPLE_KEYS && self.all.len() < SAMPLED_MAX && !self.all.contains(key) {
             let key = Bytes::copy_from_slice(key);
@@ -45,9 +47,9 @@ impl Sample {
     /// Queries how many of the pending keys are big. Returns 0 if the user may not run scripts,
     /// which the plan reports separately.
     async fn count_big(&mut self, link: &mut Link) -> anyhow::Result<u64> {
-        let mut words = script_with_limits(BIG_SCRIPT);
+        let mut words = script_with_limits(COUNT_BIG_KEYS_SCRIPT);
         words.append(&mut self.next);
-        Ok(match link.call(&[words], REPLY_LIMIT).await?.pop() {
+        Ok(match link.call(&[words], REPLY_TIMEOUT).await?.pop() {
             Some(Reply::Integer(big)) => big.unsigned_abs(),
             _ => 0,
         })
@@ -55,8 +57,8 @@ impl Sample {
 }
 
 /// Counts the group's writes during each check, until the task is dropped.
-pub(super) async fn check(keeper: &Keeper, kept: &Kept) {
-    let mut wanted = kept.wanted.subscribe();
+pub(super) async fn check(keeper: &Keeper, kept: &HostedGroup) {
+    let mut wanted = kept.desired.subscribe();
     while let Ok(Some(until)) = wanted
         .wait_for(|group| group.checked_until.is_some())
         .await
@@ -73,26 +75,27 @@ pub(super) async fn check(keeper: &Keeper, kept: &Kept) {
     }
 }
 
-async fn count(keeper: &Keeper, kept: &Kept, until: Timestamp) -> anyhow::Result<()> {
-    let group = kept.wanted.borrow().clone();
-    let target = Target::new(*group.sources.last().context("no primary")?, &group.login).with_tls(&keeper.config.tls);
-    let mut link = Link::connect_for_data(&target, REPLY_LIMIT).await?;
-    let (id, byte) = head(&mut link).await?;
-    let mut feed = OwnFeed::behind(kept, &id, byte).context("another history")?;
-    let (mut units, mut sample) = (Units::without_waiting(), Sample::default());
+async fn count(keeper: &Keeper, kept: &HostedGroup, until: Timestamp) -> anyhow::Result<()> {
+    let group = kept.desired.borrow().clone();
+    let target =
+        InstanceTarget::new(*group.sources.last().context("no primary")?, &group.login).with_tls(&keeper.config.tls);
+    let mut link = Link::connect_for_data(&target, REPLY_TIMEOUT).await?;
+    let (id, byte) = stream_head(&mut link).await?;
+    let mut feed = LocalStream::after(kept, &id, byte).context("another history")?;
+    let (mut units, mut sample) = (UnitAssembler::without_waiting(), KeySample::default());
     let (mut big, mut asks_at) = (0, keeper.clock.now());
     loop {
         {
             let mut report = lock(&keeper.joined.check);
             report.take_if(|report| report.until != until);
-            let report = report.get_or_insert_with(|| CheckReport {
+            let report = report.get_or_insert_with(|| StreamCheckReport {
                 until,
-                ..CheckReport::default()
+                ..StreamCheckReport::default()
             });
             let counts = report.groups.entry(kept.name.clone()).or_default();
             add(counts, &mut units, &mut sample);
             if big > 0 {
-                counts.unfit.insert(BIG_KEYS.to_owned(), big);
+                counts.unfit.insert(BIG_KEYS_REASON.to_owned(), big);
             }
         }
         tokio::select! {
@@ -102,24 +105,24 @@ async fn count(keeper: &Keeper, kept: &Kept, until: Timestamp) -> anyhow::Result
                 asks_at = keeper.clock.now().plus(SAMPLE_MS);
             }
             parts = feed.receive() => {
-                feed.take(&parts.context("another history")?, |command| units.take(command.words, command.end))?;
+                feed.consume(&parts.context("another history")?, |command| units.push(command.args, command.end))?;
             }
         }
     }
 }
 
-fn add(counts: &mut CheckedGroup, units: &mut Units, sample: &mut Sample) {
+fn add(counts: &mut CheckedGroup, units: &mut UnitAssembler, sample: &mut KeySample) {
     counts.is_read = true;
     let of_clients = std::iter::from_fn(|| units.next(0)).filter(|unit| unit.mark().is_none());
     for item in of_clients
         .flat_map(|unit| unit.items)
-        .filter(|item| !matches!(item, Item::Signal(_)))
+        .filter(|item| !matches!(item, StreamItem::Signal(_)))
     {
         counts.writes += 1;
-        if let Some(why) = unfit(&item) {
+        if let Some(why) = incompatibility(&item) {
             *counts.unfit.entry(why).or_default() += 1;
         }
-        if let Item::Write(write) = &item {
+        if let StreamItem::Write(write) = &item {
             write.keys().for_each(|key| sample.take(key));
         }
     }

@@ -12,34 +12,34 @@ use cfgserver_failover::detection::parse_info;
 use cfgserver_io::{lock, random};
 use cfgserver_leader::planned_work::setting_value;
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{Age, InstanceInfo, Instant, Role};
-use cfgserver_redis::{Link, Pushed, Subscription, Target};
-use cfgserver_relay::{CHANNEL, Noter, Signal, has_expired_events};
+use cfgserver_model::{DurationMs, InstanceInfo, Instant, Role};
+use cfgserver_redis::{InstanceTarget, Link, PubSubEvent, Subscription};
+use cfgserver_relay::{RelaySignal, SIGNAL_CHANNEL, StreamAnnotator, has_expired_events};
 use tracing::warn;
 
 use super::super::Keeper;
-use super::super::kept::Kept;
-use super::primary::REPLY_LIMIT;
-use super::streams::OwnFeed;
+use super::super::kept::HostedGroup;
+use super::primary::REPLY_TIMEOUT;
+use super::streams::LocalStream;
 
 const EVENTS: &str = "__keyevent@0__:expired";
 const SETTING: &str = "notify-keyspace-events";
 const RETRY: Duration = Duration::from_millis(200);
 /// Publishing failures are reported once they last this long. Longer than a failover takes.
-const FAULT_MS: Age = 15_000;
+const FAULT_MS: DurationMs = 15_000;
 /// Timeout for publishing a note. A primary that has paused writes also blocks notes.
-const PUBLISH_LIMIT: Duration = Duration::from_secs(10);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Publishes notes whenever the group is joined, until the task is dropped.
-pub(super) async fn take_notes(keeper: &Keeper, kept: &Kept) {
-    let (mut wanted, mut failed_at) = (kept.wanted.subscribe(), None);
+pub(super) async fn publish_notes(keeper: &Keeper, kept: &HostedGroup) {
+    let (mut wanted, mut failed_at) = (kept.desired.subscribe(), None);
     while let Ok(group) = wanted
         .wait_for(|group| group.is_joined)
         .await
         .map(|group| group.clone())
     {
         let Some(primary) = group.sources.last() else { return };
-        let target = Target::new(*primary, &group.login).with_tls(&keeper.config.tls);
+        let target = InstanceTarget::new(*primary, &group.login).with_tls(&keeper.config.tls);
         let Err(error) = tokio::select! {
             ended = Box::pin(note(keeper, kept, &target, &mut failed_at)) => ended,
             _ = wanted.wait_for(|now| !now.is_joined || now.sources.last() != Some(primary) || now.login != group.login) => continue,
@@ -53,7 +53,7 @@ pub(super) async fn take_notes(keeper: &Keeper, kept: &Kept) {
             {
                 warn!(target: "cfgserver::keeper", group = %kept.name, why, "expiries cannot be told from deletions");
             }
-            tokio::time::sleep(REPLY_LIMIT).await;
+            tokio::time::sleep(REPLY_TIMEOUT).await;
         }
         tokio::time::sleep(RETRY).await;
     }
@@ -68,8 +68,8 @@ async fn ask(link: &mut Link, words: Vec<Bytes>, limit: Duration) -> anyhow::Res
 
 /// Returns the primary's replication ID and offset. The offset is never inside a command or a
 /// transaction.
-pub(super) async fn head(link: &mut Link) -> anyhow::Result<(String, u64)> {
-    let info = ask(link, request(["INFO"]), REPLY_LIMIT).await?;
+pub(super) async fn stream_head(link: &mut Link) -> anyhow::Result<(String, u64)> {
+    let info = ask(link, request(["INFO"]), REPLY_TIMEOUT).await?;
     let InstanceInfo {
         role,
         lineage,
@@ -86,7 +86,7 @@ pub(super) async fn head(link: &mut Link) -> anyhow::Result<(String, u64)> {
 /// Returns the primary's `notify-keyspace-events` value if it lacks `expired` events; otherwise
 /// `None`.
 async fn without_events(link: &mut Link) -> anyhow::Result<Option<String>> {
-    let reply = ask(link, request(["CONFIG", "GET", SETTING]), REPLY_LIMIT).await?;
+    let reply = ask(link, request(["CONFIG", "GET", SETTING]), REPLY_TIMEOUT).await?;
     let events = setting_value(&reply).context("it does not show its settings")?;
     Ok((!has_expired_events(events)).then(|| events.to_string()))
 }
@@ -94,8 +94,8 @@ async fn without_events(link: &mut Link) -> anyhow::Result<Option<String>> {
 /// Reads the subscription until `is_last` matches, passing earlier events to `noter`.
 async fn events_until(
     events: &mut Subscription,
-    mut noter: Option<&mut Noter>,
-    is_last: impl Fn(&Pushed) -> bool,
+    mut noter: Option<&mut StreamAnnotator>,
+    is_last: impl Fn(&PubSubEvent) -> bool,
 ) -> anyhow::Result<()> {
     let reading = async {
         loop {
@@ -106,13 +106,15 @@ async fn events_until(
             }
         }
     };
-    tokio::time::timeout(PUBLISH_LIMIT, reading).await.context("no reply")?
+    tokio::time::timeout(PUBLISH_TIMEOUT, reading)
+        .await
+        .context("no reply")?
 }
 
-fn take_event(noter: &mut Noter, pushed: &Pushed) -> anyhow::Result<()> {
-    if let Pushed::Message { channel, text } = pushed {
+fn take_event(noter: &mut StreamAnnotator, pushed: &PubSubEvent) -> anyhow::Result<()> {
+    if let PubSubEvent::Message { channel, text } = pushed {
         ensure!(
-            channel != EVENTS || noter.take_expired(text),
+            channel != EVENTS || noter.on_expired(text),
             "its stream does not arrive"
         );
     }
@@ -121,44 +123,48 @@ fn take_event(noter: &mut Noter, pushed: &Pushed) -> anyhow::Result<()> {
 
 async fn note(
     keeper: &Keeper,
-    kept: &Kept,
-    target: &Target,
+    kept: &HostedGroup,
+    target: &InstanceTarget,
     failed_at: &mut Option<Instant>,
 ) -> anyhow::Result<Infallible> {
     ensure!(kept.is_receiving(), "its stream does not arrive");
-    let mut link = Link::connect_for_data(target, REPLY_LIMIT).await?;
-    let (id, byte) = head(&mut link).await?;
-    let mut feed = OwnFeed::behind(kept, &id, byte).context("the keeper has another history")?;
+    let mut link = Link::connect_for_data(target, REPLY_TIMEOUT).await?;
+    let (id, byte) = stream_head(&mut link).await?;
+    let mut feed = LocalStream::after(kept, &id, byte).context("the keeper has another history")?;
     if let Some(events) = without_events(&mut link).await? {
         ask(
             &mut link,
             request(["CONFIG", "SET", SETTING, &format!("{events}Ex")]),
-            REPLY_LIMIT,
+            REPLY_TIMEOUT,
         )
         .await?;
     }
-    let mut events = Subscription::new(Link::connect_for_data(target, REPLY_LIMIT).await?);
+    let mut events = Subscription::new(Link::connect_for_data(target, REPLY_TIMEOUT).await?);
     events.change("SUBSCRIBE", EVENTS);
-    events.change("SUBSCRIBE", CHANNEL);
+    events.change("SUBSCRIBE", SIGNAL_CHANNEL);
     events.ping();
-    events_until(&mut events, None, |pushed| *pushed == Pushed::Pong).await?;
+    events_until(&mut events, None, |pushed| *pushed == PubSubEvent::Pong).await?;
     // Events and the stream both have this message: from there on they show the same expiries.
     let beginning = Bytes::from(format!("b{}", random::hex::<8>()?));
     let is_beginning = |words: &[Bytes]| words.last() == Some(&beginning);
     ask(
         &mut link,
-        [&request(["PUBLISH", CHANNEL])[..], std::slice::from_ref(&beginning)].concat(),
-        PUBLISH_LIMIT,
+        [
+            &request(["PUBLISH", SIGNAL_CHANNEL])[..],
+            std::slice::from_ref(&beginning),
+        ]
+        .concat(),
+        PUBLISH_TIMEOUT,
     )
     .await?;
     events_until(
         &mut events,
         None,
-        |pushed| matches!(pushed, Pushed::Message { text, .. } if *text == beginning),
+        |pushed| matches!(pushed, PubSubEvent::Message { text, .. } if *text == beginning),
     )
     .await?;
-    events.change("UNSUBSCRIBE", CHANNEL);
-    let mut noter: Option<Noter> = None;
+    events.change("UNSUBSCRIBE", SIGNAL_CHANNEL);
+    let mut noter: Option<StreamAnnotator> = None;
     loop {
         let due_ms = noter.as_ref().and_then(|noter| noter.due_in_ms(keeper.clock.wall().0));
         if let (Some(0), Some(noter)) = (due_ms, &mut noter) {
@@ -172,10 +178,10 @@ async fn note(
             biased;
             parts = feed.receive() => {
                 let now_ms = keeper.clock.wall().0;
-                feed.take(&parts.context("the keeper has another history")?, |command| match &mut noter {
-                    Some(noter) if command.database == Some(0) => noter.take(&command.words, command.end, now_ms),
+                feed.consume(&parts.context("the keeper has another history")?, |command| match &mut noter {
+                    Some(noter) if command.database == Some(0) => noter.on_command(&command.args, command.end, now_ms),
                     Some(_) => {}
-                    None => noter = is_beginning(&command.words).then(|| Noter::new(command.end)),
+                    None => noter = is_beginning(&command.args).then(|| StreamAnnotator::new(command.end)),
                 })?;
             }
             pushed = events.next(), if noter.is_some() => noter.as_mut().map_or(Ok(()), |noter| take_event(noter, &pushed?))?,
@@ -184,17 +190,17 @@ async fn note(
     }
 }
 
-async fn publish(noter: &mut Noter, link: &mut Link, events: &mut Subscription) -> anyhow::Result<()> {
+async fn publish(noter: &mut StreamAnnotator, link: &mut Link, events: &mut Subscription) -> anyhow::Result<()> {
     if noter.needs_events() {
         events.ping();
         let (arrived, setting) = tokio::join!(
-            events_until(events, Some(noter), |pushed| *pushed == Pushed::Pong),
+            events_until(events, Some(noter), |pushed| *pushed == PubSubEvent::Pong),
             without_events(link)
         );
         arrived?;
         // An expiry would pass for a client's deletion.
         ensure!(setting?.is_none(), "{SETTING} has lost E or x");
     }
-    ask(link, Signal::Note(noter.note()).command(), PUBLISH_LIMIT).await?;
+    ask(link, RelaySignal::Note(noter.take_note()).command(), PUBLISH_TIMEOUT).await?;
     Ok(())
 }

@@ -11,10 +11,10 @@ use bytes::{Bytes, BytesMut};
 use cfgserver_io::lock;
 use cfgserver_model::resp::encode_request;
 use cfgserver_model::{DAY_MS, GroupName, Timestamp};
-use cfgserver_state::keepers::OutdatedWrites;
+use cfgserver_state::keepers::SupersededWrites;
 
 use super::super::{Keeper, folder_of};
-use super::account::Account;
+use super::account::PairStats;
 
 const ENDING: &str = "outdated";
 const FILE_BYTES_MAX: u64 = 1 << 30;
@@ -22,7 +22,7 @@ const KEPT_DAYS: u64 = 30;
 
 /// Appends the commands to the group's file for today. A failure is recorded with its reason
 /// instead of returned, so that a full disk does not stall the relay.
-pub(super) async fn save(keeper: &Keeper, group: &GroupName, commands: Vec<Vec<Bytes>>, account: &Mutex<Account>) {
+pub(super) async fn save(keeper: &Keeper, group: &GroupName, commands: Vec<Vec<Bytes>>, account: &Mutex<PairStats>) {
     if commands.is_empty() {
         return;
     }
@@ -34,7 +34,7 @@ pub(super) async fn save(keeper: &Keeper, group: &GroupName, commands: Vec<Vec<B
         .join(format!("{}.{}.{ENDING}", folder_of(group), at.date_and_time().0));
     let file = path.display().to_string();
     let saved = tokio::task::spawn_blocking(move || append(&path, &bytes, at)).await;
-    lock(account).outdated(OutdatedWrites {
+    lock(account).record_outdated(SupersededWrites {
         group: group.to_string(),
         writes: commands.len() as u64,
         at,

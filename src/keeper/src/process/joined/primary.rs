@@ -6,71 +6,85 @@ use bytes::Bytes;
 use cfgserver_io::tls::Tls;
 use cfgserver_model::Address;
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_redis::{Link, Target};
+use cfgserver_redis::{InstanceTarget, Link};
 use cfgserver_relay::MARK_PREFIX;
-use cfgserver_state::keepers::Pair;
+use cfgserver_state::keepers::RelayPair;
 
-use super::Halt;
+use super::RelayStopReason;
 
 /// Timeout for connecting and for each reply.
-pub(super) const REPLY_LIMIT: Duration = Duration::from_secs(3);
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for replies with many keys.
-pub(super) const LONG_LIMIT: Duration = Duration::from_secs(30);
+pub(super) const BULK_REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A relay's connection to the primary of one side.
-pub(super) struct Primary {
+pub(super) struct PrimaryConnection {
     pub(super) address: Address,
     pub(super) link: Link,
     /// The key under which this primary stores the relay's mark.
-    pub(super) mark: Bytes,
+    pub(super) mark_key: Bytes,
 }
 
 /// Converts a value into a command argument.
-pub(super) fn word(text: impl ToString) -> Bytes {
+pub(super) fn arg(text: impl ToString) -> Bytes {
     text.to_string().into()
 }
 
-impl Primary {
-    pub(super) async fn connect(pair: &Pair, side: usize, tls: &Tls) -> Result<Self, Halt> {
+impl PrimaryConnection {
+    pub(super) async fn connect(pair: &RelayPair, side: usize, tls: &Tls) -> Result<Self, RelayStopReason> {
         let address = pair.sides[side].primary;
-        let target = Target::new(address, &pair.sides[side].login).with_tls(tls);
-        let link = Link::connect_for_data(&target, REPLY_LIMIT)
+        let target = InstanceTarget::new(address, &pair.sides[side].login).with_tls(tls);
+        let link = Link::connect_for_data(&target, REPLY_TIMEOUT)
             .await
-            .map_err(Halt::of(address))?;
-        let mark = word(format_args!("{MARK_PREFIX}{}", pair.sides[1 - side].group));
-        Ok(Self { address, link, mark })
+            .map_err(RelayStopReason::of(address))?;
+        let mark = arg(format_args!("{MARK_PREFIX}{}", pair.sides[1 - side].group));
+        Ok(Self {
+            address,
+            link,
+            mark_key: mark,
+        })
     }
 
     /// Pipelines the requests and returns their replies. Any error reply fails the call.
-    pub(super) async fn call(&mut self, requests: &[Vec<Bytes>], limit: Duration) -> Result<Vec<Reply>, Halt> {
-        let replies = self.link.call(requests, limit).await.map_err(Halt::of(self.address))?;
-        replies.into_iter().map(|reply| self.accepted(reply)).collect()
+    pub(super) async fn call(
+        &mut self,
+        requests: &[Vec<Bytes>],
+        limit: Duration,
+    ) -> Result<Vec<Reply>, RelayStopReason> {
+        let replies = self
+            .link
+            .call(requests, limit)
+            .await
+            .map_err(RelayStopReason::of(self.address))?;
+        replies.into_iter().map(|reply| self.check_reply(reply)).collect()
     }
 
-    pub(super) async fn ask(&mut self, request: Vec<Bytes>, limit: Duration) -> Result<Reply, Halt> {
+    pub(super) async fn query(&mut self, request: Vec<Bytes>, limit: Duration) -> Result<Reply, RelayStopReason> {
         self.call(&[request], limit)
             .await?
             .pop()
-            .ok_or_else(|| self.senseless())
+            .ok_or_else(|| self.unexpected_reply())
     }
 
     /// Converts an error reply into a reason to stop the relay.
-    pub(super) fn accepted(&self, reply: Reply) -> Result<Reply, Halt> {
+    pub(super) fn check_reply(&self, reply: Reply) -> Result<Reply, RelayStopReason> {
         match reply {
-            Reply::Error(why) if why.starts_with("GAP") => {
-                Err(Halt::Again("a side has lost its mark, or has that of another relay"))
+            Reply::Error(why) if why.starts_with("GAP") => Err(RelayStopReason::Restart(
+                "a side has lost its mark, or has that of another relay",
+            )),
+            Reply::Error(why) if why.starts_with("LATE") => {
+                Err(RelayStopReason::Restart("writes were held up on their way"))
             }
-            Reply::Error(why) if why.starts_with("LATE") => Err(Halt::Again("writes were held up on their way")),
             Reply::Error(why) if why.starts_with("NOSCRIPT") => {
-                Err(Halt::Again("an instance has forgotten its scripts"))
+                Err(RelayStopReason::Restart("an instance has forgotten its scripts"))
             }
-            Reply::Error(why) => Err(Halt::Fault(format!("{}: {why}", self.address))),
+            Reply::Error(why) => Err(RelayStopReason::Fault(format!("{}: {why}", self.address))),
             reply => Ok(reply),
         }
     }
 
-    pub(super) fn senseless(&self) -> Halt {
-        Halt::Fault(format!("{}: its reply makes no sense", self.address))
+    pub(super) fn unexpected_reply(&self) -> RelayStopReason {
+        RelayStopReason::Fault(format!("{}: its reply makes no sense", self.address))
     }
 
     /// Returns one page of `SCAN` or `SSCAN`, and the next cursor unless it was the last page.
@@ -79,18 +93,18 @@ impl Primary {
         command: &[&str],
         cursor: &Bytes,
         count: usize,
-    ) -> Result<(Vec<Bytes>, Option<Bytes>), Halt> {
-        let mut words = Vec::from_iter(command.iter().map(word));
+    ) -> Result<(Vec<Bytes>, Option<Bytes>), RelayStopReason> {
+        let mut words = Vec::from_iter(command.iter().map(arg));
         words.push(cursor.clone());
         words.extend(request(["COUNT", &count.to_string()]));
-        match self.ask(words, LONG_LIMIT).await? {
+        match self.query(words, BULK_REPLY_TIMEOUT).await? {
             Reply::Array(parts) => match parts.as_slice() {
                 [Reply::Bulk(next), Reply::Array(keys)] => {
                     Ok((bulks(keys), Some(next.clone()).filter(|next| next != FIRST_CURSOR)))
                 }
-                _ => Err(self.senseless()),
+                _ => Err(self.unexpected_reply()),
             },
-            _ => Err(self.senseless()),
+            _ => Err(self.unexpected_reply()),
         }
     }
 }

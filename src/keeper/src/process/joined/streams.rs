@@ -5,24 +5,24 @@ use bytes::{Bytes, BytesMut};
 use cfgserver_io::tls::Tls;
 use cfgserver_model::Address;
 use cfgserver_model::resp::request;
-use cfgserver_redis::{CommandReader, Link, ResyncError, StreamCommand, StreamError, StreamLink, Target};
-use cfgserver_relay::{Unit, Units};
+use cfgserver_redis::{CommandReader, InstanceTarget, Link, ResyncError, StreamCommand, StreamError, StreamLink};
+use cfgserver_relay::{StreamUnit, UnitAssembler};
 use cfgserver_state::keepers::PairSide;
 
-use super::super::kept::Kept;
+use super::super::kept::HostedGroup;
 use super::super::server::RELAY_OPTION;
-use super::Halt;
-use super::primary::REPLY_LIMIT;
+use super::RelayStopReason;
+use super::primary::REPLY_TIMEOUT;
 
 /// Splits a replication stream into commands.
-pub(super) struct Commands {
+pub(super) struct CommandSplitter {
     reader: CommandReader,
     input: BytesMut,
 }
 
-impl Commands {
+impl CommandSplitter {
     /// Creates a splitter for the stream that starts after offset `byte`.
-    pub(super) fn behind(byte: u64) -> Self {
+    pub(super) fn after(byte: u64) -> Self {
         Self {
             reader: CommandReader::for_any_size(byte + 1),
             input: BytesMut::new(),
@@ -30,7 +30,7 @@ impl Commands {
     }
 
     /// Appends stream bytes, and calls `each` for every complete command.
-    pub(super) fn take(&mut self, bytes: &[u8], mut each: impl FnMut(StreamCommand)) -> Result<(), StreamError> {
+    pub(super) fn push(&mut self, bytes: &[u8], mut each: impl FnMut(StreamCommand)) -> Result<(), StreamError> {
         self.input.extend_from_slice(bytes);
         while let Some(command) = self.reader.read(&mut self.input)? {
             each(command);
@@ -44,45 +44,48 @@ impl Commands {
 }
 
 /// One side's replication stream, read from a keeper.
-pub(super) struct Feed {
+pub(super) struct KeeperStream {
     pub(super) keeper: Address,
     link: StreamLink,
-    commands: Commands,
-    units: Units,
+    commands: CommandSplitter,
+    units: UnitAssembler,
 }
 
 /// Why a side's replication stream cannot be opened.
-pub(super) enum NoFeed {
+pub(super) enum OpenStreamError {
     /// No keeper in the region retains the requested offset; all have only later parts of this
     /// history.
     Gone,
     Fault(String),
 }
 
-impl Feed {
+impl KeeperStream {
     /// Tries each of the side's keepers for the stream with replication ID `id`, starting after
     /// offset `behind`.
-    pub(super) async fn open(side: &PairSide, id: &str, behind: u64, tls: &Tls) -> Result<Self, NoFeed> {
+    pub(super) async fn open(side: &PairSide, id: &str, behind: u64, tls: &Tls) -> Result<Self, OpenStreamError> {
         let mut fault = side
             .keepers
             .is_empty()
             .then(|| format!("no keeper in {} is heard", side.region));
         for &keeper in &side.keepers {
-            let mut target = Target::new(keeper, &side.login).with_tls(tls);
-            target.login.renamed.clear();
+            let mut target = InstanceTarget::new(keeper, &side.login).with_tls(tls);
+            target.connect_info.renamed.clear();
             let opening = async {
-                let mut link = Link::connect(&target, REPLY_LIMIT).await?;
-                link.call(&[request(["REPLCONF", RELAY_OPTION, side.group.as_str()])], REPLY_LIMIT)
-                    .await?;
+                let mut link = Link::connect(&target, REPLY_TIMEOUT).await?;
+                link.call(
+                    &[request(["REPLCONF", RELAY_OPTION, side.group.as_str()])],
+                    REPLY_TIMEOUT,
+                )
+                .await?;
                 StreamLink::begin(link, id, behind + 1).await
             };
-            let why = match tokio::time::timeout(REPLY_LIMIT, opening).await {
+            let why = match tokio::time::timeout(REPLY_TIMEOUT, opening).await {
                 Ok(Ok(link)) if link.replid.as_deref() == Some(id) => {
                     return Ok(Self {
                         keeper,
                         link,
-                        commands: Commands::behind(behind),
-                        units: Units::default(),
+                        commands: CommandSplitter::after(behind),
+                        units: UnitAssembler::default(),
                     });
                 }
                 Ok(Ok(_)) => "it has another history".to_owned(),
@@ -92,24 +95,24 @@ impl Feed {
             };
             fault.get_or_insert(format!("keeper {keeper}: {why}"));
         }
-        Err(fault.map_or(NoFeed::Gone, NoFeed::Fault))
+        Err(fault.map_or(OpenStreamError::Gone, OpenStreamError::Fault))
     }
 
     /// Waits for the next bytes. Cancel safe.
-    pub(super) async fn receive(&mut self) -> Result<(), Halt> {
+    pub(super) async fn receive(&mut self) -> Result<(), RelayStopReason> {
         let keeper = self.keeper;
         let bytes = self
             .link
             .next()
             .await
-            .map_err(|error| Halt::Fault(format!("keeper {keeper}: {error}")))?;
+            .map_err(|error| RelayStopReason::Fault(format!("keeper {keeper}: {error}")))?;
         let taken = self
             .commands
-            .take(&bytes, |command| self.units.take(command.words, command.end));
-        taken.map_err(|error| Halt::Fault(format!("keeper {keeper}: {error}")))
+            .push(&bytes, |command| self.units.push(command.args, command.end));
+        taken.map_err(|error| RelayStopReason::Fault(format!("keeper {keeper}: {error}")))
     }
 
-    pub(super) fn next(&mut self, now_ms: u64) -> Option<Unit> {
+    pub(super) fn next(&mut self, now_ms: u64) -> Option<StreamUnit> {
         self.units.next(now_ms)
     }
 
@@ -120,23 +123,23 @@ impl Feed {
 }
 
 /// A group's replication stream, read from this keeper's own history.
-pub(super) struct OwnFeed<'a> {
-    kept: &'a Kept,
+pub(super) struct LocalStream<'a> {
+    kept: &'a HostedGroup,
     generation: u64,
     next: u64,
-    commands: Commands,
+    commands: CommandSplitter,
 }
 
-impl<'a> OwnFeed<'a> {
+impl<'a> LocalStream<'a> {
     /// Starts reading after offset `byte`; `None` unless the keeper's history has replication ID
     /// `id`.
-    pub(super) fn behind(kept: &'a Kept, id: &str, byte: u64) -> Option<Self> {
+    pub(super) fn after(kept: &'a HostedGroup, id: &str, byte: u64) -> Option<Self> {
         let history = kept.history();
         (history.extent().ids.id == id).then(|| Self {
             kept,
             generation: history.generation,
             next: byte + 1,
-            commands: Commands::behind(byte),
+            commands: CommandSplitter::after(byte),
         })
     }
 
@@ -146,10 +149,10 @@ impl<'a> OwnFeed<'a> {
     }
 
     /// Advances past `parts`, and calls `each` for every complete command.
-    pub(super) fn take(&mut self, parts: &[Bytes], mut each: impl FnMut(StreamCommand)) -> Result<(), StreamError> {
+    pub(super) fn consume(&mut self, parts: &[Bytes], mut each: impl FnMut(StreamCommand)) -> Result<(), StreamError> {
         for part in parts {
             self.next += part.len() as u64;
-            self.commands.take(part, &mut each)?;
+            self.commands.push(part, &mut each)?;
         }
         Ok(())
     }

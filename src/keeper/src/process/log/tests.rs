@@ -4,20 +4,20 @@ use super::*;
 
 const NOW: Timestamp = Timestamp(1_000);
 
-fn open(folder: &Path) -> (Log, Option<Extent>) {
-    Log::open(folder, NOW).unwrap()
+fn open(folder: &Path) -> (SegmentLog, Option<StreamExtent>) {
+    SegmentLog::open(folder, NOW).unwrap()
 }
 
-fn extent(id: &str, first: u64, next: u64) -> Extent {
-    Extent {
+fn extent(id: &str, first: u64, next: u64) -> StreamExtent {
+    StreamExtent {
         next,
-        ..Extent::begin(id, first)
+        ..StreamExtent::begin(id, first)
     }
 }
 
-fn write(log: &mut Log, from: u64, text: &str) -> u64 {
+fn write(log: &mut SegmentLog, from: u64, text: &str) -> u64 {
     log.write(
-        &Ids::new("a"),
+        &ReplicationIds::new("a"),
         (101, from),
         &[Bytes::copy_from_slice(text.as_bytes())],
         NOW,
@@ -25,7 +25,7 @@ fn write(log: &mut Log, from: u64, text: &str) -> u64 {
     .unwrap()
 }
 
-fn read(log: &mut Log, offset: u64) -> String {
+fn read(log: &mut SegmentLog, offset: u64) -> String {
     match log.read(offset) {
         Ok(found) => String::from_utf8(found).unwrap(),
         Err(error) => error.kind().to_string(),
@@ -59,8 +59,13 @@ fn bytes_that_the_next_primary_lacks_are_replaced() {
     write(&mut log, 105, "x");
     assert_eq!(read(&mut log, 101), "0123x");
     // Another history begins.
-    log.write(&Ids::new("b"), (501, 501), &[Bytes::from_static(b"new")], NOW)
-        .unwrap();
+    log.write(
+        &ReplicationIds::new("b"),
+        (501, 501),
+        &[Bytes::from_static(b"new")],
+        NOW,
+    )
+    .unwrap();
     assert_eq!(open(folder.path()).1, Some(extent("b", 501, 504)));
 }
 
@@ -86,7 +91,7 @@ fn a_damaged_block_ends_the_log() {
 fn old_files_go_and_long_ones_are_found_in() {
     let folder = tempfile::tempdir().unwrap();
     let (mut log, _) = open(folder.path());
-    let ids = Ids::new("a");
+    let ids = ReplicationIds::new("a");
     let part = Bytes::from(vec![b'x'; 3 << 20]);
     let mut next = 101;
     for hour in 0..3 {
@@ -116,7 +121,7 @@ fn a_log_has_no_other_bytes_than_its_history() {
         };
         let folder = tempfile::tempdir().unwrap();
         let (mut log, _) = open(folder.path());
-        let (ids, mut history) = (Ids::new("a"), Vec::new());
+        let (ids, mut history) = (ReplicationIds::new("a"), Vec::new());
         for _ in 0..12 {
             let (next, now) = (history.len() as u64, Timestamp(NOW.0 + draw(2) * FILE_MS_MAX));
             match draw(4) {

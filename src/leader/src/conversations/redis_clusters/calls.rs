@@ -5,13 +5,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cfgserver_failover::detection::explained;
+use cfgserver_failover::detection::with_rename_hint;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, GroupConfig, InstanceLogin, Term};
+use cfgserver_model::{Address, GroupConfig, InstanceConnectInfo, Term};
 
 use crate::conversations::standing::open_beside;
 use crate::conversations::{
-    ASK_LIMIT, Fence, InstanceConnection, LeaderContext, OrderError, QuestionConnection, Request,
+    Fence, InstanceConnection, LeaderContext, OrderError, QUERY_TIMEOUT, QueryConnection, Request,
 };
 
 /// Maximum number of queries per pipeline. A node answers all of them before it serves another
@@ -20,7 +20,7 @@ const QUESTIONS_AT_ONCE: usize = 1_000;
 
 /// Why a slot job cannot continue.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Stop {
+pub(super) enum SlotJobError {
     /// A transient failure. The next snapshot determines what to do.
     #[error("{0}")]
     Later(String),
@@ -34,17 +34,17 @@ pub(super) enum Stop {
 
 /// Open query and order connections, reused between calls.
 #[derive(Default)]
-pub(super) struct KeptLinks {
-    questions: Mutex<BTreeMap<Address, Box<dyn QuestionConnection>>>,
+pub(super) struct SlotConnectionCache {
+    questions: Mutex<BTreeMap<Address, Box<dyn QueryConnection>>>,
     orders: Mutex<BTreeMap<(Address, Term), Box<dyn InstanceConnection>>>,
 }
 
 /// Sends slot queries and orders to the nodes of one Redis Cluster over cached connections.
 #[derive(Clone, Copy)]
-pub(super) struct Calls<'a> {
+pub(super) struct SlotClient<'a> {
     pub(super) context: &'a dyn LeaderContext,
     pub(super) config: &'a GroupConfig,
-    pub(super) kept: &'a KeptLinks,
+    pub(super) kept: &'a SlotConnectionCache,
 }
 
 fn locked<T>(links: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -52,7 +52,7 @@ fn locked<T>(links: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Builds a request from space-separated `text`, followed by binary args such as keys.
-pub(super) fn words<'a>(text: &str, rest: impl IntoIterator<Item = &'a Bytes>) -> Request {
+pub(super) fn command_with_args<'a>(text: &str, rest: impl IntoIterator<Item = &'a Bytes>) -> Request {
     let words = text.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
     words.chain(rest.into_iter().cloned()).collect()
 }
@@ -66,7 +66,7 @@ pub(super) fn refusal(reply: &Reply) -> Option<&str> {
 }
 
 /// Classifies an error reply as transient, permanent or out of memory.
-pub(super) fn refused(address: Address, command: &str, why: &str) -> Stop {
+pub(super) fn refused(address: Address, command: &str, why: &str) -> SlotJobError {
     const PASSING: [&str; 7] = [
         "CLUSTERDOWN",
         "LOADING",
@@ -78,23 +78,25 @@ pub(super) fn refused(address: Address, command: &str, why: &str) -> Stop {
     ];
     // MIGRATE repeats the refusal of the other node.
     let own = why.split_once("replied with error: ").map_or(why, |(_, own)| own);
-    let text = format!("{address} refuses {command}: {}", explained(why));
+    let text = format!("{address} refuses {command}: {}", with_rename_hint(why));
     match own.split(' ').next().unwrap_or_default() {
-        "NOPERM" => Stop::Fault(text + " (the manual on Redis Clusters lists the permissions for moving slots)"),
-        "OOM" => Stop::Full(text),
-        code if PASSING.contains(&code) => Stop::Later(text),
-        _ => Stop::Fault(text),
+        "NOPERM" => {
+            SlotJobError::Fault(text + " (the manual on Redis Clusters lists the permissions for moving slots)")
+        }
+        "OOM" => SlotJobError::Full(text),
+        code if PASSING.contains(&code) => SlotJobError::Later(text),
+        _ => SlotJobError::Fault(text),
     }
 }
 
-impl Calls<'_> {
-    pub(super) fn login(&self, address: Address) -> InstanceLogin {
-        InstanceLogin::new(address, self.config)
+impl SlotClient<'_> {
+    pub(super) fn login(&self, address: Address) -> InstanceConnectInfo {
+        InstanceConnectInfo::new(address, self.config)
     }
 
     /// Sends read-only requests; the replies may include error replies. After a failure the next
     /// call reconnects, possibly to another process.
-    pub(super) async fn ask(&self, address: Address, requests: &[Request]) -> Result<Vec<Reply>, Stop> {
+    pub(super) async fn ask(&self, address: Address, requests: &[Request]) -> Result<Vec<Reply>, SlotJobError> {
         let kept = locked(&self.kept.questions).remove(&address);
         let asked = async {
             let mut connection = match kept {
@@ -102,20 +104,20 @@ impl Calls<'_> {
                 None => {
                     self.context
                         .links()
-                        .open_for_questions(self.login(address), ASK_LIMIT)
+                        .open_for_questions(self.login(address), QUERY_TIMEOUT)
                         .await?
                 }
             };
             let mut replies = Vec::with_capacity(requests.len());
             for some in requests.chunks(QUESTIONS_AT_ONCE) {
-                replies.extend(connection.ask(some, ASK_LIMIT).await?);
+                replies.extend(connection.ask(some, QUERY_TIMEOUT).await?);
             }
             locked(&self.kept.questions).insert(address, connection);
             Ok::<_, OrderError>(replies)
         };
         asked
             .await
-            .map_err(|error| Stop::Later(format!("{address} does not answer: {error}")))
+            .map_err(|error| SlotJobError::Later(format!("{address} does not answer: {error}")))
     }
 
     /// Sends requests that change a node, through `fence`. The replies may include error replies.
@@ -128,7 +130,7 @@ impl Calls<'_> {
         let kept = locked(&self.kept.orders).remove(&(address, term));
         let mut connection = match kept.filter(|kept| kept.facts().run_id == *fence.process) {
             Some(connection) => connection,
-            None => open_beside(self.context, (self.login(address), term), ASK_LIMIT).await?,
+            None => open_beside(self.context, (self.login(address), term), QUERY_TIMEOUT).await?,
         };
         let replies = fence.send(connection.as_mut(), requests).await?;
         locked(&self.kept.orders).insert((address, term), connection);

@@ -5,24 +5,24 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use cfgserver_model::resp::request;
 use cfgserver_model::{
-    Address, Age, GroupConfig, InstanceInfo, InstanceLogin, Instant, PromotionKind, RedisCluster, Term,
+    Address, DurationMs, GroupConfig, InstanceConnectInfo, InstanceInfo, Instant, PromotionKind, RedisCluster, Term,
 };
 use cfgserver_redis_cluster::{ClusterOrder, OrderKind};
 use cfgserver_state::State;
 use tracing::{info, warn};
 
 use crate::conversations::drain::read_settings;
-use crate::conversations::standing::{may_act_on, open_beside};
-use crate::conversations::{ASK_LIMIT, Fence, LeaderContext, OrderError, Request, access, all};
-use crate::planned_work::{Admission, Joined};
+use crate::conversations::standing::{may_send_orders_to, open_beside};
+use crate::conversations::{Fence, LeaderContext, OrderError, QUERY_TIMEOUT, Request, access, all};
+use crate::planned_work::{AccessSetup, JoinTarget};
 
 /// Maximum time between planning a step and sending its orders. After that the snapshot may be
 /// stale, and a promotion could outlive its entry in the replicated record.
-const PICTURE_MS_MAX: Age = 4_000;
+const SNAPSHOT_MS_MAX: DurationMs = 4_000;
 
 /// Sender of one step's orders. Writes only while the cluster record is the one that the step was
 /// planned on, or produced.
-pub(super) struct Orders<'a> {
+pub(super) struct StepOrders<'a> {
     pub(super) context: &'a dyn LeaderContext,
     pub(super) term: Term,
     pub(super) cluster: &'a RedisCluster,
@@ -37,16 +37,16 @@ fn of_words(words: Vec<String>) -> Request {
     words.into_iter().map(Bytes::from).collect()
 }
 
-impl Orders<'_> {
-    fn login(&self, address: Address) -> InstanceLogin {
-        InstanceLogin::new(address, self.config)
+impl StepOrders<'_> {
+    fn login(&self, address: Address) -> InstanceConnectInfo {
+        InstanceConnectInfo::new(address, self.config)
     }
 
     /// Returns a blocker that the snapshot does not show: another cfgserver cluster manages the
     /// nodes, or clients could not authenticate at the next primary.
-    pub(super) async fn against(&self, orders: &[ClusterOrder]) -> Option<String> {
+    pub(super) async fn blocker(&self, orders: &[ClusterOrder]) -> Option<String> {
         let logins = orders.iter().map(|order| self.login(order.address)).collect();
-        if !orders.is_empty() && !may_act_on(self.context, || logins).await {
+        if !orders.is_empty() && !may_send_orders_to(self.context, || logins).await {
             return Some(format!("cfgserver {}", self.context.state().header().standing));
         }
         let (order, primary) = orders.iter().find_map(|order| match order.kind {
@@ -62,7 +62,7 @@ impl Orders<'_> {
     }
 
     /// Sends all orders concurrently. Returns the first failure as a human-readable message.
-    pub(super) async fn give(&self, orders: &[ClusterOrder]) -> Result<(), String> {
+    pub(super) async fn send_all(&self, orders: &[ClusterOrder]) -> Result<(), String> {
         let given = orders.iter().map(|order| async move {
             let (name, address, what) = (&self.cluster.name, order.address, &order.kind);
             let done = self.give_one(order).await;
@@ -79,14 +79,14 @@ impl Orders<'_> {
     async fn give_one(&self, order: &ClusterOrder) -> Result<(), String> {
         let admission = match order.kind {
             OrderKind::Join { primary, .. } => {
-                let joined = Joined {
+                let joined = JoinTarget {
                     config: self.config,
                     primary,
                     has_replicas: true,
                 };
                 access::admission(self.context, joined, order.address, primary).await?
             }
-            _ => Admission::default(),
+            _ => AccessSetup::default(),
         };
         let admitted: Vec<Request> = admission.requests.iter().cloned().map(of_words).collect();
         let saved = admission.saves_users.then(|| request(["ACL", "SAVE"]));
@@ -104,7 +104,7 @@ impl Orders<'_> {
         if matches!(order.kind, OrderKind::Join { .. } | OrderKind::Found) {
             self.empty_files(order).await;
         }
-        match self.send(order, &[of_words(order.kind.words())]).await {
+        match self.send(order, &[of_words(order.kind.args())]).await {
             Ok(()) if order.kind == OrderKind::Reset => {
                 self.empty_files(order).await;
                 Ok(())
@@ -124,7 +124,7 @@ impl Orders<'_> {
     /// node that refuses is used anyway: `close` lists such keys.
     async fn empty_files(&self, order: &ClusterOrder) {
         for kind in [OrderKind::SaveEmpty, OrderKind::RewriteEmpty] {
-            let words = of_words(kind.words());
+            let words = of_words(kind.args());
             if let Err(OrderError::Refused(error)) = self.send(&ClusterOrder { kind, ..order.clone() }, &[words]).await
             {
                 warn!(target: "cfgserver::control", address = %order.address, error, "its files may still have former keys");
@@ -135,17 +135,17 @@ impl Orders<'_> {
     async fn send(&self, order: &ClusterOrder, requests: &[Request]) -> Result<(), OrderError> {
         let context = self.context;
         let is_wanted = |state: &State, facts: &InstanceInfo| {
-            context.now().since(self.planned_at) <= PICTURE_MS_MAX
-                && order.kind.fits(facts)
-                && state.wants_orders(self.cluster, context.times().wall)
+            context.now().since(self.planned_at) <= SNAPSHOT_MS_MAX
+                && order.kind.precondition_holds(facts)
+                && state.allows_orders(self.cluster, context.times().wall)
         };
         let fence = Fence {
             context,
             process: &order.process,
-            is_wanted: &is_wanted,
-            limit: Fence::ORDER_LIMIT,
+            is_desired: &is_wanted,
+            timeout: Fence::ORDER_TIMEOUT,
         };
-        let mut connection = open_beside(context, (self.login(order.address), self.term), ASK_LIMIT).await?;
+        let mut connection = open_beside(context, (self.login(order.address), self.term), QUERY_TIMEOUT).await?;
         let sent = fence.configure(connection.as_mut(), requests).await;
         let was_held = matches!(sent, Err(OrderError::LeaseLost | OrderError::OtherProcess { .. }));
         self.was_sent.fetch_or(!was_held, Ordering::Relaxed);

@@ -5,34 +5,35 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_failover::detection::{
-    connection_ages, explained, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings, parse_migrations,
+    connection_ages, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings, parse_migrations,
+    with_rename_hint,
 };
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{
-    Address, Age, AtomicWay, ClusterPicture, GroupConfig, HostName, HostPort, InstanceLogin, Instant, NodeAnswers,
-    RedisCluster,
+    Address, AtomicMigrationProtocol, ClusterNodeReport, DurationMs, GroupConfig, HostName, HostPort,
+    InstanceConnectInfo, Instant, RedisCluster, RedisClusterSnapshot,
 };
-use cfgserver_redis_cluster::{ClusterSightings, NoAnswer, draw};
+use cfgserver_redis_cluster::{ClusterSightings, NodePollError, build_snapshot};
 
 use crate::conversations::visits::read_info;
-use crate::conversations::{LeaderContext, LinkError, OrderError, QuestionConnection, Request, access, all};
-use crate::planned_work::Joined;
+use crate::conversations::{LeaderContext, LinkError, OrderError, QueryConnection, Request, access, all};
+use crate::planned_work::JoinTarget;
 
 /// Timeout for one node's replies. An unreachable node delays the whole snapshot.
-const LIMIT: Duration = Duration::from_millis(800);
-const RESOLVE_LIMIT: Duration = Duration::from_millis(500);
+const NODE_QUERY_TIMEOUT: Duration = Duration::from_millis(800);
+const RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of discovery rounds per poll. Each round queries the addresses that the previous
 /// one revealed.
 const ROUNDS_MAX: usize = 3;
 /// How long an idle spare's successful credential check is cached. The check takes four
 /// connections.
-const ADMITTED_MS: Age = 60_000;
+const ADMITTED_MS: DurationMs = 60_000;
 
 /// Connections to the nodes of one Redis Cluster, and their latest replies.
-pub(super) struct Questions {
+pub(super) struct ClusterPoller {
     pub(super) config: GroupConfig,
     pub(super) sightings: ClusterSightings,
-    connections: BTreeMap<Address, Box<dyn QuestionConnection>>,
+    connections: BTreeMap<Address, Box<dyn QueryConnection>>,
     /// Resolved seed addresses, kept only while nodes are missing.
     seeds: BTreeSet<Address>,
     /// When each spare last passed the credential check.
@@ -40,9 +41,9 @@ pub(super) struct Questions {
 }
 
 /// A node's address, its connection if still usable, and the result of a query.
-type Asked<T> = (Address, Option<Box<dyn QuestionConnection>>, T);
+type NodeQueryResult<T> = (Address, Option<Box<dyn QueryConnection>>, T);
 
-impl Questions {
+impl ClusterPoller {
     pub(super) fn new(config: GroupConfig, sightings: ClusterSightings) -> Self {
         Self {
             config,
@@ -55,21 +56,24 @@ impl Questions {
 
     /// Cheap change check: whether a node has stopped answering, or its `CLUSTER INFO` differs from
     /// the last one.
-    pub(super) async fn has_news(&mut self) -> bool {
+    pub(super) async fn has_changed(&mut self) -> bool {
         let sightings = &self.sightings;
         let asked = std::mem::take(&mut self.connections).into_iter();
         let asked = asked.map(|(address, mut connection)| async move {
             if sightings.answers_at(address).is_none() {
                 return (address, Some(connection), false);
             }
-            let Ok(replies) = connection.ask(&[request(["CLUSTER", "INFO"])], LIMIT).await else {
+            let Ok(replies) = connection
+                .ask(&[request(["CLUSTER", "INFO"])], NODE_QUERY_TIMEOUT)
+                .await
+            else {
                 return (address, None, true);
             };
             let info = replies.first().and_then(Reply::as_text).and_then(parse_cluster_info);
             let is_same = info.is_some_and(|info| sightings.is_unchanged(address, &info));
             (address, Some(connection), !is_same)
         });
-        let asked: Vec<Asked<bool>> = all(asked).await;
+        let asked: Vec<NodeQueryResult<bool>> = all(asked).await;
         let mut has_news = false;
         for (address, connection, is_new) in asked {
             self.connections
@@ -80,7 +84,7 @@ impl Questions {
     }
 
     /// Queries all nodes in full and returns a new snapshot.
-    pub(super) async fn look(&mut self, context: &dyn LeaderContext, cluster: &RedisCluster) -> ClusterPicture {
+    pub(super) async fn poll(&mut self, context: &dyn LeaderContext, cluster: &RedisCluster) -> RedisClusterSnapshot {
         let mut asked = BTreeSet::new();
         for _ in 0..ROUNDS_MAX {
             let new: BTreeSet<Address> = self.addresses(cluster).difference(&asked).copied().collect();
@@ -92,10 +96,10 @@ impl Questions {
         }
         self.sightings.keep_addresses(&asked);
         self.connections.retain(|address, _| asked.contains(address));
-        let mut picture = draw(cluster, &mut self.sightings, context.now());
+        let mut picture = build_snapshot(cluster, &mut self.sightings, context.now());
         picture.unadmitted = self.unadmitted(context, cluster, &picture).await;
         // The next look finds nodes that are back at other addresses.
-        self.seeds = match picture.nodes.values().any(|node| node.missing_ms().is_some()) {
+        self.seeds = match picture.nodes.values().any(|node| node.unreachable_ms().is_some()) {
             true => resolve_seeds(context, &cluster.config.seeds)
                 .await
                 .into_values()
@@ -112,7 +116,7 @@ impl Questions {
         &mut self,
         context: &dyn LeaderContext,
         cluster: &RedisCluster,
-        picture: &ClusterPicture,
+        picture: &RedisClusterSnapshot,
     ) -> BTreeMap<Address, String> {
         let replacing = cluster.work.replacing.as_ref();
         let joins = |address: &Address| replacing.is_some_and(|replacing| replacing.spare_address == *address);
@@ -123,7 +127,7 @@ impl Questions {
         let Some((.., primary)) = primaries.min_by_key(|(shard, ..)| is_other(*shard)) else {
             return BTreeMap::new();
         };
-        let joined = Joined {
+        let joined = JoinTarget {
             config: &self.config,
             primary: primary.address,
             has_replicas: true,
@@ -156,7 +160,7 @@ impl Questions {
         let recorded = cluster.nodes.values().map(|node| node.address);
         addresses.extend(
             recorded
-                .chain(cluster.outsiders())
+                .chain(cluster.extra_watched_addresses())
                 .chain(told.into_iter().take(RedisCluster::NODES_MAX)),
         );
         addresses
@@ -166,7 +170,7 @@ impl Questions {
     pub(super) async fn ask(&mut self, context: &dyn LeaderContext, addresses: &BTreeSet<Address>) {
         let asked = addresses.iter().map(|address| {
             let (login, connection) = (
-                InstanceLogin::new(*address, &self.config),
+                InstanceConnectInfo::new(*address, &self.config),
                 self.connections.remove(address),
             );
             let last = self.sightings.answers_at(*address);
@@ -174,10 +178,10 @@ impl Questions {
                 context,
                 login,
                 connection,
-                last.and_then(|last| last.facts.release.atomic_way()),
+                last.and_then(|last| last.instance_info.release.atomic_migration_protocol()),
             )
         });
-        let asked: Vec<Asked<_>> = all(asked).await;
+        let asked: Vec<NodeQueryResult<_>> = all(asked).await;
         for (address, connection, answers) in asked {
             self.connections
                 .extend(connection.map(|connection| (address, connection)));
@@ -188,10 +192,10 @@ impl Questions {
 
 async fn ask_node(
     context: &dyn LeaderContext,
-    login: InstanceLogin,
-    kept: Option<Box<dyn QuestionConnection>>,
-    mut way: Option<AtomicWay>,
-) -> Asked<Result<NodeAnswers, NoAnswer>> {
+    login: InstanceConnectInfo,
+    kept: Option<Box<dyn QueryConnection>>,
+    mut way: Option<AtomicMigrationProtocol>,
+) -> NodeQueryResult<Result<ClusterNodeReport, NodePollError>> {
     let usual: Vec<Request> = vec![
         request(["INFO"]),
         request(["CLUSTER", "INFO"]),
@@ -203,16 +207,21 @@ async fn ask_node(
     loop {
         let was_kept = kept.is_some();
         let migrations = way.map(|way| match way {
-            AtomicWay::Redis => request(["CLUSTER", "MIGRATION", "STATUS", "ALL"]),
-            AtomicWay::Valkey => request(["CLUSTER", "GETSLOTMIGRATIONS"]),
+            AtomicMigrationProtocol::Redis => request(["CLUSTER", "MIGRATION", "STATUS", "ALL"]),
+            AtomicMigrationProtocol::Valkey => request(["CLUSTER", "GETSLOTMIGRATIONS"]),
         });
         let requests = Vec::from_iter(usual.iter().cloned().chain(migrations));
         let asked = async {
             let mut connection = match kept.take() {
                 Some(connection) => connection,
-                None => context.links().open_for_questions(login.clone(), LIMIT).await?,
+                None => {
+                    context
+                        .links()
+                        .open_for_questions(login.clone(), NODE_QUERY_TIMEOUT)
+                        .await?
+                }
             };
-            let replies = connection.ask(&requests, LIMIT).await?;
+            let replies = connection.ask(&requests, NODE_QUERY_TIMEOUT).await?;
             Ok::<_, OrderError>((connection, replies))
         };
         match asked.await {
@@ -222,7 +231,7 @@ async fn ask_node(
                 let found = answers
                     .as_ref()
                     .ok()
-                    .and_then(|answers| answers.facts.release.atomic_way());
+                    .and_then(|answers| answers.instance_info.release.atomic_migration_protocol());
                 if way.is_none() && found.is_some() {
                     (way, kept) = (found, Some(connection));
                     continue;
@@ -237,21 +246,21 @@ async fn ask_node(
     }
 }
 
-fn no_answer(error: &OrderError) -> NoAnswer {
+fn no_answer(error: &OrderError) -> NodePollError {
     match error {
         OrderError::Link(LinkError::Auth(_) | LinkError::Certificate(_)) => {
-            NoAnswer::Unreadable(format!("refuses the login: {error}").into())
+            NodePollError::Unreadable(format!("refuses the login: {error}").into())
         }
         OrderError::Link(LinkError::Protocol(_) | LinkError::OwnWant(_)) | OrderError::Full => {
-            NoAnswer::Unreadable(format!("cannot be asked: {error}").into())
+            NodePollError::Unreadable(format!("cannot be asked: {error}").into())
         }
-        _ => NoAnswer::Missing(format!("does not answer: {error}").into()),
+        _ => NodePollError::Missing(format!("does not answer: {error}").into()),
     }
 }
 
 /// Parses the replies to the queries of [`ask_node`].
-fn read(replies: &[Reply], at: Instant) -> Result<NodeAnswers, NoAnswer> {
-    let unreadable = |why: String| NoAnswer::Unreadable(why.into());
+fn read(replies: &[Reply], at: Instant) -> Result<ClusterNodeReport, NodePollError> {
+    let unreadable = |why: String| NodePollError::Unreadable(why.into());
     let text = |place: usize, command: &str, right: &str| match replies.get(place) {
         Some(Reply::Error(why)) if why.starts_with("NOPERM") => Err(unreadable(format!(
             "refuses {command}: allow the user of the nodes {right} there"
@@ -259,7 +268,7 @@ fn read(replies: &[Reply], at: Instant) -> Result<NodeAnswers, NoAnswer> {
         Some(Reply::Error(why)) if why.starts_with("NOAUTH") => Err(unreadable(
             "asks for a login: set auth-pass in its section of the fleet file".to_owned(),
         )),
-        Some(Reply::Error(why)) => Err(unreadable(format!("refuses {command}: {}", explained(why)))),
+        Some(Reply::Error(why)) => Err(unreadable(format!("refuses {command}: {}", with_rename_hint(why)))),
         reply => reply
             .and_then(Reply::as_text)
             .ok_or_else(|| unreadable(format!("replies no text to {command}"))),
@@ -267,7 +276,7 @@ fn read(replies: &[Reply], at: Instant) -> Result<NodeAnswers, NoAnswer> {
     text(0, "INFO", "+info")?;
     let facts = read_info(replies.first()).map_err(|error| unreadable(error.to_string()))?;
     if !facts.cluster_enabled {
-        return Err(NoAnswer::Missing(
+        return Err(NodePollError::Missing(
             "is no node of a Redis Cluster: it lacks cluster-enabled yes".into(),
         ));
     }
@@ -275,13 +284,13 @@ fn read(replies: &[Reply], at: Instant) -> Result<NodeAnswers, NoAnswer> {
     let info = info.ok_or_else(|| unreadable("its reply to CLUSTER INFO cannot be read".to_owned()))?;
     let view = parse_cluster_nodes(text(2, "CLUSTER NODES", "+cluster")?);
     let migrations = replies.get(5).map(parse_migrations).unwrap_or_default();
-    Ok(NodeAnswers {
+    Ok(ClusterNodeReport {
         at,
-        facts: Arc::new(facts),
+        instance_info: Arc::new(facts),
         view: view.map_err(|error| unreadable(error.to_string()))?,
         settings: replies.get(3).map(parse_cluster_settings).unwrap_or_default(),
         replica_ages: replies.get(4).and_then(connection_ages),
-        migrates: info.migrations > 0 || migrations.iter().any(|one| one.is_running),
+        is_migrating: info.migrations > 0 || migrations.iter().any(|one| one.is_running),
         migrations,
         info,
     })
@@ -299,7 +308,7 @@ pub(super) async fn resolve_seeds(
                 Some(ip) => vec![ip],
                 None => {
                     let host = HostName::new(&place.host).map_err(|error| error.to_string())?;
-                    context.resolve(&host, RESOLVE_LIMIT).await?
+                    context.resolve(&host, RESOLVE_TIMEOUT).await?
                 }
             };
             Ok(ips

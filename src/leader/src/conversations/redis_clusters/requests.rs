@@ -5,28 +5,30 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_model::{By, ClusterPicture, GroupConfig, InstanceLogin, RedisCluster, RedisClusterName, settings};
+use cfgserver_model::{
+    GroupConfig, InstanceConnectInfo, RedisCluster, RedisClusterName, RedisClusterSnapshot, RequestedBy, settings,
+};
 use cfgserver_redis_cluster::{ClusterAction, ClusterRequest, SlotFindings, check_request};
 use cfgserver_state::{Command, RedisClusterChange, Rejection, State};
 use tracing::info;
 
-use super::calls::{Calls, KeptLinks};
-use super::questions::Questions;
+use super::calls::{SlotClient, SlotConnectionCache};
+use super::questions::ClusterPoller;
 use super::sizes::measure;
 use super::slot_views::describe_open;
-use super::watch::scene;
-use crate::conversations::checked_change::{Applied, CheckedChange};
+use super::watch::step_input;
+use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::{LeaderContext, all, visits, within};
 use crate::messages::{WriteError, WriteReply};
 
 /// Timeout for querying the instance named in `SENTINEL MONITOR`.
-const MONITOR_LIMIT: Duration = Duration::from_millis(500);
+const MONITOR_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Handles `CFG REDIS-CLUSTER`.
 pub(crate) async fn request(
     context: &dyn LeaderContext,
     request: &ClusterRequest,
-    by: By,
+    by: RequestedBy,
 ) -> Result<WriteReply, WriteError> {
     let name = &request.name;
     let mut checked = CheckedChange::new(context, by, "the Redis Cluster");
@@ -44,8 +46,8 @@ pub(crate) async fn request(
         let picture = fresh_picture(context, &state, &wider).await;
         let found = ask_about_slots(context, &state, cluster, &picture, &request.action).await;
         let (plan, work) = {
-            let (scene, known) = (scene(context, &state, cluster, &picture), context.redis_clusters());
-            check_request(&scene, &request.action, (context.node(), &known.witnesses), &found)
+            let (scene, known) = (step_input(context, &state, cluster, &picture), context.redis_clusters());
+            check_request(&scene, &request.action, (context.node(), &known.reports), &found)
         };
         if !request.check && !plan.refused.is_empty() {
             let reasons = plan.refused.join("; ");
@@ -59,7 +61,7 @@ pub(crate) async fn request(
             work: Box::new(work),
         };
         let name = name.clone();
-        if let Some(Applied { revision, .. }) = checked.propose(Command::RedisCluster { name, change }).await? {
+        if let Some(AppliedChange { revision, .. }) = checked.propose(Command::RedisCluster { name, change }).await? {
             let (action, reason) = (&request.action, &request.reason);
             info!(target: "cfgserver::control", revision, redis_cluster = plan.name, ?action, reason, "work begins");
             return WriteReply::document(&plan);
@@ -71,11 +73,11 @@ async fn ask_about_slots(
     context: &dyn LeaderContext,
     state: &State,
     cluster: &RedisCluster,
-    picture: &ClusterPicture,
+    picture: &RedisClusterSnapshot,
     action: &ClusterAction,
 ) -> SlotFindings {
-    let (config, kept) = (&state.config_of(&cluster.config), &KeptLinks::default());
-    let calls = Calls { context, config, kept };
+    let (config, kept) = (&state.config_of(&cluster.config), &SlotConnectionCache::default());
+    let calls = SlotClient { context, config, kept };
     let found = match action {
         ClusterAction::Close { .. } => describe_open(calls, picture).await,
         ClusterAction::Reshard(by) => measure(calls, picture, *by).await.map(|sizes| SlotFindings {
@@ -85,23 +87,23 @@ async fn ask_about_slots(
         _ => Ok(SlotFindings::default()),
     };
     found.unwrap_or_else(|stop| SlotFindings {
-        fault: Some(stop.to_string()),
+        error: Some(stop.to_string()),
         ..SlotFindings::default()
     })
 }
 
-async fn fresh_picture(context: &dyn LeaderContext, state: &State, cluster: &RedisCluster) -> ClusterPicture {
+async fn fresh_picture(context: &dyn LeaderContext, state: &State, cluster: &RedisCluster) -> RedisClusterSnapshot {
     let sightings = context.redis_clusters().sightings(&cluster.name);
-    let mut questions = Questions::new(state.config_of(&cluster.config), sightings);
-    questions.look(context, cluster).await
+    let mut questions = ClusterPoller::new(state.config_of(&cluster.config), sightings);
+    questions.poll(context, cluster).await
 }
 
 /// Queries these Redis Clusters and returns a fresh snapshot of each.
-pub(crate) async fn fresh_pictures<'a>(
+pub(crate) async fn fresh_snapshots<'a>(
     context: &dyn LeaderContext,
     state: &'a State,
     clusters: Vec<&'a Arc<RedisCluster>>,
-) -> BTreeMap<RedisClusterName, Arc<ClusterPicture>> {
+) -> BTreeMap<RedisClusterName, Arc<RedisClusterSnapshot>> {
     let asked = clusters.into_iter().map(|cluster| async move {
         let picture = fresh_picture(context, state, cluster).await;
         (cluster.name.clone(), Arc::new(picture))
@@ -134,8 +136,8 @@ pub async fn check_monitor(context: &dyn LeaderContext, command: &Command) -> Re
     }
     let defaults = state.defaults().map(|defaults| defaults.settings.as_slice());
     let levels = defaults.into_iter().chain([settings.as_slice()]);
-    let login = InstanceLogin::new(*primary, &settings::inherited(&GroupConfig::default(), levels));
-    match within(context, MONITOR_LIMIT, visits::look(context, login)).await {
+    let login = InstanceConnectInfo::new(*primary, &settings::inherited(&GroupConfig::default(), levels));
+    match within(context, MONITOR_TIMEOUT, visits::fetch_info(context, login)).await {
         Some(Ok(facts)) if facts.cluster_enabled => {
             Err(WriteError::Refused(Rejection::ClusterNode(*primary).to_string()))
         }

@@ -5,27 +5,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, ClusterShape, ClusterWork, GroupConfig, KnownNode, Measure, NodeAnswers, RedisCluster, RedisClusterConfig,
-    RedisClusterName, SlotGoal, SlotSizes,
+    Address, BalanceMetric, ClusterNodeReport, ClusterShape, ClusterWork, GroupConfig, KnownNode, RedisCluster,
+    RedisClusterConfig, RedisClusterName, SlotGoal, SlotSizes,
 };
-use cfgserver_redis_cluster::{ClusterSightings, PlannedSlots, known_nodes, needs_sizes, plan_founding, plan_slots};
+use cfgserver_redis_cluster::{ClusterSightings, PlannedSlots, known_nodes, needs_sizes, plan_bootstrap, plan_slots};
 use cfgserver_state::State;
 
-use super::calls::{Calls, KeptLinks};
-use super::questions::{Questions, resolve_seeds};
+use super::calls::{SlotClient, SlotConnectionCache};
+use super::questions::{ClusterPoller, resolve_seeds};
 use super::sizes::measure;
-use super::watch::scene;
+use super::watch::step_input;
 use crate::conversations::{LeaderContext, all};
-use crate::fleet::{FleetRequest, SeenSeeds, seeds_to_ask};
+use crate::fleet::{FleetRequest, SeedDiscovery, seeds_to_query};
 
 /// Queries the seeds of a fleet file. Returns their replies and the Redis Clusters that they belong
 /// to.
-pub(crate) async fn ask_seeds(
+pub(crate) async fn query_seeds(
     context: &dyn LeaderContext,
     state: &State,
     request: &FleetRequest,
-) -> BTreeMap<RedisClusterName, SeenSeeds> {
-    let asked = seeds_to_ask(state, request).into_iter();
+) -> BTreeMap<RedisClusterName, SeedDiscovery> {
+    let asked = seeds_to_query(state, request).into_iter();
     let asked = asked.map(|(name, wanted, config)| async move {
         (
             name.clone(),
@@ -41,7 +41,7 @@ async fn ask_seeds_of(
     name: &RedisClusterName,
     wanted: RedisClusterConfig,
     config: GroupConfig,
-) -> SeenSeeds {
+) -> SeedDiscovery {
     let resolved = resolve_seeds(context, &wanted.seeds).await;
     let addresses = resolved.values().flatten().flatten().chain(&wanted.spares);
     let recorded = state.redis_cluster(name.as_str());
@@ -49,7 +49,7 @@ async fn ask_seeds_of(
     let same_seeds = recorded.filter(|known| wanted.seeds.iter().all(|seed| known.config.seeds.contains(seed)));
     let known = same_seeds.into_iter().flat_map(|known| known.nodes.values());
     let addresses: BTreeSet<Address> = addresses.copied().chain(known.map(|node| node.address)).collect();
-    let mut questions = Questions::new(config, ClusterSightings::default());
+    let mut questions = ClusterPoller::new(config, ClusterSightings::default());
     questions.ask(context, &addresses).await;
     let answers = |addresses: Vec<Address>| {
         let mut results = addresses
@@ -104,20 +104,20 @@ async fn ask_seeds_of(
     if let Some(known) = recorded {
         (cluster.nodes, cluster.work) = (known.nodes.clone(), known.work.clone());
     }
-    let picture = questions.look(context, &cluster).await;
+    let picture = questions.poll(context, &cluster).await;
     cluster.nodes = known_nodes(&cluster, &picture);
-    let (scene, shape) = (scene(context, state, &cluster, &picture), cluster.config.shape);
+    let (scene, shape) = (step_input(context, state, &cluster, &picture), cluster.config.shape);
     let is_wanted = recorded.is_none_or(|known| known.config.shape != shape || request.overwrite);
     let reshaping = if founds {
-        Some((SlotGoal::Found, plan_founding(&scene)))
+        Some((SlotGoal::Found, plan_bootstrap(&scene)))
     } else if is_wanted
         && shape != ClusterShape::default()
         && !picture.shards.is_empty()
         && cluster.work.slots.is_none()
     {
-        let (config, kept) = (&questions.config, &KeptLinks::default());
+        let (config, kept) = (&questions.config, &SlotConnectionCache::default());
         let sizes = match needs_sizes(&scene, SlotGoal::Shape) {
-            true => measure(Calls { context, config, kept }, &picture, Measure::Memory).await,
+            true => measure(SlotClient { context, config, kept }, &picture, BalanceMetric::Memory).await,
             false => Ok(SlotSizes::new()),
         };
         let planned = sizes.map(|sizes| plan_slots(&scene, SlotGoal::Shape, &sizes));
@@ -129,7 +129,7 @@ async fn ask_seeds_of(
     } else {
         None
     };
-    SeenSeeds {
+    SeedDiscovery {
         seeds,
         cluster,
         picture,
@@ -140,11 +140,12 @@ async fn ask_seeds_of(
 /// Selects the bootstrap node of a new Redis Cluster, if all seeds are empty. Prefers the host with
 /// the most instances, which are hardest to place.
 fn founder(
-    seeds: &BTreeMap<String, Result<(Address, Arc<NodeAnswers>), String>>,
+    seeds: &BTreeMap<String, Result<(Address, Arc<ClusterNodeReport>), String>>,
     wanted: &RedisClusterConfig,
     sightings: &ClusterSightings,
-) -> Option<(Address, Arc<NodeAnswers>)> {
-    let is_empty = |its: &NodeAnswers| its.facts.keys == 0 && its.view.others.is_empty() && !its.view.knows_slots();
+) -> Option<(Address, Arc<ClusterNodeReport>)> {
+    let is_empty =
+        |its: &ClusterNodeReport| its.instance_info.keys == 0 && its.view.others.is_empty() && !its.view.knows_slots();
     let seeds = seeds
         .values()
         .map(|seed| seed.clone().ok().filter(|(_, its)| is_empty(its)));

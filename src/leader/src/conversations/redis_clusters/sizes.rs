@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{parse_keys, parse_slot_stats, whole_number};
-use cfgserver_model::{Address, Age, ClusterPicture, Measure, NotableSlots, SlotSize, SlotSizes, Slots};
+use cfgserver_failover::detection::{parse_keys, parse_slot_stats, reply_as_u64};
+use cfgserver_model::{
+    Address, BalanceMetric, DurationMs, NotableSlots, RedisClusterSnapshot, SlotSize, SlotSizes, Slots,
+};
 
-use super::calls::{Calls, Stop, refusal, refused, words};
+use super::calls::{SlotClient, SlotJobError, command_with_args, refusal, refused};
 use crate::conversations::{Request, all};
 
 /// Maximum number of keys that a plan samples per shard; the next two constants are the limits per
@@ -17,7 +19,7 @@ pub(super) const KEYS_OF_SLOT: u64 = 10_000;
 /// Maximum number of slots per `CLUSTER SLOT-STATS` reply.
 const STATS_AT_ONCE: usize = 1_024;
 /// Length of the load sampling window.
-const LOAD_MS: Age = 2_000;
+const LOAD_MS: DurationMs = 2_000;
 /// Minimum CPU time within the sampling window. Below it, the totals since the last statistics
 /// reset are used.
 const LOAD_US_MIN: u64 = 20_000;
@@ -26,29 +28,33 @@ const LOAD_US_MIN: u64 = 20_000;
 pub(super) type SizedKeys = BTreeMap<u16, Vec<(Bytes, u64)>>;
 
 /// Measures the size of every slot, and its CPU load if `by` asks for that.
-pub(super) async fn measure(calls: Calls<'_>, picture: &ClusterPicture, by: Measure) -> Result<SlotSizes, Stop> {
+pub(super) async fn measure(
+    calls: SlotClient<'_>,
+    picture: &RedisClusterSnapshot,
+    by: BalanceMetric,
+) -> Result<SlotSizes, SlotJobError> {
     let budget = KEYS_OF_SHARD.min(KEYS_OF_ALL / picture.shards.len().max(1) as u64);
     let asked = picture.primaries().map(|(.., node)| async move {
         let (address, slots) = (node.address, &node.slots);
-        let has_stats = node.facts().is_some_and(|facts| facts.release.has_slot_stats());
+        let has_stats = node.info().is_some_and(|facts| facts.release.has_slot_stats());
         let mut sizes = match has_stats {
             true => stats(calls, address, slots).await?,
             false => SlotSizes::new(),
         };
-        if by == Measure::Load && !sizes.values().any(|size| size.cpu_us.is_some()) {
-            return Err(Stop::Fault(format!(
+        if by == BalanceMetric::Load && !sizes.values().any(|size| size.cpu_us.is_some()) {
+            return Err(SlotJobError::Fault(format!(
                 "{address} does not measure the load of its slots: that takes Redis 8.2 or Valkey 8 with cluster-slot-stats-enabled yes"
             )));
         }
         let mut recent = SlotSizes::new();
-        if by == Measure::Load {
+        if by == BalanceMetric::Load {
             calls.sleep(LOAD_MS).await;
             recent = stats(calls, address, slots).await?;
         }
         add_samples(calls, address, slots, budget, &mut sizes).await?;
         Ok((sizes, recent))
     });
-    let asked: Vec<Result<(SlotSizes, SlotSizes), Stop>> = all(asked).await;
+    let asked: Vec<Result<(SlotSizes, SlotSizes), SlotJobError>> = all(asked).await;
     let (mut sizes, mut later) = (SlotSizes::new(), SlotSizes::new());
     for one in asked {
         let (own, recent) = one?;
@@ -64,25 +70,29 @@ pub(super) async fn measure(calls: Calls<'_>, picture: &ClusterPicture, by: Meas
     Ok(sizes)
 }
 
-async fn stats(calls: Calls<'_>, address: Address, slots: &Slots) -> Result<SlotSizes, Stop> {
+async fn stats(calls: SlotClient<'_>, address: Address, slots: &Slots) -> Result<SlotSizes, SlotJobError> {
     let mut sizes = SlotSizes::new();
     for some in Vec::from_iter(slots.iter()).chunks(STATS_AT_ONCE) {
         let range = format!("CLUSTER SLOT-STATS SLOTSRANGE {} {}", some[0], some[some.len() - 1]);
-        let replies = calls.ask(address, &[words(&range, [])]).await?;
+        let replies = calls.ask(address, &[command_with_args(&range, [])]).await?;
         sizes.extend(replies.iter().flat_map(parse_slot_stats));
     }
     Ok(sizes)
 }
 
 pub(super) fn count_requests(slots: &Slots) -> Vec<Request> {
-    let request = |slot| words(&format!("CLUSTER COUNTKEYSINSLOT {slot}"), []);
+    let request = |slot| command_with_args(&format!("CLUSTER COUNTKEYSINSLOT {slot}"), []);
     slots.iter().map(request).collect()
 }
 
 /// Returns how many keys a node holds in each of these slots, whether or not it owns them.
-pub(super) async fn count_keys(calls: Calls<'_>, address: Address, slots: &Slots) -> Result<Vec<(u16, u64)>, Stop> {
+pub(super) async fn count_keys(
+    calls: SlotClient<'_>,
+    address: Address,
+    slots: &Slots,
+) -> Result<Vec<(u16, u64)>, SlotJobError> {
     let replies = calls.ask(address, &count_requests(slots)).await?;
-    let read = |(slot, reply)| match whole_number(reply) {
+    let read = |(slot, reply)| match reply_as_u64(reply) {
         Some(keys) => Ok((slot, keys)),
         None => Err(refused(
             address,
@@ -94,12 +104,12 @@ pub(super) async fn count_keys(calls: Calls<'_>, address: Address, slots: &Slots
 }
 
 async fn add_samples(
-    calls: Calls<'_>,
+    calls: SlotClient<'_>,
     address: Address,
     slots: &Slots,
     budget: u64,
     sizes: &mut SlotSizes,
-) -> Result<(), Stop> {
+) -> Result<(), SlotJobError> {
     let mut counts = count_keys(calls, address, slots).await?;
     counts.retain(|(_, keys)| *keys > 0);
     // Small slots leave their share to the large ones.
@@ -127,25 +137,34 @@ async fn add_samples(
 
 /// Lists up to the given number of keys per slot, with their sizes. A key that the node does not
 /// serve has size 0.
-pub(super) async fn sized_keys(calls: Calls<'_>, address: Address, wanted: &[(u16, u64)]) -> Result<SizedKeys, Stop> {
+pub(super) async fn sized_keys(
+    calls: SlotClient<'_>,
+    address: Address,
+    wanted: &[(u16, u64)],
+) -> Result<SizedKeys, SlotJobError> {
     let names = key_names(calls, address, wanted).await?;
-    let requests = Vec::from_iter(names.values().flatten().map(|key| words("MEMORY USAGE", [key])));
+    let requests = Vec::from_iter(
+        names
+            .values()
+            .flatten()
+            .map(|key| command_with_args("MEMORY USAGE", [key])),
+    );
     let replies = calls.ask(address, &requests).await?;
     let is_denied = |why: &&str| why.starts_with("NOPERM") || why.starts_with("ERR");
     if let Some(why) = replies.iter().filter_map(refusal).find(is_denied) {
         return Err(refused(address, "MEMORY USAGE", why));
     }
-    let mut sizes = replies.iter().map(|reply| whole_number(reply).unwrap_or(0));
+    let mut sizes = replies.iter().map(|reply| reply_as_u64(reply).unwrap_or(0));
     let sized = |(slot, keys): (u16, Vec<Bytes>)| (slot, keys.into_iter().zip(&mut sizes).collect());
     Ok(names.into_iter().map(sized).collect())
 }
 
 pub(super) async fn key_names(
-    calls: Calls<'_>,
+    calls: SlotClient<'_>,
     address: Address,
     wanted: &[(u16, u64)],
-) -> Result<BTreeMap<u16, Vec<Bytes>>, Stop> {
-    let request = |(slot, keys): &(u16, u64)| words(&format!("CLUSTER GETKEYSINSLOT {slot} {keys}"), []);
+) -> Result<BTreeMap<u16, Vec<Bytes>>, SlotJobError> {
+    let request = |(slot, keys): &(u16, u64)| command_with_args(&format!("CLUSTER GETKEYSINSLOT {slot} {keys}"), []);
     let replies = calls.ask(address, &Vec::from_iter(wanted.iter().map(request))).await?;
     match replies.iter().find_map(refusal) {
         Some(why) => Err(refused(address, "CLUSTER GETKEYSINSLOT", why)),
@@ -159,13 +178,13 @@ pub(super) async fn key_names(
 
 /// Returns a primary's largest and hottest slot, or `None` if the query fails.
 pub(super) async fn notable(
-    calls: Calls<'_>,
+    calls: SlotClient<'_>,
     address: Address,
     slots: &Slots,
     has_stats: bool,
 ) -> Option<NotableSlots> {
     let (largest, hottest) = if has_stats {
-        let request = |by| words(&format!("CLUSTER SLOT-STATS ORDERBY {by} LIMIT 1"), []);
+        let request = |by| command_with_args(&format!("CLUSTER SLOT-STATS ORDERBY {by} LIMIT 1"), []);
         let requests = ["memory-bytes", "key-count", "cpu-usec"].map(request);
         let replies = calls.ask(address, &requests).await.ok()?;
         let first = |place: usize| parse_slot_stats(replies.get(place)?).pop();

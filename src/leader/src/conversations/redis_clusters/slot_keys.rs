@@ -10,7 +10,7 @@ use cfgserver_model::text::{count, data_size};
 use cfgserver_model::{SlotBatch, Slots};
 use cfgserver_redis_cluster::big_key_bytes;
 
-use super::calls::{Stop, refusal, refused, words};
+use super::calls::{SlotJobError, command_with_args, refusal, refused};
 use super::sizes::{KEYS_OF_SLOT, count_keys, sized_keys};
 use super::slot_run::{JOB_MS, SlotRun};
 use super::slot_views::{KeyCopy, SLOTS_AT_ONCE, SlotViews, shown};
@@ -25,14 +25,14 @@ const BYTES_AT_ONCE: u64 = 1 << 20;
 const DOUBLES_MAX: usize = 100;
 
 /// The slots of a batch that cannot move, and the reason.
-type Pinned = Option<(Slots, String)>;
+type PinnedSlots = Option<(Slots, String)>;
 
 impl SlotRun<'_> {
     /// Runs the preflight checks, and commits either the batch or the slots that cannot move. No
     /// slot is opened that could not be closed again.
-    pub(super) async fn begin(&mut self, mut batch: SlotBatch) -> Result<(), Stop> {
+    pub(super) async fn begin(&mut self, mut batch: SlotBatch) -> Result<(), SlotJobError> {
         let (Some(from), Some(to)) = self.ends_of(&batch) else {
-            return Err(Stop::Later("a shard has no primary".to_owned()));
+            return Err(SlotJobError::Later("a shard has no primary".to_owned()));
         };
         self.copy_functions(from, to).await?;
         let mut pinned = None;
@@ -48,20 +48,20 @@ impl SlotRun<'_> {
         }
         self.try_out(from, to).await?;
         self.commit(|work| work.batch = Some(batch)).await?;
-        self.go_on().await
+        self.continue_batch().await
     }
 
     /// Loads the source's function libraries that the target lacks. Fails if a library differs
     /// between them.
-    async fn copy_functions(&mut self, from: usize, to: usize) -> Result<(), Stop> {
+    async fn copy_functions(&mut self, from: usize, to: usize) -> Result<(), SlotJobError> {
         let mut libraries = Vec::new();
         for (address, answers) in [from, to].map(|place| self.primaries.nodes[place]) {
             let requests = Vec::from_iter(
                 answers
-                    .facts
+                    .instance_info
                     .release
                     .has_functions()
-                    .then(|| words("FUNCTION LIST WITHCODE", [])),
+                    .then(|| command_with_args("FUNCTION LIST WITHCODE", [])),
             );
             let replies = self.calls.ask(address, &requests).await?;
             if let Some(why) = replies.iter().find_map(refusal) {
@@ -74,14 +74,14 @@ impl SlotRun<'_> {
             match libraries[1].get(name) {
                 Some(own) if own == code => continue,
                 Some(_) => {
-                    return Err(Stop::Fault(format!(
+                    return Err(SlotJobError::Fault(format!(
                         "{giver} and {taker} have different code in the library {name}"
                     )));
                 }
                 None => self.asked_at = self.calls.context.now(),
             }
             let replies = self
-                .order(to, &[words("FUNCTION LOAD", [code])], Fence::ORDER_LIMIT)
+                .order(to, &[command_with_args("FUNCTION LOAD", [code])], Fence::ORDER_TIMEOUT)
                 .await?;
             if let Some(why) = replies.iter().find_map(refusal) {
                 return Err(refused(taker, "FUNCTION LOAD", why));
@@ -91,9 +91,9 @@ impl SlotRun<'_> {
     }
 
     /// Lists and measures the keys of the first slots, and returns those slots.
-    async fn list(&mut self, from: usize, slots: &Slots) -> Result<Slots, Stop> {
+    async fn list(&mut self, from: usize, slots: &Slots) -> Result<Slots, SlotJobError> {
         let address = self.primaries.nodes[from].0;
-        let counts = count_keys(self.calls, address, &slots.first_ones(SLOTS_AT_ONCE)).await;
+        let counts = count_keys(self.calls, address, &slots.lowest(SLOTS_AT_ONCE)).await;
         let counts = first_keys(counts?);
         let wanted = Vec::from_iter(counts.iter().copied().filter(|(_, keys)| *keys > 0));
         self.listed = sized_keys(self.calls, address, &wanted).await?;
@@ -108,14 +108,14 @@ impl SlotRun<'_> {
         ))
     }
 
-    fn with_big_keys(&self) -> Pinned {
+    fn with_big_keys(&self) -> PinnedSlots {
         let mut listed = self.listed.iter();
         listed.find_map(|(slot, keys)| Some((Slots::of([*slot]), self.big_key(*slot, keys)?)))
     }
 
     /// Finds slots with stray keys on a node other than the owner. A move would expose or delete
     /// those keys.
-    async fn with_strays(&self, owner: usize, slots: &Slots) -> Result<Pinned, Stop> {
+    async fn with_strays(&self, owner: usize, slots: &Slots) -> Result<PinnedSlots, SlotJobError> {
         for (_, (address, _)) in self.primaries.nodes.iter().enumerate().filter(|(at, _)| *at != owner) {
             let mut counts = count_keys(self.calls, *address, slots).await?;
             counts.retain(|(_, keys)| *keys > 0);
@@ -132,7 +132,7 @@ impl SlotRun<'_> {
 
     /// Dry run: migrates a copy of one key before the target imports the slot. The reply is a
     /// redirection only if connectivity, credentials and all permissions are correct.
-    async fn try_out(&mut self, from: usize, to: usize) -> Result<(), Stop> {
+    async fn try_out(&mut self, from: usize, to: usize) -> Result<(), SlotJobError> {
         let smallest = self.listed.values().flatten().min_by_key(|(_, bytes)| *bytes);
         let key = smallest.map_or(Bytes::from_static(b"cfgserver:no-such-key"), |(key, _)| key.clone());
         self.asked_at = self.calls.context.now();
@@ -145,10 +145,16 @@ impl SlotRun<'_> {
 
     /// Sends one `MIGRATE` and returns its error reply, if any. Never pipelined: each one blocks on
     /// an unreachable target, and the source must not be marked as failed.
-    async fn migrate(&self, from: usize, to: usize, option: &str, keys: &[Bytes]) -> Result<Option<String>, Stop> {
+    async fn migrate(
+        &self,
+        from: usize,
+        to: usize,
+        option: &str,
+        keys: &[Bytes],
+    ) -> Result<Option<String>, SlotJobError> {
         let timeout_ms = (self.picture.node_timeout_ms / 2).clamp(500, 10_000);
         let login = self.calls.login(self.primaries.nodes[to].0);
-        let mut request: Request = words(
+        let mut request: Request = command_with_args(
             &format!("MIGRATE {} {}  0 {timeout_ms}", login.address.ip, login.address.port),
             [],
         );
@@ -162,26 +168,30 @@ impl SlotRun<'_> {
             .into_iter()
             .chain(secrets);
         request.extend(rest.map(|word| Bytes::copy_from_slice(word.as_bytes())));
-        request.extend(words("KEYS", keys));
+        request.extend(command_with_args("KEYS", keys));
         let replies = self
             .order(from, &[request], Duration::from_millis(4 * timeout_ms))
             .await?;
         Ok(replies.iter().find_map(refusal).map(str::to_owned))
     }
 
-    fn fault(&self, from: usize, to: usize, why: &str) -> Stop {
+    fn fault(&self, from: usize, to: usize, why: &str) -> SlotJobError {
         let [giver, taker] = [from, to].map(|place| self.primaries.nodes[place].0);
         // A taker that has just died shows in the picture within two timeouts.
         let may_be_dead = why.starts_with("IOERR") && self.waited_ms < 2 * self.picture.node_timeout_ms;
         match refused(giver, &format!("MIGRATE to {taker}"), why) {
-            stop if may_be_dead && self.batch().slots.is_empty() => Stop::Later(stop.to_string()),
+            stop if may_be_dead && self.batch().slots.is_empty() => SlotJobError::Later(stop.to_string()),
             stop => stop,
         }
     }
 
     /// Migrates the keys of these slots, each given as `(slot, from, to)`, until the job's time
     /// budget is used up.
-    pub(super) async fn carry(&mut self, carries: &[(u16, usize, usize)], views: &SlotViews) -> Result<(), Stop> {
+    pub(super) async fn migrate_keys(
+        &mut self,
+        carries: &[(u16, usize, usize)],
+        views: &SlotViews,
+    ) -> Result<(), SlotJobError> {
         let Some(&(_, from, _)) = carries.first() else {
             return Ok(());
         };
@@ -198,7 +208,7 @@ impl SlotRun<'_> {
         for (slot, keys) in listed {
             self.doubles.clear();
             if let Some(why) = self.big_key(slot, &keys) {
-                return Err(Stop::Fault(why));
+                return Err(SlotJobError::Fault(why));
             }
             for some in portions(&keys) {
                 // The marks on both nodes guard a key, not the age of the answers.
@@ -231,10 +241,10 @@ impl SlotRun<'_> {
 
     /// Handles a `BUSYKEY` reply: some of these keys exist on both nodes, and the others have
     /// moved. A copy is overwritten only if it is identical or known to be the wrong one.
-    async fn settle_doubles(&mut self, from: usize, to: usize, keys: &[Bytes]) -> Result<(), Stop> {
+    async fn settle_doubles(&mut self, from: usize, to: usize, keys: &[Bytes]) -> Result<(), SlotJobError> {
         let (batch, [(giver, of_giver), (taker, _)]) =
             (self.batch(), [from, to].map(|place| self.primaries.nodes[place]));
-        let is_right = batch.source.as_ref() == Some(&of_giver.facts.run_id) || batch.keep == Some(giver);
+        let is_right = batch.source.as_ref() == Some(&of_giver.instance_info.run_id) || batch.keep == Some(giver);
         for key in keys {
             let Some(own) = KeyCopy::read(self.calls, giver, key).await? else {
                 continue;
@@ -246,8 +256,8 @@ impl SlotRun<'_> {
             let fault = if is_right || own.is_same(&other) || defects::is_on(Mutation::DoubleKeyReplaced) {
                 self.migrate(from, to, "REPLACE", std::slice::from_ref(key)).await?
             } else if batch.keep == Some(taker) {
-                let requests = [words("ASKING", []), words("UNLINK", [key])];
-                let replies = self.order(from, &requests, Fence::ORDER_LIMIT).await?;
+                let requests = [command_with_args("ASKING", []), command_with_args("UNLINK", [key])];
+                let replies = self.order(from, &requests, Fence::ORDER_TIMEOUT).await?;
                 replies.iter().find_map(refusal).map(str::to_owned)
             } else {
                 self.doubles.push(key.clone());

@@ -10,43 +10,44 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{
-    Age, ClusterPicture, InstanceInfo, Instant, Measure, RedisCluster, SlotBatch, SlotGoal, SlotSizes, SlotWork, Slots,
-    Term,
+    BalanceMetric, DurationMs, InstanceInfo, Instant, RedisCluster, RedisClusterSnapshot, SlotBatch, SlotGoal,
+    SlotSizes, SlotWork, Slots, Term,
 };
 use cfgserver_redis_cluster::{
-    SetSlot, SlotAt, SlotJob, SlotStep, SlotWish, adopt, needs_sizes, next_slot_step, note_fault, plan_slots, turn_back,
+    NodeSlotView, SetSlot, SlotIntent, SlotJob, SlotStep, adopt_slot_plan, needs_sizes, next_slot_step, plan_slots,
+    record_batch_failure, roll_back_batch,
 };
 use cfgserver_state::State;
 use tracing::{info, warn};
 
-use super::calls::{Calls, Stop, refusal, refused, words};
+use super::calls::{SlotClient, SlotJobError, command_with_args, refusal, refused};
 use super::sizes::{SizedKeys, measure};
 use super::slot_views::{Primaries, SLOTS_AT_ONCE, SlotViews};
-use super::watch::{commit_work, scene};
-use crate::conversations::standing::may_act_on;
+use super::watch::{commit_work, step_input};
+use crate::conversations::standing::may_send_orders_to;
 use crate::conversations::{Fence, Request, all};
 
 /// Time budget of one job. The next turn continues with a new snapshot.
-pub(super) const JOB_MS: Age = 700;
+pub(super) const JOB_MS: DurationMs = 700;
 /// Maximum age of the replies that an order is based on.
-const ANSWERS_MS_MAX: Age = 2_000;
+const ANSWERS_MS_MAX: DurationMs = 2_000;
 /// Timeout for `CLUSTER SETSLOT`. Valkey waits for its replicas after each one.
-const SET_LIMIT: Duration = Duration::from_secs(5);
+const SETSLOT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of `CLUSTER SETSLOT` commands per pipeline. Each ownership change is broadcast to
 /// all nodes while clients wait.
 const SETS_AT_ONCE: usize = 64;
 
 /// State of one running slot job.
 pub(super) struct SlotRun<'a> {
-    pub(super) calls: Calls<'a>,
+    pub(super) calls: SlotClient<'a>,
     term: Term,
-    pub(super) picture: &'a ClusterPicture,
+    pub(super) picture: &'a RedisClusterSnapshot,
     pub(super) primaries: Primaries<'a>,
     /// The cluster record as this job last committed it.
     pub(super) cluster: RedisCluster,
     began: Instant,
     /// Time since the work last made a step.
-    pub(super) waited_ms: Age,
+    pub(super) waited_ms: DurationMs,
     /// When the replies that the next orders are based on were requested.
     pub(super) asked_at: Instant,
     /// Keys that were measured, and have not moved yet.
@@ -59,11 +60,11 @@ pub(super) struct SlotRun<'a> {
 
 impl<'a> SlotRun<'a> {
     pub(super) fn new(
-        calls: Calls<'a>,
+        calls: SlotClient<'a>,
         term: Term,
         cluster: &RedisCluster,
-        picture: &'a ClusterPicture,
-        waited_ms: Age,
+        picture: &'a RedisClusterSnapshot,
+        waited_ms: DurationMs,
     ) -> Self {
         let now = calls.context.now();
         Self {
@@ -85,43 +86,43 @@ impl<'a> SlotRun<'a> {
     pub(super) async fn run(mut self, job: SlotJob) -> Result<(), String> {
         let (context, calls) = (self.calls.context, self.calls);
         let logins = Vec::from_iter(self.primaries.nodes.iter().map(|(address, _)| calls.login(*address)));
-        if !may_act_on(context, || logins).await {
+        if !may_send_orders_to(context, || logins).await {
             return Err(format!("cfgserver {}", context.state().header().standing));
         }
         let done = match job {
             SlotJob::Plan => self.plan().await,
             SlotJob::Begin(batch) => self.begin(batch).await,
-            SlotJob::GoOn => self.go_on().await,
+            SlotJob::Continue => self.continue_batch().await,
         };
         let (why, is_full) = match done {
             Ok(()) => return Ok(()),
-            Err(Stop::Later(why)) => return Err(why),
-            Err(Stop::Fault(why)) => (why, false),
-            Err(Stop::Full(why)) => (why, true),
+            Err(SlotJobError::Later(why)) => return Err(why),
+            Err(SlotJobError::Fault(why)) => (why, false),
+            Err(SlotJobError::Full(why)) => (why, true),
         };
         warn!(target: "cfgserver::control", redis_cluster = %self.cluster.name, error = why, "slots do not move");
         let now = context.state().times(context.times()).log;
         let note = |slots: &mut SlotWork| match &slots.batch {
             None => slots.fail(why),
             // New keys of an open slot go to the full node, and clients get its refusals.
-            Some(batch) if is_full && !batch.turns_back => turn_back(slots, why),
-            Some(_) => note_fault(slots, why, now),
+            Some(batch) if is_full && !batch.turns_back => roll_back_batch(slots, why),
+            Some(_) => record_batch_failure(slots, why, now),
         };
         self.commit(note).await.map_err(|stop| stop.to_string())
     }
 
-    pub(super) async fn commit(&mut self, change: impl FnOnce(&mut SlotWork)) -> Result<(), Stop> {
+    pub(super) async fn commit(&mut self, change: impl FnOnce(&mut SlotWork)) -> Result<(), SlotJobError> {
         let mut work = Box::new(self.cluster.work.clone());
         if let Some(slots) = &mut work.slots {
             change(slots);
         }
         self.cluster = commit_work(self.calls.context, &self.cluster, work)
             .await
-            .map_err(Stop::Later)?;
+            .map_err(SlotJobError::Later)?;
         Ok(())
     }
 
-    async fn change_batch(&mut self, change: impl FnOnce(&mut SlotBatch)) -> Result<(), Stop> {
+    async fn change_batch(&mut self, change: impl FnOnce(&mut SlotBatch)) -> Result<(), SlotJobError> {
         self.commit(|slots| _ = slots.batch.as_mut().map(change)).await
     }
 
@@ -132,32 +133,37 @@ impl<'a> SlotRun<'a> {
 
     /// Sends requests to a primary, provided that the cluster record is still this job's and the
     /// last replies are fresh.
-    pub(super) async fn order(&self, place: usize, requests: &[Request], limit: Duration) -> Result<Vec<Reply>, Stop> {
+    pub(super) async fn order(
+        &self,
+        place: usize,
+        requests: &[Request],
+        limit: Duration,
+    ) -> Result<Vec<Reply>, SlotJobError> {
         let (context, (address, answers)) = (self.calls.context, self.primaries.nodes[place]);
         let is_wanted = |state: &State, _: &InstanceInfo| {
             context.now().since(self.asked_at) <= ANSWERS_MS_MAX
-                && state.wants_orders(&self.cluster, context.times().wall)
+                && state.allows_orders(&self.cluster, context.times().wall)
         };
         let fence = Fence {
             context,
-            process: &answers.facts.run_id,
-            is_wanted: &is_wanted,
-            limit,
+            process: &answers.instance_info.run_id,
+            is_desired: &is_wanted,
+            timeout: limit,
         };
         let sent = self.calls.order((address, self.term), fence, requests).await;
-        sent.map_err(|error| Stop::Later(format!("{address} has not taken an order: {error}")))
+        sent.map_err(|error| SlotJobError::Later(format!("{address} has not taken an order: {error}")))
     }
 
-    async fn plan(&mut self) -> Result<(), Stop> {
+    async fn plan(&mut self) -> Result<(), SlotJobError> {
         let (context, state) = (self.calls.context, self.calls.context.state());
-        let scene = scene(context, &state, &self.cluster, self.picture);
+        let scene = step_input(context, &state, &self.cluster, self.picture);
         let Some(goal) = self.cluster.work.slots.as_ref().map(|slots| slots.goal) else {
             return Ok(());
         };
         let is_first = self.cluster.work.slots.as_ref().is_some_and(|slots| slots.rounds == 0);
         let by = match goal {
             SlotGoal::Even(by) if is_first => by,
-            _ => Measure::Memory,
+            _ => BalanceMetric::Memory,
         };
         let sizes = match needs_sizes(&scene, goal) {
             true => measure(self.calls, self.picture, by).await?,
@@ -166,11 +172,11 @@ impl<'a> SlotRun<'a> {
         let planned = plan_slots(&scene, goal, &sizes);
         let plan = planned.lines.join("; ");
         info!(target: "cfgserver::control", redis_cluster = %self.cluster.name, %goal, plan, "slots are planned");
-        let work = Box::new(adopt(&scene, planned));
+        let work = Box::new(adopt_slot_plan(&scene, planned));
         commit_work(context, &self.cluster, work)
             .await
             .map(drop)
-            .map_err(Stop::Later)
+            .map_err(SlotJobError::Later)
     }
 
     /// Returns the indexes of a batch's source and target primaries.
@@ -180,7 +186,7 @@ impl<'a> SlotRun<'a> {
         (from, route.and_then(|route| self.primaries.place_for(&route.to)))
     }
 
-    fn wish(&self, batch: &SlotBatch) -> SlotWish {
+    fn wish(&self, batch: &SlotBatch) -> SlotIntent {
         let goes_on = self
             .cluster
             .work
@@ -188,17 +194,17 @@ impl<'a> SlotRun<'a> {
             .as_ref()
             .is_some_and(|slots| slots.ends.is_none());
         let (from, to) = self.ends_of(batch);
-        SlotWish {
+        SlotIntent {
             to,
             opens_at: from.filter(|_| goes_on),
-            turns_back: batch.turns_back,
+            rolls_back: batch.turns_back,
         }
     }
 
     /// Advances the current batch step by step, until its first slots are closed or the job's time
     /// budget is used up.
-    pub(super) async fn go_on(&mut self) -> Result<(), Stop> {
-        let slots = self.batch().slots.first_ones(SLOTS_AT_ONCE);
+    pub(super) async fn continue_batch(&mut self) -> Result<(), SlotJobError> {
+        let slots = self.batch().slots.lowest(SLOTS_AT_ONCE);
         loop {
             let views = self.primaries.ask(self.calls, &slots).await?;
             self.asked_at = views.at;
@@ -221,9 +227,9 @@ impl<'a> SlotRun<'a> {
 
     /// Whether the target holds keys while the slot's owner is another process than recorded, or
     /// does not redirect clients.
-    fn has_doubts(&self, batch: &SlotBatch, views: &SlotViews, wish: SlotWish) -> bool {
-        let is_source = |at: usize| Some(&self.primaries.nodes[at].1.facts.run_id) == batch.source.as_ref();
-        let is_in_doubt = |nodes: &[SlotAt]| {
+    fn has_doubts(&self, batch: &SlotBatch, views: &SlotViews, wish: SlotIntent) -> bool {
+        let is_source = |at: usize| Some(&self.primaries.nodes[at].1.instance_info.run_id) == batch.source.as_ref();
+        let is_in_doubt = |nodes: &[NodeSlotView]| {
             let mut holders = nodes
                 .iter()
                 .enumerate()
@@ -235,7 +241,7 @@ impl<'a> SlotRun<'a> {
     }
 
     /// Takes the steps of the first kind that any slot needs. Returns whether there were any.
-    async fn take_steps(&mut self, steps: &[(u16, SlotStep)], views: &SlotViews) -> Result<bool, Stop> {
+    async fn take_steps(&mut self, steps: &[(u16, SlotStep)], views: &SlotViews) -> Result<bool, SlotJobError> {
         let (mut marks, mut takes, mut tells, mut carries) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for (slot, step) in steps {
             let with_slot = |(node, word): &(usize, SetSlot)| (*node, *slot, *word);
@@ -252,25 +258,25 @@ impl<'a> SlotRun<'a> {
             self.let_writes_go().await?;
         }
         if !takes.is_empty() && marks.is_empty() && !views.share_epoch {
-            return Err(Stop::Later(
+            return Err(SlotJobError::Later(
                 "an election is open: the nodes have different epochs".to_owned(),
             ));
         }
         match [marks, takes, tells].into_iter().find(|words| !words.is_empty()) {
             Some(words) => self.set(&words).await.map(|()| true),
-            None => self.carry(&carries, views).await.map(|()| !carries.is_empty()),
+            None => self.migrate_keys(&carries, views).await.map(|()| !carries.is_empty()),
         }
     }
 
-    async fn let_writes_go(&mut self) -> Result<(), Stop> {
+    async fn let_writes_go(&mut self) -> Result<(), SlotJobError> {
         if let (Some(from), _) = self.ends_of(&self.batch()) {
-            self.order(from, &[words("CLIENT UNPAUSE", [])], Fence::ORDER_LIMIT)
+            self.order(from, &[command_with_args("CLIENT UNPAUSE", [])], Fence::ORDER_TIMEOUT)
                 .await?;
         }
         self.change_batch(|batch| batch.holds_writes = false).await
     }
 
-    async fn set(&self, wanted: &[(usize, u16, SetSlot)]) -> Result<(), Stop> {
+    async fn set(&self, wanted: &[(usize, u16, SetSlot)]) -> Result<(), SlotJobError> {
         let id = |place: usize| &self.primaries.nodes[place].1.view.id;
         let mut requests: BTreeMap<usize, Vec<Request>> = BTreeMap::new();
         for (node, slot, word) in wanted {
@@ -280,13 +286,13 @@ impl<'a> SlotRun<'a> {
                 SetSlot::Node(owner) => format!("NODE {}", id(owner)),
                 SetSlot::Stable => "STABLE".to_owned(),
             };
-            let request = words(&format!("CLUSTER SETSLOT {slot} {word}"), []);
+            let request = command_with_args(&format!("CLUSTER SETSLOT {slot} {word}"), []);
             requests.entry(*node).or_default().push(request);
         }
         let sent = requests.iter().map(|(node, requests)| async move {
             let mut replies = Vec::new();
             for some in requests.chunks(SETS_AT_ONCE) {
-                replies.extend(self.order(*node, some, SET_LIMIT).await?);
+                replies.extend(self.order(*node, some, SETSLOT_TIMEOUT).await?);
             }
             // A node that gives its last slot away may become a replica.
             let is_fault = |why: &&str| !why.contains("SETSLOT only with");
@@ -295,11 +301,11 @@ impl<'a> SlotRun<'a> {
                 Err(refused(self.primaries.nodes[*node].0, "CLUSTER SETSLOT", why))
             })
         });
-        let sent: Vec<Result<(), Stop>> = all(sent).await;
+        let sent: Vec<Result<(), SlotJobError>> = all(sent).await;
         sent.into_iter().collect()
     }
 
-    async fn finish(&mut self, slots: &Slots, steps: &[(u16, SlotStep)], wish: SlotWish) -> Result<(), Stop> {
+    async fn finish(&mut self, slots: &Slots, steps: &[(u16, SlotStep)], wish: SlotIntent) -> Result<(), SlotJobError> {
         let has_arrived = |step: &SlotStep| matches!(step, SlotStep::Closed(at) if wish.to.is_none_or(|to| to == *at));
         let arrived = Slots::of(
             steps

@@ -4,15 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use cfgserver_failover::detection::{parse_cluster_info, parse_cluster_nodes, whole_number};
+use cfgserver_failover::detection::{parse_cluster_info, parse_cluster_nodes, reply_as_u64};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::text::{count, data_size, span};
+use cfgserver_model::text::{count, data_size, format_duration};
 use cfgserver_model::{
-    Address, ClusterNodeId, ClusterPicture, ClusterView, Instant, NodeAnswers, ServerRelease, SlotMark, Slots,
+    Address, ClusterNodeId, ClusterNodeReport, ClusterView, Instant, RedisClusterSnapshot, ServerRelease, SlotMark,
+    Slots,
 };
-use cfgserver_redis_cluster::{SlotAt, SlotFindings, destination, primary_for, unsettled};
+use cfgserver_redis_cluster::{NodeSlotView, SlotFindings, eventual_owner, primary_for, unsettled_slots};
 
-use super::calls::{Calls, Stop, refusal, refused, words};
+use super::calls::{SlotClient, SlotJobError, command_with_args, refusal, refused};
 use super::sizes::{KEYS_OF_SLOT, count_requests, key_names};
 use crate::conversations::{Request, all};
 
@@ -27,25 +28,27 @@ const SLOTS_LISTED: usize = 20;
 const KEYS_LISTED: usize = 50;
 const BYTES_SHOWN: usize = 60;
 
-/// The nodes that report themselves as primaries, including those without slots. [`SlotAt`] refers
+/// The nodes that report themselves as primaries, including those without slots. [`NodeSlotView`] refers
 /// to them by their index here.
 pub(super) struct Primaries<'a> {
-    picture: &'a ClusterPicture,
-    pub(super) nodes: Vec<(Address, &'a NodeAnswers)>,
+    picture: &'a RedisClusterSnapshot,
+    pub(super) nodes: Vec<(Address, &'a ClusterNodeReport)>,
 }
 
 /// Every primary's view of a set of slots at one point in time.
 pub(super) struct SlotViews {
     pub(super) at: Instant,
-    pub(super) slots: Vec<(u16, Vec<SlotAt>)>,
+    pub(super) slots: Vec<(u16, Vec<NodeSlotView>)>,
     /// Whether all primaries have the same `cluster_current_epoch`, so that an epoch bumped by one
     /// of them is the highest.
     pub(super) share_epoch: bool,
 }
 
 impl<'a> Primaries<'a> {
-    pub(super) fn of(picture: &'a ClusterPicture) -> Self {
-        let nodes = picture.answering().filter(|(_, its)| its.view.own.primary.is_none());
+    pub(super) fn of(picture: &'a RedisClusterSnapshot) -> Self {
+        let nodes = picture
+            .reachable_nodes()
+            .filter(|(_, its)| its.view.own.primary.is_none());
         let nodes = nodes.map(|(node, answers)| (node.address, answers)).collect();
         Self { picture, nodes }
     }
@@ -59,19 +62,23 @@ impl<'a> Primaries<'a> {
         self.place(primary_for(self.picture, id)?.0)
     }
 
-    pub(super) async fn ask(&self, calls: Calls<'_>, slots: &Slots) -> Result<SlotViews, Stop> {
+    pub(super) async fn ask(&self, calls: SlotClient<'_>, slots: &Slots) -> Result<SlotViews, SlotJobError> {
         // The view is last: a count says nothing of a node that is no primary any more.
         let mut requests = count_requests(slots);
-        requests.extend([words("CLUSTER INFO", []), words("CLUSTER NODES", [])]);
+        requests.extend([
+            command_with_args("CLUSTER INFO", []),
+            command_with_args("CLUSTER NODES", []),
+        ]);
         let (at, requests) = (calls.context.now(), &requests);
         let asked =
             (0..self.nodes.len()).map(|place| async move { (place, self.ask_one(calls, place, requests).await) });
         let asked: BTreeMap<usize, _> = all(asked).await;
-        let asked: Vec<(Vec<u64>, u64, ClusterView)> = asked.into_values().collect::<Result<_, Stop>>()?;
+        let asked: Vec<(Vec<u64>, u64, ClusterView)> = asked.into_values().collect::<Result<_, SlotJobError>>()?;
         let one = |(place, slot): (usize, u16)| {
             let nodes = asked.iter().zip(&self.nodes);
-            let nodes =
-                nodes.map(|((counts, _, view), (_, its))| self.slot_at(view, slot, counts[place], &its.facts.release));
+            let nodes = nodes.map(|((counts, _, view), (_, its))| {
+                self.slot_at(view, slot, counts[place], &its.instance_info.release)
+            });
             (slot, nodes.collect())
         };
         Ok(SlotViews {
@@ -83,17 +90,17 @@ impl<'a> Primaries<'a> {
 
     async fn ask_one(
         &self,
-        calls: Calls<'_>,
+        calls: SlotClient<'_>,
         place: usize,
         requests: &[Request],
-    ) -> Result<(Vec<u64>, u64, ClusterView), Stop> {
+    ) -> Result<(Vec<u64>, u64, ClusterView), SlotJobError> {
         let (address, known) = self.nodes[place];
         let replies = calls.ask(address, requests).await?;
         let read = || {
             let [counts @ .., info, view] = replies.as_slice() else {
                 return None;
             };
-            let counts = counts.iter().map(whole_number).collect::<Option<Vec<u64>>>()?;
+            let counts = counts.iter().map(reply_as_u64).collect::<Option<Vec<u64>>>()?;
             let epoch = parse_cluster_info(info.as_text()?)?.current_epoch;
             Some((counts, epoch, parse_cluster_nodes(view.as_text()?).ok()?))
         };
@@ -105,17 +112,17 @@ impl<'a> Primaries<'a> {
             .any(|(id, line)| !line.slots.is_empty() && self.place(id).is_none() && self.place_for(id).is_none());
         match view.id == known.view.id && view.own.primary.is_none() && !has_stranger {
             true => Ok((counts, epoch, view)),
-            false => Err(Stop::Later(format!("{address} has seen a change of roles"))),
+            false => Err(SlotJobError::Later(format!("{address} has seen a change of roles"))),
         }
     }
 
-    fn slot_at(&self, view: &ClusterView, slot: u16, keys: u64, release: &ServerRelease) -> SlotAt {
+    fn slot_at(&self, view: &ClusterView, slot: u16, keys: u64, release: &ServerRelease) -> NodeSlotView {
         let mark = view.marks.get(&slot);
         let to = match mark {
             Some(SlotMark::Migrating(to)) => Some(to),
             Some(SlotMark::Importing) | None => None,
         };
-        SlotAt {
+        NodeSlotView {
             owner: view
                 .lines()
                 .find(|(_, line)| line.slots.contains(slot))
@@ -123,7 +130,7 @@ impl<'a> Primaries<'a> {
             imports: mark == Some(&SlotMark::Importing),
             migrates: to.map(|to| self.place(to)),
             sends_to: to.and_then(|to| self.place_for(to)),
-            hides_keys: release.atomic_way().is_some(),
+            hides_keys: release.atomic_migration_protocol().is_some(),
             keys,
             epoch: view.own.epoch,
         }
@@ -139,10 +146,14 @@ pub(super) struct KeyCopy {
 
 impl KeyCopy {
     /// Reads a key from a node. Returns `None` if the node does not have it.
-    pub(super) async fn read(calls: Calls<'_>, address: Address, key: &Bytes) -> Result<Option<Self>, Stop> {
-        let asking = |command: &str| [words("ASKING", []), words(command, [key])];
+    pub(super) async fn read(
+        calls: SlotClient<'_>,
+        address: Address,
+        key: &Bytes,
+    ) -> Result<Option<Self>, SlotJobError> {
+        let asking = |command: &str| [command_with_args("ASKING", []), command_with_args(command, [key])];
         let mut requests = ["TYPE", "MEMORY USAGE", "PTTL", "GETRANGE"].map(asking).concat();
-        requests[7].extend(words(&format!("0 {BYTES_SHOWN}"), []));
+        requests[7].extend(command_with_args(&format!("0 {BYTES_SHOWN}"), []));
         let replies = calls.ask(address, &requests).await?;
         let [_, kind, _, bytes, _, expiry, _, value] = replies.as_slice() else {
             return Ok(None);
@@ -156,12 +167,12 @@ impl KeyCopy {
                 return Ok(Some(Self { dump, text }));
             }
         };
-        let bytes = whole_number(bytes);
+        let bytes = reply_as_u64(bytes);
         let mut text = format!("{kind} of {}", data_size(bytes.unwrap_or(0)));
         if let Reply::Bulk(value) = value {
             text += &format!(", {}", shown(value));
         }
-        text.extend(whole_number(expiry).map(|ms| format!(", expires in {}", span(ms))));
+        text.extend(reply_as_u64(expiry).map(|ms| format!(", expires in {}", format_duration(ms))));
         let mut dump = None;
         if bytes.is_some_and(|bytes| bytes <= COMPARED_BYTES_MAX)
             && let Some(Reply::Bulk(bytes)) = calls.ask(address, &asking("DUMP")).await?.pop()
@@ -184,10 +195,13 @@ pub(super) fn shown(bytes: &[u8]) -> String {
 
 /// Builds the report of `close`: which nodes hold the keys of each open slot, and which keys
 /// conflict between two nodes.
-pub(super) async fn describe_open(calls: Calls<'_>, picture: &ClusterPicture) -> Result<SlotFindings, Stop> {
-    let (primaries, slots) = (Primaries::of(picture), unsettled(picture));
+pub(super) async fn describe_open(
+    calls: SlotClient<'_>,
+    picture: &RedisClusterSnapshot,
+) -> Result<SlotFindings, SlotJobError> {
+    let (primaries, slots) = (Primaries::of(picture), unsettled_slots(picture));
     let mut found = SlotFindings::default();
-    for (slot, nodes) in primaries.ask(calls, &slots.first_ones(SLOTS_AT_ONCE)).await?.slots {
+    for (slot, nodes) in primaries.ask(calls, &slots.lowest(SLOTS_AT_ONCE)).await?.slots {
         let holders = nodes.iter().zip(&primaries.nodes).filter(|(node, _)| node.keys > 0);
         let holders = Vec::from_iter(holders.map(|(node, (address, _))| (*address, node.keys)));
         if found.lines.len() < SLOTS_LISTED {
@@ -195,7 +209,7 @@ pub(super) async fn describe_open(calls: Calls<'_>, picture: &ClusterPicture) ->
                 .iter()
                 .map(|(address, keys)| format!("{} on {address}", count(*keys, "key")));
             let keys = Some(Vec::from_iter(keys).join(", ")).filter(|keys| !keys.is_empty());
-            let fate = match destination(&nodes) {
+            let fate = match eventual_owner(&nodes) {
                 Some(owner) => format!("it is closed at {}", primaries.nodes[owner].0),
                 None => "no node is named for it".to_owned(),
             };
@@ -216,7 +230,12 @@ pub(super) async fn describe_open(calls: Calls<'_>, picture: &ClusterPicture) ->
     Ok(found)
 }
 
-async fn list_doubles(calls: Calls<'_>, slot: u16, both: [Address; 2], found: &mut SlotFindings) -> Result<(), Stop> {
+async fn list_doubles(
+    calls: SlotClient<'_>,
+    slot: u16,
+    both: [Address; 2],
+    found: &mut SlotFindings,
+) -> Result<(), SlotJobError> {
     let mut names = Vec::new();
     for address in both {
         let keys = key_names(calls, address, &[(slot, 5 * KEYS_OF_SLOT)])
@@ -225,9 +244,9 @@ async fn list_doubles(calls: Calls<'_>, slot: u16, both: [Address; 2], found: &m
         names.push(BTreeSet::from_iter(keys.flatten()));
     }
     for key in names[0].intersection(&names[1]) {
-        if found.doubles.len() >= KEYS_LISTED {
-            found.doubles.truncate(KEYS_LISTED);
-            found.doubles.push("and more keys".to_owned());
+        if found.conflicts.len() >= KEYS_LISTED {
+            found.conflicts.truncate(KEYS_LISTED);
+            found.conflicts.push("and more keys".to_owned());
             break;
         }
         let copies = (
@@ -244,7 +263,7 @@ async fn list_doubles(calls: Calls<'_>, slot: u16, both: [Address; 2], found: &m
                 one.text,
                 other.text
             );
-            found.doubles.push(text);
+            found.conflicts.push(text);
             found.holders.extend(both);
         }
     }

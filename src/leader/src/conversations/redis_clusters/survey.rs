@@ -2,21 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Age, ClusterNodeId, ClusterPicture, GroupConfig, Instant, NotableSlots, PictureNode};
+use cfgserver_model::{
+    ClusterNodeId, DurationMs, GroupConfig, Instant, NotableSlots, ObservedClusterNode, RedisClusterSnapshot,
+};
 
-use super::calls::{Calls, KeptLinks};
+use super::calls::{SlotClient, SlotConnectionCache};
 use super::sizes::notable;
 use crate::conversations::{LeaderContext, all};
 
 /// Polling interval for a primary that supports `CLUSTER SLOT-STATS`.
-const STATS_EVERY_MS: Age = 30_000;
+const STATS_EVERY_MS: DurationMs = 30_000;
 /// Polling interval for a primary whose slots must be counted one by one.
-const COUNT_EVERY_MS: Age = 600_000;
+const COUNT_EVERY_MS: DurationMs = 600_000;
 /// Polling interval for a primary whose slot count changed, or whose key count changed by more than
 /// a quarter.
-const CHANGED_EVERY_MS: Age = 5_000;
+const CHANGED_EVERY_MS: DurationMs = 5_000;
 
-struct Surveyed {
+struct PrimarySlotStats {
     at: Instant,
     slots: u64,
     keys: u64,
@@ -25,21 +27,21 @@ struct Surveyed {
 
 /// The last known largest and hottest slot of each primary of one Redis Cluster.
 #[derive(Default)]
-pub(super) struct Survey {
-    primaries: BTreeMap<ClusterNodeId, Surveyed>,
+pub(super) struct SlotSurvey {
+    primaries: BTreeMap<ClusterNodeId, PrimarySlotStats>,
     /// The time reserved for this Redis Cluster to count keys slot by slot.
     turn: Option<Instant>,
 }
 
 /// Whether the slots of a primary must be counted one by one.
-fn is_counted(node: &PictureNode) -> bool {
-    node.facts()
+fn is_counted(node: &ObservedClusterNode) -> bool {
+    node.info()
         .is_some_and(|facts| facts.keys > 0 && !facts.release.has_slot_stats())
 }
 
-impl Survey {
-    fn is_due(&self, id: &ClusterNodeId, node: &PictureNode, now: Instant) -> bool {
-        let Some(facts) = node.facts() else { return false };
+impl SlotSurvey {
+    fn is_due(&self, id: &ClusterNodeId, node: &ObservedClusterNode, now: Instant) -> bool {
+        let Some(facts) = node.info() else { return false };
         let Some(last) = self.primaries.get(id) else {
             return true;
         };
@@ -53,9 +55,14 @@ impl Survey {
     }
 
     /// Queries the primaries that are due.
-    pub(super) async fn renew(&mut self, context: &dyn LeaderContext, config: &GroupConfig, picture: &ClusterPicture) {
-        let kept = &KeptLinks::default();
-        let calls = Calls { context, config, kept };
+    pub(super) async fn refresh(
+        &mut self,
+        context: &dyn LeaderContext,
+        config: &GroupConfig,
+        picture: &RedisClusterSnapshot,
+    ) {
+        let kept = &SlotConnectionCache::default();
+        let calls = SlotClient { context, config, kept };
         let due = picture.primaries();
         let mut due = Vec::from_iter(due.filter(|(_, id, node)| self.is_due(id, node, picture.at)));
         let reserved = self.turn.take();
@@ -67,17 +74,17 @@ impl Survey {
             }
         }
         let asked = due.into_iter().filter_map(|(_, id, node)| {
-            let facts = node.facts()?;
+            let facts = node.info()?;
             Some(async move {
                 let found = match facts.keys {
                     0 => None,
                     _ => notable(calls, node.address, &node.slots, facts.release.has_slot_stats()).await,
                 };
                 let (at, slots, keys) = (picture.at, node.slots.count(), facts.keys);
-                (id.clone(), Surveyed { at, slots, keys, found })
+                (id.clone(), PrimarySlotStats { at, slots, keys, found })
             })
         });
-        let asked: Vec<(ClusterNodeId, Surveyed)> = all(asked).await;
+        let asked: Vec<(ClusterNodeId, PrimarySlotStats)> = all(asked).await;
         self.primaries.extend(asked);
         self.primaries.retain(|id, _| picture.is_primary(id));
     }

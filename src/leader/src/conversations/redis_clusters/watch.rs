@@ -6,50 +6,50 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cfgserver_model::{
-    Age, ClusterPicture, ClusterWork, GroupConfig, Instant, PlannedWork, RedisCluster, RedisClusterName, Revision,
-    ShardMove, Term,
+    ClusterWork, DurationMs, GroupConfig, Instant, PlannedWorkMode, RedisCluster, RedisClusterName,
+    RedisClusterSnapshot, Revision, ShardMove, Term,
 };
 use cfgserver_redis_cluster::{
-    ClusterOrder, ClusterScene, ClusterSightings, ClusterStep, Next, OrderKind, known_nodes, next_step,
+    ClusterDecision, ClusterInput, ClusterOrder, ClusterSightings, ClusterStep, OrderKind, known_nodes, next_step,
 };
 use cfgserver_state::{Command, RedisClusterChange, State};
 
-use super::calls::{Calls, KeptLinks};
-use super::orders::Orders;
-use super::questions::Questions;
+use super::calls::{SlotClient, SlotConnectionCache};
+use super::orders::StepOrders;
+use super::questions::ClusterPoller;
 use super::slot_run::SlotRun;
-use super::survey::Survey;
+use super::survey::SlotSurvey;
 use crate::conversations::LeaderContext;
 
 /// Interval between turns while idle.
-const CALM_MS: Age = 1_000;
+const CALM_MS: DurationMs = 1_000;
 /// Interval between turns while work is waiting.
-const WAITING_MS: Age = 250;
+const WAITING_MS: DurationMs = 250;
 /// Interval between turns while clients are waiting. Also the minimum interval.
-const MOVING_MS: Age = 20;
+const MOVING_MS: DurationMs = 20;
 /// How long after a change every turn polls an unhealthy cluster in full. Its nodes suspect an
 /// unreachable peer only after a timeout.
-const ALERT_MS: Age = 20_000;
+const ALERT_MS: DurationMs = 20_000;
 /// Interval between full polls of an unhealthy cluster that has not changed recently.
-const AMISS_EVERY_MS: Age = 2_000;
+const UNHEALTHY_EVERY_MS: DurationMs = 2_000;
 /// Interval between full polls of a healthy cluster.
-const CALM_EVERY_MS: Age = 10_000;
+const CALM_EVERY_MS: DurationMs = 10_000;
 /// Minimum delay before the same orders are repeated. Nodes need a moment to reflect them.
-const AGAIN_MS: Age = 1_000;
+const AGAIN_MS: DurationMs = 1_000;
 /// Backoff before repeating orders that failed.
-const FAILED_MS: Age = 5_000;
+const FAILED_MS: DurationMs = 5_000;
 
 /// State of the polling loop of one Redis Cluster.
 pub struct ClusterWatch {
     name: RedisClusterName,
-    questions: Questions,
+    questions: ClusterPoller,
     /// Cached connections, kept only while slot work is in progress.
-    kept: KeptLinks,
-    survey: Survey,
-    picture: Option<Arc<ClusterPicture>>,
+    kept: SlotConnectionCache,
+    survey: SlotSurvey,
+    picture: Option<Arc<RedisClusterSnapshot>>,
     news_at: Option<Instant>,
     /// The relevant parts of the replicated state, as of the last turn.
-    known: Concerns,
+    known: StepDependencies,
     /// The promotion that this node has ordered.
     ordered: Option<ShardMove>,
     last_orders: Option<LastOrders>,
@@ -64,18 +64,18 @@ struct LastOrders {
 }
 
 /// The parts of the replicated state that the next step depends on.
-type Concerns = (Option<Revision>, Vec<Revision>, PlannedWork);
+type StepDependencies = (Option<Revision>, Vec<Revision>, PlannedWorkMode);
 
 impl ClusterWatch {
     pub fn new(name: RedisClusterName) -> Self {
         Self {
             name,
-            questions: Questions::new(GroupConfig::default(), ClusterSightings::default()),
-            kept: KeptLinks::default(),
-            survey: Survey::default(),
+            questions: ClusterPoller::new(GroupConfig::default(), ClusterSightings::default()),
+            kept: SlotConnectionCache::default(),
+            survey: SlotSurvey::default(),
             picture: None,
             news_at: None,
-            known: Concerns::default(),
+            known: StepDependencies::default(),
             ordered: None,
             last_orders: None,
             waits: None,
@@ -83,11 +83,11 @@ impl ClusterWatch {
     }
 
     /// Whether `state` has changed in a way that should start the next turn immediately.
-    pub fn is_concerned(&self, state: &State) -> bool {
+    pub fn has_relevant_change(&self, state: &State) -> bool {
         self.known != self.concerns(state)
     }
 
-    fn concerns(&self, state: &State) -> Concerns {
+    fn concerns(&self, state: &State) -> StepDependencies {
         let cluster = state.redis_cluster(self.name.as_str());
         let is_its = |host| cluster.is_some_and(|cluster| cluster.nodes_on(host).next().is_some());
         let drains = state.drains().filter(|(host, _)| is_its(**host));
@@ -108,16 +108,16 @@ impl ClusterWatch {
             return None;
         };
         let config = state.config_of(&cluster.config);
-        let has_other_login = config.access() != self.questions.config.access();
+        let has_other_login = config.connection_params() != self.questions.config.connection_params();
         if has_other_login {
-            self.questions = Questions::new(config, std::mem::take(&mut self.questions.sightings));
+            self.questions = ClusterPoller::new(config, std::mem::take(&mut self.questions.sightings));
         } else {
             self.questions.config = config;
         }
         if has_other_login || cluster.work.slots.is_none() || context.term().is_none() {
-            self.kept = KeptLinks::default();
+            self.kept = SlotConnectionCache::default();
         }
-        let is_concerned = self.is_concerned(&state) || has_other_login;
+        let is_concerned = self.has_relevant_change(&state) || has_other_login;
         self.known = self.concerns(&state);
         // No step goes by answers from before this turn.
         let is_working = context.term().is_some() && self.has_step(context, &state, cluster);
@@ -129,8 +129,8 @@ impl ClusterWatch {
             } else {
                 self.waits = None;
             }
-            if picture.is_calm() && !cluster.work.is_open() && cluster.work.moving.is_none() && !is_working {
-                self.survey.renew(context, &self.questions.config, &picture).await;
+            if picture.is_healthy() && !cluster.work.is_pending() && cluster.work.moving.is_none() && !is_working {
+                self.survey.refresh(context, &self.questions.config, &picture).await;
             }
             picture.notable = self.survey.found();
             if let Some((why, since)) = &self.waits {
@@ -150,9 +150,9 @@ impl ClusterWatch {
     /// time.
     fn has_step(&self, context: &dyn LeaderContext, state: &State, cluster: &RedisCluster) -> bool {
         let Some(picture) = &self.picture else { return true };
-        let scene = scene(context, state, cluster, picture);
-        let is_soon = |id| scene.replaced_in_ms(id).is_some_and(|ms| ms <= AMISS_EVERY_MS);
-        next_step(&scene, false) != Next::Rest
+        let scene = step_input(context, state, cluster, picture);
+        let is_soon = |id| scene.replaced_in_ms(id).is_some_and(|ms| ms <= UNHEALTHY_EVERY_MS);
+        next_step(&scene, false) != ClusterDecision::Idle
             || self.waits.is_some()
             || picture.nodes.keys().any(is_soon)
             || known_nodes(cluster, picture) != cluster.nodes
@@ -163,27 +163,28 @@ impl ClusterWatch {
         let is_alert = self
             .news_at
             .is_some_and(|at| now.since(at) < ALERT_MS.max(2 * picture.node_timeout_ms));
-        let every_ms = match picture.is_calm() {
+        let every_ms = match picture.is_healthy() {
             true => CALM_EVERY_MS,
             false if is_alert => 0,
-            false => AMISS_EVERY_MS,
+            false => UNHEALTHY_EVERY_MS,
         };
         now.since(picture.at) + CALM_MS / 2 >= every_ms
     }
 
     async fn has_news(&mut self, now: Instant) -> bool {
-        let has_news = self.questions.has_news().await;
+        let has_news = self.questions.has_changed().await;
         self.news_at = has_news.then_some(now).or(self.news_at);
         has_news
     }
 
-    async fn look(&mut self, context: &dyn LeaderContext, cluster: &RedisCluster) -> ClusterPicture {
-        let slots = |picture: &ClusterPicture| (picture.uncovered.count(), picture.disputed.count());
-        let presences = |picture: &ClusterPicture| picture.nodes.values().map(|node| node.is_up()).collect::<Vec<_>>();
-        let mut picture = self.questions.look(context, cluster).await;
+    async fn look(&mut self, context: &dyn LeaderContext, cluster: &RedisCluster) -> RedisClusterSnapshot {
+        let slots = |picture: &RedisClusterSnapshot| (picture.uncovered.count(), picture.disputed.count());
+        let presences =
+            |picture: &RedisClusterSnapshot| picture.nodes.values().map(|node| node.is_up()).collect::<Vec<_>>();
+        let mut picture = self.questions.poll(context, cluster).await;
         // Nodes are asked one after the other: a promotion between two questions looks like slots with no owner, or with two.
         if slots(&picture) != (0, 0) && self.picture.as_deref().map(slots) != Some(slots(&picture)) {
-            picture = self.questions.look(context, cluster).await;
+            picture = self.questions.poll(context, cluster).await;
         }
         if self.picture.as_deref().map(presences) != Some(presences(&picture)) {
             self.news_at = Some(picture.at);
@@ -197,8 +198,8 @@ impl ClusterWatch {
         context: &dyn LeaderContext,
         term: Term,
         (state, cluster): (&State, &RedisCluster),
-        picture: &ClusterPicture,
-    ) -> Age {
+        picture: &RedisClusterSnapshot,
+    ) -> DurationMs {
         let nodes = known_nodes(cluster, picture);
         if nodes != cluster.nodes {
             let on = cluster.version;
@@ -208,23 +209,23 @@ impl ClusterWatch {
             return if is_done { MOVING_MS } else { CALM_MS };
         }
         let was_ordered = self.ordered.is_some() && self.ordered == cluster.work.moving;
-        let scene = scene(context, state, cluster, picture);
+        let scene = step_input(context, state, cluster, picture);
         let next = next_step(&scene, was_ordered);
-        let moves_on = matches!(next, Next::Await(_));
+        let moves_on = matches!(next, ClusterDecision::InProgress(_));
         let waits = match next {
-            Next::Rest => {
+            ClusterDecision::Idle => {
                 (self.waits, self.last_orders) = (None, None);
                 let due_ms = picture.nodes.keys().filter_map(|id| scene.replaced_in_ms(id));
-                return due_ms.filter(|ms| *ms > 0).fold(CALM_MS, Age::min);
+                return due_ms.filter(|ms| *ms > 0).fold(CALM_MS, DurationMs::min);
             }
-            Next::Wait(why) | Next::Await(why) => Some(why),
-            Next::Step(ClusterStep { job: Some(job), .. }) => {
+            ClusterDecision::Blocked(why) | ClusterDecision::InProgress(why) => Some(why),
+            ClusterDecision::Step(ClusterStep { job: Some(job), .. }) => {
                 let (config, kept) = (&self.questions.config, &self.kept);
                 let waited_ms = self.waits.as_ref().map_or(0, |(_, since)| context.now().since(*since));
-                let run = SlotRun::new(Calls { context, config, kept }, term, cluster, picture, waited_ms);
+                let run = SlotRun::new(SlotClient { context, config, kept }, term, cluster, picture, waited_ms);
                 run.run(*job).await.err()
             }
-            Next::Step(step) => self.take(context, term, cluster, step).await.err(),
+            ClusterDecision::Step(step) => self.take(context, term, cluster, step).await.err(),
         };
         let since = self
             .waits
@@ -263,7 +264,7 @@ impl ClusterWatch {
             return Err(last.fault.clone().or_else(given).unwrap_or_default());
         }
         let config = self.questions.config.clone();
-        let mut orders = Orders {
+        let mut orders = StepOrders {
             context,
             term,
             cluster,
@@ -271,7 +272,7 @@ impl ClusterWatch {
             planned_at: context.now(),
             was_sent: AtomicBool::new(false),
         };
-        let mut fault = orders.against(&step.orders).await;
+        let mut fault = orders.blocker(&step.orders).await;
         let committed;
         if let Some(work) = step.work.filter(|work| fault.is_none() && **work != cluster.work) {
             committed = commit_work(context, cluster, work).await?;
@@ -281,7 +282,7 @@ impl ClusterWatch {
             return Ok(());
         }
         if fault.is_none() {
-            fault = orders.give(&step.orders).await.err();
+            fault = orders.send_all(&step.orders).await.err();
             self.ordered = orders
                 .cluster
                 .work
@@ -336,16 +337,16 @@ async fn commit(context: &dyn LeaderContext, name: &RedisClusterName, change: Re
 }
 
 /// Bundles the input for planning the next step in a Redis Cluster.
-pub(super) fn scene<'a>(
+pub(super) fn step_input<'a>(
     context: &dyn LeaderContext,
     state: &'a State,
     cluster: &'a RedisCluster,
-    picture: &'a ClusterPicture,
-) -> ClusterScene<'a> {
-    ClusterScene {
+    picture: &'a RedisClusterSnapshot,
+) -> ClusterInput<'a> {
+    ClusterInput {
         state,
         cluster,
-        picture,
+        snapshot: picture,
         times: state.times(context.times()),
     }
 }

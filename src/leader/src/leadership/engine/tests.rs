@@ -1,9 +1,9 @@
 #![allow(clippy::unwrap_used)]
 
 use cfgserver_failover::detection::parse_info;
-use cfgserver_model::testing::seen_up;
-use cfgserver_model::{GroupName, InstanceInfo, Joining, Node, RunId, Sighting, Times, Timestamp};
-use cfgserver_state::{Entry, MembersChange, NewMembers, Outcome, PlannedWorkChange, apply};
+use cfgserver_model::testing::up_sighting;
+use cfgserver_model::{ClockReading, GroupName, InstanceInfo, JoiningInstance, Node, RunId, Sighting, Timestamp};
+use cfgserver_state::{CommandOutcome, DesiredMembers, Entry, MembersChange, PlannedWorkChange, apply};
 
 use super::*;
 use crate::leadership::TermVotes;
@@ -46,8 +46,8 @@ impl FakeCluster {
             log: State::default(),
             state: Arc::default(),
             seen: BTreeMap::from([
-                (address(1), seen_up(info(1, primary), now)),
-                (address(2), seen_up(info(2, replica), now)),
+                (address(1), up_sighting(info(1, primary), now)),
+                (address(2), up_sighting(info(2, replica), now)),
             ]),
             votes: TermVotes::default(),
             engine: Engine::new(now),
@@ -81,7 +81,7 @@ impl FakeCluster {
     }
 
     fn facts(&self, address: Address) -> InstanceInfo {
-        let facts = self.seen[&address].facts.as_deref();
+        let facts = self.seen[&address].last_info.as_deref();
         facts.unwrap().clone()
     }
 
@@ -94,7 +94,7 @@ impl FakeCluster {
 
     fn catch_up(&mut self) {
         self.state = Arc::new(self.log.clone());
-        self.engine.log_moved(self.state.revision());
+        self.engine.on_log_applied(self.state.revision());
     }
 
     fn commit_all(&mut self, actions: Actions) {
@@ -103,7 +103,7 @@ impl FakeCluster {
                 let reply = self.commit(command);
                 self.catch_up();
                 let applied = self.state.revision();
-                self.engine.proposed(group.id, Ok(reply), applied, self.now);
+                self.engine.on_proposal_result(group.id, Ok(reply), applied, self.now);
             }
         }
     }
@@ -111,7 +111,7 @@ impl FakeCluster {
     /// Plans what is due.
     fn turn(&mut self) -> Actions {
         let now = self.now;
-        for id in self.engine.due(&self.state, self.votes.of(1), now) {
+        for id in self.engine.take_due(&self.state, self.votes.of(1), now) {
             let Some(group) = self.engine.ready(id, &self.state, now) else {
                 continue;
             };
@@ -119,16 +119,16 @@ impl FakeCluster {
                 group: &group,
                 sightings: &self.seen,
                 tally: &self.votes.of(1).tally(&group.vote_key(), self.state.electorate(), now),
-                elsewhere: self.state.as_ref(),
+                fleet: self.state.as_ref(),
                 node: 1,
-                times: Times::default(),
+                times: ClockReading::default(),
             };
             self.engine.plan(&group, &scene, now, |_| self.plans += 1);
         }
         self.engine.take_actions()
     }
 
-    fn after(&mut self, ms: Age) -> Actions {
+    fn after(&mut self, ms: DurationMs) -> Actions {
         self.now = self.now.plus(ms);
         self.turn()
     }
@@ -160,7 +160,7 @@ fn answers(actions: Actions) -> Vec<(&'static str, Result<(), WriteError>)> {
 }
 
 fn rejected(rejection: Rejection) -> Result<WriteReply, WriteError> {
-    let outcome = Outcome::Rejected(rejection);
+    let outcome = CommandOutcome::Rejected(rejection);
     Ok(WriteReply::Outcome { outcome, revision: 0 })
 }
 
@@ -171,12 +171,12 @@ fn a_group_is_planned_again_when_its_proposal_is_applied_here() {
     let command = proposed(&world.asked()).unwrap();
     assert!(matches!(command, Command::OpenFailover { .. }), "{command:?}");
     let plans = world.plans;
-    world.engine.mark([id]);
+    world.engine.mark_dirty([id]);
     world.turn();
     assert_eq!(world.plans, plans, "the proposal is under way");
     let reply = world.commit(command);
     let applied = world.state.revision();
-    world.engine.proposed(id, Ok(reply), applied, world.now);
+    world.engine.on_proposal_result(id, Ok(reply), applied, world.now);
     let told = answers(world.turn());
     assert_eq!(told, [("operator", Ok(()))], "the first commit is the answer");
     assert_eq!(world.plans, plans, "what it made is not known here yet");
@@ -190,7 +190,9 @@ fn a_request_outlives_a_proposal_that_came_too_late() {
     let mut world = FakeCluster::new();
     let id = world.group().id;
     assert!(proposed(&world.asked()).is_some());
-    world.engine.proposed(id, rejected(Rejection::Moved), 0, world.now);
+    world
+        .engine
+        .on_proposal_result(id, rejected(Rejection::Moved), 0, world.now);
     assert_eq!(world.turn(), []);
     assert_eq!(world.engine.wake_at(world.now), world.now.plus(MOVED_PROPOSAL_MS));
     let again = world.after(MOVED_PROPOSAL_MS);
@@ -198,7 +200,9 @@ fn a_request_outlives_a_proposal_that_came_too_late() {
         matches!(proposed(&again), Some(Command::OpenFailover { .. })),
         "{again:?}"
     );
-    world.engine.proposed(id, rejected(Rejection::InProgress), 0, world.now);
+    world
+        .engine
+        .on_proposal_result(id, rejected(Rejection::InProgress), 0, world.now);
     assert_eq!(answers(world.turn()), [("operator", Err(WriteError::InProgress))]);
 }
 
@@ -207,7 +211,9 @@ fn a_group_rests_after_a_proposal_that_failed() {
     let mut world = FakeCluster::new();
     let id = world.group().id;
     world.asked();
-    world.engine.proposed(id, Err(WriteError::Unknown), 0, world.now);
+    world
+        .engine
+        .on_proposal_result(id, Err(WriteError::Unknown), 0, world.now);
     assert_eq!(answers(world.turn()), [("operator", Err(WriteError::Unknown))]);
     world.engine.failover(Some(id), FailoverOptions::default(), "second");
     assert_eq!(world.after(FAILED_PROPOSAL_MS - 1), []);
@@ -234,7 +240,7 @@ fn a_request_is_refused_with_the_reason() {
     world.commit(Command::Remove { name });
     world.catch_up();
     assert_eq!(answers(world.turn()), unknown, "removed meanwhile");
-    assert_eq!(world.engine.memory(group), None);
+    assert_eq!(world.engine.planner_state(group), None);
 }
 
 /// A failover is open, and the first order of it is under way: on which connection.
@@ -245,7 +251,7 @@ fn ordering() -> (FakeCluster, ConnectionId) {
         let ordered = actions.iter().find_map(|action| match action {
             LeaderAction::Run {
                 id,
-                job: Job::Order { .. },
+                job: ConnectionJob::Order { .. },
             } => Some(*id),
             _ => None,
         });
@@ -254,11 +260,11 @@ fn ordering() -> (FakeCluster, ConnectionId) {
         }
         for action in &actions {
             let (id, news) = match action {
-                LeaderAction::Connect { id, .. } => (*id, News::Opened(Ok(world.facts(id.address)))),
-                LeaderAction::Run { id, .. } => (*id, News::Read(Ok(world.facts(id.address)))),
+                LeaderAction::Connect { id, .. } => (*id, ConnectionEvent::Opened(Ok(world.facts(id.address)))),
+                LeaderAction::Run { id, .. } => (*id, ConnectionEvent::Read(Ok(world.facts(id.address)))),
                 _ => continue,
             };
-            world.engine.done(id, news, Owner::Leader, world.now);
+            world.engine.on_job_done(id, news, ConnectionOwner::Leader, world.now);
         }
         world.commit_all(actions);
         actions = world.after(SCAN_EVERY_MS);
@@ -269,20 +275,20 @@ fn ordering() -> (FakeCluster, ConnectionId) {
 #[test]
 fn leadership_is_handed_over_when_no_order_is_under_way() {
     let (mut world, id) = ordering();
-    world.engine.hand_over = HandOver::Wanted(2);
+    world.engine.hand_over = LeadershipTransfer::Wanted(2);
     assert_eq!(world.engine.hand_over(world.now), None);
-    let answer = News::Answered(Err(OrderFault::LeaseLost));
-    world.engine.done(id, answer, Owner::Leader, world.now);
+    let answer = ConnectionEvent::Answered(Err(OrderFailure::LeaseLost));
+    world.engine.on_job_done(id, answer, ConnectionOwner::Leader, world.now);
     assert_eq!(world.engine.hand_over(world.now), Some(2));
     assert_eq!(world.engine.hand_over(world.now), None, "once");
     world.engine.take_actions();
-    world.engine.mark([id.group]);
+    world.engine.mark_dirty([id.group]);
     assert_eq!(
         world.after(SLEEP_MS_MAX),
         [],
         "nothing is planned until that is settled"
     );
-    world.engine.leads_on();
+    world.engine.resume_leadership();
     assert_ne!(world.turn(), []);
 }
 
@@ -296,8 +302,8 @@ fn an_order_of_a_removed_group_still_counts_and_its_connection_is_closed_after_i
     let close = LeaderAction::Close(id);
     assert!(!world.after(SCAN_EVERY_MS).contains(&close));
     assert!(world.engine.has_orders());
-    let answer = News::Answered(Ok(Some(facts)));
-    world.engine.done(id, answer, Owner::Leader, world.now);
+    let answer = ConnectionEvent::Answered(Ok(Some(facts)));
+    world.engine.on_job_done(id, answer, ConnectionOwner::Leader, world.now);
     assert!(world.turn().contains(&close));
     assert!(!world.engine.has_orders());
 }
@@ -322,14 +328,14 @@ fn an_instance_that_was_to_join_is_no_member_when_it_is_forgotten_at_once() {
     let group = world.group().id;
     let copying = "role:master\r\nslave0:ip=10.0.0.2,port=6379,state=online,offset=100,lag=0\r\n\
                    slave1:ip=10.0.0.3,port=6379,state=online,offset=100,lag=0\r\n";
-    let joining = Joining {
+    let joining = JoiningInstance {
         run_id: RunId::new("c"),
         may_discard: false,
         copies: false,
     };
-    let wanted = NewMembers {
+    let wanted = DesiredMembers {
         joining: BTreeMap::from([(address(3), joining)]),
-        ..NewMembers::default()
+        ..DesiredMembers::default()
     };
     let forgotten = MembersChange::Forget { address: address(3) };
     for change in [MembersChange::Want(wanted), MembersChange::Cancel, forgotten] {
@@ -339,7 +345,7 @@ fn an_instance_that_was_to_join_is_no_member_when_it_is_forgotten_at_once() {
             matches!(
                 reply,
                 WriteReply::Outcome {
-                    outcome: Outcome::Done { .. },
+                    outcome: CommandOutcome::Done { .. },
                     ..
                 }
             ),
@@ -350,8 +356,8 @@ fn an_instance_that_was_to_join_is_no_member_when_it_is_forgotten_at_once() {
     }
     let mut sees_copy_after = |ms| {
         world.now = world.now.plus(ms);
-        world.seen.insert(address(1), seen_up(info(1, copying), world.now));
-        world.engine.mark([group]);
+        world.seen.insert(address(1), up_sighting(info(1, copying), world.now));
+        world.engine.mark_dirty([group]);
         proposed(&world.turn())
     };
     assert_eq!(sees_copy_after(100), None, "the order that detaches it is on its way");

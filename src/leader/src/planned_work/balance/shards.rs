@@ -6,16 +6,16 @@ use std::net::IpAddr;
 
 use cfgserver_failover::planner::FleetLookup;
 use cfgserver_model::{Address, ShardNumber};
-use cfgserver_redis_cluster::{ClusterScene, Purpose, successors};
+use cfgserver_redis_cluster::{ClusterInput, ShardMovePurpose, ranked_candidates};
 use cfgserver_state::Zones;
 
 use super::spread::{Movable, spread};
 
 /// Returns each shard with the replicas that are eligible to become its primary.
-fn movable(scene: &ClusterScene<'_>) -> Vec<Movable<ShardNumber>> {
-    let shards = scene.picture.primaries().map(|(shard, _, primary)| {
+fn movable(scene: &ClusterInput<'_>) -> Vec<Movable<ShardNumber>> {
+    let shards = scene.snapshot.primaries().map(|(shard, _, primary)| {
         let home = scene.state.region(primary.address);
-        let fit = successors(scene, shard, Purpose::Stay).into_iter();
+        let fit = ranked_candidates(scene, shard, ShardMovePurpose::Stay).into_iter();
         let fit = fit.filter(|(_, node, against)| against.is_none() && scene.state.region(node.address) == home);
         Movable {
             group: shard,
@@ -27,7 +27,7 @@ fn movable(scene: &ClusterScene<'_>) -> Vec<Movable<ShardNumber>> {
 }
 
 /// Returns the address of each shard's primary if this Redis Cluster alone were spread evenly.
-pub fn spread_shards(scene: &ClusterScene<'_>) -> BTreeMap<ShardNumber, Address> {
+pub fn spread_shards(scene: &ClusterInput<'_>) -> BTreeMap<ShardNumber, Address> {
     let (movable, zones) = (movable(scene), Zones::of(scene.state));
     let mut counts: BTreeMap<IpAddr, u64> = BTreeMap::new();
     movable
@@ -40,7 +40,7 @@ pub fn spread_shards(scene: &ClusterScene<'_>) -> BTreeMap<ShardNumber, Address>
 
 /// Returns the shards at their evenly spread addresses, each with the alternatives that keep its
 /// Redis Cluster just as even. No two shards are offered the same host, or the same other zone.
-pub(super) fn evened_out(scene: &ClusterScene<'_>) -> Vec<Movable<ShardNumber>> {
+pub(super) fn evened_out(scene: &ClusterInput<'_>) -> Vec<Movable<ShardNumber>> {
     let (places, zones) = (spread_shards(scene), Zones::of(scene.state));
     let on_host = |host: IpAddr| places.values().filter(|place| place.ip == host).count();
     let in_zone = |zone: &str| places.values().filter(|place| zones.of_ip(place.ip) == zone).count();

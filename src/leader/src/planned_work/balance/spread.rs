@@ -20,19 +20,19 @@ pub(super) struct Movable<K> {
 }
 
 /// The old and new address of each primary that moves.
-pub(super) type Moved<K> = BTreeMap<K, (Address, Address)>;
+pub(super) type PrimaryMoves<K> = BTreeMap<K, (Address, Address)>;
 /// Number of primaries on each host.
-type Counts = BTreeMap<IpAddr, u64>;
+type PrimariesPerHost = BTreeMap<IpAddr, u64>;
 
 /// The distribution of primaries over hosts during the search.
-struct Hosts<'a, K> {
+struct SpreadState<'a, K> {
     movable: &'a [Movable<K>],
     /// Current address of each movable group's primary.
     places: Vec<Address>,
     /// The movable groups of each host.
     on: BTreeMap<IpAddr, Vec<usize>>,
     /// Primaries per host, including those that cannot move.
-    counts: Counts,
+    counts: PrimariesPerHost,
     zones: BTreeMap<IpAddr, &'a str>,
     in_zones: BTreeMap<&'a str, u64>,
 }
@@ -41,13 +41,13 @@ struct Hosts<'a, K> {
 /// primaries that cannot move.
 pub(super) fn spread<'a, K: Ord + Clone>(
     movable: &'a [Movable<K>],
-    mut counts: Counts,
+    mut counts: PrimariesPerHost,
     zone: impl Fn(IpAddr) -> &'a str,
-) -> (Moved<K>, Counts) {
+) -> (PrimaryMoves<K>, PrimariesPerHost) {
     for replica in movable.iter().flat_map(|group| &group.others) {
         counts.entry(replica.ip).or_default();
     }
-    let mut hosts = Hosts {
+    let mut hosts = SpreadState {
         movable,
         places: movable.iter().map(|group| group.primary).collect(),
         on: BTreeMap::new(),
@@ -68,7 +68,7 @@ pub(super) fn spread<'a, K: Ord + Clone>(
     (moved.collect(), hosts.counts)
 }
 
-impl<K> Hosts<'_, K> {
+impl<K> SpreadState<'_, K> {
     /// Moves groups along one path; returns whether there was one.
     fn even_out(&mut self) -> bool {
         let mut fullest: Vec<(u64, IpAddr)> = self.counts.iter().map(|(host, count)| (*count, *host)).collect();
@@ -124,7 +124,7 @@ mod tests {
     use super::{Address, IpAddr, spread};
 
     type Movable = super::Movable<u64>;
-    type Moved = super::Moved<u64>;
+    type Moved = super::PrimaryMoves<u64>;
 
     fn address(host: u8) -> Address {
         let ip = IpAddr::from([10, 1, 0, host]);

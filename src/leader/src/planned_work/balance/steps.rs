@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::text::{count, until};
-use cfgserver_model::{Address, Age, Group, GroupId, PrimaryWish, Times, Timestamp};
+use cfgserver_model::{Address, ClockReading, DesiredPrimary, DurationMs, Group, GroupId, Timestamp};
 use cfgserver_state::{PlannedWorkChange, Regions, State};
 use serde::{Deserialize, Serialize};
 
 use crate::planned_work::document::PlannedRow;
-use crate::planned_work::placement::Wish;
-use crate::planned_work::watch::fleet::{Fleet, begin_move};
-use crate::planned_work::watch::{PlannedStep, PlannedWatch, moves_by_plan};
+use crate::planned_work::placement::PlacementGoal;
+use crate::planned_work::watch::fleet::{ReconcilePass, begin_move};
+use crate::planned_work::watch::{PlannedStep, PlannedWorkReconciler, is_switching_over};
 
 /// Maximum number of groups that leave their region concurrently.
 const BATCH_MAX: usize = 50;
 /// Maximum time that a step waits for the proxies of the previous step. An agent reports only once
 /// its proxy may restart again; moving earlier would stall the clients of another pool behind that
 /// proxy until then.
-const LAST_STEP_MS: Age = 10_000;
+const LAST_STEP_MS: DurationMs = 10_000;
 
 /// Status of a rebalance or region switch in `CFG CHANGES`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,11 +37,11 @@ pub struct BalanceRow {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
     /// Time since the last progress.
-    pub waits_ms: Age,
+    pub waits_ms: DurationMs,
 }
 
 impl PlannedRow for BalanceRow {
-    fn waits(&self) -> (&[String], Age) {
+    fn waits(&self) -> (&[String], DurationMs) {
         (&self.waits, self.waits_ms)
     }
 
@@ -71,16 +71,16 @@ pub(crate) fn balance_row(state: &State) -> Option<BalanceRow> {
         wishes.filter(|wish| wish.spreads)
     };
     let of_group = state
-        .wishes()
+        .placement_goals()
         .next()
         .map(|(_, wish)| (wish.until, wish.reason.to_string()));
     let (until_ms, reason) = of_group.or_else(|| Some((shards().next()?.until, String::new())))?;
     let regions = state
-        .wishes()
+        .placement_goals()
         .filter_map(|(group, wish)| region_left(state, group, wish.to));
     let regions = Vec::from_iter(BTreeSet::from_iter(regions));
     Some(BalanceRow {
-        left: (state.wishes().count() + shards().count()) as u64,
+        left: (state.placement_goals().count() + shards().count()) as u64,
         until_ms,
         reason,
         region: regions.join(", "),
@@ -88,15 +88,15 @@ pub(crate) fn balance_row(state: &State) -> Option<BalanceRow> {
     })
 }
 
-impl PlannedWatch {
+impl PlannedWorkReconciler {
     /// Adds the next steps of a rebalance or region switch, and returns its status row.
-    pub(crate) fn look_at_wishes(&mut self, fleet: &mut Fleet<'_>) -> Option<BalanceRow> {
+    pub(crate) fn poll_placement_goals(&mut self, fleet: &mut ReconcilePass<'_>) -> Option<BalanceRow> {
         let mut row = balance_row(fleet.state)?;
         let now = fleet.now;
-        self.last_wishes.retain(|_, at| now.since(*at) < LAST_STEP_MS);
-        let wishes = fleet.state.wishes().map(|(group, _)| group.id);
-        let groups: BTreeSet<GroupId> = wishes.chain(self.last_wishes.keys().copied()).collect();
-        let mut reasons = fleet.proxies_against(&groups);
+        self.recent_goal_moves.retain(|_, at| now.since(*at) < LAST_STEP_MS);
+        let wishes = fleet.state.placement_goals().map(|(group, _)| group.id);
+        let groups: BTreeSet<GroupId> = wishes.chain(self.recent_goal_moves.keys().copied()).collect();
+        let mut reasons = fleet.proxy_blockers(&groups);
         let may_move = reasons.is_empty();
         let clusters = fleet.state.redis_clusters();
         for cluster in clusters.filter(|cluster| cluster.work.wishes.values().any(|wish| wish.spreads)) {
@@ -108,19 +108,19 @@ impl PlannedWatch {
             waits.for_each(|why| reasons.add(&cluster.name, why));
         }
         let (mut ended, mut ready) = (BTreeMap::new(), Vec::new());
-        for (group, wish) in fleet.state.wishes() {
+        for (group, wish) in fleet.state.placement_goals() {
             if is_over(group, wish, fleet.times) {
                 ended.insert(group.id, None);
-            } else if let Some(why) = self.held_back(fleet, group) {
+            } else if let Some(why) = self.move_blocker(fleet, group) {
                 // Its own move is no reason to wait.
-                if !moves_by_plan(group) {
+                if !is_switching_over(group) {
                     reasons.add(&group.name, why);
                 }
-            } else if Wish::strongest(fleet.state, group) != Some(Wish::Spread(wish.to)) {
+            } else if PlacementGoal::highest_priority(fleet.state, group) != Some(PlacementGoal::Spread(wish.to)) {
                 reasons.add(&group.name, "other planned work comes first");
             } else if may_move {
                 let seen = fleet.seen.sightings(group.id);
-                match Wish::Spread(wish.to).destination(fleet.look(group, &seen).minding_logins(fleet.seen)) {
+                match PlacementGoal::Spread(wish.to).destination(fleet.view(group, &seen).with_user_check(fleet.seen)) {
                     Ok(to) => ready.push((group, to)),
                     Err(why) => {
                         reasons.add(&group.name, why);
@@ -133,14 +133,14 @@ impl PlannedWatch {
         begin_moves(fleet, &ready);
         for step in &fleet.steps[known..] {
             if let PlannedStep::Move { group, .. } = step {
-                self.last_wishes.insert(*group, now);
+                self.recent_goal_moves.insert(*group, now);
             }
         }
         if !ended.is_empty() {
-            self.commit_wishes(fleet, PlannedWorkChange::Wish { groups: ended });
+            self.commit_goals(fleet, PlannedWorkChange::Wish { groups: ended });
         }
         row.waits = reasons.lines();
-        let stood_ms = self.spreads_for(row.left, fleet.now);
+        let stood_ms = self.time_without_progress(row.left, fleet.now);
         row.waits_ms = if row.waits.is_empty() { 0 } else { stood_ms };
         Some(row)
     }
@@ -148,12 +148,12 @@ impl PlannedWatch {
 
 /// Starts the next moves. The groups of one pool leave their region together, so that each proxy
 /// restarts only once.
-fn begin_moves(fleet: &mut Fleet<'_>, ready: &[(&Arc<Group>, Address)]) {
+fn begin_moves(fleet: &mut ReconcilePass<'_>, ready: &[(&Arc<Group>, Address)]) {
     let state = fleet.state;
     let leaves = |group: &Group, to: Address| region_left(state, group, to).is_some();
     let pool = |group: &Group| state.pools_of(&group.name).first();
     let first = ready.iter().find(|(group, to)| leaves(group, *to));
-    let Some((first, _)) = first.filter(|_| fleet.room > 0) else {
+    let Some((first, _)) = first.filter(|_| fleet.move_budget > 0) else {
         return ready
             .iter()
             .for_each(|(group, to)| begin_move(fleet, group.id, *to, false));
@@ -162,7 +162,7 @@ fn begin_moves(fleet: &mut Fleet<'_>, ready: &[(&Arc<Group>, Address)]) {
         .iter()
         .filter(|(group, to)| leaves(group, *to) && pool(group) == pool(first));
     let batch: Vec<_> = batch.take(BATCH_MAX).collect();
-    fleet.room = fleet.room.max(batch.len());
+    fleet.move_budget = fleet.move_budget.max(batch.len());
     batch
         .into_iter()
         .for_each(|(group, to)| begin_move(fleet, group.id, *to, false));
@@ -176,7 +176,7 @@ fn region_left<'a>(state: &'a State, group: &Group, to: Address) -> Option<&'a s
 }
 
 /// Whether a placement goal has expired, or its target is gone or quarantined.
-fn is_over(group: &Group, wish: &PrimaryWish, times: Times) -> bool {
+fn is_over(group: &Group, wish: &DesiredPrimary, times: ClockReading) -> bool {
     let member = group.members.get(&wish.to);
     let is_here = member.is_some_and(|member| member.quarantine.is_none());
     !is_here || times.log >= wish.until

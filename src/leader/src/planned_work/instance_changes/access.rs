@@ -24,13 +24,13 @@ const ALL_CHANNELS: &str = "&*";
 
 /// The group or Redis Cluster shard that an instance joins.
 #[derive(Clone, Copy)]
-pub struct Joined<'a> {
+pub struct JoinTarget<'a> {
     pub config: &'a GroupConfig,
     pub primary: Address,
     pub has_replicas: bool,
 }
 
-impl<'a> From<&'a Group> for Joined<'a> {
+impl<'a> From<&'a Group> for JoinTarget<'a> {
     fn from(group: &'a Group) -> Self {
         Self {
             config: &group.config,
@@ -43,9 +43,9 @@ impl<'a> From<&'a Group> for Joined<'a> {
 /// An instance's authentication, ACL, replication credentials and TLS settings, as far as the nodes
 /// may read them.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Access {
+pub struct AccessConfig {
     /// Whether unauthenticated clients are refused.
-    pub asks_login: bool,
+    pub requires_auth: bool,
     /// `requirepass`
     pub password: Option<Password>,
     /// `masteruser`; Redis before 6.0 has none.
@@ -69,10 +69,10 @@ pub struct Access {
 }
 
 /// Keeps passwords and their hashes out of logs.
-impl fmt::Debug for Access {
+impl fmt::Debug for AccessConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Access")
-            .field("asks_login", &self.asks_login)
+            .field("asks_login", &self.requires_auth)
             .finish_non_exhaustive()
     }
 }
@@ -80,22 +80,22 @@ impl fmt::Debug for Access {
 /// The settings and users that a joining instance needs in order to accept its group's clients and
 /// replicas, in the order in which they are applied.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Admission {
+pub struct AccessSetup {
     /// The commands to send, each as a list of args.
     pub requests: Vec<Vec<String>>,
     /// Whether the users must be saved with a separate `ACL SAVE`.
     pub saves_users: bool,
 }
 
-impl fmt::Debug for Admission {
+impl fmt::Debug for AccessSetup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Admission({} requests)", self.requests.len())
     }
 }
 
-impl Access {
-    /// Read-only requests whose replies [`Access::read`] parses.
-    pub const QUESTIONS: [&'static [&'static str]; 7] = [
+impl AccessConfig {
+    /// Read-only requests whose replies [`AccessConfig::read`] parses.
+    pub const QUERIES: [&'static [&'static str]; 7] = [
         &["CONFIG", "GET", "requirepass"],
         &["CONFIG", "GET", "masteruser"],
         &["CONFIG", "GET", "masterauth"],
@@ -111,7 +111,7 @@ impl Access {
         &["ACL", "SETUSER", DEFAULT_USER, "cfgserver-trial"],
     ];
 
-    /// Parses the replies to [`Access::QUESTIONS`], and to [`Access::TRIALS`] if those were sent
+    /// Parses the replies to [`AccessConfig::QUERIES`], and to [`AccessConfig::TRIALS`] if those were sent
     /// too. `as_stranger` is the reply to an unauthenticated PING.
     pub fn read(replies: &[Reply], as_stranger: Option<&Reply>) -> Self {
         let text = |place: usize| replies.get(place).and_then(setting_value).map(str::to_owned);
@@ -120,12 +120,12 @@ impl Access {
             None | Some(Reply::Error(_)) => None,
             Some(reply) => Some(setting_value(reply).unwrap_or_default().to_owned()),
         };
-        let refusal = |place: usize| match replies.get(Self::QUESTIONS.len() + place) {
+        let refusal = |place: usize| match replies.get(Self::QUERIES.len() + place) {
             Some(Reply::Error(text)) if is_denied(text) => Some(text.to_string()),
             _ => None,
         };
         Self {
-            asks_login: matches!(as_stranger, Some(Reply::Error(text)) if is_denied(text)),
+            requires_auth: matches!(as_stranger, Some(Reply::Error(text)) if is_denied(text)),
             password: text(0).map(Password::from),
             replica_user: text(1),
             replica_password: text(2).map(Password::from),
@@ -141,20 +141,20 @@ impl Access {
 
     /// Returns the credentials with which to replicate from this instance: those that it uses
     /// itself, or else the clients' password. Empty if it requires none; `None` if unknown.
-    fn replica_login(&self, group: Joined<'_>) -> Option<(String, Password)> {
+    fn replica_login(&self, group: JoinTarget<'_>) -> Option<(String, Password)> {
         let user = self.replica_user.clone().unwrap_or_default();
         match &self.replica_password {
-            Some(password) if !password.is_none() && (self.asks_login || !user.is_empty()) => {
+            Some(password) if !password.is_none() && (self.requires_auth || !user.is_empty()) => {
                 Some((user, password.clone()))
             }
-            _ if !self.asks_login => Some(Default::default()),
+            _ if !self.requires_auth => Some(Default::default()),
             _ => Some((String::new(), self.clients_password(group)?)),
         }
     }
 
     /// Returns the default user's password, if known. Falls back to the nodes' own password if they
     /// use that user.
-    fn clients_password(&self, group: Joined<'_>) -> Option<Password> {
+    fn clients_password(&self, group: JoinTarget<'_>) -> Option<Password> {
         let config = group.config;
         let is_default = config.auth_user.is_empty() || config.auth_user == DEFAULT_USER;
         let own = Some(&config.auth_pass).filter(|_| is_default);
@@ -165,7 +165,7 @@ impl Access {
     /// Returns a blocker if only one of the instance and the primary requires authentication. An
     /// open instance is open again after its next restart, whatever password it is given now.
     pub fn differs_from(&self, primary: &Self, address: Address) -> Option<String> {
-        match (self.asks_login, primary.asks_login) {
+        match (self.requires_auth, primary.requires_auth) {
             (false, true) => Some(format!(
                 "it lets everybody in, and the primary {address} asks for a login: set requirepass in its configuration file, and by \
                  CONFIG SET"
@@ -221,10 +221,10 @@ fn rules(text: &str) -> Vec<&str> {
 /// Returns the settings and users that a joining instance lacks compared to `primary`, or the
 /// blockers.
 pub(super) fn admission<'a>(
-    group: impl Into<Joined<'a>>,
-    primary: &Access,
-    newcomer: &Access,
-) -> Result<Admission, Vec<String>> {
+    group: impl Into<JoinTarget<'a>>,
+    primary: &AccessConfig,
+    newcomer: &AccessConfig,
+) -> Result<AccessSetup, Vec<String>> {
     let group = group.into();
     let mut faults = tls_faults(group, primary, newcomer);
     let mut requests: Vec<Vec<String>> = Vec::new();
@@ -232,11 +232,11 @@ pub(super) fn admission<'a>(
     let set = |name: &str, value: &str| ["CONFIG", "SET", name, value].map(str::to_owned).to_vec();
     let wanted = primary.clients_password(group);
     let stranger = newcomer.differs_from(primary, address);
-    match (primary.asks_login, &wanted) {
+    match (primary.requires_auth, &wanted) {
         _ if stranger.is_some() => faults.extend(stranger),
         (false, _) => {}
         (true, Some(password))
-            if newcomer.asks_login && newcomer.clients_password(group).as_ref() == Some(password) => {}
+            if newcomer.requires_auth && newcomer.clients_password(group).as_ref() == Some(password) => {}
         (true, Some(password)) => requests.push(set("requirepass", password)),
         (true, None) if primary.users.is_some() => {}
         (true, None) if primary.password.is_none() => faults.push(format!(
@@ -287,7 +287,7 @@ pub(super) fn admission<'a>(
         let request = ["ACL", "SETUSER", name, "reset"].into_iter().chain(rules(text));
         request.map(str::to_owned).collect()
     }));
-    Ok(Admission {
+    Ok(AccessSetup {
         saves_users: newcomer.has_user_file && !requests.is_empty(),
         requests,
     })
@@ -295,7 +295,7 @@ pub(super) fn admission<'a>(
 
 /// Returns the blockers for TLS mismatches. An instance is published with one port, so its clients
 /// and replicas must all use TLS or none may.
-fn tls_faults(group: Joined<'_>, primary: &Access, newcomer: &Access) -> Vec<String> {
+fn tls_faults(group: JoinTarget<'_>, primary: &AccessConfig, newcomer: &AccessConfig) -> Vec<String> {
     let mut faults = Vec::new();
     let uses_tls = group.config.tls;
     if newcomer.replicates_by_tls.is_some_and(|by_tls| by_tls != uses_tls) {
@@ -314,14 +314,14 @@ fn tls_faults(group: Joined<'_>, primary: &Access, newcomer: &Access) -> Vec<Str
     faults
 }
 
-impl Admission {
+impl AccessSetup {
     /// Determines the changes that an instance needs in order to replicate from `source`, a member
     /// of the group. The error says why the nodes cannot make them.
     pub fn new<'a>(
-        group: impl Into<Joined<'a>>,
-        primary: &Access,
-        source: &Access,
-        newcomer: &Access,
+        group: impl Into<JoinTarget<'a>>,
+        primary: &AccessConfig,
+        source: &AccessConfig,
+        newcomer: &AccessConfig,
     ) -> Result<Self, String> {
         let group = group.into();
         let mut admission = admission(group, primary, newcomer).map_err(|faults| faults.join("; "))?;

@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use cfgserver_failover::detection::{AskError, AskErrorKind, databases};
+use cfgserver_failover::detection::{QueryError, QueryErrorKind, keys_per_database};
 use cfgserver_failover::planner::FleetLookup;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::text::{count, data_size};
-use cfgserver_model::{Address, Group, InstanceInfo, Joining, RedisCluster, Role, ServerRelease, Sighting};
-use cfgserver_state::{NewMembers, State};
+use cfgserver_model::{Address, Group, InstanceInfo, JoiningInstance, RedisCluster, Role, ServerRelease, Sighting};
+use cfgserver_state::{DesiredMembers, State};
 
-use super::access::{Access, admission};
+use super::access::{AccessConfig, admission};
 use super::follows;
 
 /// INFO, settings and access configuration of an instance that is to join a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NewcomerInfo {
+pub struct JoiningInstanceInfo {
     pub facts: InstanceInfo,
     /// The instance's `maxmemory`; 0 if unlimited or unreadable.
     pub max_memory: u64,
@@ -25,11 +25,11 @@ pub struct NewcomerInfo {
     pub priority: Option<u64>,
     /// The instance's number of databases, if readable.
     pub databases: Option<u32>,
-    pub access: Access,
+    pub access: AccessConfig,
 }
 
 /// Assumes an instance without a password and with default settings.
-impl From<InstanceInfo> for NewcomerInfo {
+impl From<InstanceInfo> for JoiningInstanceInfo {
     fn from(facts: InstanceInfo) -> Self {
         Self {
             facts,
@@ -37,17 +37,17 @@ impl From<InstanceInfo> for NewcomerInfo {
             min_replicas: 0,
             priority: None,
             databases: None,
-            access: Access::default(),
+            access: AccessConfig::default(),
         }
     }
 }
 
 /// The query result of each instance that is to join a group.
-pub type Newcomers = BTreeMap<Address, Result<NewcomerInfo, AskError>>;
+pub type JoiningInstances = BTreeMap<Address, Result<JoiningInstanceInfo, QueryError>>;
 
 /// Properties of a group's primary that joining instances must be compatible with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GroupData {
+pub struct JoinRequirements {
     pub release: ServerRelease,
     /// Memory used by the primary; 0 while unknown.
     pub bytes: u64,
@@ -55,20 +55,20 @@ pub struct GroupData {
     pub database: Option<u32>,
     /// The primary's access configuration. `None` while it is unreachable; the check is then
     /// repeated before replication starts.
-    pub access: Option<Access>,
+    pub access: Option<AccessConfig>,
 }
 
-impl GroupData {
+impl JoinRequirements {
     /// Derives the requirements from the sighting of a group's primary.
     pub fn of(primary: Option<&Sighting>) -> Self {
-        let facts = primary.and_then(|sighting| sighting.facts.as_ref());
+        let facts = primary.and_then(|sighting| sighting.last_info.as_ref());
         let info = primary
-            .and_then(|sighting| sighting.info.as_deref())
+            .and_then(|sighting| sighting.raw_info.as_deref())
             .unwrap_or_default();
         Self {
             release: facts.map(|facts| facts.release.clone()).unwrap_or_default(),
             bytes: facts.map_or(0, |facts| facts.memory.used),
-            database: databases(&String::from_utf8_lossy(info)).into_keys().max(),
+            database: keys_per_database(&String::from_utf8_lossy(info)).into_keys().max(),
             access: None,
         }
     }
@@ -76,14 +76,14 @@ impl GroupData {
 
 /// The blockers for a group's membership change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Objections {
+pub struct MembershipBlockers {
     /// One reason per line.
     pub lines: Vec<String>,
     /// Non-empty instances that could join if an operator allowed discarding their data.
     pub with_keys: Vec<Address>,
 }
 
-impl From<String> for Objections {
+impl From<String> for MembershipBlockers {
     fn from(line: String) -> Self {
         Self {
             lines: vec![line],
@@ -99,15 +99,15 @@ pub fn check_members(
     group: &Group,
     (joining, discard): (&BTreeSet<Address>, &BTreeSet<Address>),
     leaving: &BTreeSet<Address>,
-    newcomers: &Newcomers,
-    data: &GroupData,
-) -> Result<NewMembers, Objections> {
+    newcomers: &JoiningInstances,
+    data: &JoinRequirements,
+) -> Result<DesiredMembers, MembershipBlockers> {
     let known = state.membership(group.id);
-    let mut new = NewMembers {
+    let mut new = DesiredMembers {
         on: known.map_or(0, |known| known.version),
         joining: BTreeMap::new(),
         leaving: leaving.clone(),
-        ..NewMembers::default()
+        ..DesiredMembers::default()
     };
     let (mut lines, mut with_keys) = (Vec::new(), Vec::new());
     for address in joining {
@@ -152,7 +152,7 @@ pub fn check_members(
     if lines.is_empty() {
         return Ok(new);
     }
-    Err(Objections { lines, with_keys })
+    Err(MembershipBlockers { lines, with_keys })
 }
 
 fn hosts<'a>(instances: impl Iterator<Item = &'a Address>) -> usize {
@@ -165,11 +165,11 @@ fn faults(
     group: &Group,
     address: Address,
     may_discard: bool,
-    found: Option<&Result<NewcomerInfo, AskError>>,
-    data: &GroupData,
-) -> Result<Joining, Objections> {
+    found: Option<&Result<JoiningInstanceInfo, QueryError>>,
+    data: &JoinRequirements,
+) -> Result<JoiningInstance, MembershipBlockers> {
     let owner = state.group_at(address).map(|other| &other.name);
-    let joins = state.outsider(address).filter(|id| {
+    let joins = state.joining_or_left_group(address).filter(|id| {
         let membership = state.membership(*id);
         *id != group.id && membership.is_some_and(|membership| membership.joining.contains_key(&address))
     });
@@ -177,7 +177,7 @@ fn faults(
     if let Some(other) = owner.or(joins) {
         return Err(format!("it belongs to group {other}").into());
     }
-    let NewcomerInfo {
+    let JoiningInstanceInfo {
         facts,
         max_memory,
         databases,
@@ -199,7 +199,7 @@ fn faults(
         with_keys.push(address);
         faults.push(format!("it holds {}", count(facts.keys, "key")));
     }
-    if facts.keys > 0 && may_discard && !follows_group && !facts.run_id.is_drawn() {
+    if facts.keys > 0 && may_discard && !follows_group && !facts.run_id.is_real() {
         // After a restart other data would be taken for the data that the operator has seen.
         faults.push(format!(
             "it holds {}, and has no run id to recognise its process by: empty it yourself",
@@ -218,7 +218,7 @@ fn faults(
     }
     let is_same = |member: &&Address| {
         let run_id = group.members.get(*member).and_then(|member| member.run_id.as_ref());
-        facts.run_id.is_drawn() && run_id == Some(&facts.run_id)
+        facts.run_id.is_real() && run_id == Some(&facts.run_id)
     };
     if let Some(member) = group.members.keys().find(is_same) {
         faults.push(format!("it is the same instance as {member}"));
@@ -241,8 +241,8 @@ fn faults(
             count(has.into(), "database")
         ));
     }
-    if !facts.release.can_follow(&data.release) {
-        let (its, primarys) = (&facts.release, data.release.beside(&facts.release));
+    if !facts.release.can_replicate_from(&data.release) {
+        let (its, primarys) = (&facts.release, data.release.label_next_to(&facts.release));
         faults.push(format!("it runs {its}, and the primary {primarys}"));
     }
     if let Some(primary) = &data.access
@@ -251,12 +251,12 @@ fn faults(
         faults.extend(found);
     }
     if !faults.is_empty() {
-        return Err(Objections {
+        return Err(MembershipBlockers {
             lines: faults,
             with_keys,
         });
     }
-    Ok(Joining {
+    Ok(JoiningInstance {
         run_id: facts.run_id.clone(),
         may_discard,
         copies: false,
@@ -265,16 +265,16 @@ fn faults(
 
 /// Formats why an instance could not be queried, with advice if credentials or TLS are the likely
 /// cause.
-fn unasked(group: &Group, error: &AskError) -> String {
+fn unasked(group: &Group, error: &QueryError) -> String {
     let why = error.predicate();
     let by = match (error.kind, group.config.tls) {
-        (AskErrorKind::Denied, _) => {
+        (QueryErrorKind::Denied, _) => {
             return format!(
                 "it {why}: give it the login and the certificates that the other instances of the group have"
             );
         }
         // With TLS a timeout does not mean that it is down: a port without TLS may leave the handshake unanswered.
-        (AskErrorKind::ConnectionRefused, _) | (AskErrorKind::TimedOut, false) => return format!("it {why}"),
+        (QueryErrorKind::ConnectionRefused, _) | (QueryErrorKind::TimedOut, false) => return format!("it {why}"),
         (_, true) => "by TLS",
         (_, false) => "without TLS",
     };
@@ -284,7 +284,7 @@ fn unasked(group: &Group, error: &AskError) -> String {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_model::testing::{ADDRESSES, facts, member};
+    use cfgserver_model::testing::{ADDRESSES, healthy_info, member};
     use cfgserver_model::{GroupName, RunId, Timestamp};
     use cfgserver_state::{Command, Entry, apply};
 
@@ -316,14 +316,14 @@ mod tests {
 
     fn checked(
         state: &State,
-        found: NewcomerInfo,
+        found: JoiningInstanceInfo,
         discard: bool,
         leaving: &[Address],
-    ) -> Result<NewMembers, Objections> {
+    ) -> Result<DesiredMembers, MembershipBlockers> {
         let group = state.group_named("orders").unwrap();
         let joining = BTreeSet::from([NEW]);
         let discard = if discard { joining.clone() } else { BTreeSet::new() };
-        let data = GroupData {
+        let data = JoinRequirements {
             release: ServerRelease::redis("7.0.15"),
             bytes: 13 << 30,
             database: Some(4),
@@ -336,12 +336,12 @@ mod tests {
 
     #[test]
     fn all_that_speaks_against_an_instance_is_named_at_once() {
-        let mut facts = facts("new", Role::Primary);
+        let mut facts = healthy_info("new", Role::Primary);
         (facts.keys, facts.release) = (1_204, ServerRelease::redis("6.2.14"));
-        let found = NewcomerInfo {
+        let found = JoiningInstanceInfo {
             max_memory: 4 << 30,
             databases: Some(4),
-            ..NewcomerInfo::from(facts)
+            ..JoiningInstanceInfo::from(facts)
         };
         let against = checked(&state(), found, false, &[]).unwrap_err();
         let expected = [
@@ -357,9 +357,9 @@ mod tests {
 
     #[test]
     fn data_is_discarded_only_in_a_process_that_can_be_recognised() {
-        let mut facts = facts("new", Role::Primary);
+        let mut facts = healthy_info("new", Role::Primary);
         facts.run_id = RunId::substitute(6379, None);
-        let found = |facts: &InstanceInfo| NewcomerInfo::from(facts.clone());
+        let found = |facts: &InstanceInfo| JoiningInstanceInfo::from(facts.clone());
         let refused = checked(&state(), found(&facts), true, &[]).unwrap_err();
         assert!(
             refused.lines[1].contains("no run id") && refused.with_keys.is_empty(),
@@ -371,7 +371,7 @@ mod tests {
 
     #[test]
     fn data_is_discarded_only_where_that_is_named_and_a_group_keeps_a_replica() {
-        let found = NewcomerInfo::from(facts("new", Role::Primary));
+        let found = JoiningInstanceInfo::from(healthy_info("new", Role::Primary));
         let new = checked(&state(), found.clone(), true, &[ADDRESSES[0]]).unwrap();
         assert!(new.joining[&NEW].may_discard);
         assert_eq!(new.leaving, BTreeSet::from([ADDRESSES[0]]));

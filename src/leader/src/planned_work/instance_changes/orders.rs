@@ -46,7 +46,7 @@ fn nowhere(before: StaleReads) -> Address {
 
 impl VisitOrder {
     /// Returns the run id of the process to reconfigure; `None` if the visit only reads INFO.
-    pub fn turns(&self) -> Option<&RunId> {
+    pub fn target_process(&self) -> Option<&RunId> {
         match self {
             Self::Look => None,
             Self::Copy { run_id, .. } | Self::Detach { run_id } => Some(run_id),
@@ -69,7 +69,7 @@ impl VisitOrder {
             Self::Copy { from, .. } => (*from, false),
             Self::Detach { .. } => (nowhere(before), true),
         };
-        Some(Order::Follow {
+        Some(Order::ReplicaOf {
             primary,
             host: None,
             disconnect_clients: facts.role == Role::Primary || leaves,
@@ -79,7 +79,7 @@ impl VisitOrder {
 
 #[cfg(test)]
 mod tests {
-    use cfgserver_model::testing::{ADDRESSES, facts};
+    use cfgserver_model::testing::{ADDRESSES, healthy_info};
 
     use super::*;
 
@@ -90,7 +90,7 @@ mod tests {
             from: ADDRESSES[0],
         };
         let order = |role| {
-            copy.to_order(&facts("new", role), StaleReads::Served)
+            copy.to_order(&healthy_info("new", role), StaleReads::Served)
                 .map(|order| order.to_string())
         };
         let follow = format!("follow {}", ADDRESSES[0]);
@@ -106,15 +106,15 @@ mod tests {
             from: ADDRESSES[0],
         };
         let detach = VisitOrder::Detach { run_id };
-        let fresh = facts("new", Role::Primary);
+        let fresh = healthy_info("new", Role::Primary);
         assert_eq!(copy.stale_reads(&fresh), None);
         for (before, joined) in [(StaleReads::Served, Some("yes")), (StaleReads::Refused, None)] {
             assert_eq!(detach.stale_reads(&fresh), None);
             let followed = detach.to_order(&fresh, before).and_then(|order| match order {
-                Order::Follow { primary, .. } => Some(primary),
+                Order::ReplicaOf { primary, .. } => Some(primary),
                 _ => None,
             });
-            let mut detached = facts("new", Role::Replica);
+            let mut detached = healthy_info("new", Role::Replica);
             (detached.primary, detached.primary_port) = (None, 0);
             detached.primary_host = followed.map(|address| address.ip.to_string()).unwrap_or_default();
             assert!(detached.is_detached());

@@ -1,7 +1,7 @@
 //! Status of membership changes, as shown by `CFG CHANGES`.
 
-use cfgserver_model::text::{are, data_size, part_of, span};
-use cfgserver_model::{Address, Age, Group, InstanceInfo, Membership, Revision, Role, Timestamp, is_default};
+use cfgserver_model::text::{count_are, data_size, format_duration, format_size_progress};
+use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, Membership, Revision, Role, Timestamp, is_default};
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +38,7 @@ pub struct MembersRow {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<String>,
     /// Time since the last progress.
-    pub waits_ms: Age,
+    pub waits_ms: DurationMs,
 }
 
 /// Phase of a group's membership change.
@@ -100,19 +100,23 @@ impl MembersRow {
     }
 
     /// Returns the number of bytes left to transfer.
-    pub fn lacked_bytes(&self) -> u64 {
+    pub fn remaining_bytes(&self) -> u64 {
         self.total_bytes.saturating_sub(self.copied_bytes)
     }
 
     /// Adds the progress of one joining instance. `facts` is its INFO, and `data` the size of the
     /// dataset.
-    pub(crate) fn add_copy(&mut self, facts: Option<&InstanceInfo>, data: u64) {
+    pub(crate) fn add_sync_progress(&mut self, facts: Option<&InstanceInfo>, data: u64) {
         self.total_bytes += data;
         let Some(facts) = facts.filter(|facts| facts.role == Role::Replica) else {
             return;
         };
         let is_whole = facts.primary_link_up;
-        self.copied_bytes += if is_whole { data } else { facts.copied.of(data) };
+        self.copied_bytes += if is_whole {
+            data
+        } else {
+            facts.sync_progress.estimate_transferred(data)
+        };
         let loaded = [self.loaded_percent, facts.loaded_percent];
         self.loaded_percent = loaded.into_iter().flatten().min();
     }
@@ -121,10 +125,14 @@ impl MembersRow {
     fn progress(&self) -> String {
         let copied = match self.total_bytes {
             0 => String::new(),
-            total => format!(": {}", part_of(self.copied_bytes, total)),
+            total => format!(": {}", format_size_progress(self.copied_bytes, total)),
         };
         let loaded = self.loaded_percent.map(|percent| format!(", {percent} % loaded"));
-        format!("{copied}{}, {}", loaded.unwrap_or_default(), span(self.waits_ms))
+        format!(
+            "{copied}{}, {}",
+            loaded.unwrap_or_default(),
+            format_duration(self.waits_ms)
+        )
     }
 
     /// Formats the group's desired membership, current state and next steps.
@@ -142,7 +150,10 @@ impl MembersRow {
             };
             now.extend(self.joining.iter().map(|address| format!("{address} {verb} {sources}")));
             if self.copied_bytes > 0 {
-                now.push(format!("{} are there", part_of(self.copied_bytes, self.total_bytes)));
+                now.push(format!(
+                    "{} are there",
+                    format_size_progress(self.copied_bytes, self.total_bytes)
+                ));
             }
         }
         let mut next = Vec::new();
@@ -167,7 +178,7 @@ impl MembersRow {
 
     fn held_line(&self, why: &str) -> String {
         match self.phase {
-            MembersPhase::Held => format!("HELD {}: {}: {why}", span(self.waits_ms), self.group),
+            MembersPhase::Held => format!("HELD {}: {}: {why}", format_duration(self.waits_ms), self.group),
             _ => format!("waits: {}: {why}", self.group),
         }
     }
@@ -194,13 +205,13 @@ pub(crate) fn unused_rows(state: &State) -> Vec<UnusedRow> {
 }
 
 /// Formats an estimated duration, rounded up to whole minutes, or to seconds below one minute.
-fn about(ms: Age) -> String {
+fn about(ms: DurationMs) -> String {
     let unit = if ms < 60_000 { 1_000 } else { 60_000 };
-    span(ms.div_ceil(unit) * unit)
+    format_duration(ms.div_ceil(unit) * unit)
 }
 
 /// Formats the membership changes as text: worst first, with identical items merged into one line.
-pub(crate) fn group_lines(rows: &[MembersRow], left_ms: Option<Age>) -> Vec<String> {
+pub(crate) fn group_lines(rows: &[MembersRow], left_ms: Option<DurationMs>) -> Vec<String> {
     if rows.is_empty() {
         return Vec::new();
     }
@@ -218,8 +229,8 @@ pub(crate) fn group_lines(rows: &[MembersRow], left_ms: Option<Age>) -> Vec<Stri
         .filter(|(number, _)| *number > 0)
         .map(|(number, word)| format!("{number} {word}"))
         .collect();
-    let groups_are = are(rows.len() as u64, "group");
-    let lacked = match rows.iter().map(MembersRow::lacked_bytes).sum() {
+    let groups_are = count_are(rows.len() as u64, "group");
+    let lacked = match rows.iter().map(MembersRow::remaining_bytes).sum() {
         0 => String::new(),
         bytes => format!("; {} left to copy", data_size(bytes)),
     };

@@ -3,19 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::pools::{Joined, PoolName};
-use cfgserver_model::text::{count, count_that};
-use cfgserver_model::{Address, Group, GroupId, GroupName, Instant, PrimaryWish, Times, is_default};
+use cfgserver_model::pools::{JoinedPair, PoolName};
+use cfgserver_model::text::{count, count_with_verb};
+use cfgserver_model::{Address, ClockReading, DesiredPrimary, Group, GroupId, GroupName, Instant, is_default};
 use cfgserver_state::{Regions, State};
 use serde::{Deserialize, Serialize};
 
-use super::Staying;
+use super::StayingGroups;
 use crate::planned_work::instances::GroupView;
 use crate::planned_work::placement::may_lead;
 use crate::planned_work::plan::{by_restarts, proxies_follow};
-use crate::planned_work::watch::fleet::Reasons;
-use crate::planned_work::wishes::{check_group, refusals, wishes_end};
-use crate::planned_work::{InstanceSettings, Observed};
+use crate::planned_work::watch::fleet::GroupedReasons;
+use crate::planned_work::wishes::{check_group, goal_deadline, refusals};
+use crate::planned_work::{FleetObservations, InstanceSettings};
 
 /// Arguments of `CFG REGION SWITCH` and `CFG REGION HOME`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub struct SwitchPlan {
     /// Number of groups whose primary moves.
     pub moves: u64,
     /// Groups that cannot move, keyed by reason. If there are any, nothing moves without `PARTLY`.
-    pub stays: Staying,
+    pub stays: StayingGroups,
     /// Number of groups whose pending switch to another region is cancelled.
     pub taken_back: u64,
     /// Joined pools whose side in the target region becomes the decider.
@@ -67,11 +67,11 @@ pub struct SwitchPlan {
 pub fn check_switch(
     state: &State,
     request: &SwitchRequest,
-    seen: &dyn Observed,
+    seen: &dyn FleetObservations,
     settings: &BTreeMap<Address, InstanceSettings>,
-    times: Times,
+    times: ClockReading,
     now: Instant,
-) -> (SwitchPlan, BTreeMap<GroupId, Option<PrimaryWish>>) {
+) -> (SwitchPlan, BTreeMap<GroupId, Option<DesiredPrimary>>) {
     let mut plan = SwitchPlan {
         to: request.to.clone(),
         ..SwitchPlan::default()
@@ -88,7 +88,7 @@ pub fn check_switch(
         plan.refused.push(why.to_owned());
         return (plan, wishes);
     };
-    let regions = match Regions::with(state, named) {
+    let regions = match Regions::containing(state, named) {
         Ok(regions) => regions,
         Err(why) => {
             plan.refused.push(why);
@@ -102,12 +102,12 @@ pub fn check_switch(
             return (plan, wishes);
         }
     };
-    let until = wishes_end(times);
+    let until = goal_deadline(times);
     let mut moving = BTreeSet::new();
     for (group, region) in groups {
         if regions.of_ip(group.primary.ip) == region {
             // An earlier switch has not moved it yet.
-            let leaves = |wish: &PrimaryWish| regions.of_ip(wish.to.ip) != region;
+            let leaves = |wish: &DesiredPrimary| regions.of_ip(wish.to.ip) != region;
             if group.wish.as_deref().is_some_and(leaves) {
                 wishes.insert(group.id, None);
                 plan.taken_back += 1;
@@ -120,13 +120,13 @@ pub fn check_switch(
         match to.and_then(|to| check_settings(look, to, settings)) {
             Ok(to) => {
                 let reason = request.reason.as_str().into();
-                wishes.insert(group.id, Some(PrimaryWish { to, until, reason }));
+                wishes.insert(group.id, Some(DesiredPrimary { to, until, reason }));
                 moving.insert(group.id);
             }
             Err(why) => plan.stays.entry(why).or_default().push(group.name.to_string()),
         }
     }
-    let is_meant = |name: &PoolName, joined: &Joined| {
+    let is_meant = |name: &PoolName, joined: &JoinedPair| {
         let is_all = request.pools.is_empty() && request.groups.is_empty();
         is_all
             || joined
@@ -209,12 +209,12 @@ fn successor(
     let there = group.replicas().map(|(address, _)| *address);
     let there: Vec<Address> = there.filter(|address| regions.of_ip(address.ip) == region).collect();
     let data = |address: &Address| {
-        let facts = look.seen.get(address).and_then(|sighting| sighting.facts.as_ref());
+        let facts = look.seen.get(address).and_then(|sighting| sighting.last_info.as_ref());
         facts.map_or(0, |facts| facts.replica_offset)
     };
     let against = |address: &Address| {
         let leaves = (!may_lead(state, group, *address)).then(|| "is to have no primary now".to_owned());
-        leaves.or_else(|| look.against(*address))
+        leaves.or_else(|| look.blocker(*address))
     };
     let fit = there.iter().filter(|address| against(address).is_none());
     // The others there follow the bridge already.
@@ -268,7 +268,7 @@ impl SwitchPlan {
 
     /// Formats the groups that cannot move, with the reasons.
     pub fn staying(&self) -> Vec<String> {
-        Reasons(self.stays.clone()).lines()
+        GroupedReasons(self.stays.clone()).lines()
     }
 
     /// Formats the planned moves and their impact.
@@ -282,13 +282,13 @@ impl SwitchPlan {
             return vec![format!("all primaries are {there}")];
         }
         if self.moves > 0 {
-            let groups_move = count_that(self.moves, "group", ["moves its primary", "move their primaries"]);
+            let groups_move = count_with_verb(self.moves, "group", ["moves its primary", "move their primaries"]);
             lines.push(format!(
                 "{groups_move} {to}; writes wait for some round trips, once, and none is lost"
             ));
         }
         if self.taken_back > 0 {
-            let groups_stay = count_that(self.taken_back, "group", ["stays", "stay"]);
+            let groups_stay = count_with_verb(self.taken_back, "group", ["stays", "stay"]);
             lines.push(format!("{groups_stay} {there}: the earlier switch ends"));
         }
         lines.extend(super::deciding_line(&self.joined, &self.to));

@@ -3,21 +3,23 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_failover::planner::{Purpose, replica_fault};
+use cfgserver_failover::planner::{SelectionPurpose, promotion_blocker};
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::text::{count, count_that, data_size, span};
-use cfgserver_model::{Address, Age, Group, Instant, Takeover, Times, Timestamp, Verdict, is_default};
+use cfgserver_model::text::{count, count_with_verb, data_size, format_duration};
+use cfgserver_model::{
+    Address, ClockReading, DurationMs, Group, Instant, RegionTakeover, Timestamp, Verdict, is_default,
+};
 use cfgserver_state::{Regions, State};
 use serde::{Deserialize, Serialize};
 
-use super::Staying;
+use super::StayingGroups;
 use crate::planned_work::instances::GroupView;
-use crate::planned_work::placement::Seen;
-use crate::planned_work::watch::fleet::Reasons;
-use crate::planned_work::{Observed, Waits};
+use crate::planned_work::placement::GroupSightings;
+use crate::planned_work::watch::fleet::GroupedReasons;
+use crate::planned_work::{FleetObservations, WaitReason};
 
 /// How long a takeover lets groups whose primaries are down fail over out of the lost region.
-const TAKEOVER_MS: Age = 60 * 60_000;
+const TAKEOVER_MS: DurationMs = 60 * 60_000;
 
 /// Arguments of `CFG REGION TAKEOVER`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,10 +52,10 @@ pub struct TakeoverPlan {
     #[serde(skip_serializing_if = "is_default")]
     pub joined_groups: u64,
     /// Groups that cannot fail over to the target region, keyed by reason.
-    pub stays: Staying,
+    pub stays: StayingGroups,
     /// Groups whose next primary would refuse writes, keyed by reason.
-    #[serde(skip_serializing_if = "Staying::is_empty")]
-    pub hindered: Staying,
+    #[serde(skip_serializing_if = "StayingGroups::is_empty")]
+    pub hindered: StayingGroups,
     /// Number of groups whose primary's replication offset this node has never observed.
     pub unknown: u64,
     /// Total replication lag of the next primaries, as last observed.
@@ -63,29 +65,29 @@ pub struct TakeoverPlan {
     pub furthest_bytes: u64,
     /// The longest time since one of the primaries last replied. Writes lost during this time are
     /// unknown.
-    pub unseen_ms: Age,
+    pub unseen_ms: DurationMs,
     /// Maximum age of the lag measurements.
-    pub behind_since_ms: Age,
+    pub behind_since_ms: DurationMs,
 }
 
 /// Runs the preflight checks of a takeover. Returns the plan, and the record that starts it.
 pub fn check_takeover(
     state: &State,
     request: &TakeoverRequest,
-    seen: &dyn Observed,
-    times: Times,
+    seen: &dyn FleetObservations,
+    times: ClockReading,
     now: Instant,
-) -> (TakeoverPlan, Takeover) {
+) -> (TakeoverPlan, RegionTakeover) {
     let mut plan = TakeoverPlan {
         to: request.to.clone(),
         lost: request.lost.clone(),
         ..TakeoverPlan::default()
     };
-    let takeover = Takeover {
+    let takeover = RegionTakeover {
         to: request.to.clone(),
         until: Timestamp(times.log.0.saturating_add(TAKEOVER_MS)),
     };
-    let regions = Regions::with(state, &request.to).and_then(|_| Regions::with(state, &request.lost));
+    let regions = Regions::containing(state, &request.to).and_then(|_| Regions::containing(state, &request.lost));
     let regions = match regions {
         Ok(regions) if request.to != request.lost => regions,
         Ok(_) => {
@@ -113,12 +115,12 @@ pub fn check_takeover(
             plan.joined_groups += 1;
             continue;
         }
-        if let Some(why) = group.config.left_alone(times.wall) {
-            let why = Waits::LeftAlone(why).to_string();
+        if let Some(why) = group.config.unmanaged_reason(times.wall) {
+            let why = WaitReason::LeftAlone(why).to_string();
             plan.stays.entry(why).or_default().push(group.name.to_string());
             continue;
         }
-        plan.unknown += u64::from(primary.is_none_or(|primary| primary.facts.is_none()));
+        plan.unknown += u64::from(primary.is_none_or(|primary| primary.last_info.is_none()));
         let look = GroupView::new(state, group, &sightings, times, now);
         match best(look, |address| regions.of_ip(address.ip) == request.to) {
             Ok((next, behind)) => {
@@ -131,7 +133,7 @@ pub fn check_takeover(
                     let why = format!("{next} {why}");
                     plan.hindered.entry(why).or_default().push(group.name.to_string());
                 }
-                let read_at = primary.and_then(|primary| primary.facts_at);
+                let read_at = primary.and_then(|primary| primary.last_info_at);
                 let age_ms = read_at.map_or(0, |at| now.since(at));
                 plan.behind_since_ms = plan.behind_since_ms.max(age_ms);
                 plan.behind_bytes += behind;
@@ -144,7 +146,7 @@ pub fn check_takeover(
         let unseen_ms = primary.map_or(0, |primary| now.since(primary.ok_reply_at));
         plan.unseen_ms = plan.unseen_ms.max(unseen_ms);
     }
-    if state.header().standing.only_watches() {
+    if state.header().standing.is_observe_only() {
         plan.refused
             .push("this cluster only watches since it was restored or recovered: cfgserver changes resume".to_owned());
     }
@@ -164,11 +166,11 @@ pub fn check_takeover(
 /// replica in its region. The setting's value is unknown.
 fn lacks_replicas(
     group: &Group,
-    sightings: &Seen,
+    sightings: &GroupSightings,
     next: Address,
     is_there: impl Fn(&Address) -> bool,
 ) -> Option<String> {
-    let needs_replicas = sightings.get(&next)?.facts.as_ref()?.needs_replicas;
+    let needs_replicas = sightings.get(&next)?.last_info.as_ref()?.needs_replicas;
     let is_alone = !group
         .members
         .keys()
@@ -182,16 +184,18 @@ fn lacks_replicas(
 /// Returns the best replica with its last observed lag in bytes, or why none can take over.
 fn best(look: GroupView<'_>, is_there: impl Fn(&Address) -> bool) -> Result<(Address, u64), String> {
     let group: &Group = look.group;
-    let facts = |address: &Address| look.seen.get(address)?.facts.as_ref();
+    let facts = |address: &Address| look.seen.get(address)?.last_info.as_ref();
     let written = facts(&group.primary).map_or(0, |facts| facts.primary_offset);
     let (mut fit, mut against) = (Vec::new(), Vec::new());
     for (address, _) in group.replicas().filter(|(address, _)| is_there(address)) {
-        match look.with_scene(|scene, memory| replica_fault(scene, memory, Purpose::Forced, *address, look.now)) {
+        match look.with_planner_input(|scene, memory| {
+            promotion_blocker(scene, memory, SelectionPurpose::Forced, *address, look.now)
+        }) {
             Some(why) => against.push(format!("{address} {why}")),
             None => {
                 let has = facts(address).map_or(0, |facts| facts.replica_offset);
                 // The primary's own list is older, but both of its numbers are from the same moment.
-                let listed = group.behind(*address, |address| facts(&address).map(|facts| &**facts));
+                let listed = group.replication_lag_bytes(*address, |address| facts(&address).map(|facts| &**facts));
                 let behind = written.saturating_sub(has).max(listed.unwrap_or(0));
                 fit.push((behind, look.hindrance(*address).is_some(), *address));
             }
@@ -222,9 +226,9 @@ impl TakeoverPlan {
         let mut lines = vec![format!(
             "{} would be promoted in {to}. None of their primaries in {lost} answers, for up to {}.",
             count(self.groups, "group"),
-            span(self.unseen_ms)
+            format_duration(self.unseen_ms)
         )];
-        let when = span(self.behind_since_ms);
+        let when = format_duration(self.behind_since_ms);
         match self.behind_bytes {
             _ if self.unknown >= self.groups => {}
             0 => lines.push(format!("Behind their primaries, as seen up to {when} ago: nothing.")),
@@ -236,7 +240,7 @@ impl TakeoverPlan {
             )),
         }
         if self.unknown > 0 {
-            let primaries = count_that(self.unknown, "primary", ["was", "were"]);
+            let primaries = count_with_verb(self.unknown, "primary", ["was", "were"]);
             lines.push(format!(
                 "{primaries} never seen from here: how far their replicas are behind is not known."
             ));
@@ -246,9 +250,9 @@ impl TakeoverPlan {
             "No node can say whether {lost} still takes writes. Cut it off first."
         ));
         lines.extend(deciding);
-        let stays = Reasons(self.stays.clone()).lines().into_iter();
+        let stays = GroupedReasons(self.stays.clone()).lines().into_iter();
         lines.extend(stays.map(|line| format!("! {line}")));
-        let hindered = Reasons(self.hindered.clone()).lines().into_iter();
+        let hindered = GroupedReasons(self.hindered.clone()).lines().into_iter();
         lines.extend(hindered.map(|line| format!("! {line}")));
         lines
     }

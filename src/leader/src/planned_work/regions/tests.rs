@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::testing::{facts, member, seen_up};
+use cfgserver_model::testing::{healthy_info, member, up_sighting};
 use cfgserver_model::{
-    Address, GroupId, GroupName, InstanceInfo, Instant, Lineage, Member, PlannedWork, PrimaryWish, ReplicaLine, Role,
-    Sighting, Times, Timestamp, Verdict,
+    Address, ClockReading, DesiredPrimary, GroupId, GroupName, InstanceInfo, Instant, Lineage, Member, PlannedWorkMode,
+    ReplicaLine, Role, Sighting, Timestamp, Verdict,
 };
-use cfgserver_state::{AppliedFile, Command, Entry, FleetChange, LEVEL, Outcome, PlannedWorkChange, State, apply};
+use cfgserver_state::{
+    AppliedFile, Command, CommandOutcome, Entry, FleetChange, LEVEL, PlannedWorkChange, State, apply,
+};
 
 use super::*;
-use crate::planned_work::{Observed, PlannedStep, PlannedWatch};
+use crate::planned_work::{FleetObservations, PlannedStep, PlannedWorkReconciler};
 
 const NOW: Instant = Instant(50_000);
 const WALL: Timestamp = Timestamp(50_000);
@@ -22,7 +24,7 @@ struct Fleet {
     unfollowed: Option<GroupId>,
 }
 
-impl Observed for Fleet {
+impl FleetObservations for Fleet {
     fn sightings(&self, group: GroupId) -> BTreeMap<Address, Sighting> {
         self.seen[&group].clone()
     }
@@ -58,7 +60,7 @@ impl Fleet {
             }),
         });
         fleet.apply(Command::Planned {
-            change: PlannedWorkChange::Switch(PlannedWork::On),
+            change: PlannedWorkChange::Switch(PlannedWorkMode::On),
         });
         for number in [1, 2] {
             let (here, there) = (address(1, number), address(2, number));
@@ -86,15 +88,15 @@ impl Fleet {
                 on: group.version,
                 members,
             });
-            let mut leads = facts(&leader, Role::Primary);
+            let mut leads = healthy_info(&leader, Role::Primary);
             leads.replicas = vec![ReplicaLine {
                 address: there,
                 offset: 100,
             }];
-            let mut follows = facts(&follower, Role::Replica);
+            let mut follows = healthy_info(&follower, Role::Replica);
             follows.primary = Some(here);
             (leads.lineage, follows.lineage) = (data.clone(), data);
-            let seen = BTreeMap::from([(here, seen_up(leads, NOW)), (there, seen_up(follows, NOW))]);
+            let seen = BTreeMap::from([(here, up_sighting(leads, NOW)), (there, up_sighting(follows, NOW))]);
             fleet.seen.insert(group.id, seen);
         }
         fleet
@@ -102,14 +104,14 @@ impl Fleet {
 
     fn apply(&mut self, command: Command) {
         let applied = apply(&mut self.state, &Entry::new(command, WALL));
-        assert!(!matches!(applied.outcome, Outcome::Rejected(_)), "{applied:?}");
+        assert!(!matches!(applied.outcome, CommandOutcome::Rejected(_)), "{applied:?}");
     }
 
     fn change(&mut self, at: Address, change: impl FnOnce(&mut InstanceInfo)) {
         let seen = self.seen.values_mut().find_map(|seen| seen.get_mut(&at)).unwrap();
-        let mut facts = seen.facts.as_deref().unwrap().clone();
+        let mut facts = seen.last_info.as_deref().unwrap().clone();
         change(&mut facts);
-        seen.facts = Some(std::sync::Arc::new(facts));
+        seen.last_info = Some(std::sync::Arc::new(facts));
     }
 
     fn switch(&self, to: &str, partly: bool) -> (SwitchPlan, BTreeMap<GroupId, Option<Address>>) {
@@ -118,7 +120,14 @@ impl Fleet {
             partly,
             ..SwitchRequest::default()
         };
-        let (plan, wishes) = check_switch(&self.state, &request, self, &BTreeMap::new(), Times::both(WALL), NOW);
+        let (plan, wishes) = check_switch(
+            &self.state,
+            &request,
+            self,
+            &BTreeMap::new(),
+            ClockReading::both(WALL),
+            NOW,
+        );
         let wishes = wishes.into_iter().map(|(id, wish)| (id, wish.map(|wish| wish.to)));
         (plan, wishes.collect())
     }
@@ -129,7 +138,7 @@ impl Fleet {
             lost: "bj".to_owned(),
             ..TakeoverRequest::default()
         };
-        check_takeover(&self.state, &request, self, Times::both(WALL), NOW).0
+        check_takeover(&self.state, &request, self, ClockReading::both(WALL), NOW).0
     }
 }
 
@@ -158,7 +167,7 @@ fn the_next_pool_waits_until_the_proxy_has_followed_the_one_before() {
     let mut fleet = Fleet::new();
     let wish = |fleet: &mut Fleet, number| {
         let id = fleet.state.group_at(address(1, number)).unwrap().id;
-        let wish = PrimaryWish {
+        let wish = DesiredPrimary {
             to: address(2, number),
             until: Timestamp(3_600_000),
             reason: "rehearsal".into(),
@@ -170,9 +179,9 @@ fn the_next_pool_waits_until_the_proxy_has_followed_the_one_before() {
         });
         id
     };
-    let mut watch = PlannedWatch::new(Instant(0));
+    let mut watch = PlannedWorkReconciler::new(Instant(0));
     let mut moves = |fleet: &Fleet| {
-        let steps = watch.look(&fleet.state, fleet, &|_| false, Times::both(WALL), NOW);
+        let steps = watch.poll(&fleet.state, fleet, &|_| false, ClockReading::both(WALL), NOW);
         steps.iter().any(|step| matches!(step, PlannedStep::Move { .. }))
     };
     let first = wish(&mut fleet, 1);
@@ -191,7 +200,14 @@ fn a_switch_is_taken_back_by_the_same_command() {
         to: "nj".to_owned(),
         ..SwitchRequest::default()
     };
-    let (_, groups) = check_switch(&fleet.state, &request, &fleet, &BTreeMap::new(), Times::both(WALL), NOW);
+    let (_, groups) = check_switch(
+        &fleet.state,
+        &request,
+        &fleet,
+        &BTreeMap::new(),
+        ClockReading::both(WALL),
+        NOW,
+    );
     fleet.apply(Command::Planned {
         change: PlannedWorkChange::Wish { groups },
     });

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use cfgserver_model::pools::{KeyOwner, Pool, PoolName, Split};
 use cfgserver_model::ring::CharSign;
-use cfgserver_model::{Address, Age, Group, GroupId, GroupName, RunId, Sighting, Timestamp};
+use cfgserver_model::{Address, DurationMs, Group, GroupId, GroupName, RunId, Sighting, Timestamp};
 use cfgserver_state::{HalfData, State};
 
 use crate::planned_work::instances::out_of_sync;
@@ -15,14 +15,14 @@ pub(super) const KEYS_PER_SECOND: u64 = 20_000;
 
 /// Position of a scan over all databases.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ScanPlace {
+pub struct ScanPosition {
     pub database: u32,
     pub cursor: Bytes,
 }
 
 /// A request to scan one batch of a group's keys, and delete those of the other half.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CleanOrder {
+pub struct CleanupBatch {
     /// The group to scan. `pool` and `split` identify the split.
     pub group: GroupId,
     pub pool: PoolName,
@@ -30,7 +30,7 @@ pub struct CleanOrder {
     /// Run id of the group's primary. A scan position is meaningless in another process.
     pub process: Option<RunId>,
     /// Where to resume; `None` to start from the beginning.
-    pub from: Option<ScanPlace>,
+    pub from: Option<ScanPosition>,
     /// Number of keys to scan, passed to `SCAN` as `COUNT`.
     pub keys: u64,
     /// Signedness of `char` on the proxies' CPUs, which affects hashing; `None` if they differ or
@@ -40,17 +40,17 @@ pub struct CleanOrder {
 
 /// Result of one cleanup batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cleaned {
+pub struct CleanupResult {
     /// Where to resume; `None` if all keys have been scanned.
-    pub next: Option<ScanPlace>,
-    pub seen: u64,
+    pub next: Option<ScanPosition>,
+    pub scanned: u64,
     pub deleted: u64,
     /// Number of keys kept because proxies may route them to either half.
     pub unsure: u64,
 }
 
 /// Returns the delay after scanning `seen` keys that keeps the scan within its rate limit.
-pub(super) fn rest_ms(seen: u64) -> Age {
+pub(super) fn rest_ms(seen: u64) -> DurationMs {
     seen * 1_000 / KEYS_PER_SECOND
 }
 
@@ -98,7 +98,7 @@ pub(super) fn lacks_data(state: &State, group: &Group, seen: &BTreeMap<Address, 
 pub fn may_delete(
     state: &State,
     seen: impl Fn(GroupId) -> BTreeMap<Address, Sighting>,
-    order: &CleanOrder,
+    order: &CleanupBatch,
     process: &RunId,
     wall: Timestamp,
 ) -> bool {
@@ -118,7 +118,7 @@ pub fn may_delete(
     };
     is_primary
         && group.failover.is_none()
-        && state.gives_orders()
-        && state.header().planned_work.goes_on(wall)
+        && state.may_send_orders()
+        && state.header().planned_work.is_enabled(wall)
         && halves.iter().all(has_data)
 }

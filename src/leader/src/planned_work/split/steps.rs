@@ -3,42 +3,42 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::{Pool, PoolName, Split, SplitStage};
-use cfgserver_model::{Address, Age, FailoverRegion, Group, GroupId, GroupName, Instant, Revision, RunId};
+use cfgserver_model::{Address, DurationMs, FailoverRegion, Group, GroupId, GroupName, Instant, Revision, RunId};
 use cfgserver_state::{Command, PlannedWorkChange, SplitChange, State};
 
-use super::cleaning::{CleanOrder, Cleaned, KEYS_PER_SECOND, ScanPlace, lacks_data, rest_ms};
+use super::cleaning::{CleanupBatch, CleanupResult, KEYS_PER_SECOND, ScanPosition, lacks_data, rest_ms};
 use super::{SplitPhase, SplitRow, split_rows};
 use crate::planned_work::PlannedStep;
-use crate::planned_work::instances::is_no_copy;
+use crate::planned_work::instances::incomplete_data_reason;
 use crate::planned_work::placement::may_lead;
-use crate::planned_work::watch::fleet::{Fleet, Reasons, begin_move};
-use crate::planned_work::watch::{Last, PlannedWatch, moves_by_plan};
+use crate::planned_work::watch::fleet::{GroupedReasons, ReconcilePass, begin_move};
+use crate::planned_work::watch::{LastValues, PlannedWorkReconciler, is_switching_over};
 
 /// Maximum number of groups that cut over together. Proxies restart once for all of them.
 const SPLITS_AT_ONCE: usize = 64;
 /// Share of the scan rate, in milliseconds, that one cleanup batch uses.
-const PART_MS: Age = 50;
+const PART_MS: DurationMs = 50;
 /// Backoff after a failed cleanup batch.
-const FAILED_MS: Age = 1_000;
+const FAILED_MS: DurationMs = 1_000;
 /// Time after which a cleanup batch without a result counts as lost.
-const PART_MS_MAX: Age = 30_000;
+const PART_MS_MAX: DurationMs = 30_000;
 const UNKNOWN_NAMES: &str = "does not know the new servers yet";
 
 /// Progress of splits, kept for the duration of one leadership.
 #[derive(Debug, Default)]
-pub(crate) struct Splitting {
+pub(crate) struct SplitTracker {
     pub(crate) rows: Vec<SplitRow>,
-    cleaning: BTreeMap<(GroupName, GroupId), Progress>,
-    reached: Last<GroupName, (Revision, u64)>,
-    committed: Last<GroupName, Revision>,
+    cleaning: BTreeMap<(GroupName, GroupId), CleanupProgress>,
+    reached: LastValues<GroupName, (Revision, u64)>,
+    committed: LastValues<GroupName, Revision>,
     /// Former primaries of the groups that had cut over as of the last poll.
     formers: BTreeSet<Address>,
 }
 
 /// Progress of one group's cleanup scan.
 #[derive(Debug, Default)]
-struct Progress {
-    next: Option<ScanPlace>,
+struct CleanupProgress {
+    next: Option<ScanPosition>,
     /// Run id of the scanned process. A scan position is meaningless in another one.
     of: Option<RunId>,
     is_done: bool,
@@ -52,37 +52,37 @@ struct Progress {
 }
 
 /// One split during a poll, and the reasons why its next step is waiting.
-struct Looked<'a> {
+struct PolledSplit<'a> {
     pool: &'a Pool,
     name: &'a GroupName,
     split: &'a Split,
-    reasons: Reasons,
+    reasons: GroupedReasons,
 }
 
 /// The two instances that a split promotes at the same time.
-struct Parting {
+struct SplitCutover {
     group: GroupId,
     to: Address,
     twin: Address,
 }
 
-impl PlannedWatch {
+impl PlannedWorkReconciler {
     /// Whether a group has cut over since the last poll. Its clients wait until the former primary
     /// closes their connections.
-    pub(crate) fn has_parted(&self, state: &State) -> bool {
+    pub(crate) fn has_new_cutover(&self, state: &State) -> bool {
         formers(state).any(|former| !self.splitting.formers.contains(&former))
     }
 
     /// Schedules an immediate poll after a visit to a split's former primary, whose clients are
     /// waiting.
-    pub(crate) fn hurry_after_parting(&mut self, visited: Address, now: Instant) {
+    pub(crate) fn hurry_after_cutover(&mut self, visited: Address, now: Instant) {
         if self.splitting.formers.contains(&visited) {
-            self.look_at = now;
+            self.poll_at = now;
         }
     }
 
     /// Handles the result of one cleanup batch.
-    pub fn cleaned(&mut self, order: &CleanOrder, result: Result<Cleaned, String>, now: Instant) {
+    pub fn on_cleanup_result(&mut self, order: &CleanupBatch, result: Result<CleanupResult, String>, now: Instant) {
         let key = (order.split.clone(), order.group);
         let progress = self.splitting.cleaning.get_mut(&key);
         let Some(progress) = progress.filter(|progress| progress.of == order.process) else {
@@ -91,12 +91,12 @@ impl PlannedWatch {
         progress.began = None;
         match result {
             Ok(part) => {
-                progress.seen += part.seen;
+                progress.seen += part.scanned;
                 progress.deleted += part.deleted;
                 progress.unsure += part.unsure;
                 progress.is_done = part.next.is_none();
                 (progress.next, progress.fault) = (part.next, None);
-                progress.rests_until = now.plus(rest_ms(part.seen));
+                progress.rests_until = now.plus(rest_ms(part.scanned));
             }
             Err(why) => {
                 progress.fault = Some(why);
@@ -106,22 +106,22 @@ impl PlannedWatch {
     }
 
     /// Adds the next steps of all splits. Returns `true` if there are no splits.
-    pub(crate) fn look_at_splits(&mut self, fleet: &mut Fleet<'_>) -> bool {
+    pub(crate) fn poll_splits(&mut self, fleet: &mut ReconcilePass<'_>) -> bool {
         let state = fleet.state;
         let mut rows = split_rows(state);
         if rows.is_empty() {
-            self.splitting = Splitting::default();
+            self.splitting = SplitTracker::default();
             return true;
         }
         let mut known = std::mem::take(&mut self.splitting);
-        let (mut ready, mut held) = (BTreeMap::<&PoolName, Vec<Parting>>::new(), BTreeSet::new());
+        let (mut ready, mut held) = (BTreeMap::<&PoolName, Vec<SplitCutover>>::new(), BTreeSet::new());
         let mut parting = BTreeSet::new();
         for (row, (pool, name, split)) in rows.iter_mut().zip(state.splits()) {
-            let mut looked = Looked {
+            let mut looked = PolledSplit {
                 pool,
                 name,
                 split,
-                reasons: Reasons::default(),
+                reasons: GroupedReasons::default(),
             };
             match &split.stage {
                 SplitStage::Copying => {
@@ -147,10 +147,10 @@ impl PlannedWatch {
                 false => fleet.now.since(known.reached.since(name.clone(), reached, fleet.now)),
             };
         }
-        let may_begin = fleet.room > 0;
+        let may_begin = fleet.move_budget > 0;
         let partings = ready.into_iter().filter(|(pool, _)| may_begin && !held.contains(pool));
-        for Parting { group, to, twin } in partings.flat_map(|(_, some)| some).take(SPLITS_AT_ONCE) {
-            fleet.room = 0;
+        for SplitCutover { group, to, twin } in partings.flat_map(|(_, some)| some).take(SPLITS_AT_ONCE) {
+            fleet.move_budget = 0;
             fleet.steps.push(PlannedStep::Part { group, to, twin });
         }
         known.rows = rows;
@@ -161,7 +161,7 @@ impl PlannedWatch {
 
     /// Handles the sync phase. Returns the two instances to promote, once all new replicas are in
     /// sync and all proxies know the new server names.
-    fn look_at_copies(&mut self, fleet: &mut Fleet<'_>, looked: &mut Looked<'_>) -> Option<Parting> {
+    fn look_at_copies(&mut self, fleet: &mut ReconcilePass<'_>, looked: &mut PolledSplit<'_>) -> Option<SplitCutover> {
         let (state, split) = (fleet.state, looked.split);
         let group = state.group_named(split.from.as_str())?.clone();
         // The next primary of one half may be a former one of both: a proxy that still has its address would write all keys there.
@@ -174,9 +174,9 @@ impl PlannedWatch {
             looked.reasons.add(&group.name, "instances join it first");
             return None;
         }
-        if let Some(why) = self.held_back(fleet, &group) {
+        if let Some(why) = self.move_blocker(fleet, &group) {
             // Its own step is no reason to wait.
-            if !moves_by_plan(&group) {
+            if !is_switching_over(&group) {
                 looked.reasons.add(&group.name, why);
             }
             return None;
@@ -186,7 +186,7 @@ impl PlannedWatch {
             if !group.members.contains_key(address) {
                 let why = format!("is no instance of {0}: CFG REPLICA ADD {0} {address}", group.name);
                 looked.reasons.add(address, why);
-            } else if let Some(fault) = is_no_copy(&group, &seen, *address) {
+            } else if let Some(fault) = incomplete_data_reason(&group, &seen, *address) {
                 looked.reasons.add(address, fault);
                 self.refresh(fleet, group.id);
             }
@@ -196,11 +196,11 @@ impl PlannedWatch {
                 looked.reasons.add(format!("proxy {proxy}"), UNKNOWN_NAMES);
             }
         }
-        fleet.add_silent_proxies(&of, &split.ignored_proxies, &mut looked.reasons);
+        fleet.add_unreachable_proxies(&of, &split.ignored_proxies, &mut looked.reasons);
         if !self.knows_proxies(fleet.now) || !looked.reasons.is_empty() {
             return None;
         }
-        let look = fleet.look(&group, &seen);
+        let look = fleet.view(&group, &seen);
         let successors = look.successors();
         let parts = |address: &Address| {
             let mut splits = state.splits().filter(|(_, _, other)| other.from == split.from);
@@ -210,13 +210,13 @@ impl PlannedWatch {
         let stays = |address: &Address| !parts(address) && may_lead(address);
         let may_leave = group.config.failover_region != FailoverRegion::Same;
         // The copies of the new group at home are no reason for the half that stays to wait for one there.
-        let abroad = || look.abroad(stays).filter(|_| may_leave);
+        let abroad = || look.remote_successor(stays).filter(|_| may_leave);
         // The former primary comes back as its copy.
         let keeps_all = |address: &Address| stays(address) && look.left_behind(*address).is_none();
         let to = successors.best_of(keeps_all);
         let to = to.or_else(|| successors.best_of(stays)).or_else(abroad);
         let Some(to) = to else {
-            looked.reasons.add(&group.name, successors.against());
+            looked.reasons.add(&group.name, successors.describe_ineligible());
             return None;
         };
         if let Some(why) = look.left_behind(to) {
@@ -230,30 +230,35 @@ impl PlannedWatch {
         let is_its = |address: &Address| split.instances.contains(address) && may_lead(address);
         let look = look.for_twin();
         let mut successors = look.successors();
-        let twin = successors.best_of(is_its).or_else(|| look.abroad(is_its));
+        let twin = successors.best_of(is_its).or_else(|| look.remote_successor(is_its));
         if twin.is_none() {
-            successors.unfit.retain(|address, _| is_its(address));
-            let why = match successors.unfit.is_empty() {
+            successors.ineligible.retain(|address, _| is_its(address));
+            let why = match successors.ineligible.is_empty() {
                 true => "they are drained, or leave".to_owned(),
-                false => successors.against(),
+                false => successors.describe_ineligible(),
             };
             let why = format!("none of its instances can be the primary: {why}");
             looked.reasons.add(looked.name, why);
         }
         let group = group.id;
-        twin.map(|twin| Parting { group, to, twin })
+        twin.map(|twin| SplitCutover { group, to, twin })
     }
 
     /// Handles the phase after the cutover: commits once all proxies have switched to the two
     /// primaries.
-    fn look_at_followers(&mut self, fleet: &mut Fleet<'_>, looked: &mut Looked<'_>, known: &mut Splitting) {
+    fn look_at_followers(
+        &mut self,
+        fleet: &mut ReconcilePass<'_>,
+        looked: &mut PolledSplit<'_>,
+        known: &mut SplitTracker,
+    ) {
         let groups = groups_of(fleet, looked);
         let ignored = &looked.split.ignored_proxies;
         let ids = groups.iter().map(|group| group.id).collect();
         looked.reasons = fleet.lagging_proxies(&ids, ignored);
-        fleet.add_silent_proxies(&ids, ignored, &mut looked.reasons);
+        fleet.add_unreachable_proxies(&ids, ignored, &mut looked.reasons);
         for group in &groups {
-            if let Some(why) = self.held_back(fleet, group) {
+            if let Some(why) = self.move_blocker(fleet, group) {
                 looked.reasons.add(&group.name, why);
             }
         }
@@ -266,9 +271,9 @@ impl PlannedWatch {
     /// Handles the cleanup phase, in which each half deletes the other's keys.
     fn look_at_cleaning(
         &mut self,
-        fleet: &mut Fleet<'_>,
-        looked: &mut Looked<'_>,
-        known: &mut Splitting,
+        fleet: &mut ReconcilePass<'_>,
+        looked: &mut PolledSplit<'_>,
+        known: &mut SplitTracker,
         left: &BTreeSet<GroupName>,
         row: &mut SplitRow,
     ) {
@@ -305,14 +310,14 @@ impl PlannedWatch {
                     continue;
                 }
                 // All proxies have said by now where they send such keys.
-                *progress = Progress::default();
+                *progress = CleanupProgress::default();
             }
             waits_for_proxies = false;
             let process = group.primary_member().and_then(|member| member.run_id.clone());
             if progress.of != process {
-                *progress = Progress {
+                *progress = CleanupProgress {
                     of: process,
-                    ..Progress::default()
+                    ..CleanupProgress::default()
                 };
             }
             if progress.is_done {
@@ -320,7 +325,7 @@ impl PlannedWatch {
                 commit(fleet, looked, known, SplitChange::Cleaned { on, group });
                 return;
             }
-            if let Some(why) = self.held_back(fleet, group) {
+            if let Some(why) = self.move_blocker(fleet, group) {
                 looked.reasons.add(&group.name, why);
                 continue;
             }
@@ -341,7 +346,7 @@ impl PlannedWatch {
                 continue;
             }
             progress.began = Some(fleet.now);
-            fleet.steps.push(PlannedStep::Clean(CleanOrder {
+            fleet.steps.push(PlannedStep::Clean(CleanupBatch {
                 group: group.id,
                 pool: looked.pool.name.clone(),
                 split: looked.name.clone(),
@@ -371,7 +376,7 @@ fn has_former(state: &State, split: &Split) -> bool {
     splits.any(|(_, _, other)| other.from == split.from && matches!(other.stage, SplitStage::Following { .. }))
 }
 
-fn groups_of(fleet: &Fleet<'_>, looked: &Looked<'_>) -> Vec<std::sync::Arc<Group>> {
+fn groups_of(fleet: &ReconcilePass<'_>, looked: &PolledSplit<'_>) -> Vec<std::sync::Arc<Group>> {
     let names = [&looked.split.from, looked.name];
     let groups = names
         .into_iter()
@@ -380,7 +385,7 @@ fn groups_of(fleet: &Fleet<'_>, looked: &Looked<'_>) -> Vec<std::sync::Arc<Group
 }
 
 /// Commits a step once, and retries later if it had no effect.
-fn commit(fleet: &mut Fleet<'_>, looked: &Looked<'_>, known: &mut Splitting, change: SplitChange) {
+fn commit(fleet: &mut ReconcilePass<'_>, looked: &PolledSplit<'_>, known: &mut SplitTracker, change: SplitChange) {
     if known
         .committed
         .is_due(looked.name.clone(), looked.split.version, fleet.now)

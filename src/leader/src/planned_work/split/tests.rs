@@ -2,19 +2,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName, PoolServer, ServerName, Split};
-use cfgserver_model::ring::{CharSign, Distribution, KeyHash, Rules};
-use cfgserver_model::testing::{ADDRESSES, facts, member, seen_up};
+use cfgserver_model::ring::{CharSign, Distribution, KeyHash, RingConfig};
+use cfgserver_model::testing::{ADDRESSES, healthy_info, member, up_sighting};
 use cfgserver_model::{
-    Address, GroupId, GroupName, InstanceInfo, Instant, Joining, Lineage, Loaded, OwnSettings, PlannedWork, Role,
-    RunId, ServerRelease, Sighting, Times, Timestamp, Twin,
+    Address, ClockReading, GroupId, GroupName, InstanceInfo, Instant, JoiningInstance, Lineage, LoadedKeys,
+    PlannedWorkMode, Role, RunId, ServerRelease, SettingOverrides, Sighting, SplitCandidate, Timestamp,
 };
 use cfgserver_state::{
-    Command, Entry, FleetChange, HalfData, LEVEL, MembersChange, NewMembers, Outcome, PlannedWorkChange, PoolChange,
-    SplitChange, SwitchProof, apply,
+    Command, CommandOutcome, DesiredMembers, Entry, FleetChange, HalfData, LEVEL, MembersChange, PlannedWorkChange,
+    PoolChange, SplitChange, SwitchProof, apply,
 };
 
 use super::*;
-use crate::planned_work::{PlannedStep, PlannedWatch, Visit, VisitOrder};
+use crate::planned_work::{PlannedStep, PlannedWorkReconciler, Visit, VisitOrder};
 
 /// The primary of the whole group, and those of the halves.
 const FORMER: Address = ADDRESSES[0];
@@ -24,7 +24,7 @@ const NEW: Address = ADDRESSES[2];
 /// Group `g` had servers `s` and `t`; `t` has parted from it, and is group `n`.
 struct Parted {
     state: State,
-    watch: PlannedWatch,
+    watch: PlannedWorkReconciler,
     seen: BTreeMap<Address, Sighting>,
     now: u64,
 }
@@ -45,7 +45,7 @@ fn pool() -> PoolName {
 }
 
 fn config(hash: KeyHash) -> PoolConfig {
-    let rules = Rules {
+    let rules = RingConfig {
         hash,
         distribution: Distribution::Modula,
         hash_tag: None,
@@ -65,7 +65,7 @@ fn split() -> Split {
         kin: BTreeSet::from([name("g"), name("n")]),
         instances: vec![NEW],
         quorum: 1,
-        own: OwnSettings::default(),
+        own: SettingOverrides::default(),
         names: 0,
         since: Timestamp(0),
         version: 0,
@@ -80,7 +80,7 @@ impl Parted {
     fn copying() -> Self {
         let mut parted = Self {
             state: State::default(),
-            watch: PlannedWatch::new(Instant(0)),
+            watch: PlannedWorkReconciler::new(Instant(0)),
             seen: BTreeMap::new(),
             now: 100_000,
         };
@@ -95,7 +95,7 @@ impl Parted {
         let (group, on) = parted.version("g");
         let members = BTreeMap::from([(FORMER, member("a")), (KEPT, member("b")), (NEW, member("c"))]);
         parted.apply(Command::Learn { group, on, members });
-        let change = PlannedWorkChange::Switch(PlannedWork::On);
+        let change = PlannedWorkChange::Switch(PlannedWorkMode::On);
         parted.apply(Command::Planned { change });
         let config = Some(Arc::new(config(KeyHash::default())));
         parted.apply(Command::ApplyFleet {
@@ -117,7 +117,7 @@ impl Parted {
         let mut parted = Self::copying();
         let (group, on) = parted.version("g");
         let run_id = |text: &str| RunId::new(text);
-        let twin = Twin {
+        let twin = SplitCandidate {
             address: NEW,
             run_id: run_id("c"),
         };
@@ -164,7 +164,7 @@ impl Parted {
 
     fn apply(&mut self, command: Command) {
         let applied = apply(&mut self.state, &Entry::new(command, Timestamp(self.now)));
-        assert!(!matches!(applied.outcome, Outcome::Rejected(_)), "{applied:?}");
+        assert!(!matches!(applied.outcome, CommandOutcome::Rejected(_)), "{applied:?}");
     }
 
     fn changes(&mut self, group: GroupId, change: MembersChange) {
@@ -174,9 +174,9 @@ impl Parted {
 
     /// What a probe sees of a primary.
     fn sees(&mut self, address: Address, process: &str, lineage: Lineage) {
-        let mut facts = facts(process, Role::Primary);
+        let mut facts = healthy_info(process, Role::Primary);
         (facts.lineage, facts.keys) = (Some(lineage), 1_000_000);
-        self.seen.insert(address, seen_up(facts, Instant(self.now)));
+        self.seen.insert(address, up_sighting(facts, Instant(self.now)));
     }
 
     /// The primary of a half was restarted without its data, and the leader has recorded that.
@@ -206,15 +206,15 @@ impl Parted {
 
     fn look(&mut self) -> Vec<PlannedStep> {
         let mut watch = std::mem::take(&mut self.watch);
-        let (times, now) = (Times::both(Timestamp(self.now)), Instant(self.now));
-        let steps = watch.look(&self.state, &self.seen, &|_| false, times, now);
+        let (times, now) = (ClockReading::both(Timestamp(self.now)), Instant(self.now));
+        let steps = watch.poll(&self.state, &self.seen, &|_| false, times, now);
         self.watch = watch;
         steps
     }
 
     /// The steps after a visit to the former primary.
     fn visited(&mut self, facts: InstanceInfo) -> Vec<PlannedStep> {
-        self.watch.visited(FORMER, Ok(facts), Instant(self.now));
+        self.watch.on_visit_result(FORMER, Ok(facts), Instant(self.now));
         self.look()
     }
 
@@ -225,7 +225,7 @@ impl Parted {
 
 /// The former primary as it waits outside.
 fn put_aside() -> InstanceInfo {
-    let mut facts = facts("a", Role::Replica);
+    let mut facts = healthy_info("a", Role::Replica);
     (facts.primary, facts.primary_host, facts.primary_link_up) = (None, "127.0.0.1".to_owned(), false);
     facts.keys = 1_000;
     facts
@@ -258,9 +258,9 @@ fn no_group_parts_while_its_former_primary_could_not_follow_the_next_one() {
             } else {
                 Role::Replica
             };
-            let mut facts = facts(process, role);
+            let mut facts = healthy_info(process, role);
             (facts.release, facts.primary) = (ServerRelease::redis(release), (address != FORMER).then_some(FORMER));
-            parted.seen.insert(address, seen_up(facts, now));
+            parted.seen.insert(address, up_sighting(facts, now));
         }
         let steps = parted.look();
         let parts = steps.iter().any(|step| matches!(step, PlannedStep::Part { .. }));
@@ -277,7 +277,7 @@ fn no_group_parts_while_its_former_primary_could_not_follow_the_next_one() {
 #[test]
 fn a_former_primary_that_forgets_its_role_is_put_aside_again() {
     let restarted = |change: fn(&mut InstanceInfo)| {
-        let mut facts = facts("restarted", Role::Primary);
+        let mut facts = healthy_info("restarted", Role::Primary);
         facts.lineage = Some(Lineage {
             replid: "fresh".into(),
             replid2: None,
@@ -296,15 +296,15 @@ fn a_former_primary_that_forgets_its_role_is_put_aside_again() {
     };
     assert!(is_detached(restarted(|facts| facts.lineage = Some(lineage("fresh")))));
     assert!(
-        is_detached(restarted(|facts| facts.loaded = Loaded::Snapshot(0))),
+        is_detached(restarted(|facts| facts.loaded = LoadedKeys::Snapshot(0))),
         "without its data"
     );
     assert!(
-        is_detached(restarted(|facts| facts.loaded = Loaded::AtLeast(900))),
+        is_detached(restarted(|facts| facts.loaded = LoadedKeys::AtLeast(900))),
         "Redis 6.2"
     );
     assert!(
-        !is_detached(restarted(|facts| facts.loaded = Loaded::Snapshot(5))),
+        !is_detached(restarted(|facts| facts.loaded = LoadedKeys::Snapshot(5))),
         "a new owner with data of its own"
     );
     assert!(
@@ -318,7 +318,7 @@ fn a_master_at_the_address_of_a_former_primary_is_another_one_after_a_while() {
     let mut parted = Parted::new();
     parted.is_followed();
     let is_detached = |parted: &mut Parted, replid: &str| {
-        let mut facts = facts("another", Role::Primary);
+        let mut facts = healthy_info("another", Role::Primary);
         facts.lineage = Some(Lineage {
             replid: replid.into(),
             replid2: None,
@@ -361,15 +361,15 @@ fn a_loss_is_accepted_only_by_a_word_about_it() {
     parted.changes(whole, MembersChange::Cancel);
     parted.is_emptied("n", NEW);
     let (half, _) = parted.version("n");
-    let joining = Joining {
+    let joining = JoiningInstance {
         run_id: RunId::new("d"),
         may_discard: false,
         copies: false,
     };
     let joining = BTreeMap::from([("10.0.0.9:6379".parse().unwrap(), joining)]);
-    let new = NewMembers {
+    let new = DesiredMembers {
         joining,
-        ..NewMembers::default()
+        ..DesiredMembers::default()
     };
     parted.changes(half, MembersChange::Want(new));
     let hold = MembersChange::Hold {
@@ -430,7 +430,7 @@ fn no_half_deletes_the_last_copy_of_the_other() {
 fn keys_are_deleted_only_by_the_recorded_process_and_while_the_other_half_has_its_data() {
     let mut parted = Parted::new();
     let may = |parted: &Parted, process: &str| {
-        let order = CleanOrder {
+        let order = CleanupBatch {
             group: parted.version("g").0,
             pool: pool(),
             split: name("n"),
@@ -446,10 +446,10 @@ fn keys_are_deleted_only_by_the_recorded_process_and_while_the_other_half_has_it
     parted.is_followed();
     assert!(may(&parted, "b"));
     assert!(!may(&parted, "restarted"), "another process answers there");
-    let paused = PlannedWorkChange::Switch(PlannedWork::Paused);
+    let paused = PlannedWorkChange::Switch(PlannedWorkMode::Paused);
     parted.apply(Command::Planned { change: paused });
     assert!(!may(&parted, "b"));
-    let goes_on = PlannedWorkChange::Switch(PlannedWork::On);
+    let goes_on = PlannedWorkChange::Switch(PlannedWorkMode::On);
     parted.apply(Command::Planned { change: goes_on });
     parted.is_emptied("n", NEW);
     assert!(!may(&parted, "b"), "it has the last copy");

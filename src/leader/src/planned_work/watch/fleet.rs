@@ -4,31 +4,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Group, GroupId, Instant, Times};
+use cfgserver_model::{Address, ClockReading, Group, GroupId, Instant};
 use cfgserver_redis_cluster::HostShards;
 use cfgserver_state::State;
 
-use super::{LAGS, Observed, PlannedStep, SILENT, own_on};
+use super::{FleetObservations, LAGS, PlannedStep, SILENT, own_on};
 use crate::planned_work::DrainRow;
 use crate::planned_work::instances::{GroupView, is_dead};
-use crate::planned_work::placement::Seen;
+use crate::planned_work::placement::GroupSightings;
 
 /// Inputs and accumulated steps of one planned-work poll.
-pub(crate) struct Fleet<'a> {
+pub(crate) struct ReconcilePass<'a> {
     pub(crate) state: &'a State,
-    pub(crate) seen: &'a dyn Observed,
-    pub(crate) times: Times,
+    pub(crate) seen: &'a dyn FleetObservations,
+    pub(crate) times: ClockReading,
     pub(crate) now: Instant,
     /// How many more moves may start in this poll.
-    pub(crate) room: usize,
+    pub(crate) move_budget: usize,
     pub(crate) steps: Vec<PlannedStep>,
 }
 
 /// Reasons for waiting, each with the groups, instances or proxies that it applies to.
 #[derive(Default)]
-pub(crate) struct Reasons(pub(crate) BTreeMap<String, Vec<String>>);
+pub(crate) struct GroupedReasons(pub(crate) BTreeMap<String, Vec<String>>);
 
-impl Reasons {
+impl GroupedReasons {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -46,9 +46,9 @@ impl Reasons {
     }
 }
 
-impl<'a> Fleet<'a> {
+impl<'a> ReconcilePass<'a> {
     /// Returns the view of one group.
-    pub(crate) fn look<'b>(&'b self, group: &'b Group, seen: &'b Seen) -> GroupView<'b> {
+    pub(crate) fn view<'b>(&'b self, group: &'b Group, seen: &'b GroupSightings) -> GroupView<'b> {
         GroupView::new(self.state, group, seen, self.times, self.now)
     }
 
@@ -71,8 +71,8 @@ impl<'a> Fleet<'a> {
     }
 
     /// Returns the proxies that still use former primaries of these groups.
-    pub(crate) fn lagging_proxies(&self, groups: &BTreeSet<GroupId>, ignored: &BTreeSet<String>) -> Reasons {
-        let mut reasons = Reasons::default();
+    pub(crate) fn lagging_proxies(&self, groups: &BTreeSet<GroupId>, ignored: &BTreeSet<String>) -> GroupedReasons {
+        let mut reasons = GroupedReasons::default();
         for (proxy, follows) in self.seen.proxies(groups) {
             if !follows && !ignored.contains(&proxy) && !defects::is_on(Mutation::ProxiesLeftBehind) {
                 reasons.add(DrainRow::proxy(&proxy), LAGS);
@@ -82,11 +82,11 @@ impl<'a> Fleet<'a> {
     }
 
     /// Adds the proxies that would miss a move of these groups. Returns whether there are any.
-    pub(crate) fn add_silent_proxies(
+    pub(crate) fn add_unreachable_proxies(
         &self,
         moving: &BTreeSet<GroupId>,
         ignored: &BTreeSet<String>,
-        reasons: &mut Reasons,
+        reasons: &mut GroupedReasons,
     ) -> bool {
         let silent = self.seen.silent_proxies(moving).into_keys();
         let silent: Vec<String> = silent.filter(|proxy| !ignored.contains(proxy)).collect();
@@ -97,19 +97,19 @@ impl<'a> Fleet<'a> {
     }
 
     /// Returns the lagging and unreachable proxies that block the next move of these groups.
-    pub(crate) fn proxies_against(&self, groups: &BTreeSet<GroupId>) -> Reasons {
+    pub(crate) fn proxy_blockers(&self, groups: &BTreeSet<GroupId>) -> GroupedReasons {
         let ignored = BTreeSet::new();
         let mut reasons = self.lagging_proxies(groups, &ignored);
-        self.add_silent_proxies(groups, &ignored, &mut reasons);
+        self.add_unreachable_proxies(groups, &ignored, &mut reasons);
         reasons
     }
 }
 
 /// Starts moving a primary, unless the poll's budget is used up or it already moves this group.
-pub(crate) fn begin_move(fleet: &mut Fleet<'_>, group: GroupId, to: Address, write_loss: bool) {
+pub(crate) fn begin_move(fleet: &mut ReconcilePass<'_>, group: GroupId, to: Address, write_loss: bool) {
     let moves = |step: &PlannedStep| matches!(step, PlannedStep::Move { group: known, .. } if *known == group);
-    if fleet.room > 0 && !fleet.steps.iter().any(moves) {
-        fleet.room -= 1;
+    if fleet.move_budget > 0 && !fleet.steps.iter().any(moves) {
+        fleet.move_budget -= 1;
         fleet.steps.push(PlannedStep::Move { group, to, write_loss });
     }
 }

@@ -5,24 +5,24 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use cfgserver_failover::planner::{FleetLookup, needs_upgrade};
-use cfgserver_model::{Address, Drain, Group, GroupId, TakenPrimary};
+use cfgserver_model::{Address, Drain, DrainedPrimary, Group, GroupId};
 use cfgserver_redis_cluster::HostShards;
 use cfgserver_state::PlannedWorkChange;
 
-use super::fleet::{Fleet, Reasons, begin_move};
-use super::{PlannedWatch, moves_by_plan, own_on};
-use crate::planned_work::Waits;
-use crate::planned_work::instances::holds_host;
-use crate::planned_work::placement::Wish;
+use super::fleet::{GroupedReasons, ReconcilePass, begin_move};
+use super::{PlannedWorkReconciler, is_switching_over, own_on};
+use crate::planned_work::WaitReason;
+use crate::planned_work::instances::drain_blocker;
+use crate::planned_work::placement::PlacementGoal;
 
-impl PlannedWatch {
+impl PlannedWorkReconciler {
     /// Adds the steps that move primaries back to a host whose drain has ended.
-    pub(super) fn give_back(
+    pub(super) fn return_primaries(
         &mut self,
-        fleet: &mut Fleet<'_>,
+        fleet: &mut ReconcilePass<'_>,
         (host, drain): (IpAddr, &Drain),
         shards: &HostShards,
-        reasons: &mut Reasons,
+        reasons: &mut GroupedReasons,
     ) {
         let state = fleet.state;
         let mut kept: BTreeMap<GroupId, Arc<str>> = BTreeMap::new();
@@ -33,21 +33,22 @@ impl PlannedWatch {
             };
             if group.primary == taken.address && group.failover.is_some() {
                 // The drain ended while it moved away.
-                reasons.add(&group.name, Waits::FailoverOpen);
+                reasons.add(&group.name, WaitReason::FailoverOpen);
                 continue;
             }
             if let Some(why) = stays(fleet, group, taken) {
                 kept.insert(*id, why.into());
                 continue;
             }
-            if let Some(why) = self.held_back(fleet, group) {
-                if !moves_by_plan(group) {
+            if let Some(why) = self.move_blocker(fleet, group) {
+                if !is_switching_over(group) {
                     reasons.add(&group.name, why);
                 }
                 continue;
             }
             let seen = fleet.seen.sightings(*id);
-            match Wish::Return(taken.address).destination(fleet.look(group, &seen).minding_logins(fleet.seen)) {
+            match PlacementGoal::Return(taken.address).destination(fleet.view(group, &seen).with_user_check(fleet.seen))
+            {
                 Ok(to) => begin_move(fleet, *id, to, drain.write_loss),
                 Err(why) => {
                     reasons.add(&group.name, why);
@@ -62,11 +63,11 @@ impl PlannedWatch {
                 PlannedWorkChange::KeepPrimaries { host, groups: kept },
             );
         }
-        let mut is_in_sync = shards.waits.is_empty();
+        let mut is_in_sync = shards.blockers.is_empty();
         for group in state.groups_on(host).into_iter().filter_map(|id| state.group(id)) {
             let seen = fleet.seen.sightings(group.id);
             for (address, _) in own_on(group, host) {
-                if let Some(fault) = holds_host(group, &seen, *address) {
+                if let Some(fault) = drain_blocker(group, &seen, *address) {
                     is_in_sync = false;
                     reasons.add(address, fault);
                     self.refresh(fleet, group.id);
@@ -85,7 +86,7 @@ impl PlannedWatch {
 }
 
 /// Returns why a primary is not moved back.
-fn stays(fleet: &Fleet<'_>, group: &Group, taken: &TakenPrimary) -> Option<&'static str> {
+fn stays(fleet: &ReconcilePass<'_>, group: &Group, taken: &DrainedPrimary) -> Option<&'static str> {
     if group.primary == taken.address {
         return Some("it is there");
     }
@@ -104,12 +105,12 @@ fn stays(fleet: &Fleet<'_>, group: &Group, taken: &TakenPrimary) -> Option<&'sta
     if needs_upgrade(group, &seen, taken.address).is_some() {
         return Some("its release is too old for the data of the present primary");
     }
-    if fleet.look(group, &seen).hindrance(taken.address).is_some() {
+    if fleet.view(group, &seen).hindrance(taken.address).is_some() {
         return Some("it would refuse writes or drop keys by now: its maxmemory is smaller, or it cannot save");
     }
-    let release = |address: &Address| Some(&seen.get(address)?.facts.as_ref()?.release);
+    let release = |address: &Address| Some(&seen.get(address)?.last_info.as_ref()?.release);
     let its = release(&taken.address)?;
     let mut others = group.members.keys().filter(|address| **address != taken.address);
-    let is_newer = others.any(|other| release(other).is_some_and(|release| !release.can_follow(its)));
+    let is_newer = others.any(|other| release(other).is_some_and(|release| !release.can_replicate_from(its)));
     is_newer.then_some("it runs a newer release than the copies that would follow it")
 }

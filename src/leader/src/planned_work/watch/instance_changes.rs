@@ -9,23 +9,23 @@
 
 use std::borrow::Cow;
 
-use cfgserver_failover::detection::AskError;
+use cfgserver_failover::detection::QueryError;
 use cfgserver_failover::planner::{self, FleetLookup};
 use cfgserver_model::{InstanceInfo, Membership, Role};
 use cfgserver_state::MembersChange;
-use outsiders::{has_more_than_primary, is_here};
+use outsiders::{has_fresh_sighting, has_more_than_primary};
 
-use super::pace::Pace;
+use super::pace::ResyncRate;
 use super::*;
-use crate::planned_work::instance_changes::{Newcomer, judge, members_rows, must_detach};
-use crate::planned_work::{GroupData, MembersPhase, MembersRow, Visit, VisitOrder};
+use crate::planned_work::instance_changes::{JoinProgress, join_progress, members_rows, must_detach};
+use crate::planned_work::{JoinRequirements, MembersPhase, MembersRow, Visit, VisitOrder};
 
 /// Polling interval for a joining instance.
-const JOINING_LOOK_MS: Age = 300;
+const JOINING_POLL_MS: DurationMs = 300;
 /// Maximum age of an observation that a decision may be based on.
-const SEEN_MS_MAX: Age = 2_000;
+const SEEN_MS_MAX: DurationMs = 2_000;
 /// Time after which a visit counts as lost. Its requests and orders can take 24 s in total.
-const VISIT_MS_MAX: Age = 30_000;
+const VISIT_MS_MAX: DurationMs = 30_000;
 /// Maximum number of concurrent visits.
 const VISITS_MAX: usize = 64;
 /// Former members are polled only while fewer visits than this are in flight. Powered-off hosts are
@@ -36,7 +36,7 @@ const FORMER_VISITS_MAX: usize = 32;
 const BROKEN_COPIES_MAX: u32 = 2;
 /// Time after which a full resync that has not started stops blocking others. Until then its source
 /// may be saving a snapshot, or delaying the transfer to serve more replicas with it.
-const BEGIN_MS_MAX: Age = 60_000;
+const BEGIN_MS_MAX: DurationMs = 60_000;
 /// Redis's default `replica-priority`.
 const PRIORITY_DEFAULT: u32 = 100;
 /// Wait reason for a full resync that is queued behind another on the same host.
@@ -44,28 +44,28 @@ const HOST_IS_BUSY: &str = "another copy of these hosts comes first (one per hos
 
 /// Observations of joining and former instances, kept for the duration of one leadership.
 #[derive(Debug, Default)]
-pub(super) struct Outsiders {
-    seen: BTreeMap<Address, (Result<InstanceInfo, AskError>, Instant)>,
+pub(super) struct NonMemberTracker {
+    seen: BTreeMap<Address, (Result<InstanceInfo, QueryError>, Instant)>,
     visiting: BTreeMap<Address, Instant>,
     /// Instances with an order in flight to replicate from a member.
     ordered: BTreeSet<Address>,
     /// Why each instance's last order to replicate failed, and when.
-    refused: BTreeMap<Address, (AskError, Instant)>,
-    copies: BTreeMap<Address, CopyProgress>,
+    refused: BTreeMap<Address, (QueryError, Instant)>,
+    copies: BTreeMap<Address, ResyncProgress>,
     /// Number of the currently polled group's full resyncs that are waiting for a busy host.
     queued_copies: usize,
-    committed: Last<GroupId, Revision>,
+    committed: LastValues<GroupId, Revision>,
     /// Each group's last progress, and since when.
-    reached: Last<GroupId, (Revision, MembersPhase)>,
+    reached: LastValues<GroupId, (Revision, MembersPhase)>,
     pub(super) rows: Vec<MembersRow>,
-    pace: Pace,
+    pace: ResyncRate,
     /// Estimated time for the remaining full resyncs.
-    pub(super) copies_left_ms: Option<Age>,
+    pub(super) copies_left_ms: Option<DurationMs>,
 }
 
 /// State of one instance's full resync attempts.
 #[derive(Clone, Copy, Debug, Default)]
-struct CopyProgress {
+struct ResyncProgress {
     is_running: bool,
     broken: u32,
     /// Since when the instance has been trying to start a full resync.
@@ -74,7 +74,7 @@ struct CopyProgress {
 
 /// A group with a membership change, and the leader's sightings of it.
 #[derive(Clone, Copy)]
-struct Changing<'a> {
+struct MembershipView<'a> {
     group: &'a Arc<Group>,
     membership: &'a Membership,
     seen: &'a BTreeMap<Address, Sighting>,
@@ -84,10 +84,10 @@ struct Changing<'a> {
 /// so that none runs out of memory or bandwidth.
 type BusyHosts = BTreeMap<IpAddr, GroupId>;
 
-impl PlannedWatch {
+impl PlannedWorkReconciler {
     /// Handles the result of a visit: the instance's INFO, or the error.
-    pub fn visited(&mut self, address: Address, result: Result<InstanceInfo, AskError>, now: Instant) {
-        self.hurry_after_parting(address, now);
+    pub fn on_visit_result(&mut self, address: Address, result: Result<InstanceInfo, QueryError>, now: Instant) {
+        self.hurry_after_cutover(address, now);
         let known = &mut self.outsiders;
         known.visiting.remove(&address);
         if known.ordered.remove(&address) {
@@ -100,7 +100,7 @@ impl PlannedWatch {
         }
         if let Ok(facts) = &result {
             let copy = known.copies.entry(address).or_default();
-            let is_running = facts.is_copying();
+            let is_running = facts.is_syncing_or_loading();
             if facts.primary_link_up {
                 copy.broken = 0;
             } else if copy.is_running && !is_running {
@@ -114,14 +114,14 @@ impl PlannedWatch {
     }
 
     /// Adds the next steps of all membership changes. Returns `true` if none is active.
-    pub(super) fn look_at_members(&mut self, fleet: &mut Fleet<'_>) -> bool {
+    pub(super) fn poll_members(&mut self, fleet: &mut ReconcilePass<'_>) -> bool {
         let (state, now) = (fleet.state, fleet.now);
         self.outsiders
             .seen
-            .retain(|address, _| state.outsider(*address).is_some());
+            .retain(|address, _| state.joining_or_left_group(*address).is_some());
         self.outsiders
             .copies
-            .retain(|address, _| state.outsider(*address).is_some());
+            .retain(|address, _| state.joining_or_left_group(*address).is_some());
         self.outsiders
             .visiting
             .retain(|_, since| now.since(*since) < VISIT_MS_MAX);
@@ -185,14 +185,14 @@ impl PlannedWatch {
                 begin_move(fleet, group, to, write_loss);
             }
         }
-        self.outsiders.copies_left_ms = self.outsiders.pace.note(&rows, now);
+        self.outsiders.copies_left_ms = self.outsiders.pace.update(&rows, now);
         self.outsiders.rows = rows;
         active.is_empty()
     }
 
     fn look_at_group(
         &mut self,
-        fleet: &mut Fleet<'_>,
+        fleet: &mut ReconcilePass<'_>,
         group: &Arc<Group>,
         membership: &Membership,
         busy: &mut BusyHosts,
@@ -205,9 +205,9 @@ impl PlannedWatch {
         }
         let goes_on = if membership.held.is_some() {
             false
-        } else if let Some(why) = self.held_back(fleet, group) {
+        } else if let Some(why) = self.move_blocker(fleet, group) {
             // Its own move is no reason to wait.
-            if !moves_by_plan(group) {
+            if !is_switching_over(group) {
                 row.waits.push(why);
             }
             false
@@ -215,24 +215,24 @@ impl PlannedWatch {
             true
         };
         let seen = &fleet.seen.sightings(group.id);
-        let of = Changing {
+        let of = MembershipView {
             group,
             membership,
             seen,
         };
-        let data = GroupData::of(seen.get(&group.primary)).bytes;
+        let data = JoinRequirements::of(seen.get(&group.primary)).bytes;
         for address in membership.joining.keys() {
             let known = self.outsiders.seen.get(address);
-            row.add_copy(known.and_then(|(seen, _)| seen.as_ref().ok()), data);
+            row.add_sync_progress(known.and_then(|(seen, _)| seen.as_ref().ok()), data);
             let facts = match self.outsiders.fresh(*address, fleet.now).cloned() {
                 Some(Ok(facts)) => facts,
                 Some(Err(error)) => {
                     row.waits.push(format!("{address} {}", error.predicate()));
-                    self.visit_again(fleet, group.id, *address, JOINING_LOOK_MS);
+                    self.visit_again(fleet, group.id, *address, JOINING_POLL_MS);
                     continue;
                 }
                 None => {
-                    self.visit_again(fleet, group.id, *address, JOINING_LOOK_MS);
+                    self.visit_again(fleet, group.id, *address, JOINING_POLL_MS);
                     continue;
                 }
             };
@@ -242,7 +242,7 @@ impl PlannedWatch {
             } else if goes_on {
                 self.look_at_newcomer(fleet, of, *address, &facts, busy, row);
             }
-            self.visit_again(fleet, group.id, *address, JOINING_LOOK_MS);
+            self.visit_again(fleet, group.id, *address, JOINING_POLL_MS);
         }
         if goes_on && membership.joining.is_empty() {
             self.look_at_leaving(fleet, of, ready, row);
@@ -251,14 +251,14 @@ impl PlannedWatch {
 
     fn look_at_newcomer(
         &mut self,
-        fleet: &mut Fleet<'_>,
-        of: Changing<'_>,
+        fleet: &mut ReconcilePass<'_>,
+        of: MembershipView<'_>,
         address: Address,
         facts: &InstanceInfo,
         busy: &mut BusyHosts,
         row: &mut MembersRow,
     ) {
-        let Changing {
+        let MembershipView {
             group,
             membership,
             seen,
@@ -271,13 +271,13 @@ impl PlannedWatch {
         }
         let on = membership.version;
         let broken = self.outsiders.copies.get(&address).map_or(0, |copy| copy.broken);
-        match judge(group, joining, facts) {
-            Newcomer::Restarted(run_id) => {
+        match join_progress(group, joining, facts) {
+            JoinProgress::Restarted(run_id) => {
                 let change = MembersChange::Restarted { on, address, run_id };
                 self.commit_members(fleet, group.id, on, change);
             }
-            Newcomer::Unfit(why) => row.waits.push(format!("{address} {why}")),
-            Newcomer::Copies { from, .. } if broken >= BROKEN_COPIES_MAX => {
+            JoinProgress::Ineligible(why) => row.waits.push(format!("{address} {why}")),
+            JoinProgress::Syncing { from, .. } if broken >= BROKEN_COPIES_MAX => {
                 let why = format!(
                     "{address} broke off {broken} copies of {from}: their logs say why, often client-output-buffer-limit of \
                      {from}. Then CFG CHANGES RESUME {}",
@@ -288,32 +288,32 @@ impl PlannedWatch {
                 self.commit_members(fleet, group.id, on, MembersChange::Hold { on, why, copying });
             }
             // What it copied is gone: another member has the data.
-            Newcomer::Copies {
+            JoinProgress::Syncing {
                 from,
                 is_running: false,
             } if out_of_sync(group, seen, from).is_some() => self.begin_copy(fleet, of, address, busy, row),
-            Newcomer::Copies {
+            JoinProgress::Syncing {
                 from,
                 is_running: false,
             } if !self.outsiders.can_begin((group, seen), address, from) => {
-                let source = seen.get(&from).and_then(|sighting| sighting.facts.as_ref());
-                let is_old = source.and_then(|source| planner::cannot_load(&facts.release, &source.release));
+                let source = seen.get(&from).and_then(|sighting| sighting.last_info.as_ref());
+                let is_old = source.and_then(|source| planner::rdb_incompatibility(&facts.release, &source.release));
                 row.waits.push(match is_old {
                     Some(why) => format!("{address} {why}"),
                     None => format!("{address} cannot begin to copy {from}: the log of {address} says why"),
                 });
             }
-            Newcomer::Copies { from, .. } => {
+            JoinProgress::Syncing { from, .. } => {
                 row.phase = MembersPhase::Copying;
                 if !row.sources.contains(&from.to_string()) {
                     row.sources.push(from.to_string());
                 }
             }
-            Newcomer::Free => match has_more_than_primary(fleet.state, of, joining, address, facts) {
+            JoinProgress::Ready => match has_more_than_primary(fleet.state, of, joining, address, facts) {
                 Some(why) => row.waits.push(why),
                 None => self.begin_copy(fleet, of, address, busy, row),
             },
-            Newcomer::Copied => {
+            JoinProgress::SyncedFromReplica => {
                 row.phase = MembersPhase::Copying;
                 if let Some(fault) = out_of_sync(group, seen, group.primary) {
                     return row.waits.push(format!("the primary {}: {fault}", group.primary));
@@ -321,11 +321,11 @@ impl PlannedWatch {
                 let (run_id, from) = (joining.run_id.clone(), group.primary);
                 self.visit(fleet, group.id, address, VisitOrder::Copy { run_id, from });
             }
-            Newcomer::InSync => {
+            JoinProgress::InSync => {
                 if let Some(fault) = out_of_sync(group, seen, group.primary) {
                     return row.waits.push(format!("the primary {}: {fault}", group.primary));
                 }
-                if !is_here(seen, group.primary, fleet.now) {
+                if !has_fresh_sighting(seen, group.primary, fleet.now) {
                     return self.refresh(fleet, group.id);
                 }
                 // The primary may have come back without its data, which other replicas still have.
@@ -357,12 +357,12 @@ impl PlannedWatch {
     /// to the primary if there is none.
     fn begin_copy(
         &mut self,
-        fleet: &mut Fleet<'_>,
-        Changing {
+        fleet: &mut ReconcilePass<'_>,
+        MembershipView {
             group,
             membership,
             seen,
-        }: Changing<'_>,
+        }: MembershipView<'_>,
         address: Address,
         busy: &mut BusyHosts,
         row: &mut MembersRow,
@@ -374,9 +374,9 @@ impl PlannedWatch {
         if let Some(fault) = out_of_sync(group, seen, group.primary) {
             return row.waits.push(format!("the primary {}: {fault}", group.primary));
         }
-        let in_sync = group
-            .replicas()
-            .filter(|(address, member)| member.quarantine.is_none() && is_no_copy(group, seen, **address).is_none());
+        let in_sync = group.replicas().filter(|(address, member)| {
+            member.quarantine.is_none() && incomplete_data_reason(group, seen, **address).is_none()
+        });
         let mut sources: Vec<Address> = in_sync.map(|(address, _)| *address).collect();
         sources.extend(sources.is_empty().then_some(group.primary));
         // A copy from another region would cross the link between them.
@@ -401,12 +401,12 @@ impl PlannedWatch {
     /// then removes the other leaving instances.
     fn look_at_leaving(
         &mut self,
-        fleet: &mut Fleet<'_>,
-        Changing {
+        fleet: &mut ReconcilePass<'_>,
+        MembershipView {
             group,
             membership,
             seen,
-        }: Changing<'_>,
+        }: MembershipView<'_>,
         ready: &mut Vec<(GroupId, Address)>,
         row: &mut MembersRow,
     ) {
@@ -414,9 +414,9 @@ impl PlannedWatch {
         let staying = group.members.iter().filter(|(address, _)| stays(address));
         let faults = staying.filter_map(|(address, member)| {
             let quarantine = member.quarantine.as_deref().map(Cow::Borrowed);
-            let fault = quarantine.or_else(|| is_no_copy(group, seen, *address));
+            let fault = quarantine.or_else(|| incomplete_data_reason(group, seen, *address));
             // It is about to be rebooted: until it is back, the one that leaves may be the last other copy.
-            let is_drained = fleet.state.has_drained(group, *address);
+            let is_drained = fleet.state.is_on_drained_host(group, *address);
             let fault = fault.or(is_drained.then_some("is on a drained host".into()))?;
             Some(format!("{address} {fault}"))
         });
@@ -426,7 +426,7 @@ impl PlannedWatch {
             return self.refresh(fleet, group.id);
         }
         if !stays(&group.primary) {
-            match Wish::Leave.destination(fleet.look(group, seen).minding_logins(fleet.seen)) {
+            match PlacementGoal::Leave.destination(fleet.view(group, seen).with_user_check(fleet.seen)) {
                 Ok(to) => ready.push((group.id, to)),
                 Err(why) => row.waits.push(why),
             }
@@ -441,7 +441,7 @@ impl PlannedWatch {
         }
         // INFO comes every ten seconds while all is well, and an instance that has just ended is not judged down yet.
         let mut staying = group.members.keys().filter(|address| stays(address));
-        let is_here = |address: &Address| is_here(seen, *address, fleet.now);
+        let is_here = |address: &Address| has_fresh_sighting(seen, *address, fleet.now);
         if !staying.all(is_here) && !defects::is_on(Mutation::LeavesTheLastCopy) {
             return self.refresh(fleet, group.id);
         }
@@ -454,14 +454,14 @@ impl PlannedWatch {
     }
 
     /// Polls an instance if its last poll is at least `every_ms` old.
-    fn visit_again(&mut self, fleet: &mut Fleet<'_>, group: GroupId, address: Address, every_ms: Age) {
+    fn visit_again(&mut self, fleet: &mut ReconcilePass<'_>, group: GroupId, address: Address, every_ms: DurationMs) {
         let at = self.outsiders.seen.get(&address).map(|(_, at)| *at);
         if at.is_none_or(|at| fleet.now.since(at) >= every_ms) {
             self.visit(fleet, group, address, VisitOrder::Look);
         }
     }
 
-    fn visit(&mut self, fleet: &mut Fleet<'_>, group: GroupId, address: Address, order: VisitOrder) {
+    fn visit(&mut self, fleet: &mut ReconcilePass<'_>, group: GroupId, address: Address, order: VisitOrder) {
         let visiting = &mut self.outsiders.visiting;
         if visiting.len() >= VISITS_MAX || visiting.contains_key(&address) {
             return;
@@ -477,7 +477,7 @@ impl PlannedWatch {
     }
 
     /// Commits a change once, and retries later if it had no effect.
-    fn commit_members(&mut self, fleet: &mut Fleet<'_>, group: GroupId, on: Revision, change: MembersChange) {
+    fn commit_members(&mut self, fleet: &mut ReconcilePass<'_>, group: GroupId, on: Revision, change: MembersChange) {
         if self.outsiders.committed.is_due(group, on, fleet.now) {
             let change = PlannedWorkChange::Members { group, change };
             fleet.steps.push(PlannedStep::Commit(Command::Planned { change }));

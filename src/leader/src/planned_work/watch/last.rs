@@ -8,15 +8,15 @@ use super::COMMIT_AGAIN_MS;
 
 /// The last value of each key, with a timestamp.
 #[derive(Debug)]
-pub(crate) struct Last<K, V>(BTreeMap<K, (V, Instant)>);
+pub(crate) struct LastValues<K, V>(BTreeMap<K, (V, Instant)>);
 
-impl<K, V> Default for Last<K, V> {
+impl<K, V> Default for LastValues<K, V> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<K: Ord, V: PartialEq> Last<K, V> {
+impl<K: Ord, V: PartialEq> LastValues<K, V> {
     /// Keeps only the keys that match the predicate.
     pub(crate) fn retain(&mut self, is_wanted: impl Fn(&K) -> bool) {
         self.0.retain(|key, _| is_wanted(key));

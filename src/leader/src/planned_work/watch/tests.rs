@@ -2,13 +2,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
-use cfgserver_model::{InstanceInfo, PlannedWork, ReplicaLine, Role, RunId, ServerRelease, Timestamp};
-use cfgserver_state::{Entry, LEVEL, NewDrain, Outcome, SwitchProof, apply};
+use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
+use cfgserver_model::{InstanceInfo, PlannedWorkMode, ReplicaLine, Role, RunId, ServerRelease, Timestamp};
+use cfgserver_state::{CommandOutcome, Entry, LEVEL, NewDrain, SwitchProof, apply};
 
 use super::*;
 use crate::planned_work::instances::GroupView;
-use crate::planned_work::{DrainPlan, DrainRequest, Obstacle, ObstacleKind, PlannedRow, check_drain};
+use crate::planned_work::{DrainBlocker, DrainBlockerKind, DrainPlan, DrainRequest, PlannedRow, check_drain};
 
 mod next_primary;
 mod silent_proxies;
@@ -20,17 +20,17 @@ const THERE: Address = ADDRESSES[1];
 /// A group with its primary on a host that is drained, and a replica elsewhere.
 struct Drained {
     state: State,
-    watch: PlannedWatch,
+    watch: PlannedWorkReconciler,
     seen: BTreeMap<Address, Sighting>,
     /// Proxies, and whether they follow.
     proxies: BTreeMap<String, bool>,
     /// Proxies whose agents are silent.
-    silent: BTreeMap<String, Age>,
+    silent: BTreeMap<String, DurationMs>,
     now: u64,
 }
 
 /// The same sightings for every group.
-impl Observed for BTreeMap<Address, Sighting> {
+impl FleetObservations for BTreeMap<Address, Sighting> {
     fn sightings(&self, _: GroupId) -> Self {
         self.clone()
     }
@@ -38,7 +38,7 @@ impl Observed for BTreeMap<Address, Sighting> {
 
 struct SeenOf<'a>(&'a Drained);
 
-impl Observed for SeenOf<'_> {
+impl FleetObservations for SeenOf<'_> {
     fn sightings(&self, _: GroupId) -> BTreeMap<Address, Sighting> {
         self.0.seen.clone()
     }
@@ -47,7 +47,7 @@ impl Observed for SeenOf<'_> {
         self.0.proxies.clone()
     }
 
-    fn silent_proxies(&self, groups: &BTreeSet<GroupId>) -> BTreeMap<String, Age> {
+    fn silent_proxies(&self, groups: &BTreeSet<GroupId>) -> BTreeMap<String, DurationMs> {
         match groups.is_empty() {
             true => BTreeMap::new(),
             false => self.0.silent.clone(),
@@ -68,7 +68,7 @@ impl Drained {
     fn new() -> Self {
         let mut drained = Self {
             state: State::default(),
-            watch: PlannedWatch::new(Instant(0)),
+            watch: PlannedWorkReconciler::new(Instant(0)),
             seen: BTreeMap::new(),
             proxies: BTreeMap::new(),
             silent: BTreeMap::new(),
@@ -87,7 +87,7 @@ impl Drained {
         let (group, on) = (known.id, known.version);
         drained.apply(Command::Learn { group, on, members });
         drained.apply(Command::Planned {
-            change: PlannedWorkChange::Switch(PlannedWork::On),
+            change: PlannedWorkChange::Switch(PlannedWorkMode::On),
         });
         drained.sees(HERE, "a", THERE, "b");
         drained
@@ -100,27 +100,27 @@ impl Drained {
     fn apply(&mut self, command: Command) {
         let at = Timestamp(self.now);
         let applied = apply(&mut self.state, &Entry::new(command, at));
-        assert!(!matches!(applied.outcome, Outcome::Rejected(_)), "{applied:?}");
+        assert!(!matches!(applied.outcome, CommandOutcome::Rejected(_)), "{applied:?}");
     }
 
     fn sees(&mut self, primary: Address, its: &str, replica: Address, other: &str) {
-        let mut leads = facts(its, Role::Primary);
+        let mut leads = healthy_info(its, Role::Primary);
         leads.replicas = vec![ReplicaLine {
             address: replica,
             offset: 100,
         }];
-        let mut follows = facts(other, Role::Replica);
+        let mut follows = healthy_info(other, Role::Replica);
         follows.primary = Some(primary);
         self.seen = BTreeMap::from([(primary, self.up(leads)), (replica, self.up(follows))]);
     }
 
     fn up(&self, facts: InstanceInfo) -> Sighting {
-        seen_up(facts, Instant(self.now))
+        up_sighting(facts, Instant(self.now))
     }
 
     /// What a drain of this host would do, and the drain to begin.
     fn check(&self, host: IpAddr) -> (DrainPlan, NewDrain) {
-        let (times, now) = (Times::both(Timestamp(self.now)), Instant(self.now));
+        let (times, now) = (ClockReading::both(Timestamp(self.now)), Instant(self.now));
         check_drain(&self.state, &request(host), &SeenOf(self), &BTreeMap::new(), times, now)
     }
 
@@ -135,8 +135,8 @@ impl Drained {
 
     fn look(&mut self) -> Vec<PlannedStep> {
         let mut watch = std::mem::take(&mut self.watch);
-        let (times, now) = (Times::both(Timestamp(self.now)), Instant(self.now));
-        let steps = watch.look(&self.state, &SeenOf(self), &|_| false, times, now);
+        let (times, now) = (ClockReading::both(Timestamp(self.now)), Instant(self.now));
+        let steps = watch.poll(&self.state, &SeenOf(self), &|_| false, times, now);
         self.watch = watch;
         steps
     }
@@ -214,7 +214,7 @@ impl Drained {
             run_id: RunId::new("b"),
         });
         let (on, epoch) = (self.group().version, self.group().epoch);
-        let fault = cfgserver_model::Fault::Primary("a client blocks it".into());
+        let fault = cfgserver_model::FailoverAbortReason::Primary("a client blocks it".into());
         self.apply(Command::AbortFailover {
             group,
             on,
@@ -263,7 +263,7 @@ fn a_move_that_keeps_failing_rests_longer_each_time_under_any_leader_until_it_is
     let mut waits = Vec::new();
     for rest_ms in [30_000, 60_000, 120_000, 240_000] {
         drained.fails();
-        drained.watch = PlannedWatch::new(Instant(drained.now));
+        drained.watch = PlannedWorkReconciler::new(Instant(drained.now));
         drained.passes(rest_ms - 1);
         assert_eq!(drained.look(), [], "after less than {rest_ms} ms");
         waits.extend(drained.watch.rows[0].waits.clone());
@@ -281,7 +281,7 @@ fn a_move_that_keeps_failing_rests_longer_each_time_under_any_leader_until_it_is
     }
     drained.fails();
     let group = drained.group().id;
-    drained.watch.resumed(&drained.state, group);
+    drained.watch.on_resumed(&drained.state, group);
     drained.passes(1);
     drained.fails();
     drained.passes(30_000);
@@ -363,7 +363,7 @@ fn a_primary_is_never_given_back_to_a_newer_redis() {
         },
     });
     drained.sees(THERE, "b", HERE, "a");
-    let mut newer = facts("a", Role::Replica);
+    let mut newer = healthy_info("a", Role::Replica);
     (newer.release, newer.primary) = (ServerRelease::redis("7.2.4"), Some(THERE));
     let newer = drained.up(newer);
     drained.seen.insert(HERE, newer);
@@ -383,7 +383,7 @@ fn what_only_the_upgrade_cures_does_not_hold_its_host() {
         change: PlannedWorkChange::Drain(Box::new(new)),
     });
     let mut sees = |release: &str| {
-        let mut old = facts("b", Role::Replica);
+        let mut old = healthy_info("b", Role::Replica);
         (old.primary, old.primary_link_up, old.release) = (Some(HERE), false, ServerRelease::redis(release));
         let old = drained.up(old);
         drained.seen.insert(THERE, old);
@@ -406,18 +406,18 @@ fn a_minimum_of_replicas_that_cannot_be_read_speaks_against_a_drain() {
     let refused = |host: Address, info: &str| {
         let mut drained = Drained::new();
         for sighting in drained.seen.values_mut() {
-            sighting.info = Some(info.as_bytes().into());
+            sighting.raw_info = Some(info.as_bytes().into());
         }
         let (plan, _) = drained.check(host.ip);
         plan.refused.iter().map(|refused| refused.kind).collect::<Vec<_>>()
     };
     assert_eq!(refused(THERE, "connected_slaves:1\r\n"), []);
     let minimum = |good: u8| format!("connected_slaves:1\r\nmin_slaves_good_slaves:{good}\r\n");
-    assert_eq!(refused(THERE, &minimum(1)), [ObstacleKind::UnreadSettings]);
+    assert_eq!(refused(THERE, &minimum(1)), [DrainBlockerKind::UnreadSettings]);
     assert_eq!(refused(THERE, &minimum(0)), [], "no replica counts now");
     assert_eq!(
         refused(HERE, &minimum(0)),
-        [ObstacleKind::UnreadSettings],
+        [DrainBlockerKind::UnreadSettings],
         "the next primary"
     );
 }
@@ -428,13 +428,13 @@ fn two_drains_never_take_both_copies() {
     let (_, late) = drained.check(THERE.ip);
     drained.begin();
     let (plan, _) = drained.check(THERE.ip);
-    assert_eq!(plan.refused[0].kind, ObstacleKind::NoReplica, "{plan:?}");
+    assert_eq!(plan.refused[0].kind, DrainBlockerKind::NoReplica, "{plan:?}");
     let change = PlannedWorkChange::Drain(Box::new(late));
     let command = Command::Planned { change };
     let at = Timestamp(drained.now);
     let applied = apply(&mut drained.state, &Entry::new(command, at));
     assert!(
-        matches!(applied.outcome, Outcome::Rejected(_)),
+        matches!(applied.outcome, CommandOutcome::Rejected(_)),
         "both were checked at the same time"
     );
 }
@@ -447,13 +447,13 @@ fn an_instance_on_a_drained_host_takes_over_only_if_there_is_no_other() {
     let members = BTreeMap::from([(third, member("c"))]);
     let (id, on) = (known.id, known.version);
     drained.apply(Command::Learn { group: id, on, members });
-    let mut follows = facts("c", Role::Replica);
+    let mut follows = healthy_info("c", Role::Replica);
     follows.primary = Some(HERE);
     let follows = drained.up(follows);
     drained.seen.insert(third, follows);
     let best = |drained: &Drained| {
         let group = drained.group();
-        let (times, now) = (Times::both(Timestamp(drained.now)), Instant(drained.now));
+        let (times, now) = (ClockReading::both(Timestamp(drained.now)), Instant(drained.now));
         let look = GroupView::new(&drained.state, &group, &drained.seen, times, now);
         look.successors().best_of(|_| true)
     };

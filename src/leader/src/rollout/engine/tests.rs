@@ -1,9 +1,9 @@
-use cfgserver_model::testing::{facts, member};
-use cfgserver_model::{FailoverKind, Member, Mode, RunId, Setting, Sighting, Verdict};
-use cfgserver_state::{Command, Entry, FleetChange, NewRollout, Outcome, apply};
+use cfgserver_model::testing::{healthy_info, member};
+use cfgserver_model::{FailoverKind, GroupMode, Member, RunId, Setting, Sighting, Verdict};
+use cfgserver_state::{Command, CommandOutcome, Entry, FleetChange, RolloutOptions, apply};
 
 use super::*;
-use crate::rollout::{SeenSettings, SettingsReport};
+use crate::rollout::{ObservedSettings, SettingsReport};
 
 const SETTING: &str = "timeout";
 const GROUPS: u8 = 40;
@@ -12,7 +12,7 @@ const GROUPS: u8 = 40;
 struct Fleet {
     state: State,
     engine: RolloutEngine,
-    known: KnownSettings,
+    known: SettingsCache,
     values: BTreeMap<Address, &'static str>,
     refusing: BTreeSet<Address>,
     /// These stop answering when they are changed.
@@ -38,22 +38,22 @@ impl Sightings for Seen<'_> {
             true => Verdict::Down { since },
             false => Verdict::Up,
         };
-        let facts = facts("x", group.recorded_role(address));
+        let facts = healthy_info("x", group.recorded_role(address));
         Some(Sighting {
             verdict,
-            facts: Some(Arc::new(facts)),
-            facts_at: Some(since),
+            last_info: Some(Arc::new(facts)),
+            last_info_at: Some(since),
             ..Sighting::default()
         })
     }
 }
 
 impl Fleet {
-    fn new(wanted: NewRollout) -> Self {
+    fn new(wanted: RolloutOptions) -> Self {
         let mut fleet = Self {
             state: State::default(),
             engine: RolloutEngine::default(),
-            known: KnownSettings::default(),
+            known: SettingsCache::default(),
             values: BTreeMap::new(),
             refusing: BTreeSet::new(),
             fragile: BTreeSet::new(),
@@ -89,16 +89,16 @@ impl Fleet {
     fn apply(&mut self, command: Command) {
         let at = Timestamp(self.now);
         let applied = apply(&mut self.state, &Entry::new(command, at));
-        assert!(!matches!(applied.outcome, Outcome::Rejected(_)), "{applied:?}");
+        assert!(!matches!(applied.outcome, CommandOutcome::Rejected(_)), "{applied:?}");
     }
 
     fn look<T>(&self, with: impl FnOnce(&RolloutView<'_>) -> T) -> T {
         with(&RolloutView {
             state: &self.state,
-            wanted: &|_| WantedSettings::from([(SETTING.to_owned(), "5".to_owned())]),
-            known: &self.known,
+            desired: &|_| DesiredSettings::from([(SETTING.to_owned(), "5".to_owned())]),
+            observed: &self.known,
             sightings: &Seen(self),
-            times: Times::both(Timestamp(self.now)),
+            times: ClockReading::both(Timestamp(self.now)),
             now: Instant(self.now),
         })
     }
@@ -112,13 +112,13 @@ impl Fleet {
 
     fn know(&mut self, address: Address) {
         let value = self.values.get(&address).copied().unwrap_or("0");
-        let seen = SeenSettings::Values(BTreeMap::from([(SETTING, Some(value.to_owned()))]));
+        let seen = ObservedSettings::Values(BTreeMap::from([(SETTING, Some(value.to_owned()))]));
         self.known.put(address, seen, Instant(self.now));
     }
 
-    fn change(&mut self, address: Address) -> Changed {
+    fn change(&mut self, address: Address) -> SettingsUpdateResult {
         if self.refusing.contains(&address) {
-            return Changed::Refused("ERR no".to_owned());
+            return SettingsUpdateResult::Refused("ERR no".to_owned());
         }
         self.values.insert(address, "5");
         self.changed.push(address);
@@ -126,7 +126,7 @@ impl Fleet {
             self.down.insert(address);
         }
         self.know(address);
-        Changed::Set(Ok(()))
+        SettingsUpdateResult::Set(Ok(()))
     }
 
     /// One step; `false` when there is none.
@@ -139,7 +139,7 @@ impl Fleet {
             }
             RolloutStep::Note(news) => {
                 self.apply(Command::RollOut(news));
-                self.engine.noted();
+                self.engine.on_progress_committed();
             }
             RolloutStep::Change(groups) => {
                 for id in groups {
@@ -149,8 +149,9 @@ impl Fleet {
                             continue;
                         }
                         let changed = self.change(address);
-                        let ends = matches!(changed, Changed::Refused(_));
-                        self.engine.changed(&group, address, changed, Instant(self.now));
+                        let ends = matches!(changed, SettingsUpdateResult::Refused(_));
+                        self.engine
+                            .on_update_result(&group, address, changed, Instant(self.now));
                         if ends {
                             break;
                         }
@@ -175,7 +176,7 @@ fn name(number: u8) -> GroupName {
 
 #[test]
 fn one_group_comes_first_and_its_primary_last() {
-    let mut fleet = Fleet::new(NewRollout::default());
+    let mut fleet = Fleet::new(RolloutOptions::default());
     while fleet.changed.len() < 2 {
         assert!(fleet.step());
     }
@@ -192,10 +193,10 @@ fn one_group_comes_first_and_its_primary_last() {
 #[test]
 fn the_others_wait_while_the_first_group_is_tried() {
     let soak_ms = 600_000;
-    let mut fleet = Fleet::new(NewRollout {
+    let mut fleet = Fleet::new(RolloutOptions {
         soak_ms,
         only: Vec::new(),
-        ..NewRollout::default()
+        ..RolloutOptions::default()
     });
     let begun = fleet.now;
     while fleet.changed.len() <= 2 {
@@ -207,7 +208,7 @@ fn the_others_wait_while_the_first_group_is_tried() {
 
 #[test]
 fn it_stops_at_the_first_instance_that_refuses() {
-    let mut fleet = Fleet::new(NewRollout::default());
+    let mut fleet = Fleet::new(RolloutOptions::default());
     fleet.refusing.insert(at(0, 1));
     let RolloutStage::Stopped { instance, reason, .. } = fleet.run() else {
         panic!("not stopped")
@@ -219,7 +220,7 @@ fn it_stops_at_the_first_instance_that_refuses() {
 #[test]
 fn it_stops_when_an_instance_is_not_well_after_its_change() {
     for (number, most) in [(0, 2), (3, 2 + 2 * GROUPS_AT_ONCE)] {
-        let mut fleet = Fleet::new(NewRollout::default());
+        let mut fleet = Fleet::new(RolloutOptions::default());
         fleet.fragile.insert(at(number, 2));
         let stage = fleet.run();
         assert!(
@@ -232,7 +233,7 @@ fn it_stops_when_an_instance_is_not_well_after_its_change() {
 
 #[test]
 fn the_next_groups_wait_until_the_last_ones_are_seen_well() {
-    let mut fleet = Fleet::new(NewRollout::default());
+    let mut fleet = Fleet::new(RolloutOptions::default());
     let changed = 2 + 2 * GROUPS_AT_ONCE;
     while fleet.changed.len() < changed {
         assert!(fleet.step());
@@ -247,7 +248,7 @@ fn the_next_groups_wait_until_the_last_ones_are_seen_well() {
 /// The primary died of its change, and is replaced at once.
 #[test]
 fn a_failover_does_not_hide_an_instance_that_fell_after_its_change() {
-    let mut fleet = Fleet::new(NewRollout::default());
+    let mut fleet = Fleet::new(RolloutOptions::default());
     let changed = 2 + 2 * GROUPS_AT_ONCE;
     while fleet.changed.len() < changed {
         assert!(fleet.step());
@@ -272,7 +273,7 @@ fn a_failover_does_not_hide_an_instance_that_fell_after_its_change() {
         group: group.id,
         on: group.version,
         epoch: group.epoch,
-        fault: cfgserver_model::Fault::PrimaryBack,
+        fault: cfgserver_model::FailoverAbortReason::PrimaryBack,
     });
     let stage = fleet.run();
     assert!(
@@ -283,7 +284,7 @@ fn a_failover_does_not_hide_an_instance_that_fell_after_its_change() {
 
 #[test]
 fn an_instance_that_was_down_before_is_no_reason_to_stop() {
-    let mut fleet = Fleet::new(NewRollout::default());
+    let mut fleet = Fleet::new(RolloutOptions::default());
     // Another group is the first: this one is not well.
     fleet.down.insert(at(0, 2));
     while fleet.changed.is_empty() {
@@ -295,7 +296,7 @@ fn an_instance_that_was_down_before_is_no_reason_to_stop() {
 
 #[test]
 fn a_new_group_waits_until_its_replicas_have_their_first_copy() {
-    let mut fleet = Fleet::new(NewRollout::default());
+    let mut fleet = Fleet::new(RolloutOptions::default());
     let learn = |fleet: &mut Fleet, joining| {
         let group = fleet.state.group_named(name(0).as_str()).unwrap().clone();
         let member = Member {
@@ -321,15 +322,15 @@ fn a_new_group_waits_until_its_replicas_have_their_first_copy() {
 fn a_new_leader_goes_on_and_changes_nothing_twice() {
     for steps in 0..60 {
         let soak_ms = 2_000;
-        let mut fleet = Fleet::new(NewRollout {
+        let mut fleet = Fleet::new(RolloutOptions {
             soak_ms,
             only: Vec::new(),
-            ..NewRollout::default()
+            ..RolloutOptions::default()
         });
         for _ in 0..steps {
             fleet.step();
         }
-        (fleet.engine, fleet.known) = (RolloutEngine::default(), KnownSettings::default());
+        (fleet.engine, fleet.known) = (RolloutEngine::default(), SettingsCache::default());
         assert_eq!(fleet.run(), RolloutStage::Done, "after {steps} steps");
         let once: BTreeSet<&Address> = fleet.changed.iter().collect();
         assert_eq!(once.len(), fleet.changed.len(), "after {steps} steps");
@@ -347,10 +348,10 @@ fn group_of(address: Address) -> u8 {
 
 #[test]
 fn a_failover_goes_first_and_an_observed_group_is_left_alone() {
-    let mut fleet = Fleet::new(NewRollout::default());
+    let mut fleet = Fleet::new(RolloutOptions::default());
     fleet.apply(Command::Set {
         name: name(0),
-        settings: vec![Setting::Mode(Mode::Observe)],
+        settings: vec![Setting::Mode(GroupMode::Observe)],
     });
     let failing = fleet.state.group_named("g01").unwrap().clone();
     fleet.apply(Command::OpenFailover {
@@ -371,7 +372,7 @@ fn a_failover_goes_first_and_an_observed_group_is_left_alone() {
         group: failing.id,
         on: failing.version,
         epoch: failing.epoch,
-        fault: cfgserver_model::Fault::PrimaryBack,
+        fault: cfgserver_model::FailoverAbortReason::PrimaryBack,
     });
     let outage = fleet.state.group_named("g01").unwrap().clone();
     if outage.outage.is_some() {
@@ -397,10 +398,10 @@ fn a_failover_goes_first_and_an_observed_group_is_left_alone() {
 
 #[test]
 fn only_the_groups_that_are_meant_are_changed() {
-    let mut fleet = Fleet::new(NewRollout {
+    let mut fleet = Fleet::new(RolloutOptions {
         soak_ms: 0,
         only: vec!["g07".to_owned()],
-        ..NewRollout::default()
+        ..RolloutOptions::default()
     });
     assert_eq!(fleet.run(), RolloutStage::Done);
     assert_eq!(fleet.changed, [at(7, 2), at(7, 1)]);
@@ -408,13 +409,15 @@ fn only_the_groups_that_are_meant_are_changed() {
 
 #[test]
 fn instances_that_cannot_save_their_settings_are_noted() {
-    let mut fleet = Fleet::new(NewRollout::default());
+    let mut fleet = Fleet::new(RolloutOptions::default());
     let group = fleet.state.group_named("g00").unwrap().clone();
     while fleet.changed.is_empty() {
         assert!(fleet.step());
     }
-    let read_only = Changed::Set(Err("ERR Rewriting config file: Read-only file system".to_owned()));
-    fleet.engine.changed(&group, at(0, 1), read_only, Instant(fleet.now));
+    let read_only = SettingsUpdateResult::Set(Err("ERR Rewriting config file: Read-only file system".to_owned()));
+    fleet
+        .engine
+        .on_update_result(&group, at(0, 1), read_only, Instant(fleet.now));
     assert_eq!(fleet.run(), RolloutStage::Done);
     assert_eq!(fleet.state.rollout().unwrap().unsaved, BTreeSet::from([at(0, 1)]));
 }
@@ -422,7 +425,7 @@ fn instances_that_cannot_save_their_settings_are_noted() {
 #[test]
 fn a_new_policy_comes_before_a_new_maxmemory() {
     let text = str::to_owned;
-    let wanted = WantedSettings::from([
+    let wanted = DesiredSettings::from([
         (text("maxmemory"), text("1073741824")),
         (text("maxmemory-policy"), text("noeviction")),
     ]);
@@ -430,7 +433,7 @@ fn a_new_policy_comes_before_a_new_maxmemory() {
         Ok(vec![(text("maxmemory"), text("0"))]),
         Ok(vec![(text("maxmemory-policy"), text("allkeys-lru"))]),
     ];
-    let differences = SeenSettings::read(&wanted, replies).differences(&wanted);
+    let differences = ObservedSettings::read(&wanted, replies).differences(&wanted);
     let names: Vec<&str> = differences.iter().map(|one| one.setting.name).collect();
     assert_eq!(names, ["maxmemory-policy", "maxmemory"]);
 }

@@ -3,19 +3,19 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::access::{AnyVersion, CommandSpec, Reason, Subject, merge};
+use crate::access::{AclRequest, CommandSpec, DenialReason, PermissiveVocabulary, merge_selectors};
 
-fn rules(line: &str) -> Vec<Rule> {
+fn rules(line: &str) -> Vec<AclRule> {
     let words: Vec<&str> = line.split_whitespace().collect();
-    merge(&words)
+    merge_selectors(&words)
         .unwrap()
         .iter()
-        .map(|word| Rule::new(word).unwrap())
+        .map(|word| AclRule::new(word).unwrap())
         .collect()
 }
 
-fn made(line: &str) -> Result<User, AclRefusal> {
-    Users::default().after(&UserName::new("joe").unwrap(), &rules(line), &AnyVersion)
+fn made(line: &str) -> Result<User, SetUserError> {
+    Users::default().preview_rules(&UserName::new("joe").unwrap(), &rules(line), &PermissiveVocabulary)
 }
 
 fn user(line: &str) -> User {
@@ -105,15 +105,15 @@ fn passwords_are_added_removed_and_accepted() {
     let user = user("on >a >b >c <b >a");
     assert_eq!(user.passwords.len(), 2);
     for (password, good) in [("a", true), ("b", false), ("c", true), ("", false)] {
-        assert_eq!(user.accepts(password.as_bytes()), good, "{password}");
+        assert_eq!(user.accepts_password(password.as_bytes()), good, "{password}");
     }
-    assert!(!self::user("off >a").accepts(b"a") && !self::user("off nopass").accepts(b"a"));
-    assert!(self::user("on >a nopass").accepts(b"b") && !self::user("on nopass >a").accepts(b"b"));
-    assert!(!self::user("on nopass resetpass").accepts(b""));
+    assert!(!self::user("off >a").accepts_password(b"a") && !self::user("off nopass").accepts_password(b"a"));
+    assert!(self::user("on >a nopass").accepts_password(b"b") && !self::user("on nopass >a").accepts_password(b"b"));
+    assert!(!self::user("on nopass resetpass").accepts_password(b""));
 }
 
 /// Whether the user may send a command of these categories.
-fn may(line: &str, name: &str, categories: &[&'static str], words: &str) -> Result<(), (Reason, usize)> {
+fn may(line: &str, name: &str, categories: &[&'static str], words: &str) -> Result<(), (DenialReason, usize)> {
     let words: Vec<Bytes> = words
         .split_whitespace()
         .map(|word| Bytes::from(word.to_owned()))
@@ -123,7 +123,7 @@ fn may(line: &str, name: &str, categories: &[&'static str], words: &str) -> Resu
         "psubscribe" => (&[], &words),
         _ => (&[], &[]),
     };
-    user(line).check(&Subject {
+    user(line).check(&AclRequest {
         command: CommandSpec { name, categories },
         argument: words.first(),
         channels,
@@ -133,7 +133,7 @@ fn may(line: &str, name: &str, categories: &[&'static str], words: &str) -> Resu
 
 #[test]
 fn the_last_rule_about_a_command_holds() {
-    let denied = Err((Reason::Command, 0));
+    let denied = Err((DenialReason::Command, 0));
     for (line, name, expected) in [
         ("", "ping", denied),
         ("+ping", "ping", Ok(())),
@@ -152,7 +152,7 @@ fn the_last_rule_about_a_command_holds() {
 
 #[test]
 fn a_first_argument_alone_can_be_allowed() {
-    let denied = Err((Reason::Command, 0));
+    let denied = Err((DenialReason::Command, 0));
     for (line, words, expected) in [
         ("+info|sentinel", "SENTINEL", Ok(())),
         ("+info|sentinel", "server", denied),
@@ -167,7 +167,7 @@ fn a_first_argument_alone_can_be_allowed() {
 
 #[test]
 fn channels_match_patterns_and_patterns_are_compared_as_texts() {
-    let channel = |index| Err((Reason::Channel, index));
+    let channel = |index| Err((DenialReason::Channel, index));
     for (line, name, words, expected) in [
         ("+@all", "subscribe", "+sdown", channel(0)),
         ("+@all &+s*", "subscribe", "+sdown +switch-master", Ok(())),
@@ -180,8 +180,8 @@ fn channels_match_patterns_and_patterns_are_compared_as_texts() {
         assert_eq!(may(line, name, &[], words), expected, "{line}: {name} {words}");
     }
     let user = user("&a* (&b)");
-    assert!(user.may_hear(b"ab") && user.may_hear(b"b") && !user.may_hear(b"c"));
-    assert!(user.may_hear_pattern(b"a*") && !user.may_hear_pattern(b"ab"));
+    assert!(user.may_subscribe(b"ab") && user.may_subscribe(b"b") && !user.may_subscribe(b"c"));
+    assert!(user.may_psubscribe(b"a*") && !user.may_psubscribe(b"ab"));
 }
 
 #[test]
@@ -189,14 +189,22 @@ fn rules_and_users_are_bounded() {
     let long = "~".to_owned() + &"x".repeat(USER_BYTES_MAX / 2);
     let name = UserName::new("joe").unwrap();
     let mut users = Users::default();
-    let half = users.after(&name, &rules(&long), &AnyVersion).unwrap();
+    let half = users
+        .preview_rules(&name, &rules(&long), &PermissiveVocabulary)
+        .unwrap();
     users.put(name.clone(), half);
     let more = rules(&(long + "y"));
-    assert_eq!(users.after(&name, &more, &AnyVersion), Err(AclRefusal::TooLong));
+    assert_eq!(
+        users.preview_rules(&name, &more, &PermissiveVocabulary),
+        Err(SetUserError::TooLong)
+    );
     for number in 1..USERS_MAX {
         users.put(UserName::new(number.to_string()).unwrap(), User::default());
     }
     let new = UserName::new("new").unwrap();
-    assert_eq!(users.after(&new, &[], &AnyVersion), Err(AclRefusal::TooMany));
-    assert!(users.after(&name, &[], &AnyVersion).is_ok());
+    assert_eq!(
+        users.preview_rules(&new, &[], &PermissiveVocabulary),
+        Err(SetUserError::TooMany)
+    );
+    assert!(users.preview_rules(&name, &[], &PermissiveVocabulary).is_ok());
 }

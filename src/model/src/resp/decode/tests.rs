@@ -4,18 +4,18 @@ use proptest::prelude::*;
 
 use super::*;
 
-const SMALL: Limits = Limits {
+const SMALL: RequestLimits = RequestLimits {
     bulk_bytes_max: 100,
     elements_max: 10,
     line_bytes_max: 64,
     request_bytes_max: 600,
-    has_inline: true,
+    allow_inline: true,
 };
 
 type Decoded = (Vec<Vec<Vec<u8>>>, Option<ProtocolError>);
 
-fn decode_pieces(limits: Limits, pieces: &[&[u8]]) -> Decoded {
-    let mut decoder = Decoder::new(limits);
+fn decode_pieces(limits: RequestLimits, pieces: &[&[u8]]) -> Decoded {
+    let mut decoder = RequestDecoder::new(limits);
     let mut buffer = BytesMut::new();
     let mut requests = Vec::new();
     for piece in pieces {
@@ -114,7 +114,7 @@ fn quotes_must_pair_up() {
 
 #[test]
 fn an_announced_length_allocates_no_memory() {
-    let mut decoder = Decoder::new(Limits::PEER);
+    let mut decoder = RequestDecoder::new(RequestLimits::PEER);
     let mut buffer = BytesMut::from(&b"*1024\r\n$67108864\r\nx"[..]);
     let capacity = buffer.capacity();
     assert_eq!(decoder.decode(&mut buffer), Ok(None));
@@ -127,7 +127,10 @@ fn a_small_argument_does_not_keep_the_read_buffer() {
     let mut buffer = BytesMut::with_capacity(1 << 20);
     buffer.extend_from_slice(b"*1\r\n$4\r\nPING\r\n");
     let start = buffer.as_ptr();
-    let request = Decoder::new(Limits::CLIENT).decode(&mut buffer).unwrap().unwrap();
+    let request = RequestDecoder::new(RequestLimits::CLIENT)
+        .decode(&mut buffer)
+        .unwrap()
+        .unwrap();
     buffer.reserve(1 << 20);
     assert_eq!(buffer.as_ptr(), start, "the buffer was free to be used again");
     assert_eq!(request.name(), b"PING");
@@ -135,7 +138,7 @@ fn a_small_argument_does_not_keep_the_read_buffer() {
 
 #[test]
 fn a_half_request_is_partial() {
-    let mut decoder = Decoder::new(SMALL);
+    let mut decoder = RequestDecoder::new(SMALL);
     let mut buffer = BytesMut::new();
     assert!(!decoder.is_partial(&buffer));
     for piece in ["*", "1\r\n", "$4\r\n", "PI", "NG\r"] {
@@ -151,7 +154,7 @@ fn a_half_request_is_partial() {
 
 #[test]
 fn an_error_is_final() {
-    let mut decoder = Decoder::new(SMALL);
+    let mut decoder = RequestDecoder::new(SMALL);
     let mut buffer = BytesMut::from(&b"*x\r\n"[..]);
     assert!(decoder.decode(&mut buffer).is_err());
     buffer.clear();
@@ -183,14 +186,14 @@ proptest! {
             rest = left;
         }
         pieces.push(rest);
-        prop_assert_eq!(decode_pieces(Limits::CLIENT, &pieces), decode_pieces(Limits::CLIENT, &[&input]));
+        prop_assert_eq!(decode_pieces(RequestLimits::CLIENT, &pieces), decode_pieces(RequestLimits::CLIENT, &[&input]));
     }
 
     #[test]
     fn an_encoded_request_is_decoded_to_the_same_arguments(arguments in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..50), 1..8)) {
         let mut out = BytesMut::new();
         crate::resp::encode_request(&arguments, &mut out);
-        prop_assert_eq!(decode_pieces(Limits::CLIENT, &[&out]), (vec![arguments], None));
+        prop_assert_eq!(decode_pieces(RequestLimits::CLIENT, &[&out]), (vec![arguments], None));
     }
 
     #[test]

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use cfgserver_api::view::View;
 use cfgserver_model::Revision;
 use cfgserver_state::State;
-use cfgserver_state::sentinel::Published;
+use cfgserver_state::sentinel::RenderedEvent;
 use tracing::warn;
 
-use super::{Connection, Phase, WriteStage};
-use crate::events::{Subscription, Wanted};
+use super::{ClientConnectionPhase, Connection, WriteStage};
+use crate::events::{EventFilter, Subscription};
 use crate::proxies::ConnectedProxy;
 use crate::server::classify::{subscribes, subscribes_beyond_switches};
 
@@ -26,10 +26,10 @@ impl Connection {
         }
         if let Some(subscription) = &mut self.subscription {
             let will_want_more = self.requests.iter().any(subscribes_beyond_switches);
-            subscription.want(if self.session.hears_only_switches() && !will_want_more {
-                Wanted::Switches
+            subscription.set_filter(if self.session.receives_only_switches() && !will_want_more {
+                EventFilter::Switches
             } else {
-                Wanted::Everything
+                EventFilter::All
             });
         }
     }
@@ -40,7 +40,7 @@ impl Connection {
         };
         if subscription.overflowed() {
             warn!(target: "cfgserver::server", id = self.registration.id(), "subscriber closed: event queue full");
-            self.phase = Phase::Closed;
+            self.phase = ClientConnectionPhase::Closed;
             return;
         }
         if let Some(before) = self.revision_before_reply() {
@@ -68,7 +68,7 @@ impl Connection {
         }
     }
 
-    fn send_event(&mut self, event: &Published, view: &View<'_>) {
+    fn send_event(&mut self, event: &RenderedEvent, view: &View<'_>) {
         if let Some(reply) = self.session.deliver(event, view) {
             self.put(&reply);
         }
@@ -77,13 +77,17 @@ impl Connection {
     /// Registers a Sentinel-aware proxy when it subscribes, and warns if it would confuse two of
     /// its group names.
     pub(super) fn recognise_proxy(&mut self, state: &State) {
-        if let Some((short, long)) = self.session.take_prefix() {
+        if let Some((short, long)) = self.session.take_prefix_collision() {
             self.shared.prefix_warnings.warn(self.session.peer(), &short, &long);
         }
-        if let Some(report) = self.session.take_old_proxy(state) {
+        if let Some(report) = self.session.take_legacy_proxy_report(state) {
             // The former entry goes first: it has the same number.
             self.proxy = None;
-            self.proxy = Some(ConnectedProxy::note(&self.shared.board, self.registration.id(), report));
+            self.proxy = Some(ConnectedProxy::register(
+                &self.shared.board,
+                self.registration.id(),
+                report,
+            ));
         }
     }
 
@@ -97,7 +101,7 @@ impl Connection {
     }
 
     /// Replies to a completed write. Returns the event that was held until then.
-    pub(super) fn reply_to_write(&mut self) -> Option<Arc<Published>> {
+    pub(super) fn reply_to_write(&mut self) -> Option<Arc<RenderedEvent>> {
         let write = self.write.take()?;
         if let WriteStage::Done((reply, _)) = write.stage {
             self.put(&reply);

@@ -1,19 +1,19 @@
 //! Delays a connection's next request: for `CLIENT PAUSE`, or because a better reply will soon be
 //! possible.
 
-use cfgserver_api::commands::{Awaited, awaited};
+use cfgserver_api::commands::{WaitCondition, wait_condition};
 use cfgserver_api::view::View;
 use cfgserver_model::resp::Request;
 use cfgserver_model::{Instant, Revision};
 
-use super::{Connection, Phase};
-use crate::board::Settled;
+use super::{ClientConnectionPhase, Connection};
+use crate::board::StartupProgress;
 use crate::server::ServerState;
 use crate::server::pause::Pause;
 
 /// Why the next request is not answered yet.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Hold {
+pub(super) enum RequestDelay {
     Pause(Pause),
     /// The node can give a better reply soon, for example when it has caught up with its cluster.
     Deferral(Deferral),
@@ -24,44 +24,44 @@ pub(super) enum Hold {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deferral {
     until: Instant,
-    settled: Settled,
+    settled: StartupProgress,
     revision: Revision,
 }
 
 impl Connection {
     /// Returns why the request must wait, if it must. No request waits while the server is
     /// stopping.
-    pub(super) fn hold_for(&mut self, request: &Request, view: &View<'_>) -> Option<Hold> {
-        let pause = self.shared.pauses.of(request, view.now).map(Hold::Pause);
-        let hold = pause.or_else(|| self.deferral_of(request, view).map(Hold::Deferral))?;
+    pub(super) fn delay_for(&mut self, request: &Request, view: &View<'_>) -> Option<RequestDelay> {
+        let pause = self.shared.pauses.affecting(request, view.now).map(RequestDelay::Pause);
+        let hold = pause.or_else(|| self.deferral_of(request, view).map(RequestDelay::Deferral))?;
         (!self.shared.tasks.stopping().is_cancelled()).then_some(hold)
     }
 
     /// Returns the deferral of a request, if any. Pipelined requests share one deadline; otherwise
     /// the last of a hundred lookups would wait a hundred times as long.
     fn deferral_of(&mut self, request: &Request, view: &View<'_>) -> Option<Deferral> {
-        let awaited = awaited(&mut self.session, view, request, self.requests.front())?;
-        if awaited == Awaited::NextRequest && self.phase != Phase::Open {
+        let awaited = wait_condition(&mut self.session, view, request, self.requests.front())?;
+        if awaited == WaitCondition::NextRequest && self.phase != ClientConnectionPhase::Open {
             return None;
         }
         let since = *self.deferred_since.get_or_insert(view.now);
-        let until = awaited.until(since, view.node);
+        let until = awaited.deadline(since, view.node);
         (view.now < until).then(|| Deferral {
             until,
-            settled: Settled::of(view.node),
+            settled: StartupProgress::of(view.node),
             revision: view.state.revision(),
         })
     }
 }
 
-impl Hold {
+impl RequestDelay {
     /// Resolves when the request should be tried again.
-    pub(super) async fn over(self, shared: &ServerState) {
+    pub(super) async fn wait(self, shared: &ServerState) {
         let deferral = match self {
-            Self::Pause(pause) => return shared.pauses.over(pause, &shared.clock).await,
+            Self::Pause(pause) => return shared.pauses.wait_until_over(pause, &shared.clock).await,
             Self::Deferral(deferral) => deferral,
         };
-        let (mut settled, mut revision) = (shared.board.watch_settled(), shared.board.watch_revision());
+        let (mut settled, mut revision) = (shared.board.watch_startup_progress(), shared.board.watch_revision());
         let stopping = shared.tasks.stopping();
         tokio::select! {
             biased;

@@ -5,31 +5,31 @@ use std::io;
 use std::task::Poll;
 use std::time::Duration;
 
-use cfgserver_api::commands::Survey;
-use cfgserver_api::status::Whole;
+use cfgserver_api::commands::DeferredReply;
+use cfgserver_api::status::DocumentKind;
 use cfgserver_io::net::Stream;
 use cfgserver_model::GroupName;
 use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors;
 use tracing::info;
 
-use super::hold::Hold;
-use super::{Connection, DatedReply, PendingWrite, Phase, WriteStage};
+use super::hold::RequestDelay;
+use super::{ClientConnectionPhase, Connection, PendingWrite, ReplyAtRevision, WriteStage};
 use crate::events::Subscription;
 use crate::server::ServerState;
 use crate::server::close_signal::CloseReason;
-use crate::server::input::Read;
+use crate::server::input::SocketReadResult;
 
 /// Timeout for a connection to close while the server is stopping.
-const DRAIN_LIMIT: Duration = Duration::from_millis(800);
+const DRAIN_CLOSE_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// Why a waiting connection woke up.
-pub(super) enum Woken {
+pub(super) enum ConnectionWakeup {
     Readable,
     Writable,
     Events,
     /// The cluster has executed or refused the write.
-    Written(DatedReply),
+    Written(ReplyAtRevision),
     /// The delayed request can be retried.
     Resumed,
     /// A partial request or a TLS handshake timed out.
@@ -39,7 +39,7 @@ pub(super) enum Woken {
     CloseTimeout,
 }
 
-impl From<CloseReason> for Woken {
+impl From<CloseReason> for ConnectionWakeup {
     fn from(reason: CloseReason) -> Self {
         match reason {
             CloseReason::Killed => Self::Killed,
@@ -49,8 +49,8 @@ impl From<CloseReason> for Woken {
 }
 
 impl Connection {
-    pub(super) async fn wait(&mut self, stream: &Stream) -> io::Result<Woken> {
-        let open = self.phase == Phase::Open;
+    pub(super) async fn wait(&mut self, stream: &Stream) -> io::Result<ConnectionWakeup> {
+        let open = self.phase == ClientConnectionPhase::Open;
         let room = self.has_room();
         // While a request is held the socket is read, to notice a client that disconnects; but at most one more
         // request.
@@ -65,7 +65,7 @@ impl Connection {
         }
         let deadline = match self.securing_since {
             Some(since) => Some(since.plus(self.shared.options.handshake_ms)),
-            None => incomplete_since.map(|since| since.plus(self.shared.options.half_frame_ms)),
+            None => incomplete_since.map(|since| since.plus(self.shared.options.partial_request_timeout_ms)),
         };
         // An event that waits for the reply to a write holds back all later events.
         let sends_events = room && self.write.as_ref().is_none_or(|write| write.held_event.is_none());
@@ -78,10 +78,10 @@ impl Connection {
                     return Poll::Ready(Ok(reason.into()));
                 }
                 if let Poll::Ready(ready) = stream.poll_readable(context) {
-                    return Poll::Ready(ready.map(|()| Woken::Readable));
+                    return Poll::Ready(ready.map(|()| ConnectionWakeup::Readable));
                 }
                 match subscription.map_or(Poll::Pending, |subscription| subscription.poll_ready(context)) {
-                    Poll::Ready(()) => Poll::Ready(Ok(Woken::Events)),
+                    Poll::Ready(()) => Poll::Ready(Ok(ConnectionWakeup::Events)),
                     Poll::Pending => Poll::Pending,
                 }
             })
@@ -89,19 +89,19 @@ impl Connection {
         }
         tokio::select! {
             biased;
-            () = close_signal.killed(), if self.phase != Phase::Closed => Ok(Woken::Killed),
-            () = close_signal.draining(), if open && has_received => Ok(Woken::Draining),
-            ready = stream.readable(), if reading => ready.map(|()| Woken::Readable),
+            () = close_signal.killed(), if self.phase != ClientConnectionPhase::Closed => Ok(ConnectionWakeup::Killed),
+            () = close_signal.draining(), if open && has_received => Ok(ConnectionWakeup::Draining),
+            ready = stream.readable(), if reading => ready.map(|()| ConnectionWakeup::Readable),
             // After `readable`: a first request that has already arrived is answered, and the connection is not reset.
-            () = close_signal.draining(), if open => Ok(Woken::Draining),
-            ready = stream.writable(), if !self.output.is_empty() || stream.has_unsent() => ready.map(|()| Woken::Writable),
-            () = events(&mut self.subscription, sends_events) => Ok(Woken::Events),
-            reply = written(&mut self.write) => Ok(Woken::Written(reply)),
-            () = resumed(self.hold, &self.shared) => Ok(Woken::Resumed),
+            () = close_signal.draining(), if open => Ok(ConnectionWakeup::Draining),
+            ready = stream.writable(), if !self.output.is_empty() || stream.has_unsent() => ready.map(|()| ConnectionWakeup::Writable),
+            () = events(&mut self.subscription, sends_events) => Ok(ConnectionWakeup::Events),
+            reply = written(&mut self.write) => Ok(ConnectionWakeup::Written(reply)),
+            () = resumed(self.hold, &self.shared) => Ok(ConnectionWakeup::Resumed),
             () = self.shared.clock.sleep_until(deadline.unwrap_or_default()), if deadline.is_some() => {
-                Ok(Woken::Incomplete)
+                Ok(ConnectionWakeup::Incomplete)
             }
-            () = close_timeout(&self.shared), if !open => Ok(Woken::CloseTimeout),
+            () = close_timeout(&self.shared), if !open => Ok(ConnectionWakeup::CloseTimeout),
         }
     }
 
@@ -110,45 +110,49 @@ impl Connection {
         self.write.is_none() && self.hold.is_none() && self.output.is_empty()
     }
 
-    pub(super) fn react(&mut self, woken: Woken, stream: &Stream) -> io::Result<()> {
+    pub(super) fn react(&mut self, woken: ConnectionWakeup, stream: &Stream) -> io::Result<()> {
         match woken {
-            Woken::Readable => match self.input.read(stream)? {
-                Read::Bytes(count) => {
+            ConnectionWakeup::Readable => match self.input.read(stream)? {
+                SocketReadResult::Bytes(count) => {
                     self.shared.counters.input(count);
                     if self.hold.is_none() {
                         self.deferred_since = None;
                     }
                 }
-                Read::Nothing => {}
-                Read::End if matches!(self.hold, Some(Hold::Pause(_))) => self.phase = Phase::Closed,
-                Read::End => self.phase = Phase::Finishing(None),
+                SocketReadResult::Nothing => {}
+                SocketReadResult::End if matches!(self.hold, Some(RequestDelay::Pause(_))) => {
+                    self.phase = ClientConnectionPhase::Closed
+                }
+                SocketReadResult::End => self.phase = ClientConnectionPhase::Finishing(None),
             },
             // The next step sends and delivers.
-            Woken::Writable | Woken::Events | Woken::Resumed => {}
-            Woken::Killed | Woken::CloseTimeout => self.phase = Phase::Closed,
-            Woken::Written(reply) => self.written(reply),
-            Woken::Incomplete if self.securing_since.is_some() => {
+            ConnectionWakeup::Writable | ConnectionWakeup::Events | ConnectionWakeup::Resumed => {}
+            ConnectionWakeup::Killed | ConnectionWakeup::CloseTimeout => self.phase = ClientConnectionPhase::Closed,
+            ConnectionWakeup::Written(reply) => self.written(reply),
+            ConnectionWakeup::Incomplete if self.securing_since.is_some() => {
                 let limit_ms = self.shared.options.handshake_ms;
                 let id = self.registration.id();
                 info!(target: "cfgserver::server", id, limit_ms, "connection closed: no TLS handshake");
-                self.phase = Phase::Closed;
+                self.phase = ClientConnectionPhase::Closed;
             }
-            Woken::Incomplete => {
-                let limit_ms = self.shared.options.half_frame_ms;
+            ConnectionWakeup::Incomplete => {
+                let limit_ms = self.shared.options.partial_request_timeout_ms;
                 let id = self.registration.id();
                 info!(target: "cfgserver::server", id, limit_ms, "connection closed: incomplete request");
                 let error = format!("ERR Protocol error: request not complete after {limit_ms} ms");
-                self.phase = Phase::Finishing(Some(error));
+                self.phase = ClientConnectionPhase::Finishing(Some(error));
             }
-            Woken::Draining if self.input.has_received() => self.phase = Phase::Finishing(None),
-            Woken::Draining => self.phase = Phase::Reset,
+            ConnectionWakeup::Draining if self.input.has_received() => {
+                self.phase = ClientConnectionPhase::Finishing(None)
+            }
+            ConnectionWakeup::Draining => self.phase = ClientConnectionPhase::Reset,
         }
         Ok(())
     }
 
     /// Delays the reply to a wrong password. Later requests on this connection wait for it.
     pub(super) fn reply_later(&mut self, reply: Reply) {
-        let over = self.shared.hold_back_login(self.session.peer());
+        let over = self.shared.delay_failed_auth(self.session.peer());
         self.reply_after(None, async move {
             over.await;
             (reply, 0)
@@ -157,7 +161,7 @@ impl Connection {
 
     /// Renders an expensive reply on the survey thread. Later requests on this connection wait for
     /// it.
-    pub(super) fn survey(&mut self, survey: Survey) {
+    pub(super) fn survey(&mut self, survey: DeferredReply) {
         let made = self.shared.clone().survey(survey);
         self.reply_after(
             None,
@@ -167,9 +171,9 @@ impl Connection {
 
     /// Replies with a JSON document that includes the leader's data. Later requests on this
     /// connection wait for it.
-    pub(super) fn document(&mut self, made: Survey, whole: Whole) {
-        let deputy = self.session.deputy(self.shared.clock.now());
-        let made = self.shared.clone().whole(deputy, made, whole);
+    pub(super) fn document(&mut self, made: DeferredReply, whole: DocumentKind) {
+        let deputy = self.session.internal_session(self.shared.clock.now());
+        let made = self.shared.clone().complete_document(deputy, made, whole);
         self.reply_after(None, async move { (made.await, 0) });
     }
 
@@ -178,7 +182,7 @@ impl Connection {
     pub(super) fn reply_after(
         &mut self,
         monitors: Option<GroupName>,
-        reply: impl Future<Output = DatedReply> + Send + 'static,
+        reply: impl Future<Output = ReplyAtRevision> + Send + 'static,
     ) {
         self.write = Some(PendingWrite {
             stage: WriteStage::Running(Box::pin(reply)),
@@ -189,7 +193,7 @@ impl Connection {
 
     /// Records the reply to a write. For a subscriber the next step sends it, in order with the
     /// write's events.
-    fn written(&mut self, reply: DatedReply) {
+    fn written(&mut self, reply: ReplyAtRevision) {
         if let Some(write) = &mut self.write {
             write.stage = WriteStage::Done(reply);
         }
@@ -211,21 +215,21 @@ async fn events(subscription: &mut Option<Subscription>, sends_events: bool) {
 /// Resolves when a closing connection made no progress for too long: the client may have stopped reading.
 async fn close_timeout(shared: &ServerState) {
     let limit = if shared.tasks.stopping().is_cancelled() {
-        DRAIN_LIMIT
+        DRAIN_CLOSE_TIMEOUT
     } else {
-        Duration::from_millis(shared.options.half_frame_ms)
+        Duration::from_millis(shared.options.partial_request_timeout_ms)
     };
     tokio::time::sleep(limit).await;
 }
 
-async fn resumed(hold: Option<Hold>, shared: &ServerState) {
+async fn resumed(hold: Option<RequestDelay>, shared: &ServerState) {
     match hold {
-        Some(hold) => hold.over(shared).await,
+        Some(hold) => hold.wait(shared).await,
         None => std::future::pending().await,
     }
 }
 
-async fn written(write: &mut Option<PendingWrite>) -> DatedReply {
+async fn written(write: &mut Option<PendingWrite>) -> ReplyAtRevision {
     match write {
         Some(PendingWrite {
             stage: WriteStage::Running(reply),

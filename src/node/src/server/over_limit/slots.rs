@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 pub const SLOTS_PER_WAITING: usize = 3;
 
 /// A bounded pool of connection slots that evicts the oldest connection when full.
-pub(crate) struct Slots {
+pub(crate) struct ConnectionSlots {
     max: usize,
     free: Arc<Semaphore>,
     queues: Mutex<Queues>,
@@ -39,11 +39,11 @@ struct Queue(VecDeque<(u64, CancellationToken)>);
 pub(crate) struct Slot {
     id: u64,
     revoked: CancellationToken,
-    slots: Arc<Slots>,
+    slots: Arc<ConnectionSlots>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Slots {
+impl ConnectionSlots {
     /// Creates slots for `max` waiting connections and as many closing ones.
     pub(crate) fn new(max: usize) -> Self {
         Self {
@@ -55,7 +55,7 @@ impl Slots {
 
     /// Waits for a free slot and takes it for a connection in the waiting state. Never returns
     /// `None` while the server exists.
-    pub(crate) async fn enter(self: &Arc<Self>) -> Option<Slot> {
+    pub(crate) async fn acquire(self: &Arc<Self>) -> Option<Slot> {
         let permit = self.free.clone().acquire_owned().await.ok()?;
         let mut queues = self.lock();
         queues.last_id += 1;
@@ -128,10 +128,10 @@ mod tests {
 
     #[tokio::test]
     async fn one_connection_too_many_revokes_the_oldest_slot_of_its_state() {
-        let slots = Arc::new(Slots::new(2));
+        let slots = Arc::new(ConnectionSlots::new(2));
         let mut taken = Vec::new();
         for _ in 0..3 {
-            taken.push(slots.enter().await.unwrap());
+            taken.push(slots.acquire().await.unwrap());
         }
         assert_eq!(revoked(&taken), [true, false, false]);
         taken.iter_mut().for_each(Slot::begin_closing);
@@ -142,13 +142,13 @@ mod tests {
 
     #[tokio::test]
     async fn no_slot_is_free_until_a_task_has_ended() {
-        let slots = Arc::new(Slots::new(1));
+        let slots = Arc::new(ConnectionSlots::new(1));
         let mut taken = Vec::new();
         for _ in 0..SLOTS_PER_WAITING {
-            taken.push(slots.enter().await.unwrap());
+            taken.push(slots.acquire().await.unwrap());
         }
-        assert!(slots.enter().now_or_never().is_none());
+        assert!(slots.acquire().now_or_never().is_none());
         taken.pop();
-        assert!(slots.enter().now_or_never().is_some());
+        assert!(slots.acquire().now_or_never().is_some());
     }
 }

@@ -4,9 +4,9 @@ use std::sync::{Arc, MutexGuard};
 
 use cfgserver_io::lock;
 use cfgserver_model::Revision;
-use cfgserver_model::access::{DenialLog, Login, Users};
+use cfgserver_model::access::{AuthState, DenialLog, Users};
 
-use super::{Inner, Registration, Registry};
+use super::{ConnectionRegistry, Inner, Registration};
 
 /// The users that the open connections were last checked against.
 #[derive(Default)]
@@ -15,7 +15,7 @@ pub(super) struct KnownUsers {
     revision: Revision,
 }
 
-impl Registry {
+impl ConnectionRegistry {
     /// Rechecks connections after the ACL users changed, and closes those that are no longer
     /// authorized. Returns how many were closed.
     pub(crate) fn update_users(&self, users: &Arc<Users>, revision: Revision) -> usize {
@@ -28,7 +28,7 @@ impl Registry {
         if Arc::ptr_eq(&before, users) {
             return 0;
         }
-        let has_changed = |login: &Login| {
+        let has_changed = |login: &AuthState| {
             let name = login.user_name();
             before.get(name) != users.get(name)
         };
@@ -51,7 +51,7 @@ impl Inner {
         };
         let topics = self.topics.get(&id);
         let (channels, patterns) = topics.map(|topics| (&topics.channels, &topics.patterns)).unzip();
-        login.may_stay(
+        login.may_stay_connected(
             &self.known_users.users,
             channels.into_iter().flatten(),
             patterns.into_iter().flatten(),
@@ -76,7 +76,7 @@ impl Inner {
 impl Registration {
     /// Records the connection's ACL user as of `revision`. Call it after setting its subscriptions.
     /// Closes the connection if a later user change has revoked its access.
-    pub(crate) fn set_login(&self, login: &Login, revision: Revision) {
+    pub(crate) fn set_login(&self, login: &AuthState, revision: Revision) {
         let mut inner = self.registry.lock();
         inner.logins.insert(self.id, login.clone());
         if revision < inner.known_users.revision && !inner.may_stay(self.id) {
@@ -88,7 +88,7 @@ impl Registration {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_model::access::{AnyVersion, Identity, Rule, UserName};
+    use cfgserver_model::access::{AclRule, PermissiveVocabulary, UserIdentity, UserName};
 
     use super::super::tests::registry;
     use super::*;
@@ -97,17 +97,20 @@ mod tests {
 
     fn joe(rules: &str) -> Arc<Users> {
         let (mut users, name) = (Users::default(), UserName::new("joe").unwrap());
-        let rules: Vec<Rule> = rules
+        let rules: Vec<AclRule> = rules
             .split(' ')
-            .map(|rule| Rule::new(rule.as_bytes()).unwrap())
+            .map(|rule| AclRule::new(rule.as_bytes()).unwrap())
             .collect();
-        let user = users.after(&name, &rules, &AnyVersion).unwrap();
+        let user = users.preview_rules(&name, &rules, &PermissiveVocabulary).unwrap();
         users.put(name, user);
         Arc::new(users)
     }
 
-    fn as_joe(users: &Users) -> Login {
-        Login::User(Identity::new(UserName::new("joe").unwrap(), users.get("joe").unwrap()))
+    fn as_joe(users: &Users) -> AuthState {
+        AuthState::User(UserIdentity::new(
+            UserName::new("joe").unwrap(),
+            users.get("joe").unwrap(),
+        ))
     }
 
     #[tokio::test]

@@ -7,35 +7,35 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use bytes::Bytes;
 use cfgserver_io::clock::Clock;
 use cfgserver_model::{ClusterId, Event, Instant, MyId};
-use cfgserver_state::{Record, State, apply};
+use cfgserver_state::{State, StateRecord, apply};
 use futures_util::FutureExt;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, Membership};
 
-use super::samples::{log_id, node, used};
-use crate::consensus::feed::{ApplySink, Feed};
-use crate::consensus::identity::Identity;
+use super::samples::{log_id, node, populated};
+use crate::consensus::feed::{ApplyFeed, ApplySink};
+use crate::consensus::identity::NodeIdentity;
 use crate::consensus::log::LogStore;
 use crate::consensus::records::encode;
-use crate::consensus::state_machine::{AppliedRecord, Loaded, SnapshotRecord, StateMachine};
+use crate::consensus::state_machine::{AppliedRecord, SnapshotRecord, StateMachine, StoredStateMachine};
 use crate::consensus::types::{LogEntry, SnapshotMeta, StoredMembership, Vote};
-use crate::storage::{MemoryStore, Meta, Store};
+use crate::storage::{MemoryStore, MetaKey, Store};
 
 /// The entries up to this one are applied and in the snapshot.
 const APPLIED: u64 = 4;
 /// The entries before this one are purged.
 const FIRST: u64 = 2;
 
-struct Deaf;
+struct NullApplySink;
 
-impl ApplySink for Deaf {
+impl ApplySink for NullApplySink {
     fn applied(&self, _: Arc<State>, _: Vec<Event>) {}
     fn replaced(&self, _: Arc<State>, _: Arc<State>) {}
 }
 
 #[derive(Clone)]
-struct Image {
-    metas: BTreeMap<Meta, Vec<u8>>,
+struct DataDirImage {
+    metas: BTreeMap<MetaKey, Vec<u8>>,
     log: Vec<(u64, Vec<u8>)>,
     records: Vec<(Vec<u8>, Vec<u8>)>,
 }
@@ -58,11 +58,11 @@ pub fn data_directory(bytes: &[u8]) {
     }
 }
 
-impl Image {
+impl DataDirImage {
     fn damage(&mut self, place: usize, kind: u8, at: usize, data: &[u8]) {
-        let places = Meta::ALL.len() + self.log.len() + 2 * self.records.len() + 1;
+        let places = MetaKey::ALL.len() + self.log.len() + 2 * self.records.len() + 1;
         let place = place % places;
-        let other = self.metas.get(&Meta::ALL[at % Meta::ALL.len()]).cloned();
+        let other = self.metas.get(&MetaKey::ALL[at % MetaKey::ALL.len()]).cloned();
         let Some(value) = self.place(place) else {
             return self.records.push((data.to_vec(), other.unwrap_or_default()));
         };
@@ -83,8 +83,8 @@ impl Image {
     }
 
     fn place(&mut self, place: usize) -> Option<&mut Vec<u8>> {
-        let (metas, log) = (Meta::ALL.len(), self.log.len());
-        if let Some(meta) = Meta::ALL.get(place) {
+        let (metas, log) = (MetaKey::ALL.len(), self.log.len());
+        if let Some(meta) = MetaKey::ALL.get(place) {
             return Some(self.metas.entry(*meta).or_default());
         }
         if let Some((_, entry)) = self.log.get_mut(place - metas) {
@@ -98,11 +98,11 @@ impl Image {
     fn store(&self) -> io::Result<MemoryStore> {
         let store = MemoryStore::new();
         store.append(self.log.clone(), Box::new(drop))?;
-        let record = |(key, value): &(Vec<u8>, Vec<u8>)| Record {
+        let record = |(key, value): &(Vec<u8>, Vec<u8>)| StateRecord {
             key: key.clone(),
             value: Some(value.clone()),
         };
-        let records: Vec<Record> = self.records.iter().map(record).collect();
+        let records: Vec<StateRecord> = self.records.iter().map(record).collect();
         let metas = self.metas.iter().map(|(meta, value)| (*meta, value.clone()));
         store.write_state(&records, metas.collect())?;
         Ok(store)
@@ -111,7 +111,7 @@ impl Image {
     /// Asserts that no stored record was skipped while loading.
     fn is_all_in(&self, store: &MemoryStore, state: State) {
         let kept = store.state().unwrap_or_default();
-        let keys = |records: Vec<Record>| records.into_iter().map(|record| record.key).collect::<Vec<_>>();
+        let keys = |records: Vec<StateRecord>| records.into_iter().map(|record| record.key).collect::<Vec<_>>();
         let stored: Vec<Vec<u8>> = kept.into_iter().map(|(key, _)| key).collect();
         let mut own = keys(state.all_records());
         own.sort_unstable();
@@ -132,11 +132,11 @@ static CLOCK: LazyLock<Clock> = LazyLock::new(Clock::start);
 fn read(store: &MemoryStore) -> io::Result<State> {
     let waits = || io::Error::from(io::ErrorKind::WouldBlock);
     let store: Arc<dyn Store> = Arc::new(copy(store)?);
-    _ = Identity::load(store.as_ref())?;
-    let loaded = Loaded::from(store.as_ref())?;
+    _ = NodeIdentity::load(store.as_ref())?;
+    let loaded = StoredStateMachine::from(store.as_ref())?;
     _ = loaded.members();
     let state = loaded.state.clone();
-    let feed = Feed::start(Arc::new(Deaf), state.clone(), loaded.index(), Instant(0));
+    let feed = ApplyFeed::start(Arc::new(NullApplySink), state.clone(), loaded.index(), Instant(0));
     _ = StateMachine::new(store.clone(), loaded, Arc::new(feed), *CLOCK)?;
     let mut log = LogStore::new(store);
     _ = log.get_log_state().now_or_never().ok_or_else(waits)??;
@@ -155,10 +155,10 @@ fn copy(store: &MemoryStore) -> io::Result<MemoryStore> {
 }
 
 #[expect(clippy::expect_used, reason = "a literal of this file")]
-fn good() -> &'static Image {
-    static GOOD: OnceLock<Image> = OnceLock::new();
+fn good() -> &'static DataDirImage {
+    static GOOD: OnceLock<DataDirImage> = OnceLock::new();
     GOOD.get_or_init(|| {
-        let (_, log) = used();
+        let (_, log) = populated();
         let mut state = State::default();
         for entry in log.iter().filter(|entry| entry.log_id.index <= APPLIED) {
             if let EntryPayload::Normal(entry) = &entry.payload {
@@ -182,7 +182,7 @@ fn good() -> &'static Image {
             },
             data: encode(&records.iter().map(bytes).collect::<Vec<_>>()).into(),
         };
-        let identity = Identity {
+        let identity = NodeIdentity {
             node_id: 1,
             cluster: Some(ClusterId("cluster".into())),
             incarnation: "aa".to_owned(),
@@ -191,15 +191,15 @@ fn good() -> &'static Image {
             round_trip_ms: 0,
         };
         let metas = BTreeMap::from([
-            (Meta::Vote, encode(&Vote::new_committed(1, 1))),
-            (Meta::Committed, encode(&log_id(log.len() as u64))),
-            (Meta::Purged, encode(&log_id(FIRST - 1))),
-            (Meta::Applied, encode(&AppliedRecord { last, membership })),
-            (Meta::Snapshot, encode(&snapshot)),
-            (Meta::Identity, encode(&identity)),
+            (MetaKey::Vote, encode(&Vote::new_committed(1, 1))),
+            (MetaKey::Committed, encode(&log_id(log.len() as u64))),
+            (MetaKey::Purged, encode(&log_id(FIRST - 1))),
+            (MetaKey::Applied, encode(&AppliedRecord { last, membership })),
+            (MetaKey::Snapshot, encode(&snapshot)),
+            (MetaKey::Identity, encode(&identity)),
         ]);
         let kept = log.iter().filter(|entry| entry.log_id.index >= FIRST);
-        Image {
+        DataDirImage {
             metas,
             log: kept.map(|entry| (entry.log_id.index, encode(entry))).collect(),
             records,

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use cfgserver_model::{
     Address, ClusterId, FailoverKind, GroupId, GroupName, Lineage, Member, MyId, Node, NodeRole, RunId, Timestamp,
 };
-use cfgserver_state::{Command, Entry, Outcome, State, SwitchProof, apply};
+use cfgserver_state::{Command, CommandOutcome, Entry, State, SwitchProof, apply};
 use openraft::EntryPayload;
 
 use crate::consensus::types::{LogEntry, LogId};
@@ -46,7 +46,7 @@ pub(super) fn log_id(index: u64) -> LogId {
 }
 
 /// Returns a populated sample state, and the log that produced it.
-pub(super) fn used() -> &'static (State, Vec<LogEntry>) {
+pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
     static USED: OnceLock<(State, Vec<LogEntry>)> = OnceLock::new();
     USED.get_or_init(|| {
         let run_id = RunId::new("a".repeat(40));
@@ -110,7 +110,7 @@ pub(super) fn used() -> &'static (State, Vec<LogEntry>) {
         for (index, command) in commands.into_iter().enumerate() {
             let entry = Entry::new(command, Timestamp(1_000 * index as u64));
             let applied = apply(&mut state, &entry);
-            assert!(matches!(applied.outcome, Outcome::Done { .. }), "{applied:?}");
+            assert!(matches!(applied.outcome, CommandOutcome::Done { .. }), "{applied:?}");
             log.push(LogEntry {
                 log_id: log_id(index as u64 + 1),
                 payload: EntryPayload::Normal(entry),

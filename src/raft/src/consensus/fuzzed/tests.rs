@@ -54,12 +54,12 @@ fn damaged(bytes: Vec<u8>) -> impl Strategy<Value = Vec<u8>> {
 }
 
 fn any_entry() -> impl Strategy<Value = Vec<u8>> {
-    let entries: Vec<Vec<u8>> = used().1.iter().map(encode).collect();
+    let entries: Vec<Vec<u8>> = populated().1.iter().map(encode).collect();
     prop::sample::select(entries).prop_flat_map(damaged)
 }
 
 fn snapshot() -> Vec<u8> {
-    let pairs = used().0.all_records().into_iter();
+    let pairs = populated().0.all_records().into_iter();
     let pairs = pairs.filter_map(|record| Some((Bytes::from(record.key), Bytes::from(record.value?))));
     encode(&pairs.collect::<Vec<_>>())
 }

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_leader::fleet::{Fleet, FleetGroup, FleetRequest};
-use cfgserver_model::pools::{Pool, PoolConfig, PoolName, PoolServer, Rights, ServerName};
-use cfgserver_model::ring::{Distribution, HashTag, KeyHash, Rules};
-use cfgserver_model::{Group, GroupOwn, OwnSettings, ReadOverride, Setting, Timestamp};
-use cfgserver_state::proxies::{ProxyReport, ProxyRequest, ProxyState, SeenProxy};
+use cfgserver_model::pools::{ClientRights, Pool, PoolConfig, PoolName, PoolServer, ServerName};
+use cfgserver_model::ring::{Distribution, HashTag, KeyHash, RingConfig};
+use cfgserver_model::{Group, GroupOverrides, ReadOverride, Setting, SettingOverrides, Timestamp};
+use cfgserver_state::proxies::{ObservedProxy, ProxyReport, ProxyRequest, ProxyState};
 use cfgserver_state::{
-    AppliedFile, AppliedGroup, Command, FleetChange, Header, NewGroup, OwnChange, PoolChange, State, read_whole,
+    AppliedFile, AppliedGroup, Command, FleetChange, NewGroup, OwnSettingsChange, PoolChange, State, StateHeader,
+    decode_exact,
 };
 use cfgserver_test_support::golden::Book;
 
@@ -17,7 +18,7 @@ use super::groups::group;
 use super::values::{header, host, name, run_id, v4, v6};
 
 fn pool_config() -> PoolConfig {
-    let rules = Rules {
+    let rules = RingConfig {
         hash: KeyHash::Murmur,
         distribution: Distribution::Ketama,
         hash_tag: Some(HashTag::new("{}").unwrap()),
@@ -52,8 +53,8 @@ fn pool_with_reads() -> Pool {
 fn pool_with_clients() -> Pool {
     let mut config = pool_config();
     let mut put = |range: &str, rights| assert!(config.clients.put(range.parse().unwrap(), rights));
-    put("10.9.0.7", Rights::Read);
-    put("10.1.0.0/24", Rights::Both);
+    put("10.9.0.7", ClientRights::Read);
+    put("10.1.0.0/24", ClientRights::Both);
     Pool::new(PoolName::new("upsilon").unwrap(), Arc::new(config), 295)
 }
 
@@ -96,12 +97,12 @@ pub(super) fn proxy_requests() -> [ProxyRequest; 6] {
         chars: None,
         requests: BTreeMap::new(),
     };
-    let seen = SeenProxy {
+    let seen = ObservedProxy {
         report: report.clone(),
         age_ms: 70_000,
         by: None,
     };
-    let handed_over = SeenProxy {
+    let handed_over = ObservedProxy {
         by: Some(1),
         ..seen.clone()
     };
@@ -125,15 +126,15 @@ pub(super) fn proxy_requests() -> [ProxyRequest; 6] {
     ]
 }
 
-fn own_settings() -> OwnSettings {
-    OwnSettings {
+fn own_settings() -> SettingOverrides {
+    SettingOverrides {
         settings: vec![Setting::DownAfterMs(5_000), Setting::Inherit("quorum".into())],
         redis: BTreeMap::from([("timeout".to_owned(), "5".to_owned())]),
     }
 }
 
 pub(super) fn with_own_settings(mut group: Group) -> Group {
-    group.own = GroupOwn {
+    group.own = GroupOverrides {
         names: Some(BTreeSet::from(["auth-pass".into(), "quorum".into()])),
         redis: BTreeMap::from([("timeout".to_owned(), "5".to_owned())]),
         changed: 290,
@@ -171,7 +172,7 @@ pub(super) fn change() -> FleetChange {
         on: 280,
         config: Some(Arc::new(pool_config())),
     };
-    let own_change = OwnChange {
+    let own_change = OwnSettingsChange {
         on: 290,
         settings: own_settings().settings,
         redis: Some(own_settings().redis),
@@ -232,7 +233,7 @@ pub(super) fn request() -> FleetRequest {
 #[test]
 fn records_of_pools_keep_their_bytes() {
     let mut book = Book::new("pools.txt", "Records of pools and of what apply has set: MessagePack.");
-    let header = Header {
+    let header = StateHeader {
         fleet: Some(Arc::new(applied_file())),
         ..header()
     };
@@ -289,7 +290,7 @@ fn records_of_pools_keep_their_bytes() {
         ..applied_group()
     };
     let again = |bytes: &[u8]| {
-        let applied: AppliedGroup = read_whole(bytes).map_err(std::io::Error::other)?;
+        let applied: AppliedGroup = decode_exact(bytes).map_err(std::io::Error::other)?;
         Ok(rmp_serde::to_vec_named(&applied).unwrap())
     };
     book.record(

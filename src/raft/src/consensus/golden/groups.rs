@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Abort, Automatic, Failover, FailoverKind, Fault, Fork, Group, GroupConfig, GroupId, GroupOwn, Member, Monitored,
-    Outage, Stage, Switch, Timestamp,
+    AbortedFailover, AutoFailover, Failover, FailoverAbortReason, FailoverKind, FailoverStage, Fork, Group,
+    GroupConfig, GroupId, GroupOverrides, Member, OriginalMonitorArgs, Outage, Switch, Timestamp,
 };
 
 use super::values::{host, member, name, run_id, steps, v4, v6};
@@ -29,7 +29,7 @@ pub(super) fn with_priority(mut group: Group) -> Group {
 
 /// The same, and automatic failover is off for a while.
 pub(super) fn in_maintenance(mut group: Group) -> Group {
-    group.config.automatic = Automatic::OffUntil(Timestamp(1_700_000_000_000));
+    group.config.automatic = AutoFailover::OffUntil(Timestamp(1_700_000_000_000));
     group
 }
 
@@ -45,12 +45,12 @@ pub(super) fn group() -> Group {
     Group {
         id: GroupId(7),
         name: name("orders"),
-        monitored: Monitored {
+        monitored: OriginalMonitorArgs {
             host: None,
             address: v4(1),
             quorum: 2,
         },
-        own: GroupOwn::default(),
+        own: GroupOverrides::default(),
         config: GroupConfig {
             auth_user: "user".to_owned(),
             auth_pass: "secret".to_owned().into(),
@@ -79,7 +79,7 @@ pub(super) fn group() -> Group {
             old_run_id: Some(run_id('b')),
             opened_at: at,
             twin: None,
-            stage: Stage::Reconfigure { steps: steps() },
+            stage: FailoverStage::Reconfigure { steps: steps() },
         }),
         outage: Some(Outage {
             since: at,
@@ -101,10 +101,10 @@ pub(super) fn group() -> Group {
             from_run_id: Some(run_id('b')),
             to_run_id: None,
         }],
-        abort: Some(Abort {
+        abort: Some(AbortedFailover {
             epoch: 69_999,
             at,
-            fault: Fault::NoGoodReplica,
+            fault: FailoverAbortReason::NoGoodReplica,
             replicas: BTreeMap::from([(v6(), "never synced".into())]),
         }),
         version: 300,
@@ -116,8 +116,8 @@ pub(super) fn group() -> Group {
 pub(super) fn undoing(mut group: Group) -> Group {
     if let Some(failover) = &mut group.failover {
         failover.kind = FailoverKind::Coordinated;
-        failover.stage = Stage::Undo {
-            fault: Fault::Primary("did not step down in time".into()),
+        failover.stage = FailoverStage::Undo {
+            fault: FailoverAbortReason::Primary("did not step down in time".into()),
         };
     }
     group
@@ -126,7 +126,7 @@ pub(super) fn undoing(mut group: Group) -> Group {
 /// The same group one stage earlier, when its address has not changed.
 pub(super) fn promoting(mut group: Group) -> Group {
     if let Some(failover) = &mut group.failover {
-        failover.stage = Stage::Promote;
+        failover.stage = FailoverStage::Promote;
         group.primary = failover.old_primary;
     }
     for switch in &mut group.switches {

@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Author, By, ClusterId, Loss, LossCount, LostWrites, SavedWrites, Timestamp};
+use cfgserver_model::{
+    Author, ClusterId, LossCount, LostWrites, NodeLostWritesFile, RequestedBy, Timestamp, WriteLoss,
+};
 use cfgserver_state::{
-    AppliedFile, Changed, ChangedValue, Command, Happened, Header, HistoryRecord, ObjectKind, State, SwitchKind,
-    Switched,
+    AppliedFile, ChangedValue, Command, HistoryEvent, HistoryRecord, ObjectKind, OperatorChange, State, StateHeader,
+    SwitchKind, SwitchRecord,
 };
 use cfgserver_test_support::golden::Book;
 
 use super::groups::group;
 use super::values::{header, name, v4};
 
-pub(super) fn by() -> By {
+pub(super) fn by() -> RequestedBy {
     Some(Arc::new(Author {
         operator: "admin1@laptop".into(),
         user: "ops".into(),
@@ -29,7 +31,7 @@ pub(super) fn found() -> Command {
     }
 }
 
-fn changed() -> Happened {
+fn changed() -> HistoryEvent {
     let values = vec![ChangedValue {
         kind: ObjectKind::Group,
         option: "quorum".into(),
@@ -37,11 +39,11 @@ fn changed() -> Happened {
         after: Some("3".into()),
         names: vec!["orders".into(), "users".into()],
     }];
-    Happened::Changed(Changed { values, left_out: 1 })
+    HistoryEvent::Changed(OperatorChange { values, left_out: 1 })
 }
 
-fn switched() -> Happened {
-    Happened::Switched(Switched {
+fn switched() -> HistoryEvent {
+    HistoryEvent::Switched(SwitchRecord {
         group: name("orders"),
         kind: SwitchKind::Coordinated,
         from: v4(1),
@@ -69,7 +71,7 @@ fn records_of_the_history_keep_their_bytes() {
         by: by(),
         ..AppliedFile::default()
     };
-    let header = Header {
+    let header = StateHeader {
         level: 3,
         founded: 3,
         fleet: Some(Arc::new(file)),
@@ -117,13 +119,13 @@ pub(super) fn lost_writes() -> LostWrites {
     LostWrites {
         instance: v4(1),
         at: Timestamp(1_700_000_000_000),
-        loss: Loss::Counted(LossCount {
+        loss: WriteLoss::Counted(LossCount {
             writes: 7,
             keys: 5,
             bytes: 924,
             at_least: false,
         }),
-        saved: Some(SavedWrites {
+        saved: Some(NodeLostWritesFile {
             node: 2,
             file: "orders.10.0.0.1-6379.101.resp".into(),
         }),

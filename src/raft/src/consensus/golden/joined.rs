@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_leader::fleet::FleetRequest;
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::Timestamp;
-use cfgserver_model::pools::{Joined, Joins, PoolName, StreamCheck};
+use cfgserver_model::pools::{JoinedPair, JoinedPoolsRecord, PoolName, StreamCheck};
 use cfgserver_relay::{JoinedAction, JoinedRequest};
-use cfgserver_state::{AppliedJoined, Command, FleetChange, Header, JoinedChange};
+use cfgserver_state::{AppliedJoined, Command, FleetChange, JoinedChange, StateHeader};
 use cfgserver_test_support::golden::Book;
 
 use super::values::{header, v4};
@@ -86,7 +86,7 @@ fn records_and_requests_of_joined_pools_keep_their_bytes() {
         "The header with joined pools, and requests about them: MessagePack.",
     );
     let pools = [pool("carts-bj"), pool("carts-nj")];
-    let joined = Joined {
+    let joined = JoinedPair {
         pools: pools.clone(),
         regions: ["bj".to_owned(), "nj".to_owned()],
         changed: 280,
@@ -97,13 +97,13 @@ fn records_and_requests_of_joined_pools_keep_their_bytes() {
         big: EPOCH + 3,
     };
     let mut header = header();
-    header.joins = std::sync::Arc::new(Joins {
+    header.joins = std::sync::Arc::new(JoinedPoolsRecord {
         pools: BTreeMap::from([(pool("carts"), joined)]),
         keepers: BTreeSet::from([v4(9)]),
         check: Some(check()),
     });
     book.record("header", 0, &rmp_serde::to_vec_named(&header).unwrap(), |bytes| {
-        let header: Header = rmp_serde::from_slice(bytes).map_err(std::io::Error::other)?;
+        let header: StateHeader = rmp_serde::from_slice(bytes).map_err(std::io::Error::other)?;
         rmp_serde::to_vec_named(&header).map_err(std::io::Error::other)
     });
     for (title, action) in [

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_leader::planned_work::{
-    DrainRequest, MemberWish, MembersRequest, PlannedRequest, SwitchRequest, TakeoverRequest,
+    DrainRequest, MembersRequest, MembershipAction, PlannedRequest, SwitchRequest, TakeoverRequest,
 };
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{
-    Drain, DrainStage, FailoverRegion, FormerMember, GroupId, Joining, Membership, PlannedWork, PrimaryWish,
-    ReplicasListed, Setting, TakenPrimary, Takeover, Timestamp,
+    DesiredPrimary, Drain, DrainStage, DrainedPrimary, FailoverRegion, FormerMember, GroupId, JoiningInstance,
+    Membership, PlannedWorkMode, RegionTakeover, ReplicasListed, Setting, Timestamp,
 };
 use cfgserver_state::{
-    Command, FleetChange, Header, MembersChange, NewDrain, NewMembers, PlannedWorkChange, State, read_whole,
+    Command, DesiredMembers, FleetChange, MembersChange, NewDrain, PlannedWorkChange, State, StateHeader, decode_exact,
 };
 use cfgserver_test_support::golden::Book;
 
@@ -32,9 +32,9 @@ pub(super) fn commands() -> Vec<Command> {
         copies: BTreeMap::from([(GroupId(7), BTreeSet::from([v4(2)]))]),
     };
     let changes = vec![
-        PlannedWorkChange::Switch(PlannedWork::On),
-        PlannedWorkChange::Switch(PlannedWork::Paused),
-        PlannedWorkChange::Switch(PlannedWork::PausedUntil(END)),
+        PlannedWorkChange::Switch(PlannedWorkMode::On),
+        PlannedWorkChange::Switch(PlannedWorkMode::Paused),
+        PlannedWorkChange::Switch(PlannedWorkMode::PausedUntil(END)),
         PlannedWorkChange::Drain(Box::new(new)),
         PlannedWorkChange::HostReady { host, on },
         PlannedWorkChange::EndDrain { host, on: Some(on) },
@@ -66,15 +66,15 @@ pub(super) fn commands() -> Vec<Command> {
     planned.chain(members_commands()).chain([stays, waits]).collect()
 }
 
-fn takeover() -> Takeover {
-    Takeover {
+fn takeover() -> RegionTakeover {
+    RegionTakeover {
         to: "nj".to_owned(),
         until: END,
     }
 }
 
-fn joining() -> Joining {
-    Joining {
+fn joining() -> JoiningInstance {
+    JoiningInstance {
         run_id: run_id('b'),
         may_discard: true,
         copies: true,
@@ -83,11 +83,11 @@ fn joining() -> Joining {
 
 fn members_commands() -> Vec<Command> {
     let (group, on, address) = (GroupId(7), 280, v4(2));
-    let new = NewMembers {
+    let new = DesiredMembers {
         on,
         joining: BTreeMap::from([(address, joining())]),
         leaving: BTreeSet::from([v4(1)]),
-        ..NewMembers::default()
+        ..DesiredMembers::default()
     };
     let changes = vec![
         MembersChange::Want(new.clone()),
@@ -147,7 +147,7 @@ fn membership() -> Membership {
 fn records_of_instances_that_join_and_leave_keep_their_bytes() {
     let mut book = Book::new("members.txt", "Instances that join and leave groups: MessagePack.");
     let again = |bytes: &[u8]| {
-        let membership: Membership = read_whole(bytes).map_err(std::io::Error::other)?;
+        let membership: Membership = decode_exact(bytes).map_err(std::io::Error::other)?;
         Ok(rmp_serde::to_vec_named(&membership).unwrap())
     };
     book.record("membership", 0, &rmp_serde::to_vec_named(&membership()).unwrap(), again);
@@ -172,7 +172,7 @@ pub(super) fn requests() -> [PlannedRequest; 5] {
         group: name("orders"),
         address: v4(2),
         host: None,
-        wish: MemberWish::JoinAndDiscard,
+        wish: MembershipAction::JoinAndDiscard,
     };
     let switch = SwitchRequest {
         to: "nj".to_owned(),
@@ -199,7 +199,7 @@ pub(super) fn requests() -> [PlannedRequest; 5] {
 }
 
 fn drain(stage: DrainStage) -> Drain {
-    let taken = TakenPrimary {
+    let taken = DrainedPrimary {
         address: v4(1),
         at: 280,
     };
@@ -219,8 +219,8 @@ fn drain(stage: DrainStage) -> Drain {
 #[test]
 fn records_of_planned_work_keep_their_bytes() {
     let mut book = Book::new("planned.txt", "Records of planned work: MessagePack.");
-    let header = Header {
-        planned_work: PlannedWork::PausedUntil(END),
+    let header = StateHeader {
+        planned_work: PlannedWorkMode::PausedUntil(END),
         ..header()
     };
     let header = rmp_serde::to_vec_named(&header).unwrap();
@@ -255,8 +255,8 @@ fn records_of_planned_work_keep_their_bytes() {
     book.close();
 }
 
-pub(super) fn primary_wish() -> PrimaryWish {
-    PrimaryWish {
+pub(super) fn primary_wish() -> DesiredPrimary {
+    DesiredPrimary {
         to: v4(1),
         until: Timestamp(1_700_000_000_000),
         reason: "after the outage".into(),

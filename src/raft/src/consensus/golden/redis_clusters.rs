@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_leader::fleet::FleetRequest;
 use cfgserver_leader::planned_work::PlannedRequest;
 use cfgserver_model::{
-    ClusterNodeId, ClusterShape, ClusterWork, EarlyEnd, GivenUpMove, HaltedWork, JoiningNode, KnownNode, KnownNodes,
-    Measure, Mode, PromotionKind, Recovery, RedisCluster, RedisClusterConfig, ReplaceAfter, Replacement, Setting,
-    ShardMove, ShardWish, SlotBatch, SlotGoal, SlotMove, SlotPlan, SlotRoute, SlotWork, Slots, Timestamp,
+    AbortedSlotWork, BalanceMetric, ClusterNodeId, ClusterShape, ClusterWork, DesiredShardPrimary, GroupMode,
+    JoiningNode, KnownNode, KnownNodes, NodeReplacement, PromotionKind, RedisCluster, RedisClusterConfig,
+    RedisClusterRecovery, ReplaceAfter, Setting, ShardMove, ShardMoveBackoff, SlotBatch, SlotGoal, SlotMove, SlotPlan,
+    SlotRoute, SlotWork, SlotWorkAbort, Slots, Timestamp,
 };
 use cfgserver_redis_cluster::{ClusterAction, ClusterRequest, MissingReport};
 use cfgserver_state::{AppliedRedisCluster, Command, FleetChange, PlannedWorkChange, RedisClusterChange, State};
@@ -30,7 +31,7 @@ fn config() -> RedisClusterConfig {
             shards: Some(6),
             replicas: Some(1),
         },
-        settings: vec![Setting::Mode(Mode::Observe)],
+        settings: vec![Setting::Mode(GroupMode::Observe)],
     }
 }
 
@@ -50,8 +51,8 @@ fn nodes() -> KnownNodes {
     BTreeMap::from([(id("1"), primary), (id("2"), idle)])
 }
 
-fn wish() -> ShardWish {
-    ShardWish {
+fn wish() -> DesiredShardPrimary {
+    DesiredShardPrimary {
         to: id("2"),
         until: END,
         spreads: true,
@@ -78,12 +79,12 @@ fn work() -> ClusterWork {
         wishes: BTreeMap::from([(1, wish())]),
         taken: BTreeMap::from([(1, id("1"))]),
         moving: moving(PromotionKind::Planned).moving,
-        given_up: Some(GivenUpMove {
+        given_up: Some(ShardMoveBackoff {
             count: 2,
             until: END,
             why: "it was not elected".to_owned(),
         }),
-        replacing: Some(Replacement {
+        replacing: Some(NodeReplacement {
             shard: 1,
             old: id("1"),
             old_address: v4(1),
@@ -91,7 +92,7 @@ fn work() -> ClusterWork {
             spare_address: v4(3),
             is_asked: true,
         }),
-        recovery: Some(Recovery {
+        recovery: Some(RedisClusterRecovery {
             dead: BTreeSet::from([id("1")]),
             at: BTreeSet::from([v4(4)]),
             until: END,
@@ -101,9 +102,9 @@ fn work() -> ClusterWork {
         freed: BTreeSet::from([v4(6)]),
         slots: Some(slot_work()),
         absent: BTreeMap::from([(id("2"), 1)]),
-        halted: Some(HaltedWork {
+        halted: Some(AbortedSlotWork {
             goal: SlotGoal::Close,
-            end: EarlyEnd::Cancelled,
+            end: SlotWorkAbort::Cancelled,
         }),
     }
 }
@@ -121,7 +122,7 @@ fn slot_work() -> SlotWork {
         bytes: 900,
     };
     SlotWork {
-        goal: SlotGoal::Even(Measure::Load),
+        goal: SlotGoal::Even(BalanceMetric::Load),
         since: END,
         rounds: 1,
         plan: SlotPlan {
@@ -144,7 +145,7 @@ fn slot_work() -> SlotWork {
         moved: Slots::of([6]),
         moved_bytes: 300,
         pinned: Some((Slots::of([9]), "a big key".to_owned())),
-        ends: Some(EarlyEnd::Failed("OOM".to_owned())),
+        ends: Some(SlotWorkAbort::Failed("OOM".to_owned())),
     }
 }
 
@@ -211,7 +212,7 @@ pub(super) fn requests() -> [(&'static str, PlannedRequest); 6] {
         ),
         ("take a Redis Cluster over", request(ClusterAction::Takeover { at })),
         ("close slots", request(ClusterAction::Close { keep: by })),
-        ("reshard", request(ClusterAction::Reshard(Measure::Memory))),
+        ("reshard", request(ClusterAction::Reshard(BalanceMetric::Memory))),
         ("missing primaries", PlannedRequest::Missing(report)),
     ]
 }

@@ -4,20 +4,20 @@ use std::collections::BTreeSet;
 
 use cfgserver_leader::rollout::SettingsQuery;
 use cfgserver_model::Timestamp;
-use cfgserver_state::{Command, FirstGroup, NewRollout, Rollout, RolloutNews, RolloutStage};
+use cfgserver_state::{CanaryGroup, Command, Rollout, RolloutOptions, RolloutStage, RolloutUpdate};
 
 use super::values::{name, v4, v6};
 
-pub(super) fn new() -> NewRollout {
-    NewRollout {
+pub(super) fn new() -> RolloutOptions {
+    RolloutOptions {
         soak_ms: 600_000,
         only: vec!["sigma".to_owned()],
-        ..NewRollout::default()
+        ..RolloutOptions::default()
     }
 }
 
 fn stages() -> [RolloutStage; 6] {
-    let first = FirstGroup {
+    let first = CanaryGroup {
         group: name("orders"),
         ill: BTreeSet::from([v6()]),
     };
@@ -52,7 +52,7 @@ pub(super) fn records() -> Vec<Rollout> {
 
 pub(super) fn commands() -> Vec<Command> {
     let news = |stage| {
-        Command::RollOut(RolloutNews {
+        Command::RollOut(RolloutUpdate {
             begun: 290,
             stage,
             unsaved: BTreeSet::from([v4(2)]),

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::{PoolName, ServerName, Split, SplitStage};
-use cfgserver_model::{Fork, GroupId, Lineage, Timestamp, Twin};
-use cfgserver_state::{Command, FleetChange, PlannedWorkChange, SplitChange, SwitchProof, read_whole};
+use cfgserver_model::{Fork, GroupId, Lineage, SplitCandidate, Timestamp};
+use cfgserver_state::{Command, FleetChange, PlannedWorkChange, SplitChange, SwitchProof, decode_exact};
 use cfgserver_test_support::golden::Book;
 
 use super::values::{name, run_id, v4};
@@ -64,7 +64,7 @@ pub(super) fn commands() -> Vec<Command> {
             on,
             candidate: v4(2),
             run_id: run_id('b'),
-            twin: Twin {
+            twin: SplitCandidate {
                 address: v4(3),
                 run_id: run_id('c'),
             },
@@ -91,7 +91,7 @@ pub(super) fn commands() -> Vec<Command> {
 fn records_of_splits_keep_their_bytes() {
     let mut book = Book::new("splits.txt", "Servers that get groups of their own: MessagePack.");
     let again = |bytes: &[u8]| {
-        let split: Split = read_whole(bytes).map_err(std::io::Error::other)?;
+        let split: Split = decode_exact(bytes).map_err(std::io::Error::other)?;
         Ok(rmp_serde::to_vec_named(&split).unwrap())
     };
     let left = BTreeSet::from([name("sigma-s1")]);

@@ -1,6 +1,6 @@
 //! Fixed values about users.
 
-use cfgserver_model::access::{AnyVersion, Rule, User, UserName, Users};
+use cfgserver_model::access::{AclRule, PermissiveVocabulary, User, UserName, Users};
 use cfgserver_state::{Command, State};
 use cfgserver_test_support::golden::Book;
 
@@ -10,9 +10,9 @@ fn name(text: &str) -> UserName {
     UserName::new(text).unwrap()
 }
 
-fn rules(line: &str) -> Vec<Rule> {
+fn rules(line: &str) -> Vec<AclRule> {
     let words = line.split(' ');
-    words.map(|word| Rule::new(word.as_bytes()).unwrap()).collect()
+    words.map(|word| AclRule::new(word.as_bytes()).unwrap()).collect()
 }
 
 pub(super) fn commands() -> [Command; 2] {
@@ -28,7 +28,9 @@ pub(super) fn commands() -> [Command; 2] {
 }
 
 fn user(line: &str) -> User {
-    let user = Users::default().after(&name("joe"), &rules(line), &AnyVersion).unwrap();
+    let user = Users::default()
+        .preview_rules(&name("joe"), &rules(line), &PermissiveVocabulary)
+        .unwrap();
     User { created: 290, ..user }
 }
 

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::{
-    Address, Automatic, ClusterId, FailoverKind, Fault, GroupId, GroupName, HostName, Identity, Lineage, Member, Mode,
-    MyId, Node, NodeRole, PlannedWork, ReconfStep, RunId, Setting, Standing, Timestamp,
+    Address, AutoFailover, ClusterId, FailoverAbortReason, FailoverKind, GroupId, GroupMode, GroupName, HostName,
+    IdentityPolicy, Lineage, Member, MyId, Node, NodeRole, OrderAuthority, PlannedWorkMode, ReconfStep, RunId, Setting,
+    Timestamp,
 };
 use cfgserver_state::{
-    Announced, Command, Entry, Header, Relocation, ResetGroup, SharedSetting, SharedSettings, SwitchProof,
+    AnnouncedAddress, Command, Entry, Relocation, ResetGroup, SharedSetting, SharedSettings, StateHeader, SwitchProof,
 };
 use openraft::EntryPayload;
 
@@ -112,10 +113,10 @@ fn settings() -> Vec<Setting> {
         Setting::ParallelSyncs(1),
         Setting::RefusedAfterMs(500),
         Setting::RebootDownAfterMs(60_000),
-        Setting::Mode(Mode::Manage),
-        Setting::Mode(Mode::Observe),
-        Setting::Identity(Identity::Open),
-        Setting::Identity(Identity::Strict),
+        Setting::Mode(GroupMode::Manage),
+        Setting::Mode(GroupMode::Observe),
+        Setting::Identity(IdentityPolicy::Open),
+        Setting::Identity(IdentityPolicy::Strict),
         Setting::AuthUser("user".to_owned()),
         Setting::AuthPass("secret".to_owned().into()),
     ]
@@ -134,17 +135,17 @@ pub(super) fn later_settings() -> Vec<Setting> {
 
 fn maintenance() -> Vec<Setting> {
     let end = Timestamp(1_700_000_000_000);
-    let all = [Automatic::On, Automatic::Off, Automatic::OffUntil(end)];
+    let all = [AutoFailover::On, AutoFailover::Off, AutoFailover::OffUntil(end)];
     all.map(Setting::Automatic).into()
 }
 
-fn faults() -> [Fault; 5] {
+fn faults() -> [FailoverAbortReason; 5] {
     [
-        Fault::NoGoodReplica,
-        Fault::Candidate("it died".into()),
-        Fault::PrimaryBack,
-        Fault::Timeout,
-        Fault::Primary("did not step down in time".into()),
+        FailoverAbortReason::NoGoodReplica,
+        FailoverAbortReason::Candidate("it died".into()),
+        FailoverAbortReason::PrimaryBack,
+        FailoverAbortReason::Timeout,
+        FailoverAbortReason::Primary("did not step down in time".into()),
     ]
 }
 
@@ -202,7 +203,7 @@ pub(super) fn commands() -> Vec<Command> {
             group,
             on,
             epoch,
-            fault: Fault::Timeout,
+            fault: FailoverAbortReason::Timeout,
         },
         Command::CompletePromotion {
             group,
@@ -324,8 +325,8 @@ pub(super) fn commands() -> Vec<Command> {
         },
         Command::Prove { group, on },
         Command::Stand {
-            on: Standing::Ready,
-            next: Standing::Watches {
+            on: OrderAuthority::Ready,
+            next: OrderAuthority::Watches {
                 others: "10.0.0.9".into(),
             },
         },
@@ -362,8 +363,8 @@ pub(super) fn commands() -> Vec<Command> {
     commands
 }
 
-pub(super) fn header() -> Header {
-    Header {
+pub(super) fn header() -> StateHeader {
+    StateHeader {
         cluster: Some(ClusterId("0011".into())),
         level: 1,
         founded: 0,
@@ -374,10 +375,10 @@ pub(super) fn header() -> Header {
         removed: BTreeSet::from([3, 4]),
         shared: SharedSettings::default(),
         fleet: None,
-        planned_work: PlannedWork::Off,
+        planned_work: PlannedWorkMode::Off,
         generation: 0,
-        standing: Standing::Acts,
-        ..Header::default()
+        standing: OrderAuthority::Acts,
+        ..StateHeader::default()
     }
 }
 
@@ -388,7 +389,7 @@ pub(super) fn shared() -> SharedSettings {
         announce_hostnames: true,
         announced: BTreeMap::from([(
             2,
-            Announced {
+            AnnouncedAddress {
                 host: "db".to_owned(),
                 port: 26_380,
             },

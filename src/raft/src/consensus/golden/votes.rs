@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_failover::detection::{Judgement, Vote, VoteAck, VoteReport};
+use cfgserver_failover::detection::{Vote, VoteAck, VoteReport, VoteVerdict};
 use cfgserver_model::{GroupId, VoteKey};
 
 use super::values::{run_id, v4, v6};
@@ -22,7 +22,9 @@ pub(super) fn vote_report() -> VoteReport {
     VoteReport {
         sequence: 5,
         whole: true,
-        votes: [Judgement::Unknown, Judgement::Up, Judgement::Down].map(vote).into(),
+        votes: [VoteVerdict::Unknown, VoteVerdict::Up, VoteVerdict::Down]
+            .map(vote)
+            .into(),
     }
 }
 

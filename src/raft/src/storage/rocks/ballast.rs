@@ -29,19 +29,19 @@ impl Ballast {
     }
 
     /// Free bytes on the disk for this user; `None` if the file system does not report them.
-    pub(super) fn free(&self) -> Option<u64> {
+    pub(super) fn free_bytes(&self) -> Option<u64> {
         let disk = statvfs(&self.dir).ok().filter(|disk| disk.f_blocks > 0)?;
         Some(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
     /// Returns the current size of the file, or 0 if it is missing.
-    pub(super) fn held(&self) -> u64 {
+    pub(super) fn size(&self) -> u64 {
         fs::metadata(self.path()).map_or(0, |data| data.len())
     }
 
     /// Sets the size of the file. Growing allocates the space at once, or fails and changes nothing.
     pub(super) fn resize(&self, bytes: u64) -> io::Result<()> {
-        let held = self.held();
+        let held = self.size();
         let mut options = OpenOptions::new();
         let file = options.write(true).create(true).truncate(false).mode(0o600);
         let file = file.open(self.path())?;
@@ -60,8 +60,8 @@ impl Ballast {
     pub(super) fn make_room(&self, database_dir: &Path) -> Result<(), OpenError> {
         let failed = |error: io::Error| OpenError::from_io(&self.dir, &error);
         let needed = OPENING_BYTES + logs(database_dir).map_err(failed)?;
-        let lacks = || self.free().filter(|free| *free < needed);
-        if lacks().is_some() && self.held() > 0 {
+        let lacks = || self.free_bytes().filter(|free| *free < needed);
+        if lacks().is_some() && self.size() > 0 {
             self.resize(0).map_err(failed)?;
         }
         match lacks() {
@@ -105,11 +105,11 @@ mod tests {
     fn the_file_allocates_space_and_frees_it() {
         let dir = tempfile::tempdir().unwrap();
         let ballast = Ballast::of(dir.path());
-        assert_eq!(ballast.held(), 0);
+        assert_eq!(ballast.size(), 0);
         for bytes in [3 << 20, 5 << 20, 1 << 20, 0] {
             ballast.resize(bytes).unwrap();
             let data = fs::metadata(dir.path().join(NAME)).unwrap();
-            assert_eq!((ballast.held(), data.mode() & 0o777), (bytes, 0o600));
+            assert_eq!((ballast.size(), data.mode() & 0o777), (bytes, 0o600));
             assert!(data.blocks() * 512 >= bytes, "the file is sparse");
         }
     }
@@ -120,7 +120,7 @@ mod tests {
         let ballast = Ballast::of(dir.path());
         ballast.resize(1 << 20).unwrap();
         assert!(ballast.resize(1 << 60).is_err());
-        assert_eq!(ballast.held(), 1 << 20);
+        assert_eq!(ballast.size(), 1 << 20);
     }
 
     #[test]
@@ -130,13 +130,13 @@ mod tests {
         let database_dir = dir.path().join("db");
         ballast.resize(1 << 20).unwrap();
         ballast.make_room(&database_dir).unwrap();
-        assert_eq!(ballast.held(), 1 << 20, "the disk has enough space without it");
+        assert_eq!(ballast.size(), 1 << 20, "the disk has enough space without it");
         fs::create_dir(&database_dir).unwrap();
         let log = File::create(database_dir.join("000007.log")).unwrap();
         // Sparse, and larger than any disk.
         log.set_len(1 << 43).unwrap();
         let refusal = ballast.make_room(&database_dir).unwrap_err();
         assert!(matches!(refusal, OpenError::Full { .. }), "{refusal}");
-        assert_eq!(ballast.held(), 0);
+        assert_eq!(ballast.size(), 0);
     }
 }

@@ -4,10 +4,10 @@ use std::fs;
 
 use cfgserver_test_support::golden::Book;
 
-use crate::storage::Meta;
-use crate::storage::rocks::marker::{self, Marker, Stage};
+use crate::storage::MetaKey;
+use crate::storage::rocks::marker::{self, CreationStage, Marker};
 use crate::storage::rocks::options::{LOG, META, STATE};
-use crate::storage::rocks::synced::{self, Synced};
+use crate::storage::rocks::synced::{self, SyncedFile};
 use crate::storage::rocks::{keys, signature};
 
 #[test]
@@ -18,9 +18,9 @@ fn the_data_directory_keeps_its_bytes() {
     );
     let dir = tempfile::tempdir().unwrap();
     for (name, synced, stage) in [
-        ("that is being made", true, Stage::Creating),
-        ("that is ready", true, Stage::Ready),
-        ("from before SYNCED", false, Stage::Ready),
+        ("that is being made", true, CreationStage::Creating),
+        ("that is ready", true, CreationStage::Ready),
+        ("from before SYNCED", false, CreationStage::Ready),
     ] {
         let marker = Marker {
             incarnation: "ab01".to_owned(),
@@ -32,8 +32,8 @@ fn the_data_directory_keeps_its_bytes() {
         assert_eq!(Marker::read(dir.path()).unwrap(), Some(marker));
         book.bytes(&format!("{}, of a directory {name}", marker::NAME), text.as_bytes());
     }
-    Synced::create(dir.path(), "ab01", 70_000).unwrap();
-    assert_eq!(Synced::open(dir.path(), "ab01").unwrap().sequence(), 70_000);
+    SyncedFile::create(dir.path(), "ab01", 70_000).unwrap();
+    assert_eq!(SyncedFile::open(dir.path(), "ab01").unwrap().sequence(), 70_000);
     let mut bytes = fs::read(dir.path().join(synced::NAME)).unwrap();
     assert_eq!(bytes.len(), 8192);
     assert_eq!(bytes[..4096], bytes[4096..], "both slots");
@@ -58,7 +58,7 @@ fn the_data_directory_keeps_its_bytes() {
         book.bytes("key of the store's own metadata", key);
     }
     book.bytes("the format number", &keys::DATABASE_FORMAT.to_be_bytes());
-    for key in Meta::ALL {
+    for key in MetaKey::ALL {
         book.bytes(&format!("key of {key:?}"), keys::meta(key));
     }
     book.bytes("key of log entry 70000", &keys::entry(70_000));

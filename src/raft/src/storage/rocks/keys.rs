@@ -1,6 +1,6 @@
 //! The keys in the database.
 
-use crate::storage::Meta;
+use crate::storage::MetaKey;
 
 /// Key of the [`DATABASE_FORMAT`], four big-endian bytes.
 pub(super) const FORMAT: &[u8] = b"format";
@@ -11,14 +11,14 @@ pub(super) const INCARNATION: &[u8] = b"incarnation";
 /// Key of the first index of the log, eight big-endian bytes; 0 when absent.
 pub(super) const LOG_START: &[u8] = b"log-start";
 
-pub(super) fn meta(key: Meta) -> &'static [u8] {
+pub(super) fn meta(key: MetaKey) -> &'static [u8] {
     match key {
-        Meta::Vote => b"vote",
-        Meta::Committed => b"committed",
-        Meta::Purged => b"purged",
-        Meta::Applied => b"applied",
-        Meta::Snapshot => b"snapshot",
-        Meta::Identity => b"identity",
+        MetaKey::Vote => b"vote",
+        MetaKey::Committed => b"committed",
+        MetaKey::Purged => b"purged",
+        MetaKey::Applied => b"applied",
+        MetaKey::Snapshot => b"snapshot",
+        MetaKey::Identity => b"identity",
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) const NAME: &str = "CFGSERVER";
 const HEADLINE: &str = "cfgserver data directory";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum CreationStage {
     /// The database is being created; nothing was acknowledged yet.
     Creating,
     /// The database was created, and must be complete.
@@ -30,7 +30,7 @@ pub(super) enum Stage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Marker {
     pub(super) incarnation: String,
-    pub(super) stage: Stage,
+    pub(super) stage: CreationStage,
     /// The file `SYNCED` must exist, and every write-ahead log has a signature.
     pub(super) synced: bool,
 }
@@ -64,8 +64,8 @@ impl Marker {
         }
         let incarnation = field("incarnation ").ok_or_else(damaged)?.to_owned();
         let stage = match field("stage ") {
-            Some("creating") => Stage::Creating,
-            Some("ready") => Stage::Ready,
+            Some("creating") => CreationStage::Creating,
+            Some("ready") => CreationStage::Ready,
             _ => return Err(damaged()),
         };
         Ok(Self {
@@ -77,8 +77,8 @@ impl Marker {
 
     pub(super) fn text(&self) -> String {
         let stage = match self.stage {
-            Stage::Creating => "creating",
-            Stage::Ready => "ready",
+            CreationStage::Creating => "creating",
+            CreationStage::Ready => "ready",
         };
         let format = if self.synced { FORMAT } else { FORMAT_WITHOUT_SYNCED };
         format!(
@@ -91,7 +91,7 @@ impl Marker {
     pub(super) fn claim(dir: &Path, incarnation: &str) -> Result<Self, OpenError> {
         let mut marker = Self {
             incarnation: incarnation.to_owned(),
-            stage: Stage::Creating,
+            stage: CreationStage::Creating,
             synced: true,
         };
         let claim = || -> io::Result<()> {
@@ -114,7 +114,7 @@ impl Marker {
     /// Sets the stage to ready, durably, after the database and `SYNCED` are complete. The caller must hold the lock of
     /// the database.
     pub(super) fn complete(mut self, dir: &Path) -> Result<Self, OpenError> {
-        self.stage = Stage::Ready;
+        self.stage = CreationStage::Ready;
         self.synced = true;
         let replace = || -> io::Result<()> {
             let draft = self.write_draft(dir)?;
@@ -136,7 +136,7 @@ impl Marker {
 
 /// Whether a new directory may contain a file of this name: a draft of the marker that a crash has left, or
 /// `lost+found`.
-pub(super) fn may_lie_in_new_directory(name: &str) -> bool {
+pub(super) fn is_allowed_in_new_directory(name: &str) -> bool {
     name == "lost+found" || name.strip_prefix(NAME).is_some_and(|rest| rest.starts_with('.'))
 }
 

@@ -14,31 +14,31 @@ use std::path::{Path, PathBuf};
 
 use rocksdb::{DB, IteratorMode, ReadOptions, WriteOptions};
 
-use crate::storage::bounds::Bounds;
+use crate::storage::bounds::LogBounds;
 use crate::storage::rocks::ballast::Ballast;
 use crate::storage::rocks::error::OpenError;
 use crate::storage::rocks::keys::{self, DATABASE_FORMAT};
-use crate::storage::rocks::marker::{Marker, Stage, may_lie_in_new_directory, sync_dir};
-use crate::storage::rocks::options::{Expect, LOG, META, STATE, database, families};
-use crate::storage::rocks::synced::Synced;
+use crate::storage::rocks::marker::{CreationStage, Marker, is_allowed_in_new_directory, sync_dir};
+use crate::storage::rocks::options::{ExpectedDbState, LOG, META, STATE, database, families};
+use crate::storage::rocks::synced::SyncedFile;
 use crate::storage::rocks::{frames, private, signature, torn_tail};
 
-pub(super) struct Opened {
+pub(super) struct OpenedDataDir {
     pub(super) db: DB,
-    pub(super) synced: Synced,
-    pub(super) bounds: Bounds,
+    pub(super) synced: SyncedFile,
+    pub(super) bounds: LogBounds,
     pub(super) incarnation: String,
 }
 
 /// Opens a data directory, or creates it if it is missing or empty.
-pub(super) fn open(dir: &Path, fresh_incarnation: &str) -> Result<Opened, OpenError> {
+pub(super) fn open(dir: &Path, fresh_incarnation: &str) -> Result<OpenedDataDir, OpenError> {
     let claimed = prepare(dir, fresh_incarnation)?;
     // After the marker was checked: a directory that is refused is not changed.
-    private::close_to_others(&[dir]);
+    private::restrict_to_owner(&[dir]);
     Ballast::of(dir).make_room(&database_dir(dir))?;
     let marker = match claimed.stage {
-        Stage::Creating => create(dir)?,
-        Stage::Ready => claimed,
+        CreationStage::Creating => create(dir)?,
+        CreationStage::Ready => claimed,
     };
     let database_dir = database_dir(dir);
     if !database_dir.join("CURRENT").is_file() {
@@ -50,22 +50,22 @@ pub(super) fn open(dir: &Path, fresh_incarnation: &str) -> Result<Opened, OpenEr
     }
     if marker.synced {
         // Before the database is opened, because opening removes old logs.
-        let synced = Synced::open(dir, &marker.incarnation)?.sequence();
-        torn_tail::drop_it(dir, &database_dir, &signature::of(&marker.incarnation), synced)?;
+        let synced = SyncedFile::open(dir, &marker.incarnation)?.sequence();
+        torn_tail::truncate(dir, &database_dir, &signature::of(&marker.incarnation), synced)?;
         signature::check(dir, &database_dir, &marker.incarnation)?;
     }
-    let db = open_database(dir, Expect::Complete)?;
+    let db = open_database(dir, ExpectedDbState::Complete)?;
     check_records(dir, &db, &marker)?;
-    if marker.synced || Synced::exists(dir) {
-        check_synced(dir, &db, &Synced::open(dir, &marker.incarnation)?)?;
+    if marker.synced || SyncedFile::exists(dir) {
+        check_synced(dir, &db, &SyncedFile::open(dir, &marker.incarnation)?)?;
     }
     let bounds = check_log(dir, &db)?;
     for family in [META, STATE] {
         read_all(dir, &db, family, |_| Ok(()))?;
     }
     let synced = note_synced(dir, &db, &marker)?;
-    private::close_to_others(&[&database_dir]);
-    Ok(Opened {
+    private::restrict_to_owner(&[&database_dir]);
+    Ok(OpenedDataDir {
         db,
         synced,
         bounds,
@@ -91,7 +91,7 @@ fn prepare(dir: &Path, fresh_incarnation: &str) -> Result<Marker, OpenError> {
     for entry in fs::read_dir(dir).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name().to_string_lossy().into_owned();
         // The marker is read again: another process may be creating the directory at the same time.
-        if !may_lie_in_new_directory(&name) && Marker::read(dir)?.is_none() {
+        if !is_allowed_in_new_directory(&name) && Marker::read(dir)?.is_none() {
             return Err(OpenError::Foreign {
                 dir: dir.to_owned(),
                 found: name.escape_default().to_string(),
@@ -107,7 +107,7 @@ fn create(dir: &Path) -> Result<Marker, OpenError> {
     private::make_dir(&database_dir)
         .and_then(|()| sync_dir(dir))
         .map_err(|error| OpenError::from_io(dir, &error))?;
-    let db = open_database(dir, Expect::Draft)?;
+    let db = open_database(dir, ExpectedDbState::Draft)?;
     // Read again while the database is locked: another process may have completed it meanwhile.
     let Some(marker) = Marker::read(dir)? else {
         let reason = "its CFGSERVER file has disappeared".to_owned();
@@ -116,7 +116,7 @@ fn create(dir: &Path) -> Result<Marker, OpenError> {
             reason,
         });
     };
-    if marker.stage == Stage::Ready {
+    if marker.stage == CreationStage::Ready {
         return Ok(marker);
     }
     let failed = |error: rocksdb::Error| OpenError::from_rocksdb(dir, &error);
@@ -128,12 +128,12 @@ fn create(dir: &Path) -> Result<Marker, OpenError> {
     let mut synced = WriteOptions::default();
     synced.set_sync(true);
     db.write_opt(batch, &synced).map_err(failed)?;
-    Synced::create(dir, &marker.incarnation, db.latest_sequence_number())
+    SyncedFile::create(dir, &marker.incarnation, db.latest_sequence_number())
         .map_err(|error| OpenError::from_io(dir, &error))?;
     marker.complete(dir)
 }
 
-fn open_database(dir: &Path, expect: Expect) -> Result<DB, OpenError> {
+fn open_database(dir: &Path, expect: ExpectedDbState) -> Result<DB, OpenError> {
     let failed = |error: rocksdb::Error| OpenError::from_rocksdb(dir, &error);
     let options = database(expect).map_err(failed)?;
     frames::check(dir, &database_dir(dir))?;
@@ -172,13 +172,13 @@ fn own_record(dir: &Path, db: &DB, key: &[u8]) -> Result<Option<Vec<u8>>, OpenEr
 }
 
 /// Checks that the log has no gap. Reading it also verifies its checksums.
-fn check_log(dir: &Path, db: &DB) -> Result<Bounds, OpenError> {
+fn check_log(dir: &Path, db: &DB) -> Result<LogBounds, OpenError> {
     let damaged = |reason: &str| OpenError::damaged(dir, reason);
     let start = match own_record(dir, db, keys::LOG_START)? {
         Some(bytes) => keys::index(&bytes).ok_or_else(|| damaged("the start of the log is unreadable"))?,
         None => 0,
     };
-    let mut bounds = Bounds { start, end: start };
+    let mut bounds = LogBounds { start, end: start };
     read_all(dir, db, LOG, |key| {
         let index = keys::index(key).ok_or_else(|| damaged("a log entry has no index"))?;
         if index != bounds.end {
@@ -210,7 +210,7 @@ fn read_all(
 }
 
 /// Checks that the database has everything that was synced.
-fn check_synced(dir: &Path, db: &DB, synced: &Synced) -> Result<(), OpenError> {
+fn check_synced(dir: &Path, db: &DB, synced: &SyncedFile) -> Result<(), OpenError> {
     let (found, expected) = (db.latest_sequence_number(), synced.sequence());
     if found < expected {
         let lost = expected - found;
@@ -222,13 +222,13 @@ fn check_synced(dir: &Path, db: &DB, synced: &Synced) -> Result<(), OpenError> {
 
 /// Records in `SYNCED` that the whole database is durable, because opening has written it to tables. Creates the file
 /// in a directory of format 1.
-fn note_synced(dir: &Path, db: &DB, marker: &Marker) -> Result<Synced, OpenError> {
+fn note_synced(dir: &Path, db: &DB, marker: &Marker) -> Result<SyncedFile, OpenError> {
     let failed = |error: std::io::Error| OpenError::from_io(dir, &error);
-    if !marker.synced && !Synced::exists(dir) {
-        Synced::create(dir, &marker.incarnation, db.latest_sequence_number()).map_err(failed)?;
+    if !marker.synced && !SyncedFile::exists(dir) {
+        SyncedFile::create(dir, &marker.incarnation, db.latest_sequence_number()).map_err(failed)?;
     }
-    let synced = Synced::open(dir, &marker.incarnation)?;
-    synced.opened(db.latest_sequence_number()).map_err(failed)?;
+    let synced = SyncedFile::open(dir, &marker.incarnation)?;
+    synced.record_open(db.latest_sequence_number()).map_err(failed)?;
     if !marker.synced {
         marker.clone().complete(dir)?;
     }
@@ -245,7 +245,7 @@ mod tests {
 
     /// Changes one record of the database directly.
     fn forge(dir: &Path, family: &str, key: &[u8], value: Option<&[u8]>) {
-        let db = open_database(dir, Expect::Complete).unwrap();
+        let db = open_database(dir, ExpectedDbState::Complete).unwrap();
         let family = db.cf_handle(family).unwrap();
         match value {
             Some(value) => db.put_cf(family, key, value).unwrap(),
@@ -306,7 +306,10 @@ mod tests {
         let refusal = open(dir.path(), "fresh").err().unwrap();
         assert!(refusal.to_string().contains("entry 2 is missing"), "{refusal}");
         forge(dir.path(), LOG, &keys::entry(2), Some(b"entry"));
-        assert_eq!(open(dir.path(), "fresh").unwrap().bounds, Bounds { start: 0, end: 4 });
+        assert_eq!(
+            open(dir.path(), "fresh").unwrap().bounds,
+            LogBounds { start: 0, end: 4 }
+        );
     }
 
     #[test]
@@ -315,7 +318,10 @@ mod tests {
         forge(dir.path(), LOG, &keys::entry(4), Some(b"entry"));
         assert!(matches!(open(dir.path(), "fresh"), Err(OpenError::Damaged { .. })));
         forge(dir.path(), META, keys::LOG_START, Some(&keys::entry(4)));
-        assert_eq!(open(dir.path(), "fresh").unwrap().bounds, Bounds { start: 4, end: 5 });
+        assert_eq!(
+            open(dir.path(), "fresh").unwrap().bounds,
+            LogBounds { start: 4, end: 5 }
+        );
         forge(dir.path(), META, keys::LOG_START, Some(&keys::entry(5)));
         assert!(
             matches!(open(dir.path(), "fresh"), Err(OpenError::Damaged { .. })),

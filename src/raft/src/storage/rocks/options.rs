@@ -26,14 +26,14 @@ const NO_LIMIT: i32 = 1 << 20;
 
 /// Whether the database being opened must already be complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Expect {
+pub(super) enum ExpectedDbState {
     /// The database may be missing or incomplete, because nothing was acknowledged yet.
     Draft,
     Complete,
 }
 
-pub(super) fn database(expect: Expect) -> Result<Options, rocksdb::Error> {
-    let complete = expect == Expect::Complete;
+pub(super) fn database(expect: ExpectedDbState) -> Result<Options, rocksdb::Error> {
+    let complete = expect == ExpectedDbState::Complete;
     let mut options = if complete {
         // The crate has no setter for this option.
         Options::default().get_options_from_string("track_and_verify_wals=true")?
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn limits_that_delay_writes_are_switched_off() {
         let dir = tempfile::tempdir().unwrap();
-        let db = DB::open_cf_descriptors(&database(Expect::Draft).unwrap(), dir.path(), families()).unwrap();
+        let db = DB::open_cf_descriptors(&database(ExpectedDbState::Draft).unwrap(), dir.path(), families()).unwrap();
         let in_force = options_in_force(dir.path());
         for (option, value) in [
             ("max_write_buffer_number", NO_LIMIT),
@@ -123,7 +123,7 @@ mod tests {
         let mut options = family(&Cache::new_lru_cache(MIB), MIB);
         options.set_level_zero_file_num_compaction_trigger(NO_LIMIT);
         let descriptors = [ColumnFamilyDescriptor::new(LOG, options)];
-        let db = DB::open_cf_descriptors(&database(Expect::Draft).unwrap(), dir.path(), descriptors).unwrap();
+        let db = DB::open_cf_descriptors(&database(ExpectedDbState::Draft).unwrap(), dir.path(), descriptors).unwrap();
         let log = db.cf_handle(LOG).unwrap();
         for round in 0_u32..50 {
             let mut batch = WriteBatch::default();

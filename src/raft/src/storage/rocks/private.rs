@@ -36,7 +36,7 @@ pub(super) fn make_file(path: &Path) -> io::Result<File> {
 
 /// Restricts directories and the files in them to their owner. A failure is only logged: the directory may belong to
 /// another user, or be on a file system without modes.
-pub(super) fn close_to_others(dirs: &[&Path]) {
+pub(super) fn restrict_to_owner(dirs: &[&Path]) {
     for dir in dirs {
         if let Err(reason) = close(dir) {
             warn!(
@@ -136,6 +136,6 @@ mod tests {
     fn a_directory_whose_mode_cannot_be_changed_is_only_logged() {
         let dir = Path::new("/proc/self/task");
         assert_eq!(close(dir).unwrap_err().kind(), io::ErrorKind::PermissionDenied);
-        close_to_others(&[dir]);
+        restrict_to_owner(&[dir]);
     }
 }

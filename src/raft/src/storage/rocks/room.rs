@@ -2,7 +2,7 @@
 //!
 //! A node must exit when a database write fails, so the database must never run out of space. The
 //! node therefore reserves space (`ballast`), releases it in steps when other programs fill the
-//! disk, and reports low space early ([`Room`]). `crate::consensus` decides which writes to reject.
+//! disk, and reports low space early ([`DiskSpace`]). `crate::consensus` decides which writes to reject.
 
 use std::io;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -16,7 +16,7 @@ use cfgserver_io::lock;
 use cfgserver_model::Instant;
 use tracing::{info, warn};
 
-use crate::storage::Room;
+use crate::storage::DiskSpace;
 use crate::storage::rocks::ballast::Ballast;
 
 const MIB: u64 = 1 << 20;
@@ -31,61 +31,61 @@ const STEP_EVERY_MS: u64 = 1_000;
 /// Space to write out all buffers of the database. With less free space the disk counts as full.
 const FULL: u64 = 8 * MIB;
 /// Free space below which the disk counts as low, until it is back at [`ENOUGH`].
-const SHORT: u64 = 16 * MIB;
+const LOW: u64 = 16 * MIB;
 const ENOUGH: u64 = 32 * MIB;
 /// Free space below which a warning is logged.
-const SOON_SHORT: u64 = 256 * MIB;
+const WARN_BELOW: u64 = 256 * MIB;
 /// Sentinel value for free space that has not been read yet.
 const UNKNOWN: u64 = u64::MAX;
 
 /// Interval for polling free space. A shorter one is used when the disk could fill up between
 /// polls.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-const LOOK_OFTEN: Duration = Duration::from_millis(10);
-const LOOK_OFTEN_BELOW: u64 = 1024 * MIB;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const FAST_POLL_BELOW: u64 = 1024 * MIB;
 
 /// The disk space level to report and the new ballast size, derived from the free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Verdict {
-    room: Room,
+struct DiskSpaceDecision {
+    room: DiskSpace,
     ballast: u64,
 }
 
-fn judge(before: Room, free: u64, held: u64) -> Verdict {
+fn judge(before: DiskSpace, free: u64, held: u64) -> DiskSpaceDecision {
     let room = match before {
-        Room::Enough if free >= SHORT => Room::Enough,
-        _ if free >= ENOUGH => Room::Enough,
-        _ if free < FULL => Room::Full,
-        _ => Room::Short,
+        DiskSpace::Enough if free >= LOW => DiskSpace::Enough,
+        _ if free >= ENOUGH => DiskSpace::Enough,
+        _ if free < FULL => DiskSpace::Full,
+        _ => DiskSpace::Low,
     };
     let ballast = if free < FULL {
         // Never grows here: the last start may have needed the whole ballast.
         held.saturating_sub(STEP).max(FOR_OPENING).min(held)
     } else {
         let whole_mib = |bytes: u64| bytes / MIB * MIB;
-        let for_opening = FOR_OPENING.saturating_sub(held).min(free.saturating_sub(SHORT + STEP));
+        let for_opening = FOR_OPENING.saturating_sub(held).min(free.saturating_sub(LOW + STEP));
         let rest = (BALLAST.saturating_sub(held + for_opening)).min(free.saturating_sub(for_opening + ENOUGH));
         held + whole_mib(for_opening + rest)
     };
-    Verdict { room, ballast }
+    DiskSpaceDecision { room, ballast }
 }
 
 /// Handle of the thread that monitors free disk space. Dropping it stops the thread.
 #[derive(Debug)]
-pub(super) struct RoomWatch {
+pub(super) struct DiskSpaceMonitor {
     room: Arc<AtomicU8>,
     free: Arc<AtomicU64>,
     running: Option<SyncSender<()>>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-impl RoomWatch {
+impl DiskSpaceMonitor {
     /// Checks the disk once, and starts the thread.
     pub(super) fn start(ballast: Ballast) -> io::Result<Self> {
-        let room = Arc::new(AtomicU8::new(Room::Enough as u8));
+        let room = Arc::new(AtomicU8::new(DiskSpace::Enough as u8));
         let free = Arc::new(AtomicU64::new(UNKNOWN));
         let (running, ended) = sync_channel::<()>(1);
-        let mut watched = Watched::new(ballast, room.clone(), free.clone());
+        let mut watched = DiskMonitorState::new(ballast, room.clone(), free.clone());
         let mut pause = watched.check();
         let thread = std::thread::Builder::new()
             .name("disk-room".to_owned())
@@ -102,7 +102,7 @@ impl RoomWatch {
         })
     }
 
-    pub(super) fn room(&self) -> Room {
+    pub(super) fn room(&self) -> DiskSpace {
         read(&self.room)
     }
 
@@ -111,7 +111,7 @@ impl RoomWatch {
     }
 }
 
-impl Drop for RoomWatch {
+impl Drop for DiskSpaceMonitor {
     fn drop(&mut self) {
         self.running = None;
         let thread = lock(&self.thread).take();
@@ -120,16 +120,16 @@ impl Drop for RoomWatch {
     }
 }
 
-fn read(room: &AtomicU8) -> Room {
+fn read(room: &AtomicU8) -> DiskSpace {
     match room.load(Ordering::SeqCst) {
-        number if number == Room::Full as u8 => Room::Full,
-        number if number == Room::Short as u8 => Room::Short,
-        _ => Room::Enough,
+        number if number == DiskSpace::Full as u8 => DiskSpace::Full,
+        number if number == DiskSpace::Low as u8 => DiskSpace::Low,
+        _ => DiskSpace::Enough,
     }
 }
 
 /// The state of the thread between two checks.
-struct Watched {
+struct DiskMonitorState {
     ballast: Ballast,
     room: Arc<AtomicU8>,
     free: Arc<AtomicU64>,
@@ -140,7 +140,7 @@ struct Watched {
     cannot_grow: bool,
 }
 
-impl Watched {
+impl DiskMonitorState {
     fn new(ballast: Ballast, room: Arc<AtomicU8>, free: Arc<AtomicU64>) -> Self {
         Self {
             ballast,
@@ -155,11 +155,11 @@ impl Watched {
 
     /// Checks the disk and resizes the ballast. Returns the interval until the next check.
     fn check(&mut self) -> Duration {
-        let Some(free) = self.ballast.free() else {
-            return LOOK_EVERY;
+        let Some(free) = self.ballast.free_bytes() else {
+            return POLL_INTERVAL;
         };
         self.free.store(free, Ordering::Relaxed);
-        let (before, held) = (read(&self.room), self.ballast.held());
+        let (before, held) = (read(&self.room), self.ballast.size());
         let verdict = judge(before, free, held);
         if verdict.room != before {
             self.room.store(verdict.room as u8, Ordering::SeqCst);
@@ -167,23 +167,23 @@ impl Watched {
         }
         self.warn_early(free);
         self.resize(held, verdict.ballast);
-        if free < LOOK_OFTEN_BELOW {
-            LOOK_OFTEN
+        if free < FAST_POLL_BELOW {
+            FAST_POLL_INTERVAL
         } else {
-            LOOK_EVERY
+            POLL_INTERVAL
         }
     }
 
     fn warn_early(&mut self, free: u64) {
-        let soon = free < SOON_SHORT;
+        let soon = free < WARN_BELOW;
         if soon && !self.warned {
             warn!(
-                target: "cfgserver::store", free_mib = free / MIB, refused_below_mib = SHORT / MIB,
+                target: "cfgserver::store", free_mib = free / MIB, refused_below_mib = LOW / MIB,
                 "disk of the data directory is nearly full: free space before changes are refused"
             );
         }
         // The next warning comes after there was clearly more space.
-        self.warned = soon || (self.warned && free < 2 * SOON_SHORT);
+        self.warned = soon || (self.warned && free < 2 * WARN_BELOW);
     }
 
     fn resize(&mut self, held: u64, wanted: u64) {
@@ -208,15 +208,15 @@ impl Watched {
     }
 }
 
-fn log_change(room: Room, free: u64) {
+fn log_change(room: DiskSpace, free: u64) {
     let free_mib = free / MIB;
     match room {
-        Room::Enough => info!(target: "cfgserver::store", free_mib, "disk has space again, accepting changes"),
-        Room::Short => warn!(
+        DiskSpace::Enough => info!(target: "cfgserver::store", free_mib, "disk has space again, accepting changes"),
+        DiskSpace::Low => warn!(
             target: "cfgserver::store", free_mib, accepted_from_mib = ENOUGH / MIB,
             "disk almost full, refusing changes by clients"
         ),
-        Room::Full => warn!(
+        DiskSpace::Full => warn!(
             target: "cfgserver::store", free_mib, accepted_from_mib = ENOUGH / MIB,
             "disk full, taking no log entries: this node still votes and answers lookups"
         ),
@@ -229,8 +229,8 @@ mod tests {
     use super::*;
 
     /// Repeats the check until nothing changes. The disk has `free` bytes besides a ballast of `held` bytes.
-    fn settle(room: Room, free: u64, held: u64) -> (Verdict, u64) {
-        let mut verdict = Verdict { room, ballast: held };
+    fn settle(room: DiskSpace, free: u64, held: u64) -> (DiskSpaceDecision, u64) {
+        let mut verdict = DiskSpaceDecision { room, ballast: held };
         let total = free + held;
         for _ in 0..100 {
             let next = judge(verdict.room, total - verdict.ballast, verdict.ballast);
@@ -244,53 +244,53 @@ mod tests {
 
     #[test]
     fn a_disk_with_enough_space_gets_the_whole_ballast() {
-        let (verdict, _) = settle(Room::Enough, 1024 * MIB, 0);
-        assert_eq!((verdict.room, verdict.ballast), (Room::Enough, BALLAST));
+        let (verdict, _) = settle(DiskSpace::Enough, 1024 * MIB, 0);
+        assert_eq!((verdict.room, verdict.ballast), (DiskSpace::Enough, BALLAST));
     }
 
     #[test]
     fn on_a_full_disk_the_ballast_leaves_space_to_run_and_to_start() {
-        let (verdict, free) = settle(Room::Enough, 0, BALLAST);
-        assert_eq!(verdict.room, Room::Short, "the node still takes log entries");
+        let (verdict, free) = settle(DiskSpace::Enough, 0, BALLAST);
+        assert_eq!(verdict.room, DiskSpace::Low, "the node still takes log entries");
         assert!(free >= FULL && verdict.ballast >= FOR_OPENING, "{verdict:?}, {free}");
     }
 
     #[test]
     fn the_part_for_the_next_start_is_never_released() {
-        let (mut room, mut held) = (Room::Enough, BALLAST);
+        let (mut room, mut held) = (DiskSpace::Enough, BALLAST);
         for _ in 0..100 {
-            Verdict { room, ballast: held } = judge(room, 0, held);
+            DiskSpaceDecision { room, ballast: held } = judge(room, 0, held);
         }
-        assert_eq!((room, held), (Room::Full, FOR_OPENING));
+        assert_eq!((room, held), (DiskSpace::Full, FOR_OPENING));
     }
 
     #[test]
     fn released_ballast_does_not_count_as_enough_space() {
         for used_up in 0..=64 {
             for held in [0, 10 * MIB, FOR_OPENING, BALLAST] {
-                let free = (used_up * MIB / 4).min(SHORT - 1);
-                let (verdict, _) = settle(Room::Enough, free, held);
-                assert_ne!(verdict.room, Room::Enough, "{free} beside {held}");
+                let free = (used_up * MIB / 4).min(LOW - 1);
+                let (verdict, _) = settle(DiskSpace::Enough, free, held);
+                assert_ne!(verdict.room, DiskSpace::Enough, "{free} beside {held}");
             }
         }
     }
 
     #[test]
     fn after_space_was_freed_writes_are_accepted_and_the_ballast_grows() {
-        for room in [Room::Short, Room::Full] {
+        for room in [DiskSpace::Low, DiskSpace::Full] {
             let (verdict, free) = settle(room, 200 * MIB, FOR_OPENING);
-            assert_eq!((verdict.room, verdict.ballast), (Room::Enough, BALLAST));
+            assert_eq!((verdict.room, verdict.ballast), (DiskSpace::Enough, BALLAST));
             assert!(free >= ENOUGH);
         }
-        assert_eq!(settle(Room::Short, ENOUGH - 1, FOR_OPENING).0.room, Room::Short);
+        assert_eq!(settle(DiskSpace::Low, ENOUGH - 1, FOR_OPENING).0.room, DiskSpace::Low);
     }
 
     #[test]
     fn a_used_up_ballast_grows_before_space_counts_as_enough() {
-        let (verdict, free) = settle(Room::Enough, 40 * MIB, 0);
+        let (verdict, free) = settle(DiskSpace::Enough, 40 * MIB, 0);
         assert_eq!(
             (verdict.room, verdict.ballast, free),
-            (Room::Enough, 16 * MIB, 24 * MIB)
+            (DiskSpace::Enough, 16 * MIB, 24 * MIB)
         );
     }
 
@@ -298,9 +298,9 @@ mod tests {
     fn the_monitor_creates_the_ballast_and_ends_when_dropped() {
         let dir = tempfile::tempdir().unwrap();
         let ballast = Ballast::of(dir.path());
-        let watch = RoomWatch::start(ballast.clone()).unwrap();
-        assert!(ballast.held() <= BALLAST);
-        assert_eq!(watch.room() == Room::Enough, ballast.free().unwrap() >= SHORT);
+        let watch = DiskSpaceMonitor::start(ballast.clone()).unwrap();
+        assert!(ballast.size() <= BALLAST);
+        assert_eq!(watch.room() == DiskSpace::Enough, ballast.free_bytes().unwrap() >= LOW);
         drop(watch);
     }
 }

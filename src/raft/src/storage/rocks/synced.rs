@@ -30,20 +30,20 @@ const FILE_BYTES: usize = SLOTS * BLOCK_BYTES;
 
 /// The open `SYNCED` file, which records the last synced sequence number.
 #[derive(Debug)]
-pub(super) struct Synced {
+pub(super) struct SyncedFile {
     file: File,
     incarnation: String,
-    reached: Mutex<Reached>,
+    reached: Mutex<SyncedPosition>,
 }
 
 #[derive(Debug)]
-struct Reached {
+struct SyncedPosition {
     sequence: u64,
     /// The slot to write next.
     slot: usize,
 }
 
-impl Synced {
+impl SyncedFile {
     /// Creates the file, durably. The caller must hold the lock of the database.
     pub(super) fn create(dir: &Path, incarnation: &str, sequence: u64) -> io::Result<()> {
         let mut bytes = vec![0; FILE_BYTES];
@@ -85,7 +85,7 @@ impl Synced {
         Ok(Self {
             file,
             incarnation: incarnation.to_owned(),
-            reached: Mutex::new(Reached { sequence, slot }),
+            reached: Mutex::new(SyncedPosition { sequence, slot }),
         })
     }
 
@@ -95,7 +95,7 @@ impl Synced {
     }
 
     /// Records that everything up to `sequence` is synced.
-    pub(super) fn reach(&self, sequence: u64) -> io::Result<()> {
+    pub(super) fn advance(&self, sequence: u64) -> io::Result<()> {
         let mut reached = lock(&self.reached);
         if sequence > reached.sequence {
             self.write(&mut reached, sequence)?;
@@ -104,7 +104,7 @@ impl Synced {
     }
 
     /// Records the sequence number of a database that was opened and checked, durably and in both slots.
-    pub(super) fn opened(&self, sequence: u64) -> io::Result<()> {
+    pub(super) fn record_open(&self, sequence: u64) -> io::Result<()> {
         let mut reached = lock(&self.reached);
         for _ in 0..SLOTS {
             self.write(&mut reached, sequence)?;
@@ -112,10 +112,10 @@ impl Synced {
         self.file.sync_all()
     }
 
-    fn write(&self, reached: &mut Reached, sequence: u64) -> io::Result<()> {
+    fn write(&self, reached: &mut SyncedPosition, sequence: u64) -> io::Result<()> {
         let bytes = slot(&self.incarnation, sequence);
         self.file.write_all_at(&bytes, (reached.slot * BLOCK_BYTES) as u64)?;
-        *reached = Reached {
+        *reached = SyncedPosition {
             sequence,
             slot: (reached.slot + 1) % SLOTS,
         };
@@ -147,12 +147,12 @@ mod tests {
 
     fn made(sequence: u64) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
-        Synced::create(dir.path(), "ours", sequence).unwrap();
+        SyncedFile::create(dir.path(), "ours", sequence).unwrap();
         dir
     }
 
     fn sequence(dir: &tempfile::TempDir) -> Result<u64, OpenError> {
-        Synced::open(dir.path(), "ours").map(|synced| synced.sequence())
+        SyncedFile::open(dir.path(), "ours").map(|synced| synced.sequence())
     }
 
     fn change(dir: &tempfile::TempDir, change: impl FnOnce(&mut Vec<u8>)) {
@@ -166,7 +166,7 @@ mod tests {
     fn the_highest_recorded_number_is_read_again() {
         let dir = made(5);
         for (reached, expected) in [(6, 6), (9, 9), (7, 9), (10, 10)] {
-            Synced::open(dir.path(), "ours").unwrap().reach(reached).unwrap();
+            SyncedFile::open(dir.path(), "ours").unwrap().advance(reached).unwrap();
             assert_eq!(sequence(&dir).unwrap(), expected);
         }
     }
@@ -175,9 +175,9 @@ mod tests {
     fn after_an_interrupted_write_the_other_slot_is_read() {
         for torn in 0..SLOTS {
             let dir = made(5);
-            let synced = Synced::open(dir.path(), "ours").unwrap();
-            synced.reach(6).unwrap();
-            synced.reach(7).unwrap();
+            let synced = SyncedFile::open(dir.path(), "ours").unwrap();
+            synced.advance(6).unwrap();
+            synced.advance(7).unwrap();
             change(&dir, |bytes| bytes[torn * BLOCK_BYTES + 20] ^= 1);
             assert!([6, 7].contains(&sequence(&dir).unwrap()));
         }
@@ -204,7 +204,7 @@ mod tests {
     fn the_file_of_another_directory_is_refused() {
         let dir = made(5);
         assert!(matches!(
-            Synced::open(dir.path(), "theirs"),
+            SyncedFile::open(dir.path(), "theirs"),
             Err(OpenError::Damaged { .. })
         ));
     }

@@ -22,9 +22,9 @@ const BATCH_HEAD_BYTES: usize = 12;
 
 /// Truncates everything after the last complete record, provided none of it was synced. `synced` is
 /// a sequence number known to be synced.
-pub(super) fn drop_it(dir: &Path, database_dir: &Path, signature: &Signature, synced: u64) -> Result<(), OpenError> {
+pub(super) fn truncate(dir: &Path, database_dir: &Path, signature: &Signature, synced: u64) -> Result<(), OpenError> {
     let failed = |error: io::Error| OpenError::from_io(dir, &error);
-    let look = || -> io::Result<Option<Cut>> {
+    let look = || -> io::Result<Option<WalTruncation>> {
         let logs = logs(database_dir)?;
         Ok(find(&logs, signature, synced))
     };
@@ -64,7 +64,7 @@ struct Log {
 
 /// The new lengths of the files to truncate.
 #[derive(Debug, PartialEq, Eq)]
-struct Cut {
+struct WalTruncation {
     lengths: Vec<(PathBuf, u64)>,
 }
 
@@ -90,7 +90,7 @@ fn logs(database_dir: &Path) -> io::Result<Vec<Log>> {
 
 /// Finds the first position without a complete record. Returns `None` if there is none, or if
 /// anything after it was synced.
-fn find(logs: &[Log], signature: &Signature, synced: u64) -> Option<Cut> {
+fn find(logs: &[Log], signature: &Signature, synced: u64) -> Option<WalTruncation> {
     let mut kept = None;
     for (place, log) in logs.iter().enumerate() {
         let mut reader = Reader::new(&log.bytes);
@@ -102,7 +102,7 @@ fn find(logs: &[Log], signature: &Signature, synced: u64) -> Option<Cut> {
             }
         };
         let Some(end) = end else { continue };
-        let behind = Behind::read(reader, &logs[place + 1..], signature);
+        let behind = BatchesAfterDamage::read(reader, &logs[place + 1..], signature);
         let lost_only_unsynced = match kept {
             Some(kept) => kept >= synced.max(behind.synced) && !behind.unmarked,
             // The tables may have all synced changes: that is checked after the database is open.
@@ -115,14 +115,14 @@ fn find(logs: &[Log], signature: &Signature, synced: u64) -> Option<Cut> {
         let cut = std::iter::once((log, end)).chain(rest);
         let lengths = cut.filter(|(log, length)| *length < log.bytes.len());
         let lengths = lengths.map(|(log, length)| (log.path.clone(), length as u64)).collect();
-        return Some(Cut { lengths });
+        return Some(WalTruncation { lengths });
     }
     None
 }
 
 /// Summary of the batches that are still readable after the first damage.
 #[derive(Default)]
-struct Behind {
+struct BatchesAfterDamage {
     batches: usize,
     /// The highest synced sequence number that a batch records.
     synced: u64,
@@ -130,7 +130,7 @@ struct Behind {
     unmarked: bool,
 }
 
-impl Behind {
+impl BatchesAfterDamage {
     fn read(rest: Reader<'_>, newer: &[Log], signature: &Signature) -> Self {
         let mut behind = Self::default();
         let readers = std::iter::once(rest).chain(newer.iter().map(|log| Reader::new(&log.bytes)));

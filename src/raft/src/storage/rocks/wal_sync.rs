@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use cfgserver_io::clock::Clock;
-use cfgserver_model::Age;
+use cfgserver_model::DurationMs;
 use tracing::error;
 
 use crate::storage::OnDurable;
@@ -21,9 +21,9 @@ const WAITING_MAX: usize = 4096;
 /// The first write error. It is permanent: nothing more is written, and every callback gets this
 /// error.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Failure(Arc<OnceLock<(io::ErrorKind, String)>>);
+pub(super) struct StickyWriteError(Arc<OnceLock<(io::ErrorKind, String)>>);
 
-impl Failure {
+impl StickyWriteError {
     pub(super) fn check(&self) -> io::Result<()> {
         match self.0.get() {
             Some((kind, reason)) => Err(io::Error::new(*kind, reason.clone())),
@@ -32,7 +32,7 @@ impl Failure {
     }
 
     /// Returns `result`, and keeps and logs the first error.
-    pub(super) fn keep(&self, result: io::Result<()>) -> io::Result<()> {
+    pub(super) fn record(&self, result: io::Result<()>) -> io::Result<()> {
         if let Err(error) = &result
             && self.0.set((error.kind(), error.to_string())).is_ok()
         {
@@ -57,7 +57,10 @@ pub(super) struct WalSync {
 
 impl WalSync {
     /// Starts the thread. `sync` must make all earlier writes durable.
-    pub(super) fn start(failure: Failure, sync: impl Fn() -> io::Result<()> + Send + 'static) -> io::Result<Self> {
+    pub(super) fn start(
+        failure: StickyWriteError,
+        sync: impl Fn() -> io::Result<()> + Send + 'static,
+    ) -> io::Result<Self> {
         let (queue, waiters) = sync_channel(WAITING_MAX);
         let thread = std::thread::Builder::new()
             .name("wal-sync".to_owned())
@@ -95,14 +98,14 @@ impl Drop for WalSync {
 /// Returns how long to wait for more writes before the next sync, given that the last took
 /// `last_ms`. A write that just misses a sync waits for a whole further one, which matters only on
 /// a slow disk.
-fn gathering(last_ms: Age) -> Duration {
-    const SLOW_MS: Age = 100;
-    const GATHERING_MS_MAX: Age = 200;
+fn gathering(last_ms: DurationMs) -> Duration {
+    const SLOW_MS: DurationMs = 100;
+    const GATHERING_MS_MAX: DurationMs = 200;
     let ms = if last_ms < SLOW_MS { 0 } else { last_ms / 10 };
     Duration::from_millis(ms.min(GATHERING_MS_MAX))
 }
 
-fn run(waiters: &Receiver<Waiter>, failure: &Failure, sync: &impl Fn() -> io::Result<()>) {
+fn run(waiters: &Receiver<Waiter>, failure: &StickyWriteError, sync: &impl Fn() -> io::Result<()>) {
     let clock = Clock::start();
     let mut last_ms = 0;
     while let Ok(first) = waiters.recv() {
@@ -113,7 +116,7 @@ fn run(waiters: &Receiver<Waiter>, failure: &Failure, sync: &impl Fn() -> io::Re
         if failure.check().is_ok() {
             let begun = clock.now();
             // An error is kept, and the whole batch gets it below.
-            let _kept = failure.keep(sync());
+            let _kept = failure.record(sync());
             last_ms = clock.now().since(begun);
         }
         for waiter in batch {
@@ -158,7 +161,7 @@ mod tests {
     #[test]
     fn waiting_callbacks_share_one_sync() {
         let (release, count, sync) = held_sync();
-        let wal_sync = WalSync::start(Failure::default(), sync).unwrap();
+        let wal_sync = WalSync::start(StickyWriteError::default(), sync).unwrap();
         let (called, calls) = channel();
         wal_sync.enqueue(callback(0, &called), None);
         while count.load(Ordering::SeqCst) == 0 {
@@ -186,7 +189,7 @@ mod tests {
     #[test]
     fn waiting_and_later_callbacks_get_the_error_of_a_failed_sync() {
         let (release, count, sync) = held_sync();
-        let failure = Failure::default();
+        let failure = StickyWriteError::default();
         let wal_sync = WalSync::start(failure.clone(), sync).unwrap();
         let (called, calls) = channel();
         for number in 0..3 {
@@ -212,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_refused_write_gets_its_error_in_order_and_others_succeed() {
-        let wal_sync = WalSync::start(Failure::default(), || Ok(())).unwrap();
+        let wal_sync = WalSync::start(StickyWriteError::default(), || Ok(())).unwrap();
         let (called, calls) = channel();
         wal_sync.enqueue(callback(0, &called), None);
         wal_sync.enqueue(callback(1, &called), Some(io::Error::other("a gap")));
@@ -231,7 +234,7 @@ mod tests {
 
     #[test]
     fn a_callback_may_drop_the_last_reference() {
-        let wal_sync = Arc::new(WalSync::start(Failure::default(), || Ok(())).unwrap());
+        let wal_sync = Arc::new(WalSync::start(StickyWriteError::default(), || Ok(())).unwrap());
         let (called, calls) = channel();
         let (go, gone) = channel::<()>();
         let owner = Arc::clone(&wal_sync);

@@ -1,13 +1,13 @@
 //! Classifies the error replies of a node. No other module interprets their texts.
 
 use super::{
-    MOVED, NO_LEADER, NO_SUCH_MASTER, NO_SUCH_POOL, OUTCOME_UNKNOWN, PLANNED_WORK_NEEDS_USER, UNKNOWN_HOST,
+    GROUP_CHANGED, NO_LEADER, NO_SUCH_MASTER, NO_SUCH_POOL, OUTCOME_UNKNOWN, PLANNED_WORK_NEEDS_USER, UNKNOWN_HOST,
     UNKNOWN_OBJECT,
 };
 
 /// The kinds of error reply that callers distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplyKind {
+pub enum ErrorReplyKind {
     /// The node has not caught up with its cluster.
     Loading,
     LoginRequired,
@@ -38,21 +38,21 @@ pub enum ReplyKind {
 
 /// Errors that share a code and are distinguished by text prefix. These texts are part of the wire
 /// format: every release sends them.
-const BY_TEXT: [(&str, ReplyKind); 11] = [
-    (PLANNED_WORK_NEEDS_USER, ReplyKind::UserRequired),
-    (NO_LEADER, ReplyKind::NoLeader),
-    (OUTCOME_UNKNOWN, ReplyKind::OutcomeUnknown),
-    (MOVED, ReplyKind::GroupChanged),
-    (NO_SUCH_MASTER, ReplyKind::NoSuchGroup),
-    (NO_SUCH_POOL, ReplyKind::NoSuchPool),
-    (UNKNOWN_OBJECT, ReplyKind::NoSuchName),
-    (UNKNOWN_HOST, ReplyKind::NoSuchName),
-    ("ERR unknown command", ReplyKind::UnknownCommand),
-    ("ERR unknown subcommand", ReplyKind::UnknownSubcommand),
-    ("ERR max number of clients", ReplyKind::TooManyClients),
+const BY_TEXT: [(&str, ErrorReplyKind); 11] = [
+    (PLANNED_WORK_NEEDS_USER, ErrorReplyKind::UserRequired),
+    (NO_LEADER, ErrorReplyKind::NoLeader),
+    (OUTCOME_UNKNOWN, ErrorReplyKind::OutcomeUnknown),
+    (GROUP_CHANGED, ErrorReplyKind::GroupChanged),
+    (NO_SUCH_MASTER, ErrorReplyKind::NoSuchGroup),
+    (NO_SUCH_POOL, ErrorReplyKind::NoSuchPool),
+    (UNKNOWN_OBJECT, ErrorReplyKind::NoSuchName),
+    (UNKNOWN_HOST, ErrorReplyKind::NoSuchName),
+    ("ERR unknown command", ErrorReplyKind::UnknownCommand),
+    ("ERR unknown subcommand", ErrorReplyKind::UnknownSubcommand),
+    ("ERR max number of clients", ErrorReplyKind::TooManyClients),
 ];
 
-impl ReplyKind {
+impl ErrorReplyKind {
     /// Classifies the text of an error reply.
     pub fn of(error: &str) -> Self {
         if let Some((_, kind)) = BY_TEXT.iter().find(|(start, _)| error.starts_with(start)) {
@@ -71,7 +71,7 @@ impl ReplyKind {
     }
 
     /// Whether the error code is `NOAUTH`.
-    pub fn asks_for_login(self) -> bool {
+    pub fn requires_auth(self) -> bool {
         matches!(self, Self::LoginRequired | Self::UserRequired)
     }
 
@@ -99,24 +99,24 @@ mod tests {
     fn the_replies_of_a_node_have_their_kind() {
         let unfit = [("10.0.0.2:6379".to_owned(), "loading its data".to_owned())];
         for (reply, kind) in [
-            (Reply::error(LOADING), ReplyKind::Loading),
-            (Reply::error(OUTRUN), ReplyKind::Loading),
-            (Reply::error(LOGIN_REQUIRED), ReplyKind::LoginRequired),
-            (Reply::error(PLANNED_WORK_NEEDS_USER), ReplyKind::UserRequired),
-            (command_denied("cfg|changes"), ReplyKind::NotPermitted),
-            (no_good_primary(""), ReplyKind::NoGoodPrimary),
-            (no_good_primary("it is down"), ReplyKind::NoGoodPrimary),
-            (no_good_replica(&unfit), ReplyKind::NoGoodReplica),
-            (unknown_object("x", None), ReplyKind::NoSuchName),
-            (no_such_host(b"x"), ReplyKind::NoSuchName),
-            (unknown_command(&["X"]), ReplyKind::UnknownCommand),
-            (unknown_subcommand("CFG", b"X"), ReplyKind::UnknownSubcommand),
-            (subcommand_shape("CFG", b"FLEET"), ReplyKind::UnknownSubcommand),
-            (refused("region 'No leader' has no zones"), ReplyKind::Generic),
-            (Reply::error(FAILOVER_IN_PROGRESS), ReplyKind::Other),
+            (Reply::error(LOADING), ErrorReplyKind::Loading),
+            (Reply::error(RING_AHEAD_OF_BACKUP), ErrorReplyKind::Loading),
+            (Reply::error(LOGIN_REQUIRED), ErrorReplyKind::LoginRequired),
+            (Reply::error(PLANNED_WORK_NEEDS_USER), ErrorReplyKind::UserRequired),
+            (command_denied("cfg|changes"), ErrorReplyKind::NotPermitted),
+            (no_good_primary(""), ErrorReplyKind::NoGoodPrimary),
+            (no_good_primary("it is down"), ErrorReplyKind::NoGoodPrimary),
+            (no_good_replica(&unfit), ErrorReplyKind::NoGoodReplica),
+            (unknown_object("x", None), ErrorReplyKind::NoSuchName),
+            (no_such_host(b"x"), ErrorReplyKind::NoSuchName),
+            (unknown_command(&["X"]), ErrorReplyKind::UnknownCommand),
+            (unknown_subcommand("CFG", b"X"), ErrorReplyKind::UnknownSubcommand),
+            (subcommand_syntax("CFG", b"FLEET"), ErrorReplyKind::UnknownSubcommand),
+            (refused("region 'No leader' has no zones"), ErrorReplyKind::Generic),
+            (Reply::error(FAILOVER_IN_PROGRESS), ErrorReplyKind::Other),
         ] {
             assert!(
-                matches!(&reply, Reply::Error(text) if ReplyKind::of(text) == kind),
+                matches!(&reply, Reply::Error(text) if ErrorReplyKind::of(text) == kind),
                 "{reply:?}"
             );
         }
@@ -125,19 +125,22 @@ mod tests {
     #[test]
     fn the_texts_of_earlier_releases_have_their_kind() {
         for (text, kind) in [
-            ("ERR No leader can be reached. Nothing was done", ReplyKind::NoLeader),
+            (
+                "ERR No leader can be reached. Nothing was done",
+                ErrorReplyKind::NoLeader,
+            ),
             (
                 "ERR The group changed meanwhile. Nothing was done",
-                ReplyKind::GroupChanged,
+                ErrorReplyKind::GroupChanged,
             ),
             (
                 "ERR The outcome is unknown: it may or may not have been done, and it was not retried",
-                ReplyKind::OutcomeUnknown,
+                ErrorReplyKind::OutcomeUnknown,
             ),
-            ("ERR No such master with that name", ReplyKind::NoSuchGroup),
-            ("ERR No such pool. CFG POOLS lists them", ReplyKind::NoSuchPool),
+            ("ERR No such master with that name", ErrorReplyKind::NoSuchGroup),
+            ("ERR No such pool. CFG POOLS lists them", ErrorReplyKind::NoSuchPool),
         ] {
-            assert_eq!(ReplyKind::of(text), kind, "{text}");
+            assert_eq!(ErrorReplyKind::of(text), kind, "{text}");
         }
     }
 }

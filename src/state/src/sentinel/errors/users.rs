@@ -19,7 +19,7 @@ pub const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or us
 pub const CHANNEL_DENIED: &str = "NOPERM this user has no permissions to access one of the channels used as arguments";
 pub const ACL_DEFAULT_STAYS: &str = "ERR The 'default' user cannot be removed";
 /// ACL SETUSER: the user name is invalid.
-pub const USER_NAME: &str = "ERR Usernames can't contain spaces or null characters";
+pub const INVALID_USER_NAME: &str = "ERR Usernames can't contain spaces or null characters";
 /// ACL GENPASS: too few or too many bits.
 pub const PASSWORD_BITS: &str =
     "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096";

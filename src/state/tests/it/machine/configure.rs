@@ -1,6 +1,6 @@
 //! A group and its settings in one entry.
 
-use cfgserver_model::Mode;
+use cfgserver_model::GroupMode;
 
 use super::*;
 
@@ -17,11 +17,11 @@ fn configure(group: &str, port: u16, quorum: u32, settings: Vec<Setting>) -> Com
 #[test]
 fn a_new_group_is_never_there_without_its_settings() {
     let mut world = TestedState::default();
-    let settings = vec![Setting::Mode(Mode::Observe), Setting::DownAfterMs(7)];
+    let settings = vec![Setting::Mode(GroupMode::Observe), Setting::DownAfterMs(7)];
     let events = world.done(configure("g", 1, 2, settings));
     assert_eq!(kinds(&events), ["Monitor", "Set", "Set"]);
     let group = world.group("g");
-    assert_eq!((group.config.mode, group.config.down_after_ms), (Mode::Observe, 7));
+    assert_eq!((group.config.mode, group.config.down_after_ms), (GroupMode::Observe, 7));
     assert_eq!((group.version, group.config.quorum), (group.created, 2));
 }
 
@@ -33,7 +33,10 @@ fn the_same_again_changes_nothing_and_tells_nothing() {
             "g",
             1,
             2,
-            vec![Setting::AuthPass("p".to_owned().into()), Setting::Mode(Mode::Observe)],
+            vec![
+                Setting::AuthPass("p".to_owned().into()),
+                Setting::Mode(GroupMode::Observe),
+            ],
         )
     };
     world.done(again());
@@ -73,7 +76,12 @@ fn a_group_that_is_there_gets_what_differs_wherever_it_has_moved() {
 #[test]
 fn a_setting_that_is_wrong_makes_no_group() {
     let mut world = TestedState::default();
-    let wrong = configure("g", 1, 2, vec![Setting::Mode(Mode::Observe), Setting::DownAfterMs(0)]);
+    let wrong = configure(
+        "g",
+        1,
+        2,
+        vec![Setting::Mode(GroupMode::Observe), Setting::DownAfterMs(0)],
+    );
     assert_eq!(world.refused(wrong), Rejection::Invalid);
     assert!(world.state.group_named("g").is_none());
     assert_eq!(world.refused(configure("g", 1, 0, Vec::new())), Rejection::Invalid);

@@ -1,7 +1,7 @@
 //! What a node that was behind tells its subscribers.
 
-use cfgserver_model::{EventKind, Group, Naming, Setting};
-use cfgserver_state::{Command, differences};
+use cfgserver_model::{AnnounceMode, EventKind, Group, Setting};
+use cfgserver_state::{Command, catch_up_events};
 
 use super::{TestedState, at, monitor, name};
 
@@ -25,7 +25,7 @@ fn a_state_that_was_behind_tells_one_difference_per_moved_group() {
             timed_out: false,
         });
     }
-    let events = differences(&before, &world.state);
+    let events = catch_up_events(&before, &world.state);
     let expected = EventKind::Switch {
         group: name("g"),
         from: at(1),
@@ -33,13 +33,15 @@ fn a_state_that_was_behind_tells_one_difference_per_moved_group() {
     };
     assert_eq!(events.iter().map(|event| &event.kind).collect::<Vec<_>>(), [&expected]);
     assert_eq!(
-        world.group("g").primary_place_at(before.revision(), Naming::Addresses),
+        world
+            .group("g")
+            .primary_endpoint_at(before.revision(), AnnounceMode::Addresses),
         Some(at(1).into())
     );
     assert_eq!(
         world
             .group("g")
-            .primary_place_at(events[0].revision.unwrap(), Naming::Addresses),
+            .primary_endpoint_at(events[0].revision.unwrap(), AnnounceMode::Addresses),
         Some(at(3).into())
     );
 }
@@ -73,7 +75,7 @@ fn a_name_that_was_monitored_again_elsewhere_meanwhile_is_a_difference() {
         world.done(Command::Remove { name: name(group) });
         world.done(monitor(group, member, 1));
     }
-    let events = differences(&before, &world.state);
+    let events = catch_up_events(&before, &world.state);
     let expected = EventKind::Switch {
         group: name("g"),
         from: at(1),
@@ -92,7 +94,7 @@ fn a_name_that_is_new_is_told_as_monitored() {
     world.done(Command::Remove { name: name("g") });
     let before = world.state.clone();
     world.done(monitor("g", 5, 1));
-    let events = differences(&before, &world.state);
+    let events = catch_up_events(&before, &world.state);
     let [event] = events.as_slice() else {
         panic!("{events:?}");
     };

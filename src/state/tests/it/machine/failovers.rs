@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{EventKind, FailoverKind, Fault, Group, Member, ReconfStep, RunId, Stage};
+use cfgserver_model::{EventKind, FailoverAbortReason, FailoverKind, FailoverStage, Group, Member, ReconfStep, RunId};
 use cfgserver_state::{AppliedFile, Command, FleetChange, LEVEL, Rejection};
 
 use super::{TestedState, at, kinds, member, proof};
@@ -69,7 +69,7 @@ fn one_candidate_per_epoch_for_ever() {
     world.done(world.open(2));
     assert_eq!(world.refused(world.open(3)), Rejection::InProgress);
     let group = world.group("g").id;
-    world.done(world.abort(Fault::from("refused")));
+    world.done(world.abort(FailoverAbortReason::from("refused")));
     world.done(world.open(3));
     let failover = world.group("g").failover.unwrap();
     assert_eq!(
@@ -115,7 +115,7 @@ fn orders_of_a_failover_that_was_given_up_are_known_over_the_next_switch() {
         *kind = FailoverKind::Coordinated;
     }
     world.done(open);
-    let fault = Fault::from("down");
+    let fault = FailoverAbortReason::from("down");
     let Group {
         id: group,
         version: on,
@@ -182,7 +182,7 @@ fn a_demoted_primary_is_reinstated_without_a_switch_for_clients() {
     let group = world.group("g");
     assert_eq!((group.primary, group.epoch, group.config_epoch), (at(1), 1, 1));
     assert_eq!(group.switches.len(), 1, "the brake on flapping counts it");
-    let Some(Stage::Reconfigure { steps }) = group.failover.map(|failover| failover.stage) else {
+    let Some(FailoverStage::Reconfigure { steps }) = group.failover.map(|failover| failover.stage) else {
         panic!("replicas are turned next");
     };
     assert_eq!(steps.into_keys().collect::<Vec<_>>(), [at(2), at(3)]);

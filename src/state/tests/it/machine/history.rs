@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Author, By, FailoverKind, Fault, Group, GroupId, Loss, LossCount, LostWrites, Member, ReadOverride, Setting,
-    Timestamp,
+    Author, FailoverAbortReason, FailoverKind, Group, GroupId, LossCount, LostWrites, Member, ReadOverride,
+    RequestedBy, Setting, Timestamp, WriteLoss,
 };
 use cfgserver_state::{
-    ChangedValue, Command, Entry, HISTORY_LEVEL, Happened, History, HistoryRecord, LEVEL, ObjectKind, ResetGroup,
-    State, SwitchKind, Switched, apply, testing,
+    ChangedValue, Command, Entry, HISTORY_LEVEL, History, HistoryEvent, HistoryRecord, LEVEL, ObjectKind, ResetGroup,
+    State, SwitchKind, SwitchRecord, apply, testing,
 };
 
 use super::{TestedState, at, member, monitor, name};
 
-fn author(operator: &str) -> By {
+fn author(operator: &str) -> RequestedBy {
     Some(Arc::new(Author {
         operator: operator.into(),
         reason: "INC-4711".into(),
@@ -37,7 +37,7 @@ impl TestedState {
     }
 
     /// Applies a command of an operator; the record that it left.
-    fn recorded(&mut self, command: Command, by: By) -> Option<HistoryRecord> {
+    fn recorded(&mut self, command: Command, by: RequestedBy) -> Option<HistoryRecord> {
         let before = self.state.revision();
         self.now += 1;
         let at = Timestamp(self.now);
@@ -57,14 +57,14 @@ impl TestedState {
 
     fn changed(&mut self, command: Command) -> Vec<ChangedValue> {
         match self.recorded(command, None).map(|record| record.what) {
-            Some(Happened::Changed(changed)) => changed.values,
+            Some(HistoryEvent::Changed(changed)) => changed.values,
             other => panic!("no change by an operator: {other:?}"),
         }
     }
 
-    fn switched(&mut self, command: Command) -> Switched {
+    fn switched(&mut self, command: Command) -> SwitchRecord {
         match self.recorded(command, None).map(|record| record.what) {
-            Some(Happened::Switched(switched)) => switched,
+            Some(HistoryEvent::Switched(switched)) => switched,
             other => panic!("no change of a primary: {other:?}"),
         }
     }
@@ -85,7 +85,7 @@ fn a_setting_is_kept_with_its_author_and_both_values() {
         .unwrap();
     assert_eq!(record.by, author("admin1@laptop"));
     assert_eq!(record.at, Timestamp(world.now));
-    let Happened::Changed(changed) = record.what else {
+    let HistoryEvent::Changed(changed) = record.what else {
         panic!("an operator did it")
     };
     assert_eq!(
@@ -218,7 +218,7 @@ fn a_switch_has_its_phases_and_the_operator_who_wanted_it() {
     world.now += 999;
     world.done(ended(&world));
     let record = world.state.history().get(revision).unwrap();
-    let Happened::Switched(switched) = &record.what else {
+    let HistoryEvent::Switched(switched) = &record.what else {
         panic!("a switch")
     };
     assert_eq!(
@@ -246,7 +246,7 @@ fn what_two_instances_lose_with_one_switch_is_kept_for_both() {
         let lost = LostWrites {
             instance: at(port),
             at: Timestamp(0),
-            loss: Loss::Counted(count),
+            loss: WriteLoss::Counted(count),
             saved: None,
             kept: None,
             switch: Some(switch),
@@ -256,8 +256,8 @@ fn what_two_instances_lose_with_one_switch_is_kept_for_both() {
     }
     let records = world.state.history().before(u64::MAX);
     let lost = records.filter_map(|(_, record)| match &record.what {
-        Happened::Switched(switched) => switched.lost.as_ref().map(|lost| lost.instance),
-        Happened::Changed(_) => None,
+        HistoryEvent::Switched(switched) => switched.lost.as_ref().map(|lost| lost.instance),
+        HistoryEvent::Changed(_) => None,
     });
     assert_eq!(lost.collect::<Vec<_>>(), [at(1), at(3)]);
 }
@@ -322,7 +322,7 @@ fn a_primary_that_is_not_replaced_is_kept_with_the_reason_once() {
         group,
         on,
         epoch,
-        fault: Fault::PrimaryBack,
+        fault: FailoverAbortReason::PrimaryBack,
     });
     assert_eq!((given_up.to, given_up.promoted_ms), (Some(at(2)), Some(5)));
     assert_eq!(given_up.fault.as_deref(), Some("the primary was back"));

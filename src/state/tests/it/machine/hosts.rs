@@ -1,7 +1,7 @@
 //! Members that have host names: who they are, and where.
 
-use cfgserver_model::{GroupId, HostName, Naming, ReconfStep};
-use cfgserver_state::{AppliedGroup, FleetChange, Happened, LEVEL, Relocation, SwitchKind};
+use cfgserver_model::{AnnounceMode, GroupId, HostName, ReconfStep};
+use cfgserver_state::{AppliedGroup, FleetChange, HistoryEvent, LEVEL, Relocation, SwitchKind};
 
 use super::*;
 
@@ -129,11 +129,14 @@ fn a_primary_that_moved_is_a_switch_of_its_address_and_of_nothing_else() {
     let group = world.group("g");
     assert_eq!((group.primary, group.epoch, group.config_epoch), (away(9), 1, 1));
     assert!(!group.switches[0].automatic);
-    let told = |revision, naming| group.primary_place_at(revision, naming).unwrap().to_string();
-    assert_eq!(told(before, Naming::Addresses), "10.0.0.1:1");
-    assert_eq!(told(world.state.revision(), Naming::Addresses), "10.0.0.9:1");
+    let told = |revision, naming| group.primary_endpoint_at(revision, naming).unwrap().to_string();
+    assert_eq!(told(before, AnnounceMode::Addresses), "10.0.0.1:1");
+    assert_eq!(told(world.state.revision(), AnnounceMode::Addresses), "10.0.0.9:1");
     assert_eq!(
-        [told(before, Naming::Names), told(world.state.revision(), Naming::Names)],
+        [
+            told(before, AnnounceMode::Names),
+            told(world.state.revision(), AnnounceMode::Names)
+        ],
         ["a:1", "a:1"]
     );
     assert!(
@@ -189,7 +192,7 @@ fn nobody_moves_in_the_middle_of_a_failover() {
     world.done(world.complete(2));
     let group = world.group("g");
     assert!(
-        matches!(&group.failover.as_ref().unwrap().stage, Stage::Reconfigure { steps } if steps[&away(1)] == ReconfStep::Waiting)
+        matches!(&group.failover.as_ref().unwrap().stage, FailoverStage::Reconfigure { steps } if steps[&away(1)] == ReconfStep::Waiting)
     );
     assert_eq!(group.switches[0].from_host, Some(host("a")));
     assert_eq!(world.refused(world.readdress(1, 9)), Rejection::InProgress);
@@ -218,7 +221,7 @@ fn members_exchange_addresses_in_one_entry_and_keep_their_records() {
         (&member(2), &member(1))
     );
     let record = world.state.history().get(world.state.revision()).unwrap();
-    assert!(matches!(&record.what, Happened::Switched(switched) if switched.kind == SwitchKind::Readdressed));
+    assert!(matches!(&record.what, HistoryEvent::Switched(switched) if switched.kind == SwitchKind::Readdressed));
 }
 
 #[test]

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName, TopologyReads};
-use cfgserver_model::ring::Rules;
+use cfgserver_model::ring::RingConfig;
 use cfgserver_model::{Event, EventKind, GroupName, HostName, Member, Setting};
 use cfgserver_state::{
     AppliedFile, AppliedGroup, Command, FleetChange, LEVEL, NewGroup, PoolChange, Rejection, State, SwitchProof,
-    differences,
+    catch_up_events,
 };
 
 use super::{TestedState, at, member, monitor, name, run_id};
@@ -24,7 +24,7 @@ fn config(groups: &[&str]) -> PoolConfig {
         weight: 1,
         group: name(group),
     };
-    PoolConfig::new(Rules::default(), groups.iter().map(server).collect())
+    PoolConfig::new(RingConfig::default(), groups.iter().map(server).collect())
 }
 
 fn change(pool: &str, on: u64, groups: &[&str]) -> FleetChange {
@@ -158,10 +158,10 @@ fn each_version_of_a_pool_is_one_event_behind_the_switch_that_made_it() {
     assert!(events.iter().position(switch) < Some(events.len() - 1), "{events:?}");
     // A node that was behind tells the difference.
     assert_eq!(
-        news(&differences(&before, &world.state)),
+        news(&catch_up_events(&before, &world.state)),
         [("topology p".to_owned(), version)]
     );
-    assert_eq!(news(&differences(&world.state, &world.state)), []);
+    assert_eq!(news(&catch_up_events(&world.state, &world.state)), []);
     assert_eq!(world.state.pool("p").unwrap().moved, version);
 }
 
@@ -250,7 +250,10 @@ fn replicas_for_reads_have_a_version_of_their_own() {
     let first = world.state.revision();
     assert_eq!(news(&events), [("reads p".to_owned(), first)]);
     assert_eq!((reads(&world).version, world.pool_version("p")), (first, version));
-    assert_eq!(reads(&world).near("").values().next().unwrap(), &[at(2), at(3)].into());
+    assert_eq!(
+        reads(&world).nearest_replicas("").values().next().unwrap(),
+        &[at(2), at(3)].into()
+    );
     assert_eq!(news(&world.done(set_readable(&[2, 3]))), [], "as it was");
     let opened = world.open(2);
     world.done(opened);
@@ -260,7 +263,10 @@ fn replicas_for_reads_have_a_version_of_their_own() {
         2,
         "the promoted one is no replica any more: {events:?}"
     );
-    assert_eq!(reads(&world).near("").values().next().unwrap(), &[at(3)].into());
+    assert_eq!(
+        reads(&world).nearest_replicas("").values().next().unwrap(),
+        &[at(3)].into()
+    );
     let on = world.state.pool("p").unwrap().changed;
     world.done(command(change("p", on, &["g"])));
     let pool = world.state.pool("p").unwrap();
@@ -389,7 +395,7 @@ fn large_fleet(pools: u16) -> FleetChange {
             let weight = 1;
             servers.push(PoolServer { name, weight, group });
         }
-        let config = Some(Arc::new(PoolConfig::new(Rules::default(), servers)));
+        let config = Some(Arc::new(PoolConfig::new(RingConfig::default(), servers)));
         change
             .pools
             .insert(pool_name(&format!("pool{pool:04}")), PoolChange { on: 0, config });
@@ -408,6 +414,6 @@ fn ten_thousand_groups_in_a_thousand_pools_are_one_entry() {
     let started = cfgserver_test_support::now();
     let applied = cfgserver_state::apply(&mut state, &entry);
     println!("applied in {:?}, {bytes} bytes", started.elapsed());
-    assert!(!matches!(applied.outcome, cfgserver_state::Outcome::Rejected(_)));
+    assert!(!matches!(applied.outcome, cfgserver_state::CommandOutcome::Rejected(_)));
     assert_eq!((state.group_count(), state.pool_count()), (10_000, 1_000));
 }

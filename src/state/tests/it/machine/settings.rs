@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Automatic, FailoverKind, Setting, Timestamp};
+use cfgserver_model::{AutoFailover, FailoverKind, Setting, Timestamp};
 use cfgserver_state::testing::nodes;
 use cfgserver_state::{Command, Rejection, SharedSetting, State};
 
@@ -160,7 +160,7 @@ fn no_automatic_failover_is_opened_while_it_is_off_and_an_operator_may() {
         },
         other => other,
     };
-    let events = world.done(set(vec![Setting::Automatic(Automatic::Off)]));
+    let events = world.done(set(vec![Setting::Automatic(AutoFailover::Off)]));
     assert_eq!(kinds(&events), ["Set"]);
     survives(&world.state);
     for kind in [FailoverKind::Automatic, FailoverKind::Emptied] {
@@ -168,7 +168,7 @@ fn no_automatic_failover_is_opened_while_it_is_off_and_an_operator_may() {
         assert_eq!(world.refused(refused), Rejection::Invalid, "{kind:?}");
     }
     let end = Timestamp(world.now + 10);
-    world.done(set(vec![Setting::Automatic(Automatic::OffUntil(end))]));
+    world.done(set(vec![Setting::Automatic(AutoFailover::OffUntil(end))]));
     survives(&world.state);
     let early = open(&world, FailoverKind::Automatic);
     assert_eq!(world.refused(early), Rejection::Invalid);
@@ -181,7 +181,7 @@ fn no_automatic_failover_is_opened_while_it_is_off_and_an_operator_may() {
         &cfgserver_state::Entry::new(open(&world, FailoverKind::Automatic), Timestamp(1)),
     );
     assert!(!opened.events.is_empty(), "it was over before the clock went back");
-    world.done(set(vec![Setting::Automatic(Automatic::Off)]));
+    world.done(set(vec![Setting::Automatic(AutoFailover::Off)]));
     let asked = open(&world, FailoverKind::Operator);
     world.done(asked);
 }

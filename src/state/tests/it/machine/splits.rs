@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage};
-use cfgserver_model::ring::Rules;
-use cfgserver_model::{Event, EventKind, Lineage, OwnSettings, Setting, Stage, Timestamp, Twin};
+use cfgserver_model::ring::RingConfig;
+use cfgserver_model::{Event, EventKind, FailoverStage, Lineage, Setting, SettingOverrides, SplitCandidate, Timestamp};
 use cfgserver_state::{
     Command, FleetChange, HalfData, LEVEL, MembersChange, PlannedWorkChange, PoolChange, Rejection, SplitChange,
     SwitchProof,
@@ -28,7 +28,7 @@ fn apply(pool: &str, on: u64, servers: &[(&str, &str)]) -> FleetChange {
         weight: 1,
         group: name(group),
     });
-    let config = Some(Arc::new(PoolConfig::new(Rules::default(), servers.collect())));
+    let config = Some(Arc::new(PoolConfig::new(RingConfig::default(), servers.collect())));
     FleetChange {
         pools: BTreeMap::from([(PoolName::new(pool).unwrap(), PoolChange { on, config })]),
         ..FleetChange::default()
@@ -58,7 +58,7 @@ fn splitting() -> TestedState {
         kin: BTreeSet::from([name("g"), name("n")]),
         instances: vec![at(4), at(5)],
         quorum: 2,
-        own: OwnSettings::default(),
+        own: SettingOverrides::default(),
         names: 0,
         since: Timestamp(0),
         version: 0,
@@ -80,7 +80,7 @@ fn open(world: &TestedState) -> Command {
         on,
         candidate: at(2),
         run_id: run_id(2),
-        twin: Twin {
+        twin: SplitCandidate {
             address: at(4),
             run_id: run_id(4),
         },
@@ -148,7 +148,8 @@ fn both_halves_get_their_primaries_at_once() {
         )
     };
     assert_eq!(former(&world), (true, false), "it serves nobody");
-    let is_past_cancel = |world: &TestedState| ["g", "n"].map(|half| world.state.is_only_parted(&world.group(half)));
+    let is_past_cancel =
+        |world: &TestedState| ["g", "n"].map(|half| world.state.is_only_finishing_split(&world.group(half)));
     assert_eq!(is_past_cancel(&world), [true; 2]);
 
     let step = |world: &TestedState, change: fn(u64) -> SplitChange| {
@@ -185,7 +186,7 @@ fn a_failover_of_the_group_moves_its_parts_too() {
 fn a_split_that_is_called_off_leaves_one_group() {
     let mut world = splitting();
     let opening = open(&world);
-    assert!(!world.state.is_only_parted(&world.group("g")));
+    assert!(!world.state.is_only_finishing_split(&world.group("g")));
     let cancel = |world: &TestedState| Command::Planned {
         change: PlannedWorkChange::Members {
             group: world.group("g").id,
@@ -214,7 +215,7 @@ fn a_split_that_is_called_off_leaves_one_group() {
     }));
     late.done(complete(&late));
     let stage = late.group("g").failover.unwrap().stage;
-    assert!(matches!(stage, Stage::Undo { .. }), "{stage:?}");
+    assert!(matches!(stage, FailoverStage::Undo { .. }), "{stage:?}");
     assert!(late.state.group_named("n").is_none());
 }
 
@@ -330,5 +331,5 @@ fn the_former_primary_can_be_given_a_half_back() {
     let failover = group.failover.unwrap();
     assert_eq!((failover.candidate, group.primary), (at(1), at(2)));
     assert_eq!(world.state.former_primary(&world.group("g")), None);
-    assert_eq!(world.state.outsider(at(1)), None);
+    assert_eq!(world.state.joining_or_left_group(at(1)), None);
 }

@@ -2,7 +2,7 @@
 
 use cfgserver_model::access::UserName;
 use cfgserver_state::testing::set;
-use cfgserver_state::{Command, Outcome, Rejection};
+use cfgserver_state::{Command, CommandOutcome, Rejection};
 
 use super::{TestedState, monitor};
 
@@ -36,8 +36,8 @@ fn users_are_set_changed_and_deleted() {
     assert_eq!((changed.created, changed.enabled), (2, false), "the same user");
     assert_eq!(changed.passwords, made.passwords);
 
-    assert_eq!(world.apply(delete(&["ann", "joe"])).outcome, Outcome::Count(1));
-    assert_eq!(world.apply(delete(&["joe"])).outcome, Outcome::Count(0));
+    assert_eq!(world.apply(delete(&["ann", "joe"])).outcome, CommandOutcome::Count(1));
+    assert_eq!(world.apply(delete(&["joe"])).outcome, CommandOutcome::Count(0));
     assert_eq!(world.state.header().users_changed, 4);
     world.done(set("joe", "on"));
     assert_eq!(world.state.users().get("joe").unwrap().created, 5, "another user");

@@ -11,7 +11,7 @@ use cfgserver_model::Address;
 use cfgserver_model::pools::{PoolName, ServerName};
 
 use super::ProxyFile;
-use super::servers::{Relation, Servers};
+use super::servers::{AddressRelation, ServerIndex};
 
 /// Identifies a pool by the index of its file and its index within that file.
 pub(super) type PoolPosition = (usize, usize);
@@ -22,16 +22,16 @@ const SAME_NAMES_MAX: usize = 1_000;
 
 /// The outcome for the pools of all proxy files: which are imported, and under which names.
 #[derive(Debug, Default)]
-pub(super) struct Sorted {
+pub(super) struct PoolClassification {
     /// The imported pools, with their assigned names.
     pub(super) names: BTreeMap<PoolPosition, PoolName>,
     /// Stale server addresses, which are not imported.
-    pub(super) old: BTreeSet<(PoolName, ServerName, Address)>,
+    pub(super) stale_addresses: BTreeSet<(PoolName, ServerName, Address)>,
     pub(super) notes: Vec<String>,
 }
 
 /// A pool as defined in one proxy file.
-struct Version<'f> {
+struct PoolDefinition<'f> {
     place: PoolPosition,
     file: &'f str,
     line: usize,
@@ -41,7 +41,7 @@ struct Version<'f> {
 }
 
 /// One logical pool, which several proxy files may define.
-struct Variant<'f> {
+struct DistinctPool<'f> {
     name: PoolName,
     /// The first file that defines this pool.
     file: Option<&'f str>,
@@ -50,14 +50,14 @@ struct Variant<'f> {
 }
 
 /// Determines which same-named pools in the files are the same pool, and assigns each its name.
-pub(super) fn sort(files: &[ProxyFile], known: &Servers<'_>) -> Sorted {
-    let mut sorted = Sorted::default();
-    let mut versions: BTreeMap<PoolName, Vec<Version<'_>>> = BTreeMap::new();
+pub(super) fn classify(files: &[ProxyFile], known: &ServerIndex<'_>) -> PoolClassification {
+    let mut sorted = PoolClassification::default();
+    let mut versions: BTreeMap<PoolName, Vec<PoolDefinition<'_>>> = BTreeMap::new();
     for (file_at, file) in files.iter().enumerate() {
         for (pool_at, pool) in file.pools.iter().enumerate() {
             // Without a good name the pool is refused later.
             if let Ok(name) = PoolName::new(&pool.name) {
-                let version = Version::new((file_at, pool_at), &file.name, pool, known);
+                let version = PoolDefinition::new((file_at, pool_at), &file.name, pool, known);
                 versions.entry(name).or_default().push(version);
             }
         }
@@ -73,8 +73,8 @@ pub(super) fn sort(files: &[ProxyFile], known: &Servers<'_>) -> Sorted {
     sorted
 }
 
-impl<'f> Version<'f> {
-    fn new(place: PoolPosition, file: &'f str, pool: &FilePool, known: &Servers<'_>) -> Self {
+impl<'f> PoolDefinition<'f> {
+    fn new(place: PoolPosition, file: &'f str, pool: &FilePool, known: &ServerIndex<'_>) -> Self {
         let address = |server| known.addresses(server).ok()?.first().copied();
         let servers = pool
             .servers
@@ -83,7 +83,7 @@ impl<'f> Version<'f> {
         let servers: BTreeMap<ServerName, Address> = servers.collect();
         let is_complete = !servers.is_empty() && servers.len() == pool.servers.len();
         let has_reads = pool.servers.iter().any(|server| !server.replicas.is_empty());
-        let are_replicas = servers.values().all(|address| known.has_replica(*address));
+        let are_replicas = servers.values().all(|address| known.is_replica(*address));
         Self {
             place,
             file,
@@ -94,9 +94,9 @@ impl<'f> Version<'f> {
     }
 }
 
-impl Sorted {
-    fn leave_out_reads(&mut self, name: &PoolName, versions: &[Version<'_>]) {
-        for Version { file, line, .. } in versions {
+impl PoolClassification {
+    fn leave_out_reads(&mut self, name: &PoolName, versions: &[PoolDefinition<'_>]) {
+        for PoolDefinition { file, line, .. } in versions {
             self.notes.push(format!(
                 "{file}:{line}: pool {name} is left out: all its servers are replicas at present, so it is for reads. The agent \
                  leaves its addresses alone with for-reads = [\"{name}\"] in [pools]. If these are old addresses of primaries, \
@@ -105,8 +105,8 @@ impl Sorted {
         }
     }
 
-    fn sort_versions(&mut self, name: &PoolName, versions: Vec<Version<'_>>, known: &Servers<'_>) {
-        let mut variants = vec![Variant::new(name.clone())];
+    fn sort_versions(&mut self, name: &PoolName, versions: Vec<PoolDefinition<'_>>, known: &ServerIndex<'_>) {
+        let mut variants = vec![DistinctPool::new(name.clone())];
         for version in versions {
             let conflicts: Vec<_> = variants
                 .iter()
@@ -124,7 +124,7 @@ impl Sorted {
                          the agents of its proxies need {name} = \"{new}\" in [pools]. If one of the files is old, import \
                          without it"
                     ));
-                    variants.push(Variant::new(new));
+                    variants.push(DistinctPool::new(new));
                     variants.len() - 1
                 }
             };
@@ -141,20 +141,20 @@ impl Sorted {
     }
 
     /// Adds the servers of one file's definition to their pool, and detects stale addresses.
-    fn join<'f>(&mut self, variant: &mut Variant<'f>, version: Version<'f>, known: &Servers<'_>) {
+    fn join<'f>(&mut self, variant: &mut DistinctPool<'f>, version: PoolDefinition<'f>, known: &ServerIndex<'_>) {
         variant.file.get_or_insert(version.file);
         for (server, address) in version.servers {
             let all = variant.servers.entry(server.clone()).or_default();
             if all.iter().any(|(other, _)| *other == address) {
                 continue;
             }
-            let in_cluster = known.of_server(&variant.name, &server, address).iter();
+            let in_cluster = known.server_instances(&variant.name, &server, address).iter();
             let in_cluster = in_cluster.map(|other| (*other, version.file));
             let mut others = all.iter().copied().chain(in_cluster);
-            let other = others.find(|(other, _)| known.relation(*other, address) == Relation::OldAddress);
+            let other = others.find(|(other, _)| known.relation(*other, address) == AddressRelation::StaleAddress);
             if let Some((other, file)) = other {
                 // Of two silent ones, the first counts.
-                let (file, old, new) = match known.is_silent(address) {
+                let (file, old, new) = match known.is_unknown(address) {
                     true => (version.file, address, other),
                     false => (file, other, address),
                 };
@@ -162,14 +162,14 @@ impl Sorted {
                     "{file}: server {server} of pool {} is at {old}, which does not answer: taken for an old address of {new}",
                     variant.name
                 ));
-                self.old.insert((variant.name.clone(), server, old));
+                self.stale_addresses.insert((variant.name.clone(), server, old));
             }
             all.push((address, version.file));
         }
     }
 }
 
-impl<'f> Variant<'f> {
+impl<'f> DistinctPool<'f> {
     fn new(name: PoolName) -> Self {
         Self {
             name,
@@ -179,17 +179,17 @@ impl<'f> Variant<'f> {
     }
 
     /// Returns why `version` cannot be this pool, or `None` if it can.
-    fn conflict(&self, version: &Version<'f>, known: &Servers<'_>) -> Option<String> {
+    fn conflict(&self, version: &PoolDefinition<'f>, known: &ServerIndex<'_>) -> Option<String> {
         version.servers.iter().find_map(|(server, address)| {
             let in_files = self.servers.get(server).into_iter().flatten();
             let in_files = in_files.map(|(address, _)| *address);
-            let in_cluster = known.of_server(&self.name, server, *address).iter().copied();
+            let in_cluster = known.server_instances(&self.name, server, *address).iter().copied();
             let mut conflict = None;
             for other in in_files.chain(in_cluster) {
                 match known.relation(other, *address) {
-                    Relation::OneGroup => return None,
-                    Relation::OldAddress => {}
-                    Relation::TwoServers(why) => {
+                    AddressRelation::SameGroup => return None,
+                    AddressRelation::StaleAddress => {}
+                    AddressRelation::DistinctServers(why) => {
                         conflict = Some(format!(
                             "server {server} is at {address} here, and at {other} there, and {why}"
                         ));
@@ -203,7 +203,12 @@ impl<'f> Variant<'f> {
 
 /// Picks a name for a pool whose own name is taken: that of the cluster's pool with these servers,
 /// or else one derived from the path component in which the files differ.
-fn another_name(name: &PoolName, version: &Version<'_>, variants: &[Variant<'_>], known: &Servers<'_>) -> PoolName {
+fn another_name(
+    name: &PoolName,
+    version: &PoolDefinition<'_>,
+    variants: &[DistinctPool<'_>],
+    known: &ServerIndex<'_>,
+) -> PoolName {
     let is_free = |new: &PoolName| variants.iter().all(|variant| variant.name != *new);
     if let Some(present) = known.pool_of(&version.servers).filter(|present| is_free(present)) {
         return present.clone();

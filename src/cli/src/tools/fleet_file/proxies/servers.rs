@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use cfgserver_agent::proxy_file::Server;
+use cfgserver_agent::proxy_file::ProxyServer;
 use cfgserver_leader::fleet::Fleet;
 use cfgserver_model::pools::{PoolConfig, PoolName, ServerName};
 use cfgserver_model::{Address, GroupName, InstanceInfo, Role};
@@ -12,7 +12,7 @@ use cfgserver_model::{Address, GroupName, InstanceInfo, Role};
 /// Inputs of a proxy import other than the proxy files: existing groups, DNS results and `INFO`
 /// replies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Known {
+pub struct ImportContext {
     /// The cluster's current fleet.
     pub cluster: Fleet,
     /// The primaries of the cluster's groups; empty if no node was queried.
@@ -22,32 +22,32 @@ pub struct Known {
     /// IP addresses of the host names in the files.
     pub hosts: BTreeMap<String, IpAddr>,
     /// The `INFO` result of each server. Servers that accepted no connection are absent.
-    pub asked: BTreeMap<Address, Asked>,
+    pub info_replies: BTreeMap<Address, ServerInfoReply>,
 }
 
 /// The result of sending `INFO` to a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub enum ServerInfoReply {
     /// The parsed reply.
-    Seen(Box<InstanceInfo>),
+    Info(Box<InstanceInfo>),
     /// The server may exist, but returned no usable `INFO`. Holds the reason.
-    Refused(String),
+    Failed(String),
 }
 
 /// The relation between two addresses listed under the same server name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Relation {
+pub(super) enum AddressRelation {
     /// The same instance, or instances of one replication group.
-    OneGroup,
+    SameGroup,
     /// One of the addresses is unreachable, and is taken to be stale.
-    OldAddress,
+    StaleAddress,
     /// Two servers, each with its own data. Holds the reason for this conclusion.
-    TwoServers(String),
+    DistinctServers(String),
 }
 
-impl Known {
+impl ImportContext {
     /// The addresses of a server: the primary first, then the replicas that serve reads.
-    pub(crate) fn addresses(&self, server: &Server) -> Result<Vec<Address>, String> {
+    pub(crate) fn addresses(&self, server: &ProxyServer) -> Result<Vec<Address>, String> {
         let address = |text: &String| {
             if text.starts_with('/') {
                 return Err(format!(
@@ -74,13 +74,13 @@ impl Known {
 }
 
 /// The import context, with an index from instance address to group.
-pub(super) struct Servers<'a> {
-    known: &'a Known,
+pub(super) struct ServerIndex<'a> {
+    known: &'a ImportContext,
     groups: BTreeMap<Address, &'a GroupName>,
 }
 
-impl<'a> Servers<'a> {
-    pub(super) fn new(known: &'a Known) -> Self {
+impl<'a> ServerIndex<'a> {
+    pub(super) fn new(known: &'a ImportContext) -> Self {
         let groups = known.groups().collect();
         Self { known, groups }
     }
@@ -92,7 +92,7 @@ impl<'a> Servers<'a> {
     }
 
     /// See [`Known::addresses`].
-    pub(super) fn addresses(&self, server: &Server) -> Result<Vec<Address>, String> {
+    pub(super) fn addresses(&self, server: &ProxyServer) -> Result<Vec<Address>, String> {
         self.known.addresses(server)
     }
 
@@ -113,13 +113,13 @@ impl<'a> Servers<'a> {
 
     /// Returns the known instances of a pool server: those of its group in the cluster's pool or,
     /// if `address` is in no group, those of the group that would be named after the server.
-    pub(super) fn of_server(&self, pool: &PoolName, server: &ServerName, address: Address) -> &'a [Address] {
+    pub(super) fn server_instances(&self, pool: &PoolName, server: &ServerName, address: Address) -> &'a [Address] {
         let config = self.known.cluster.pools.get(pool);
         let served = config.and_then(|pool| pool.servers.iter().find(|other| other.name == *server));
         let group = match served {
             Some(served) => Some(served.group.clone()),
             None if self.group_at(address).is_some() => None,
-            None => pool.group_of(server).ok(),
+            None => pool.group_name_for(server).ok(),
         };
         group.map_or(&[], |group| self.instances(&group))
     }
@@ -132,31 +132,33 @@ impl<'a> Servers<'a> {
     }
 
     /// Whether nothing is known about an address: it is in no group, and no server replied there.
-    pub(super) fn is_silent(&self, address: Address) -> bool {
-        self.group_at(address).is_none() && !self.known.asked.contains_key(&address)
+    pub(super) fn is_unknown(&self, address: Address) -> bool {
+        self.group_at(address).is_none() && !self.known.info_replies.contains_key(&address)
     }
 
     /// Whether the instance at `address` is a replica, according to the cluster or else to its
     /// `INFO`.
-    pub(super) fn has_replica(&self, address: Address) -> bool {
+    pub(super) fn is_replica(&self, address: Address) -> bool {
         let group = self.group_at(address);
         let is_in_cluster = group.is_some_and(|group| self.known.cluster.groups.contains_key(group));
         if is_in_cluster && !self.known.primaries.is_empty() {
             return !self.known.primaries.contains(&address);
         }
-        matches!(self.known.asked.get(&address), Some(Asked::Seen(facts)) if facts.role == Role::Replica)
+        matches!(self.known.info_replies.get(&address), Some(ServerInfoReply::Info(facts)) if facts.role == Role::Replica)
     }
 
     /// Determines how two addresses that are listed for the same server relate to each other.
-    pub(super) fn relation(&self, one: Address, other: Address) -> Relation {
+    pub(super) fn relation(&self, one: Address, other: Address) -> AddressRelation {
         if one == other {
-            return Relation::OneGroup;
+            return AddressRelation::SameGroup;
         }
-        let asked = |address| self.known.asked.get(&address);
+        let asked = |address| self.known.info_replies.get(&address);
         match (self.group_at(one), self.group_at(other)) {
-            (Some(group), Some(other_group)) if group == other_group => return Relation::OneGroup,
+            (Some(group), Some(other_group)) if group == other_group => return AddressRelation::SameGroup,
             (Some(group), Some(other_group)) => {
-                return Relation::TwoServers(format!("they belong to the groups {group} and {other_group}"));
+                return AddressRelation::DistinctServers(format!(
+                    "they belong to the groups {group} and {other_group}"
+                ));
             }
             // The instances of a group need not be reachable from here.
             (Some(group), None) if asked(one).is_none() => return self.beside(group, other),
@@ -164,29 +166,31 @@ impl<'a> Servers<'a> {
             _ => {}
         }
         match (asked(one), asked(other)) {
-            (None, _) | (_, None) => Relation::OldAddress,
-            (Some(Asked::Seen(facts)), Some(Asked::Seen(others))) => relation((one, facts), (other, others)),
-            (Some(Asked::Refused(why)), _) => unclear(one, why),
-            (_, Some(Asked::Refused(why))) => unclear(other, why),
+            (None, _) | (_, None) => AddressRelation::StaleAddress,
+            (Some(ServerInfoReply::Info(facts)), Some(ServerInfoReply::Info(others))) => {
+                relation((one, facts), (other, others))
+            }
+            (Some(ServerInfoReply::Failed(why)), _) => unclear(one, why),
+            (_, Some(ServerInfoReply::Failed(why))) => unclear(other, why),
         }
     }
 
     /// Determines how an address relates to a group that does not list it.
-    fn beside(&self, group: &GroupName, address: Address) -> Relation {
+    fn beside(&self, group: &GroupName, address: Address) -> AddressRelation {
         let follows = |facts: &InstanceInfo| {
             let primary = facts.primary.filter(|_| facts.role == Role::Replica);
             primary.is_some_and(|primary| self.instances(group).contains(&primary))
         };
-        match self.known.asked.get(&address) {
-            None => Relation::OldAddress,
-            Some(Asked::Seen(facts)) if follows(facts) => Relation::OneGroup,
-            Some(_) => Relation::TwoServers(format!("{address} is no instance of group {group}")),
+        match self.known.info_replies.get(&address) {
+            None => AddressRelation::StaleAddress,
+            Some(ServerInfoReply::Info(facts)) if follows(facts) => AddressRelation::SameGroup,
+            Some(_) => AddressRelation::DistinctServers(format!("{address} is no instance of group {group}")),
         }
     }
 }
 
-fn relation((one, facts): (Address, &InstanceInfo), (other, others): (Address, &InstanceInfo)) -> Relation {
-    let is_one_process = facts.run_id.is_drawn() && facts.run_id == others.run_id;
+fn relation((one, facts): (Address, &InstanceInfo), (other, others): (Address, &InstanceInfo)) -> AddressRelation {
+    let is_one_process = facts.run_id.is_real() && facts.run_id == others.run_id;
     let follows =
         |replica: &InstanceInfo, primary: Address| replica.role == Role::Replica && replica.primary == Some(primary);
     // A master that was filled from a backup of the other one shares its history, and is another server all the same.
@@ -194,9 +198,9 @@ fn relation((one, facts): (Address, &InstanceInfo), (other, others): (Address, &
     let replid = |facts: &InstanceInfo| facts.lineage.as_ref().map(|lineage| lineage.replid.clone());
     let is_one_stream = is_copy && replid(facts).is_some() && replid(facts) == replid(others);
     if is_one_process || follows(facts, other) || follows(others, one) || is_one_stream {
-        return Relation::OneGroup;
+        return AddressRelation::SameGroup;
     }
-    Relation::TwoServers(match is_copy {
+    AddressRelation::DistinctServers(match is_copy {
         true => "neither of them follows the other".to_owned(),
         false => "both are primaries".to_owned(),
     })
@@ -204,8 +208,8 @@ fn relation((one, facts): (Address, &InstanceInfo), (other, others): (Address, &
 
 /// Returns the relation for a server whose `INFO` is unavailable. It may hold data, so it is never
 /// treated as a stale address.
-fn unclear(address: Address, why: &str) -> Relation {
-    Relation::TwoServers(format!(
+fn unclear(address: Address, why: &str) -> AddressRelation {
+    AddressRelation::DistinctServers(format!(
         "{address} does not show whether they are one ({why}): --auth-pass-file"
     ))
 }

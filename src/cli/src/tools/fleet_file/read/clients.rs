@@ -1,14 +1,14 @@
 //! Parses the client allowlist of a pool: `{ "10.1.0.0/24" = "rw" }`, or a section of its own.
 
-use cfgserver_model::pools::{ClientRange, ClientRangeError, Clients, Rights};
+use cfgserver_model::pools::{ClientRange, ClientRangeError, ClientRights, PoolAllowlist};
 use toml::de::DeValue;
 
-use super::super::table::{Entry, entries, text};
-use super::{Reader, Source};
+use super::super::table::{TomlEntry, entries, text};
+use super::{FileContext, FleetParser};
 
-impl Reader {
+impl FleetParser {
     /// Parses a pool's `clients` table. Returns an empty list after reporting an error.
-    pub(super) fn clients(&mut self, source: &Source<'_>, entry: &Entry<'_>) -> Clients {
+    pub(super) fn clients(&mut self, source: &FileContext<'_>, entry: &TomlEntry<'_>) -> PoolAllowlist {
         let listed = match entry.value {
             DeValue::Table(table) => entries(table),
             _ => Vec::new(),
@@ -17,7 +17,7 @@ impl Reader {
             let fault = "clients: expected { \"10.1.0.0/24\" = \"rw\" }. Without clients, everybody is served";
             self.fault(source, entry.at, fault);
         }
-        let (mut clients, mut places) = (Clients::default(), Vec::new());
+        let (mut clients, mut places) = (PoolAllowlist::default(), Vec::new());
         let faults_before = self.faults.len();
         for entry in listed {
             let fault = match one(&entry) {
@@ -32,19 +32,19 @@ impl Reader {
             }
         }
         if self.faults.len() > faults_before {
-            return Clients::default();
+            return PoolAllowlist::default();
         }
         if let Err(fault) = clients.check() {
             let place = places.iter().find(|(range, _)| Some(*range) == fault.range());
             let at = place.map_or(entry.at, |(_, at)| *at);
             self.fault(source, at, format!("clients: {fault}"));
-            return Clients::default();
+            return PoolAllowlist::default();
         }
         clients
     }
 }
 
-fn one(entry: &Entry<'_>) -> Result<(ClientRange, Rights), String> {
+fn one(entry: &TomlEntry<'_>) -> Result<(ClientRange, ClientRights), String> {
     if matches!(entry.value, DeValue::Table(_)) {
         return Err("an address needs quotes: \"10.1.0.7\" = \"r\"".to_owned());
     }
@@ -53,6 +53,6 @@ fn one(entry: &Entry<'_>) -> Result<(ClientRange, Rights), String> {
         .parse()
         .map_err(|fault: ClientRangeError| fault.to_string())?;
     let word = text(entry.value).unwrap_or_default().to_ascii_lowercase();
-    let rights = Rights::named(&word).ok_or_else(|| format!("{range}: expected \"r\", \"w\" or \"rw\""))?;
+    let rights = ClientRights::from_name(&word).ok_or_else(|| format!("{range}: expected \"r\", \"w\" or \"rw\""))?;
     Ok((range, rights))
 }

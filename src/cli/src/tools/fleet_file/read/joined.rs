@@ -3,14 +3,14 @@
 use cfgserver_model::pools::PoolName;
 use toml::de::DeValue;
 
-use super::{Reader, Source};
-use crate::tools::fleet_file::table::{Entry, entries, texts};
+use super::{FileContext, FleetParser};
+use crate::tools::fleet_file::table::{TomlEntry, entries, texts};
 
 pub(super) const SECTION: &str = "joined";
 pub(super) const OPTIONS: [&str; 1] = ["pools"];
 
-impl Reader {
-    pub(super) fn joined(&mut self, source: &Source<'_>, entry: &Entry<'_>) {
+impl FleetParser {
+    pub(super) fn joined(&mut self, source: &FileContext<'_>, entry: &TomlEntry<'_>) {
         let (Ok(name), DeValue::Table(section)) = (PoolName::new(entry.name), entry.value) else {
             let fault = "expected [joined.NAME]; a name is 1 to 255 bytes of printable ASCII without space and comma";
             return self.fault(source, entry.at, fault);

@@ -1,13 +1,13 @@
 //! Parses `[pools.NAME]` sections and their servers.
 
-use cfgserver_model::pools::{Clients, PoolConfig, PoolName, PoolServer, ReadRules, ServerName};
-use cfgserver_model::ring::{Distribution, HashTag, KeyHash, Rules};
+use cfgserver_model::pools::{PoolAllowlist, PoolConfig, PoolName, PoolServer, ReadRules, ServerName};
+use cfgserver_model::ring::{Distribution, HashTag, KeyHash, RingConfig};
 use cfgserver_model::text::closest;
-use cfgserver_model::{GroupName, OwnSettings};
+use cfgserver_model::{GroupName, SettingOverrides};
 use toml::de::DeValue;
 
-use super::super::table::{self, Entry, entries, text};
-use super::{FileFault, Reader, Source};
+use super::super::table::{self, TomlEntry, entries, text};
+use super::{FileContext, FleetFileError, FleetParser};
 
 /// The keys allowed in a pool section, besides group settings.
 pub(super) const POOL: [&str; 12] = [
@@ -27,8 +27,8 @@ pub(super) const POOL: [&str; 12] = [
 /// The keys allowed in a server entry.
 pub(super) const SERVER: [&str; 5] = ["name", "weight", "instances", "group", "part-of"];
 
-impl Reader {
-    pub(super) fn pool(&mut self, source: &Source<'_>, entry: &Entry<'_>) {
+impl FleetParser {
+    pub(super) fn pool(&mut self, source: &FileContext<'_>, entry: &TomlEntry<'_>) {
         let (Ok(name), DeValue::Table(pool)) = (PoolName::new(entry.name), entry.value) else {
             let fault = "expected [pools.NAME]; a name is 1 to 255 bytes of printable ASCII without space and comma";
             return self.fault(source, entry.at, fault);
@@ -37,18 +37,20 @@ impl Reader {
             return;
         }
         let of = format!("[pools.{name}]");
-        let (mut rules, mut reads) = (Rules::default(), ReadRules::default());
-        let (mut own, mut servers) = (OwnSettings::default(), None);
-        let (mut clients, mut requests_per_second) = (Clients::default(), 0);
+        let (mut rules, mut reads) = (RingConfig::default(), ReadRules::default());
+        let (mut own, mut servers) = (SettingOverrides::default(), None);
+        let (mut clients, mut requests_per_second) = (PoolAllowlist::default(), 0);
         let (mut given, mut home) = (Vec::new(), String::new());
         for entry in entries(pool) {
             self.once(source, &entry, &mut given);
             let value = entry.value;
             let done = match entry.option.as_str() {
-                "hash" => word(value, KeyHash::named, &KeyHash::ALL.map(KeyHash::name)).map(|hash| rules.hash = hash),
+                "hash" => {
+                    word(value, KeyHash::from_name, &KeyHash::ALL.map(KeyHash::name)).map(|hash| rules.hash = hash)
+                }
                 "distribution" => {
                     let known = Distribution::ALL.map(Distribution::name);
-                    word(value, Distribution::named, &known).map(|distribution| rules.distribution = distribution)
+                    word(value, Distribution::from_name, &known).map(|distribution| rules.distribution = distribution)
                 }
                 "hash-tag" => match text(value).unwrap_or_default().as_str() {
                     "" => Ok(()),
@@ -108,7 +110,7 @@ impl Reader {
             let place = part.and_then(|part| self.parsed.places.get(&part).cloned());
             let (file, line) = place.unwrap_or_else(|| source.place(entry.at));
             let fault = format!("pool {name}: {fault}");
-            self.faults.push(FileFault { file, line, fault });
+            self.faults.push(FleetFileError { file, line, fault });
         }
         if !own.is_empty() {
             self.parsed.fleet.pool_settings.insert(name.clone(), own);
@@ -118,7 +120,7 @@ impl Reader {
 
     fn server(
         &mut self,
-        source: &Source<'_>,
+        source: &FileContext<'_>,
         pool: &PoolName,
         item: &toml::Spanned<DeValue<'_>>,
     ) -> Option<(PoolServer, Option<ServerName>)> {
@@ -140,7 +142,7 @@ impl Reader {
                 "name" => named(value, ServerName::new).map(|given| name = Some(given)),
                 "part-of" => named(value, ServerName::new).map(|given| part_of = Some(given)),
                 "weight" => table::number(value).map(|number| weight = number),
-                "instances" => table::places(value).map(|places| instances = Some(places)),
+                "instances" => table::endpoints(value).map(|places| instances = Some(places)),
                 "group" => named(value, |name| GroupName::new(name)).map(|given| group = Some(given)),
                 _ => {
                     self.unknown(source, "a server", &entry, &SERVER);
@@ -165,7 +167,7 @@ impl Reader {
             self.fault(source, at, fault);
             return None;
         }
-        let Some(group) = group.or_else(|| pool.group_of(&name).ok()) else {
+        let Some(group) = group.or_else(|| pool.group_name_for(&name).ok()) else {
             let fault = format!("server {name}: no group can be called {pool}-{name}: write group = \"...\"");
             self.fault(source, at, fault);
             return None;

@@ -1,10 +1,10 @@
 //! Reads `[redis-clusters.NAME]`.
 
-use cfgserver_model::{Address, HostPort, RedisClusterConfig, RedisClusterName, ReplaceAfter, parse_time};
+use cfgserver_model::{Address, HostPort, RedisClusterConfig, RedisClusterName, ReplaceAfter, parse_duration};
 use toml::de::DeValue;
 
-use super::{Reader, Source};
-use crate::tools::fleet_file::table::{self, Entry, entries, text, texts};
+use super::{FileContext, FleetParser};
+use crate::tools::fleet_file::table::{self, TomlEntry, entries, text, texts};
 
 pub(super) const SECTION: &str = "redis-clusters";
 const OWN: [&str; 5] = ["seeds", "spares", "replace-after", "shards", "replicas"];
@@ -14,8 +14,8 @@ pub(super) fn options() -> Vec<&'static str> {
     OWN.into_iter().chain(RedisClusterConfig::SETTINGS).collect()
 }
 
-impl Reader {
-    pub(super) fn redis_cluster(&mut self, source: &Source<'_>, entry: &Entry<'_>) {
+impl FleetParser {
+    pub(super) fn redis_cluster(&mut self, source: &FileContext<'_>, entry: &TomlEntry<'_>) {
         let (Ok(name), DeValue::Table(section)) = (RedisClusterName::new(entry.name), entry.value) else {
             let fault =
                 "expected [redis-clusters.NAME]; a name is 1 to 255 bytes of printable ASCII without space and comma";
@@ -88,7 +88,7 @@ fn spares(value: &DeValue<'_>) -> Result<Vec<Address>, String> {
 fn replace_after(value: &DeValue<'_>) -> Result<ReplaceAfter, String> {
     match text(value).unwrap_or_default().trim().to_ascii_lowercase().as_str() {
         "never" => Ok(ReplaceAfter::Never),
-        time => parse_time(time)
+        time => parse_duration(time)
             .map(ReplaceAfter::Ms)
             .ok_or_else(|| "expected a time such as \"30s\", \"10m\" or \"2h\", or \"never\"".to_owned()),
     }

@@ -6,14 +6,14 @@ use cfgserver_agent::proxy_file::encoding::{Encoding, decode};
 use toml_edit::{DocumentMut, Table};
 
 use super::super::read::SourceFile;
-use super::edit::{find, of_others, remove_key, visit};
+use super::edit::{detached_comments, find, remove_key, visit};
 
-const MARK: char = '\u{feff}';
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// A fleet file opened for in-place editing.
-pub(super) struct Document {
+pub(super) struct FleetDocument {
     path: PathBuf,
-    form: Form,
+    form: TextFileFormat,
     /// The text before any edit.
     text: String,
     pub(super) toml: DocumentMut,
@@ -23,26 +23,26 @@ pub(super) struct Document {
 
 /// The on-disk format of a text file, which is lost in decoding: encoding, byte order mark and line
 /// endings.
-struct Form {
+struct TextFileFormat {
     encoding: Encoding,
     has_mark: bool,
     line_end: &'static str,
     ends_with_line_end: bool,
 }
 
-impl Document {
+impl FleetDocument {
     /// Parses a file for editing. The error says why it cannot be edited.
     pub(super) fn read(file: &SourceFile) -> Result<Self, String> {
         let fault = |fault: String| format!("{}: {fault}", file.path.display());
         let (text, encoding) = decode(&file.content).map_err(|error| fault(error.to_string()))?;
-        let unmarked = text.strip_prefix(MARK);
+        let unmarked = text.strip_prefix(BYTE_ORDER_MARK);
         let count = |part: &str| text.matches(part).count();
         let line_end = match (count("\r\n"), count("\n"), count("\r")) {
             (0, 0, 1..) => "\r",
             (both, all, _) if 2 * both > all => "\r\n",
             _ => "\n",
         };
-        let form = Form {
+        let form = TextFileFormat {
             encoding,
             has_mark: unmarked.is_some(),
             line_end,
@@ -84,7 +84,7 @@ impl Document {
         let mut parts: Vec<(isize, String)> = Vec::new();
         visit(&mut table, &mut |part: &mut Table| {
             let above = part.decor().prefix().and_then(|prefix| prefix.as_str());
-            let others = of_others(above.unwrap_or_default());
+            let others = detached_comments(above.unwrap_or_default());
             parts.extend(part.position().map(|at| (at, others.to_owned())));
         });
         parts.sort();
@@ -132,7 +132,7 @@ impl Document {
         }
         let mut text = text.replace('\n', self.form.line_end);
         if self.form.has_mark {
-            text.insert(0, MARK);
+            text.insert(0, BYTE_ORDER_MARK);
         }
         Some(SourceFile {
             path: self.path,

@@ -3,13 +3,13 @@
 use cfgserver_model::Endpoint;
 use toml_edit::{Array, ArrayOfTables, InlineTable, Item, RawString, Table, TableLike, Value};
 
-use super::super::table::option;
+use super::super::table::normalize_key;
 
 /// Returns the key of option `wanted` as it is spelled in the file.
 pub(super) fn find(table: &dyn TableLike, wanted: &str) -> Option<String> {
     let mut keys = table.iter().map(|(key, _)| key);
-    let wanted = option(wanted);
-    keys.find(|key| option(key) == wanted).map(str::to_owned)
+    let wanted = normalize_key(wanted);
+    keys.find(|key| normalize_key(key) == wanted).map(str::to_owned)
 }
 
 /// Returns the value of option `wanted`, however its key is spelled.
@@ -121,7 +121,7 @@ pub(super) fn remove_key(section: &mut Item, key: &str) {
         .iter()
         .rfind(|before| table.get(before).is_some_and(Item::is_value));
     let next_above = next.map(|next| above(next));
-    let others = of_others_in_list(&above(key), next_above.as_deref()).to_owned();
+    let others = detached_comments_in_list(&above(key), next_above.as_deref()).to_owned();
     let removed = table.remove(key);
     if let Some(next) = next {
         let key = table.key_mut(next).filter(|_| !others.is_empty());
@@ -151,7 +151,7 @@ pub(super) fn text(raw: Option<&RawString>) -> String {
 
 /// Returns the comment lines above an element that a blank line separates from it, and that
 /// therefore do not belong to it.
-pub(super) fn of_others(above: &str) -> &str {
+pub(super) fn detached_comments(above: &str) -> &str {
     let (mut end, mut at) = (0, 0);
     for line in above.split_inclusive('\n') {
         if line.trim().is_empty() && line.ends_with('\n') {
@@ -165,23 +165,23 @@ pub(super) fn of_others(above: &str) -> &str {
 
 /// Returns the comments above a list entry that must survive its removal. If the next entry follows
 /// directly, a comment may apply to both and is kept.
-pub(super) fn of_others_in_list<'a>(above: &'a str, next_above: Option<&str>) -> &'a str {
+pub(super) fn detached_comments_in_list<'a>(above: &'a str, next_above: Option<&str>) -> &'a str {
     let follows = next_above.is_some_and(|next| !next.contains(['\n', '#']));
     match follows && above.contains('#') {
         true => &above[..above.rfind('\n').map_or(0, |end| end + 1)],
-        false => of_others(above),
+        false => detached_comments(above),
     }
 }
 
 /// An entry of a rearranged list: an existing entry by index, or a new value.
-pub(super) enum Entry {
-    Known(usize),
+pub(super) enum ListSlot {
+    Existing(usize),
     New(Value),
 }
 
 /// Updates a list of instances to these endpoints. New endpoints take the positions of removed
 /// ones.
-pub(super) fn set_places(item: &mut Item, places: &[Endpoint]) {
+pub(super) fn set_endpoints(item: &mut Item, places: &[Endpoint]) {
     let Some(list) = item.as_array_mut() else {
         // One text with commas.
         let texts: Vec<String> = places.iter().map(ToString::to_string).collect();
@@ -195,20 +195,20 @@ pub(super) fn set_places(item: &mut Item, places: &[Endpoint]) {
     let mut order = Vec::new();
     for (at, known) in known.iter().enumerate() {
         if known.as_ref().is_some_and(|known| places.contains(known)) {
-            order.push(Entry::Known(at));
+            order.push(ListSlot::Existing(at));
         } else if let Some(place) = new.next() {
             if let Some(value) = list.get_mut(at) {
                 replace_value(value, place.to_string().into());
             }
-            order.push(Entry::Known(at));
+            order.push(ListSlot::Existing(at));
         }
     }
-    order.extend(new.map(|place| Entry::New(place.to_string().into())));
+    order.extend(new.map(|place| ListSlot::New(place.to_string().into())));
     arrange(list, order);
 }
 
 /// A list entry with its surrounding comments and whitespace.
-struct Piece {
+struct DecoratedEntry {
     /// The lines above the entry, and its indentation.
     above: String,
     value: Value,
@@ -217,8 +217,8 @@ struct Piece {
 }
 
 /// Rebuilds a list with the entries in `order`, preserving comments and layout.
-pub(super) fn arrange(list: &mut Array, order: Vec<Entry>) {
-    let is_same = |(at, entry): (usize, &Entry)| matches!(entry, Entry::Known(known) if *known == at);
+pub(super) fn arrange(list: &mut Array, order: Vec<ListSlot>) {
+    let is_same = |(at, entry): (usize, &ListSlot)| matches!(entry, ListSlot::Existing(known) if *known == at);
     if order.len() == list.len() && order.iter().enumerate().all(is_same) {
         return;
     }
@@ -242,24 +242,24 @@ pub(super) fn arrange(list: &mut Array, order: Vec<Entry>) {
         let piece = &mut pieces[at];
         if order
             .iter()
-            .any(|entry| matches!(entry, Entry::Known(known) if *known == at))
+            .any(|entry| matches!(entry, ListSlot::Existing(known) if *known == at))
         {
             piece.above.insert_str(0, &std::mem::take(&mut carried));
         } else {
-            let others = of_others_in_list(&piece.above, next.as_deref());
+            let others = detached_comments_in_list(&piece.above, next.as_deref());
             carried += others.trim_end_matches('\n');
         }
     }
     let mut arranged = Array::new();
     let mut behind = first_line;
     for entry in order {
-        let is_moved_up = arranged.is_empty() && !matches!(entry, Entry::Known(0));
+        let is_moved_up = arranged.is_empty() && !matches!(entry, ListSlot::Existing(0));
         let (above, value, next) = match entry {
-            Entry::Known(at) => match pieces.get(at) {
+            ListSlot::Existing(at) => match pieces.get(at) {
                 Some(piece) => (piece.above.clone(), piece.value.clone(), piece.behind.clone()),
                 None => continue,
             },
-            Entry::New(value) => (indent.clone(), value, String::new()),
+            ListSlot::New(value) => (indent.clone(), value, String::new()),
         };
         let above = match (has_lines, arranged.is_empty()) {
             (true, _) if is_moved_up => format!("\n{}", above.trim_start_matches('\n')),
@@ -282,14 +282,14 @@ pub(super) fn arrange(list: &mut Array, order: Vec<Entry>) {
 }
 
 /// Splits a list into the rest of the line after `[`, the entries, and the text before `]`.
-fn take_apart(list: &Array, has_lines: bool) -> (String, Vec<Piece>, String) {
+fn take_apart(list: &Array, has_lines: bool) -> (String, Vec<DecoratedEntry>, String) {
     // The rest of a line belongs to the entry before it, although it stands behind the comma.
     let split = |text: String| match text.find('\n').filter(|_| has_lines) {
         Some(end) => (text[..end].to_owned(), text[end..].to_owned()),
         None => (String::new(), text),
     };
     let mut first_line = String::new();
-    let mut pieces: Vec<Piece> = Vec::new();
+    let mut pieces: Vec<DecoratedEntry> = Vec::new();
     for value in list.iter() {
         let (behind, above) = split(text(value.decor().prefix()));
         *pieces.last_mut().map_or(&mut first_line, |before| &mut before.behind) += &behind;
@@ -298,7 +298,7 @@ fn take_apart(list: &Array, has_lines: bool) -> (String, Vec<Piece>, String) {
             false => text(value.decor().suffix()).trim_end().to_owned(),
         };
         let value = value.clone();
-        pieces.push(Piece { above, value, behind });
+        pieces.push(DecoratedEntry { above, value, behind });
     }
     let suffix = list.iter().last().map(|last| text(last.decor().suffix()));
     let (behind, end) = split(suffix.unwrap_or_default() + &text(Some(list.trailing())));
@@ -308,18 +308,18 @@ fn take_apart(list: &Array, has_lines: bool) -> (String, Vec<Piece>, String) {
 
 /// Rebuilds an array of `[[...]]` tables with the entries in `order`. A new table is placed after
 /// its predecessor.
-pub(super) fn arrange_sections(sections: &mut ArrayOfTables, order: Vec<Entry>) {
+pub(super) fn arrange_sections(sections: &mut ArrayOfTables, order: Vec<ListSlot>) {
     let mut known: Vec<Option<Table>> = std::mem::take(sections).into_iter().map(Some).collect();
     let mut positions: Vec<isize> = known.iter().flatten().filter_map(Table::position).collect();
     positions.sort_unstable();
     let mut positions = positions.into_iter();
     for entry in order {
         let table = match entry {
-            Entry::Known(at) => known.get_mut(at).and_then(Option::take).map(|mut table| {
+            ListSlot::Existing(at) => known.get_mut(at).and_then(Option::take).map(|mut table| {
                 table.set_position(positions.next());
                 table
             }),
-            Entry::New(value) => value.as_inline_table().cloned().map(InlineTable::into_table),
+            ListSlot::New(value) => value.as_inline_table().cloned().map(InlineTable::into_table),
         };
         table.into_iter().for_each(|table| sections.push(table));
     }

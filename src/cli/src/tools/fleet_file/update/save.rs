@@ -4,8 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use cfgserver_client::ask::{DONE, FAILED, Node, block_on};
-use cfgserver_client::login::Nodes;
+use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, NodeClient, block_on};
+use cfgserver_client::login::ClusterClient;
 use cfgserver_client::pending_file::PendingFile;
 use cfgserver_client::terminal::say;
 use cfgserver_leader::fleet::KnownFleet;
@@ -17,23 +17,23 @@ use super::update;
 use crate::tools::fleet_file::FleetRequests;
 
 /// Updates fleet files in place to match the live fleet. Returns the exit code.
-pub fn update_files(files: &[PathBuf], nodes: &Nodes) -> anyhow::Result<u8> {
+pub fn update_files(files: &[PathBuf], nodes: &ClusterClient) -> anyhow::Result<u8> {
     let sources = read_sources(files)?;
     let Some(parsed) = read_fleet(&sources) else {
-        return Ok(FAILED);
+        return Ok(EXIT_FAILED);
     };
     let (place, known) = block_on(async {
-        let mut node = Node::meet(nodes).await?;
+        let mut node = NodeClient::connect_any(nodes).await?;
         // With what the last `apply` wanted.
         let known: KnownFleet = node.fleet(&["CFG", "FLEET", "APPLIED"]).await?;
-        Ok((node.place, known))
+        Ok((node.address, known))
     })?;
     let names = names(files);
     let cluster = known.present.cluster.as_deref().unwrap_or_default();
     if let Some(other) = parsed.fleet.cluster.as_deref().filter(|id| !cluster.starts_with(id)) {
         bail!("{names} is for cluster {other}, and {place} belongs to {cluster}.\nNothing was done.");
     }
-    let changed = update(&sources, &parsed, &known.wanted(&parsed.fleet)).map_err(anyhow::Error::msg)?;
+    let changed = update(&sources, &parsed, &known.desired_state(&parsed.fleet)).map_err(anyhow::Error::msg)?;
     save(&sources, &changed)?;
     for file in &changed {
         say(&format!("{} was changed.\n", file.path.display()));
@@ -44,11 +44,11 @@ pub fn update_files(files: &[PathBuf], nodes: &Nodes) -> anyhow::Result<u8> {
         (false, _) => {}
     }
     if known.has_edits(&parsed.fleet) {
-        nodes.say(&format!(
+        nodes.print(&format!(
             "Edits that are not applied yet stay: cfgserver plan {names}\n"
         ));
     }
-    Ok(DONE)
+    Ok(EXIT_OK)
 }
 
 /// Replaces the changed files, but only after all new versions are on disk. Fails if a source file

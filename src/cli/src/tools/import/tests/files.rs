@@ -227,7 +227,7 @@ fn lines_are_taken_apart_as_redis_does() {
         settings
             .iter()
             .find(|(name, _)| *name == option)
-            .map(|(_, value)| value.on_the_wire(option)[1].clone())
+            .map(|(_, value)| value.to_args(option)[1].clone())
     };
     assert_eq!(value("auth-pass").as_deref(), Some("#x \"y\" 'z'"));
     assert_eq!(value("auth-user").as_deref(), Some("o'x"));

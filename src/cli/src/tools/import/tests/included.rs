@@ -5,7 +5,7 @@ use std::path::Path;
 use super::*;
 
 /// Reads the first of these files; a pattern is a name with a star at its end.
-fn read(files: &[(&str, &str)]) -> Conf {
+fn read(files: &[(&str, &str)]) -> SentinelConf {
     let mut open = |path: &Path| {
         let path = path.to_str().unwrap();
         let means = |name: &str| match path.strip_suffix('*') {
@@ -15,7 +15,7 @@ fn read(files: &[(&str, &str)]) -> Conf {
         let found = files
             .iter()
             .filter(|(name, _)| means(name))
-            .map(|(name, text)| Included {
+            .map(|(name, text)| IncludedFile {
                 name: (*name).to_owned(),
                 content: text.as_bytes().to_vec(),
             });
@@ -90,7 +90,7 @@ fn what_a_running_sentinel_repeats_in_its_own_file_is_no_fault() {
     ])
     .source;
     assert_eq!(
-        source.refused[0].faults[0].to_string(),
+        source.refused[0].errors[0].to_string(),
         "y line 1: monitor: group a stands twice in the file"
     );
 }

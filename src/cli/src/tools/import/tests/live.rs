@@ -5,10 +5,10 @@ use cfgserver_model::resp::Reply;
 use super::*;
 
 /// The plan of a new cluster for the groups of a live Sentinel.
-fn plan(groups: Vec<WantedGroups>) -> ImportPlan {
-    let source = Source {
+fn plan(groups: Vec<SentinelGroup>) -> ImportPlan {
+    let source = ImportSource {
         groups,
-        ..Source::default()
+        ..ImportSource::default()
     };
     ImportPlan::new(&source, &empty(3), &ImportOptions::default())
 }

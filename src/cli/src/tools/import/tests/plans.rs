@@ -1,15 +1,16 @@
 //! What there is to do, and what is refused.
 
 use cfgserver_model::Timestamp;
-use cfgserver_model::settings::{InSentinel, TABLE, sample};
+use cfgserver_model::settings::{SentinelRepresentation, TABLE, sample};
 
 use super::*;
 
 #[test]
 fn every_setting_that_a_sentinel_has_is_exported_and_imported_again() {
     let config = sample::everything_changed();
-    let value =
-        |row: &&'static cfgserver_model::settings::Row| (row.name, (row.value)(&config, Timestamp(0)).to_string());
+    let value = |row: &&'static cfgserver_model::settings::SettingSpec| {
+        (row.name, (row.value)(&config, Timestamp(0)).to_string())
+    };
     let values: Vec<_> = TABLE.iter().map(value).collect();
     let values: Vec<_> = values.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let cluster = |settings: &[(&str, &str)]| ClusterState {
@@ -26,7 +27,7 @@ fn every_setting_that_a_sentinel_has_is_exported_and_imported_again() {
     let taken: BTreeSet<_> = changes.iter().map(|change| change.option).collect();
     let known = TABLE
         .iter()
-        .filter(|row| row.in_sentinel != InSentinel::Unknown && !row.is_secret);
+        .filter(|row| row.in_sentinel != SentinelRepresentation::Unknown && !row.is_secret);
     assert_eq!(taken, known.map(|row| row.name).collect());
 }
 
@@ -34,13 +35,16 @@ fn every_setting_that_a_sentinel_has_is_exported_and_imported_again() {
 fn what_the_cluster_has_already_is_nothing_to_do() {
     let present = having("a", "10.0.0.1:6379", &[]);
     assert_eq!(change(ONE, &present, &ImportOptions::default()), ImportChange::Nothing);
-    assert_eq!(change(ONE, &present, &in_mode(Mode::Manage)), ImportChange::Nothing);
+    assert_eq!(
+        change(ONE, &present, &in_mode(GroupMode::Manage)),
+        ImportChange::Nothing
+    );
 }
 
 #[test]
 fn only_settings_that_differ_are_set() {
     let present = having("a", "10.0.0.1:6379", &[("quorum", "3"), ("failover-timeout", "5")]);
-    let plan = ImportPlan::new(&parsed(ONE), &present, &in_mode(Mode::Observe));
+    let plan = ImportPlan::new(&parsed(ONE), &present, &in_mode(GroupMode::Observe));
     let request = "SENTINEL SET a quorum 2 mode observe failover-timeout 180000";
     assert_eq!(plan.groups[0].requests(), [request.split(' ').collect::<Vec<_>>()]);
     assert!(
@@ -106,15 +110,15 @@ fn a_group_keeps_its_mode_until_one_is_asked_for_and_a_new_one_observes() {
         other => panic!("{other:?}"),
     };
     assert_eq!(mode_of(&change(ONE, &empty(3), &ImportOptions::default())), "observe");
-    assert_eq!(mode_of(&change(ONE, &empty(3), &in_mode(Mode::Manage))), "manage");
+    assert_eq!(mode_of(&change(ONE, &empty(3), &in_mode(GroupMode::Manage))), "manage");
     let observing = having("a", "10.0.0.1:6379", &[("mode", "observe")]);
     assert_eq!(
         change(ONE, &observing, &ImportOptions::default()),
         ImportChange::Nothing
     );
-    let plan = ImportPlan::of_modes(&observing, Mode::Manage, &ImportOptions::default());
+    let plan = ImportPlan::mode_only(&observing, GroupMode::Manage, &ImportOptions::default());
     assert_eq!(plan.groups[0].requests(), [["SENTINEL", "SET", "a", "mode", "manage"]]);
-    assert!(ImportPlan::of_modes(&observing, Mode::Observe, &ImportOptions::default()).is_done());
+    assert!(ImportPlan::mode_only(&observing, GroupMode::Observe, &ImportOptions::default()).is_done());
 }
 
 #[test]
@@ -132,7 +136,7 @@ fn a_password_that_is_there_is_left_unless_it_shall_be_set() {
         plan.to_text()
     );
     let options = ImportOptions {
-        secrets: Secrets::Set,
+        secrets: SecretPolicy::Overwrite,
         ..ImportOptions::default()
     };
     let plan = ImportPlan::new(&parsed(&text), &set, &options);
@@ -148,8 +152,8 @@ fn a_password_that_is_there_is_left_unless_it_shall_be_set() {
 fn a_password_from_elsewhere_is_for_groups_without_one() {
     let options = ImportOptions {
         auth: vec![
-            ("auth-user", Value::Open("u".to_owned())),
-            ("auth-pass", Value::Secret("p".to_owned())),
+            ("auth-user", ImportValue::Plain("u".to_owned())),
+            ("auth-pass", ImportValue::Secret("p".to_owned())),
         ],
         ..ImportOptions::default()
     };
@@ -241,7 +245,7 @@ fn what_the_cluster_cannot_have_is_refused() {
     let both = format!("{ONE}sentinel monitor b 10.0.0.1 6379 2");
     let plan = ImportPlan::new(&parsed(&both), &empty(3), &ImportOptions::default());
     assert!(plan.is_refused());
-    assert!(matches!(&plan.groups[0].change, ImportChange::Monitor(new) if new.instead_of.is_none()));
+    assert!(matches!(&plan.groups[0].change, ImportChange::Monitor(new) if new.replaces.is_none()));
     assert!(matches!(&plan.groups[1].change, ImportChange::Refused(why) if why.contains("group a as well")));
 }
 

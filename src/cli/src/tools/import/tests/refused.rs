@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn read(text: &str) -> Conf {
+fn read(text: &str) -> SentinelConf {
     read_conf(text.as_bytes(), &mut |_| Err("no other files".to_owned()))
 }
 

@@ -1,20 +1,24 @@
-use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
 use cfgserver_model::{Group, Lineage, ServerRelease, Sighting};
 use cfgserver_state::State;
 
 use super::*;
-use crate::planner::state::LinkMemory;
+use crate::planner::state::OrderLinkState;
 use crate::planner::testing::scene;
-use crate::planner::{FleetLookup, LinkFault};
+use crate::planner::{FleetLookup, OrderLinkError};
 
 const NOW: Instant = Instant(1_000_000);
 
 /// The reason against the only replica, if there is one, when its sighting is `seen`.
-fn reason(group: &Group, seen: Sighting, purpose: Purpose) -> Option<Unfit> {
+fn reason(group: &Group, seen: Sighting, purpose: SelectionPurpose) -> Option<Ineligible> {
     unfit_among(group, &BTreeMap::from([(ADDRESSES[1], seen)]), purpose)
 }
 
-fn unfit_among(group: &Group, sightings: &BTreeMap<Address, Sighting>, purpose: Purpose) -> Option<Unfit> {
+fn unfit_among(
+    group: &Group,
+    sightings: &BTreeMap<Address, Sighting>,
+    purpose: SelectionPurpose,
+) -> Option<Ineligible> {
     unfit_with(group, sightings, &PlannerState::new(NOW), purpose)
 }
 
@@ -22,36 +26,39 @@ fn unfit_with(
     group: &Group,
     sightings: &BTreeMap<Address, Sighting>,
     memory: &PlannerState,
-    purpose: Purpose,
-) -> Option<Unfit> {
+    purpose: SelectionPurpose,
+) -> Option<Ineligible> {
     let scene = PlannerInput {
         group,
         sightings,
         ..scene()
     };
     let selection = select(&scene, memory, purpose, NOW);
-    assert_eq!(selection.chosen.is_none(), selection.unfit.contains_key(&ADDRESSES[1]));
-    selection.unfit.get(&ADDRESSES[1]).cloned()
+    assert_eq!(
+        selection.chosen.is_none(),
+        selection.ineligible.contains_key(&ADDRESSES[1])
+    );
+    selection.ineligible.get(&ADDRESSES[1]).cloned()
 }
 
 fn healthy() -> (Group, Sighting) {
     let mut group = group();
     group.members.insert(ADDRESSES[1], member("b"));
-    (group, seen_up(facts("b", Role::Replica), NOW))
+    (group, up_sighting(healthy_info("b", Role::Replica), NOW))
 }
 
-fn changed(change: impl Fn(&mut InstanceInfo)) -> Option<Unfit> {
+fn changed(change: impl Fn(&mut InstanceInfo)) -> Option<Ineligible> {
     let (group, mut seen) = healthy();
-    let mut facts = facts("b", Role::Replica);
+    let mut facts = healthy_info("b", Role::Replica);
     change(&mut facts);
-    seen.facts = Some(Arc::new(facts));
-    reason(&group, seen, Purpose::Outage)
+    seen.last_info = Some(Arc::new(facts));
+    reason(&group, seen, SelectionPurpose::Outage)
 }
 
 #[test]
 fn a_healthy_synced_replica_is_good() {
     let (group, seen) = healthy();
-    assert_eq!(reason(&group, seen, Purpose::Outage), None);
+    assert_eq!(reason(&group, seen, SelectionPurpose::Outage), None);
 }
 
 #[test]
@@ -59,41 +66,48 @@ fn each_filter_gives_its_reason() {
     let unfit = |change: fn(&mut Sighting)| {
         let (group, mut seen) = healthy();
         change(&mut seen);
-        reason(&group, seen, Purpose::Outage)
+        reason(&group, seen, SelectionPurpose::Outage)
     };
     assert_eq!(
         unfit(|seen| seen.verdict = Verdict::Down { since: NOW }),
-        Some(Unfit::Down)
+        Some(Ineligible::Down)
     );
-    assert_eq!(unfit(|seen| seen.verdict = Verdict::Unknown), Some(Unfit::Unseen));
+    assert_eq!(
+        unfit(|seen| seen.verdict = Verdict::Unknown),
+        Some(Ineligible::NotProbed)
+    );
     assert_eq!(
         unfit(|seen| seen.link = LinkState::Disconnected),
-        Some(Unfit::Disconnected)
+        Some(Ineligible::Disconnected)
     );
-    assert_eq!(unfit(|seen| seen.facts = None), Some(Unfit::NoInfo));
-    assert_eq!(changed(|facts| facts.priority = Some(0)), Some(Unfit::PriorityZero));
+    assert_eq!(unfit(|seen| seen.last_info = None), Some(Ineligible::NoInfo));
+    assert_eq!(
+        changed(|facts| facts.priority = Some(0)),
+        Some(Ineligible::PriorityZero)
+    );
     // A replica with `replica-announced no` can still be promoted, as by Sentinel.
     assert_eq!(changed(|facts| facts.announced = false), None);
-    assert_eq!(changed(|facts| facts.loading = true), Some(Unfit::Loading));
+    assert_eq!(changed(|facts| facts.loading = true), Some(Ineligible::Loading));
     assert_eq!(
         changed(|facts| facts.sync_in_progress = true),
         None,
         "it keeps its data"
     );
     let first_sync = |facts: &mut InstanceInfo| (facts.sync_in_progress, facts.keys) = (true, 0);
-    assert_eq!(changed(first_sync), Some(Unfit::Resyncing));
+    assert_eq!(changed(first_sync), Some(Ineligible::Resyncing));
     assert_eq!(
         changed(|facts| facts.run_id = RunId::new("another")),
-        Some(Unfit::Restarted)
+        Some(Ineligible::Restarted)
     );
     let receives = |facts: &mut InstanceInfo| (facts.replica_offset, facts.keys) = (1, 0);
-    assert_eq!(changed(receives), Some(Unfit::NothingReceived));
+    assert_eq!(changed(receives), Some(Ineligible::NothingReceived));
     let lost = |facts: &mut InstanceInfo| (facts.keys, facts.lineage) = (0, None);
-    assert_eq!(changed(lost), Some(Unfit::Empty));
-    let cut_off = |ms: Age| changed(|facts| (facts.primary_link_up, facts.primary_link_down_ms) = (false, Some(ms)));
+    assert_eq!(changed(lost), Some(Ineligible::Empty));
+    let cut_off =
+        |ms: DurationMs| changed(|facts| (facts.primary_link_up, facts.primary_link_down_ms) = (false, Some(ms)));
     assert_eq!(
         cut_off(300_001),
-        Some(Unfit::CutOffTooLong),
+        Some(Ineligible::DisconnectedTooLong),
         "ten times the default down-after"
     );
     assert_eq!(cut_off(300_000), None);
@@ -111,10 +125,10 @@ fn of_replicas_without_an_offset_the_one_with_more_data_is_best() {
     let (mut group, seen) = healthy();
     group.members.insert(ADDRESSES[2], member("c"));
     let with = |run_id: &str, primary_offset: u64| {
-        let mut facts = facts(run_id, Role::Replica);
+        let mut facts = healthy_info(run_id, Role::Replica);
         (facts.primary_offset, facts.replica_offset) = (primary_offset, 1);
         Sighting {
-            facts: Some(Arc::new(facts)),
+            last_info: Some(Arc::new(facts)),
             ..seen.clone()
         }
     };
@@ -124,7 +138,7 @@ fn of_replicas_without_an_offset_the_one_with_more_data_is_best() {
         sightings: &sightings,
         ..scene()
     };
-    let chosen = select(&scene, &PlannerState::new(NOW), Purpose::Outage, NOW).chosen;
+    let chosen = select(&scene, &PlannerState::new(NOW), SelectionPurpose::Outage, NOW).chosen;
     assert_eq!(chosen, Some((ADDRESSES[2], RunId::new("c"))));
 }
 
@@ -141,12 +155,12 @@ impl FleetLookup for Zoned {
 fn of_equally_good_replicas_the_one_in_the_zone_of_the_primary_is_best() {
     let (mut group, seen) = healthy();
     group.members.insert(ADDRESSES[2], member("c"));
-    let order = |elsewhere: &dyn FleetLookup, purpose: Purpose, [first, second]: [(u64, u32); 2]| {
+    let order = |elsewhere: &dyn FleetLookup, purpose: SelectionPurpose, [first, second]: [(u64, u32); 2]| {
         let with = |run_id: &str, (offset, priority): (u64, u32)| {
-            let mut facts = facts(run_id, Role::Replica);
+            let mut facts = healthy_info(run_id, Role::Replica);
             (facts.replica_offset, facts.priority) = (offset, Some(priority));
             Sighting {
-                facts: Some(Arc::new(facts)),
+                last_info: Some(Arc::new(facts)),
                 ..seen.clone()
             }
         };
@@ -154,34 +168,41 @@ fn of_equally_good_replicas_the_one_in_the_zone_of_the_primary_is_best() {
         let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
-            elsewhere,
+            fleet: elsewhere,
             ..scene()
         };
         let selection = select(&scene, &PlannerState::new(NOW), purpose, NOW);
         assert_eq!(
             selection.chosen.map(|(address, _)| address),
-            selection.fit.first().copied()
+            selection.eligible.first().copied()
         );
-        selection.fit
+        selection.eligible
     };
     let (far_first, near_first) = ([ADDRESSES[1], ADDRESSES[2]], [ADDRESSES[2], ADDRESSES[1]]);
     let equal = [(1_000, 100), (1_000, 100)];
     let without_zones = State::default();
-    assert_eq!(order(&without_zones, Purpose::Outage, equal), far_first, "the run id");
-    assert_eq!(order(&Zoned, Purpose::Outage, equal), near_first);
-    assert_eq!(order(&Zoned, Purpose::Outage, [(1_000, 99), (1_000, 100)]), far_first);
-    let more_data = [(1_001, 100), (1_000, 100)];
-    assert_eq!(order(&Zoned, Purpose::Outage, more_data), far_first);
     assert_eq!(
-        order(&Zoned, Purpose::Coordinated, more_data),
+        order(&without_zones, SelectionPurpose::Outage, equal),
+        far_first,
+        "the run id"
+    );
+    assert_eq!(order(&Zoned, SelectionPurpose::Outage, equal), near_first);
+    assert_eq!(
+        order(&Zoned, SelectionPurpose::Outage, [(1_000, 99), (1_000, 100)]),
+        far_first
+    );
+    let more_data = [(1_001, 100), (1_000, 100)];
+    assert_eq!(order(&Zoned, SelectionPurpose::Outage, more_data), far_first);
+    assert_eq!(
+        order(&Zoned, SelectionPurpose::Coordinated, more_data),
         near_first,
         "it gets all data first"
     );
     let far_behind = [(SMALL_LAG_BYTES * 2, 100), (1_000, 100)];
-    assert_eq!(order(&Zoned, Purpose::Coordinated, far_behind), far_first);
+    assert_eq!(order(&Zoned, SelectionPurpose::Coordinated, far_behind), far_first);
     let less_data = [(1_000, 100), (1_001, 100)];
     assert_eq!(
-        order(&without_zones, Purpose::Coordinated, less_data),
+        order(&without_zones, SelectionPurpose::Coordinated, less_data),
         near_first,
         "the offset"
     );
@@ -195,13 +216,13 @@ fn a_replica_that_copied_a_stream_unknown_to_the_log_is_not_chosen() {
         Some(Lineage { replid, replid2: None })
     };
     let elsewhere = |facts: &mut InstanceInfo| facts.lineage = lineage("of another stream");
-    assert_eq!(changed(elsewhere), Some(Unfit::NeverInSync));
+    assert_eq!(changed(elsewhere), Some(Ineligible::NeverInSync));
     let (mut group, mut seen) = healthy();
     group.members.get_mut(&ADDRESSES[1]).unwrap().lineage = lineage("its own");
-    let mut known = facts("b", Role::Replica);
+    let mut known = healthy_info("b", Role::Replica);
     known.lineage = lineage("its own");
-    seen.facts = Some(Arc::new(known));
-    assert_eq!(reason(&group, seen, Purpose::Outage), None);
+    seen.last_info = Some(Arc::new(known));
+    assert_eq!(reason(&group, seen, SelectionPurpose::Outage), None);
 }
 
 /// The failover was held by the brake, while the primary came back as a replica.
@@ -210,21 +231,21 @@ fn a_primary_that_came_back_as_a_replica_has_been_down_since_its_replicas_lost_i
     let (mut group, mut seen) = healthy();
     group.config.down_after_ms = 500;
     group.members.insert(ADDRESSES[0], member("a"));
-    let mut replica = facts("b", Role::Replica);
+    let mut replica = healthy_info("b", Role::Replica);
     (replica.primary_link_up, replica.primary_link_down_ms) = (false, Some(28_000));
-    seen.facts = Some(Arc::new(replica));
+    seen.last_info = Some(Arc::new(replica));
     let primary = |role| Sighting {
         verdict: Verdict::Down {
             since: Instant(NOW.0 - 19_000),
         },
-        facts: Some(Arc::new(facts("a", role))),
+        last_info: Some(Arc::new(healthy_info("a", role))),
         ..seen.clone()
     };
     let unfit = |role| {
         let sightings = BTreeMap::from([(ADDRESSES[0], primary(role)), (ADDRESSES[1], seen.clone())]);
-        unfit_among(&group, &sightings, Purpose::Outage)
+        unfit_among(&group, &sightings, SelectionPurpose::Outage)
     };
-    assert_eq!(unfit(Role::Primary), Some(Unfit::CutOffTooLong));
+    assert_eq!(unfit(Role::Primary), Some(Ineligible::DisconnectedTooLong));
     assert_eq!(unfit(Role::Replica), None);
 }
 
@@ -236,7 +257,7 @@ fn a_replica_that_follows_the_primary_of_another_group_is_not_promoted() {
         facts.lineage.as_mut().unwrap().replid = "their-data".into();
         facts.primary = Some(unknown);
     });
-    assert!(matches!(unfit, Some(Unfit::Quarantined(_))), "{unfit:?}");
+    assert!(matches!(unfit, Some(Ineligible::Quarantined(_))), "{unfit:?}");
 }
 
 #[test]
@@ -244,16 +265,19 @@ fn a_connection_that_is_being_opened_does_not_count() {
     let (group, mut seen) = healthy();
     seen.link = LinkState::Disconnected;
     let sightings = BTreeMap::from([(ADDRESSES[1], seen)]);
-    let unfit = |link: LinkMemory| {
+    let unfit = |link: OrderLinkState| {
         let mut memory = PlannerState::new(NOW);
         memory.links.insert(ADDRESSES[1], link);
-        unfit_with(&group, &sightings, &memory, Purpose::Outage)
+        unfit_with(&group, &sightings, &memory, SelectionPurpose::Outage)
     };
-    let fault = LinkFault::Failed;
-    assert_eq!(unfit(LinkMemory::Opening), Some(Unfit::Disconnected));
-    assert_eq!(unfit(LinkMemory::Failed { at: NOW, fault }), Some(Unfit::Disconnected));
-    let open = LinkMemory::Open {
-        facts: Arc::new(facts("b", Role::Replica)),
+    let fault = OrderLinkError::Failed;
+    assert_eq!(unfit(OrderLinkState::Opening), Some(Ineligible::Disconnected));
+    assert_eq!(
+        unfit(OrderLinkState::Failed { at: NOW, fault }),
+        Some(Ineligible::Disconnected)
+    );
+    let open = OrderLinkState::Open {
+        facts: Arc::new(healthy_info("b", Role::Replica)),
         facts_at: NOW,
         reading: false,
     };
@@ -268,15 +292,15 @@ fn a_refused_connection_counts_until_the_next_reply_of_the_replica() {
     let mut unfit = |heard_at: Instant| {
         seen.ok_reply_at = heard_at;
         let mut memory = PlannerState::new(NOW);
-        let refused = LinkMemory::Failed {
+        let refused = OrderLinkState::Failed {
             at: Instant(NOW.0 - 500),
-            fault: LinkFault::Refused,
+            fault: OrderLinkError::Refused,
         };
         memory.links.insert(ADDRESSES[1], refused);
         let sightings = BTreeMap::from([(ADDRESSES[1], seen.clone())]);
-        unfit_with(&group, &sightings, &memory, Purpose::Planned)
+        unfit_with(&group, &sightings, &memory, SelectionPurpose::Planned)
     };
-    assert_eq!(unfit(Instant(NOW.0 - 500)), Some(Unfit::Disconnected));
+    assert_eq!(unfit(Instant(NOW.0 - 500)), Some(Ineligible::Disconnected));
     assert_eq!(unfit(Instant(NOW.0 - 499)), None);
 }
 
@@ -289,18 +313,21 @@ fn cut_off(replica: &mut InstanceInfo) {
 /// no replica would ever be promoted.
 #[test]
 fn a_replica_that_was_connected_to_the_end_may_have_received_nothing() {
-    let unfit = |purpose, lost_ms: Age| {
+    let unfit = |purpose, lost_ms: DurationMs| {
         let (mut group, mut seen) = healthy();
         group.config.down_after_ms = 1_000;
-        let mut replica = facts("b", Role::Replica);
+        let mut replica = healthy_info("b", Role::Replica);
         (replica.replica_offset, replica.keys) = (0, 0);
         (replica.primary_link_up, replica.primary_link_down_ms) = (lost_ms == 0, Some(lost_ms));
-        seen.facts = Some(Arc::new(replica));
+        seen.last_info = Some(Arc::new(replica));
         reason(&group, seen, purpose)
     };
-    assert_eq!(unfit(Purpose::Planned, 0), None);
-    assert_eq!(unfit(Purpose::Outage, 3_000), None);
-    assert_eq!(unfit(Purpose::Outage, 4_000), Some(Unfit::NothingReceived));
+    assert_eq!(unfit(SelectionPurpose::Planned, 0), None);
+    assert_eq!(unfit(SelectionPurpose::Outage, 3_000), None);
+    assert_eq!(
+        unfit(SelectionPurpose::Outage, 4_000),
+        Some(Ineligible::NothingReceived)
+    );
 }
 
 #[test]
@@ -309,49 +336,61 @@ fn a_copy_of_a_primary_that_has_written_nothing_is_complete() {
     group.members.insert(ADDRESSES[0], member("a"));
     group.members.get_mut(&ADDRESSES[1]).unwrap().lineage = None;
     let unfit = |written: u64| {
-        let mut primary = facts("a", Role::Primary);
+        let mut primary = healthy_info("a", Role::Primary);
         primary.primary_offset = written;
-        let mut replica = facts("b", Role::Replica);
+        let mut replica = healthy_info("b", Role::Replica);
         replica.replica_offset = 0;
         cut_off(&mut replica);
         let with = |facts: InstanceInfo| Sighting {
-            facts: Some(Arc::new(facts)),
+            last_info: Some(Arc::new(facts)),
             ..seen.clone()
         };
         let sightings = BTreeMap::from([(ADDRESSES[0], with(primary)), (ADDRESSES[1], with(replica))]);
-        unfit_among(&group, &sightings, Purpose::Outage)
+        unfit_among(&group, &sightings, SelectionPurpose::Outage)
     };
     assert_eq!(unfit(0), None);
-    assert_eq!(unfit(14), Some(Unfit::NothingReceived));
+    assert_eq!(unfit(14), Some(Ineligible::NothingReceived));
 }
 
 #[test]
 fn info_may_be_older_in_a_healthy_group_than_in_an_outage() {
     let (group, mut seen) = healthy();
-    seen.facts_at = Some(Instant(NOW.0 - 5_001));
-    assert_eq!(reason(&group, seen.clone(), Purpose::Planned), None);
-    assert_eq!(reason(&group, seen.clone(), Purpose::Outage), Some(Unfit::InfoTooOld));
-    seen.facts_at = Some(Instant(NOW.0 - 30_001));
-    assert_eq!(reason(&group, seen, Purpose::Planned), Some(Unfit::InfoTooOld));
+    seen.last_info_at = Some(Instant(NOW.0 - 5_001));
+    assert_eq!(reason(&group, seen.clone(), SelectionPurpose::Planned), None);
+    assert_eq!(
+        reason(&group, seen.clone(), SelectionPurpose::Outage),
+        Some(Ineligible::InfoTooOld)
+    );
+    seen.last_info_at = Some(Instant(NOW.0 - 30_001));
+    assert_eq!(
+        reason(&group, seen, SelectionPurpose::Planned),
+        Some(Ineligible::InfoTooOld)
+    );
 }
 
 #[test]
 fn a_replica_that_is_silent_for_more_than_five_seconds_is_not_promoted() {
     let (group, mut seen) = healthy();
     seen.ok_reply_at = Instant(NOW.0 - 5_001);
-    seen.facts_at = Some(Instant(NOW.0 - 5_001));
-    assert_eq!(reason(&group, seen, Purpose::Planned), Some(Unfit::Silent));
+    seen.last_info_at = Some(Instant(NOW.0 - 5_001));
+    assert_eq!(
+        reason(&group, seen, SelectionPurpose::Planned),
+        Some(Ineligible::Unresponsive)
+    );
 }
 
 #[test]
 fn recorded_marks_and_quarantine_count() {
     let (mut group, seen) = healthy();
     group.members.get_mut(&ADDRESSES[1]).unwrap().synced = false;
-    assert_eq!(reason(&group, seen.clone(), Purpose::Outage), Some(Unfit::NeverInSync));
+    assert_eq!(
+        reason(&group, seen.clone(), SelectionPurpose::Outage),
+        Some(Ineligible::NeverInSync)
+    );
     group.members.get_mut(&ADDRESSES[1]).unwrap().quarantine = Some("why".into());
     assert_eq!(
-        reason(&group, seen, Purpose::Outage),
-        Some(Unfit::Quarantined("why".into()))
+        reason(&group, seen, SelectionPurpose::Outage),
+        Some(Ineligible::Quarantined("why".into()))
     );
 }
 
@@ -360,24 +399,24 @@ fn recorded_marks_and_quarantine_count() {
 fn an_empty_replica_is_fit_if_clients_deleted_the_keys() {
     let unfit = |written: Option<(u64, u64)>, change: &dyn Fn(&mut Group, &mut InstanceInfo)| {
         let (mut group, seen) = healthy();
-        let mut replica = facts("b", Role::Replica);
+        let mut replica = healthy_info("b", Role::Replica);
         (replica.keys, replica.replica_offset) = (0, 160);
         cut_off(&mut replica);
         change(&mut group, &mut replica);
         let with = |facts: InstanceInfo| Sighting {
-            facts: Some(Arc::new(facts)),
+            last_info: Some(Arc::new(facts)),
             ..seen.clone()
         };
         let mut sightings = BTreeMap::from([(ADDRESSES[1], with(replica))]);
         if let Some((offset, keys)) = written {
-            let mut primary = facts("a", Role::Primary);
+            let mut primary = healthy_info("a", Role::Primary);
             (primary.primary_offset, primary.keys) = (offset, keys);
             sightings.insert(ADDRESSES[0], with(primary));
         }
-        unfit_among(&group, &sightings, Purpose::Outage)
+        unfit_among(&group, &sightings, SelectionPurpose::Outage)
     };
     let as_is = |_: &mut Group, _: &mut InstanceInfo| {};
-    let empty = Some(Unfit::Empty);
+    let empty = Some(Ineligible::Empty);
     assert_eq!(
         unfit(Some((100, 10)), &as_is),
         None,
@@ -403,11 +442,18 @@ fn an_empty_replica_is_fit_if_clients_deleted_the_keys() {
 fn a_master_is_no_candidate_of_a_coordinated_failover() {
     let (group, seen) = healthy();
     let master = |purpose| {
-        let facts = Some(Arc::new(facts("b", Role::Primary)));
-        reason(&group, Sighting { facts, ..seen.clone() }, purpose)
+        let facts = Some(Arc::new(healthy_info("b", Role::Primary)));
+        reason(
+            &group,
+            Sighting {
+                last_info: facts,
+                ..seen.clone()
+            },
+            purpose,
+        )
     };
-    assert_eq!(master(Purpose::Coordinated), Some(Unfit::Master));
-    assert_eq!(master(Purpose::Planned), None);
+    assert_eq!(master(SelectionPurpose::Coordinated), Some(Ineligible::Master));
+    assert_eq!(master(SelectionPurpose::Planned), None);
 }
 
 /// It begins a copy again and again.
@@ -415,12 +461,12 @@ fn a_master_is_no_candidate_of_a_coordinated_failover() {
 fn a_replica_that_cannot_load_the_data_needs_its_upgrade() {
     let (group, seen) = healthy();
     let with = |facts: InstanceInfo| Sighting {
-        facts: Some(Arc::new(facts)),
+        last_info: Some(Arc::new(facts)),
         ..seen.clone()
     };
-    let mut primary = facts("a", Role::Primary);
+    let mut primary = healthy_info("a", Role::Primary);
     primary.release = ServerRelease::redis("7.0.15");
-    let mut replica = facts("b", Role::Replica);
+    let mut replica = healthy_info("b", Role::Replica);
     (replica.release, replica.primary_link_up) = (ServerRelease::redis("6.2.14"), false);
     (replica.replica_offset, replica.keys) = (1, 0);
     let sightings = BTreeMap::from([(ADDRESSES[0], with(primary)), (ADDRESSES[1], with(replica))]);
@@ -429,9 +475,9 @@ fn a_replica_that_cannot_load_the_data_needs_its_upgrade() {
         sightings: &sightings,
         ..scene()
     };
-    let selection = select(&scene, &PlannerState::new(NOW), Purpose::Planned, NOW);
+    let selection = select(&scene, &PlannerState::new(NOW), SelectionPurpose::Planned, NOW);
     assert_eq!(
-        selection.unfit[&ADDRESSES[1]].to_string(),
+        selection.ineligible[&ADDRESSES[1]].to_string(),
         "runs Redis 6.2.14, which cannot load the data of 7.0.15: its upgrade cures that"
     );
 }
@@ -442,10 +488,10 @@ fn the_newest_release_is_promoted_last() {
     let (mut group, seen) = healthy();
     group.members.insert(ADDRESSES[2], member("c"));
     let with = |run_id: &str, role, version: &str, offset: u64| {
-        let mut facts = facts(run_id, role);
+        let mut facts = healthy_info(run_id, role);
         (facts.release, facts.replica_offset) = (ServerRelease::redis(version), offset);
         Sighting {
-            facts: Some(Arc::new(facts)),
+            last_info: Some(Arc::new(facts)),
             ..seen.clone()
         }
     };
@@ -463,8 +509,16 @@ fn the_newest_release_is_promoted_last() {
         let chosen = select(&scene, &PlannerState::new(NOW), purpose, NOW).chosen;
         chosen.map(|(address, _)| address)
     };
-    assert_eq!(chosen(Purpose::Coordinated, 99), Some(ADDRESSES[2]));
-    assert_eq!(chosen(Purpose::Planned, 99), Some(ADDRESSES[2]));
-    assert_eq!(chosen(Purpose::Outage, 99), Some(ADDRESSES[1]), "the data decides");
-    assert_eq!(chosen(Purpose::Outage, 100), Some(ADDRESSES[2]), "both have the same");
+    assert_eq!(chosen(SelectionPurpose::Coordinated, 99), Some(ADDRESSES[2]));
+    assert_eq!(chosen(SelectionPurpose::Planned, 99), Some(ADDRESSES[2]));
+    assert_eq!(
+        chosen(SelectionPurpose::Outage, 99),
+        Some(ADDRESSES[1]),
+        "the data decides"
+    );
+    assert_eq!(
+        chosen(SelectionPurpose::Outage, 100),
+        Some(ADDRESSES[2]),
+        "both have the same"
+    );
 }

@@ -1,4 +1,4 @@
-use cfgserver_model::testing::{ADDRESSES, facts, group, member};
+use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
 use cfgserver_model::{ReplicaLine, Timestamp};
 use cfgserver_state::{Command, Entry, LEVEL, State, apply};
 
@@ -15,24 +15,24 @@ fn lineage(replid: &str) -> Option<Lineage> {
 }
 
 fn why(address: Address, facts: &InstanceInfo) -> Option<String> {
-    evidence(&group(), &OtherGroup, address, &member("b"), facts).map(|why| why.to_string())
+    foreign_evidence(&group(), &OtherGroup, address, &member("b"), facts).map(|why| why.to_string())
 }
 
 #[test]
 fn a_restarted_process_stays_a_member() {
-    assert_eq!(why(ADDRESSES[1], &facts("restarted", Role::Replica)), None);
-    let mut emptied = facts("restarted", Role::Replica);
+    assert_eq!(why(ADDRESSES[1], &healthy_info("restarted", Role::Replica)), None);
+    let mut emptied = healthy_info("restarted", Role::Replica);
     emptied.lineage = lineage("fresh");
     assert_eq!(why(ADDRESSES[1], &emptied), None);
 }
 
 #[test]
 fn address_run_id_and_data_of_another_group_are_evidence() {
-    let address = why(ADDRESSES[2], &facts("b", Role::Replica)).unwrap();
+    let address = why(ADDRESSES[2], &healthy_info("b", Role::Replica)).unwrap();
     assert_eq!(address, "its address belongs to group 'other'");
-    let run_id = why(ADDRESSES[1], &facts("theirs", Role::Replica)).unwrap();
+    let run_id = why(ADDRESSES[1], &healthy_info("theirs", Role::Replica)).unwrap();
     assert_eq!(run_id, "its run id belongs to group 'other'");
-    let mut data = facts("b", Role::Replica);
+    let mut data = healthy_info("b", Role::Replica);
     data.lineage = lineage("their-data");
     let data = why(ADDRESSES[1], &data).unwrap();
     assert!(data.starts_with("its data belongs to group 'other'; if it belongs to g, "));
@@ -45,7 +45,7 @@ fn address_run_id_and_data_of_another_group_are_evidence() {
 /// An instance of another group was restarted at the address of a member.
 #[test]
 fn a_restarted_master_of_another_group_is_detected_by_its_second_replication_id() {
-    let mut restarted = facts("new", Role::Primary);
+    let mut restarted = healthy_info("new", Role::Primary);
     restarted.lineage = Some(Lineage {
         replid: "fresh".into(),
         replid2: Some("their-data".into()),
@@ -62,7 +62,7 @@ fn a_restarted_master_of_another_group_is_detected_by_its_second_replication_id(
 #[test]
 fn replication_with_unknown_instances_is_evidence_only_without_the_groups_lineage() {
     let unknown: Address = FOREIGN.parse().unwrap();
-    let mut follower = facts("b", Role::Replica);
+    let mut follower = healthy_info("b", Role::Replica);
     follower.primary = Some(unknown);
     assert_eq!(
         why(ADDRESSES[1], &follower),
@@ -71,7 +71,7 @@ fn replication_with_unknown_instances_is_evidence_only_without_the_groups_lineag
     );
     follower.lineage = lineage("fresh");
     assert!(why(ADDRESSES[1], &follower).unwrap().starts_with("follows "));
-    let mut master = facts("b", Role::Primary);
+    let mut master = healthy_info("b", Role::Primary);
     master.lineage = lineage("fresh");
     master.replicas.push(ReplicaLine {
         address: unknown,
@@ -99,14 +99,14 @@ fn the_address_of_a_keeper_is_no_evidence_also_when_it_is_gone() {
         settings: Vec::new(),
     });
     let keeper: Address = "10.0.0.9:6390".parse().unwrap();
-    let mut restarted = facts("restarted", Role::Replica);
+    let mut restarted = healthy_info("restarted", Role::Replica);
     (restarted.primary, restarted.lineage) = (Some(keeper), lineage("fresh"));
     let id = state.groups().next().unwrap().id;
     for (present, is_strange) in [(None, true), (Some(keeper), false), (None, false)] {
         let keepers = [(id, present)].into();
         apply(&mut state, &Entry::new(Command::Keep { keepers }, Timestamp(2)));
         let group = state.group(id).unwrap();
-        let why = evidence(group, &state, ADDRESSES[1], &member("b"), &restarted);
+        let why = foreign_evidence(group, &state, ADDRESSES[1], &member("b"), &restarted);
         assert_eq!(why.is_some(), is_strange, "{present:?}: {why:?}");
     }
 }
@@ -120,9 +120,9 @@ fn a_primary_with_a_copy_of_its_own_replica_has_the_data_of_the_group() {
         replid: "promoted".into(),
         replid2: group.primary_lineage().map(|ours| ours.replid.clone()),
     });
-    let mut turned = facts("a", Role::Replica);
+    let mut turned = healthy_info("a", Role::Replica);
     turned.lineage = lineage("promoted");
-    let copied_other = |group: &Group, address| copied_other_data(group, group.members.get(&address), &turned);
+    let copied_other = |group: &Group, address| synced_foreign_data(group, group.members.get(&address), &turned);
     assert!(copied_other(&group, ADDRESSES[0]), "of nobody here");
     group.members.insert(ADDRESSES[1], promoted.clone());
     assert!(!copied_other(&group, ADDRESSES[0]));
@@ -139,9 +139,16 @@ fn a_primary_with_a_copy_of_its_own_replica_has_the_data_of_the_group() {
 #[test]
 fn a_strict_group_trusts_only_recorded_processes() {
     let mut group = group();
-    group.config.identity = Identity::Strict;
+    group.config.identity = IdentityPolicy::Strict;
     let strict = |address, member: &Member, run_id| {
-        evidence(&group, &OtherGroup, address, member, &facts(run_id, Role::Replica)).is_some()
+        foreign_evidence(
+            &group,
+            &OtherGroup,
+            address,
+            member,
+            &healthy_info(run_id, Role::Replica),
+        )
+        .is_some()
     };
     assert!(!strict(ADDRESSES[1], &member("b"), "b"));
     assert!(strict(ADDRESSES[1], &member("b"), "restarted"));

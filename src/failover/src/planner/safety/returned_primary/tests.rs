@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
-use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
-use cfgserver_model::{Group, LinkState, OldCopy, Sighting, Verdict};
+use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
+use cfgserver_model::{Group, LinkState, Sighting, StaleReason, Verdict};
 
 use super::*;
 use crate::planner::testing::scene;
@@ -14,7 +14,10 @@ fn more(change: impl FnOnce(&mut InstanceInfo, &mut InstanceInfo, &mut Member)) 
 }
 
 fn more_in(mut group: Group, change: impl FnOnce(&mut InstanceInfo, &mut InstanceInfo, &mut Member)) -> bool {
-    let (mut primary, mut replica) = (facts("restarted", Role::Primary), facts("b", Role::Replica));
+    let (mut primary, mut replica) = (
+        healthy_info("restarted", Role::Primary),
+        healthy_info("b", Role::Replica),
+    );
     (primary.primary_offset, primary.second_offset) = (50, 51);
     primary.lineage = Some(Lineage {
         replid: "fresh".into(),
@@ -26,7 +29,7 @@ fn more_in(mut group: Group, change: impl FnOnce(&mut InstanceInfo, &mut Instanc
     group.members.insert(ADDRESSES[1], known.clone());
     let scene = PlannerInput {
         group: &group,
-        sightings: &BTreeMap::from([(ADDRESSES[0], seen_up(primary, NOW))]),
+        sightings: &BTreeMap::from([(ADDRESSES[0], up_sighting(primary, NOW))]),
         ..scene()
     };
     let mut memory = PlannerState::new(NOW);
@@ -34,7 +37,7 @@ fn more_in(mut group: Group, change: impl FnOnce(&mut InstanceInfo, &mut Instanc
     let (address, member, facts) = (ADDRESSES[1], &known, &replica);
     check(
         &PlanBuilder::new(&scene, &memory, NOW),
-        Replica { address, member, facts },
+        ObservedReplica { address, member, facts },
     )
     .is_ok()
 }
@@ -44,17 +47,20 @@ fn more_in(mut group: Group, change: impl FnOnce(&mut InstanceInfo, &mut Instanc
 fn a_replica_that_replies_again_is_waited_for() {
     let mut group = group();
     group.members.insert(ADDRESSES[1], member("b"));
-    let (mut primary, mut replica) = (facts("restarted", Role::Primary), facts("b", Role::Replica));
+    let (mut primary, mut replica) = (
+        healthy_info("restarted", Role::Primary),
+        healthy_info("b", Role::Replica),
+    );
     (primary.keys, primary.second_offset, replica.keys) = (10, 0, 100);
     primary.lineage.as_mut().unwrap().replid = "fresh".into();
     let waits = |verdict| {
         let seen = Sighting {
             verdict,
-            ..seen_up(replica.clone(), NOW)
+            ..up_sighting(replica.clone(), NOW)
         };
         let scene = PlannerInput {
             group: &group,
-            sightings: &BTreeMap::from([(ADDRESSES[0], seen_up(primary.clone(), NOW)), (ADDRESSES[1], seen)]),
+            sightings: &BTreeMap::from([(ADDRESSES[0], up_sighting(primary.clone(), NOW)), (ADDRESSES[1], seen)]),
             ..scene()
         };
         let mut memory = PlannerState::new(NOW);
@@ -66,21 +72,24 @@ fn a_replica_that_replies_again_is_waited_for() {
 }
 
 /// Whether an emptied primary stays off the record, `after_ms` after it was noticed.
-fn is_awaited(verdict: Verdict, after_ms: Age, change: impl FnOnce(&mut InstanceInfo)) -> bool {
+fn is_awaited(verdict: Verdict, after_ms: DurationMs, change: impl FnOnce(&mut InstanceInfo)) -> bool {
     let mut group = group();
     group.members.insert(ADDRESSES[1], member("b"));
-    let (mut primary, mut replica) = (facts("restarted", Role::Primary), facts("b", Role::Replica));
+    let (mut primary, mut replica) = (
+        healthy_info("restarted", Role::Primary),
+        healthy_info("b", Role::Replica),
+    );
     (primary.keys, primary.primary_offset) = (0, 0);
     primary.lineage.as_mut().unwrap().replid = "fresh".into();
     change(&mut replica);
     let now = NOW.plus(after_ms);
-    let mut replica = seen_up(replica, now);
+    let mut replica = up_sighting(replica, now);
     if verdict.is_down() {
         (replica.verdict, replica.link) = (verdict, LinkState::Disconnected);
     }
     let scene = PlannerInput {
         group: &group,
-        sightings: &BTreeMap::from([(ADDRESSES[0], seen_up(primary, now)), (ADDRESSES[1], replica)]),
+        sightings: &BTreeMap::from([(ADDRESSES[0], up_sighting(primary, now)), (ADDRESSES[1], replica)]),
         ..scene()
     };
     let mut memory = PlannerState::new(Instant(0));
@@ -90,7 +99,7 @@ fn is_awaited(verdict: Verdict, after_ms: Age, change: impl FnOnce(&mut Instance
 
 #[test]
 fn an_emptied_primary_waits_for_a_replica_that_may_have_the_data() {
-    let later = PlannerState::back_within_ms(&group());
+    let later = PlannerState::replica_wait_ms(&group());
     let loading = |facts: &mut InstanceInfo| (facts.loading, facts.keys) = (true, 0);
     assert!(is_awaited(Verdict::Up, later, loading), "it has much to load");
     let restarted = |facts: &mut InstanceInfo| facts.run_id = RunId::new("b, restarted");
@@ -117,7 +126,7 @@ fn an_emptied_primary_is_replaced_by_an_old_copy_and_not_by_a_replica_that_has_n
         })
     };
     assert!(replaces(|replica, known| {
-        (replica.run_id, known.old) = (RunId::new("restarted too"), Some(OldCopy::Restarted));
+        (replica.run_id, known.old) = (RunId::new("restarted too"), Some(StaleReason::Restarted));
         (replica.primary_link_up, replica.primary_link_down_ms) = (false, None);
     }));
     assert!(!replaces(|replica, _| (replica.replica_offset, replica.keys) = (0, 0)));
@@ -149,7 +158,7 @@ fn the_end_of_the_snapshot_is_compared_with_the_offset_of_the_replica() {
 /// An instance saves each copy that it gets, also that of a group without keys. After a power cut that is its last snapshot.
 #[test]
 fn a_primary_that_came_back_with_a_snapshot_without_keys_is_compared_too() {
-    let without_keys = |primary: &mut InstanceInfo| (primary.keys, primary.loaded) = (0, Loaded::Snapshot(0));
+    let without_keys = |primary: &mut InstanceInfo| (primary.keys, primary.loaded) = (0, LoadedKeys::Snapshot(0));
     assert!(more(|primary, _, _| without_keys(primary)));
     assert!(
         !more(|primary, replica, _| {
@@ -168,24 +177,24 @@ fn a_primary_that_began_without_data_has_only_what_clients_wrote_since() {
             primary.lineage.as_mut().unwrap().replid2 = None;
             (primary.second_offset, primary.loaded, primary.keys) = (0, loaded, 70);
             replica.run_id = RunId::new("restarted too");
-            known.old = Some(OldCopy::Restarted);
+            known.old = Some(StaleReason::Restarted);
             change(primary, replica);
         })
     };
-    assert!(restarted(Loaded::Snapshot(0), |_, _| {}));
+    assert!(restarted(LoadedKeys::Snapshot(0), |_, _| {}));
     assert!(
-        restarted(Loaded::Snapshot(0), |primary, _| primary.keys = 101),
+        restarted(LoadedKeys::Snapshot(0), |primary, _| primary.keys = 101),
         "the keys of its first seconds"
     );
     assert!(
-        !restarted(Loaded::Snapshot(0), |primary, _| (primary.keys, primary.uptime_s) =
+        !restarted(LoadedKeys::Snapshot(0), |primary, _| (primary.keys, primary.uptime_s) =
             (101, 6)),
         "more than it would get back"
     );
     let other =
         |_: &mut InstanceInfo, replica: &mut InstanceInfo| replica.lineage.as_mut().unwrap().replid = "fresh".into();
     assert!(
-        !restarted(Loaded::Snapshot(0), other),
+        !restarted(LoadedKeys::Snapshot(0), other),
         "it has copied the primary already"
     );
     let from_log = |_: &mut InstanceInfo, replica: &mut InstanceInfo| {
@@ -193,16 +202,19 @@ fn a_primary_that_began_without_data_has_only_what_clients_wrote_since() {
         (replica.primary_link_up, replica.primary_link_down_ms) = (false, None);
         replica.replica_offset = InstanceInfo::NO_OFFSET;
     };
-    assert!(restarted(Loaded::Snapshot(0), from_log), "it has an append-only file");
     assert!(
-        restarted(Loaded::Snapshot(65), |_, _| {}),
+        restarted(LoadedKeys::Snapshot(0), from_log),
+        "it has an append-only file"
+    );
+    assert!(
+        restarted(LoadedKeys::Snapshot(65), |_, _| {}),
         "its snapshot is from before the first replica came"
     );
-    assert!(restarted(Loaded::AtLeast(0), |_, _| {}), "before Redis 7.0");
-    assert!(!restarted(Loaded::AtLeast(0), |primary, _| primary.keys = 80));
-    assert!(!restarted(Loaded::AtLeast(0), |primary, _| primary.uptime_s = 60));
-    assert!(!restarted(Loaded::AtLeast(1), |_, _| {}));
-    assert!(!restarted(Loaded::Unknown, |_, _| {}), "an append-only file");
+    assert!(restarted(LoadedKeys::AtLeast(0), |_, _| {}), "before Redis 7.0");
+    assert!(!restarted(LoadedKeys::AtLeast(0), |primary, _| primary.keys = 80));
+    assert!(!restarted(LoadedKeys::AtLeast(0), |primary, _| primary.uptime_s = 60));
+    assert!(!restarted(LoadedKeys::AtLeast(1), |_, _| {}));
+    assert!(!restarted(LoadedKeys::Unknown, |_, _| {}), "an append-only file");
 }
 
 #[test]
@@ -276,7 +288,7 @@ fn without_an_offset_only_clearly_fewer_keys_count() {
         !fewer(10, |replica, _| replica.volatile_keys = 90),
         "also within seconds"
     );
-    assert!(!fewer(10, |_, known| known.old = Some(OldCopy::Restarted)));
+    assert!(!fewer(10, |_, known| known.old = Some(StaleReason::Restarted)));
     assert!(
         !fewer(10, |replica, _| replica.run_id =
             cfgserver_model::RunId::new("restarted too")),

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
 use cfgserver_model::{Instant, Lineage, RunId, ServerRelease, Switch};
 
 use super::*;
@@ -22,10 +22,10 @@ struct Found {
 }
 
 impl Found {
-    fn new(loaded: Loaded) -> Self {
-        let mut facts = facts("another", Role::Primary);
+    fn new(loaded: LoadedKeys) -> Self {
+        let mut facts = healthy_info("another", Role::Primary);
         facts.lineage = lineage("another", None);
-        let mut primary = cfgserver_model::testing::facts("a", Role::Primary);
+        let mut primary = cfgserver_model::testing::healthy_info("a", Role::Primary);
         (facts.loaded, facts.keys, primary.keys) = (loaded, 10, 10);
         Self {
             member: member("b"),
@@ -45,7 +45,7 @@ impl Found {
     /// It was the primary until `ms` ago.
     fn replaced(self, ms: u64) -> Self {
         self.with(|found| {
-            found.member.old = Some(OldCopy::Since(Timestamp(NOW.0 - ms)));
+            found.member.old = Some(StaleReason::Since(Timestamp(NOW.0 - ms)));
             found.switches.push(Switch {
                 revision: 1,
                 from: MEMBER,
@@ -68,14 +68,14 @@ impl Found {
         group.histories.clone_from(&self.histories);
         group.unproven = self.is_restored;
         let seen = [(PRIMARY, self.primary.clone()), (MEMBER, self.facts.clone())];
-        let seen = seen.map(|(address, facts)| (address, seen_up(facts, Instant(1))));
+        let seen = seen.map(|(address, facts)| (address, up_sighting(facts, Instant(1))));
         let mut scene = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from(seen),
             ..scene()
         };
         scene.times.log = NOW;
-        why_no_orders(&scene, MEMBER, &self.member, &self.facts).map(|why| why.to_string())
+        quarantine_reason(&scene, MEMBER, &self.member, &self.facts).map(|why| why.to_string())
     }
 
     fn is_ours(&self) -> bool {
@@ -93,7 +93,7 @@ fn lineage(replid: &str, replid2: Option<&str>) -> Option<Lineage> {
 #[test]
 fn a_master_that_was_never_a_replica_is_a_stranger_also_without_keys() {
     let listed = |keys| {
-        Found::new(Loaded::Unknown).with(|found| {
+        Found::new(LoadedKeys::Unknown).with(|found| {
             (found.member, found.facts.keys) = (Member::default(), keys);
         })
     };
@@ -104,7 +104,7 @@ fn a_master_that_was_never_a_replica_is_a_stranger_also_without_keys() {
         "{why}"
     );
     assert!(!listed(0).is_ours());
-    let follows = |found: &mut Found| found.facts = facts("another", Role::Replica);
+    let follows = |found: &mut Found| found.facts = healthy_info("another", Role::Replica);
     assert!(listed(10).with(follows).is_ours());
     let was_one = |found: &mut Found| found.facts.lineage = lineage("another", Some("data"));
     assert!(
@@ -115,26 +115,26 @@ fn a_master_that_was_never_a_replica_is_a_stranger_also_without_keys() {
 
 #[test]
 fn a_member_that_was_restarted_without_its_configuration_is_ours() {
-    let snapshot = Found::new(Loaded::Snapshot(10));
+    let snapshot = Found::new(LoadedKeys::Snapshot(10));
     assert!(
         snapshot
             .with(|found| found.facts.lineage = lineage("new", Some("data")))
             .is_ours()
     );
     assert!(
-        Found::new(Loaded::Snapshot(0))
+        Found::new(LoadedKeys::Snapshot(0))
             .with(|found| found.facts.keys = 0)
             .is_ours()
     );
-    assert!(Found::new(Loaded::Unknown).is_ours(), "it has an append-only file");
-    assert!(Found::new(Loaded::AtLeast(10)).is_ours(), "before Redis 7.0");
+    assert!(Found::new(LoadedKeys::Unknown).is_ours(), "it has an append-only file");
+    assert!(Found::new(LoadedKeys::AtLeast(10)).is_ours(), "before Redis 7.0");
 }
 
 /// Its snapshot is from before the last two switches.
 #[test]
 fn a_master_with_a_former_history_of_the_group_is_ours() {
     let old = |found: &mut Found| found.facts.lineage = lineage("new", Some("long ago"));
-    let found = Found::new(Loaded::Snapshot(10)).with(old);
+    let found = Found::new(LoadedKeys::Snapshot(10)).with(old);
     assert!(!found.is_ours());
     assert!(found.with(|found| found.histories = vec!["long ago".into()]).is_ours());
 }
@@ -143,7 +143,7 @@ fn a_master_with_a_former_history_of_the_group_is_ours() {
 #[test]
 fn a_master_whose_history_the_recorded_primary_has_now_is_ours() {
     let moved_on = |found: &mut Found| found.facts.lineage = lineage("latest", Some("later"));
-    let found = || Found::new(Loaded::Unknown).with(moved_on);
+    let found = || Found::new(LoadedKeys::Unknown).with(moved_on);
     assert!(!found().is_ours());
     let follows = |found: &mut Found| found.primary.lineage = lineage("latest", Some("later"));
     assert!(found().with(follows).is_ours());
@@ -155,13 +155,22 @@ fn a_master_whose_history_the_recorded_primary_has_now_is_ours() {
 
 #[test]
 fn a_new_owner_of_the_address_is_known_by_its_keys() {
-    assert!(!Found::new(Loaded::Snapshot(0)).is_ours(), "clients have written them");
-    assert!(!Found::new(Loaded::AtLeast(0)).is_ours(), "the same before Redis 7.0");
-    assert!(!Found::new(Loaded::Snapshot(10)).is_ours(), "they come from no replica");
+    assert!(
+        !Found::new(LoadedKeys::Snapshot(0)).is_ours(),
+        "clients have written them"
+    );
+    assert!(
+        !Found::new(LoadedKeys::AtLeast(0)).is_ours(),
+        "the same before Redis 7.0"
+    );
+    assert!(
+        !Found::new(LoadedKeys::Snapshot(10)).is_ours(),
+        "they come from no replica"
+    );
     let of_others = |found: &mut Found| found.facts.lineage = lineage("another", Some("theirs"));
-    assert!(!Found::new(Loaded::Unknown).with(of_others).is_ours());
+    assert!(!Found::new(LoadedKeys::Unknown).with(of_others).is_ours());
     let has = |keys| {
-        Found::new(Loaded::Unknown)
+        Found::new(LoadedKeys::Unknown)
             .with(|found| found.facts.keys = keys)
             .is_ours()
     };
@@ -176,9 +185,9 @@ fn an_instance_that_gets_keys_before_it_is_turned_keeps_them() {
         (found.member.lineage, found.member.synced) = (found.facts.lineage.clone(), false);
         found.member.non_empty = false;
     };
-    assert!(!Found::new(Loaded::Unknown).with(empty).is_ours());
+    assert!(!Found::new(LoadedKeys::Unknown).with(empty).is_ours());
     assert!(
-        Found::new(Loaded::Unknown).with(empty).replaced(5_000).is_ours(),
+        Found::new(LoadedKeys::Unknown).with(empty).replaced(5_000).is_ours(),
         "of its clients"
     );
 }
@@ -186,24 +195,28 @@ fn an_instance_that_gets_keys_before_it_is_turned_keeps_them() {
 #[test]
 fn a_stranger_stays_one_when_it_is_restarted_until_it_has_no_keys() {
     let known = |found: &mut Found| found.member.quarantine = Some(Quarantine::FOREIGN_KEYS.into());
-    assert!(!Found::new(Loaded::Unknown).with(known).is_ours());
+    assert!(!Found::new(LoadedKeys::Unknown).with(known).is_ours());
     let emptied = |found: &mut Found| found.facts.keys = 0;
-    assert!(Found::new(Loaded::Unknown).with(known).with(emptied).is_ours());
+    assert!(Found::new(LoadedKeys::Unknown).with(known).with(emptied).is_ours());
 }
 
 /// Its clients write to it until they have looked up the new primary.
 #[test]
 fn a_former_primary_is_ours_if_it_is_back_soon() {
-    assert!(Found::new(Loaded::Snapshot(0)).replaced(60_000).is_ours());
+    assert!(Found::new(LoadedKeys::Snapshot(0)).replaced(60_000).is_ours());
     let from = |loaded| {
         let of_others = |found: &mut Found| found.facts.lineage = lineage("new", Some("before it joined"));
         Found::new(loaded).replaced(60_000).with(of_others).is_ours()
     };
-    assert_eq!([0, 10].map(|keys| from(Loaded::Snapshot(keys))), [true, false]);
-    assert!(!Found::new(Loaded::Snapshot(0)).replaced(LONG_AGO_MS + 2_000).is_ours());
+    assert_eq!([0, 10].map(|keys| from(LoadedKeys::Snapshot(keys))), [true, false]);
+    assert!(
+        !Found::new(LoadedKeys::Snapshot(0))
+            .replaced(LONG_AGO_MS + 2_000)
+            .is_ours()
+    );
     let followed_since = |found: &mut Found| found.member.old = None;
     assert!(
-        !Found::new(Loaded::Snapshot(0))
+        !Found::new(LoadedKeys::Snapshot(0))
             .replaced(60_000)
             .with(followed_since)
             .is_ours()
@@ -214,7 +227,7 @@ fn a_former_primary_is_ours_if_it_is_back_soon() {
 #[test]
 fn a_former_primary_that_has_followed_and_restarts_empty_is_ours_with_its_first_keys() {
     let is_ours = |replaced_ms, keys, uptime_s| {
-        let found = Found::new(Loaded::Snapshot(0)).replaced(replaced_ms).with(|found| {
+        let found = Found::new(LoadedKeys::Snapshot(0)).replaced(replaced_ms).with(|found| {
             (found.member.old, found.facts.keys, found.facts.uptime_s) = (None, keys, uptime_s);
         });
         found.is_ours()
@@ -228,8 +241,8 @@ fn a_former_primary_that_has_followed_and_restarts_empty_is_ours_with_its_first_
 #[test]
 fn a_replica_that_gets_other_data_by_a_host_name_is_a_stranger() {
     let named = |change: fn(&mut InstanceInfo)| {
-        Found::new(Loaded::Unknown).with(|found| {
-            found.facts = facts("b", Role::Replica);
+        Found::new(LoadedKeys::Unknown).with(|found| {
+            found.facts = healthy_info("b", Role::Replica);
             (found.facts.primary, found.facts.primary_host) = (None, "elsewhere".to_owned());
             (found.facts.primary_port, found.facts.lineage) = (6379, lineage("theirs", None));
             change(&mut found.facts);
@@ -254,21 +267,22 @@ fn servers_without_replication_ids_are_known_by_their_process() {
         found.facts.release = ServerRelease::redis("2.8.24");
         found.facts.run_id = RunId::new("b");
     };
-    assert!(Found::new(Loaded::Unknown).with(old).is_ours());
+    assert!(Found::new(LoadedKeys::Unknown).with(old).is_ours());
 }
 
 /// A backlog was worked off while it was away.
 #[test]
 fn a_former_primary_with_its_own_file_is_ours_however_many_keys_it_has() {
-    let with_a_backlog = || Found::new(Loaded::Unknown).with(|found| found.facts.keys = 1_500);
+    let with_a_backlog = || Found::new(LoadedKeys::Unknown).with(|found| found.facts.keys = 1_500);
     assert!(with_a_backlog().replaced(15_000).is_ours());
     assert!(!with_a_backlog().is_ours(), "no member had so many");
 }
 
 #[test]
 fn an_empty_file_of_a_dead_replica_does_not_vouch_for_keys_that_clients_wrote() {
-    let in_its_directory =
-        |loaded| Found::new(Loaded::Snapshot(loaded)).with(|found| found.facts.lineage = lineage("new", Some("data")));
+    let in_its_directory = |loaded| {
+        Found::new(LoadedKeys::Snapshot(loaded)).with(|found| found.facts.lineage = lineage("new", Some("data")))
+    };
     assert!(!in_its_directory(0).is_ours());
     assert!(in_its_directory(0).with(|found| found.facts.keys = 0).is_ours());
     assert!(in_its_directory(0).replaced(5_000).is_ours(), "of the group's clients");

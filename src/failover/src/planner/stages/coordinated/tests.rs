@@ -1,10 +1,10 @@
-use cfgserver_model::testing::facts;
+use cfgserver_model::testing::healthy_info;
 use cfgserver_model::{FailoverKind, Verdict};
 use cfgserver_state::Command;
 
 use super::*;
 use crate::planner::stages::promote::tests::{CANDIDATE, Case, NOW, PRIMARY};
-use crate::planner::state::{LinkMemory, PlannerState};
+use crate::planner::state::{OrderLinkState, PlannerState};
 use crate::planner::testing::scene;
 
 const SOON: Instant = Instant(NOW.0 + 10);
@@ -25,7 +25,7 @@ fn case() -> Case {
 
 /// Sets the last INFO on the connection of the old primary.
 fn primary_reports(case: &mut Case, at: Instant, change: impl FnOnce(&mut InstanceInfo)) {
-    let mut reported = facts("a", Role::Primary);
+    let mut reported = healthy_info("a", Role::Primary);
     change(&mut reported);
     case.link(PRIMARY, Arc::new(reported), at);
 }
@@ -38,8 +38,8 @@ fn stepped_down(written: u64) -> impl FnOnce(&mut InstanceInfo) {
     }
 }
 
-fn last_order(case: &mut Case, order: Order, answer: Result<Option<Arc<InstanceInfo>>, OrderFault>) {
-    let ended = OrderMemory {
+fn last_order(case: &mut Case, order: Order, answer: Result<Option<Arc<InstanceInfo>>, OrderFailure>) {
+    let ended = SentOrder {
         order,
         at: NOW,
         epoch: Some(1),
@@ -49,7 +49,7 @@ fn last_order(case: &mut Case, order: Order, answer: Result<Option<Arc<InstanceI
 }
 
 /// Why the failover is given up, if it is.
-fn given_up(case: &Case, now: Instant) -> Option<Fault> {
+fn given_up(case: &Case, now: Instant) -> Option<FailoverAbortReason> {
     case.plan_at(now).into_iter().find_map(|action| match action {
         Action::Propose(Command::UndoFailover { fault, .. }) => Some(fault),
         Action::Propose(other) => panic!("{other:?}"),
@@ -57,8 +57,8 @@ fn given_up(case: &Case, now: Instant) -> Option<Fault> {
     })
 }
 
-fn primary_fault(why: &str) -> Option<Fault> {
-    Some(Fault::Primary(why.into()))
+fn primary_fault(why: &str) -> Option<FailoverAbortReason> {
+    Some(FailoverAbortReason::Primary(why.into()))
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_new_leader_assumes_a_pause_in_a_coordinated_failover() {
 
 #[test]
 fn a_primary_that_refuses_gets_its_own_failover_command_and_then_the_failover_is_given_up() {
-    let refused = || Err(OrderFault::Refused("NOPERM".into()));
+    let refused = || Err(OrderFailure::Refused("NOPERM".into()));
     for order in [PAUSE, STEP_DOWN] {
         let mut case = self::case();
         case.candidate_has(200, NOW);
@@ -178,7 +178,7 @@ fn no_order_is_sent_while_the_primarys_own_failover_runs() {
         assert_eq!(case.orders_at(SOON), []);
     }
     primary_reports(&mut case, NOW, stepped_down(200));
-    case.link(CANDIDATE, Arc::new(facts("b", Role::Primary)), NOW);
+    case.link(CANDIDATE, Arc::new(healthy_info("b", Role::Primary)), NOW);
     assert_eq!(
         case.orders_at(SOON),
         [Order::Promote],
@@ -193,14 +193,14 @@ fn no_order_is_sent_while_the_primarys_own_failover_runs() {
 #[test]
 fn a_candidate_that_is_a_master_beside_the_primary_is_not_promoted() {
     let mut case = self::case();
-    case.link(CANDIDATE, Arc::new(facts("b", Role::Primary)), NOW);
+    case.link(CANDIDATE, Arc::new(healthy_info("b", Role::Primary)), NOW);
     assert_eq!(
         given_up(&case, SOON),
         primary_fault("is still a master, and the candidate was promoted by hand")
     );
-    let refused = LinkMemory::Failed {
+    let refused = OrderLinkState::Failed {
         at: NOW,
-        fault: crate::planner::LinkFault::Refused,
+        fault: crate::planner::OrderLinkError::Refused,
     };
     case.memory.links.insert(PRIMARY, refused);
     assert_eq!(given_up(&case, SOON), primary_fault("connection refused"));
@@ -219,14 +219,14 @@ fn a_candidate_that_is_a_master_beside_the_primary_is_not_promoted() {
 fn a_candidate_that_was_promoted_by_hand_does_not_prove_that_the_primary_stepped_down() {
     let mut case = self::case();
     case.memory.orders.clear();
-    case.link(CANDIDATE, Arc::new(facts("b", Role::Primary)), NOW);
+    case.link(CANDIDATE, Arc::new(healthy_info("b", Role::Primary)), NOW);
     case.memory.links.remove(&PRIMARY);
     case.primary_is_down(3);
     assert_eq!(case.orders_at(SOON), []);
     for (answer, may_be_ours) in [
-        (OrderFault::LeaseLost, false),
-        (OrderFault::Refused("no".into()), false),
-        (OrderFault::Unknown, true),
+        (OrderFailure::LeaseLost, false),
+        (OrderFailure::Refused("no".into()), false),
+        (OrderFailure::Unknown, true),
     ] {
         last_order(&mut case, YIELD, Err(answer.clone()));
         assert_eq!(case.orders_at(SOON) == [Order::Promote], may_be_ours, "{answer:?}");
@@ -243,9 +243,13 @@ fn a_candidate_that_was_promoted_by_hand_does_not_prove_that_the_primary_stepped
 #[test]
 fn the_failover_is_given_up_when_the_candidate_is_lost() {
     let mut case = self::case();
-    case.sees(CANDIDATE, Verdict::Down { since: NOW }, facts("b", Role::Replica));
+    case.sees(
+        CANDIDATE,
+        Verdict::Down { since: NOW },
+        healthy_info("b", Role::Replica),
+    );
     let fault = given_up(&case, SOON);
-    assert_eq!(fault, Some(Fault::Candidate("down".into())));
+    assert_eq!(fault, Some(FailoverAbortReason::Candidate("down".into())));
 }
 
 #[test]
@@ -264,7 +268,7 @@ fn the_failover_is_given_up_at_its_time_limit_unless_the_promotion_was_sent() {
 #[test]
 fn writes_are_not_paused_after_the_time_limit_to_step_down() {
     let mut case = self::case();
-    let fault = Err(OrderFault::Unknown);
+    let fault = Err(OrderFailure::Unknown);
     last_order(&mut case, STEP_DOWN, fault);
     let late = NOW.plus(STEP_DOWN_MS);
     primary_reports(&mut case, late, |_| {});
@@ -329,7 +333,7 @@ fn the_pause_began_with_its_first_order() {
         ..scene()
     };
     for at in [SOON, SOON.plus(100)] {
-        memory.started(&scene, &pause, at);
+        memory.on_action_started(&scene, &pause, at);
         assert_eq!(memory.paused.as_ref().unwrap().since, Some(SOON));
     }
 }
@@ -343,7 +347,7 @@ fn a_primary_that_wrote_more_than_its_candidate_can_get_gets_its_role_back_at_on
     primary_reports(&mut case, NOW, stepped_down(201));
     case.candidate_has(200, SOON);
     assert_eq!(given_up(&case, SOON), None, "the last byte may still arrive");
-    let mut cut = facts("b", Role::Replica);
+    let mut cut = healthy_info("b", Role::Replica);
     (cut.replica_offset, cut.primary_link_up) = (200, false);
     case.link(CANDIDATE, Arc::new(cut.clone()), NOW);
     assert_eq!(
@@ -367,7 +371,7 @@ fn the_own_failover_of_the_primary_names_the_candidate_as_announced() {
     let name = HostName::new("redis-b").unwrap();
     case.group.hosts.insert(CANDIDATE, name.clone());
     case.candidate_has(200, NOW);
-    last_order(&mut case, PAUSE, Err(OrderFault::Refused("NOPERM".into())));
+    last_order(&mut case, PAUSE, Err(OrderFailure::Refused("NOPERM".into())));
     let line = NamedReplica {
         host: name.clone(),
         port: CANDIDATE.port,

@@ -1,14 +1,14 @@
 use std::collections::BTreeMap;
 
-use cfgserver_model::testing::{ADDRESSES, facts, group, member};
-use cfgserver_model::{Group, LinkState, RunId, Sighting, Stage, Timestamp};
+use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
+use cfgserver_model::{FailoverStage, Group, LinkState, RunId, Sighting, Timestamp};
 
 use super::fence::{EQUAL_OFFSETS_MS, EQUAL_OFFSETS_OUTAGE_MS, PAUSE_MS};
 use super::*;
 use crate::detection::Tally;
-use crate::planner::state::{LinkMemory, Paused, PlannerState};
+use crate::planner::state::{OrderLinkState, PausedPrimary, PlannerState};
 use crate::planner::testing::{OtherGroup, scene};
-use crate::planner::{self, LinkFault, PlannerInput};
+use crate::planner::{self, OrderLinkError, PlannerInput};
 
 pub(crate) const NOW: Instant = Instant(1_000_000);
 pub(crate) const PRIMARY: Address = ADDRESSES[0];
@@ -37,10 +37,10 @@ impl Case {
             old_run_id: Some(RunId::new("a")),
             opened_at: Timestamp(0),
             twin: None,
-            stage: Stage::Promote,
+            stage: FailoverStage::Promote,
         });
         let mut memory = PlannerState::new(NOW);
-        memory.attempt = Some(Attempt {
+        memory.attempt = Some(FailoverAttempt {
             epoch: 1,
             promoting: true,
             entered_at: NOW,
@@ -54,16 +54,16 @@ impl Case {
             tally: Tally::default(),
             memory,
         };
-        case.memory.paused = Some(Paused {
+        case.memory.paused = Some(PausedPrimary {
             address: PRIMARY,
             run_id: RunId::new("a"),
             since: Some(NOW),
             offset: Some(200),
         });
-        let primary = facts("a", Role::Primary);
+        let primary = healthy_info("a", Role::Primary);
         case.answer(PRIMARY, "a", Order::Pause { ms: PAUSE_MS }, primary.clone());
         case.sees(PRIMARY, Verdict::Up, primary);
-        case.sees(CANDIDATE, Verdict::Up, facts("b", Role::Replica));
+        case.sees(CANDIDATE, Verdict::Up, healthy_info("b", Role::Replica));
         case
     }
 
@@ -71,8 +71,8 @@ impl Case {
         let sighting = Sighting {
             verdict,
             link: LinkState::Connected,
-            facts: Some(Arc::new(facts)),
-            facts_at: Some(NOW),
+            last_info: Some(Arc::new(facts)),
+            last_info_at: Some(NOW),
             ..Sighting::default()
         };
         self.sightings.insert(address, sighting);
@@ -82,7 +82,7 @@ impl Case {
         let facts = Arc::new(facts);
         let run_id = RunId::new(run_id);
         assert_eq!(facts.run_id, run_id);
-        let answered = OrderMemory {
+        let answered = SentOrder {
             order,
             at: NOW,
             epoch: Some(1),
@@ -93,7 +93,7 @@ impl Case {
     }
 
     pub(crate) fn link(&mut self, address: Address, facts: Arc<InstanceInfo>, facts_at: Instant) {
-        let open = LinkMemory::Open {
+        let open = OrderLinkState::Open {
             facts,
             facts_at,
             reading: false,
@@ -103,7 +103,7 @@ impl Case {
 
     /// The candidate reported this offset at that time.
     pub(crate) fn candidate_has(&mut self, offset: u64, at: Instant) {
-        let mut has = facts("b", Role::Replica);
+        let mut has = healthy_info("b", Role::Replica);
         has.replica_offset = offset;
         self.link(CANDIDATE, Arc::new(has), at);
     }
@@ -117,7 +117,7 @@ impl Case {
             group: &self.group,
             sightings: &self.sightings,
             tally: &self.tally,
-            elsewhere: &OtherGroup,
+            fleet: &OtherGroup,
             ..scene()
         };
         planner::plan(&scene, &self.memory, now).actions
@@ -141,13 +141,13 @@ impl Case {
 
     /// This node sees the primary Down, and `votes` nodes do in all.
     pub(crate) fn primary_is_down(&mut self, votes: u32) {
-        self.sees(PRIMARY, Verdict::Down { since: NOW }, facts("a", Role::Primary));
+        self.sees(PRIMARY, Verdict::Down { since: NOW }, healthy_info("a", Role::Primary));
         self.tally.electorate = 3;
         self.tally.down = votes;
     }
 
     /// Sets the reply to the order to pause writes.
-    fn pause_is(&mut self, answer: Option<Result<Option<Arc<InstanceInfo>>, OrderFault>>) {
+    fn pause_is(&mut self, answer: Option<Result<Option<Arc<InstanceInfo>>, OrderFailure>>) {
         self.memory.paused.as_mut().unwrap().offset = None;
         self.memory.orders.get_mut(&PRIMARY).unwrap().answer = answer;
     }
@@ -185,15 +185,15 @@ fn an_offset_from_before_the_failover_does_not_count() {
 #[test]
 fn the_candidate_gets_time_for_the_last_writes_of_a_paused_primary_that_goes_down() {
     let mut case = Case::new();
-    case.sees(PRIMARY, Verdict::Down { since: NOW }, facts("a", Role::Primary));
+    case.sees(PRIMARY, Verdict::Down { since: NOW }, healthy_info("a", Role::Primary));
     case.candidate_has(199, NOW);
     assert!(!case.promotes());
     case.candidate_has(200, NOW);
     assert!(case.promotes());
     case.candidate_has(199, NOW);
-    let refused = LinkMemory::Failed {
+    let refused = OrderLinkState::Failed {
         at: NOW,
-        fault: LinkFault::Refused,
+        fault: OrderLinkError::Refused,
     };
     case.memory.links.insert(PRIMARY, refused);
     assert!(case.promotes(), "the candidate can get no more data");
@@ -237,13 +237,13 @@ fn a_primary_that_goes_down_while_the_pause_is_being_ordered_is_waited_for() {
             FailoverKind::Operator => EQUAL_OFFSETS_MS,
             _ => EQUAL_OFFSETS_OUTAGE_MS,
         };
-        for answer in [None, Some(Err(OrderFault::Unknown))] {
+        for answer in [None, Some(Err(OrderFailure::Unknown))] {
             case.pause_is(answer);
             assert!(!case.promotes());
             assert!(!case.promotes_at(NOW.plus(limit_ms - 1)));
             assert!(case.promotes_at(NOW.plus(limit_ms)));
         }
-        case.pause_is(Some(Err(OrderFault::Unreachable)));
+        case.pause_is(Some(Err(OrderFailure::Unreachable)));
         assert!(case.promotes(), "the candidate can get no more data");
     }
 }
@@ -253,7 +253,7 @@ fn a_primary_that_goes_down_while_the_pause_is_being_ordered_is_waited_for() {
 fn a_candidate_that_lost_its_data_just_before_its_promotion_is_given_up() {
     let proposed = |keys: u64, replid: &str| {
         let mut case = Case::new();
-        let mut promoted = facts("b", Role::Primary);
+        let mut promoted = healthy_info("b", Role::Primary);
         promoted.keys = keys;
         promoted.lineage.as_mut().unwrap().replid = replid.into();
         case.answer(CANDIDATE, "b", Order::Promote, promoted);
@@ -264,7 +264,7 @@ fn a_candidate_that_lost_its_data_just_before_its_promotion_is_given_up() {
         commands.next().unwrap()
     };
     let given_up = |command: &Command, why: &str| match command {
-        Command::AbortFailover { fault, .. } => *fault == Fault::Candidate(why.into()),
+        Command::AbortFailover { fault, .. } => *fault == FailoverAbortReason::Candidate(why.into()),
         _ => false,
     };
     assert!(given_up(&proposed(0, "of nothing"), "lost its data"));
@@ -282,7 +282,7 @@ fn a_candidate_that_lost_its_data_just_before_its_promotion_is_given_up() {
 fn a_candidate_that_was_the_primary_before_this_stage_does_not_count_as_promoted() {
     let promotes = |read_at: Instant| {
         let mut case = Case::new();
-        case.link(CANDIDATE, Arc::new(facts("b", Role::Primary)), read_at);
+        case.link(CANDIDATE, Arc::new(healthy_info("b", Role::Primary)), read_at);
         let is_promote = |action: &Action| matches!(action, Action::Order { order, .. } if *order == Order::Promote);
         case.plan().iter().any(is_promote)
     };
@@ -297,15 +297,15 @@ fn an_operators_failover_reads_the_role_of_the_primary_on_its_order_connection()
     case.memory.paused = None;
     case.memory.orders.clear();
     case.candidate_has(200, NOW);
-    case.sees(PRIMARY, Verdict::Up, facts("a", Role::Replica));
+    case.sees(PRIMARY, Verdict::Up, healthy_info("a", Role::Replica));
     let pause = Order::Pause { ms: PAUSE_MS };
     let at_once = NOW.plus(10);
-    case.link(PRIMARY, Arc::new(facts("a", Role::Primary)), Instant(NOW.0 - 1));
+    case.link(PRIMARY, Arc::new(healthy_info("a", Role::Primary)), Instant(NOW.0 - 1));
     assert_eq!(case.orders_at(at_once), std::slice::from_ref(&pause));
-    case.link(PRIMARY, Arc::new(facts("a", Role::Replica)), Instant(NOW.0 - 1));
+    case.link(PRIMARY, Arc::new(healthy_info("a", Role::Replica)), Instant(NOW.0 - 1));
     assert_eq!(case.orders_at(at_once), [], "it may have been promoted since");
     assert!(case.plan().contains(&Action::ReadInfo(PRIMARY)));
-    case.link(PRIMARY, Arc::new(facts("a", Role::Replica)), NOW);
+    case.link(PRIMARY, Arc::new(healthy_info("a", Role::Replica)), NOW);
     assert_eq!(
         case.orders_at(at_once),
         [Order::Promote],
@@ -321,8 +321,8 @@ fn an_old_refused_connection_does_not_prevent_fencing() {
     case.memory.orders.clear();
     case.candidate_has(200, NOW);
     let mut refused_at = |at: Instant| {
-        let fault = LinkFault::Refused;
-        case.memory.links.insert(PRIMARY, LinkMemory::Failed { at, fault });
+        let fault = OrderLinkError::Refused;
+        case.memory.links.insert(PRIMARY, OrderLinkState::Failed { at, fault });
         case.plan()
     };
     let before = refused_at(Instant(NOW.0 - 700));
@@ -341,7 +341,7 @@ fn an_old_refused_connection_does_not_prevent_fencing() {
 fn a_candidate_with_an_outstanding_order_is_not_promoted_yet() {
     let mut case = Case::new();
     case.candidate_has(200, NOW);
-    let unpause = OrderMemory {
+    let unpause = SentOrder {
         order: Order::Unpause,
         at: Instant(NOW.0 - 10),
         epoch: None,
@@ -350,7 +350,7 @@ fn a_candidate_with_an_outstanding_order_is_not_promoted_yet() {
     case.memory.orders.insert(CANDIDATE, unpause);
     assert_eq!(case.plan(), []);
     case.memory
-        .answered(CANDIDATE, Ok(Some(facts("b", Role::Replica))), NOW.plus(5));
+        .on_order_reply(CANDIDATE, Ok(Some(healthy_info("b", Role::Replica))), NOW.plus(5));
     // The primary does not reply, and the time to wait for it is over.
     case.candidate_has(200, NOW.plus(1_100));
     assert!(case.promotes_at(NOW.plus(1_200)));
@@ -364,11 +364,11 @@ fn outdated_info_on_the_connection_of_the_candidate_is_read_again() {
     let loading: fn(&mut InstanceInfo) = |before| before.loading = true;
     for change in [others, loading] {
         let mut case = Case::new();
-        let mut before = facts("b", Role::Replica);
+        let mut before = healthy_info("b", Role::Replica);
         before.replica_offset = 200;
         change(&mut before);
         case.link(CANDIDATE, Arc::new(before), Instant(NOW.0 - 1));
-        case.sees(CANDIDATE, Verdict::Up, facts("b", Role::Replica));
+        case.sees(CANDIDATE, Verdict::Up, healthy_info("b", Role::Replica));
         assert!(case.plan().contains(&Action::ReadInfo(CANDIDATE)));
         assert!(!case.promotes());
         case.candidate_has(200, NOW.plus(1_100));
@@ -381,11 +381,11 @@ fn outdated_info_on_the_connection_of_the_candidate_is_read_again() {
 fn info_of_the_candidate_is_read_again_after_its_order_was_held_back() {
     let mut case = Case::new();
     case.candidate_has(200, NOW);
-    let held_back = OrderMemory {
+    let held_back = SentOrder {
         order: Order::Promote,
         at: NOW.plus(5),
         epoch: Some(1),
-        answer: Some(Err(OrderFault::LeaseLost)),
+        answer: Some(Err(OrderFailure::LeaseLost)),
     };
     case.memory.orders.insert(CANDIDATE, held_back);
     let retry = NOW.plus(5 + RETRY_MS);
@@ -398,12 +398,12 @@ fn info_of_the_candidate_is_read_again_after_its_order_was_held_back() {
 #[test]
 fn a_candidate_that_is_loading_a_copy_is_given_up() {
     let mut case = Case::new();
-    let mut loads = facts("b", Role::Replica);
+    let mut loads = healthy_info("b", Role::Replica);
     (loads.loading, loads.keys) = (true, 0);
     case.sees(CANDIDATE, Verdict::Up, loads.clone());
     case.link(CANDIDATE, Arc::new(loads), NOW);
     let lost = case.plan().into_iter().any(|action| {
-        let fault = Fault::Candidate("loading its data".into());
+        let fault = FailoverAbortReason::Candidate("loading its data".into());
         matches!(action, Action::Propose(Command::AbortFailover { fault: why, .. }) if why == fault)
     });
     assert!(lost, "{:?}", case.plan());

@@ -1,16 +1,18 @@
 use std::sync::Arc;
 
-use cfgserver_model::testing::{ADDRESSES, facts, group, member};
-use cfgserver_model::{FailoverKind, Group, LinkState, RunId, ServerRelease, Sighting, Stage, Timestamp, Verdict};
+use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
+use cfgserver_model::{
+    FailoverKind, FailoverStage, Group, LinkState, RunId, ServerRelease, Sighting, Timestamp, Verdict,
+};
 use cfgserver_state::State;
 
 use super::*;
-use crate::planner::state::{Attempt, LinkMemory, OrderMemory, PlannerState};
+use crate::planner::state::{FailoverAttempt, OrderLinkState, PlannerState, SentOrder};
 use crate::planner::testing::scene;
 use crate::planner::{self, Action, FleetLookup, PlannerInput};
 
 const NOW: Instant = Instant(1_000_000);
-const ATTEMPT: Attempt = Attempt {
+const ATTEMPT: FailoverAttempt = FailoverAttempt {
     epoch: 1,
     promoting: false,
     entered_at: NOW,
@@ -21,12 +23,12 @@ const ATTEMPT: Attempt = Attempt {
 
 /// The replicas that get the order to follow, one at a time, `waited` after the order to the first of two ended like
 /// this.
-fn ordered_after(fault: OrderFault, waited: Age) -> Vec<Address> {
+fn ordered_after(fault: OrderFailure, waited: DurationMs) -> Vec<Address> {
     ordered_beside(ReconfStep::Waiting, fault, waited)
 }
 
 /// The same while the second replica is at this step.
-fn ordered_beside(second_is: ReconfStep, fault: OrderFault, waited: Age) -> Vec<Address> {
+fn ordered_beside(second_is: ReconfStep, fault: OrderFailure, waited: DurationMs) -> Vec<Address> {
     let [primary, first, second] = ADDRESSES;
     let old_primary: Address = "10.0.0.9:6379".parse().unwrap();
     let mut group = group();
@@ -39,17 +41,17 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFault, waited: Age) -> Vec<
         } else {
             Role::Replica
         };
-        let mut facts = facts(run_id, role);
+        let mut facts = healthy_info(run_id, role);
         facts.primary = (address != primary).then_some(old_primary);
         let facts = Arc::new(facts);
         let sighting = Sighting {
             verdict: Verdict::Up,
             link: LinkState::Connected,
-            facts: Some(facts.clone()),
-            facts_at: Some(NOW),
+            last_info: Some(facts.clone()),
+            last_info_at: Some(NOW),
             ..Sighting::default()
         };
-        let open = LinkMemory::Open {
+        let open = OrderLinkState::Open {
             facts,
             facts_at: NOW,
             reading: false,
@@ -69,13 +71,13 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFault, waited: Age) -> Vec<
         old_run_id: None,
         opened_at: Timestamp(0),
         twin: None,
-        stage: Stage::Reconfigure {
+        stage: FailoverStage::Reconfigure {
             steps: [(first, ReconfStep::Waiting), (second, second_is)].into(),
         },
     });
     memory.attempt = Some(ATTEMPT);
-    let order = OrderMemory {
-        order: Order::Follow {
+    let order = SentOrder {
+        order: Order::ReplicaOf {
             host: None,
             primary,
             disconnect_clients: false,
@@ -100,40 +102,40 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFault, waited: Age) -> Vec<
 
 #[test]
 fn a_replica_whose_reply_was_lost_keeps_its_slot() {
-    assert_eq!(ordered_after(OrderFault::Unknown, 10), []);
-    assert_eq!(ordered_after(OrderFault::Unknown, RETRY_MS), [ADDRESSES[1]]);
+    assert_eq!(ordered_after(OrderFailure::Unknown, 10), []);
+    assert_eq!(ordered_after(OrderFailure::Unknown, RETRY_MS), [ADDRESSES[1]]);
 }
 
 /// The first replica was out of reach for a while, and the second one got the slot.
 #[test]
 fn a_replica_whose_reply_was_lost_gets_no_order_while_another_has_its_slot() {
     assert_eq!(
-        ordered_beside(ReconfStep::InProgress, OrderFault::Unknown, RETRY_MS),
+        ordered_beside(ReconfStep::InProgress, OrderFailure::Unknown, RETRY_MS),
         []
     );
     assert_eq!(
-        ordered_beside(ReconfStep::Done, OrderFault::Unknown, RETRY_MS),
+        ordered_beside(ReconfStep::Done, OrderFailure::Unknown, RETRY_MS),
         [ADDRESSES[1]]
     );
 }
 
 #[test]
 fn an_order_that_was_not_sent_keeps_no_slot() {
-    assert_eq!(ordered_after(OrderFault::Unreachable, 10), [ADDRESSES[2]]);
+    assert_eq!(ordered_after(OrderFailure::Unreachable, 10), [ADDRESSES[2]]);
 }
 
 /// The next step of a replica, `waited` after the switch.
-fn step_of(group: &Group, elsewhere: &dyn FleetLookup, replica: Seen<'_>, waited: Age) -> ReconfStep {
+fn step_of(group: &Group, elsewhere: &dyn FleetLookup, replica: Seen<'_>, waited: DurationMs) -> ReconfStep {
     let primary = ADDRESSES[0];
     let with = |run_id, (role, version, follows): (Role, &str, Option<Address>)| {
-        let mut facts = facts(run_id, role);
+        let mut facts = healthy_info(run_id, role);
         facts.release = ServerRelease::redis(version);
         (facts.primary, facts.primary_link_up) = (follows, replica.is_linked);
         Sighting {
             verdict: Verdict::Up,
             link: LinkState::Connected,
-            facts: Some(Arc::new(facts)),
-            facts_at: Some(NOW),
+            last_info: Some(Arc::new(facts)),
+            last_info_at: Some(NOW),
             ..Sighting::default()
         }
     };
@@ -147,8 +149,8 @@ fn step_of(group: &Group, elsewhere: &dyn FleetLookup, replica: Seen<'_>, waited
     ]);
     let mut memory = PlannerState::new(NOW);
     memory.attempt = Some(ATTEMPT);
-    let order = OrderMemory {
-        order: Order::Follow {
+    let order = SentOrder {
+        order: Order::ReplicaOf {
             host: None,
             primary,
             disconnect_clients: false,
@@ -163,7 +165,7 @@ fn step_of(group: &Group, elsewhere: &dyn FleetLookup, replica: Seen<'_>, waited
     let scene = PlannerInput {
         group,
         sightings: &sightings,
-        elsewhere,
+        fleet: elsewhere,
         ..scene()
     };
     let builder = PlanBuilder::new(&scene, &memory, NOW.plus(waited));
@@ -214,7 +216,7 @@ impl FleetLookup for Regions {
 }
 
 /// The next step of a replica that follows the bridge of its region.
-fn step_behind_bridge(is_linked: bool, is_ordered: bool, waited: Age) -> ReconfStep {
+fn step_behind_bridge(is_linked: bool, is_ordered: bool, waited: DurationMs) -> ReconfStep {
     let [_, bridge, replica] = ADDRESSES;
     let mut group = group();
     group.members.insert(bridge, member("b"));
@@ -254,10 +256,10 @@ fn a_failover_does_not_stay_open_for_a_member_that_alone_has_keys() {
     group.members.insert(former, member("b"));
     let step = |primary_keys, waited| {
         let seen = |run_id, keys| {
-            let mut facts = facts(run_id, Role::Primary);
+            let mut facts = healthy_info(run_id, Role::Primary);
             facts.keys = keys;
             facts.lineage.as_mut().unwrap().replid = run_id.into();
-            cfgserver_model::testing::seen_up(facts, NOW.plus(waited))
+            cfgserver_model::testing::up_sighting(facts, NOW.plus(waited))
         };
         let sightings = BTreeMap::from([(primary, seen("a", primary_keys)), (former, seen("b", 1))]);
         let mut memory = PlannerState::new(NOW);

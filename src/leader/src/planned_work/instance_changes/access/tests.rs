@@ -2,41 +2,41 @@ use cfgserver_model::testing::{ADDRESSES, group};
 
 use super::*;
 
-fn open() -> Access {
-    Access {
+fn open() -> AccessConfig {
+    AccessConfig {
         password: Some(Password::default()),
         replica_user: Some(String::new()),
         replica_password: Some(Password::default()),
         tls_port: Some(0),
         replicates_by_tls: Some(false),
-        ..Access::default()
+        ..AccessConfig::default()
     }
 }
 
-fn with_password(password: &str) -> Access {
-    Access {
-        asks_login: true,
+fn with_password(password: &str) -> AccessConfig {
+    AccessConfig {
+        requires_auth: true,
         password: Some(Password::from(password.to_owned())),
         ..open()
     }
 }
 
-fn with_users(access: Access, users: &[(&str, &str)]) -> Access {
+fn with_users(access: AccessConfig, users: &[(&str, &str)]) -> AccessConfig {
     let users = users
         .iter()
         .map(|(name, rules)| ((*name).to_owned(), (*rules).to_owned()));
-    Access {
+    AccessConfig {
         users: Some(users.collect()),
         ..access
     }
 }
 
-fn lacks(primary: &Access, newcomer: &Access) -> Vec<String> {
-    let admission = Admission::new(&group(), primary, primary, newcomer).unwrap();
+fn lacks(primary: &AccessConfig, newcomer: &AccessConfig) -> Vec<String> {
+    let admission = AccessSetup::new(&group(), primary, primary, newcomer).unwrap();
     admission.requests.iter().map(|words| words.join(" ")).collect()
 }
 
-fn fault(group: &Group, primary: &Access, newcomer: &Access) -> String {
+fn fault(group: &Group, primary: &AccessConfig, newcomer: &AccessConfig) -> String {
     admission(group, primary, newcomer).unwrap_err().join("; ")
 }
 
@@ -57,7 +57,7 @@ fn an_instance_gets_the_password_of_its_group_unless_it_lets_everybody_in() {
     }
     let none: [&str; 0] = [];
     assert_eq!(lacks(&open(), &open()), none);
-    let joined = Access {
+    let joined = AccessConfig {
         replica_password: closed.password.clone(),
         ..closed.clone()
     };
@@ -81,8 +81,8 @@ fn an_instance_replicates_as_its_source_does_and_so_without_a_login_where_that_h
 fn users_come_with_all_their_rules_and_the_default_user_last() {
     let all = "on nopass sanitize-payload ~* &* +@all";
     let primary = with_users(
-        Access {
-            asks_login: true,
+        AccessConfig {
+            requires_auth: true,
             replica_password: Some(Password::from("key".to_owned())),
             ..open()
         },
@@ -109,21 +109,21 @@ fn users_come_with_all_their_rules_and_the_default_user_last() {
 
 #[test]
 fn an_instance_does_not_join_without_what_the_nodes_cannot_read_or_set() {
-    let unread = Access {
-        asks_login: true,
-        ..Access::default()
+    let unread = AccessConfig {
+        requires_auth: true,
+        ..AccessConfig::default()
     };
     let mut watched = group();
     watched.config.auth_user = "watcher".to_owned();
     assert!(fault(&watched, &unread, &with_password("another")).contains("may not read the password of the primary"));
-    let hardened = Access {
+    let hardened = AccessConfig {
         password: Some(Password::default()),
         replica_password: Some(Password::from("key".to_owned())),
         ..unread.clone()
     };
     assert!(fault(&watched, &hardened, &open()).contains("lets everybody in"));
     assert!(admission(&watched, &hardened, &hardened).is_ok());
-    let refusing = Access {
+    let refusing = AccessConfig {
         refuses_settings: Some("NOPERM this user".to_owned()),
         ..with_password("another")
     };
@@ -137,13 +137,13 @@ fn an_instance_does_not_join_without_what_the_nodes_cannot_read_or_set() {
 #[test]
 fn instances_of_a_new_group_have_one_password() {
     let closed = with_password("secret");
-    let differs = |one: &Access, other: &Access| one.differs_from(other, ADDRESSES[0]).is_some();
+    let differs = |one: &AccessConfig, other: &AccessConfig| one.differs_from(other, ADDRESSES[0]).is_some();
     assert!(!differs(&closed, &closed) && !differs(&open(), &open()));
     assert!(differs(&open(), &closed) && differs(&closed, &open()));
     assert!(closed.has_password_of(&closed) && !with_password("other").has_password_of(&closed));
-    let unread = Access {
-        asks_login: true,
-        ..Access::default()
+    let unread = AccessConfig {
+        requires_auth: true,
+        ..AccessConfig::default()
     };
     assert!(
         !differs(&unread, &closed) && unread.has_password_of(&closed),
@@ -153,7 +153,7 @@ fn instances_of_a_new_group_have_one_password() {
 
 #[test]
 fn tls_is_used_by_all_instances_of_a_group_or_by_none() {
-    let tls = Access {
+    let tls = AccessConfig {
         tls_port: Some(6380),
         replicates_by_tls: Some(true),
         ..open()
@@ -184,8 +184,8 @@ fn what_cannot_be_read_is_told_from_what_is_not_set() {
         Reply::error("ERR Unknown option or number of arguments"),
         denied(),
     ];
-    let access = Access::read(&replies, Some(&Reply::error("NOAUTH Authentication required.")));
-    assert!(access.asks_login && access.users.is_none() && access.replica_user.is_none());
+    let access = AccessConfig::read(&replies, Some(&Reply::error("NOAUTH Authentication required.")));
+    assert!(access.requires_auth && access.users.is_none() && access.replica_user.is_none());
     assert_eq!((access.tls_port, access.replicates_by_tls), (Some(0), None));
     assert!(access.refuses_settings.is_none() && access.refuses_users.is_some());
     assert!(!format!("{access:?}").contains("secret"));

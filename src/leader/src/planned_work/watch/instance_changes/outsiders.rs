@@ -1,14 +1,14 @@
 //! Queries on the observed state of joining and former instances, and of their replication sources.
 
 use cfgserver_model::text::count;
-use cfgserver_model::{Joining, LinkState};
+use cfgserver_model::{JoiningInstance, LinkState};
 use cfgserver_state::HalfData;
 
 use super::*;
 
-impl Outsiders {
+impl NonMemberTracker {
     /// Returns an instance's last visit result, unless it is stale.
-    pub(super) fn fresh(&self, address: Address, now: Instant) -> Option<&Result<InstanceInfo, AskError>> {
+    pub(super) fn fresh(&self, address: Address, now: Instant) -> Option<&Result<InstanceInfo, QueryError>> {
         let (seen, at) = self.seen.get(&address)?;
         (now.since(*at) <= SEEN_MS_MAX).then_some(seen)
     }
@@ -29,7 +29,7 @@ impl Outsiders {
 
     /// Returns the hosts that are busy with full resyncs. Resyncs that cannot start do not count:
     /// groups whose primaries died would otherwise deadlock on each other's hosts.
-    pub(super) fn busy_hosts(&self, state: &State, fleet: &dyn Observed) -> BusyHosts {
+    pub(super) fn busy_hosts(&self, state: &State, fleet: &dyn FleetObservations) -> BusyHosts {
         let mut busy = BusyHosts::new();
         for (id, membership) in state.memberships() {
             let Some(group) = state.group(*id) else { continue };
@@ -37,7 +37,7 @@ impl Outsiders {
                 let Some((Ok(facts), _)) = self.seen.get(address) else {
                     continue;
                 };
-                if let Newcomer::Copies { from, is_running } = judge(group, joining, facts)
+                if let JoinProgress::Syncing { from, is_running } = join_progress(group, joining, facts)
                     && (is_running || self.can_begin((group, &fleet.sightings(*id)), *address, from))
                 {
                     busy.entry(address.ip).or_insert(*id);
@@ -55,17 +55,20 @@ impl Outsiders {
             let Some((Ok(facts), _)) = self.seen.get(*address) else {
                 return false;
             };
-            let newcomer = judge(group, joining, facts);
-            matches!(newcomer, Newcomer::Copies { .. } | Newcomer::Copied | Newcomer::InSync)
+            let newcomer = join_progress(group, joining, facts);
+            matches!(
+                newcomer,
+                JoinProgress::Syncing { .. } | JoinProgress::SyncedFromReplica | JoinProgress::InSync
+            )
         });
         newcomers.map(|(address, _)| *address).collect()
     }
 }
 
 /// Whether an instance is connected and has just replied to INFO, so that its sighting is current.
-pub(super) fn is_here(seen: &BTreeMap<Address, Sighting>, address: Address, now: Instant) -> bool {
+pub(super) fn has_fresh_sighting(seen: &BTreeMap<Address, Sighting>, address: Address, now: Instant) -> bool {
     seen.get(&address).is_some_and(|sighting| {
-        let is_fresh = sighting.facts_at.is_some_and(|at| now.since(at) <= SEEN_MS_MAX);
+        let is_fresh = sighting.last_info_at.is_some_and(|at| now.since(at) <= SEEN_MS_MAX);
         is_fresh && sighting.link == LinkState::Connected
     })
 }
@@ -74,13 +77,13 @@ pub(super) fn is_here(seen: &BTreeMap<Address, Sighting>, address: Address, now:
 /// last one, because the primary has since restarted without its data.
 pub(super) fn has_more_than_primary(
     state: &State,
-    of: Changing<'_>,
-    joining: &Joining,
+    of: MembershipView<'_>,
+    joining: &JoiningInstance,
     address: Address,
     facts: &InstanceInfo,
 ) -> Option<String> {
     let (group, primary) = (of.group, of.group.primary);
-    let known = of.seen.get(&primary).and_then(|sighting| sighting.facts.as_ref())?;
+    let known = of.seen.get(&primary).and_then(|sighting| sighting.last_info.as_ref())?;
     let is_former = state.former_primary(group) == Some(address);
     let has_more = match state.half_data(group).filter(|_| is_former) {
         Some(data) => data == HalfData::Lost && facts.keys > 0,

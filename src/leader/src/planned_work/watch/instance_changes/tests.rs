@@ -1,6 +1,8 @@
-use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
-use cfgserver_model::{Copied, Joining, PlannedWork, ReplicaLine, Role, RunId, ServerRelease, Timestamp, Verdict};
-use cfgserver_state::{Entry, NewDrain, NewMembers, Outcome, apply};
+use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
+use cfgserver_model::{
+    FullSyncProgress, JoiningInstance, PlannedWorkMode, ReplicaLine, Role, RunId, ServerRelease, Timestamp, Verdict,
+};
+use cfgserver_state::{CommandOutcome, DesiredMembers, Entry, NewDrain, apply};
 
 use super::*;
 
@@ -11,13 +13,13 @@ const NEW: Address = ADDRESSES[2];
 /// A group with a primary and a replica, and an instance that is to join.
 struct Moving {
     state: State,
-    watch: PlannedWatch,
+    watch: PlannedWorkReconciler,
     seen: BTreeMap<Address, Sighting>,
     now: u64,
 }
 
 fn follows(run_id: &str, primary: Address) -> InstanceInfo {
-    let mut facts = facts(run_id, Role::Replica);
+    let mut facts = healthy_info(run_id, Role::Replica);
     facts.primary = Some(primary);
     facts
 }
@@ -26,7 +28,7 @@ impl Moving {
     fn new(leaving: &[Address]) -> Self {
         let mut moving = Self {
             state: State::default(),
-            watch: PlannedWatch::new(Instant(0)),
+            watch: PlannedWorkReconciler::new(Instant(0)),
             seen: BTreeMap::new(),
             now: 10_000,
         };
@@ -39,23 +41,23 @@ impl Moving {
         });
         moving.learn(REPLICA, "b");
         moving.learn(OLD, "a");
-        let change = PlannedWorkChange::Switch(PlannedWork::On);
+        let change = PlannedWorkChange::Switch(PlannedWorkMode::On);
         moving.apply(Command::Planned { change });
-        let mut primary = facts("a", Role::Primary);
+        let mut primary = healthy_info("a", Role::Primary);
         let line = |address| ReplicaLine { address, offset: 100 };
         primary.replicas = vec![line(REPLICA), line(NEW)];
         moving.sees(OLD, primary);
         moving.sees(REPLICA, follows("b", OLD));
-        let joining = Joining {
+        let joining = JoiningInstance {
             run_id: RunId::new("c"),
             may_discard: false,
             copies: false,
         };
-        moving.changes(MembersChange::Want(NewMembers {
+        moving.changes(MembersChange::Want(DesiredMembers {
             on: 0,
             joining: BTreeMap::from([(NEW, joining)]),
             leaving: leaving.iter().copied().collect(),
-            ..NewMembers::default()
+            ..DesiredMembers::default()
         }));
         moving
     }
@@ -67,7 +69,7 @@ impl Moving {
     fn apply(&mut self, command: Command) {
         let at = Timestamp(self.now);
         let applied = apply(&mut self.state, &Entry::new(command, at));
-        assert!(!matches!(applied.outcome, Outcome::Rejected(_)), "{applied:?}");
+        assert!(!matches!(applied.outcome, CommandOutcome::Rejected(_)), "{applied:?}");
     }
 
     fn learn(&mut self, address: Address, run_id: &str) {
@@ -85,20 +87,20 @@ impl Moving {
 
     /// What a probe sees of a member.
     fn sees(&mut self, address: Address, facts: InstanceInfo) {
-        self.seen.insert(address, seen_up(facts, Instant(self.now)));
+        self.seen.insert(address, up_sighting(facts, Instant(self.now)));
     }
 
     fn look(&mut self) -> Vec<PlannedStep> {
         let mut watch = std::mem::take(&mut self.watch);
-        let (times, now) = (Times::both(Timestamp(self.now)), Instant(self.now));
-        let steps = watch.look(&self.state, &self.seen, &|_| false, times, now);
+        let (times, now) = (ClockReading::both(Timestamp(self.now)), Instant(self.now));
+        let steps = watch.poll(&self.state, &self.seen, &|_| false, times, now);
         self.watch = watch;
         steps
     }
 
     /// The next steps after a visit with this result.
     fn visited(&mut self, address: Address, facts: InstanceInfo) -> Vec<PlannedStep> {
-        self.watch.visited(address, Ok(facts), Instant(self.now));
+        self.watch.on_visit_result(address, Ok(facts), Instant(self.now));
         self.look()
     }
 
@@ -122,7 +124,7 @@ impl Moving {
 
     /// The instance copies the data, and becomes a member.
     fn joins(&mut self) {
-        let mut empty = facts("c", Role::Primary);
+        let mut empty = healthy_info("c", Role::Primary);
         empty.keys = 0;
         let steps = self.visited(NEW, empty);
         assert_eq!(steps, self.copy(REPLICA), "the primary need not fork");
@@ -137,11 +139,11 @@ impl Moving {
 #[test]
 fn a_copy_shows_how_much_of_the_data_is_there() {
     let mut moving = Moving::new(&[]);
-    let primary = moving.seen.get_mut(&OLD).unwrap().facts.as_mut().unwrap();
+    let primary = moving.seen.get_mut(&OLD).unwrap().last_info.as_mut().unwrap();
     Arc::make_mut(primary).memory.used = 12 << 30;
     let mut copies = follows("c", REPLICA);
     (copies.primary_link_up, copies.sync_in_progress) = (false, true);
-    copies.copied = Copied::Part { read: 1, total: 4 };
+    copies.sync_progress = FullSyncProgress::Part { read: 1, total: 4 };
     moving.visited(NEW, copies);
     let status = moving.watch.status(&moving.state);
     let expected = [
@@ -149,7 +151,7 @@ fn a_copy_shows_how_much_of_the_data_is_there() {
         "copying: g: 10.0.0.2:6379 -> 10.0.0.3:6379: 3.0 of 12.0 GiB, 0 ms",
     ];
     assert_eq!(status.lines(Timestamp(moving.now)), expected);
-    assert_eq!(status.steps().groups[0].copied_bytes, 0);
+    assert_eq!(status.without_progress_counters().groups[0].copied_bytes, 0);
 }
 
 #[test]
@@ -204,7 +206,7 @@ fn no_copy_is_given_up_for_a_primary_with_less() {
     let mut moving = Moving::new(&[]);
     let joins = |may_discard| {
         let run_id = RunId::new("c");
-        let joining = Joining {
+        let joining = JoiningInstance {
             run_id,
             may_discard,
             copies: true,
@@ -213,18 +215,18 @@ fn no_copy_is_given_up_for_a_primary_with_less() {
     };
     let wants = |moving: &mut Moving, may_discard| {
         let on = moving.state.membership(moving.group().id).unwrap().version;
-        moving.changes(MembersChange::Want(NewMembers {
+        moving.changes(MembersChange::Want(DesiredMembers {
             on,
             joining: joins(may_discard),
             leaving: BTreeSet::new(),
-            ..NewMembers::default()
+            ..DesiredMembers::default()
         }));
     };
     wants(&mut moving, false);
     let mut alone = follows("c", OLD);
     (alone.primary, alone.primary_host, alone.primary_link_up) = (None, "127.0.0.1".to_owned(), false);
     alone.keys = 1_000;
-    let mut primary = facts("a", Role::Primary);
+    let mut primary = healthy_info("a", Role::Primary);
     primary.keys = 499;
     moving.sees(OLD, primary.clone());
     assert_eq!(moving.visited(NEW, alone.clone()), []);
@@ -300,10 +302,10 @@ fn an_instance_that_left_stays_outside_also_while_planned_work_is_paused() {
         !moving.group().members.contains_key(&REPLICA),
         "whatever the primary lists"
     );
-    let change = PlannedWorkChange::Switch(PlannedWork::Paused);
+    let change = PlannedWorkChange::Switch(PlannedWorkMode::Paused);
     moving.apply(Command::Planned { change });
     assert_eq!(moving.look(), moving.visit(REPLICA, VisitOrder::Look));
-    let back = facts("b", Role::Primary);
+    let back = healthy_info("b", Role::Primary);
     let run_id = RunId::new("b");
     let detach = moving.visit(REPLICA, VisitOrder::Detach { run_id });
     assert_eq!(moving.visited(REPLICA, back), detach);
@@ -336,7 +338,7 @@ fn no_instance_leaves_while_the_copy_that_stays_is_on_a_drained_host() {
     };
     let applied = apply(&mut moving.state, &Entry::new(command.clone(), Timestamp(moving.now)));
     assert!(
-        matches!(applied.outcome, Outcome::Rejected(_)),
+        matches!(applied.outcome, CommandOutcome::Rejected(_)),
         "it was planned before the drain"
     );
 }
@@ -347,7 +349,7 @@ fn no_instance_leaves_while_the_primary_may_have_lost_its_data() {
     let mut moving = Moving::new(&[REPLICA]);
     moving.joins();
     moving.sees(NEW, follows("c", OLD));
-    let mut emptied = facts("d", Role::Primary);
+    let mut emptied = healthy_info("d", Role::Primary);
     emptied.keys = 0;
     moving.sees(OLD, emptied);
     let steps = moving.look();
@@ -365,18 +367,18 @@ fn no_instance_leaves_before_the_others_have_just_replied() {
     moving.joins();
     moving.sees(NEW, follows("c", OLD));
     moving.now += SEEN_MS_MAX + 1;
-    moving.sees(OLD, facts("a", Role::Primary));
+    moving.sees(OLD, healthy_info("a", Role::Primary));
     let refresh = [PlannedStep::Refresh(moving.group().id)];
     assert_eq!(moving.look(), refresh);
     let mut looks = 0;
     while moving.look() != refresh {
-        moving.now += LOOK_EVERY_MS;
+        moving.now += POLL_EVERY_MS;
         looks += 1;
         assert!(looks < 10, "an INFO may be lost");
     }
     moving.sees(NEW, follows("c", OLD));
-    moving.sees(OLD, facts("a", Role::Primary));
-    moving.now += LOOK_EVERY_MS;
+    moving.sees(OLD, healthy_info("a", Role::Primary));
+    moving.now += POLL_EVERY_MS;
     let steps = moving.look();
     moving.commits(steps);
     assert!(!moving.group().members.contains_key(&REPLICA));
@@ -386,7 +388,7 @@ fn no_instance_leaves_before_the_others_have_just_replied() {
 #[test]
 fn an_instance_with_a_copy_shows_why_it_does_not_join() {
     let mut moving = Moving::new(&[]);
-    moving.sees(OLD, facts("restarted", Role::Primary));
+    moving.sees(OLD, healthy_info("restarted", Role::Primary));
     assert_eq!(moving.visited(NEW, follows("c", REPLICA)), []);
     let reason = format!("the primary {OLD}: was restarted");
     assert_eq!(moving.watch.outsiders.rows[0].waits, [reason]);

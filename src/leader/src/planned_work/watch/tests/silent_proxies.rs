@@ -14,7 +14,7 @@ fn no_primary_moves_while_the_agent_of_a_proxy_is_silent() {
         drained.watch.rows
     );
 
-    let (times, now) = (Times::both(Timestamp(drained.now)), Instant(drained.now));
+    let (times, now) = (ClockReading::both(Timestamp(drained.now)), Instant(drained.now));
     let mut request = request(HERE.ip);
     let refused = |request: &DrainRequest| {
         let (plan, _) = check_drain(&drained.state, request, &SeenOf(&drained), &BTreeMap::new(), times, now);

@@ -1,12 +1,12 @@
 //! Primaries that are to be somewhere else.
 
-use cfgserver_model::PrimaryWish;
+use cfgserver_model::DesiredPrimary;
 
 use super::*;
 
 impl Drained {
     fn wishes(&mut self, to: Address) {
-        let wish = PrimaryWish {
+        let wish = DesiredPrimary {
             to,
             until: Timestamp(self.now + 3_600_000),
             reason: "after the outage".into(),
@@ -31,7 +31,7 @@ fn a_wish_moves_the_primary_once() {
     assert_eq!(fleet.group().wish, None);
     fleet.sees(THERE, "b", HERE, "a");
     assert_eq!(fleet.look(), [], "a failover that brought it back would stay");
-    assert_eq!(fleet.watch.look_at(&fleet.state), None);
+    assert_eq!(fleet.watch.next_poll_at(&fleet.state), None);
 }
 
 #[test]
