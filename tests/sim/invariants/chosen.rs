@@ -104,7 +104,7 @@ impl Chosen {
         // The chosen instance may have been restarted with less data a moment ago.
         let shown = scene.sighting(leader, group.id, chosen.address);
         let shown = shown.and_then(|sighting| sighting.last_info);
-        let chosen_has = shown.map_or(chosen_has, |facts| chosen_has.max(facts.replica_offset));
+        let chosen_has = shown.map_or(chosen_has, |info| chosen_has.max(info.replica_offset));
         let rivals = group.replicas().filter_map(|(address, _)| scene.server_at(*address));
         let has_failed = |rival: &&Server| {
             let at = self.failed.get(&rival.address);
@@ -171,8 +171,8 @@ fn in_good_standing(scene: &dyn Scene, leader: NodeId, group: &Group, server: &S
     let known = scene.sighting(leader, group.id, address).is_some_and(|sighting| {
         let fresh = sighting.last_info_at.zip(server.link_lost_at);
         let fresh = fresh.is_some_and(|(at, lost_at)| at.0 >= lost_at && at.0 + known_ms <= now);
-        let facts = sighting.last_info.as_ref();
-        let same = facts.is_some_and(|facts| facts.run_id == server.run_id() && facts.replica_offset == server.offset);
+        let info = sighting.last_info.as_ref();
+        let same = info.is_some_and(|info| info.run_id == server.run_id() && info.replica_offset == server.offset);
         sighting.verdict == Verdict::Up && sighting.link == LinkState::Connected && fresh && same
     });
     is_copy && able && cut_off && !server.is_primary() && !server.link_up() && !server.syncing() && known

@@ -45,7 +45,8 @@ impl Invariant for Foreign {
                     let server = &fleet.servers[*who];
                     // A copy of the group's data has nothing of its own to lose.
                     let has_joined = self.origins.contains(&(group.id, fleet.origin_of_data(*who)));
-                    server.is_stranger && !has_joined && server.running && server.run_id() == *run_id
+                    let is_unrelated = server.is_stranger && server.running && server.run_id() == *run_id;
+                    is_unrelated && !Limit::StrangerHasCopy.applies(scene, has_joined)
                 };
                 match fleet
                     .at(*address)

@@ -73,9 +73,9 @@ fn serves(scene: &dyn Scene, address: Address, former: &FormerMember) -> bool {
     else {
         return false;
     };
-    let facts = scene.fleet().read(who, scene.now());
-    let lineages = former.lineage.as_ref().zip(facts.lineage.as_ref());
+    let info = scene.fleet().read(who, scene.now());
+    let lineages = former.lineage.as_ref().zip(info.lineage.as_ref());
     let is_known =
-        former.run_id.as_ref() == Some(&facts.run_id) || lineages.is_some_and(|(one, other)| one.related(other));
-    is_known && facts.role == Role::Primary && !facts.loading
+        former.run_id.as_ref() == Some(&info.run_id) || lineages.is_some_and(|(one, other)| one.related(other));
+    is_known && info.role == Role::Primary && !info.loading
 }

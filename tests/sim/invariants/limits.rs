@@ -22,6 +22,11 @@ pub(super) enum Limit {
     NotVouchedFor,
     OnlyKeys,
     NoRecentCopy,
+    DemotedByHand,
+    StrangerHasCopy,
+    LoadsAfterLastInfo,
+    DataOfAnotherGroup,
+    OnlyNewKeys,
 }
 
 impl Limit {
@@ -49,6 +54,11 @@ impl Limit {
             Self::NotVouchedFor => "limit: a new process in a group with identity strict",
             Self::OnlyKeys => "limit: a member has keys, and the restarted primary has none",
             Self::NoRecentCopy => "limit: no member with recent data runs",
+            Self::DemotedByHand => "limit: an operator has made the primary of a split group a replica",
+            Self::StrangerHasCopy => "limit: an unrelated server has replicated the group's data",
+            Self::LoadsAfterLastInfo => "limit: a candidate begins to load a full resync after its last INFO",
+            Self::DataOfAnotherGroup => "limit: a member has replicated the primary of another group",
+            Self::OnlyNewKeys => "limit: the group's keys are gone, and a restarted member has new ones",
         }
     }
 }

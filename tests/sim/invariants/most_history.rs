@@ -120,7 +120,7 @@ fn is_seen(scene: &dyn Scene, leader: &Leader, group: &Group, who: Index, primar
             .is_some_and(|at| at.0 > source.started_at && at.0 + FRESH_MS > scene.now() && at.0 < leader.decided_at);
         let same = seen
             .last_info
-            .is_some_and(|facts| facts.run_id == server.run_id() && facts.keys > 0);
+            .is_some_and(|info| info.run_id == server.run_id() && info.keys > 0);
         since && same && seen.verdict == Verdict::Up && seen.link == LinkState::Connected
     });
     is_good && is_copy && is_known && server.home == source.home && !server.is_primary() && fleet.keys(who) > 0

@@ -3,6 +3,7 @@
 
 use cfgserver_model::{FailoverKind, Group};
 
+use super::limits::Limit;
 use super::well::has_data_of_another_group;
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
@@ -50,7 +51,7 @@ impl Invariant for OldData {
         let is_related = fleet.origin_of_data(chosen) == fleet.origin_of_data(primary);
         // Nor is one that has begun to load a copy since its last INFO.
         let is_loading = matches!(server.replica, Replica::Loading { .. });
-        if is_loading
+        if Limit::LoadsAfterLastInfo.applies(scene, is_loading)
             || !server.running
             || server.run_id() != *run_id
             || !is_related

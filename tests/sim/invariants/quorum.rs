@@ -104,6 +104,6 @@ fn says_replica(scene: &dyn Scene, leader: NodeId, group: &Group) -> bool {
     }
     let seen = scene.sighting(leader, group.id, group.primary);
     let fresh = |seen: &Sighting| seen.last_info_at.is_some_and(|at| scene.now() - at.0 <= SAID_MS);
-    let facts = seen.filter(fresh).and_then(|seen| seen.last_info);
-    facts.is_some_and(|facts| facts.role == Role::Replica)
+    let info = seen.filter(fresh).and_then(|seen| seen.last_info);
+    info.is_some_and(|info| info.role == Role::Replica)
 }

@@ -29,7 +29,7 @@ struct Ordered {
     /// For how long the leader had stood still shortly before: what came before that it takes note of only then.
     stood_still_ms: u64,
     /// What the leader had read of the candidate.
-    facts: Option<Arc<InstanceInfo>>,
+    info: Option<Arc<InstanceInfo>>,
 }
 
 impl Replaced {
@@ -51,11 +51,11 @@ impl Replaced {
                 ..
             } => {
                 let at = scene.now();
-                let facts = scene.sighting(*node, *group, *address).and_then(|seen| seen.last_info);
+                let info = scene.sighting(*node, *group, *address).and_then(|seen| seen.last_info);
                 let ordered = Ordered {
                     at,
                     stood_still_ms: scene.node(*node).just_paused_ms,
-                    facts,
+                    info,
                 };
                 self.ordered.insert(*address, ordered);
             }
@@ -89,8 +89,8 @@ impl Replaced {
         }
         let root = |replid: &str| scene.fleet().lineages.root(replid);
         let now_of = root(&format!("{:x}", instance.lineage));
-        let read = ordered.facts.as_ref().filter(|facts| facts.run_id == instance.run_id());
-        let lineage = read.and_then(|facts| facts.lineage.as_ref());
+        let read = ordered.info.as_ref().filter(|info| info.run_id == instance.run_id());
+        let lineage = read.and_then(|info| info.lineage.as_ref());
         let was_read = lineage.is_some_and(|lineage| root(&lineage.replid) == now_of);
         replaced + KNOWN_MS + ordered.stood_still_ms > ordered.at && !was_read
     }

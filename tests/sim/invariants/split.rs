@@ -11,6 +11,7 @@ use cfgserver_model::pools::SplitStage;
 use cfgserver_model::{Address, GroupId};
 use cfgserver_state::{Command, CommandOutcome, PlannedWorkChange, SplitChange, State};
 
+use super::limits::Limit;
 use super::{Invariant, Scene};
 use crate::fact::Fact;
 use crate::pool::{KEYS, POOL};
@@ -205,8 +206,10 @@ impl Split {
             .map(|server| &fleet.servers[server])
             .is_some_and(|server| server.home.is_none() || process.is_some_and(|known| known != server.run_id()));
         // An operator may have made it a replica, and clients write to its source.
-        let is_replica = server.is_some_and(|server| fleet.servers[server].follows.is_some());
-        if found == Some(written.value) || is_other || is_replica {
+        let is_demoted = server
+            .map(|server| &fleet.servers[server])
+            .is_some_and(|server| server.follows.is_some() && !server.ordered_to_follow);
+        if found == Some(written.value) || is_other || Limit::DemotedByHand.applies(scene, is_demoted) {
             return Ok(());
         }
         Err(format!(

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_failover::planner::Order;
 use cfgserver_model::GroupId;
 
+use super::limits::Limit;
 use super::replaced::Replaced;
 use super::{Invariant, Scene};
 use crate::fact::Fact;
@@ -53,7 +54,8 @@ impl Invariant for Synced {
                 let is_own = |who| origins.is_none_or(|own| own.contains(&fleet.origin_of_data(who)));
                 // What clients wrote to a member that restarted empty is the best data once all other keys are gone.
                 let is_all_gone = || (0..fleet.servers.len()).all(|who| !is_own(who) || fleet.keys(who) == 0);
-                let is_foreign = !is_own(*server) && (fleet.descends_from_first_data(*server) || !is_all_gone());
+                let is_foreign = !is_own(*server)
+                    && (fleet.descends_from_first_data(*server) || !Limit::OnlyNewKeys.applies(scene, is_all_gone()));
                 let is_race = self.replaced.too_late_to_know(scene, *server);
                 if instance.is_primary() && is_foreign && !is_race && !instance.version.starts_with('2') {
                     return Err(format!(

@@ -111,10 +111,11 @@ pub(super) fn has_data_of_another_group(scene: &dyn Scene, group: &Group, who: I
     let (state, server) = (scene.state(), &scene.fleet().servers[who]);
     let others = state.groups().filter(|other| other.id != group.id);
     let mut primaries = others.filter_map(|other| scene.server_at(other.primary));
-    primaries.any(|primary| {
+    let has_other_data = primaries.any(|primary| {
         let has_its_stream = [Some(server.lineage), server.second_lineage].contains(&Some(primary.lineage));
         has_its_stream && primary.is_primary() && primary.address != server.address
-    })
+    });
+    Limit::DataOfAnotherGroup.applies(scene, has_other_data)
 }
 
 /// An instance that has to take over from a primary that does not serve.
