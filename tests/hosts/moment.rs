@@ -3,13 +3,9 @@
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-static START: OnceLock<Instant> = OnceLock::new();
+pub(crate) use cfgserver_test_support::now;
 
-/// The real clock.
-#[expect(clippy::disallowed_methods, reason = "real processes live in real time")]
-pub(crate) fn now() -> Instant {
-    Instant::now()
-}
+static START: OnceLock<Instant> = OnceLock::new();
 
 /// Milliseconds since the first call: the time of every record.
 pub(crate) fn ms() -> u64 {
@@ -17,7 +13,8 @@ pub(crate) fn ms() -> u64 {
     u64::try_from((now() - start).as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Waits for a value; `None` when it does not come in time.
+/// Waits for a value; `None` when it does not come in time. Unlike the waits of other tests it does not back off, because
+/// the reports record when the value came.
 pub(crate) fn within<T>(limit: Duration, mut value: impl FnMut() -> Option<T>) -> Option<T> {
     let deadline = now() + limit;
     loop {

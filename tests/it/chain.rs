@@ -140,7 +140,7 @@ impl TrustingClient {
             settings: Vec::new(),
         });
         let known = self.state.group_at(primary).unwrap().clone();
-        let facts = |number| Member {
+        let info = |number| Member {
             run_id: Some(RunId::new(format!("{group}{number}"))),
             synced: true,
             ..Member::default()
@@ -149,7 +149,7 @@ impl TrustingClient {
             group: known.id,
             on: known.version,
             members: (0..MEMBERS)
-                .map(|number| (address(group, number), facts(number)))
+                .map(|number| (address(group, number), info(number)))
                 .collect(),
         });
     }

@@ -61,7 +61,7 @@ async fn a_killed_primary_is_down_and_a_restarted_one_is_another_process() {
     assert_eq!(seen.last_error(), "connection refused");
     server.restart().await;
     world.wait_up(server.address).await;
-    world.wait_facts(server.address, |facts| facts.run_id != before).await;
+    world.wait_facts(server.address, |info| info.run_id != before).await;
     world
         .wait_event("+reboot", |kind| matches!(kind, EventKind::Reboot(_)))
         .await;
@@ -95,18 +95,18 @@ async fn facts_of_primary_and_replica_are_on_the_board_and_in_the_vote() {
     let primary = Server::start(&[]).await;
     let replica = Server::replica_of(&primary, &[]).await;
     let world = ProbedGroup::watching(&primary, &[]);
-    let facts = world
-        .wait_facts(primary.address, |facts| facts.role == Role::Primary)
+    let info = world
+        .wait_facts(primary.address, |info| info.role == Role::Primary)
         .await;
     assert_eq!(
-        facts.replicas.iter().map(|line| line.address).collect::<Vec<_>>(),
+        info.replicas.iter().map(|line| line.address).collect::<Vec<_>>(),
         [replica.address]
     );
     world.learn(replica.address);
-    let facts = world
-        .wait_facts(replica.address, |facts| facts.role == Role::Replica)
+    let info = world
+        .wait_facts(replica.address, |info| info.role == Role::Replica)
         .await;
-    assert_eq!((facts.primary, facts.primary_link_up), (Some(primary.address), true));
+    assert_eq!((info.primary, info.primary_link_up), (Some(primary.address), true));
     world.wait_up(replica.address).await;
     world
         .wait("the vote tells that the replica is reached", || {
@@ -129,7 +129,7 @@ async fn info_is_fetched_at_once_when_somebody_wants_it_timed() {
         let asked_at = world.clock.now();
         server.call(["SET", &format!("key-{keys}"), "value"]).await;
         world.board.request_info(world.group);
-        world.wait_facts(server.address, |facts| facts.keys == keys).await;
+        world.wait_facts(server.address, |info| info.keys == keys).await;
         let took = Duration::from_millis(world.clock.now().since(asked_at));
         bench_limit("the requested INFO", took, Duration::from_millis(900));
     }
@@ -225,7 +225,7 @@ async fn a_replica_that_is_promoted_by_hand_changes_its_role() {
     let world = ProbedGroup::watching(&primary, &[]);
     world.learn(replica.address);
     world
-        .wait_facts(replica.address, |facts| facts.role == Role::Replica)
+        .wait_facts(replica.address, |info| info.role == Role::Replica)
         .await;
     replica.call(["REPLICAOF", "NO", "ONE"]).await;
     world.board.request_info(world.group);

@@ -33,9 +33,9 @@ async fn open(server: &Server) -> OrderLink {
 }
 
 async fn give(link: &mut OrderLink, order: Order) -> Result<Option<Role>, OrderError> {
-    let expected = link.facts().run_id.clone();
-    let facts = link.execute(&order, &expected, &|_: &InstanceInfo| true, SOON).await?;
-    Ok(facts.map(|facts| facts.role))
+    let expected = link.last_info().run_id.clone();
+    let info = link.execute(&order, &expected, &|_: &InstanceInfo| true, SOON).await?;
+    Ok(info.map(|info| info.role))
 }
 
 fn follow(primary: Address) -> Order {
@@ -60,9 +60,9 @@ async fn a_replica_is_promoted_and_remembers_it() {
     }
     let (_primary, replica) = pair(&[]).await;
     let mut link = open(&replica).await;
-    assert_eq!(link.facts().role, Role::Replica);
+    assert_eq!(link.last_info().role, Role::Replica);
     assert_eq!(give(&mut link, Order::Promote).await, Ok(Some(Role::Primary)));
-    assert_eq!(link.facts().role, Role::Primary);
+    assert_eq!(link.last_info().role, Role::Primary);
     let file = std::fs::read_to_string(replica.folder.path().join("redis.conf")).unwrap();
     assert!(
         !file.contains("replicaof 127"),
@@ -99,7 +99,7 @@ async fn an_instance_is_made_to_follow() {
     client.call(&[request(["PING"])], SOON).await.unwrap();
     let mut link = open(&other).await;
     assert_eq!(give(&mut link, follow(primary.address)).await, Ok(Some(Role::Replica)));
-    assert_eq!(link.facts().primary, Some(primary.address));
+    assert_eq!(link.last_info().primary, Some(primary.address));
     other.wait_info("master_link_status:up").await;
     assert!(
         client.call(&[request(["PING"])], SOON).await.is_ok(),
@@ -167,7 +167,7 @@ async fn orders_go_out_under_the_names_that_the_instance_has_for_them() {
     let mut target = replica.target_with("", "secret");
     target.connect_info.renamed = renamed;
     let mut link = OrderLink::open(&target, leader("0123456789", 7), SOON).await.unwrap();
-    assert_eq!(link.facts().role, Role::Replica);
+    assert_eq!(link.last_info().role, Role::Replica);
     assert_eq!(give(&mut link, Order::Promote).await, Ok(Some(Role::Primary)));
     let file = std::fs::read_to_string(replica.folder.path().join("redis.conf")).unwrap();
     assert!(!file.contains("replicaof 127"), "it was no transaction: {file}");
@@ -203,7 +203,7 @@ async fn another_process_gets_no_order() {
     }
     let (_primary, replica) = pair(&[]).await;
     let mut link = open(&replica).await;
-    let found = link.facts().run_id.clone();
+    let found = link.last_info().run_id.clone();
     let refused = link
         .execute(&Order::Promote, &RunId::new("other"), &|_: &InstanceInfo| true, SOON)
         .await;
@@ -218,14 +218,14 @@ async fn a_process_that_was_restarted_gets_no_order_over_the_old_link() {
     }
     let (_primary, mut replica) = pair(&[]).await;
     let mut link = open(&replica).await;
-    let before = link.facts().run_id.clone();
+    let before = link.last_info().run_id.clone();
     replica.restart().await;
-    let facts = link
+    let info = link
         .execute(&Order::Promote, &before, &|_: &InstanceInfo| true, SOON)
         .await;
-    let facts = facts.unwrap().unwrap();
-    assert_ne!(facts.run_id, before, "the new process was only looked at");
-    assert_eq!(facts.role, Role::Replica);
+    let info = info.unwrap().unwrap();
+    assert_ne!(info.run_id, before, "the new process was only looked at");
+    assert_eq!(info.role, Role::Replica);
     let refused = link
         .execute(&Order::Promote, &before, &|_: &InstanceInfo| true, SOON)
         .await;
@@ -240,7 +240,7 @@ async fn the_fence_is_asked_right_before_each_write() {
     }
     let (_primary, replica) = pair(&["rename-command CONFIG \"\""]).await;
     let mut link = open(&replica).await;
-    let run_id = link.facts().run_id.clone();
+    let run_id = link.last_info().run_id.clone();
     let refused = link
         .execute(&Order::Promote, &run_id, &|_: &InstanceInfo| false, SOON)
         .await;
@@ -397,7 +397,7 @@ async fn an_instance_without_a_run_id_takes_orders() {
     let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON)
         .await
         .unwrap();
-    assert_eq!(link.facts().role, Role::Replica);
+    assert_eq!(link.last_info().role, Role::Replica);
     assert_eq!(give(&mut link, Order::Promote).await, Ok(Some(Role::Primary)));
 }
 

@@ -52,7 +52,10 @@ fn the_services_of_a_node_meet_through_board_and_events_only() {
             .iter()
             .filter(|other| SERVICES.contains(&own) && **other != own)
         {
-            assert!(!source.contains(&format!("crate::{other}")), "{path} imports {other}");
+            // From `server/a/b.rs`, three times `super` is the root of the crate.
+            let roots = ["crate::".to_owned(), "super::".repeat(path.split('/').count())];
+            let imports = |root: &String| source.contains(&format!("{root}{other}"));
+            assert!(!roots.iter().any(imports), "{path} imports {other}");
         }
     }
 }

@@ -5,8 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use cfgserver_model::text::count_with_verb;
-use cfgserver_model::text::format_duration;
+use cfgserver_model::text::{count_with_verb, format_duration};
 use cfgserver_model::{Revision, Timestamp};
 use serde::{Deserialize, Serialize};
 

@@ -73,8 +73,8 @@ pub fn read_file(path: &Path, largest: &str) -> anyhow::Result<Vec<u8>> {
     /// Size limit. A file with ten thousand groups has about two megabytes.
     const BYTES_MAX: u64 = 64 << 20;
     let context = || format!("cannot read {}", path.display());
-    let facts = fs::metadata(path).with_context(context)?;
-    if facts.is_file() && facts.len() > BYTES_MAX {
+    let metadata = fs::metadata(path).with_context(context)?;
+    if metadata.is_file() && metadata.len() > BYTES_MAX {
         bail!("{}: larger than {largest}", path.display());
     }
     fs::read(path).with_context(context)

@@ -10,12 +10,12 @@
 //! Pure: methods take `now`, and there are no sockets or timers. Acting on a tally is up to
 //! `planner`.
 
-mod ask_error;
 mod cluster_replies;
 mod failure_detector;
 mod info;
 mod own_votes;
 mod probe_level;
+mod query_error;
 mod refusal;
 mod slot_replies;
 mod stall;
@@ -23,7 +23,6 @@ mod vote_table;
 mod watchers;
 mod write_refusals;
 
-pub use ask_error::{QueryError, QueryErrorKind};
 pub use cluster_replies::{
     ClusterNodesError, connection_ages, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
 };
@@ -35,6 +34,7 @@ pub use info::{
 };
 pub use own_votes::Voter;
 pub use probe_level::{ProbeLevels, Probing};
+pub use query_error::{QueryError, QueryErrorKind};
 pub use refusal::{is_access_error, is_maxclients_error, is_oom_error, with_rename_hint};
 pub use slot_replies::{parse_keys, parse_libraries, parse_migrations, parse_slot_stats, reply_as_u64};
 pub use stall::{Stall, StallDetector};

@@ -18,13 +18,14 @@
 
 mod adopt;
 mod after_restore;
+mod blockers;
 mod bridges;
 pub mod candidates;
 mod data;
+mod diverged_writes;
 mod explain;
 mod first_primary;
 mod fleet_lookup;
-mod held_back;
 mod host_names;
 mod input;
 mod keepers;
@@ -33,7 +34,6 @@ mod leader_handover;
 mod maintenance;
 mod manual_failover;
 mod order;
-mod own_writes;
 mod plan_builder;
 mod proven;
 mod record_members;
@@ -45,40 +45,40 @@ mod sources;
 pub mod stages;
 mod state;
 
-pub use candidates::hindrance::{PromotionRisk, promotion_risk};
+pub use blockers::{FailoverBlocker, failover_blocker};
+pub use candidates::eligibility::Ineligible;
 pub use candidates::leading::blocker_after_catch_up;
 pub use candidates::local_candidates::{eligible_replicas, needs_candidate};
+pub use candidates::promotion_risk::{PromotionRisk, promotion_risk};
 pub use candidates::release::{needs_upgrade, rdb_incompatibility, stranded_replica};
 pub use candidates::selection::{Selection, SelectionPurpose, has_candidate, promotion_blocker, select};
-pub use candidates::unfit::Ineligible;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{FailoverStage, Instant};
 pub use data::missing_keys::{MissingKeys, has_dropped_keys, missing_keys};
+pub use diverged_writes::{DivergedWrites, ReplicaSurplus, diverged_writes, effective_fork, surplus_of_replica};
 pub use explain::{VerdictsByNode, explain};
 pub use fleet_lookup::FleetLookup;
-pub use held_back::{FailoverBlocker, failover_blocker};
 pub use host_names::{AddressHolder, ResolvedHost};
 pub use input::PlannerInput;
 pub use manual_failover::{FailoverOptions, FailoverRefusal, plan_manual_failover, replicas_to_forget};
 pub use order::{Action, FailoverPlan, Order};
-pub use own_writes::{DivergedWrites, ReplicaSurplus, diverged_writes, effective_fork, surplus_of_replica};
 use plan_builder::PlanBuilder;
 pub use record_members::in_sync;
 pub use safety::brake::braked_until;
 pub use safety::order_guard::{OrderCheckInput, is_order_still_valid};
-pub use safety::promoted_abroad::is_promoted_in_remote_region;
+pub use safety::remote_promotion::is_promoted_in_remote_region;
 pub use safety::sync_source::has_the_only_keys;
 pub use state::{OrderFailure, OrderLinkError, PlannerState};
 
 /// Plans the next actions for one group.
-pub fn plan(scene: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> FailoverPlan {
-    let mut builder = PlanBuilder::new(scene, memory, now);
+pub fn plan(input: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> FailoverPlan {
+    let mut builder = PlanBuilder::new(input, memory, now);
     host_names::plan(&mut builder);
     if builder.has_proposal() {
         return builder.finish();
     }
     let forgotten = defects::is_on(Mutation::StageForgotten) && memory.attempt.is_some_and(|attempt| !attempt.mine);
-    match scene.group.failover.as_ref().filter(|_| !forgotten) {
+    match input.group.failover.as_ref().filter(|_| !forgotten) {
         None => stages::no_failover::plan(&mut builder),
         Some(failover) => match &failover.stage {
             FailoverStage::Promote => stages::promote::plan(&mut builder, failover),

@@ -48,16 +48,16 @@ impl Secret {
             path: path.to_owned(),
             fault: fault.to_owned(),
         };
-        let facts = fs::metadata(path).map_err(unreadable)?;
-        if !facts.is_file() {
+        let metadata = fs::metadata(path).map_err(unreadable)?;
+        if !metadata.is_file() {
             return Err(refuse("is not a file"));
         }
-        if facts.permissions().mode() & Self::OTHERS != 0 {
+        if metadata.permissions().mode() & Self::OTHERS != 0 {
             return Err(refuse(
                 "every user of this machine has access to it, remove that (chmod o-rwx)",
             ));
         }
-        if facts.len() > Self::BYTES_MAX {
+        if metadata.len() > Self::BYTES_MAX {
             return Err(refuse(TOO_LONG));
         }
         Self::parse(&fs::read(path).map_err(unreadable)?).map_err(refuse)

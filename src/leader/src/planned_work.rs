@@ -13,6 +13,7 @@
 mod balance;
 mod check;
 mod document;
+mod goals;
 mod instance_changes;
 mod instances;
 mod placement;
@@ -23,7 +24,6 @@ mod shards;
 mod split;
 mod waits;
 mod watch;
-mod wishes;
 
 pub use balance::{BalancePlan, BalanceRequest, BalanceRow, check_balance, spread_shards};
 use cfgserver_redis_cluster::{ClusterRequest, MissingReport};

@@ -23,35 +23,35 @@ impl Group {
     }
 
     /// Returns the member that a replica replicates from, if that member is itself a replica.
-    pub fn upstream_replica(&self, facts: &InstanceInfo) -> Option<Address> {
-        let named = || self.member_named(&HostName::new(&facts.primary_host).ok()?, facts.primary_port);
-        let followed = facts.primary.or_else(named).filter(|_| facts.role == Role::Replica)?;
+    pub fn upstream_replica(&self, info: &InstanceInfo) -> Option<Address> {
+        let named = || self.member_named(&HostName::new(&info.primary_host).ok()?, info.primary_port);
+        let followed = info.primary.or_else(named).filter(|_| info.role == Role::Replica)?;
         (followed != self.primary && self.members.contains_key(&followed)).then_some(followed)
     }
 
     /// Returns the bridge that a replica replicates from, if any.
-    pub fn upstream_bridge(&self, facts: &InstanceInfo) -> Option<Address> {
-        self.upstream_replica(facts)
+    pub fn upstream_bridge(&self, info: &InstanceInfo) -> Option<Address> {
+        self.upstream_replica(info)
             .filter(|followed| self.bridges.contains(followed))
     }
 
     /// Whether a replica is configured to replicate from the keeper, regardless of link state.
-    pub fn replicates_from_keeper(&self, facts: &InstanceInfo) -> bool {
-        facts.role == Role::Replica && self.keeper.is_some_and(|keeper| facts.is_replicaof(keeper))
+    pub fn replicates_from_keeper(&self, info: &InstanceInfo) -> bool {
+        info.role == Role::Replica && self.keeper.is_some_and(|keeper| info.is_replicaof(keeper))
     }
 
     /// Returns the address that a replica is configured to replicate from, if it belongs to neither
     /// a member nor the current keeper. It may be that of a former keeper.
-    pub fn external_upstream(&self, facts: &InstanceInfo) -> Option<Address> {
+    pub fn external_upstream(&self, info: &InstanceInfo) -> Option<Address> {
         let is_present = |followed| self.has_address(followed) || self.keeper == Some(followed);
-        facts.primary.filter(|followed| !is_present(*followed))
+        info.primary.filter(|followed| !is_present(*followed))
     }
 
     /// Whether a replica receives the primary's writes, directly or through a bridge. `facts_of`
     /// returns the latest INFO of a member.
-    pub fn is_linked<'a>(&self, facts: &InstanceInfo, facts_of: impl Fn(Address) -> Option<&'a InstanceInfo>) -> bool {
-        let bridge = self.upstream_bridge(facts).and_then(facts_of);
-        facts.primary_link_up && bridge.is_none_or(|bridge| !bridge.is_link_down())
+    pub fn is_linked<'a>(&self, info: &InstanceInfo, facts_of: impl Fn(Address) -> Option<&'a InstanceInfo>) -> bool {
+        let bridge = self.upstream_bridge(info).and_then(facts_of);
+        info.primary_link_up && bridge.is_none_or(|bridge| !bridge.is_link_down())
     }
 
     /// Returns a replica's replication lag in bytes as reported by the primary, or summed over both
@@ -143,7 +143,7 @@ mod tests {
                 .into_iter()
                 .find(|(at, _)| *at == address)
         };
-        let facts_of = |address| facts_of(address).map(|(_, facts)| facts);
+        let facts_of = |address| facts_of(address).map(|(_, info)| info);
         assert_eq!(group.replication_lag_bytes(BRIDGE, facts_of), Some(100));
         assert_eq!(group.replication_lag_bytes(OTHER, facts_of), Some(120));
 

@@ -169,9 +169,22 @@ pub enum StaleReason {
 }
 
 impl Member {
-    /// Whether the run id in `facts` differs from the recorded one.
-    pub fn was_restarted(&self, facts: &InstanceInfo) -> bool {
-        self.run_id.as_ref().is_some_and(|known| *known != facts.run_id)
+    /// Whether the run id in `info` differs from the recorded one.
+    pub fn was_restarted(&self, info: &InstanceInfo) -> bool {
+        self.run_id.as_ref().is_some_and(|known| *known != info.run_id)
+    }
+
+    /// Returns this record for the process in `info`, whose data is accepted as the group's.
+    #[must_use]
+    pub fn with_accepted_data(&self, info: &InstanceInfo, old: Option<StaleReason>) -> Self {
+        Self {
+            run_id: Some(info.run_id.clone()),
+            lineage: info.lineage.clone(),
+            synced: true,
+            non_empty: info.keys > 0,
+            old,
+            ..self.clone()
+        }
     }
 
     /// Whether the instance is recorded as in sync with the group and not stale.
@@ -402,52 +415,52 @@ impl Group {
         is_meant(member.ip) || others.into_iter().any(|(other, _)| is_meant(other.ip))
     }
 
-    /// Returns a copy of `facts` with members' host names and aliases replaced by their canonical
+    /// Returns a copy of `info` with members' host names and aliases replaced by their canonical
     /// addresses, and a link to the keeper shown as one to the primary. Returns `None` if there is
     /// nothing to replace.
-    pub fn canonicalize_info(&self, facts: &InstanceInfo) -> Option<InstanceInfo> {
+    pub fn canonicalize_info(&self, info: &InstanceInfo) -> Option<InstanceInfo> {
         if self.hosts.is_empty() && self.other_addresses.is_empty() && self.keeper.is_none() {
             return None;
         }
-        let follows = HostName::new(&facts.primary_host).ok();
-        let named = follows.and_then(|host| self.member_named(&host, facts.primary_port));
+        let follows = HostName::new(&info.primary_host).ok();
+        let named = follows.and_then(|host| self.member_named(&host, info.primary_port));
         // An address that leads nowhere stays: the replica is repaired.
-        let is_linked = facts.primary_link_up || facts.sync_in_progress;
-        let elsewhere = facts.primary.filter(|_| is_linked);
+        let is_linked = info.primary_link_up || info.sync_in_progress;
+        let elsewhere = info.primary.filter(|_| is_linked);
         let elsewhere = elsewhere.and_then(|followed| match self.keeper == Some(followed) {
             true => Some(self.primary),
             false => self.other_addresses.get(&followed).copied(),
         });
         let primary = named.or(elsewhere);
         let found = |line: &&NamedReplica| self.member_named(&line.host, line.port).is_some();
-        let has_names = facts.named_replicas.iter().any(|line| found(&line));
+        let has_names = info.named_replicas.iter().any(|line| found(&line));
         let is_other = |line: &ReplicaLine| self.other_addresses.contains_key(&line.address);
-        if primary.is_none() && !has_names && !facts.replicas.iter().any(is_other) {
+        if primary.is_none() && !has_names && !info.replicas.iter().any(is_other) {
             return None;
         }
-        let mut facts = facts.clone();
-        facts.primary = primary.or(facts.primary);
-        let lines = std::mem::take(&mut facts.replicas);
-        lines.into_iter().for_each(|line| self.add_line(&mut facts, line));
-        for line in std::mem::take(&mut facts.named_replicas) {
+        let mut info = info.clone();
+        info.primary = primary.or(info.primary);
+        let lines = std::mem::take(&mut info.replicas);
+        lines.into_iter().for_each(|line| self.add_line(&mut info, line));
+        for line in std::mem::take(&mut info.named_replicas) {
             match self.member_named(&line.host, line.port) {
-                Some(address) => facts.replicas.push(ReplicaLine {
+                Some(address) => info.replicas.push(ReplicaLine {
                     address,
                     offset: line.offset,
                 }),
-                None => facts.named_replicas.push(line),
+                None => info.named_replicas.push(line),
             }
         }
-        Some(facts)
+        Some(info)
     }
 
     /// Adds a `slaveN:` line under the replica's canonical address, merging duplicates. A primary
     /// lists a replica twice until it notices that the old connection is gone.
-    fn add_line(&self, facts: &mut InstanceInfo, line: ReplicaLine) {
+    fn add_line(&self, info: &mut InstanceInfo, line: ReplicaLine) {
         let address = self.canonical_address(line.address);
-        match facts.replicas.iter_mut().find(|known| known.address == address) {
+        match info.replicas.iter_mut().find(|known| known.address == address) {
             Some(known) => known.offset = known.offset.max(line.offset),
-            None => facts.replicas.push(ReplicaLine { address, ..line }),
+            None => info.replicas.push(ReplicaLine { address, ..line }),
         }
     }
 

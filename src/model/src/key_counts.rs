@@ -31,27 +31,27 @@ pub struct KeyCounts {
 impl KeyCount {
     /// Takes a sample from an INFO reply. Returns `None` while the dataset is incomplete or has no
     /// replication offset.
-    pub fn of(facts: &InstanceInfo) -> Option<Self> {
-        (!facts.is_syncing_or_loading() && facts.offset() > InstanceInfo::NO_OFFSET)
-            .then(|| Self::from_info_unchecked(facts))
+    pub fn of(info: &InstanceInfo) -> Option<Self> {
+        (!info.is_syncing_or_loading() && info.offset() > InstanceInfo::NO_OFFSET)
+            .then(|| Self::from_info_unchecked(info))
     }
 
     /// Takes a sample from an INFO reply without checking that it is comparable.
-    pub fn from_info_unchecked(facts: &InstanceInfo) -> Self {
+    pub fn from_info_unchecked(info: &InstanceInfo) -> Self {
         Self {
-            offset: facts.offset(),
-            keys: facts.keys,
-            volatile_keys: facts.volatile_keys,
-            evicted_keys: facts.evicted_keys,
+            offset: info.offset(),
+            keys: info.keys,
+            volatile_keys: info.volatile_keys,
+            evicted_keys: info.evicted_keys,
         }
     }
 }
 
 impl KeyCounts {
     /// Whether an INFO reply has a new sample to [record](Self::record).
-    pub fn needs_sample(&self, facts: &InstanceInfo, now: Instant) -> bool {
-        let replid = facts.lineage.as_ref().map(|lineage| &lineage.replid);
-        let Some(count) = KeyCount::of(facts).filter(|_| replid.is_some()) else {
+    pub fn needs_sample(&self, info: &InstanceInfo, now: Instant) -> bool {
+        let replid = info.lineage.as_ref().map(|lineage| &lineage.replid);
+        let Some(count) = KeyCount::of(info).filter(|_| replid.is_some()) else {
             return false;
         };
         let is_due = now.since(self.noted_at) >= EVERY_MS && self.places.last() != Some(&count);
@@ -61,9 +61,9 @@ impl KeyCounts {
     /// Records a sample from an INFO reply. If the replication id has changed, returns the samples
     /// of the previous one. A sample at a known offset replaces the earlier one, so an idle stream
     /// does not evict older samples.
-    pub fn record(&mut self, facts: &InstanceInfo, now: Instant) -> Option<Self> {
-        let lineage = facts.lineage.as_ref()?;
-        let count = KeyCount::of(facts)?;
+    pub fn record(&mut self, info: &InstanceInfo, now: Instant) -> Option<Self> {
+        let lineage = info.lineage.as_ref()?;
+        let count = KeyCount::of(info)?;
         let mut former = None;
         if self.replid.as_ref() != Some(&lineage.replid) {
             let replid = Some(lineage.replid.clone());

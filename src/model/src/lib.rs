@@ -36,8 +36,9 @@ mod automatic;
 mod certificate_expiry;
 mod chain;
 mod cluster_answers;
-mod cluster_picture;
+mod cluster_snapshot;
 mod complaints;
+mod desired_primary;
 mod drain;
 mod endpoint;
 mod event;
@@ -55,16 +56,15 @@ mod lost_writes;
 mod membership;
 mod network;
 mod node;
-mod own_settings;
 mod password;
 mod permission;
 mod planned_work;
-mod primary_wish;
 mod quarantine;
 mod reads;
 mod redis_cluster;
 mod region;
 mod server_release;
+mod setting_overrides;
 mod sighting;
 mod sightings;
 mod slot_sizes;
@@ -89,8 +89,9 @@ pub use certificate_expiry::CertificateExpiry;
 pub use cluster_answers::{
     AtomicMigration, ClusterInfo, ClusterNodeReport, ClusterSettings, ClusterView, FailureFlag, NodeLine, SlotMark,
 };
-pub use cluster_picture::{NodeReachability, ObservedClusterNode, RedisClusterSnapshot, Shard};
+pub use cluster_snapshot::{NodeReachability, ObservedClusterNode, RedisClusterSnapshot, Shard};
 pub use complaints::NodeWarnings;
+pub use desired_primary::DesiredPrimary;
 pub use drain::{Drain, DrainStage, DrainedPrimary};
 pub use endpoint::{AnnounceMode, Endpoint};
 pub use event::{Event, EventKind, InstanceRef};
@@ -111,11 +112,9 @@ pub use lost_writes::{Fork, KeeperLostWritesFile, LossCount, LostWrites, NodeLos
 pub use membership::{FormerMember, JoiningInstance, Membership};
 pub use network::{Network, NetworkError, Networks};
 pub use node::{Node, NodeRole};
-pub use own_settings::{GroupOverrides, SettingOverrides};
 pub use password::Password;
 pub use permission::{InstanceAccess, RequiredCommand};
 pub use planned_work::PlannedWorkMode;
-pub use primary_wish::DesiredPrimary;
 pub use quarantine::{Quarantine, QuarantineKind};
 pub use reads::ReadOverride;
 pub use redis_cluster::{
@@ -125,6 +124,7 @@ pub use redis_cluster::{
 };
 pub use region::{FailoverRegion, RegionTakeover, ReplicasListed};
 pub use server_release::{AtomicMigrationProtocol, ServerRelease};
+pub use setting_overrides::{GroupOverrides, SettingOverrides};
 pub use sighting::{
     FullSyncProgress, InstanceInfo, LinkState, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, Sighting,
     Verdict, VoteKey,

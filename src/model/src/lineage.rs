@@ -40,14 +40,14 @@ impl Group {
 
     /// Whether an instance's data descends from one of the primary's current or former replication
     /// ids.
-    pub fn shares_history_with(&self, facts: &InstanceInfo) -> bool {
+    pub fn shares_history_with(&self, info: &InstanceInfo) -> bool {
         let present = self.primary_lineage().into_iter().flat_map(Lineage::ids);
         let left = self
             .switches
             .iter()
             .filter_map(|switch| Some(&switch.fork.as_ref()?.replid));
         let mut known = present.chain(&self.histories).chain(left);
-        known.any(|id| facts.lineage.iter().flat_map(Lineage::ids).any(|its| its == id))
+        known.any(|id| info.lineage.iter().flat_map(Lineage::ids).any(|its| its == id))
     }
 
     /// Carries over the former replication ids of `before`, and adds the ids that its primary had

@@ -85,9 +85,9 @@ pub struct LossCount {
 
 impl Fork {
     /// Returns the point at which a primary diverged from its predecessor, according to its INFO.
-    pub fn of(facts: &InstanceInfo) -> Option<Self> {
-        let replid = facts.lineage.as_ref()?.replid2.clone()?;
-        let first = facts.second_offset;
+    pub fn of(info: &InstanceInfo) -> Option<Self> {
+        let replid = info.lineage.as_ref()?.replid2.clone()?;
+        let first = info.second_offset;
         (first > 0).then_some(Self { replid, first })
     }
 }

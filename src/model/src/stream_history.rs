@@ -30,20 +30,20 @@ struct OffsetSamples {
 
 impl StreamHistory {
     /// Whether an INFO reply has anything new to [record](Self::note).
-    pub fn needs_sample(&self, facts: &InstanceInfo, now: Instant) -> bool {
-        if self.counts.needs_sample(facts, now) {
+    pub fn needs_sample(&self, info: &InstanceInfo, now: Instant) -> bool {
+        if self.counts.needs_sample(info, now) {
             return true;
         }
-        let Some(lineage) = facts.lineage.as_ref().filter(|_| facts.role == Role::Primary) else {
+        let Some(lineage) = info.lineage.as_ref().filter(|_| info.role == Role::Primary) else {
             return self.present != OffsetSamples::default();
         };
         self.present.replid.as_ref() != Some(&lineage.replid) || self.present.is_due(now)
     }
 
     /// Records the offset and key counts from an INFO reply.
-    pub fn record(&mut self, facts: &InstanceInfo, now: Instant) {
-        self.count_keys(facts, now);
-        let Some(lineage) = facts.lineage.as_ref().filter(|_| facts.role == Role::Primary) else {
+    pub fn record(&mut self, info: &InstanceInfo, now: Instant) {
+        self.count_keys(info, now);
+        let Some(lineage) = info.lineage.as_ref().filter(|_| info.role == Role::Primary) else {
             (self.present, self.former) = Default::default();
             return;
         };
@@ -56,13 +56,13 @@ impl StreamHistory {
             self.present.replid = Some(lineage.replid.clone());
         }
         if self.present.is_due(now) {
-            self.present.note(facts.primary_offset, now);
+            self.present.note(info.primary_offset, now);
         }
     }
 
-    fn count_keys(&mut self, facts: &InstanceInfo, now: Instant) {
-        if self.counts.needs_sample(facts, now)
-            && let Some(former) = self.counts.record(facts, now)
+    fn count_keys(&mut self, info: &InstanceInfo, now: Instant) {
+        if self.counts.needs_sample(info, now)
+            && let Some(former) = self.counts.record(info, now)
         {
             self.former_counts = former;
         }

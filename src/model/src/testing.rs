@@ -80,13 +80,13 @@ pub fn group() -> Group {
 }
 
 /// Returns the sighting of an instance that has just replied.
-pub fn up_sighting(facts: InstanceInfo, now: Instant) -> Sighting {
+pub fn up_sighting(info: InstanceInfo, now: Instant) -> Sighting {
     Sighting {
         verdict: Verdict::Up,
         link: LinkState::Connected,
         ok_reply_at: now,
         reply_at: now,
-        last_info: Some(Arc::new(facts)),
+        last_info: Some(Arc::new(info)),
         last_info_at: Some(now),
         ..Sighting::default()
     }

@@ -91,8 +91,8 @@ impl Timelines {
                 timelines.add(replid.clone(), fork.position());
             }
         }
-        for facts in instances {
-            if let Some((lineage, parent)) = facts.lineage.as_ref().zip(facts.fork_position()) {
+        for info in instances {
+            if let Some((lineage, parent)) = info.lineage.as_ref().zip(info.fork_position()) {
                 timelines.add(lineage.replid.clone(), parent);
             }
         }

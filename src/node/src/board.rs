@@ -294,7 +294,7 @@ impl Board {
 
 /// Returns the parts of a sighting whose change must invalidate the cached lists immediately.
 fn judgement(sighting: &Sighting) -> (Verdict, bool, Option<Role>) {
-    let role = sighting.last_info.as_ref().map(|facts| facts.role);
+    let role = sighting.last_info.as_ref().map(|info| info.role);
     (sighting.verdict, sighting.locked_out, role)
 }
 

@@ -15,11 +15,11 @@
 
 mod act;
 mod context;
+mod diverged_writes;
 mod explain;
 mod keepers;
 mod leadership;
 mod operator_requests;
-mod own_writes;
 mod permissions;
 mod plan_log;
 mod ports;

@@ -57,7 +57,7 @@ impl HostShards {
             self.blockers.push((cluster.name.to_string(), why.to_owned()));
         }
         for (id, node) in here() {
-            let run_id = node.info().map(|facts| &facts.run_id);
+            let run_id = node.info().map(|info| &info.run_id);
             let fault = out_of_sync(picture, id, node);
             let is_new = match &drain.stage {
                 DrainStage::Ready { processes } => {
@@ -80,7 +80,7 @@ impl HostShards {
 
 /// Returns why a node is unreachable or out of sync.
 fn out_of_sync(picture: &RedisClusterSnapshot, id: &ClusterNodeId, node: &ObservedClusterNode) -> Option<&'static str> {
-    let Some(facts) = node.info() else {
+    let Some(info) = node.info() else {
         return Some("it does not answer");
     };
     let (primary_id, primary) = picture.primary(node.shard?)?;
@@ -88,6 +88,6 @@ fn out_of_sync(picture: &RedisClusterSnapshot, id: &ClusterNodeId, node: &Observ
         return Some("the primary of its shard does not answer");
     };
     // An older release cannot copy before its upgrade, for which the host may be drained.
-    let can_copy = facts.release.can_load_data_of(&of_primary.release);
+    let can_copy = info.release.can_load_data_of(&of_primary.release);
     (primary_id != id && can_copy && !node.is_in_sync_with(primary)).then_some("it is not in sync")
 }

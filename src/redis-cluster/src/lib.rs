@@ -17,15 +17,15 @@
 #![warn(clippy::float_arithmetic)] // rounding may differ between machines
 
 mod hosts;
+mod input;
 mod next_step;
-mod picture;
 mod primary;
 mod recovery;
 mod replace;
 mod requests;
-mod scene;
 mod sightings;
 mod slots;
+mod snapshot;
 mod spares;
 #[cfg(any(test, feature = "test-support"))]
 #[allow(clippy::unwrap_used)]
@@ -35,16 +35,16 @@ pub mod testing;
 mod tests;
 
 pub use hosts::{ClusterSnapshotLookup, HostShards};
+pub use input::ClusterInput;
 pub use next_step::{ClusterDecision, ClusterOrder, ClusterStep, OrderKind, next_step};
-pub use picture::{build_snapshot, known_nodes};
 pub use primary::{ShardMovePurpose, describe_blockers, ranked_candidates};
 pub use recovery::{UnreachableReports, misdirected_replicas, readdressed_nodes};
 pub use requests::{ClusterAction, ClusterPlan, ClusterRequest, MissingReport, check_request};
-pub use scene::ClusterInput;
 pub use sightings::{ClusterSightings, NodePollError, ObservedClusters};
 pub use slots::{
     NodeSlotView, PlannedSlots, SetSlot, SlotFindings, SlotIntent, SlotJob, SlotStep, adopt_slot_plan, big_key_bytes,
     eventual_owner, needs_sizes, next_slot_step, plan_bootstrap, plan_slots, primary_for, record_batch_failure,
     roll_back_batch, unsettled_slots,
 };
+pub use snapshot::{build_snapshot, known_nodes};
 pub use spares::{choose_spare, spare_blocker};

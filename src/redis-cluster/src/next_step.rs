@@ -154,20 +154,20 @@ impl OrderKind {
 
     /// Whether the node still meets the order's preconditions, by INFO from the connection that
     /// carries the order.
-    pub fn precondition_holds(&self, facts: &InstanceInfo) -> bool {
-        let is_replica = facts.role == Role::Replica;
-        facts.cluster_enabled
+    pub fn precondition_holds(&self, info: &InstanceInfo) -> bool {
+        let is_replica = info.role == Role::Replica;
+        info.cluster_enabled
             && match self {
-                Self::Promote { kind, .. } => is_replica && (*kind != PromotionKind::Planned || facts.primary_link_up),
-                Self::Join { .. } | Self::Copy(_) | Self::Found | Self::SaveEmpty => !is_replica && facts.keys == 0,
-                Self::RewriteEmpty => !is_replica && facts.keys == 0 && facts.loaded == LoadedKeys::Unknown,
+                Self::Promote { kind, .. } => is_replica && (*kind != PromotionKind::Planned || info.primary_link_up),
+                Self::Join { .. } | Self::Copy(_) | Self::Found | Self::SaveEmpty => !is_replica && info.keys == 0,
+                Self::RewriteEmpty => !is_replica && info.keys == 0 && info.loaded == LoadedKeys::Unknown,
                 Self::DropOutdatedKeys => {
-                    let is_loaded = matches!(facts.loaded, LoadedKeys::Snapshot(keys) if keys >= facts.keys);
-                    !is_replica && is_loaded && !facts.loading && facts.replicas.is_empty()
+                    let is_loaded = matches!(info.loaded, LoadedKeys::Snapshot(keys) if keys >= info.keys);
+                    !is_replica && is_loaded && !info.loading && info.replicas.is_empty()
                 }
                 Self::CopyAgain(_) | Self::HoldWrites => is_replica,
                 Self::Migrate { .. } | Self::CancelMigration(_) => !is_replica,
-                Self::Reset => is_replica || facts.keys == 0,
+                Self::Reset => is_replica || info.keys == 0,
                 Self::Meet { .. } | Self::Forget(_) => true,
             }
     }
@@ -236,34 +236,34 @@ impl ClusterDecision {
 
 /// Plans the next step for a Redis Cluster. `was_ordered` is whether this leader has sent the order
 /// for the recorded promotion.
-pub fn next_step(scene: &ClusterInput<'_>, was_ordered: bool) -> ClusterDecision {
-    if let Some(moving) = &scene.cluster.work.moving {
-        return primary::follow_up(scene, moving, was_ordered);
+pub fn next_step(input: &ClusterInput<'_>, was_ordered: bool) -> ClusterDecision {
+    if let Some(moving) = &input.cluster.work.moving {
+        return primary::follow_up(input, moving, was_ordered);
     }
-    let mut work = scene.work();
-    primary::drop_ended(scene, &mut work);
-    replace::drop_ended(scene, &mut work);
-    recovery::drop_ended(scene, &mut work);
-    slots::drop_ended(scene, &mut work);
-    if work != scene.cluster.work {
+    let mut work = input.work();
+    primary::drop_ended(input, &mut work);
+    replace::drop_ended(input, &mut work);
+    recovery::drop_ended(input, &mut work);
+    slots::drop_ended(input, &mut work);
+    if work != input.cluster.work {
         return ClusterDecision::record(work);
     }
-    if let Some(wanted) = &scene.cluster.work.recovery {
-        let next = recovery::repair_addresses(scene).or_else(|| recovery::promote(scene, wanted));
-        return next.unless(|| scene.orders_blocker());
+    if let Some(wanted) = &input.cluster.work.recovery {
+        let next = recovery::repair_addresses(input).or_else(|| recovery::promote(input, wanted));
+        return next.unless(|| input.orders_blocker());
     }
-    let planned = || primary::next(scene).or_else(|| replace::next(scene));
-    let next = || match scene
+    let planned = || primary::next(input).or_else(|| replace::next(input));
+    let next = || match input
         .cluster
         .work
         .slots
         .as_ref()
         .and_then(|slots| Some((slots, slots.batch.as_ref()?)))
     {
-        Some((slots, batch)) => slots::continue_batch(scene, slots, batch),
-        None => planned().unless(|| scene.instability()).or_else(|| slots::next(scene)),
+        Some((slots, batch)) => slots::continue_batch(input, slots, batch),
+        None => planned().unless(|| input.instability()).or_else(|| slots::next(input)),
     };
-    recovery::repair_addresses(scene)
+    recovery::repair_addresses(input)
         .or_else(next)
-        .unless(|| scene.planned_work_blocker())
+        .unless(|| input.planned_work_blocker())
 }

@@ -32,14 +32,14 @@ pub enum ShardMovePurpose {
 
 /// Returns the replicas of a shard, best first, each with its blocker to promotion, if any.
 pub fn ranked_candidates<'a>(
-    scene: &ClusterInput<'a>,
+    input: &ClusterInput<'a>,
     shard: ShardNumber,
     purpose: ShardMovePurpose,
 ) -> Vec<(&'a ClusterNodeId, &'a ObservedClusterNode, Option<String>)> {
-    let picture = scene.snapshot;
+    let picture = input.snapshot;
     let replicas = picture.replicas(shard);
     let mut all: Vec<_> = replicas
-        .map(|(id, node)| (id, node, promotion_blocker(scene, shard, id, purpose)))
+        .map(|(id, node)| (id, node, promotion_blocker(input, shard, id, purpose)))
         .collect();
     all.sort_by_cached_key(|(id, node, against)| {
         let on_its_host = picture
@@ -47,10 +47,10 @@ pub fn ranked_candidates<'a>(
             .filter(|(.., other)| other.address.ip == node.address.ip);
         (
             against.is_some(),
-            left_behind(scene, shard, id).is_some(),
-            cooldown_ms(scene, shard, node),
+            left_behind(input, shard, id).is_some(),
+            cooldown_ms(input, shard, node),
             on_its_host.count(),
-            Reverse(node.info().map(|facts| facts.replica_offset)),
+            Reverse(node.info().map(|info| info.replica_offset)),
         )
     });
     all
@@ -58,17 +58,17 @@ pub fn ranked_candidates<'a>(
 
 /// Returns why a replica cannot be promoted, apart from the cool-down.
 pub(super) fn promotion_blocker(
-    scene: &ClusterInput<'_>,
+    input: &ClusterInput<'_>,
     shard: ShardNumber,
     id: &ClusterNodeId,
     purpose: ShardMovePurpose,
 ) -> Option<String> {
-    ineligibility(scene, shard, id, purpose).or_else(|| late_gossip(scene, shard, id).map(str::to_owned))
+    ineligibility(input, shard, id, purpose).or_else(|| late_gossip(input, shard, id).map(str::to_owned))
 }
 
 /// Returns what gossip has yet to propagate before a replica can be elected.
-fn late_gossip(scene: &ClusterInput<'_>, shard: ShardNumber, id: &ClusterNodeId) -> Option<&'static str> {
-    let picture = scene.snapshot;
+fn late_gossip(input: &ClusterInput<'_>, shard: ShardNumber, id: &ClusterNodeId) -> Option<&'static str> {
+    let picture = input.snapshot;
     let ((primary_id, primary), node) = (picture.primary(shard)?, picture.nodes.get(id)?);
     // A voter that takes it for a primary, or for failed, does not answer its request.
     let knows_it = |voter: &ClusterNodeReport| {
@@ -88,60 +88,60 @@ fn late_gossip(scene: &ClusterInput<'_>, shard: ShardNumber, id: &ClusterNodeId)
 /// Returns why a replica is ineligible, ignoring pending gossip. A requested switchover waits for
 /// that.
 pub(super) fn ineligibility(
-    scene: &ClusterInput<'_>,
+    input: &ClusterInput<'_>,
     shard: ShardNumber,
     id: &ClusterNodeId,
     purpose: ShardMovePurpose,
 ) -> Option<String> {
-    let picture = scene.snapshot;
+    let picture = input.snapshot;
     let (Some((primary_id, primary)), Some(node)) = (picture.primary(shard), picture.nodes.get(id)) else {
         return Some("is no node of the shard".to_owned());
     };
     let Some(answers) = node.report() else {
         return Some("does not answer".to_owned());
     };
-    let (facts, is_its) = (
+    let (info, is_its) = (
         &answers.instance_info,
         answers.view.own.primary.as_ref() == Some(primary_id),
     );
     let Some(of_primary) = primary.info().filter(|_| is_its && node.is_in_sync_with(primary)) else {
         return Some("is not in sync".to_owned());
     };
-    let behind = of_primary.primary_offset.saturating_sub(facts.replica_offset);
-    let leaves = scene
+    let behind = of_primary.primary_offset.saturating_sub(info.replica_offset);
+    let leaves = input
         .cluster
         .work
         .replacing
         .as_ref()
         .is_some_and(|replacing| replacing.old == *id);
-    if scene.is_drained(node.address) {
+    if input.is_drained(node.address) {
         Some("stands on a drained host".to_owned())
     } else if leaves {
         Some("is being replaced".to_owned())
     } else if behind > BEHIND_BYTES_MAX {
         Some(format!("is not in sync: it is {} behind", data_size(behind)))
     } else {
-        lasting_fault(scene, shard, id, purpose)
+        lasting_fault(input, shard, id, purpose)
     }
 }
 
 /// Returns a blocker to promotion that waiting does not resolve.
 fn lasting_fault(
-    scene: &ClusterInput<'_>,
+    input: &ClusterInput<'_>,
     shard: ShardNumber,
     id: &ClusterNodeId,
     purpose: ShardMovePurpose,
 ) -> Option<String> {
-    let (facts, of_primary) = (
-        scene.snapshot.nodes.get(id)?.info()?,
-        scene.snapshot.primary(shard)?.1.info()?,
+    let (info, of_primary) = (
+        input.snapshot.nodes.get(id)?.info()?,
+        input.snapshot.primary(shard)?.1.info()?,
     );
-    let is_in_sync = scene.snapshot.in_sync_replicas(shard).any(|(copy, _)| copy == id);
-    let unfit = blocker_after_catch_up(facts, of_primary).filter(|_| is_in_sync);
+    let is_in_sync = input.snapshot.in_sync_replicas(shard).any(|(copy, _)| copy == id);
+    let unfit = blocker_after_catch_up(info, of_primary).filter(|_| is_in_sync);
     let too_new = || {
-        let other = left_behind(scene, shard, id).or_else(|| {
-            let stays = !of_primary.release.can_replicate_from(&facts.release);
-            scene
+        let other = left_behind(input, shard, id).or_else(|| {
+            let stays = !of_primary.release.can_replicate_from(&info.release);
+            input
                 .snapshot
                 .primary(shard)
                 .map(|(_, primary)| primary)
@@ -149,7 +149,7 @@ fn lasting_fault(
         })?;
         Some(format!(
             "runs {}, which {} could not follow",
-            facts.release, other.address
+            info.release, other.address
         ))
     };
     let too_new = || too_new().filter(|_| purpose == ShardMovePurpose::Stay);
@@ -158,15 +158,15 @@ fn lasting_fault(
 
 /// Returns another replica whose release is too old to replicate from this one.
 fn left_behind<'a>(
-    scene: &ClusterInput<'a>,
+    input: &ClusterInput<'a>,
     shard: ShardNumber,
     id: &ClusterNodeId,
 ) -> Option<&'a ObservedClusterNode> {
-    let release = &scene.snapshot.nodes.get(id)?.info()?.release;
-    let mut replicas = scene.snapshot.replicas(shard).map(|(_, node)| node);
+    let release = &input.snapshot.nodes.get(id)?.info()?.release;
+    let mut replicas = input.snapshot.replicas(shard).map(|(_, node)| node);
     replicas.find(|node| {
         node.info()
-            .is_some_and(|facts| !facts.release.can_replicate_from(release))
+            .is_some_and(|info| !info.release.can_replicate_from(release))
     })
 }
 
@@ -177,8 +177,8 @@ fn left_behind<'a>(
 /// without the others knowing, and loses what clients write to it; within four, it starts no
 /// election, and writes are paused for five seconds. Primaries vote once per two timeouts for a
 /// shard.
-pub(super) fn cooldown_ms(scene: &ClusterInput<'_>, shard: ShardNumber, replica: &ObservedClusterNode) -> DurationMs {
-    let Some((_, primary)) = scene.snapshot.primary(shard) else {
+pub(super) fn cooldown_ms(input: &ClusterInput<'_>, shard: ShardNumber, replica: &ObservedClusterNode) -> DurationMs {
+    let Some((_, primary)) = input.snapshot.primary(shard) else {
         return 0;
     };
     let Some((own, of_primary)) = replica.report().zip(primary.report()) else {
@@ -186,7 +186,7 @@ pub(super) fn cooldown_ms(scene: &ClusterInput<'_>, shard: ShardNumber, replica:
     };
     let lineage = of_primary.instance_info.lineage.as_ref();
     let never_moved = !own.info.has_requested_votes && lineage.is_some_and(|lineage| lineage.replid2.is_none());
-    let mut releases = scene
+    let mut releases = input
         .snapshot
         .reachable_nodes()
         .map(|(_, answers)| &answers.instance_info.release);
@@ -197,7 +197,7 @@ pub(super) fn cooldown_ms(scene: &ClusterInput<'_>, shard: ShardNumber, replica:
     let (youngest_ms, oldest_ms) = of_primary.replica_ages.unwrap_or_default();
     let left = |timeouts: u64, age_ms: DurationMs, defect| match defects::is_on(defect) {
         true => 0,
-        false => scene.election_ms().saturating_mul(timeouts).saturating_sub(age_ms),
+        false => input.election_ms().saturating_mul(timeouts).saturating_sub(age_ms),
     };
     let of_replica = left(4, replica.role_ms.max(youngest_ms), Mutation::ShardMovesBackTooSoon);
     // The longer wait would cover the shorter one, and hide that defect.
@@ -208,34 +208,34 @@ pub(super) fn cooldown_ms(scene: &ClusterInput<'_>, shard: ShardNumber, replica:
 
 /// Returns why a switchover to an eligible replica cannot begin yet.
 pub(super) fn reason_to_wait(
-    scene: &ClusterInput<'_>,
+    input: &ClusterInput<'_>,
     shard: ShardNumber,
     replica: &ObservedClusterNode,
 ) -> Option<ClusterDecision> {
-    let (_, primary) = scene.snapshot.primary(shard)?;
+    let (_, primary) = input.snapshot.primary(shard)?;
     let migrates = |answers: &ClusterNodeReport| answers.is_migrating || !answers.view.marks.is_empty();
     if primary.report().is_some_and(migrates) {
         return Some(ClusterDecision::Blocked(format!(
             "shard {shard}: its slots are open, or being moved"
         )));
     }
-    let at = |ms: DurationMs| until(Timestamp(scene.times.wall.0.saturating_add(ms)), scene.times.wall);
-    if let Some(given_up) = scene
+    let at = |ms: DurationMs| until(Timestamp(input.times.wall.0.saturating_add(ms)), input.times.wall);
+    if let Some(given_up) = input
         .cluster
         .work
         .given_up
         .as_ref()
-        .filter(|given_up| given_up.until > scene.times.log)
+        .filter(|given_up| given_up.until > input.times.log)
     {
-        let (why, name) = (&given_up.why, &scene.cluster.name);
-        let end = at(given_up.until.0 - scene.times.log.0);
+        let (why, name) = (&given_up.why, &input.cluster.name);
+        let end = at(given_up.until.0 - input.times.log.0);
         return Some(ClusterDecision::Blocked(format!(
             "the last move was given up ({why}): the next one waits {end}, or for cfgserver changes resume {name}"
         )));
     }
-    let ms = cooldown_ms(scene, shard, replica);
+    let ms = cooldown_ms(input, shard, replica);
     (ms > 0).then(|| {
-        let (_, time) = Timestamp(scene.times.wall.0.saturating_add(ms).div_ceil(1_000) * 1_000).date_and_time();
+        let (_, time) = Timestamp(input.times.wall.0.saturating_add(ms).div_ceil(1_000) * 1_000).date_and_time();
         let why = "so soon after a change of roles, Redis would lose or hold writes";
         ClusterDecision::InProgress(format!("shard {shard}: the move waits until {time} UTC: {why}"))
     })
@@ -243,12 +243,12 @@ pub(super) fn reason_to_wait(
 
 /// Returns a shard's next primary by the highest-priority goal, or why there is none; `None` if the
 /// primary is where it should be.
-fn destination<'a>(scene: &ClusterInput<'a>, shard: ShardNumber) -> Option<Result<&'a ClusterNodeId, String>> {
-    let work = &scene.cluster.work;
-    let (id, primary) = scene.snapshot.primary(shard)?;
+fn destination<'a>(input: &ClusterInput<'a>, shard: ShardNumber) -> Option<Result<&'a ClusterNodeId, String>> {
+    let work = &input.cluster.work;
+    let (id, primary) = input.snapshot.primary(shard)?;
     let is_replaced = work.replacing.as_ref().is_some_and(|replacing| replacing.old == *id);
-    if is_replaced || scene.is_drained(primary.address) {
-        let all = ranked_candidates(scene, shard, ShardMovePurpose::Leave);
+    if is_replaced || input.is_drained(primary.address) {
+        let all = ranked_candidates(input, shard, ShardMovePurpose::Leave);
         // An operator's choice goes first.
         let wished = work.wishes.get(&shard).map(|wish| &wish.to);
         let mut fit = all.iter().filter(|(.., against)| against.is_none()).map(|(id, ..)| *id);
@@ -256,16 +256,16 @@ fn destination<'a>(scene: &ClusterInput<'a>, shard: ShardNumber) -> Option<Resul
         return Some(best.ok_or_else(|| describe_blockers(&all)));
     }
     let returns = |id: &&ClusterNodeId| {
-        scene
+        input
             .snapshot
             .nodes
             .get(id)
-            .is_some_and(|node| !scene.is_drained(node.address))
+            .is_some_and(|node| !input.is_drained(node.address))
     };
     let wished = work.wishes.get(&shard).map(|wish| &wish.to);
     let to = wished.or_else(|| work.taken.get(&shard).filter(returns))?;
-    let address = scene.snapshot.nodes.get(to)?.address;
-    Some(match promotion_blocker(scene, shard, to, ShardMovePurpose::Stay) {
+    let address = input.snapshot.nodes.get(to)?.address;
+    Some(match promotion_blocker(input, shard, to, ShardMovePurpose::Stay) {
         Some(why) => Err(format!("{address} {why}")),
         None => Ok(to),
     })
@@ -285,24 +285,24 @@ pub fn describe_blockers(replicas: &[(&ClusterNodeId, &ObservedClusterNode, Opti
 }
 
 /// Begins the first switchover that is ready.
-pub(super) fn next(scene: &ClusterInput<'_>) -> ClusterDecision {
+pub(super) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
     let mut waits = None;
-    for (shard, from, primary) in scene.snapshot.primaries() {
-        let Some(to) = destination(scene, shard) else { continue };
+    for (shard, from, primary) in input.snapshot.primaries() {
+        let Some(to) = destination(input, shard) else { continue };
         let found = to
             .map_err(|why| ClusterDecision::Blocked(format!("shard {shard}: {why}")))
             .and_then(|to| {
-                let node = scene.snapshot.nodes.get(to);
-                node.and_then(|node| reason_to_wait(scene, shard, node))
+                let node = input.snapshot.nodes.get(to);
+                node.and_then(|node| reason_to_wait(input, shard, node))
                     .map_or(Ok(to), Err)
             });
         match found {
             Ok(to) => {
-                let mut work = scene.work();
-                if scene.is_drained(primary.address) {
+                let mut work = input.work();
+                if input.is_drained(primary.address) {
                     work.taken.entry(shard).or_insert_with(|| from.clone());
                 }
-                return begin(scene, work, shard, to, PromotionKind::Planned);
+                return begin(input, work, shard, to, PromotionKind::Planned);
             }
             Err(wait) => _ = waits.get_or_insert(wait),
         }
@@ -312,14 +312,14 @@ pub(super) fn next(scene: &ClusterInput<'_>) -> ClusterDecision {
 
 /// Records a promotion, and orders it.
 pub(super) fn begin(
-    scene: &ClusterInput<'_>,
+    input: &ClusterInput<'_>,
     mut work: ClusterWork,
     shard: ShardNumber,
     to: &ClusterNodeId,
     kind: PromotionKind,
 ) -> ClusterDecision {
-    let node = scene.snapshot.nodes.get(to);
-    let found = node.and_then(|node| Some((node.address, node.report()?, scene.snapshot.primary(shard)?.1.address)));
+    let node = input.snapshot.nodes.get(to);
+    let found = node.and_then(|node| Some((node.address, node.report()?, input.snapshot.primary(shard)?.1.address)));
     let Some((address, answers, primary)) = found else {
         return ClusterDecision::Idle;
     };
@@ -327,8 +327,8 @@ pub(super) fn begin(
         shard,
         to: to.clone(),
         kind,
-        at: scene.times.log,
-        epoch: scene.epoch(),
+        at: input.times.log,
+        epoch: input.epoch(),
     });
     let order = ClusterOrder::new(address, answers, OrderKind::Promote { kind, primary });
     ClusterDecision::record_and_order(work, vec![order])
@@ -336,8 +336,8 @@ pub(super) fn begin(
 
 /// Ends the recorded promotion when all primaries acknowledge the new one, or when Redis has
 /// aborted it.
-pub(super) fn follow_up(scene: &ClusterInput<'_>, moving: &ShardMove, was_ordered: bool) -> ClusterDecision {
-    let picture = scene.snapshot;
+pub(super) fn follow_up(input: &ClusterInput<'_>, moving: &ShardMove, was_ordered: bool) -> ClusterDecision {
+    let picture = input.snapshot;
     let node = picture.nodes.get(&moving.to);
     let is_promoted = picture.is_primary(&moving.to);
     let names_it =
@@ -346,20 +346,20 @@ pub(super) fn follow_up(scene: &ClusterInput<'_>, moving: &ShardMove, was_ordere
     let is_done = is_promoted && picture.disputed.is_empty() && voters.all(names_it);
     let address = node.map_or_else(|| moving.to.to_string(), |node| node.address.to_string());
     let is_left = defects::is_on(Mutation::ShardsMoveTogether);
-    if !is_done && !is_left && scene.since(moving.at) < MOVE_MS_MAX {
+    if !is_done && !is_left && input.since(moving.at) < MOVE_MS_MAX {
         return ClusterDecision::InProgress(format!("shard {}: {address} is being promoted", moving.shard));
     }
-    let mut work = scene.work();
+    let mut work = input.work();
     work.moving = None;
     if is_left {
         // The same shard would be first again, and no other move would begin.
         work.wishes.remove(&moving.shard);
     }
     if let Some(recovery) = &mut work.recovery {
-        recovery.promoted_at = Some(scene.times.log);
+        recovery.promoted_at = Some(input.times.log);
     }
     // A former leader may have died before its order. That has cost nothing, and the move can begin again.
-    let was_tried = was_ordered || scene.epoch() != moving.epoch;
+    let was_tried = was_ordered || input.epoch() != moving.epoch;
     if is_promoted {
         work.given_up = None;
     } else if moving.kind == PromotionKind::Planned && was_tried && !is_left {
@@ -367,7 +367,7 @@ pub(super) fn follow_up(scene: &ClusterInput<'_>, moving: &ShardMove, was_ordere
         let pause_ms = (GIVEN_UP_MS << (count - 1).min(16)).min(GIVEN_UP_MS_MAX);
         work.given_up = Some(ShardMoveBackoff {
             count,
-            until: scene.log_time_in(pause_ms.max(4 * scene.election_ms())),
+            until: input.log_time_in(pause_ms.max(4 * input.election_ms())),
             why: format!("{address} was not elected"),
         });
     }
@@ -375,23 +375,23 @@ pub(super) fn follow_up(scene: &ClusterInput<'_>, moving: &ShardMove, was_ordere
 }
 
 /// Removes placement goals that are fulfilled, or never will be.
-pub(super) fn drop_ended(scene: &ClusterInput<'_>, work: &mut ClusterWork) {
-    let picture = scene.snapshot;
+pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
+    let picture = input.snapshot;
     // While slots have no owner, a node can seem to have left its shard.
     let has_left = |shard: ShardNumber, id: &ClusterNodeId| {
         picture.uncovered.is_empty() && picture.nodes.get(id).is_none_or(|node| node.shard != Some(shard))
     };
     work.wishes.retain(|shard, wish| {
-        !picture.is_primary(&wish.to) && !has_left(*shard, &wish.to) && wish.until > scene.times.log
+        !picture.is_primary(&wish.to) && !has_left(*shard, &wish.to) && wish.until > input.times.log
     });
     work.taken.retain(|shard, id| {
-        let drain = scene
+        let drain = input
             .cluster
             .nodes
             .get(id)
-            .and_then(|node| scene.state.drain(node.address.ip));
+            .and_then(|node| input.state.drain(node.address.ip));
         let stays_away =
-            || picture.is_primary(id) || lasting_fault(scene, *shard, id, ShardMovePurpose::Stay).is_some();
+            || picture.is_primary(id) || lasting_fault(input, *shard, id, ShardMovePurpose::Stay).is_some();
         !has_left(*shard, id) && drain.is_some_and(|drain| drain.is_active() || !stays_away())
     });
 }

@@ -47,10 +47,10 @@ pub(super) fn best_replica(
         .replicas(shard)
         .filter_map(|(id, node)| Some((id, node.report()?)));
     let usable = replicas.filter(|(_, answers)| {
-        let facts = &answers.instance_info;
-        let was_connected = facts.primary_link_down_ms.is_some();
-        let has_data = facts.keys > 0 || was_connected || was_empty;
-        answers.view.own.primary.as_ref() == Some(id) && !facts.loading && has_data
+        let info = &answers.instance_info;
+        let was_connected = info.primary_link_down_ms.is_some();
+        let has_data = info.keys > 0 || was_connected || was_empty;
+        answers.view.own.primary.as_ref() == Some(id) && !info.loading && has_data
     });
     usable.max_by_key(|(_, answers)| (answers.instance_info.replica_offset, answers.instance_info.keys))
 }
@@ -58,10 +58,10 @@ pub(super) fn best_replica(
 /// Returns the shards whose primaries an operator has declared dead, that are still down, and that
 /// have a replica.
 fn left<'a>(
-    scene: &ClusterInput<'a>,
+    input: &ClusterInput<'a>,
     wanted: &RedisClusterRecovery,
 ) -> Vec<(ShardNumber, &'a ClusterNodeId, &'a ClusterNodeReport)> {
-    let picture = scene.snapshot;
+    let picture = input.snapshot;
     let primaries = picture.primaries();
     let dead = primaries.filter(|(_, id, node)| wanted.dead.contains(id) && node.unreachable_ms().is_some());
     let replaceable =
@@ -70,8 +70,8 @@ fn left<'a>(
 }
 
 /// Whether a replica starts an election by itself.
-fn stands(scene: &ClusterInput<'_>, replica: &ClusterNodeReport) -> bool {
-    let timeout_ms = scene.snapshot.node_timeout_ms;
+fn stands(input: &ClusterInput<'_>, replica: &ClusterNodeReport) -> bool {
+    let timeout_ms = input.snapshot.node_timeout_ms;
     let factor = replica.settings.validity_factor.unwrap_or(VALIDITY_FACTOR);
     let valid_ms = timeout_ms
         .saturating_mul(factor.saturating_add(1))
@@ -85,12 +85,12 @@ fn stands(scene: &ClusterInput<'_>, replica: &ClusterNodeReport) -> bool {
 
 /// Plans the next recovery promotion: as few `TAKEOVER`s as restore the majority, then time for
 /// elections, then `FORCE`.
-pub(super) fn promote(scene: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -> ClusterDecision {
-    let left = left(scene, wanted);
+pub(super) fn promote(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -> ClusterDecision {
+    let left = left(input, wanted);
     let Some((shard, to, _)) = left.first().copied() else {
         return ClusterDecision::Blocked("the nodes find each other".to_owned());
     };
-    let picture = scene.snapshot;
+    let picture = input.snapshot;
     // A primary that a replica still hears would go on taking writes beside its successor.
     if let Some((shard, ..)) = left.iter().find(|(shard, ..)| {
         picture
@@ -100,24 +100,24 @@ pub(super) fn promote(scene: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -
         return ClusterDecision::Blocked(format!("shard {shard}: other nodes still reach its primary"));
     }
     if !picture.has_majority() || defects::is_on(Mutation::TakeoverWithMajority) {
-        return primary::begin(scene, scene.work(), shard, to, PromotionKind::Takeover);
+        return primary::begin(input, input.work(), shard, to, PromotionKind::Takeover);
     }
     // Two elections at the same moment split the votes.
-    let is_early = wanted.promoted_at.is_some_and(|at| scene.since(at) < ELECTIONS_MS);
-    if is_early && left.iter().any(|(.., replica)| stands(scene, replica)) {
+    let is_early = wanted.promoted_at.is_some_and(|at| input.since(at) < ELECTIONS_MS);
+    if is_early && left.iter().any(|(.., replica)| stands(input, replica)) {
         return ClusterDecision::Blocked("the other shards elect their primaries".to_owned());
     }
-    primary::begin(scene, scene.work(), shard, to, PromotionKind::Force)
+    primary::begin(input, input.work(), shard, to, PromotionKind::Force)
 }
 
-pub(super) fn drop_ended(scene: &ClusterInput<'_>, work: &mut ClusterWork) {
+pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     let Some(wanted) = &work.recovery else { return };
     let was_asked = wanted
         .at
         .iter()
-        .all(|address| scene.snapshot.outside.contains_key(address));
-    let is_done = was_asked && left(scene, wanted).is_empty() && repair_addresses(scene) == ClusterDecision::Idle;
-    if is_done || wanted.until <= scene.times.log {
+        .all(|address| input.snapshot.outside.contains_key(address));
+    let is_done = was_asked && left(input, wanted).is_empty() && repair_addresses(input) == ClusterDecision::Idle;
+    if is_done || wanted.until <= input.times.log {
         work.recovery = None;
     }
 }
@@ -149,8 +149,8 @@ pub fn misdirected_replicas(
 ) -> impl Iterator<Item = (&ObservedClusterNode, &ClusterNodeId, &ObservedClusterNode)> {
     picture.reachable_nodes().filter_map(|(node, answers)| {
         let (id, primary) = picture.nodes.get_key_value(answers.view.own.primary.as_ref()?)?;
-        let facts = &answers.instance_info;
-        let asks_other = facts.role == Role::Replica && facts.primary != Some(primary.address);
+        let info = &answers.instance_info;
+        let asks_other = info.role == Role::Replica && info.primary != Some(primary.address);
         (asks_other && primary.is_up() && picture.is_primary(id) && !node.is_in_sync_with(primary))
             .then_some((node, id, primary))
     })
@@ -158,8 +158,8 @@ pub fn misdirected_replicas(
 
 /// Repairs stale addresses: one node meets those that it has lost, and gossip informs the rest.
 /// Then replicas are pointed at their primaries again.
-pub(super) fn repair_addresses(scene: &ClusterInput<'_>) -> ClusterDecision {
-    let picture = scene.snapshot;
+pub(super) fn repair_addresses(input: &ClusterInput<'_>) -> ClusterDecision {
+    let picture = input.snapshot;
     let seeker = picture
         .reachable_nodes()
         .find(|(_, answers)| lost_by(picture, answers).next().is_some());
@@ -173,7 +173,7 @@ pub(super) fn repair_addresses(scene: &ClusterInput<'_>) -> ClusterDecision {
     }
     // A primary that is back empty must not be copied: the replica may have the last data.
     let keeps_data = |replica: &ClusterNodeReport, primary: &ObservedClusterNode| {
-        replica.instance_info.keys == 0 || primary.info().is_some_and(|facts| facts.keys > 0 && !facts.loading)
+        replica.instance_info.keys == 0 || primary.info().is_some_and(|info| info.keys > 0 && !info.loading)
     };
     let orders = misdirected_replicas(picture).filter_map(|(node, id, primary)| {
         let answers = node.report().filter(|answers| keeps_data(answers, primary))?;

@@ -48,34 +48,34 @@ impl ClusterInput<'_> {
     }
 }
 
-pub(super) fn next(scene: &ClusterInput<'_>) -> ClusterDecision {
-    let next = match (clear_retired(scene), &scene.cluster.work.replacing) {
+pub(super) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
+    let next = match (clear_retired(input), &input.cluster.work.replacing) {
         (Some(orders), _) => orders,
-        (None, Some(replacing)) => go_on(scene, replacing),
-        (None, None) => begin(scene),
+        (None, Some(replacing)) => go_on(input, replacing),
+        (None, None) => begin(input),
     };
     match next {
-        ClusterDecision::Step(_) => scene.unknown_node_blocker().map_or(next, ClusterDecision::Blocked),
+        ClusterDecision::Step(_) => input.unknown_node_blocker().map_or(next, ClusterDecision::Blocked),
         next => next,
     }
 }
 
 /// Begins to replace a replica that has been down for too long. Shards with the fewest synced
 /// replicas go first.
-fn begin(scene: &ClusterInput<'_>) -> ClusterDecision {
-    let picture = scene.snapshot;
+fn begin(input: &ClusterInput<'_>) -> ClusterDecision {
+    let picture = input.snapshot;
     let due = picture
         .nodes
         .iter()
-        .filter(|(id, _)| scene.replaced_in_ms(id) == Some(0));
+        .filter(|(id, _)| input.replaced_in_ms(id) == Some(0));
     let mut due: Vec<(&ClusterNodeId, ShardNumber)> = due.filter_map(|(id, node)| Some((id, node.shard?))).collect();
     due.sort_by_key(|(_, shard)| picture.in_sync_replicas(*shard).count());
     let mut waits = None;
     for (old, shard) in due {
-        match choose_spare(scene, shard, old) {
+        match choose_spare(input, shard, old) {
             Ok(spare) => {
-                let mut work = scene.work();
-                work.replacing = scene.replacement(old, spare, false);
+                let mut work = input.work();
+                work.replacing = input.replacement(old, spare, false);
                 return ClusterDecision::record(work);
             }
             Err(why) => _ = waits.get_or_insert(format!("shard {shard}: {why}")),
@@ -84,15 +84,15 @@ fn begin(scene: &ClusterInput<'_>) -> ClusterDecision {
     waits.map_or(ClusterDecision::Idle, ClusterDecision::Blocked)
 }
 
-fn go_on(scene: &ClusterInput<'_>, replacing: &NodeReplacement) -> ClusterDecision {
-    let (picture, shard) = (scene.snapshot, replacing.shard);
+fn go_on(input: &ClusterInput<'_>, replacing: &NodeReplacement) -> ClusterDecision {
+    let (picture, shard) = (input.snapshot, replacing.shard);
     let joined = picture.nodes.get(&replacing.spare);
     let address = joined.map_or(replacing.spare_address, |node| node.address);
     let wait = |why: String| ClusterDecision::Blocked(format!("shard {shard}: {why}"));
     let Some((primary_id, primary)) = picture.primary(shard).filter(|(id, _)| **id != replacing.old) else {
         return wait(format!("{} is still the primary", replacing.old_address));
     };
-    let Some((spare, of_primary)) = scene
+    let Some((spare, of_primary)) = input
         .joining_node(&replacing.spare, replacing.spare_address)
         .zip(primary.report())
     else {
@@ -117,7 +117,7 @@ fn go_on(scene: &ClusterInput<'_>, replacing: &NodeReplacement) -> ClusterDecisi
             false => wait(format!("the spare {address} waits for its copy")),
         };
     }
-    let mut work = scene.work();
+    let mut work = input.work();
     work.replacing = None;
     work.freed.remove(&address);
     let old = picture.nodes.get(&replacing.old);
@@ -138,12 +138,12 @@ pub(super) fn retire(work: &mut ClusterWork, id: &ClusterNodeId, address: Addres
 
 /// Resets a replaced node that runs, and has the nodes that still list one forget it. A node that was forgotten while it ran would be
 /// back within a minute.
-fn clear_retired(scene: &ClusterInput<'_>) -> Option<ClusterDecision> {
-    let picture = scene.snapshot;
-    scene.cluster.work.retired.iter().find_map(|(id, address)| {
-        if let Some(answers) = scene.outside(*address).filter(|answers| answers.view.id == *id) {
-            return may_reset(scene, answers).then(|| {
-                let mut work = scene.work();
+fn clear_retired(input: &ClusterInput<'_>) -> Option<ClusterDecision> {
+    let picture = input.snapshot;
+    input.cluster.work.retired.iter().find_map(|(id, address)| {
+        if let Some(answers) = input.outside(*address).filter(|answers| answers.view.id == *id) {
+            return may_reset(input, answers).then(|| {
+                let mut work = input.work();
                 work.freed.insert(*address);
                 ClusterDecision::record_and_order(work, vec![ClusterOrder::new(*address, answers, OrderKind::Reset)])
             });
@@ -163,11 +163,11 @@ fn clear_retired(scene: &ClusterInput<'_>) -> Option<ClusterDecision> {
 /// Whether a replaced node holds nothing that is needed: it is a replica whose shard has another
 /// synced replica, or has neither keys nor slots. A node that leaves by plan needs no other replica
 /// if its shard is to have none.
-fn may_reset(scene: &ClusterInput<'_>, retired: &ClusterNodeReport) -> bool {
-    let picture = scene.snapshot;
+fn may_reset(input: &ClusterInput<'_>, retired: &ClusterNodeReport) -> bool {
+    let picture = input.snapshot;
     let primary = retired.view.own.primary.as_ref();
     let shard = primary.and_then(|primary| picture.nodes.get(primary)?.shard);
-    let mut planned = scene.cluster.work.slots.iter();
+    let mut planned = input.cluster.work.slots.iter();
     let leaves = planned.any(|slots| slots.plan.leaving.contains_key(&retired.view.id));
     let is_kept =
         |shard| picture.in_sync_replicas(shard).next().is_some() || leaves && picture.replicas(shard).next().is_none();
@@ -180,8 +180,8 @@ fn may_reset(scene: &ClusterInput<'_>, retired: &ClusterNodeReport) -> bool {
 }
 
 /// Ends a replacement that cannot continue, or is no longer needed.
-pub(super) fn drop_ended(scene: &ClusterInput<'_>, work: &mut ClusterWork) {
-    let picture = scene.snapshot;
+pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
+    let picture = input.snapshot;
     work.freed
         .retain(|address| picture.node_at(*address).is_none_or(|(_, node)| node.shard.is_none()));
     // Redis can elect a replaced node before it is forgotten. It has the data of its shard then, and stays.
@@ -196,14 +196,14 @@ pub(super) fn drop_ended(scene: &ClusterInput<'_>, work: &mut ClusterWork) {
         return;
     };
     let (old, joined) = (picture.nodes.get(&replacing.old), picture.nodes.get(&replacing.spare));
-    let spare = scene.joining_node(&replacing.spare, replacing.spare_address);
-    let has_met = scene.has_met(&replacing.spare, replacing.spare_address);
+    let spare = input.joining_node(&replacing.spare, replacing.spare_address);
+    let has_met = input.has_met(&replacing.spare, replacing.spare_address);
     let is_back = !replacing.is_asked && old.is_some_and(ObservedClusterNode::is_up);
     let is_needless = is_back && (!has_met || picture.is_primary(&replacing.old));
     let was_asked = picture.outside.contains_key(&replacing.spare_address);
     let is_unfit = !has_met
         && was_asked
-        && (spare.is_none() || spare_blocker(scene, replacing.spare_address, Some(replacing.shard)).is_some());
+        && (spare.is_none() || spare_blocker(input, replacing.spare_address, Some(replacing.shard)).is_some());
     let has_died = joined.is_some_and(|node| node.down_ms().is_some()) && !picture.is_primary(&replacing.spare);
     let has_no_shard = picture.uncovered.is_empty() && !picture.shards.contains_key(&replacing.shard);
     if has_died {

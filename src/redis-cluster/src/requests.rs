@@ -74,15 +74,15 @@ pub struct ClusterPlan {
 /// Runs the preflight checks for a request. Returns the plan, and the work that carries it out.
 /// `me` is the leader.
 pub fn check_request(
-    scene: &ClusterInput<'_>,
+    input: &ClusterInput<'_>,
     action: &ClusterAction,
     (me, witnesses): (NodeId, &UnreachableReports),
     found: &SlotFindings,
 ) -> (ClusterPlan, ClusterWork) {
     let mut check = ClusterPreflight {
-        scene,
+        input,
         plan: ClusterPlan::default(),
-        work: scene.work(),
+        work: input.work(),
     };
     match action {
         ClusterAction::Promote(address) => check.promote(*address),
@@ -92,14 +92,14 @@ pub fn check_request(
         ClusterAction::Reshard(by) => slots::reshard(&mut check, *by, found),
     }
     let ClusterPreflight { mut plan, work, .. } = check;
-    plan.name = scene.cluster.name.to_string();
-    plan.changes = plan.refused.is_empty() && work != scene.cluster.work;
+    plan.name = input.cluster.name.to_string();
+    plan.changes = plan.refused.is_empty() && work != input.cluster.work;
     (plan, work)
 }
 
 /// Collects the blockers, the description and the work for one request.
 pub(super) struct ClusterPreflight<'a> {
-    pub(super) scene: &'a ClusterInput<'a>,
+    pub(super) input: &'a ClusterInput<'a>,
     plan: ClusterPlan,
     pub(super) work: ClusterWork,
 }
@@ -114,53 +114,53 @@ impl<'a> ClusterPreflight<'a> {
     }
 
     fn node_at(&mut self, address: Address) -> Option<(&'a ClusterNodeId, &'a ObservedClusterNode, ShardNumber)> {
-        let found = self.scene.snapshot.node_at(address);
+        let found = self.input.snapshot.node_at(address);
         let found = found.and_then(|(id, node)| Some((id, node, node.shard?)));
-        let name = &self.scene.cluster.name;
+        let name = &self.input.cluster.name;
         self.refuse(found.is_none().then(|| format!("{address} is in no shard of {name}")));
         found
     }
 
     /// Adds the blockers that currently apply to all planned work.
     pub(super) fn refuse_if_busy(&mut self) {
-        let (scene, work) = (self.scene, &self.scene.cluster.work);
+        let (input, work) = (self.input, &self.input.cluster.work);
         let is_busy = work.is_pending() || work.moving.is_some();
-        let name = &scene.cluster.name;
+        let name = &input.cluster.name;
         let busy = is_busy
             .then(|| format!("other work is under way in {name}: it may go when cfgserver changes --watch ends"));
         self.refuse(
-            [scene.planned_work_blocker(), busy, scene.instability()]
+            [input.planned_work_blocker(), busy, input.instability()]
                 .into_iter()
                 .flatten(),
         );
     }
 
     fn promote(&mut self, address: Address) {
-        let scene = self.scene;
+        let input = self.input;
         let Some((id, node, shard)) = self.node_at(address) else {
             return;
         };
-        if scene.snapshot.is_primary(id) {
+        if input.snapshot.is_primary(id) {
             return self.add_line(format!("{address} is the primary of shard {shard} already"));
         }
         self.refuse_if_busy();
-        let against = primary::ineligibility(scene, shard, id, ShardMovePurpose::Stay);
+        let against = primary::ineligibility(input, shard, id, ShardMovePurpose::Stay);
         self.refuse(against.map(|why| format!("{address} {why}: it may go when that is over")));
-        let from = scene
+        let from = input
             .snapshot
             .primary(shard)
             .map_or(address, |(_, primary)| primary.address);
         self.add_line(format!(
             "shard {shard}: the primary moves from {from} to {address}; clients wait up to 0.1 s, and no write is lost"
         ));
-        match primary::reason_to_wait(scene, shard, node) {
+        match primary::reason_to_wait(input, shard, node) {
             Some(ClusterDecision::InProgress(why)) => self.add_line(why),
             Some(ClusterDecision::Blocked(why)) => self.refuse([why]),
             _ => {}
         }
         let wish = DesiredShardPrimary {
             to: id.clone(),
-            until: scene.log_time_in(WISH_MS.max(primary::cooldown_ms(scene, shard, node) * 2)),
+            until: input.log_time_in(WISH_MS.max(primary::cooldown_ms(input, shard, node) * 2)),
             spreads: false,
         };
         self.work.wishes.insert(shard, wish);
@@ -169,14 +169,14 @@ impl<'a> ClusterPreflight<'a> {
     }
 
     fn replace(&mut self, old: Address, by: Option<Address>) {
-        let (scene, picture) = (self.scene, self.scene.snapshot);
+        let (input, picture) = (self.input, self.input.snapshot);
         let Some((id, _, shard)) = self.node_at(old) else {
             return;
         };
         self.refuse_if_busy();
-        self.refuse(scene.unknown_node_blocker());
+        self.refuse(input.unknown_node_blocker());
         if picture.is_primary(id) {
-            let replicas = ranked_candidates(scene, shard, ShardMovePurpose::Leave);
+            let replicas = ranked_candidates(input, shard, ShardMovePurpose::Leave);
             match replicas.first() {
                 Some((_, next, None)) => {
                     self.add_line(format!("shard {shard}: the primary moves to {} first", next.address))
@@ -188,15 +188,15 @@ impl<'a> ClusterPreflight<'a> {
             }
         }
         let spare = match by {
-            Some(by) if scene.is_drained(by) => Err(format!("{by} stands on a drained host")),
-            Some(by) => spare_blocker(scene, by, Some(shard)).map_or(Ok(by), |why| Err(format!("{by} {why}"))),
-            None => choose_spare(scene, shard, id),
+            Some(by) if input.is_drained(by) => Err(format!("{by} stands on a drained host")),
+            Some(by) => spare_blocker(input, by, Some(shard)).map_or(Ok(by), |why| Err(format!("{by} {why}"))),
+            None => choose_spare(input, shard, id),
         };
         let spare = match spare {
             Ok(spare) => spare,
             Err(why) => return self.refuse([why]),
         };
-        let zone = match Zones::of(scene.state).of_ip(spare.ip) {
+        let zone = match Zones::of(input.state).of_ip(spare.ip) {
             "" => String::new(),
             zone => format!("zone {zone}, "),
         };
@@ -212,17 +212,17 @@ impl<'a> ClusterPreflight<'a> {
         self.add_line(format!(
             "shard {shard}: {spare} ({zone}empty) copies {size}; then {others} forget {old}{reset}"
         ));
-        self.work.replacing = scene.replacement(id, spare, true);
+        self.work.replacing = input.replacement(id, spare, true);
     }
 
     fn take_over(&mut self, at: &BTreeSet<Address>, me: NodeId, witnesses: &UnreachableReports) {
-        let (scene, picture) = (self.scene, self.scene.snapshot);
-        self.refuse(scene.orders_blocker());
+        let (input, picture) = (self.input, self.input.snapshot);
+        self.refuse(input.orders_blocker());
         for address in at {
             let why = match picture.outside.get(address) {
                 Some(Ok(answers)) if picture.nodes.contains_key(&answers.view.id) => continue,
                 Some(Err(why)) => why.to_string(),
-                _ => format!("is no node of {}", scene.cluster.name),
+                _ => format!("is no node of {}", input.cluster.name),
             };
             self.refuse([format!("{address} {why}")]);
         }
@@ -247,15 +247,15 @@ impl<'a> ClusterPreflight<'a> {
         self.work.recovery = Some(RedisClusterRecovery {
             dead,
             at: at.clone(),
-            until: scene.log_time_in(RECOVERY_MS.max(10 * scene.election_ms())),
+            until: input.log_time_in(RECOVERY_MS.max(10 * input.election_ms())),
             promoted_at: None,
         });
     }
 
     /// Returns the primaries to declare dead, and describes the resulting data loss.
     fn dead_primaries(&mut self, me: NodeId, witnesses: &UnreachableReports) -> BTreeSet<ClusterNodeId> {
-        let (scene, picture) = (self.scene, self.scene.snapshot);
-        let (name, all) = (&scene.cluster.name, picture.shards.len());
+        let (input, picture) = (self.input, self.input.snapshot);
+        let (name, all) = (&input.cluster.name, picture.shards.len());
         let missing: Vec<_> = picture
             .primaries()
             .filter(|(.., node)| node.unreachable_ms().is_some())
@@ -299,7 +299,7 @@ impl<'a> ClusterPreflight<'a> {
 
     /// Returns whether a replica can take the place of a dead primary.
     fn describe_dead(&mut self, shard: ShardNumber, primary: &ObservedClusterNode) -> bool {
-        let picture = self.scene.snapshot;
+        let picture = self.input.snapshot;
         let (address, silent) = (primary.address, format_duration(primary.unreachable_ms().unwrap_or(0)));
         let best = recovery::best_replica(picture, shard).map(|(id, _)| id);
         if matches!(primary.presence, NodeReachability::Unreachable(_)) {
@@ -321,8 +321,8 @@ impl<'a> ClusterPreflight<'a> {
             let lag = match (replica.info(), &primary.last) {
                 (None, _) => "does not answer".to_owned(),
                 (Some(_), None) => "may lack any number of writes: this node never saw the primary".to_owned(),
-                (Some(facts), Some(last)) => {
-                    let behind = data_size(last.instance_info.primary_offset.saturating_sub(facts.replica_offset));
+                (Some(info), Some(last)) => {
+                    let behind = data_size(last.instance_info.primary_offset.saturating_sub(info.replica_offset));
                     format!(
                         "is {behind} behind the primary as it was last seen, {} ago",
                         format_duration(picture.at.since(last.at))
@@ -338,7 +338,7 @@ impl<'a> ClusterPreflight<'a> {
     /// Checks that no cfgserver node reaches the dead primaries. One that only some nodes cannot
     /// reach may be alive, and accept writes alongside its successor.
     fn ask_witnesses(&mut self, dead: &BTreeSet<ClusterNodeId>, me: NodeId, witnesses: &UnreachableReports) {
-        let (scene, picture) = (self.scene, self.scene.snapshot);
+        let (input, picture) = (self.input, self.input.snapshot);
         let own = picture
             .nodes
             .iter()
@@ -346,7 +346,7 @@ impl<'a> ClusterPreflight<'a> {
         let own: BTreeMap<ClusterNodeId, DurationMs> = own.collect();
         let needed_ms = 2 * picture.node_timeout_ms;
         let (mut voters, mut reports, mut shortest_ms) = (0, 0, DurationMs::MAX);
-        for node in scene.state.electorate() {
+        for node in input.state.electorate() {
             voters += 1;
             let Some(missing) = Some(&own).filter(|_| node == me).or(witnesses.of(node, picture.at)) else {
                 self.add_line(format!("node {node} of cfgserver has not said what it sees"));

@@ -350,9 +350,9 @@ impl MockCluster {
             (line.primary, line.slots, line.epoch) = (Some(id(primary)), Slots::default(), epoch);
         });
         self.answers(node).info.own_epoch = epoch;
-        let facts = self.info(node);
-        (facts.role, facts.primary, facts.primary_link_up) = (Role::Replica, Some(at(primary)), true);
-        (facts.lineage, facts.keys) = (of_primary.lineage, of_primary.keys);
+        let info = self.info(node);
+        (info.role, info.primary, info.primary_link_up) = (Role::Replica, Some(at(primary)), true);
+        (info.lineage, info.keys) = (of_primary.lineage, of_primary.keys);
     }
 
     /// Swaps the roles of a replica and its primary.

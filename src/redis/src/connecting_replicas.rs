@@ -22,7 +22,7 @@ const POLLS_MAX: usize = 20;
 /// Whether the order may disconnect replicas in mid-handshake. That can happen if the instance
 /// dropped its replicas when it became a replica itself: they reconnect immediately, and then every
 /// second.
-pub(super) fn may_hit_replicas(order: &Order, facts: &InstanceInfo) -> bool {
+pub(super) fn may_hit_replicas(order: &Order, info: &InstanceInfo) -> bool {
     let disconnects = matches!(
         order,
         Order::ReplicaOf {
@@ -30,7 +30,7 @@ pub(super) fn may_hit_replicas(order: &Order, facts: &InstanceInfo) -> bool {
             ..
         }
     );
-    disconnects && facts.role == Role::Replica && facts.release.disconnects_replicas_on_demotion()
+    disconnects && info.role == Role::Replica && info.release.disconnects_replicas_on_demotion()
 }
 
 /// Waits until no replica is connecting, for a moment at most.

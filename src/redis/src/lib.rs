@@ -18,11 +18,11 @@ mod handshake;
 mod line_filter;
 mod link;
 mod order;
-mod order_form;
 mod order_link;
+mod order_pipeline;
 mod order_requests;
 mod permissions;
-mod question_link;
+mod query_link;
 mod replication;
 mod sent_secrets;
 mod sentinels;
@@ -36,11 +36,11 @@ pub use connection_lender::{ConnectionLender, LinkGuard, exclusive_link};
 pub use error::{LinkError, OrderError};
 pub use link::{InstanceTarget, Link, RedisReply, auth_error, auth_request, request};
 pub use order::LeaderConnectionName;
-use order_form::{OrderPipeline, OrderPipelineOutcome};
 pub use order_link::{OrderLink, find_other_clusters};
+use order_pipeline::{OrderPipeline, OrderPipelineOutcome};
 use order_requests::OrderRequests;
 pub use permissions::check_access;
-pub use question_link::QueryLink;
+pub use query_link::QueryLink;
 pub use replication::{
     BacklogLink, CommandReader, DeletedKey, DeletionCause, DeletionLookup, DivergedWritesError, DivergedWritesSource,
     ExpiryTracker, FullSyncLink, RdbFraming, ResyncError, StreamCommand, StreamError, StreamLink, WriteTally,

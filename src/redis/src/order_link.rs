@@ -32,7 +32,7 @@ pub struct OrderLink<T: Transport = InstanceTarget> {
     origin: Origin,
     /// When the instance was demoted, it had at most one replica: the candidate.
     was_followed_by_one: bool,
-    facts: InstanceInfo,
+    info: InstanceInfo,
 }
 
 impl<T: Transport> OrderLink<T> {
@@ -113,7 +113,7 @@ impl<T: Transport> OrderLink<T> {
         origin: Origin,
         transport: &T,
         name: &LeaderConnectionName,
-        facts: InstanceInfo,
+        info: InstanceInfo,
     ) -> Self {
         Self {
             transport: transport.clone(),
@@ -121,35 +121,35 @@ impl<T: Transport> OrderLink<T> {
             link,
             origin,
             was_followed_by_one: false,
-            facts,
+            info,
         }
     }
 
     async fn carry_out(&mut self, order: &Order, may_write: MayWrite<'_>) -> Result<Option<InstanceInfo>, OrderError> {
-        let may_hit_replicas = may_hit_replicas(order, &self.facts) && !self.was_followed_by_one;
-        if may_hit_replicas && self.facts.clients < MANY_CLIENTS {
+        let may_hit_replicas = may_hit_replicas(order, &self.info) && !self.was_followed_by_one;
+        if may_hit_replicas && self.info.clients < MANY_CLIENTS {
             wait_for_replicas(&self.transport, &mut self.link).await?;
         }
-        let mut requests = order.form(self.facts.failing_over);
+        let mut requests = order.form(self.info.failing_over);
         loop {
-            if !may_write(&self.facts) {
+            if !may_write(&self.info) {
                 return Err(OrderError::LeaseLost);
             }
             let mut answers = match exchange(&mut self.link, &requests.requests).await {
                 Ok(answers) => answers,
                 Err(error) => return self.check_after_close(order, error).await,
             };
-            let facts = info_from(answers.pop_back()).ok();
+            let info = info_from(answers.pop_back()).ok();
             // The fence and the next order need the current INFO.
-            if let Some(facts) = &facts {
-                if (self.facts.role, facts.role) == (Role::Primary, Role::Replica) {
-                    let followers = self.facts.replicas.len() + self.facts.named_replicas.len();
+            if let Some(info) = &info {
+                if (self.info.role, info.role) == (Role::Primary, Role::Replica) {
+                    let followers = self.info.replicas.len() + self.info.named_replicas.len();
                     self.was_followed_by_one = followers <= 1;
                 }
-                self.facts = facts.clone();
+                self.info = info.clone();
             }
             match requests.outcome(answers.make_contiguous()) {
-                OrderPipelineOutcome::Done => return Ok(facts),
+                OrderPipelineOutcome::Done => return Ok(info),
                 OrderPipelineOutcome::Refused(text) => return Err(OrderError::Refused(text)),
                 OrderPipelineOutcome::Retry {
                     pipeline: next,
@@ -171,19 +171,19 @@ impl<T: Transport> OrderLink<T> {
         if error != LinkError::Closed {
             return Err(error.into());
         }
-        let expected = self.facts.run_id.clone();
+        let expected = self.info.run_id.clone();
         *self = Self::establish(&self.transport, &self.name).await?;
         // The INFO of another process is returned as it is: the caller checks the run id.
-        if self.facts.run_id == expected && !order.is_confirmed_by(&self.facts) {
+        if self.info.run_id == expected && !order.is_confirmed_by(&self.info) {
             return Err(error.into());
         }
-        Ok(Some(self.facts.clone()))
+        Ok(Some(self.info.clone()))
     }
 }
 
 impl<T: Transport> InstanceConnection for OrderLink<T> {
-    fn facts(&self) -> &InstanceInfo {
-        &self.facts
+    fn last_info(&self) -> &InstanceInfo {
+        &self.info
     }
 
     fn send<'a>(
@@ -193,7 +193,7 @@ impl<T: Transport> InstanceConnection for OrderLink<T> {
         limit: Duration,
     ) -> BoxFuture<'a, Result<Vec<Reply>, OrderError>> {
         Box::pin(async move {
-            if !may_write(&self.facts) {
+            if !may_write(&self.info) {
                 return Err(OrderError::LeaseLost);
             }
             call(&self.transport, &mut self.link, requests, limit).await
@@ -209,8 +209,8 @@ impl<T: Transport> OrderConnection for OrderLink<T> {
     fn refresh(&mut self, limit: Duration) -> BoxFuture<'_, Result<InstanceInfo, OrderError>> {
         Box::pin(async move {
             let mut replies = call(&self.transport, &mut self.link, &[request(["INFO"])], limit).await?;
-            self.facts = info_from(replies.pop())?;
-            Ok(self.facts.clone())
+            self.info = info_from(replies.pop())?;
+            Ok(self.info.clone())
         })
     }
 
@@ -224,8 +224,8 @@ impl<T: Transport> OrderConnection for OrderLink<T> {
         limit: Duration,
     ) -> BoxFuture<'a, Result<Option<InstanceInfo>, OrderError>> {
         Box::pin(async move {
-            if self.facts.run_id != *expected {
-                let found = self.facts.run_id.clone();
+            if self.info.run_id != *expected {
+                let found = self.info.run_id.clone();
                 return Err(OrderError::OtherProcess { found });
             }
             let transport = self.transport.clone();

@@ -94,7 +94,7 @@ mod tests {
     use std::net::IpAddr;
 
     use super::*;
-    use crate::order_form::shown;
+    use crate::order_pipeline::shown;
     use crate::{OrderPipelineOutcome, RedisReply};
 
     fn lines(requests: &OrderPipeline) -> Vec<String> {

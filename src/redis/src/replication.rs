@@ -12,17 +12,17 @@
 
 mod command_reader;
 mod deletions;
+mod diverged_writes;
+mod expiry_tracker;
 mod history_link;
 mod key_changes;
-mod key_lives;
-mod own_writes;
 mod stream_link;
 mod tally;
 
 pub use command_reader::{CommandReader, StreamCommand, StreamError};
 pub use deletions::classify_deletions;
+pub use diverged_writes::{DivergedWritesError, DivergedWritesSource, read_diverged_writes};
+pub use expiry_tracker::{DeletedKey, DeletionCause, DeletionLookup, ExpiryTracker};
 pub use history_link::{BacklogLink, ResyncError};
-pub use key_lives::{DeletedKey, DeletionCause, DeletionLookup, ExpiryTracker};
-pub use own_writes::{DivergedWritesError, DivergedWritesSource, read_diverged_writes};
 pub use stream_link::{FullSyncLink, RdbFraming, StreamLink};
 pub use tally::{WriteTally, last_selected_database};

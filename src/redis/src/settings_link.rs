@@ -16,7 +16,7 @@ use crate::{InstanceTarget, LeaderConnectionName, LinkError, OrderError};
 pub struct SettingsLink<T: Transport = InstanceTarget> {
     transport: T,
     link: T::Connection,
-    facts: InstanceInfo,
+    info: InstanceInfo,
 }
 
 impl<T: Transport> SettingsLink<T> {
@@ -31,7 +31,7 @@ impl<T: Transport> SettingsLink<T> {
             let mut link = transport.connect().await?;
             Ok((handshake_without_list(&mut link, &name).await?, link))
         };
-        let (facts, link) = match with_timeout(transport, half, with_list).await {
+        let (info, link) = match with_timeout(transport, half, with_list).await {
             // CLIENT LIST may exceed the instance's output buffer limit, or take too long.
             Err(OrderError::Link(LinkError::Closed | LinkError::TimedOut)) => {
                 with_timeout(transport, half, without_list).await?
@@ -39,13 +39,13 @@ impl<T: Transport> SettingsLink<T> {
             opened => opened?,
         };
         let transport = transport.clone();
-        Ok(Self { transport, link, facts })
+        Ok(Self { transport, link, info })
     }
 }
 
 impl<T: Transport> InstanceConnection for SettingsLink<T> {
-    fn facts(&self) -> &InstanceInfo {
-        &self.facts
+    fn last_info(&self) -> &InstanceInfo {
+        &self.info
     }
 
     fn send<'a>(
@@ -55,7 +55,7 @@ impl<T: Transport> InstanceConnection for SettingsLink<T> {
         limit: Duration,
     ) -> BoxFuture<'a, Result<Vec<Reply>, OrderError>> {
         Box::pin(async move {
-            if !may_write(&self.facts) {
+            if !may_write(&self.info) {
                 return Err(OrderError::LeaseLost);
             }
             call(&self.transport, &mut self.link, requests, limit).await

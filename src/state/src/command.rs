@@ -461,11 +461,11 @@ pub struct SwitchProof {
 }
 
 impl SwitchProof {
-    pub fn of(facts: &InstanceInfo) -> Self {
+    pub fn of(info: &InstanceInfo) -> Self {
         Self {
-            run_id: facts.run_id.clone(),
-            lineage: facts.lineage.clone(),
-            fork: Fork::of(facts),
+            run_id: info.run_id.clone(),
+            lineage: info.lineage.clone(),
+            fork: Fork::of(info),
         }
     }
 }

@@ -380,7 +380,7 @@ pub(super) fn reset(change: &mut ApplyContext<'_>, resets: &[ResetGroup]) -> Res
 
 pub(super) fn learn(mut group: Group, change: &mut ApplyContext<'_>, members: &BTreeMap<Address, ReplicatedMember>) {
     let before = group.members.clone();
-    for (address, facts) in members {
+    for (address, info) in members {
         let elsewhere = change
             .state
             .group_at(*address)
@@ -391,14 +391,14 @@ pub(super) fn learn(mut group: Group, change: &mut ApplyContext<'_>, members: &B
         }
         let known = before.get(address);
         // A leader of an earlier version knows of no priorities: what is on record stays.
-        let priority = facts.priority.or(known.and_then(|known| known.priority));
+        let priority = info.priority.or(known.and_then(|known| known.priority));
         let learnt = Member {
             priority,
             // The leader may have planned this before an operator decided otherwise.
             reads: known.and_then(|known| known.reads.clone()),
-            old: facts.old.filter(|_| change.level() >= STALE_DATA_LEVEL),
-            ephemeral: facts.ephemeral && change.level() >= EVIDENCE_LEVEL,
-            ..facts.clone()
+            old: info.old.filter(|_| change.level() >= STALE_DATA_LEVEL),
+            ephemeral: info.ephemeral && change.level() >= EVIDENCE_LEVEL,
+            ..info.clone()
         };
         group.members.insert(*address, learnt);
         if known.is_none() {

@@ -1,10 +1,6 @@
 //! The replicated state, its records on disk, and its indexes.
 
-mod drains;
 mod identifiers;
-mod memberships;
-mod pools;
-mod redis_clusters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,10 +9,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_model::access::{User, Users};
-use cfgserver_model::pools::{JoinedPoolsRecord, Pool, PoolName};
+use cfgserver_model::pools::{JoinedPoolsRecord, Pool, PoolName, Split};
 use cfgserver_model::{
-    Address, ClockReading, ClusterId, Drain, Group, GroupId, GroupName, Membership, Node, NodeId, OrderAuthority,
-    PlannedWorkMode, RedisCluster, RedisClusterName, RegionTakeover, Revision, RunId, Timestamp, is_default,
+    Address, ClockReading, ClusterId, DesiredPrimary, Drain, Group, GroupConfig, GroupId, GroupName, Membership, Node,
+    NodeId, NodeRole, OrderAuthority, PlannedWorkMode, RedisCluster, RedisClusterConfig, RedisClusterName,
+    RegionTakeover, Revision, RunId, Timestamp, is_default, settings,
 };
 use identifiers::GroupsById;
 use imbl::ordmap::DiffItem;
@@ -467,4 +464,296 @@ fn replids(group: &Group) -> impl Iterator<Item = Arc<str>> + '_ {
         .into_iter()
         .flat_map(|lineage| [Some(lineage.replid.clone()), lineage.replid2.clone()])
         .flatten()
+}
+
+/// Queries about drains, planned work, and what runs on a host.
+impl State {
+    pub fn drains(&self) -> impl Iterator<Item = (&IpAddr, &Arc<Drain>)> {
+        self.drains.iter()
+    }
+
+    /// Returns a host's drain, including one that has ended and is moving primaries back.
+    pub fn drain(&self, host: IpAddr) -> Option<&Arc<Drain>> {
+        self.drains.get(&host)
+    }
+
+    /// Whether a drain is in force on a host, so that it should run no primary.
+    pub fn is_drained(&self, host: IpAddr) -> bool {
+        self.drains.get(&host).is_some_and(|drain| drain.is_active())
+    }
+
+    /// Whether a group's member runs on a drained host.
+    pub fn is_on_drained_host(&self, group: &Group, member: Address) -> bool {
+        group.is_on_host(member, |host| self.is_drained(host))
+    }
+
+    pub fn groups_on(&self, host: IpAddr) -> BTreeSet<GroupId> {
+        let at = |port| Address { ip: host, port };
+        self.addresses.range(at(0)..=at(u16::MAX)).map(|(_, id)| *id).collect()
+    }
+
+    pub fn primaries_on(&self, host: IpAddr) -> impl Iterator<Item = &Arc<Group>> {
+        let groups = self.groups_on(host).into_iter().filter_map(|id| self.group(id));
+        groups.filter(move |group| group.is_on_host(group.primary, |ip| ip == host))
+    }
+
+    /// Whether a host has the primary of a group or of a shard.
+    pub fn has_primaries_on(&self, host: IpAddr) -> bool {
+        self.primaries_on(host).next().is_some() || self.shard_primaries_on(host) > 0
+    }
+
+    /// Returns the groups whose primary should move, each with its placement goal.
+    pub fn placement_goals(&self) -> impl Iterator<Item = (&Arc<Group>, &Arc<DesiredPrimary>)> {
+        let groups = self.wishes.iter().filter_map(|id| self.group(*id));
+        groups.filter_map(|group| Some((group, group.wish.as_ref()?)))
+    }
+
+    /// Whether there is any planned work to check, including records of instances that have left.
+    pub fn has_planned_work(&self) -> bool {
+        let is_idle = self.drains.is_empty() && self.memberships.is_empty() && self.wishes.is_empty();
+        let spreads = self.redis_clusters().any(|cluster| !cluster.work.wishes.is_empty());
+        !is_idle || spreads || self.splits().next().is_some()
+    }
+
+    /// Returns the groups affected by planned work: a drain, a placement goal, a membership change
+    /// or a split.
+    pub fn groups_with_planned_work(&self) -> BTreeSet<GroupId> {
+        let drained = self
+            .drains
+            .iter()
+            .flat_map(|(host, drain)| self.groups_of_drain(*host, drain));
+        let changing = self.memberships().filter(|(_, membership)| membership.is_active());
+        let wishes = self.wishes.iter().copied();
+        let splits = self.splits().flat_map(|(_, name, split)| [name, &split.from]);
+        let splits = splits.filter_map(|name| Some(self.group_named(name.as_str())?.id));
+        let changing = changing.map(|(id, _)| *id);
+        drained.chain(changing).chain(wishes).chain(splits).collect()
+    }
+
+    /// Returns the groups affected by a drain: those with an instance on the host, and those whose
+    /// primary it moved away.
+    pub fn groups_of_drain(&self, host: IpAddr, drain: &Drain) -> BTreeSet<GroupId> {
+        let mut groups = self.groups_on(host);
+        groups.extend(drain.primaries.keys());
+        groups
+    }
+
+    /// Whether the cluster keeps its Raft majority without the nodes on the hosts that match
+    /// `is_away`. A node addressed by host name never matches.
+    pub fn keeps_majority(&self, is_away: impl Fn(IpAddr) -> bool) -> bool {
+        self.keeps_majority_without(|node| {
+            let ip = node.host().parse::<IpAddr>();
+            ip.is_ok_and(|ip| is_away(ip.to_canonical()))
+        })
+    }
+
+    /// Whether the cluster keeps its Raft majority without the nodes that match `is_away`.
+    pub fn keeps_majority_without(&self, is_away: impl Fn(&Node) -> bool) -> bool {
+        let voters = self.header.nodes.values().filter(|node| node.role == NodeRole::Voter);
+        let (mut all, mut there) = (0_usize, 0);
+        for node in voters {
+            all += 1;
+            there += usize::from(!is_away(node));
+        }
+        all == 0 || there > all / 2
+    }
+
+    pub(crate) fn put_drain(&mut self, host: IpAddr, drain: Drain) {
+        self.drains.insert(host, Arc::new(drain));
+    }
+
+    pub(crate) fn take_drain(&mut self, host: IpAddr) {
+        self.drains.remove(&host);
+    }
+}
+
+/// Queries about instances that are joining groups, leaving them, or have left.
+impl State {
+    /// Returns each group's record of joining, leaving and former instances.
+    pub fn memberships(&self) -> impl Iterator<Item = (&GroupId, &Arc<Membership>)> {
+        self.memberships.iter()
+    }
+
+    /// Returns a group's record of joining, leaving and former instances, if it has one.
+    pub fn membership(&self, group: GroupId) -> Option<&Arc<Membership>> {
+        self.memberships.get(&group)
+    }
+
+    /// Returns the groups whose membership record differs from an earlier state.
+    pub fn memberships_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = GroupId> {
+        before.memberships.diff(&self.memberships).map(|change| match change {
+            DiffItem::Add(id, _) | DiffItem::Update { new: (id, _), .. } | DiffItem::Remove(id, _) => *id,
+        })
+    }
+
+    /// Returns the group that the instance at this address is joining or has left. Such an instance
+    /// is not a member, even if a primary lists it.
+    pub fn joining_or_left_group(&self, address: Address) -> Option<GroupId> {
+        self.outsiders.get(&address).copied()
+    }
+
+    pub(crate) fn put_membership(&mut self, group: GroupId, membership: Membership) {
+        self.take_membership(group);
+        for address in membership.joining.keys().chain(membership.left.keys()) {
+            self.outsiders.insert(*address, group);
+        }
+        self.memberships.insert(group, Arc::new(membership));
+    }
+
+    pub(crate) fn take_membership(&mut self, group: GroupId) {
+        let Some(known) = self.memberships.remove(&group) else {
+            return;
+        };
+        for address in known.joining.keys().chain(known.left.keys()) {
+            if self.outsiders.get(address) == Some(&group) {
+                self.outsiders.remove(address);
+            }
+        }
+    }
+}
+
+/// Queries about pools, their splits, and the groups' definitions in the last applied fleet file.
+impl State {
+    /// All pools in the order of their names.
+    pub fn pools(&self) -> impl Iterator<Item = &Arc<Pool>> {
+        self.pools.values()
+    }
+
+    pub fn pool_count(&self) -> usize {
+        self.pools.len()
+    }
+
+    pub fn pool(&self, name: &str) -> Option<&Arc<Pool>> {
+        self.pools.get(name)
+    }
+
+    /// Returns the pools that use each group, omitting groups without any. The map's identity
+    /// changes whenever a pool's servers change.
+    pub fn pools_by_group(&self) -> &OrdMap<GroupName, Vec<PoolName>> {
+        &self.pools_of
+    }
+
+    pub fn pools_of(&self, group: &GroupName) -> &[PoolName] {
+        self.pools_of.get(group).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Returns a group's definition in the last applied fleet file, if it has one.
+    pub fn applied(&self, group: GroupId) -> Option<&Arc<AppliedGroup>> {
+        self.applied.get(&group)
+    }
+
+    /// Returns all splits in progress, each with its pool and the name of the new group.
+    pub fn splits(&self) -> impl Iterator<Item = (&Arc<Pool>, &GroupName, &Split)> {
+        let pools = self.splitting.iter().filter_map(|name| self.pool(name.as_str()));
+        pools.flat_map(|pool| pool.splits.iter().map(move |(name, split)| (pool, name, split)))
+    }
+
+    pub(crate) fn put_pool(&mut self, pool: Pool) {
+        self.take_pool(&pool.name);
+        for server in &pool.config.servers {
+            let mut pools = self.pools_of.get(&server.group).cloned().unwrap_or_default();
+            if let Err(place) = pools.binary_search(&pool.name) {
+                pools.insert(place, pool.name.clone());
+                self.pools_of.insert(server.group.clone(), pools);
+            }
+        }
+        self.replace_pool(pool);
+    }
+
+    pub(crate) fn take_pool(&mut self, name: &PoolName) -> Option<Arc<Pool>> {
+        let pool = self.pools.remove(name)?;
+        self.splitting.remove(name);
+        for server in &pool.config.servers {
+            let Some(mut pools) = self.pools_of.get(&server.group).cloned() else {
+                continue;
+            };
+            pools.retain(|other| other != name);
+            if pools.is_empty() {
+                self.pools_of.remove(&server.group);
+            } else {
+                self.pools_of.insert(server.group.clone(), pools);
+            }
+        }
+        Some(pool)
+    }
+
+    /// Stores a pool whose server list is unchanged, so that the index of pools by group stays
+    /// valid.
+    pub(crate) fn replace_pool(&mut self, pool: Pool) {
+        if pool.splits.is_empty() {
+            self.splitting.remove(&pool.name);
+        } else {
+            self.splitting.insert(pool.name.clone());
+        }
+        self.pools.insert(pool.name.clone(), Arc::new(pool));
+    }
+
+    pub(crate) fn put_applied(&mut self, group: GroupId, applied: Arc<AppliedGroup>) {
+        self.applied.insert(group, applied);
+    }
+
+    pub(crate) fn take_applied(&mut self, group: GroupId) {
+        self.applied.remove(&group);
+    }
+}
+
+/// Queries about Redis Clusters and the hosts that they run on.
+impl State {
+    /// All Redis Clusters in the order of their names.
+    pub fn redis_clusters(&self) -> impl Iterator<Item = &Arc<RedisCluster>> {
+        self.redis_clusters.values()
+    }
+
+    pub fn redis_cluster(&self, name: &str) -> Option<&Arc<RedisCluster>> {
+        self.redis_clusters.get(name)
+    }
+
+    /// The Redis Cluster that has a node at this address.
+    pub fn redis_cluster_at(&self, address: Address) -> Option<&Arc<RedisCluster>> {
+        self.redis_clusters().find(|cluster| cluster.node_at(address).is_some())
+    }
+
+    /// The Redis Clusters with a node on a host.
+    pub fn redis_clusters_on(&self, host: IpAddr) -> impl Iterator<Item = &Arc<RedisCluster>> {
+        self.redis_clusters()
+            .filter(move |cluster| cluster.nodes_on(host).next().is_some())
+    }
+
+    /// Returns the Redis Clusters with a node on any of these hosts.
+    pub fn redis_clusters_on_any<'a>(
+        &'a self,
+        hosts: &'a BTreeSet<IpAddr>,
+    ) -> impl Iterator<Item = &'a Arc<RedisCluster>> {
+        self.redis_clusters()
+            .filter(|cluster| cluster.nodes.values().any(|node| hosts.contains(&node.address.ip)))
+    }
+
+    /// Returns the number of shard primaries on a host, as last observed by the leader.
+    pub fn shard_primaries_on(&self, host: IpAddr) -> usize {
+        let nodes = self.redis_clusters().flat_map(|cluster| cluster.nodes_on(host));
+        nodes.filter(|(_, node)| node.is_primary).count()
+    }
+
+    /// Returns the number of shard primaries that a drain has moved off a host.
+    pub fn shards_taken_from(&self, host: IpAddr) -> usize {
+        self.redis_clusters()
+            .flat_map(|cluster| cluster.shards_drained_from(host))
+            .count()
+    }
+
+    /// Returns the effective credentials, TLS settings and mode of a Redis Cluster: its own
+    /// settings over the fleet defaults.
+    pub fn config_of(&self, config: &RedisClusterConfig) -> GroupConfig {
+        let defaults = self.defaults().map(|defaults| defaults.settings.as_slice());
+        let levels = defaults.into_iter().chain([config.settings.as_slice()]);
+        settings::inherited(&GroupConfig::default(), levels)
+    }
+
+    pub(crate) fn put_redis_cluster(&mut self, cluster: RedisCluster) {
+        self.redis_clusters.insert(cluster.name.clone(), Arc::new(cluster));
+    }
+
+    pub(crate) fn take_redis_cluster(&mut self, name: &RedisClusterName) {
+        self.redis_clusters.remove(name);
+    }
 }

@@ -91,8 +91,8 @@ impl Cluster {
         let seen: BTreeMap<Address, Result<InstanceInfo, QueryError>> =
             instances.map(|at| (*at, Ok(self.newcomer(*at)))).collect();
         let keys = |_: &_| Some(1_000);
-        let found = |(address, facts): (&Address, &Result<InstanceInfo, QueryError>)| {
-            let found = facts.clone().map(JoiningInstanceInfo::from);
+        let found = |(address, info): (&Address, &Result<InstanceInfo, QueryError>)| {
+            let found = info.clone().map(JoiningInstanceInfo::from);
             (*address, found)
         };
         let newcomers = seen.iter().map(found).collect();

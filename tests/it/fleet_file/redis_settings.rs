@@ -32,7 +32,7 @@ fn answered(cluster: &mut Cluster, full: usize) {
         let value = |name: &'static str| (name, wanted.get(name).map(|(value, _)| (*value).to_owned()));
         for address in group.members.keys() {
             let is_full = cluster.instances.len() < full;
-            let facts = InstancePlanInfo {
+            let info = InstancePlanInfo {
                 settings: Some(ObservedSettings::Values(BTreeMap::from([
                     value("maxmemory"),
                     value("maxmemory-policy"),
@@ -40,7 +40,7 @@ fn answered(cluster: &mut Cluster, full: usize) {
                 memory: Some((if is_full { gib - 1 } else { gib / 2 }, gib)),
                 ..InstancePlanInfo::default()
             };
-            cluster.instances.insert(*address, facts);
+            cluster.instances.insert(*address, info);
         }
     }
 }
@@ -100,8 +100,8 @@ fn an_instance_that_differs_is_shown_and_changed_by_the_same_file() {
     }));
     let address = "10.1.0.1:3".parse().unwrap();
     let settings = BTreeMap::from([("maxmemory-policy", Some("allkeys-lru".to_owned()))]);
-    let facts = cluster.instances.get_mut(&address).unwrap();
-    facts.settings = Some(ObservedSettings::Values(settings));
+    let info = cluster.instances.get_mut(&address).unwrap();
+    info.settings = Some(ObservedSettings::Values(settings));
     let (plan, change) = cluster.plan(&request(&fleet("noeviction")));
     let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     let line = "~ defaults: redis.maxmemory-policy allkeys-lru -> noeviction\n    1 instance changes";
@@ -128,14 +128,14 @@ fn a_part_of_a_value_that_redis_does_not_show_is_sent_once() {
     let mut cluster = Cluster::new();
     cluster.apply(group);
     let name = "notify-keyspace-events";
-    let facts = InstancePlanInfo {
+    let info = InstancePlanInfo {
         settings: Some(ObservedSettings::Values(BTreeMap::from([(
             name,
             Some("AKE".to_owned()),
         )]))),
         ..InstancePlanInfo::default()
     };
-    cluster.instances.insert("10.1.0.1:1".parse().unwrap(), facts);
+    cluster.instances.insert("10.1.0.1:1".parse().unwrap(), info);
     let plan = cluster.apply(&file);
     let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     assert!(text.contains("redis.notify-keyspace-events AKE -> AKEn"), "{text}");

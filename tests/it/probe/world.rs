@@ -166,12 +166,12 @@ impl ProbedGroup {
         self.learn_facts(address, ReplicatedMember::default());
     }
 
-    pub(super) fn learn_facts(&self, address: Address, facts: ReplicatedMember) {
+    pub(super) fn learn_facts(&self, address: Address, info: ReplicatedMember) {
         let group = self.board.state().group(self.group).unwrap().clone();
         self.apply(Command::Learn {
             group: group.id,
             on: group.version,
-            members: BTreeMap::from([(address, facts)]),
+            members: BTreeMap::from([(address, info)]),
         });
     }
 
@@ -210,7 +210,7 @@ impl ProbedGroup {
     }
 
     pub(super) async fn wait_facts(&self, address: Address, good: impl Fn(&InstanceInfo) -> bool) -> Arc<InstanceInfo> {
-        let has = |seen: &Sighting| seen.last_info.as_ref().is_some_and(|facts| good(facts));
+        let has = |seen: &Sighting| seen.last_info.as_ref().is_some_and(|info| good(info));
         self.wait_sighting("the facts are there", address, has)
             .await
             .last_info

@@ -220,8 +220,8 @@ impl ConstructedFleet {
     /// The primary of a group was made a replica of another instance.
     pub(super) fn make_replica(&mut self, name: &str) {
         let other = *self.group(name).replicas().next().unwrap().0;
-        let facts = Arc::make_mut(self.seen(name, Role::Primary).last_info.as_mut().unwrap());
-        (facts.role, facts.primary_host, facts.primary_port) = (Role::Replica, other.ip.to_string(), other.port);
+        let info = Arc::make_mut(self.seen(name, Role::Primary).last_info.as_mut().unwrap());
+        (info.role, info.primary_host, info.primary_port) = (Role::Replica, other.ip.to_string(), other.port);
     }
 
     /// Adds groups of one instance: the fleet file wants one so, the other was only monitored.

@@ -324,12 +324,12 @@ fn a_region_that_is_behind_names_the_replica_that_needs_an_upgrade() {
     let mut fleet = fleet();
     fleet.in_regions();
     let primary = fleet.seen("orders-server017", Role::Primary);
-    let facts = Arc::make_mut(primary.last_info.as_mut().unwrap());
-    facts.release = parse_info(b"redis_version:8.8.0\r\nrun_id:a\r\nrole:master\r\n")
+    let info = Arc::make_mut(primary.last_info.as_mut().unwrap());
+    info.release = parse_info(b"redis_version:8.8.0\r\nrun_id:a\r\nrole:master\r\n")
         .unwrap()
         .release;
-    (facts.primary_offset, facts.replicas) = (9_000, Vec::new());
-    Arc::make_mut(&mut primary.offset_history).record(facts, primary.last_info_at.unwrap().minus(90_000));
+    (info.primary_offset, info.replicas) = (9_000, Vec::new());
+    Arc::make_mut(&mut primary.offset_history).record(info, primary.last_info_at.unwrap().minus(90_000));
     let replica = fleet.seen("orders-server017", Role::Replica);
     Arc::make_mut(replica.last_info.as_mut().unwrap()).primary_link_up = false;
     let problems = fleet.status().problems;

@@ -1,36 +1,37 @@
 //! A node without sockets: a state that commands are applied to, sightings that a test sets, one connection.
 
-mod addresses;
 mod clients;
-mod cluster;
-mod failovers;
-mod named;
-mod pools;
-mod proxies;
 mod scripts;
-mod seen;
-mod writes;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use cfgserver_api::commands::{Effect, LocalAction, RANDOM_BYTES, Session, dispatch};
-use cfgserver_api::view::{Files, ListenerMode, Stats, View};
-use cfgserver_leader::messages::{NodeStatus, RaftRole, WriteError};
+use cfgserver_api::view::{Files, ListenerMode, LocalKnowledge, Stats, View};
+use cfgserver_leader::fleet::{FleetPlanInput, FleetRequest, InstancePlanInfo, plan};
+use cfgserver_leader::messages::{MonitorByHostName, NodeStatus, PeerStatus, RaftRole, Write, WriteError, WriteReply};
+use cfgserver_leader::planned_work::{FleetObservations, JoinRequirements, PlannedRequest, check_drain};
 use cfgserver_model::access::DenialLog;
+use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
 use cfgserver_model::resp::{Reply, Request, encode};
+use cfgserver_model::ring::{Distribution, HashTag, KeyHash, RingConfig};
 use cfgserver_model::runtime_settings::RuntimeSettings;
 use cfgserver_model::{
-    Address, ClockReading, FailoverAbortReason, GroupId, GroupName, Instant, Lineage, Member, MyId, NodeId,
-    RequestedBy, RunId, Setting, Timestamp,
+    Address, AofState, ClockReading, Event, EventKind, FailoverAbortReason, FailoverKind, FullSyncProgress, GroupId,
+    GroupName, HostName, InstanceInfo, InstanceRef, Instant, Lineage, LinkState, LoadedKeys, Member, MemorySizes, MyId,
+    Node, NodeId, NodeRole, ReconfStep, RequestCounts, RequestedBy, Role, RunId, ServerRelease, Setting, Sighting,
+    Sightings, Timestamp, Verdict,
 };
+use cfgserver_state::foreign_sentinels::ForeignSentinels;
+use cfgserver_state::keepers::KeeperRequest;
+use cfgserver_state::proxies::{KnownProxies, ObservedProxy, ProxyRegistry, ProxyRequest};
 use cfgserver_state::sentinel::{RenderedEvent, StateTransition, render_event_with_hosts};
-use cfgserver_state::{Command, CommandOutcome, Entry, IneligibleReason, SharedSetting, State, apply};
+use cfgserver_state::{
+    Command, CommandOutcome, Entry, FleetChange, IneligibleReason, PoolChange, SharedSetting, State, SwitchProof, apply,
+};
 use clients::OneClient;
-use proxies::Proxies;
 use scripts::Scripts;
-use seen::Seen;
 
 const WALL_START: Timestamp = Timestamp(1_700_000_000_000);
 
@@ -478,4 +479,447 @@ fn run_id(address: &str) -> RunId {
 
 fn my_id(id: NodeId) -> MyId {
     MyId(format!("{id:040x}").into())
+}
+
+/// Where the primaries are, for the test that looks for their addresses in replies.
+impl TranscriptNode {
+    /// The primaries of all groups. None for a subscriber, which is sent addresses without asking for them.
+    pub(crate) fn primaries(&self) -> Vec<Address> {
+        let groups = self.state.groups().filter(|_| !self.session.subscribed());
+        groups.map(|group| group.primary).collect()
+    }
+}
+
+/// The nodes of the cluster, in the world of a transcript.
+impl TranscriptNode {
+    fn nodes(&mut self, count: NodeId) {
+        let node = |id: NodeId| Node {
+            address: format!("10.0.9.{id}:26379"),
+            incarnation: format!("incarnation{id}"),
+            my_id: my_id(id),
+            role: NodeRole::Voter,
+            labels: BTreeMap::new(),
+        };
+        let peer = |id: NodeId| PeerStatus {
+            id,
+            matched: Some(12),
+            contact_ms: Some(30),
+            down: false,
+            release: None,
+            ..PeerStatus::default()
+        };
+        self.node.peers = (2..=count).map(peer).collect();
+        self.done(Command::Nodes {
+            nodes: (1..=count).map(|id| (id, node(id))).collect(),
+        });
+    }
+
+    /// The node begins anew with this state, from a backup.
+    fn restore(&mut self, has_seen_primaries: bool) {
+        self.state = std::mem::take(&mut self.state).restored(1, self.wall, self.wall, None);
+        self.node.started = self.now;
+        let groups = self.state.groups().filter(|_| has_seen_primaries);
+        let groups: Vec<_> = groups.map(|group| (group.id, group.version)).collect();
+        for (group, on) in groups {
+            self.done(Command::Prove { group, on });
+        }
+    }
+}
+
+/// Failovers, a step at a time, in the world of a transcript.
+impl TranscriptNode {
+    fn open(&mut self, name: &str, address: &str) {
+        let (group, on, _) = self.planned(name);
+        self.done(Command::OpenFailover {
+            group,
+            on,
+            kind: FailoverKind::Automatic,
+            votes: 2,
+            silent_ms: None,
+            candidate: address.parse().unwrap(),
+            run_id: run_id(address),
+        });
+    }
+
+    fn complete(&mut self, name: &str) {
+        let (group, on, epoch) = self.planned(name);
+        let failover = self.state.group(group).unwrap().failover.clone().unwrap();
+        let proof = SwitchProof {
+            run_id: failover.candidate_run_id,
+            lineage: Some(lineage()),
+            fork: None,
+        };
+        self.done(Command::CompletePromotion {
+            group,
+            on,
+            epoch,
+            proof,
+        });
+    }
+
+    fn reconf(&mut self, name: &str, address: &str, step: &str) {
+        let (group, on, epoch) = self.planned(name);
+        let step = match step {
+            "sent" => ReconfStep::Sent,
+            "inprog" => ReconfStep::InProgress,
+            "done" => ReconfStep::Done,
+            other => panic!("no such step: {other}"),
+        };
+        let steps = BTreeMap::from([(address.parse().unwrap(), step)]);
+        self.done(Command::Reconfigured {
+            group,
+            on,
+            epoch,
+            steps,
+        });
+    }
+
+    fn end(&mut self, name: &str) {
+        let (group, on, epoch) = self.planned(name);
+        self.done(Command::EndFailover {
+            group,
+            on,
+            epoch,
+            timed_out: false,
+        });
+    }
+}
+
+/// Instances with host names, in the world of a transcript.
+impl TranscriptNode {
+    /// No name resolves here, but one.
+    fn monitor_named(&mut self, wanted: MonitorByHostName) -> Result<WriteReply, WriteError> {
+        if wanted.host.as_str() != "localhost" {
+            return Err(WriteError::Unresolved);
+        }
+        let outcome = self.apply(wanted.into_command([127, 0, 0, 1].into()));
+        let revision = self.state.revision();
+        Ok(WriteReply::Outcome { outcome, revision })
+    }
+
+    fn name_member(&mut self, name: &str, address: &str, host: &str) {
+        let (group, on, _) = self.planned(name);
+        let hosts = BTreeMap::from([(address.parse().unwrap(), HostName::new(host).unwrap())]);
+        self.done(Command::Name { group, on, hosts });
+    }
+
+    fn readdress(&mut self, name: &str, from: &str, to: &str) {
+        let (group, on, _) = self.planned(name);
+        let (from, to) = (from.parse().unwrap(), to.parse().unwrap());
+        self.done(Command::Readdress { group, on, from, to });
+    }
+}
+
+/// Pools, in the world of a transcript.
+impl TranscriptNode {
+    /// No instance answers here.
+    fn fleet(&mut self, request: &FleetRequest) -> Result<WriteReply, WriteError> {
+        let around = FleetPlanInput {
+            seeds: &BTreeMap::new(),
+            joined: &BTreeMap::new(),
+            keepers: &[],
+            new_instances: &BTreeMap::new(),
+            keys: &|_| None,
+            joining_instances: &BTreeMap::new(),
+            data: &|_| JoinRequirements::default(),
+            samples: &BTreeMap::new(),
+            agentless_proxies: &|_| Vec::new(),
+            ejecting_proxies: &|_| Vec::new(),
+            proxies_with_newer_ring: &|_, _| Vec::new(),
+            client_lists: &|_| Default::default(),
+            sentinels: &BTreeMap::new(),
+            instance: &|_, _| InstancePlanInfo::default(),
+        };
+        let (plan, _) = plan(&self.state, request, &around);
+        match plan.refused.first() {
+            Some(refusal) if request.apply => Err(WriteError::RefusedWithCode(refusal.as_reply())),
+            _ => Ok(WriteReply::Told(vec![serde_json::to_string(&plan).unwrap()])),
+        }
+    }
+
+    fn put_pool(&mut self, name: &str, words: &[&str]) {
+        let [hash, distribution, tag, servers @ ..] = words else {
+            panic!("pool NAME HASH DISTRIBUTION TAG GROUP:WEIGHT ...")
+        };
+        let rules = RingConfig {
+            hash: KeyHash::from_name(hash).unwrap(),
+            distribution: Distribution::from_name(distribution).unwrap(),
+            hash_tag: HashTag::new(tag).ok(),
+        };
+        let server = |text: &&str| {
+            let (group, weight) = text.split_once(':').unwrap();
+            PoolServer {
+                name: ServerName::new(group).unwrap(),
+                weight: weight.parse().unwrap(),
+                group: GroupName::new(group).unwrap(),
+            }
+        };
+        self.configure_pool(name, PoolConfig::new(rules, servers.iter().map(server).collect()));
+    }
+
+    /// The leader finds that this replica may serve reads of a pool.
+    fn put_readable(&mut self, pool: &str, group: &str, address: &str) {
+        let known = self.state.pool(pool).unwrap().clone();
+        let mut config = PoolConfig::clone(&known.config);
+        config.reads.read_replicas = true;
+        self.configure_pool(pool, config);
+        let groups = BTreeMap::from([(GroupName::new(group).unwrap(), [address.parse().unwrap()].into())]);
+        let pools = BTreeMap::from([(known.name.clone(), groups)]);
+        self.done(Command::SetReadable { pools });
+    }
+
+    fn configure_pool(&mut self, name: &str, config: PoolConfig) {
+        let on = self.state.pool(name).map_or(0, |pool| pool.changed);
+        let config = Some(config.into());
+        let change = FleetChange {
+            pools: BTreeMap::from([(PoolName::new(name).unwrap(), PoolChange { on, config })]),
+            ..FleetChange::default()
+        };
+        let change = Box::new(change);
+        self.done(Command::ApplyFleet { change });
+    }
+}
+
+#[derive(Default)]
+struct Proxies {
+    known: KnownProxies,
+    registry: ProxyRegistry,
+}
+
+/// The proxies that the node of a transcript knows. It leads.
+impl TranscriptNode {
+    fn ask_registry(&mut self, request: ProxyRequest) -> WriteReply {
+        let (state, now) = (&self.state, self.now);
+        let registry = self.proxies.registry.for_term(1, now);
+        if let Some(seen) = self.proxies.known.take_unsent(now) {
+            registry.merge(1, seen, state, now);
+        }
+        match request {
+            ProxyRequest::Seen { .. } | ProxyRequest::News { .. } => WriteReply::Accepted,
+            ProxyRequest::Forget { address } => {
+                assert!(registry.forget(&address, now), "{address} is unknown");
+                WriteReply::Accepted
+            }
+            ProxyRequest::Restart(report) => {
+                let may_restart = registry.may_restart(&report, state, now);
+                WriteReply::Told(vec![if may_restart { "go" } else { "wait" }.to_owned()])
+            }
+            ProxyRequest::List { pool } => {
+                let rows = registry.list(pool.as_ref(), state, now);
+                WriteReply::Told(rows.iter().map(|row| serde_json::to_string(row).unwrap()).collect())
+            }
+        }
+    }
+}
+
+#[derive(Default)]
+struct Seen {
+    seen: BTreeMap<(GroupId, Address), Sighting>,
+    foreigners: ForeignSentinels,
+    proxies: Vec<ObservedProxy>,
+}
+
+/// What the node of a transcript sees of instances and of Sentinels that are not ours.
+impl Sightings for Seen {
+    fn sighting(&self, group: GroupId, address: Address) -> Option<Sighting> {
+        self.seen.get(&(group, address)).cloned()
+    }
+
+    fn foreign_sentinels(&self, group: GroupId, now: Instant) -> Vec<Address> {
+        self.foreigners.addresses(group, &RuntimeSettings::default(), now)
+    }
+}
+
+impl LocalKnowledge for Seen {
+    fn proxies(&self, _now: Instant) -> Vec<ObservedProxy> {
+        self.proxies.clone()
+    }
+}
+
+impl TranscriptNode {
+    fn see_up(&mut self, name: &str, address: &str, announced: bool) {
+        let group = self.state.group_named(name).unwrap().clone();
+        let address: Address = address.parse().unwrap();
+        let primary = (address != group.primary).then_some(group.primary);
+        let info = InstanceInfo {
+            run_id: run_id(&address.to_string()),
+            release: ServerRelease::redis("7.0.15"),
+            role: if primary.is_none() {
+                Role::Primary
+            } else {
+                Role::Replica
+            },
+            is_active_replica: false,
+            cluster_enabled: false,
+            lineage: Some(lineage()),
+            second_offset: 0,
+            primary_offset: 4096,
+            replica_offset: 4096,
+            primary,
+            primary_host: primary.map(|primary| primary.ip.to_string()).unwrap_or_default(),
+            primary_port: primary.map_or(0, |primary| primary.port),
+            primary_link_up: primary.is_some(),
+            primary_link_down_ms: Some(0),
+            sync_in_progress: false,
+            sync_progress: FullSyncProgress::Nothing,
+            loaded_percent: None,
+            priority: Some(100),
+            announced,
+            loading: false,
+            keys: 3,
+            volatile_keys: 0,
+            loaded: LoadedKeys::Unknown,
+            aof: AofState::Off,
+            evicted_keys: 0,
+            clients: 1,
+            uptime_s: 60,
+            memory: MemorySizes::default(),
+            snapshot_failed: false,
+            aof_write_failed: false,
+            needs_replicas: false,
+            module_blocks_atomic_migration: false,
+            failing_over: Some(false),
+            replicas: Vec::new(),
+            named_replicas: Vec::new(),
+            unresponsive_replicas: Vec::new(),
+            requests: RequestCounts::default(),
+        };
+        let sighting = Sighting {
+            verdict: Verdict::Up,
+            link: LinkState::Connected,
+            watched_since: self.now,
+            ok_reply_at: self.now,
+            reply_at: self.now,
+            last_info: Some(Arc::new(info)),
+            last_info_at: Some(self.now),
+            raw_info: Some(Arc::from(b"# Server\r\n".as_slice())),
+            role_since: self.now,
+            ..Sighting::default()
+        };
+        self.sightings.seen.insert((group.id, address), sighting);
+    }
+
+    /// It answers PING, and its INFO cannot be used; or it refuses this node.
+    fn see_error(&mut self, name: &str, address: &str, why: &str, refused: bool) {
+        let group = self.state.group_named(name).unwrap().id;
+        let sighting = Sighting {
+            verdict: if refused {
+                Verdict::Down { since: self.now }
+            } else {
+                Verdict::Up
+            },
+            locked_out: refused,
+            error: Some(why.into()),
+            ..Sighting::default()
+        };
+        self.sightings.seen.insert((group, address.parse().unwrap()), sighting);
+    }
+
+    fn see_down(&mut self, name: &str, address: &str) {
+        let group = self.state.group_named(name).unwrap().clone();
+        let address: Address = address.parse().unwrap();
+        let sighting = self.sightings.seen.entry((group.id, address)).or_default();
+        sighting.verdict = Verdict::Down { since: self.now };
+        sighting.link = LinkState::Disconnected;
+        sighting.ping_sent_at = Some(sighting.reply_at);
+        let instance = if address == group.primary {
+            InstanceRef::Primary {
+                group: group.name.clone(),
+                address,
+            }
+        } else {
+            InstanceRef::Replica {
+                group: group.name.clone(),
+                address,
+                primary: group.primary,
+            }
+        };
+        let event = Event {
+            revision: None,
+            group: Some(group.id),
+            kind: EventKind::Down(instance),
+        };
+        let around = StateTransition {
+            before: &self.state,
+            after: &self.state,
+        };
+        self.queue.push_back(render_event_with_hosts(&event, around));
+        self.deliver();
+    }
+}
+
+struct NothingSeen;
+
+/// What the cluster of a transcript makes of writes.
+impl FleetObservations for NothingSeen {
+    fn sightings(&self, _: GroupId) -> BTreeMap<Address, Sighting> {
+        BTreeMap::new()
+    }
+}
+
+impl TranscriptNode {
+    fn write(&mut self, write: Write) -> Result<WriteReply, WriteError> {
+        if let Some(error) = self.next_write.take() {
+            return Err(error);
+        }
+        match write {
+            Write::Command(command) => {
+                let by = Some(Arc::new(self.session.author()));
+                let outcome = self.apply_by(command, by);
+                let revision = self.state.revision();
+                Ok(WriteReply::Outcome { outcome, revision })
+            }
+            Write::RemoveSeen { .. } => self.write(write.into_wire_form().0),
+            Write::Failover { name } | Write::FailoverWith { name, .. }
+                if self.state.group_named(name.as_str()).is_none() =>
+            {
+                Err(WriteError::NoSuchGroup)
+            }
+            Write::FailoverWith { old_data: true, to, .. } => {
+                Err(WriteError::Refused(format!("asked for {to:?}, also with old data")))
+            }
+            Write::FailoverWith {
+                coordinated,
+                to: Some(to),
+                ..
+            } => Err(WriteError::Refused(format!(
+                "asked for {to}, coordinated: {coordinated}"
+            ))),
+            Write::Failover { .. } | Write::FailoverWith { .. } => Err(WriteError::NoGoodReplica(Vec::new())),
+            Write::Reset { .. } => Ok(WriteReply::Outcome {
+                outcome: CommandOutcome::Count(0),
+                revision: self.state.revision(),
+            }),
+            Write::Monitor(wanted) => self.monitor_named(wanted),
+            Write::Admin(_) => Ok(WriteReply::Accepted),
+            Write::Explain { name } => Ok(WriteReply::Told(vec![format!("the leader explains {name}")])),
+            Write::Fleet(request) => self.fleet(&request),
+            Write::RedisSettings(query) => Ok(WriteReply::Told(vec![format!("the leader answers {query:?}")])),
+            Write::Proxies(request) => Ok(self.ask_registry(*request)),
+            Write::Keeper(request) => Ok(match *request {
+                KeeperRequest::Report(_) => WriteReply::Accepted,
+                KeeperRequest::List => WriteReply::Told(vec!["[]".to_owned()]),
+            }),
+            Write::Planned(request) => self.plan_work(&request),
+        }
+    }
+
+    /// The leader sees no instances here.
+    fn plan_work(&mut self, request: &PlannedRequest) -> Result<WriteReply, WriteError> {
+        if let PlannedRequest::Members(request) = request {
+            return Err(WriteError::RefusedWithCode(format!("CANNOTJOIN {request:?}")));
+        }
+        let PlannedRequest::Drain(request) = request else {
+            return Err(WriteError::NoLeader);
+        };
+        let (times, now) = (ClockReading::default(), Instant(1));
+        let (plan, _) = check_drain(&self.state, request, &NothingSeen, &BTreeMap::new(), times, now);
+        match request.check {
+            true => Ok(WriteReply::Told(vec![serde_json::to_string(&plan).unwrap()])),
+            false => Err(WriteError::RefusedWithCode(format!(
+                "CANNOTDRAIN {}",
+                plan.refusal_line()
+            ))),
+        }
+    }
 }

@@ -235,7 +235,7 @@ impl Node {
             return;
         };
         let reply = match answer {
-            ProbeAnswer::Info(facts) => return self.probe_turn(core, (id, address), ProbeEvent::Informed(slot, facts)),
+            ProbeAnswer::Info(info) => return self.probe_turn(core, (id, address), ProbeEvent::Informed(slot, info)),
             ProbeAnswer::SavePoints(points) => {
                 let reply = Reply::Array(vec![Reply::bulk("save"), Reply::bulk(points)]);
                 return self.probe_turn(

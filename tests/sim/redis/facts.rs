@@ -27,7 +27,7 @@ struct Shape {
 #[derive(Debug)]
 pub(crate) struct Parsed {
     shape: Shape,
-    facts: Arc<InstanceInfo>,
+    info: Arc<InstanceInfo>,
 }
 
 impl Fleet {
@@ -37,17 +37,17 @@ impl Fleet {
         if self.parsed.len() <= who {
             self.parsed.resize_with(self.servers.len(), || None);
         }
-        let facts = match self.parsed[who].take() {
+        let info = match self.parsed[who].take() {
             Some(known) if known.shape == shape && self.servers[who].host.is_none() => {
-                self.renumbered(who, known.facts, now)
+                self.renumbered(who, known.info, now)
             }
             _ => Arc::new(self.read(who, now)),
         };
         self.parsed[who] = Some(Parsed {
             shape,
-            facts: facts.clone(),
+            info: info.clone(),
         });
-        facts
+        info
     }
 
     /// Prints and parses.
@@ -71,7 +71,7 @@ impl Fleet {
         }
     }
 
-    fn renumbered(&self, who: Index, mut facts: Arc<InstanceInfo>, now: u64) -> Arc<InstanceInfo> {
+    fn renumbered(&self, who: Index, mut info: Arc<InstanceInfo>, now: u64) -> Arc<InstanceInfo> {
         let server = &self.servers[who];
         let offset = self.offset(who, now);
         let is_replica = server.follows.is_some();
@@ -86,28 +86,28 @@ impl Fleet {
         let (keys, changes) = self.keys_shown(who, now);
         let (keys, volatile_keys) = (keys.count(), keys.volatile);
         let uptime_s = now.saturating_sub(server.started_at) / 1_000;
-        let loaded = match facts.loaded {
+        let loaded = match info.loaded {
             LoadedKeys::AtLeast(_) => LoadedKeys::AtLeast(keys.saturating_sub(changes)),
             loaded => loaded,
         };
         let mut offsets = self.copies(who).map(|(other, ..)| self.offset(other, now));
-        let same = facts.primary_offset == offset
-            && facts.replica_offset == replica_offset
-            && facts.primary_link_down_ms == down_ms
-            && (facts.keys, facts.volatile_keys, facts.loaded) == (keys, volatile_keys, loaded)
-            && facts.uptime_s == uptime_s
-            && facts.replicas.iter().all(|line| offsets.next() == Some(line.offset));
+        let same = info.primary_offset == offset
+            && info.replica_offset == replica_offset
+            && info.primary_link_down_ms == down_ms
+            && (info.keys, info.volatile_keys, info.loaded) == (keys, volatile_keys, loaded)
+            && info.uptime_s == uptime_s
+            && info.replicas.iter().all(|line| offsets.next() == Some(line.offset));
         if !same {
-            let facts = Arc::make_mut(&mut facts);
-            facts.primary_offset = offset;
-            facts.replica_offset = replica_offset;
-            facts.primary_link_down_ms = down_ms;
-            (facts.keys, facts.volatile_keys, facts.loaded) = (keys, volatile_keys, loaded);
-            facts.uptime_s = uptime_s;
-            for (line, (other, ..)) in facts.replicas.iter_mut().zip(self.copies(who)) {
+            let info = Arc::make_mut(&mut info);
+            info.primary_offset = offset;
+            info.replica_offset = replica_offset;
+            info.primary_link_down_ms = down_ms;
+            (info.keys, info.volatile_keys, info.loaded) = (keys, volatile_keys, loaded);
+            info.uptime_s = uptime_s;
+            for (line, (other, ..)) in info.replicas.iter_mut().zip(self.copies(who)) {
                 line.offset = self.offset(other, now);
             }
         }
-        facts
+        info
     }
 }

@@ -129,11 +129,11 @@ impl Fleet {
         if self.copies_from(from, who) {
             return None;
         }
-        let (facts, next) = (self.facts(from, now), self.offset(from, now) + 1);
+        let (info, next) = (self.facts(from, now), self.offset(from, now) + 1);
         let first = self.servers[from]
             .has_backlog
             .then(|| next.saturating_sub(BACKLOG_BYTES).max(1));
-        let request = Backlog::read(&facts, first).and_then(|backlog| backlog.request(has, may_begin));
+        let request = Backlog::read(&info, first).and_then(|backlog| backlog.request(has, may_begin));
         Some((from, request.ok()?))
     }
 

@@ -85,14 +85,14 @@ impl QueryConnection for Connection {
 }
 
 impl InstanceConnection for Ordering {
-    fn facts(&self) -> &InstanceInfo {
+    fn last_info(&self) -> &InstanceInfo {
         &self.1
     }
 
     fn send<'a>(&'a mut self, requests: &'a [Request], may_write: MayWrite<'a>, limit: Duration) -> Replies<'a> {
         Box::pin(async move {
-            let Self(connection, facts) = self;
-            if !may_write(facts) {
+            let Self(connection, info) = self;
+            if !may_write(info) {
                 return Err(OrderError::LeaseLost);
             }
             let replies = connection.exchange(requests, limit).await;

@@ -278,7 +278,7 @@ pub(super) fn learn(core: &mut Core, name: &GroupName, ordinal: usize, wall: u64
     let own = core.fleet.servers.iter().filter(|server| server.home == Some(ordinal));
     let members: BTreeMap<Address, ReplicatedMember> = own
         .map(|server| {
-            let facts = ReplicatedMember {
+            let info = ReplicatedMember {
                 run_id: Some(server.run_id()),
                 lineage: has_ids.then(|| lineage(server.lineage)),
                 synced: true,
@@ -291,7 +291,7 @@ pub(super) fn learn(core: &mut Core, name: &GroupName, ordinal: usize, wall: u64
                 promoted: false,
                 ephemeral: false,
             };
-            (server.address, facts)
+            (server.address, info)
         })
         .collect();
     let command = Command::Learn {

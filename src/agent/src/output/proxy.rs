@@ -5,8 +5,6 @@
 //! addresses. The file's content is computed in `plan`.
 
 mod named;
-mod restart;
-mod template;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,13 +12,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_client::pending_file::{self, PendingFile, Signature};
+use cfgserver_client::pending_file;
+use cfgserver_client::pending_file::{PendingFile, Signature};
 use cfgserver_io::clock::Clock;
 use cfgserver_model::ring::CharSign;
 use named::NamedServers;
 pub(super) use named::names_fault;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tracing::{info, warn};
 
 use super::command::{CommandInvocation, CommandRunner, expand};
@@ -30,15 +29,19 @@ use super::liveness::Liveness;
 use super::members::MemberHistory;
 use super::plan::{CurrentServers, OutputPlan, ServerGroups, full_name, plan};
 use super::pools::TrackedPools;
+use super::read_template;
 use super::requests::RequestRates;
 use super::service::ServiceMonitor;
 use super::status::{ApplyOutcome, OutputStatus};
 use super::supervisor::{ChildSpec, Supervisor};
 use crate::config::{Config, ProxyConfig, RestartMethod, digest};
 use crate::follow::{ProxyReport, ProxyState};
+use crate::output::hosts::host_names;
+use crate::output::members::{advice, pools_of_replicas};
+use crate::output::{UntrackedServer, reshaped};
 use crate::proxy_file::{ProxyKind, Template, sockets_with_mode};
 use crate::state::SavedFile;
-use crate::{NeededGroups, RoutingTable};
+use crate::{NeededGroups, RoutingTable, TrackedTopology};
 
 /// Timeout for the check command, which only reads one file.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -114,10 +117,10 @@ impl ManagedProxy {
     ) -> anyhow::Result<Self> {
         let template_signature = pending_file::signature(&proxy.template);
         let pools = TrackedPools::open(proxy.kind, &config.pools, &config.state_dir);
-        let ((source, template), template_fault) = match template::read(proxy, &proxy.template, &pools) {
+        let ((source, template), template_fault) = match read_shaped_template(proxy, &proxy.template, &pools) {
             Ok(templates) => (templates, None),
             // With its last file, the proxy serves clients until the operator has corrected the template.
-            Err(error) => match template::read(proxy, &proxy.output, &pools) {
+            Err(error) => match read_shaped_template(proxy, &proxy.output, &pools) {
                 Ok(last) if proxy.output != proxy.template => {
                     warn!(target: "cfgserver::agent", %error, "unusable template, using the proxy's last file");
                     (last, Some(error.to_string()))
@@ -348,7 +351,7 @@ impl ManagedProxy {
         }
         let present = self.present()?;
         let plan = self.plan(present.as_ref(), table)?;
-        template::update(&mut self.status.stuck, &plan.stuck, "server keeps its address");
+        update_untracked(&mut self.status.stuck, &plan.stuck, "server keeps its address");
         self.assign_names(&plan, table);
         let digest = self.digest(&plan.text);
         if self.changes_no_more_than_comments(&digest) {
@@ -498,5 +501,242 @@ impl ManagedProxy {
             self.running_file.save(&running);
             self.running = Some(running);
         }
+    }
+}
+
+/// Reads a template. Returns it both unchanged and with the cluster's servers substituted into the
+/// tracked pools.
+fn read_shaped_template(
+    proxy: &ProxyConfig,
+    path: &Path,
+    pools: &TrackedPools,
+) -> anyhow::Result<(Template, Template)> {
+    let source = read_template(proxy, path)?;
+    let shaped = reshaped(&source, pools, path)?;
+    Ok((source, shaped))
+}
+
+/// Loads the operator's template, and derives from it the pools with the cluster's servers and the
+/// group of each server.
+impl ManagedProxy {
+    /// Resolves the servers' host names, so that they can be matched to group members.
+    pub(crate) async fn resolve_hosts(&mut self) {
+        let names = host_names([&self.source].into_iter().chain(self.present().ok().flatten().as_ref()));
+        let resolved = self.hosts.set_names(names).await;
+        self.members.hosts.clone_from(&resolved);
+        self.pools.hosts = resolved;
+    }
+
+    /// Adopts newer topologies where currently possible, and decides which group each server
+    /// tracks.
+    pub(crate) fn update_tracked_pools(&mut self, table: &RoutingTable) {
+        // An unreadable file is reported when the new one is written.
+        let present = match table.pools.is_empty() {
+            true => None,
+            false => self.present().ok().flatten(),
+        };
+        // A proxy that does not run, or never ran with this file, needs no permission to start.
+        let permitted = self.permitted || self.is_to_be_started() || !self.proxy.output.exists();
+        if self.pools.update(&self.source, present.as_ref(), table, permitted) {
+            self.pools.save();
+            match reshaped(&self.source, &self.pools, &self.proxy.template) {
+                Ok(template) => self.template = template,
+                Err(error) => self.template_fault = Some(error.to_string()),
+            }
+            self.find_groups();
+        }
+        let by_name = self.groups_without_discovery();
+        if self.found.update(&self.template, &by_name, table, &self.members.hosts) {
+            self.found.save();
+            self.find_groups();
+        }
+        self.resolve_shared_names(table);
+    }
+
+    /// Returns the topology of every pool that the proxy serves.
+    pub(crate) fn pools_of_process<'a>(&'a self, table: &'a RoutingTable) -> Result<Vec<&'a TrackedTopology>, String> {
+        self.pools.all(&self.source, table)
+    }
+
+    pub(crate) async fn template_changed(&mut self) -> bool {
+        let found_before = std::mem::take(&mut self.unreported_edit);
+        let must_restart = self.poll_service().await;
+        let must_apply = self.poll_names().await || must_restart;
+        self.read_edit().await || found_before || must_apply || self.hosts.have_changed()
+    }
+
+    /// Whether the template and the proxy's config are the same file.
+    fn is_in_place(&self) -> bool {
+        self.proxy.output == self.proxy.template
+    }
+
+    /// Reloads the template if its file has changed. Returns whether its content or its error state
+    /// changed.
+    async fn read_edit(&mut self) -> bool {
+        let mut now = pending_file::signature(&self.proxy.template);
+        if now == self.template_signature {
+            return false;
+        }
+        for check in 0.. {
+            tokio::time::sleep(EDIT_QUIET).await;
+            let before = std::mem::replace(&mut now, pending_file::signature(&self.proxy.template));
+            if before == now {
+                break;
+            }
+            if check == EDIT_CHECKS_MAX {
+                return false;
+            }
+        }
+        self.template_signature = now;
+        let file = self.proxy.template.display();
+        match read_shaped_template(&self.proxy, &self.proxy.template, &self.pools) {
+            Ok((source, template)) => {
+                let corrected = self.template_fault.take().is_some();
+                let changed = source.text() != self.source.text();
+                self.is_fallback = false;
+                if changed || corrected {
+                    info!(target: "cfgserver::agent", %file, "template edited");
+                }
+                if changed {
+                    self.ejects = !source.ejecting_pools().is_empty();
+                    self.source = source;
+                    self.template = template;
+                    self.find_groups();
+                }
+                changed || corrected
+            }
+            Err(error) => {
+                warn!(target: "cfgserver::agent", %error, "unusable edit of the template");
+                self.template_fault = Some(error.to_string());
+                true
+            }
+        }
+    }
+
+    /// Returns the server-to-group mapping from `[groups]`, cluster pools and server names, without
+    /// groups discovered by address.
+    fn groups_without_discovery(&self) -> ServerGroups {
+        self.groups_by(&self.given_names())
+    }
+
+    /// Returns the explicit server-to-group mappings, from the operator and from cluster pools.
+    fn given_names(&self) -> BTreeMap<String, String> {
+        let mut names = self.names.clone();
+        names.extend(self.pools.groups());
+        names
+    }
+
+    fn groups_by(&self, names: &BTreeMap<String, String>) -> ServerGroups {
+        let by_name = ServerGroups::by_name(&self.template, self.proxy.kind, names);
+        by_name
+            .without(&self.pools.names.for_reads, &self.template)
+            .with_reads(&self.pools.names, &self.template)
+    }
+
+    /// Maps the template's servers to groups. Servers with a shared name stay undecided until the
+    /// next routing table.
+    fn find_groups(&mut self) {
+        self.by_name = self.groups_by(&self.found.merged_with(&self.given_names()));
+        for (index, server) in self.template.servers().iter().enumerate() {
+            let name = server.name.as_deref().unwrap_or_default();
+            if let Some(replicas) = self.pools.readable(&server.pool, name) {
+                self.by_name.readable.insert(index, replicas.clone());
+            }
+        }
+        self.groups = self.by_name.clone();
+        self.groups.undecided.clone_from(&self.by_name.shared);
+        self.status.unfollowed.clear();
+        self.update_unfollowed();
+    }
+
+    /// Warns about replica-only pools that use other instances than the rest of the config, before
+    /// they are pointed at the primaries.
+    fn warn_about_replica_pools(&mut self, table: &RoutingTable) {
+        let found = pools_of_replicas(&self.template, &self.groups, table, &self.members.hosts);
+        for (pool, _) in found.into_iter().filter(|(_, is_beside_others)| *is_beside_others) {
+            if self.pools_of_replicas.insert(pool.clone()) {
+                warn!(target: "cfgserver::agent", pool, "{}", advice(&pool));
+            }
+        }
+    }
+
+    fn update_unfollowed(&mut self) {
+        let now = &self.groups.untracked;
+        update_untracked(&mut self.status.unfollowed, now, "server follows no group");
+    }
+}
+
+/// Updates a list of servers that keep their address, and logs the new ones.
+fn update_untracked(known: &mut Vec<UntrackedServer>, now: &[UntrackedServer], message: &str) {
+    for UntrackedServer { server, reason } in now.iter().filter(|server| !known.contains(server)) {
+        warn!(target: "cfgserver::agent", server, reason, "{message}");
+    }
+    *known = now.to_vec();
+}
+
+/// Timeout for the restart command. A service manager may wait for the old process to exit.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Restarts the proxy to load a new config file.
+impl ManagedProxy {
+    /// Restarts the proxy with its current config, and returns the downtime in milliseconds.
+    async fn restart(&mut self) -> Result<u64, String> {
+        let digest = self.present().ok().flatten().map(|present| self.digest(present.text()));
+        let down_ms = match (&self.supervisor, &self.proxy.process) {
+            (Some(supervisor), _) => {
+                let restarted = supervisor.restart().await;
+                // Also after an error: the supervisor continues to start the proxy with this file.
+                self.set_running(digest, false);
+                restarted
+            }
+            (None, RestartMethod::Restart(words)) => {
+                let words = words.clone();
+                self.service.prepare_restart(self.template.listen()).await;
+                let before = self.clock.now();
+                let restarted = self.run_restart(words).await;
+                if restarted.is_ok() {
+                    self.set_running(digest, false);
+                }
+                self.service.restarted(restarted.is_ok(), self.template.listen()).await;
+                restarted.map(|()| self.clock.now().since(before))
+            }
+            (None, RestartMethod::Run(_)) => Ok(0),
+        };
+        if down_ms.is_ok() {
+            self.note_restart();
+            self.pools.mark_running();
+        }
+        down_ms.map_err(|reason| format!("the new file is installed, but the restart failed: {reason}"))
+    }
+
+    /// Checks that a proxy run by a service manager is listening. Returns whether it must be
+    /// restarted.
+    async fn poll_service(&mut self) -> bool {
+        let listen = self.template.listen().filter(|_| self.supervisor.is_none());
+        let Some(listen) = listen else { return false };
+        let must_restart = self.service.poll(listen).await;
+        if must_restart {
+            self.set_running(None, true);
+        }
+        must_restart
+    }
+
+    /// Runs the restart command in its own task, so that an agent shutdown does not abort it
+    /// halfway.
+    async fn run_restart(&self, words: Vec<String>) -> Result<(), String> {
+        let (file, commands) = (self.proxy.output.clone(), self.commands.clone());
+        let (reply, done) = oneshot::channel();
+        self.commands.tasks.spawn("restart", async move {
+            let job = CommandInvocation {
+                args: &words,
+                file: Some(&file),
+                timeout: RESTART_TIMEOUT,
+                spares_group: true,
+                ..CommandInvocation::default()
+            };
+            // Without a receiver, the agent is stopping. The next agent then restarts the proxy again.
+            let _ = reply.send(commands.run(job).await.map(drop));
+        });
+        done.await.unwrap_or_else(|_| Err("the agent is stopping".to_owned()))
     }
 }

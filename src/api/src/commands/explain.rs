@@ -42,7 +42,7 @@ fn lines(lines: Vec<String>) -> Reply {
 fn by_this_node(view: &View<'_>, group: &Group) -> Vec<String> {
     let seen = |address: &Address| Some((*address, view.knowledge.sighting(group.id, *address)?));
     let sightings: BTreeMap<Address, Sighting> = group.members.keys().filter_map(seen).collect();
-    let scene = PlannerInput {
+    let input = PlannerInput {
         group,
         sightings: &sightings,
         tally: &Tally::default(),
@@ -51,6 +51,6 @@ fn by_this_node(view: &View<'_>, group: &Group) -> Vec<String> {
         times: view.state.times(view.times),
     };
     let mut told = vec!["no leader can be reached: nothing is decided now; this is what one node knows".to_owned()];
-    told.extend(explain(&scene, &PlannerState::new(view.now), None, view.now));
+    told.extend(explain(&input, &PlannerState::new(view.now), None, view.now));
     told
 }

@@ -13,7 +13,7 @@ use crate::commands::access::Access;
 use crate::commands::awaited::is_legacy_proxy;
 use crate::commands::client::tracking::Tracking;
 use crate::commands::last_lookup::LastLookup;
-use crate::commands::old_proxy::LegacyProxyTracker;
+use crate::commands::legacy_proxy::LegacyProxyTracker;
 use crate::commands::pubsub::covers;
 use crate::commands::sent_addresses::{SentAddresses, SwitchFilter};
 use crate::commands::spec::Spec;

@@ -71,17 +71,17 @@ impl<'a> GroupIssues<'a> {
             if let Some(since) = seen.get(address).and_then(down_since) {
                 self.down.push((*address, group, sources.now.since(since)));
             }
-            let facts = seen.get(address).and_then(|sighting| sighting.last_info.as_deref());
-            if facts.is_some_and(|facts| {
-                is_promoted_in_remote_region(group, sources.state, *address, facts, sources.times.log)
+            let info = seen.get(address).and_then(|sighting| sighting.last_info.as_deref());
+            if info.is_some_and(|info| {
+                is_promoted_in_remote_region(group, sources.state, *address, info, sources.times.log)
             }) {
                 self.promoted.push((*address, &group.name));
             }
-            let alone = facts.filter(|_| has_the_only_keys(group, seen, *address));
+            let alone = info.filter(|_| has_the_only_keys(group, seen, *address));
             self.only_keys
-                .extend(alone.map(|facts| (*address, &group.name, facts.keys)));
-            let missing = facts.filter(|_| *address != group.primary && member.quarantine.is_none());
-            let missing = missing.and_then(|facts| missing_keys(group, seen, *address, facts));
+                .extend(alone.map(|info| (*address, &group.name, info.keys)));
+            let missing = info.filter(|_| *address != group.primary && member.quarantine.is_none());
+            let missing = missing.and_then(|info| missing_keys(group, seen, *address, info));
             self.missing_keys
                 .extend(missing.map(|missing| (*address, &group.name, missing)));
             let why = member.quarantine.as_deref();

@@ -122,8 +122,8 @@ impl InstanceCounts {
                 }
                 Verdict::Unknown => self.unknown += 1,
             }
-            let facts = sighting.and_then(|sighting| sighting.last_info.as_ref());
-            let is_syncing = facts.is_some_and(|facts| facts.role == Role::Replica && facts.sync_in_progress);
+            let info = sighting.and_then(|sighting| sighting.last_info.as_ref());
+            let is_syncing = info.is_some_and(|info| info.role == Role::Replica && info.sync_in_progress);
             self.syncing += u64::from(is_syncing);
         }
     }

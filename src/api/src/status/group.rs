@@ -185,14 +185,14 @@ fn instance(
     selection: &Selection,
 ) -> InstanceRow {
     let sighting = seen.get(&address);
-    let facts = |address: Address| seen.get(&address).and_then(|sighting| sighting.last_info.as_deref());
-    let own = facts(address);
+    let info = |address: Address| seen.get(&address).and_then(|sighting| sighting.last_info.as_deref());
+    let own = info(address);
     let is_primary = address == group.primary;
     let behind_bytes = own
-        .zip(facts(group.primary))
+        .zip(info(group.primary))
         .filter(|(own, _)| !is_primary && own.role == Role::Replica)
         .map(|(own, primary)| {
-            let behind = group.replication_lag_bytes(address, facts);
+            let behind = group.replication_lag_bytes(address, info);
             behind.unwrap_or_else(|| primary.primary_offset.saturating_sub(own.replica_offset))
         });
     let memory = own.map(|own| own.memory).unwrap_or_default();
@@ -205,7 +205,7 @@ fn instance(
         state: sighting.map_or(InstanceState::Unknown, state),
         down_ms: sighting.and_then(down_since).map(|since| sources.now.since(since)),
         behind_bytes,
-        follows: own.is_some_and(|own| own.role == Role::Replica && group.is_linked(own, facts)),
+        follows: own.is_some_and(|own| own.role == Role::Replica && group.is_linked(own, info)),
         keys: own.map(|own| own.keys),
         memory: MemoryUse {
             memory_used: memory.used,

@@ -59,7 +59,7 @@ impl HostContributions {
                 ..Host::default()
             };
             match (node.info(), node.down_ms()) {
-                (Some(facts), _) => part.add_running(is_primary, Some(facts.memory)),
+                (Some(info), _) => part.add_running(is_primary, Some(info.memory)),
                 (None, Some(ms)) => {
                     (part.down, part.down_since, part.lost) = (1, picture.at.minus(ms), u64::from(is_primary));
                     let led = node.last.as_ref().is_some_and(|last| !last.view.own.slots.is_empty());
@@ -184,7 +184,7 @@ impl Host {
         let Some(sighting) = sighting.filter(|sighting| sighting.verdict == Verdict::Up) else {
             return part;
         };
-        part.add_running(is_primary, sighting.last_info.as_ref().map(|facts| facts.memory));
+        part.add_running(is_primary, sighting.last_info.as_ref().map(|info| info.memory));
         part
     }
 
@@ -213,11 +213,11 @@ mod tests {
     fn host(sizes: &[MemorySizes]) -> Host {
         let mut host = Host::default();
         for memory in sizes {
-            let mut facts = healthy_info("a", Role::Replica);
-            facts.memory = *memory;
+            let mut info = healthy_info("a", Role::Replica);
+            info.memory = *memory;
             let sighting = Sighting {
                 verdict: Verdict::Up,
-                last_info: Some(Arc::new(facts)),
+                last_info: Some(Arc::new(info)),
                 ..Sighting::default()
             };
             host.merge(&Host::of(Some(&sighting), false));

@@ -61,7 +61,7 @@ fn look<T>(
     seen: &BTreeMap<Address, Sighting>,
     question: fn(&PlannerInput<'_>, &PlannerState, SelectionPurpose, Instant) -> T,
 ) -> T {
-    let scene = PlannerInput {
+    let input = PlannerInput {
         group,
         sightings: seen,
         tally: &Tally::default(),
@@ -73,7 +73,7 @@ fn look<T>(
         .outage
         .as_ref()
         .map_or(SelectionPurpose::Standby, |_| SelectionPurpose::Outage);
-    question(&scene, &PlannerState::new(sources.now), purpose, sources.now)
+    question(&input, &PlannerState::new(sources.now), purpose, sources.now)
 }
 
 fn describe(
@@ -160,11 +160,11 @@ fn why_not_replaced(
     }
     if group.unproven && group.outage.is_none() && !is_down(&group.primary) {
         let (primary, name) = (group.primary, &group.name);
-        let facts = seen.get(&primary).and_then(|sighting| sighting.last_info.as_ref());
-        if facts.is_some_and(|facts| facts.loading) {
+        let info = seen.get(&primary).and_then(|sighting| sighting.last_info.as_ref());
+        if info.is_some_and(|info| info.loading) {
             return format!("{primary} is loading its data");
         }
-        let is_empty = facts.is_some_and(|facts| facts.keys == 0);
+        let is_empty = info.is_some_and(|info| info.keys == 0);
         let or = is_empty.then(|| format!(", or accept it without keys: SENTINEL RESET {name}"));
         return format!(
             "since the restore, {primary} was not seen as a primary with the data of the group: apply the present fleet file{}",

@@ -113,14 +113,14 @@ impl RedisClusterStatus {
         let is_seen = picture.is_some();
         let picture = picture.unwrap_or_default();
         let (state, times) = (sources.state, sources.times);
-        let scene = ClusterInput {
+        let input = ClusterInput {
             state,
             cluster,
             snapshot: &picture,
             times,
         };
         let (problems, notes) = if is_seen {
-            findings::collect_findings(sources, &scene)
+            findings::collect_findings(sources, &input)
         } else {
             Default::default()
         };
@@ -137,7 +137,7 @@ impl RedisClusterStatus {
         let spares = cluster.spares().map(|address| SpareRow {
             address: address.to_string(),
             zone: zones.of_ip(address.ip).to_owned(),
-            unfit: spare_blocker(&scene, address, None).unwrap_or_default(),
+            unfit: spare_blocker(&input, address, None).unwrap_or_default(),
         });
         let health = match (is_seen, problems.is_empty()) {
             (false, _) => Health::Unknown,
@@ -146,7 +146,7 @@ impl RedisClusterStatus {
         };
         Self {
             source: sources.source(),
-            redis_cluster: summary(&scene, health),
+            redis_cluster: summary(&input, health),
             problems,
             notes,
             instances,
@@ -162,7 +162,7 @@ impl RedisClusterStatus {
 }
 
 fn memory_of(node: &ObservedClusterNode) -> MemoryUse {
-    let memory = node.info().map(|facts| facts.memory).unwrap_or_default();
+    let memory = node.info().map(|info| info.memory).unwrap_or_default();
     MemoryUse {
         memory_used: memory.used,
         memory_limit: if memory.limit == 0 {
@@ -196,11 +196,11 @@ fn node_row(
         in_sync: primary.is_some_and(|(_, primary)| match primary.presence {
             NodeReachability::Up | NodeReachability::Down(_) => node.is_in_sync_with(primary),
             NodeReachability::Unknown(_) | NodeReachability::Unreachable(_) => {
-                node.info().is_some_and(|facts| facts.primary_link_up)
+                node.info().is_some_and(|info| info.primary_link_up)
             }
         }),
         slots: node.slots.count(),
-        keys: node.info().map(|facts| facts.keys),
+        keys: node.info().map(|info| info.keys),
         notable: picture.notable.get(id).copied().unwrap_or_default(),
         memory: memory_of(node),
         version: node
@@ -211,8 +211,8 @@ fn node_row(
     }
 }
 
-fn summary(scene: &ClusterInput<'_>, health: Health) -> RedisClusterRow {
-    let picture = scene.snapshot;
+fn summary(input: &ClusterInput<'_>, health: Health) -> RedisClusterRow {
+    let picture = input.snapshot;
     let releases = picture
         .reachable_nodes()
         .map(|(_, answers)| answers.instance_info.release.to_string());
@@ -226,17 +226,17 @@ fn summary(scene: &ClusterInput<'_>, health: Health) -> RedisClusterRow {
         memory.memory_limit += its.memory_limit;
     }
     RedisClusterRow {
-        name: scene.cluster.name.to_string(),
+        name: input.cluster.name.to_string(),
         health,
-        mode: scene.state.config_of(&scene.cluster.config).mode,
+        mode: input.state.config_of(&input.cluster.config).mode,
         releases: Vec::from_iter(releases.collect::<BTreeSet<_>>()),
         shards: picture.shards.len() as u64,
-        slots_served: Slots::union([&served.without(&picture.disputed), &slots::in_healthy_migration(scene)]).count(),
-        nodes: picture.nodes.len().max(scene.cluster.nodes.len()) as u64,
+        slots_served: Slots::union([&served.without(&picture.disputed), &slots::in_healthy_migration(input)]).count(),
+        nodes: picture.nodes.len().max(input.cluster.nodes.len()) as u64,
         nodes_up,
         nodes_agreeing: nodes_up.saturating_sub(picture.disagreeing.len() as u64),
-        changing: scene.cluster.work.is_pending(),
-        slot_change: SlotChange::of(scene),
+        changing: input.cluster.work.is_pending(),
+        slot_change: SlotChange::of(input),
         notable: slots::most_notable(picture),
         memory,
     }

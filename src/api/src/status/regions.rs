@@ -62,15 +62,15 @@ impl<'a> RegionScan<'a> {
                 announced.insert(region);
             }
             let sighting = seen.get(address).filter(|sighting| sighting.verdict == Verdict::Up);
-            let facts = sighting.and_then(|sighting| sighting.last_info.as_deref());
-            let Some(facts) = facts.filter(|facts| facts.role == Role::Replica && !facts.sync_in_progress) else {
+            let info = sighting.and_then(|sighting| sighting.last_info.as_deref());
+            let Some(info) = info.filter(|info| info.role == Role::Replica && !info.sync_in_progress) else {
                 continue;
             };
-            let lag = lag(sources, group, *address, facts, seen);
+            let lag = lag(sources, group, *address, info, seen);
             let is_lost = seen
                 .get(&group.primary)
                 .is_some_and(|primary| primary.verdict.is_down());
-            let is_linked = group.is_linked(facts, |address| seen.get(&address)?.last_info.as_deref());
+            let is_linked = group.is_linked(info, |address| seen.get(&address)?.last_info.as_deref());
             if (is_linked || is_lost) && member.has_current_data() {
                 row.in_sync += u64::from(is_linked);
                 ready.insert(region);
@@ -204,7 +204,7 @@ fn lag(
     sources: &StatusInput<'_>,
     group: &Group,
     address: Address,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
     seen: &BTreeMap<Address, Sighting>,
 ) -> Lag {
     let Some((primary, shown)) = seen
@@ -215,7 +215,7 @@ fn lag(
     };
     let behind = group.replication_lag_bytes(address, |address| seen.get(&address)?.last_info.as_deref());
     let acknowledged = behind.map_or(0, |bytes| shown.primary_offset.saturating_sub(bytes));
-    let has = acknowledged.max(facts.replica_offset);
+    let has = acknowledged.max(info.replica_offset);
     let replid = shown.lineage.as_ref().map_or("", |lineage| &lineage.replid);
     // While the primary is away, the data grows no older than what the primary has written.
     let at = primary.last_info_at.unwrap_or(sources.now);

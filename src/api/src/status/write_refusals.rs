@@ -23,14 +23,11 @@ pub(super) fn write_refusals(
 /// Returns a reason if the primary reports the replica role. Ignored during a failover, which
 /// demotes the old primary before the switch is recorded, and if the INFO predates the last switch.
 fn read_only(sources: &StatusInput<'_>, group: &Group, primary: &Sighting) -> Option<String> {
-    let facts = primary
-        .last_info
-        .as_deref()
-        .filter(|facts| facts.role == Role::Replica)?;
+    let info = primary.last_info.as_deref().filter(|info| info.role == Role::Replica)?;
     let switched = group.switches.last().map(|switch| switch.at.0);
     let switched_ms = switched.map_or(u64::MAX, |at| sources.times.log.0.saturating_sub(at));
     let seen_ms = sources.now.since(primary.last_info_at?);
-    let follows = format!("{}:{}", facts.primary_host, facts.primary_port);
+    let follows = format!("{}:{}", info.primary_host, info.primary_port);
     (group.failover.is_none() && seen_ms < switched_ms).then(|| format!("READONLY: it is a replica of {follows}"))
 }
 

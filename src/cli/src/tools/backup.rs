@@ -64,7 +64,7 @@ pub fn back_up(key: Option<&Secret>, nodes: &ClusterClient) -> anyhow::Result<u8
         bail!("a backup is no text: redirect it into a file (cfgserver backup > cluster.backup)");
     }
     // The shell has made the file, perhaps for everyone to read.
-    if fstat(&out).is_ok_and(|facts| FileType::from_raw_mode(facts.st_mode) == FileType::RegularFile) {
+    if fstat(&out).is_ok_and(|metadata| FileType::from_raw_mode(metadata.st_mode) == FileType::RegularFile) {
         fchmod(&out, Mode::RUSR | Mode::WUSR).context("cannot close the file to other users")?;
     }
     let file = match block_on(nodes.query_with_timeout(BACKUP_TIMEOUT, &["CFG", "BACKUP"]))? {

@@ -268,24 +268,24 @@ impl FailureDetector {
     }
 
     /// Records an INFO reply, and returns whether the process or its role changed.
-    pub fn on_info(&mut self, facts: &InstanceInfo, now: Instant) -> InfoChanges {
+    pub fn on_info(&mut self, info: &InstanceInfo, now: Instant) -> InfoChanges {
         self.refused = None;
         let restarted = |(run_id, uptime_s): &(RunId, u64)| {
             // A substitute for a run id may stay the same after a restart; the uptime does not.
-            let younger = !run_id.is_real() && facts.uptime_s < *uptime_s;
-            *run_id != facts.run_id || younger
+            let younger = !run_id.is_real() && info.uptime_s < *uptime_s;
+            *run_id != info.run_id || younger
         };
         let rebooted = self.process.as_ref().is_some_and(restarted);
         if rebooted {
             self.rebooted_at = Some(now);
         }
-        self.process = Some((facts.run_id.clone(), facts.uptime_s));
-        let new_role = (self.role != facts.role).then_some(facts.role);
+        self.process = Some((info.run_id.clone(), info.uptime_s));
+        let new_role = (self.role != info.role).then_some(info.role);
         if new_role.is_some() {
-            self.role = facts.role;
+            self.role = info.role;
             self.role_since = now;
         }
-        let wrong = self.rules.recorded_role == Role::Primary && facts.role == Role::Replica;
+        let wrong = self.rules.recorded_role == Role::Primary && info.role == Role::Replica;
         self.wrong_role = wrong.then(|| Streak::extend(self.wrong_role, now, DurationMs::MAX));
         InfoChanges { rebooted, new_role }
     }

@@ -103,7 +103,7 @@ pub fn parse_info(text: &[u8]) -> Result<InstanceInfo, InfoError> {
     for (key, value) in info_fields(text) {
         fields.take(key, value);
     }
-    fields.facts()
+    fields.into_info()
 }
 
 impl RawInfoFields {
@@ -187,7 +187,7 @@ impl RawInfoFields {
         }
     }
 
-    fn facts(self) -> Result<InstanceInfo, InfoError> {
+    fn into_info(self) -> Result<InstanceInfo, InfoError> {
         let substitute = || self.port.map(|port| RunId::substitute(port, self.process_id));
         let run_id = self.run_id.clone().or_else(substitute).ok_or(InfoError::NoRunId)?;
         let role = self.role.ok_or(InfoError::NoRole)?;

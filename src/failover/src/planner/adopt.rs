@@ -21,7 +21,7 @@ pub(super) fn made_by_others(builder: &PlanBuilder<'_>) -> Option<Command> {
     let follows = builder.sees_up(primary)
         && builder
             .info(primary)
-            .is_some_and(|(facts, _)| facts.role == Role::Replica);
+            .is_some_and(|(info, _)| info.role == Role::Replica);
     let gone = follows || builder.input.outage_agreed() && !builder.sees_up(primary);
     let masters: Vec<Address> = builder
         .group
@@ -51,7 +51,7 @@ fn all_others_follow(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let follows = |other: &Address| {
         builder
             .info(*other)
-            .is_some_and(|(facts, _)| facts.role == Role::Replica && facts.primary == Some(address))
+            .is_some_and(|(info, _)| info.role == Role::Replica && info.primary == Some(address))
     };
     !others.is_empty() && others.iter().all(follows)
 }
@@ -59,7 +59,7 @@ fn all_others_follow(builder: &PlanBuilder<'_>, address: Address) -> bool {
 /// Detects a manual switch, in which the recorded primary replicates from a member that is a
 /// master, and returns the command to adopt it.
 pub(super) fn followed_by_primary(builder: &PlanBuilder<'_>) -> Option<Command> {
-    let followed = builder.info(builder.group.primary).and_then(|(facts, _)| facts.primary);
+    let followed = builder.info(builder.group.primary).and_then(|(info, _)| info.primary);
     match followed {
         Some(address) if is_master(builder, address) => adopt(builder, address),
         _ => None,
@@ -71,8 +71,8 @@ pub(super) fn adopt(builder: &PlanBuilder<'_>, address: Address) -> Option<Comma
     if !enough_reach(builder, address) {
         return None;
     }
-    let (facts, _) = builder.info(address)?;
-    if host_names::address_in_doubt(builder, address, builder.group.members.get(&address)?, &facts) {
+    let (info, _) = builder.info(address)?;
+    if host_names::address_in_doubt(builder, address, builder.group.members.get(&address)?, &info) {
         return None;
     }
     let (group, on) = builder.target();
@@ -80,7 +80,7 @@ pub(super) fn adopt(builder: &PlanBuilder<'_>, address: Address) -> Option<Comma
         group,
         on,
         primary: address,
-        proof: SwitchProof::of(&facts),
+        proof: SwitchProof::of(&info),
     })
 }
 
@@ -92,10 +92,10 @@ fn is_master(builder: &PlanBuilder<'_>, address: Address) -> bool {
 
 /// Returns a member's INFO if it is a healthy master with the recorded run id.
 pub(super) fn as_master(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<Arc<InstanceInfo>> {
-    let (facts, _) = builder.info(address)?;
-    let is_known = member.run_id.as_ref() == Some(&facts.run_id) && member.quarantine.is_none();
-    let is_master = facts.role == Role::Primary && !facts.loading && builder.sees_up(address);
-    (is_known && is_master).then_some(facts)
+    let (info, _) = builder.info(address)?;
+    let is_known = member.run_id.as_ref() == Some(&info.run_id) && member.quarantine.is_none();
+    let is_master = info.role == Role::Primary && !info.loading && builder.sees_up(address);
+    (is_known && is_master).then_some(info)
 }
 
 /// Whether a quorum of nodes, this one included, reaches the new master.
@@ -155,13 +155,13 @@ mod tests {
         };
         let mut memory = PlannerState::new(NOW);
         memory.switch_known = switched_at.map(|at| (1, at));
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             sightings: &sightings,
             tally: &tally,
             ..scene()
         };
-        made_by_others(&PlanBuilder::new(&scene, &memory, NOW)).is_some()
+        made_by_others(&PlanBuilder::new(&input, &memory, NOW)).is_some()
     }
 
     const DOWN: Verdict = Verdict::Down { since: NOW };

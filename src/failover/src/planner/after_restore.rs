@@ -27,8 +27,8 @@ type ObservedMember<'a> = (Address, &'a Member, Arc<InstanceInfo>);
 /// sync with the recorded one, and restarts have ended the recorded replication histories.
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Command> {
     let primary = builder.group.primary;
-    let facts = builder.info(primary).filter(|_| builder.is_connected(primary));
-    let (copy, _) = facts.filter(|(facts, _)| facts.role == Role::Replica && !facts.loading)?;
+    let info = builder.info(primary).filter(|_| builder.is_connected(primary));
+    let (copy, _) = info.filter(|(info, _)| info.role == Role::Replica && !info.loading)?;
     let mut replicas = builder.group.replicas();
     let source = replicas.find(|(address, member)| {
         let master = as_master(builder, **address, member);
@@ -44,9 +44,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Command> {
     }
     // Whoever is away may have the last data.
     let members = with_data(builder)?;
-    let (masters, copies): (Vec<_>, Vec<_>) = members
-        .into_iter()
-        .partition(|(_, _, facts)| facts.role == Role::Primary);
+    let (masters, copies): (Vec<_>, Vec<_>) = members.into_iter().partition(|(_, _, info)| info.role == Role::Primary);
     let best = best_copy(builder, &copies);
     match (masters.as_slice(), best) {
         ([], Some(best)) => accept(builder, &best, None),
@@ -96,9 +94,9 @@ fn with_data<'a>(builder: &PlanBuilder<'a>) -> Option<Vec<ObservedMember<'a>>> {
     let mut found = Vec::new();
     for (address, member) in &builder.group.members {
         let seen = builder.info(*address).filter(|_| builder.is_connected(*address));
-        let (facts, _) = seen.filter(|(facts, at)| *at >= builder.state.took_over_at && !facts.loading)?;
-        if facts.keys > 0 {
-            found.push((*address, member, facts));
+        let (info, _) = seen.filter(|(info, at)| *at >= builder.state.took_over_at && !info.loading)?;
+        if info.keys > 0 {
+            found.push((*address, member, info));
         }
     }
     Some(found)
@@ -109,40 +107,40 @@ fn with_data<'a>(builder: &PlanBuilder<'a>) -> Option<Vec<ObservedMember<'a>>> {
 /// record began after the backup.
 fn best_copy<'a>(builder: &PlanBuilder<'a>, copies: &[ObservedMember<'a>]) -> Option<ObservedMember<'a>> {
     let group = builder.group;
-    let is_lost = |(address, member, facts): &ObservedMember<'_>| is_lost_copy(builder, *address, member, facts);
-    let is_on_record = |(_, member, facts): &&ObservedMember<'_>| {
-        group.shares_history_with(facts) || related(facts.lineage.as_ref(), member.lineage.as_ref())
+    let is_lost = |(address, member, info): &ObservedMember<'_>| is_lost_copy(builder, *address, member, info);
+    let is_on_record = |(_, member, info): &&ObservedMember<'_>| {
+        group.shares_history_with(info) || related(info.lineage.as_ref(), member.lineage.as_ref())
     };
     let (known, new): (Vec<_>, Vec<_>) = copies.iter().partition(is_on_record);
     let newest = if new.is_empty() { known } else { new };
     let first = newest.first()?.2.lineage.as_ref();
     let is_one_history = newest
         .iter()
-        .all(|(_, _, facts)| same_replid(facts.lineage.as_ref(), first));
+        .all(|(_, _, info)| same_replid(info.lineage.as_ref(), first));
     let best = newest
         .into_iter()
-        .max_by_key(|(address, _, facts)| (facts.data_offset(), facts.keys, std::cmp::Reverse(*address)));
+        .max_by_key(|(address, _, info)| (info.data_offset(), info.keys, std::cmp::Reverse(*address)));
     best.filter(|_| is_one_history && copies.iter().all(is_lost)).cloned()
 }
 
 /// Whether a replica restarted and has since received nothing from its source, which must be a
 /// known one. An unknown source may be the current primary, also behind a keeper.
-fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &InstanceInfo) -> bool {
+fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, info: &InstanceInfo) -> bool {
     let (group, elsewhere) = (builder.group, builder.input.fleet);
     let is_master = |address: &Address| {
         builder
             .info(*address)
-            .is_some_and(|(facts, _)| facts.role == Role::Primary)
+            .is_some_and(|(info, _)| info.role == Role::Primary)
     };
     let has_master = |keeper| {
         let mut members = group.members.keys().filter(|address| is_master(address));
         elsewhere.is_keeper(keeper) && members.any(|address| elsewhere.region(*address) == elsewhere.region(keeper))
     };
     let is_known = |source| group.members.contains_key(&source) || was_primary(group, source) || has_master(source);
-    let got_nothing = facts.primary_link_down_ms.is_none() && !facts.primary_link_up && !facts.sync_in_progress;
-    let has_place = facts.replica_offset > InstanceInfo::NO_OFFSET;
-    let is_ours = member.quarantine.is_none() && foreign_evidence(group, elsewhere, address, member, facts).is_none();
-    got_nothing && has_place && is_ours && facts.primary.is_some_and(is_known)
+    let got_nothing = info.primary_link_down_ms.is_none() && !info.primary_link_up && !info.sync_in_progress;
+    let has_place = info.replica_offset > InstanceInfo::NO_OFFSET;
+    let is_ours = member.quarantine.is_none() && foreign_evidence(group, elsewhere, address, member, info).is_none();
+    got_nothing && has_place && is_ours && info.primary.is_some_and(is_known)
 }
 
 /// Whether a master started at about the same time as a replica and loaded nothing or an older
@@ -160,14 +158,10 @@ fn accept(
     best: &ObservedMember<'_>,
     last_primary: Option<&ObservedMember<'_>>,
 ) -> Option<Command> {
-    let recorded = |(address, member, facts): &ObservedMember<'_>, old| {
+    let recorded = |(address, member, info): &ObservedMember<'_>, old| {
         let accepted = Member {
-            run_id: Some(facts.run_id.clone()),
-            lineage: facts.lineage.clone(),
-            synced: true,
             non_empty: true,
-            old,
-            ..Member::clone(member)
+            ..member.with_accepted_data(info, old)
         };
         (accepted != **member).then_some((*address, accepted))
     };
@@ -217,8 +211,8 @@ mod tests {
 
     /// What is committed about a group from a backup, by INFO of its members.
     fn planned(group: &Group, seen: &[InstanceInfo]) -> Option<Command> {
-        planned_by(group, seen, |scene| {
-            plan(&mut PlanBuilder::new(scene, &PlannerState::new(NOW), NOW))
+        planned_by(group, seen, |input| {
+            plan(&mut PlanBuilder::new(input, &PlannerState::new(NOW), NOW))
         })
     }
 
@@ -227,7 +221,7 @@ mod tests {
         seen: &[InstanceInfo],
         plan: fn(&PlannerInput<'_>) -> Option<Command>,
     ) -> Option<Command> {
-        let seen = ADDRESSES.into_iter().zip(seen).map(|(address, facts)| {
+        let seen = ADDRESSES.into_iter().zip(seen).map(|(address, info)| {
             let verdict = if address == group.primary {
                 Verdict::Down { since: NOW }
             } else {
@@ -235,7 +229,7 @@ mod tests {
             };
             let seen = Sighting {
                 verdict,
-                ..up_sighting(facts.clone(), NOW)
+                ..up_sighting(info.clone(), NOW)
             };
             (address, seen)
         });
@@ -246,14 +240,14 @@ mod tests {
             reachable: BTreeMap::from(reach),
             ..Tally::default()
         };
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group,
             sightings: &seen.collect(),
             tally: &tally,
             fleet: &Restored,
             ..scene()
         };
-        plan(&scene)
+        plan(&input)
     }
 
     fn restarted(copy: &mut InstanceInfo, master: &mut InstanceInfo, had: u64) {
@@ -280,8 +274,8 @@ mod tests {
             };
             group.members.insert(ADDRESSES[1], never_in_sync);
             let (mut copy, mut master) = (healthy_info("a", Role::Replica), healthy_info("b", Role::Primary));
-            for facts in [&mut copy, &mut master] {
-                facts.lineage.as_mut().unwrap().replid = "since the power cut".into();
+            for info in [&mut copy, &mut master] {
+                info.lineage.as_mut().unwrap().replid = "since the power cut".into();
             }
             change(&mut copy, &mut master);
             matches!(planned(&group, &[copy, master]), Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1])
@@ -319,12 +313,12 @@ mod tests {
     }
 
     /// The first command of the whole planner, which has seen the same for a minute.
-    fn first_command(scene: &PlannerInput<'_>) -> Option<Command> {
+    fn first_command(input: &PlannerInput<'_>) -> Option<Command> {
         let earlier = NOW.minus(60_000);
         let mut memory = PlannerState::new(earlier);
-        memory.observe(scene, earlier);
+        memory.observe(input, earlier);
         memory.switch_known = None;
-        let actions = planner::plan(scene, &memory, NOW).actions;
+        let actions = planner::plan(input, &memory, NOW).actions;
         actions.into_iter().find_map(|action| match action {
             Action::Propose(command) => Some(command),
             _ => None,

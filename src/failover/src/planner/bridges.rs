@@ -84,17 +84,15 @@ fn wanted(builder: &PlanBuilder<'_>) -> BTreeSet<Address> {
         return BTreeSet::new();
     }
     // It may ask for more replicas than would follow it then.
-    let needs_replicas = builder
-        .info(group.primary)
-        .is_some_and(|(facts, _)| facts.needs_replicas);
+    let needs_replicas = builder.info(group.primary).is_some_and(|(info, _)| info.needs_replicas);
     if needs_replicas {
         return BTreeSet::new();
     }
     let mut abroad: BTreeMap<&str, Vec<Address>> = BTreeMap::new();
     for (address, member) in group.replicas() {
         let region = elsewhere.region(*address);
-        let facts = builder.info(*address);
-        let is_left_alone = facts.is_some_and(|(facts, _)| builder.input.is_in_remote_promotion(*address, &facts));
+        let info = builder.info(*address);
+        let is_left_alone = info.is_some_and(|(info, _)| builder.input.is_in_remote_promotion(*address, &info));
         if region != home && !region.is_empty() && member.quarantine.is_none() && !is_left_alone {
             abroad.entry(region).or_default().push(*address);
         }
@@ -117,7 +115,7 @@ fn choose(builder: &PlanBuilder<'_>, replicas: &[Address]) -> Option<Address> {
         let follows = |other: &&Address| {
             builder
                 .info(**other)
-                .is_some_and(|(facts, _)| facts.primary == Some(bridge))
+                .is_some_and(|(info, _)| info.primary == Some(bridge))
         };
         replicas.iter().filter(follows).count()
     };
@@ -128,10 +126,10 @@ fn choose(builder: &PlanBuilder<'_>, replicas: &[Address]) -> Option<Address> {
         .copied()
         .filter(|one| may_pass_on(builder, *one, replicas) && !is_just_back(one));
     let next = fit.max_by_key(|one| {
-        let facts = builder.info(*one).map(|(facts, _)| facts);
-        let has = facts
+        let info = builder.info(*one).map(|(info, _)| info);
+        let has = info
             .as_ref()
-            .map(|facts| (facts.is_streaming(), followers(*one), facts.replica_offset));
+            .map(|info| (info.is_streaming(), followers(*one), info.replica_offset));
         (has, std::cmp::Reverse(*one))
     });
     // Without a bridge each copies the primary itself.
@@ -149,13 +147,13 @@ fn back_for(builder: &PlanBuilder<'_>, address: Address) -> DurationMs {
 /// Whether all other replicas in the region can load this bridge's RDB. One that cannot loses its
 /// data and retries immediately.
 fn can_all_follow(builder: &PlanBuilder<'_>, bridge: Address, replicas: &[Address]) -> bool {
-    let Some((facts, _)) = builder.info(bridge) else {
+    let Some((info, _)) = builder.info(bridge) else {
         return true;
     };
     let is_there = |other: &&Address| builder.sees_up(**other) && !builder.input.fleet.is_drained(**other);
     replicas.iter().filter(is_there).all(|other| {
         let other = builder.info(*other);
-        other.is_none_or(|(other, _)| other.release.can_load_data_of(&facts.release))
+        other.is_none_or(|(other, _)| other.release.can_load_data_of(&info.release))
     })
 }
 
@@ -168,30 +166,30 @@ fn is_away(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
     if let Verdict::Down { since } = seen.verdict {
         return builder.now.since(since) >= AWAY_MS;
     }
-    builder.info(bridge).is_some_and(|(facts, at)| {
-        let cut_off_ms = facts.primary_link_down_ms.unwrap_or(DurationMs::MAX);
+    builder.info(bridge).is_some_and(|(info, at)| {
+        let cut_off_ms = info.primary_link_down_ms.unwrap_or(DurationMs::MAX);
         let is_new = builder.now.since(at) < AWAY_MS;
-        is_new && facts.is_link_down() && !facts.is_syncing_or_loading() && cut_off_ms >= AWAY_MS
+        is_new && info.is_link_down() && !info.is_syncing_or_loading() && cut_off_ms >= AWAY_MS
     })
 }
 
 /// Whether a replica is eligible as a bridge. Before Redis 4, chained replicas have their own
 /// offsets, and a full resync from a newer release would wipe an older one.
 fn may_pass_on(builder: &PlanBuilder<'_>, address: Address, replicas: &[Address]) -> bool {
-    let Some((facts, _)) = builder.info(address) else {
+    let Some((info, _)) = builder.info(address) else {
         return false;
     };
     // With the bridge, all that copy it are cut off. A former primary that is back follows the present one next.
     let is_behind = |followed| followed != address && builder.group.bridges.contains(&followed);
-    let is_linked = match facts.role {
+    let is_linked = match info.role {
         Role::Primary => was_primary(builder.group, address),
-        Role::Replica if facts.is_syncing_or_loading() => false,
-        Role::Replica if facts.primary == Some(builder.group.primary) => facts.primary_link_up,
-        Role::Replica => facts.primary.is_some_and(is_behind),
+        Role::Replica if info.is_syncing_or_loading() => false,
+        Role::Replica if info.primary == Some(builder.group.primary) => info.primary_link_up,
+        Role::Replica => info.primary.is_some_and(is_behind),
     };
     let was_in_sync = builder.group.members.get(&address).is_some_and(|member| member.synced);
     let is_free = !builder.input.fleet.is_drained(address);
-    let has_ids = facts.lineage.is_some();
+    let has_ids = info.lineage.is_some();
     let is_there = builder.sees_up(address) && is_linked && is_free;
     let is_complete = !lacks_keys(builder, address);
     is_there && was_in_sync && has_ids && is_complete && can_all_follow(builder, address, replicas)
@@ -199,18 +197,18 @@ fn may_pass_on(builder: &PlanBuilder<'_>, address: Address, replicas: &[Address]
 
 /// Whether a replica has dropped keys, which its own replicas would then lack too.
 fn lacks_keys(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    let facts = builder.info(address);
-    facts.is_some_and(|(facts, _)| missing_keys(builder.group, builder.input.sightings, address, &facts).is_some())
+    let info = builder.info(address);
+    info.is_some_and(|(info, _)| missing_keys(builder.group, builder.input.sightings, address, &info).is_some())
 }
 
 /// Whether an order takes a replica from its bridge back to the primary.
-pub(super) fn sends_back(scene: &PlannerInput<'_>, address: Address, order: &Order) -> bool {
-    let group = scene.group;
+pub(super) fn sends_back(input: &PlannerInput<'_>, address: Address, order: &Order) -> bool {
+    let group = input.group;
     let is_to_primary = matches!(order, Order::ReplicaOf { primary, .. } if *primary == group.primary);
     let follows_bridge = || {
-        let facts = scene.sightings.get(&address)?.last_info.clone()?;
-        let followed = scene.with_resolved_names(facts).primary?;
-        Some(DesiredSource::of(scene, address) == DesiredSource::Bridge(followed))
+        let info = input.sightings.get(&address)?.last_info.clone()?;
+        let followed = input.with_resolved_names(info).primary?;
+        Some(DesiredSource::of(input, address) == DesiredSource::Bridge(followed))
     };
     is_to_primary && group.failover.is_none() && follows_bridge() == Some(true)
 }
@@ -225,15 +223,15 @@ enum BridgeAttachment {
 
 /// Takes the next step to make a replica replicate from its region's bridge.
 fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> BridgeAttachment {
-    let facts = builder.info(address).filter(|_| builder.accepts_commands(address));
-    let Some((facts, facts_at)) = facts.filter(|(facts, _)| facts.role == Role::Replica) else {
+    let info = builder.info(address).filter(|_| builder.accepts_commands(address));
+    let Some((info, facts_at)) = info.filter(|(info, _)| info.role == Role::Replica) else {
         return BridgeAttachment::Settled;
     };
-    if builder.input.is_in_remote_promotion(address, &facts) {
+    if builder.input.is_in_remote_promotion(address, &info) {
         return BridgeAttachment::Settled;
     }
-    if facts.primary == Some(bridge) {
-        let copies = facts.is_syncing_or_loading();
+    if info.primary == Some(bridge) {
+        let copies = info.is_syncing_or_loading();
         return if copies {
             BridgeAttachment::InProgress
         } else {
@@ -243,13 +241,13 @@ fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> Bri
     let is_recorded = recorded_process(builder, address).is_some();
     let refused = builder.state.bridge_refused_at.get(&address);
     let rests = refused.is_some_and(|at| builder.now.since(*at) < REST_MS);
-    if !is_recorded || rests || facts.is_syncing_or_loading() || !is_well(builder, bridge) {
+    if !is_recorded || rests || info.is_syncing_or_loading() || !is_well(builder, bridge) {
         return BridgeAttachment::Settled;
     }
     // A bridge copies the primary, which may have lost its data. A replica on hold has passed this check.
     let last = builder.state.orders.get(&address);
     let is_held = last.is_some_and(|last| last.order == Order::Hold);
-    if !is_held && !may_sync_from_primary(builder, (&facts, facts_at), Instant(0)) {
+    if !is_held && !may_sync_from_primary(builder, (&info, facts_at), Instant(0)) {
         return BridgeAttachment::Settled;
     }
     if let Some(last) = last {
@@ -261,10 +259,10 @@ fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> Bri
     }
     let seen_at = builder.sighting(address).and_then(|seen| seen.last_info_at);
     let OrderLinkStatus::Ready {
-        facts,
+        info,
         facts_at,
         reading,
-    } = builder.link(address, &facts.run_id)
+    } = builder.link(address, &info.run_id)
     else {
         return BridgeAttachment::InProgress;
     };
@@ -275,17 +273,17 @@ fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> Bri
         }
         return BridgeAttachment::InProgress;
     }
-    if facts.is_streaming() {
-        builder.order(address, &facts.run_id, Order::Hold);
-    } else if has_as_much(builder, bridge, &facts, facts_at) {
-        order_replicaof(builder, (address, &facts.run_id), bridge, false);
+    if info.is_streaming() {
+        builder.order(address, &info.run_id, Order::Hold);
+    } else if has_as_much(builder, bridge, &info, facts_at) {
+        order_replicaof(builder, (address, &info.run_id), bridge, false);
     }
     BridgeAttachment::InProgress
 }
 
 /// Whether a bridge is replicating from the primary and has the group's data.
 fn is_well(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
-    let Some((facts, _)) = builder.info(bridge).filter(|_| builder.sees_up(bridge)) else {
+    let Some((info, _)) = builder.info(bridge).filter(|_| builder.sees_up(bridge)) else {
         return false;
     };
     let member = builder
@@ -293,27 +291,27 @@ fn is_well(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
         .members
         .get(&bridge)
         .filter(|member| member.has_current_data());
-    let is_recorded = member.is_some_and(|member| member.run_id.as_ref() == Some(&facts.run_id));
-    is_recorded && facts.is_streaming() && facts.primary == Some(builder.group.primary)
+    let is_recorded = member.is_some_and(|member| member.run_id.as_ref() == Some(&info.run_id));
+    is_recorded && info.is_streaming() && info.primary == Some(builder.group.primary)
 }
 
 /// Whether a bridge has caught up with a replica that was paused at `since`. Also true after
 /// `CATCH_UP_MS`, and for an unrelated history, which needs a full resync anyway.
 fn has_as_much(builder: &mut PlanBuilder<'_>, bridge: Address, replica: &Arc<InstanceInfo>, since: Instant) -> bool {
-    let Some(run_id): Option<RunId> = builder.info(bridge).map(|(facts, _)| facts.run_id.clone()) else {
+    let Some(run_id): Option<RunId> = builder.info(bridge).map(|(info, _)| info.run_id.clone()) else {
         return false;
     };
     let OrderLinkStatus::Ready {
-        facts,
+        info,
         facts_at,
         reading,
     } = builder.link(bridge, &run_id)
     else {
         return false;
     };
-    let lineages = replica.lineage.as_ref().zip(facts.lineage.as_ref());
+    let lineages = replica.lineage.as_ref().zip(info.lineage.as_ref());
     let is_related = lineages.is_some_and(|(its, bridges)| its.related(bridges));
-    if !is_related || facts.replica_offset >= replica.replica_offset || builder.now.since(since) >= CATCH_UP_MS {
+    if !is_related || info.replica_offset >= replica.replica_offset || builder.now.since(since) >= CATCH_UP_MS {
         return true;
     }
     let due = facts_at.plus(POLL_MS);

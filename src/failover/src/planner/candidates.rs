@@ -1,9 +1,9 @@
 //! Selection of the replica to promote.
 
-pub(super) mod hindrance;
+pub(super) mod eligibility;
 mod home;
 pub(super) mod leading;
 pub(super) mod local_candidates;
+pub(super) mod promotion_risk;
 pub(super) mod release;
 pub(super) mod selection;
-pub(super) mod unfit;

@@ -34,7 +34,7 @@ use crate::planner::{Ineligible, SelectionPurpose};
 pub(super) struct ObservedReplica<'a> {
     pub(super) address: Address,
     pub(super) member: &'a Member,
-    pub(super) facts: &'a InstanceInfo,
+    pub(super) info: &'a InstanceInfo,
 }
 
 /// The quality of a member's data, best first.
@@ -64,7 +64,7 @@ pub(super) fn grade_data(
 ) -> Result<DataGrade, Ineligible> {
     if let SelectionPurpose::Returned { .. } = purpose {
         returned_primary::check(builder, replica)?;
-        let missing = missing_keys::missing(builder, replica.address, replica.facts);
+        let missing = missing_keys::missing(builder, replica.address, replica.info);
         return Ok(missing.map_or(DataGrade::Current, |_| DataGrade::Incomplete));
     }
     let Some((grade, why)) = objection(builder, purpose, replica) else {
@@ -85,7 +85,7 @@ fn objection(
     purpose: SelectionPurpose,
     replica: ObservedReplica<'_>,
 ) -> Option<(DataGrade, Ineligible)> {
-    let missing = missing_keys::missing(builder, replica.address, replica.facts).map(|missing| {
+    let missing = missing_keys::missing(builder, replica.address, replica.info).map(|missing| {
         let is_most = estimate::is_far_fewer(missing.actual, missing.expected);
         let grade = if is_most {
             DataGrade::Empty
@@ -100,7 +100,7 @@ fn objection(
             let why = freshness::staleness(builder, purpose, replica).or(missing);
             return Some((DataGrade::Empty, why.map_or(Ineligible::Empty, |(_, why)| why)));
         }
-        Err(why) if replica.facts.keys == 0 || has_former_history(builder, replica) => {
+        Err(why) if replica.info.keys == 0 || has_former_history(builder, replica) => {
             return Some((DataGrade::Empty, why));
         }
         // It keeps its data until the copy has arrived, which takes a primary.
@@ -117,39 +117,39 @@ fn objection(
 
 /// Checks that the member has a whole copy of the group's data, of whatever age.
 fn check_copy(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> Result<(), Ineligible> {
-    let ObservedReplica { member, facts, .. } = replica;
-    if facts.sync_in_progress {
+    let ObservedReplica { member, info, .. } = replica;
+    if info.sync_in_progress {
         return Err(Ineligible::Resyncing);
     }
     if !is_ours(builder, replica) {
         return Err(Ineligible::NeverInSync);
     }
-    if freshness::replicated_until_outage(builder, facts) || has_all_written(builder, facts) {
+    if freshness::replicated_until_outage(builder, info) || has_all_written(builder, info) {
         return Ok(());
     }
-    if facts.offset() <= InstanceInfo::NO_OFFSET && !has_recorded_copy(member, facts) {
+    if info.offset() <= InstanceInfo::NO_OFFSET && !has_recorded_copy(member, info) {
         return Err(Ineligible::NothingReceived);
     }
     let group_has_keys = builder.group.primary_member().is_some_and(|primary| primary.non_empty);
     // Without INFO of the primary: this process had keys of its stream, so the stream has deleted them. Dragonfly does not show that it
     // followed to the end, and may be on record as empty by now.
-    let had_keys = member.old.is_none() && (member.non_empty || facts.primary_link_down_ms.is_none());
-    let is_same_stream = same_replid(facts.lineage.as_ref(), builder.group.primary_lineage());
+    let had_keys = member.old.is_none() && (member.non_empty || info.primary_link_down_ms.is_none());
+    let is_same_stream = same_replid(info.lineage.as_ref(), builder.group.primary_lineage());
     let was_flushed = builder.info(builder.group.primary).is_none() && had_keys && is_same_stream;
-    if facts.keys == 0 && group_has_keys && !was_flushed {
+    if info.keys == 0 && group_has_keys && !was_flushed {
         return Err(Ineligible::Empty);
     }
     Ok(())
 }
 
-fn is_ours(builder: &PlanBuilder<'_>, ObservedReplica { member, facts, .. }: ObservedReplica<'_>) -> bool {
-    member.synced && !synced_foreign_data(builder.group, Some(member), facts)
+fn is_ours(builder: &PlanBuilder<'_>, ObservedReplica { member, info, .. }: ObservedReplica<'_>) -> bool {
+    member.synced && !synced_foreign_data(builder.group, Some(member), info)
 }
 
 /// Whether an instance without persistence has loaded the RDB file of a full resync from before the
 /// last switches.
 fn has_former_history(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -> bool {
-    let mut ids = replica.facts.lineage.iter().flat_map(Lineage::ids);
+    let mut ids = replica.info.lineage.iter().flat_map(Lineage::ids);
     waiting::is_ephemeral(builder, replica.address) && ids.any(|id| builder.group.histories.contains(id))
 }
 
@@ -167,21 +167,21 @@ pub(super) fn recent_key_counts(builder: &PlanBuilder<'_>) -> Vec<KeyCount> {
 }
 
 /// Whether the replica has all that the primary was last seen to have, even if that is nothing.
-fn has_all_written(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
+fn has_all_written(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
     let group = builder.group;
     let primary = builder
         .info(group.primary)
         .filter(|_| builder.state.emptied_at().is_none());
     primary.is_some_and(|(primary, _)| {
-        let is_same_stream = match facts.lineage {
-            Some(_) => related(primary.lineage.as_ref(), facts.lineage.as_ref()),
+        let is_same_stream = match info.lineage {
+            Some(_) => related(primary.lineage.as_ref(), info.lineage.as_ref()),
             // Redis before 4 has no replication ids.
-            None => facts.primary == Some(group.primary),
+            None => info.primary == Some(group.primary),
         };
         // Without keys it must be past the offset at which the primary had some.
-        let has_all = match facts.keys == 0 && primary.keys > 0 {
-            true => facts.offset() > primary.primary_offset.max(InstanceInfo::NO_OFFSET),
-            false => facts.offset() >= primary.primary_offset,
+        let has_all = match info.keys == 0 && primary.keys > 0 {
+            true => info.offset() > primary.primary_offset.max(InstanceInfo::NO_OFFSET),
+            false => info.offset() >= primary.primary_offset,
         };
         has_all && is_same_stream && primary.role == Role::Primary
     })
@@ -190,7 +190,7 @@ fn has_all_written(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
 /// Whether the replica still has its recorded data, but no offset: it loaded its append-only file,
 /// or lost its primary before the first byte of a full resync, for which Redis before 7.0 resets
 /// the offset.
-fn has_recorded_copy(member: &Member, facts: &InstanceInfo) -> bool {
+fn has_recorded_copy(member: &Member, info: &InstanceInfo) -> bool {
     let stream = |lineage: &Option<Lineage>| lineage.as_ref().map(|lineage| lineage.replid.clone());
-    facts.keys > 0 && stream(&member.lineage) == stream(&facts.lineage)
+    info.keys > 0 && stream(&member.lineage) == stream(&info.lineage)
 }

@@ -21,91 +21,91 @@ pub type VerdictsByNode = BTreeMap<NodeId, Option<VoteVerdict>>;
 /// Returns the lines of the `CFG EXPLAIN` reply. Only the leader has the votes and a populated
 /// planner state.
 pub fn explain(
-    scene: &PlannerInput<'_>,
+    input: &PlannerInput<'_>,
     memory: &PlannerState,
     voices: Option<&VerdictsByNode>,
     now: Instant,
 ) -> Vec<String> {
-    let group = scene.group;
-    let selection = select(scene, memory, purpose(scene, memory), now);
+    let group = input.group;
+    let selection = select(input, memory, purpose(input, memory), now);
     let mut lines = vec![format!(
         "group {}: primary {}, epoch {}, config epoch {}, version {}",
         group.name, group.primary, group.epoch, group.config_epoch, group.version
     )];
-    lines.push(format!("state: {}", state(scene)));
-    lines.extend(group.failover.as_ref().map(|failover| open_failover(scene, failover)));
+    lines.push(format!("state: {}", state(input)));
+    lines.extend(group.failover.as_ref().map(|failover| open_failover(input, failover)));
     lines.push(format!(
         "next attempt: {}",
-        next_attempt(scene, memory, &selection, now)
+        next_attempt(input, memory, &selection, now)
     ));
-    if let Some(held) = held(scene, &selection) {
+    if let Some(held) = held(input, &selection) {
         lines.push(format!("held back: {held}"));
     }
-    lines.push(votes(scene, voices));
+    lines.push(votes(input, voices));
     if let Some(voices) = voices {
-        lines.extend(voices.iter().map(|(node, voice)| of_node(scene, *node, *voice)));
+        lines.extend(voices.iter().map(|(node, voice)| of_node(input, *node, *voice)));
     }
     lines.push(format!(
         "node {} sees {}: {}",
-        scene.node,
+        input.node,
         group.primary,
-        seen(scene, group.primary, now)
+        seen(input, group.primary, now)
     ));
     for (address, _) in group.replicas() {
         let fit = fitness(&selection, *address);
-        let left = if has_the_only_keys(group, scene.sightings, *address) {
+        let left = if has_the_only_keys(group, input.sightings, *address) {
             "; it gets no orders: the primary has no keys"
         } else {
             ""
         };
         lines.push(format!(
             "replica {address}: {}; {fit}{left}",
-            seen(scene, *address, now)
+            seen(input, *address, now)
         ));
     }
-    lines.extend(group.abort.as_ref().map(|abort| last_abort(scene, abort)));
-    lines.extend(group.switches.last().map(|switch| last_switch(scene, switch)));
-    lines.extend(group.lost.as_ref().map(|lost| lost_writes(scene, lost)));
+    lines.extend(group.abort.as_ref().map(|abort| last_abort(input, abort)));
+    lines.extend(group.switches.last().map(|switch| last_switch(input, switch)));
+    lines.extend(group.lost.as_ref().map(|lost| lost_writes(input, lost)));
     lines
 }
 
 /// Returns why an automatic failover is blocked. A missing candidate is reported before the brake,
 /// since that is what needs fixing.
-fn held(scene: &PlannerInput<'_>, selection: &Selection) -> Option<FailoverBlocker> {
-    match failover_blocker(scene.group, scene.times) {
-        Some(FailoverBlocker::Braked(_)) if scene.outage_agreed() && selection.chosen.is_none() => {
+fn held(input: &PlannerInput<'_>, selection: &Selection) -> Option<FailoverBlocker> {
+    match failover_blocker(input.group, input.times) {
+        Some(FailoverBlocker::Braked(_)) if input.outage_agreed() && selection.chosen.is_none() => {
             Some(FailoverBlocker::NoGoodReplica)
         }
-        Some(FailoverBlocker::Braked(_)) if scene.primary_is_gone() => None,
+        Some(FailoverBlocker::Braked(_)) if input.primary_is_gone() => None,
         held => held,
     }
 }
 
 /// The purpose of a failover if it began now.
-fn purpose(scene: &PlannerInput<'_>, memory: &PlannerState) -> SelectionPurpose {
+fn purpose(input: &PlannerInput<'_>, memory: &PlannerState) -> SelectionPurpose {
     match memory.emptied_at() {
         Some(since) => SelectionPurpose::Returned { since },
-        None if scene.any_node_sees_down() => SelectionPurpose::Outage,
+        None if input.any_node_sees_down() => SelectionPurpose::Outage,
         None => SelectionPurpose::Standby,
     }
 }
 
-fn state(scene: &PlannerInput<'_>) -> String {
-    let group = scene.group;
+fn state(input: &PlannerInput<'_>) -> String {
+    let group = input.group;
     match &group.outage {
-        Some(outage) => format!("the primary is down, agreed {} ago", span(ago(scene, outage.since.0))),
-        None if scene.tally.down >= group.config.quorum => {
+        Some(outage) => format!("the primary is down, agreed {} ago", span(ago(input, outage.since.0))),
+        None if input.tally.down >= group.config.quorum => {
             "enough nodes see the primary down, but a majority sees it up: no failover".to_owned()
         }
-        None if scene.any_node_sees_down() => "some nodes see the primary down, but fewer than the quorum".to_owned(),
+        None if input.any_node_sees_down() => "some nodes see the primary down, but fewer than the quorum".to_owned(),
         None if group.failover.is_some() => "a failover is in progress".to_owned(),
-        None => unknown_to_node(scene).unwrap_or_else(|| "no failure seen".to_owned()),
+        None => unknown_to_node(input).unwrap_or_else(|| "no failure seen".to_owned()),
     }
 }
 
 /// Why this node does not know the state of a primary that replies.
-fn unknown_to_node(scene: &PlannerInput<'_>) -> Option<String> {
-    let sighting = scene.sightings.get(&scene.group.primary)?;
+fn unknown_to_node(input: &PlannerInput<'_>) -> Option<String> {
+    let sighting = input.sightings.get(&input.group.primary)?;
     if sighting.locked_out {
         return Some(
             "the primary refuses the login of this node: check auth-user, auth-pass and maxclients".to_owned(),
@@ -117,7 +117,7 @@ fn unknown_to_node(scene: &PlannerInput<'_>) -> Option<String> {
     ))
 }
 
-fn open_failover(scene: &PlannerInput<'_>, failover: &Failover) -> String {
+fn open_failover(input: &PlannerInput<'_>, failover: &Failover) -> String {
     let stage = match &failover.stage {
         FailoverStage::Promote => "is being promoted".to_owned(),
         FailoverStage::Undo { .. } => {
@@ -130,18 +130,18 @@ fn open_failover(scene: &PlannerInput<'_>, failover: &Failover) -> String {
         }
     };
     let (epoch, candidate) = (failover.epoch, failover.candidate);
-    let since = span(ago(scene, failover.opened_at.0));
+    let since = span(ago(input, failover.opened_at.0));
     format!("failover {epoch}, opened {since} ago: {candidate} {stage}")
 }
 
-fn next_attempt(scene: &PlannerInput<'_>, memory: &PlannerState, selection: &Selection, now: Instant) -> String {
-    let group = scene.group;
+fn next_attempt(input: &PlannerInput<'_>, memory: &PlannerState, selection: &Selection, now: Instant) -> String {
+    let group = input.group;
     if group.failover.is_some() {
         return "after the failover in progress".to_owned();
     }
-    let left = |held: &FailoverBlocker| held.remaining_ms(scene.times).map(span);
-    let awaits = |(candidate, _): &(Address, _)| awaits_primary_until(scene, memory, *candidate, now);
-    match held(scene, selection) {
+    let left = |held: &FailoverBlocker| held.remaining_ms(input.times).map(span);
+    let awaits = |(candidate, _): &(Address, _)| awaits_primary_until(input, memory, *candidate, now);
+    match held(input, selection) {
         Some(FailoverBlocker::Disabled(UnmanagedReason::Observed)) => format!(
             "never in mode observe; SENTINEL SET {} mode manage ends that",
             group.name
@@ -154,7 +154,7 @@ fn next_attempt(scene: &PlannerInput<'_>, memory: &PlannerState, selection: &Sel
         Some(held @ FailoverBlocker::Braked(_)) => {
             format!("not for another {}", left(&held).unwrap_or_default())
         }
-        _ if !scene.outage_agreed() => {
+        _ if !input.outage_agreed() => {
             format!("when the quorum of {} nodes sees the primary down", group.config.quorum)
         }
         _ if selection.chosen.is_some() => match selection.chosen.as_ref().and_then(awaits) {
@@ -164,7 +164,7 @@ fn next_attempt(scene: &PlannerInput<'_>, memory: &PlannerState, selection: &Sel
             ),
             None => "at once".to_owned(),
         },
-        _ if selection.wait().is_some() => selection.countdown(scene.times.log).unwrap_or_default(),
+        _ if selection.wait().is_some() => selection.countdown(input.times.log).unwrap_or_default(),
         _ => match memory
             .failed_candidates
             .values()
@@ -178,12 +178,12 @@ fn next_attempt(scene: &PlannerInput<'_>, memory: &PlannerState, selection: &Sel
     }
 }
 
-fn votes(scene: &PlannerInput<'_>, voices: Option<&VerdictsByNode>) -> String {
-    let quorum = scene.group.config.quorum;
+fn votes(input: &PlannerInput<'_>, voices: Option<&VerdictsByNode>) -> String {
+    let quorum = input.group.config.quorum;
     if voices.is_none() {
         return format!("votes: known to the leader only; quorum {quorum}");
     }
-    let tally = scene.tally;
+    let tally = input.tally;
     let few = if quorum > tally.electorate {
         ", more than there are nodes: no automatic failover until it is lower"
     } else {
@@ -193,26 +193,26 @@ fn votes(scene: &PlannerInput<'_>, voices: Option<&VerdictsByNode>) -> String {
     format!("votes: {down} down, {up} up of {nodes} nodes; quorum {quorum}{few}")
 }
 
-fn of_node(scene: &PlannerInput<'_>, node: NodeId, voice: Option<VoteVerdict>) -> String {
+fn of_node(input: &PlannerInput<'_>, node: NodeId, voice: Option<VoteVerdict>) -> String {
     let verdict = match voice {
         Some(VoteVerdict::Down) => "down",
         Some(VoteVerdict::Up) => "up",
         Some(VoteVerdict::Unknown) => "not judged yet",
         None => return format!("node {node}: no vote received"),
     };
-    let reach = scene.tally.reachable.get(&node).into_iter().flatten();
+    let reach = input.tally.reachable.get(&node).into_iter().flatten();
     let reach: Vec<String> = reach.map(Address::to_string).collect();
     let reach = if reach.is_empty() {
         "no replica".to_owned()
     } else {
         reach.join(", ")
     };
-    let leads = if node == scene.node { " (leads)" } else { "" };
+    let leads = if node == input.node { " (leads)" } else { "" };
     format!("node {node}{leads}: {verdict}; reaches {reach}")
 }
 
-fn seen(scene: &PlannerInput<'_>, address: Address, now: Instant) -> String {
-    let Some(sighting) = scene.sightings.get(&address) else {
+fn seen(input: &PlannerInput<'_>, address: Address, now: Instant) -> String {
+    let Some(sighting) = input.sightings.get(&address) else {
         return "not seen yet".to_owned();
     };
     let mut text = match sighting.verdict {
@@ -223,12 +223,12 @@ fn seen(scene: &PlannerInput<'_>, address: Address, now: Instant) -> String {
         ),
         Verdict::Unknown => "not judged yet".to_owned(),
     };
-    if let Some(facts) = &sighting.last_info {
-        let (role, offset) = match facts.role {
-            Role::Primary => ("master", facts.primary_offset),
-            Role::Replica => ("replica", facts.replica_offset),
+    if let Some(info) = &sighting.last_info {
+        let (role, offset) = match info.role {
+            Role::Primary => ("master", info.primary_offset),
+            Role::Replica => ("replica", info.replica_offset),
         };
-        text.push_str(&format!(", {role}, offset {offset}, {} keys", facts.keys));
+        text.push_str(&format!(", {role}, offset {offset}, {} keys", info.keys));
         if let Some(at) = sighting.last_info_at {
             text.push_str(&format!(" {} ago", span(now.since(at))));
         }
@@ -248,11 +248,11 @@ fn fitness(selection: &Selection, address: Address) -> String {
 }
 
 /// Describes the unreplicated writes that a former primary had when it came back.
-fn lost_writes(scene: &PlannerInput<'_>, known: &LostWrites) -> String {
-    let since = span(ago(scene, known.at.0));
+fn lost_writes(input: &PlannerInput<'_>, known: &LostWrites) -> String {
+    let since = span(ago(input, known.at.0));
     let saved = known.saved.as_ref();
     let saved = saved.map_or_else(String::new, |saved| {
-        format!(", saved on node {}: cfgserver lost {}", saved.node, scene.group.name)
+        format!(", saved on node {}: cfgserver lost {}", saved.node, input.group.name)
     });
     if let Some(kept) = &known.kept {
         let (loss, instance) = (format_loss(&known.loss), known.instance);
@@ -265,7 +265,7 @@ fn lost_writes(scene: &PlannerInput<'_>, known: &LostWrites) -> String {
     )
 }
 
-fn last_abort(scene: &PlannerInput<'_>, abort: &AbortedFailover) -> String {
+fn last_abort(input: &PlannerInput<'_>, abort: &AbortedFailover) -> String {
     let why = match &abort.fault {
         FailoverAbortReason::NoGoodReplica => "no replica could be promoted",
         FailoverAbortReason::Candidate(why) | FailoverAbortReason::Primary(why) => why,
@@ -277,15 +277,15 @@ fn last_abort(scene: &PlannerInput<'_>, abort: &AbortedFailover) -> String {
         .iter()
         .map(|(address, why)| format!("; {address}: {why}"));
     let reasons: String = reasons.collect();
-    let since = span(ago(scene, abort.at.0));
+    let since = span(ago(input, abort.at.0));
     format!(
         "last attempt ended without a switch {since} ago (epoch {}): {why}{reasons}",
         abort.epoch
     )
 }
 
-fn last_switch(scene: &PlannerInput<'_>, switch: &Switch) -> String {
-    let since = span(ago(scene, switch.at.0));
+fn last_switch(input: &PlannerInput<'_>, switch: &Switch) -> String {
+    let since = span(ago(input, switch.at.0));
     let cause = if switch.automatic {
         "automatic"
     } else {
@@ -294,8 +294,8 @@ fn last_switch(scene: &PlannerInput<'_>, switch: &Switch) -> String {
     format!("last switch {since} ago: {} to {}, {cause}", switch.from, switch.to)
 }
 
-fn ago(scene: &PlannerInput<'_>, at: u64) -> DurationMs {
-    scene.times.log.0.saturating_sub(at)
+fn ago(input: &PlannerInput<'_>, at: u64) -> DurationMs {
+    input.times.log.0.saturating_sub(at)
 }
 
 /// Formats a length of time.

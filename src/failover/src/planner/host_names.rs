@@ -65,9 +65,9 @@ impl HostLookup {
     }
 
     /// Whether the lookup began while this process had the address of the member, or found it behind the name.
-    fn is_about(&self, facts: &InstanceInfo) -> bool {
+    fn is_about(&self, info: &InstanceInfo) -> bool {
         let there = self.found.as_ref().and_then(|found| found.instance.as_ref());
-        self.about.as_ref() == Some(&facts.run_id) || there.is_some_and(|(_, there)| there.run_id == facts.run_id)
+        self.about.as_ref() == Some(&info.run_id) || there.is_some_and(|(_, there)| there.run_id == info.run_id)
     }
 }
 
@@ -118,7 +118,7 @@ impl LookupSchedule {
 
 fn pace(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> LookupSchedule {
     let group = builder.group;
-    let restarted = builder.info(address).filter(|(facts, _)| member.was_restarted(facts));
+    let restarted = builder.info(address).filter(|(info, _)| member.was_restarted(info));
     if restarted.is_none() && builder.sees_up(address) && answers(builder, address) {
         let spread_ms = group.id.0.wrapping_mul(SPREAD) % CALM_MS;
         let (first, every_ms) = (builder.state.took_over_at.plus(spread_ms), CALM_MS);
@@ -183,9 +183,9 @@ fn is_looking_up(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let member = builder.group.members.get(&address);
     host.zip(member)
         .zip(builder.info(address))
-        .is_some_and(|((host, member), (facts, _))| {
+        .is_some_and(|((host, member), (info, _))| {
             let lookup = builder.state.lookup(host, address.port);
-            member.was_restarted(&facts) && !lookup.is_some_and(|lookup| lookup.is_about(&facts))
+            member.was_restarted(&info) && !lookup.is_some_and(|lookup| lookup.is_about(&info))
         })
 }
 
@@ -195,32 +195,32 @@ pub(super) fn address_in_doubt(
     builder: &PlanBuilder<'_>,
     address: Address,
     member: &Member,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
 ) -> bool {
     let host = builder.group.hosts.get(&address);
-    let Some(host) = host.filter(|_| member.was_restarted(facts) && builder.input.fleet.resolves_names()) else {
+    let Some(host) = host.filter(|_| member.was_restarted(info) && builder.input.fleet.resolves_names()) else {
         return false;
     };
     let lookup = builder.state.lookup(host, address.port);
-    match lookup.filter(|lookup| lookup.is_about(facts)) {
+    match lookup.filter(|lookup| lookup.is_about(info)) {
         None => true,
         Some(lookup) if lookup.found.is_some() => !lookup.leads_to(address),
         Some(lookup) if builder.now.since(lookup.about_since) < UNRESOLVED_MS => true,
-        Some(_) => !of_group_lineage(builder.group, member, facts) && !is_attached(builder, address, facts),
+        Some(_) => !of_group_lineage(builder.group, member, info) && !is_attached(builder, address, info),
     }
 }
 
 /// Whether the process replicates from a member, or a recorded replica replicates from it. A
 /// restart from an append-only file leaves no other evidence.
-fn is_attached(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> bool {
+fn is_attached(builder: &PlanBuilder<'_>, address: Address, info: &InstanceInfo) -> bool {
     let is_its_replica = |(other, member): (&Address, &Member)| {
         builder.info(*other).is_some_and(|(replica, _)| {
-            let is_in_sync = replica.primary_link_up && same_replid(replica.lineage.as_ref(), facts.lineage.as_ref());
+            let is_in_sync = replica.primary_link_up && same_replid(replica.lineage.as_ref(), info.lineage.as_ref());
             !member.was_restarted(&replica) && replica.primary == Some(address) && is_in_sync
         })
     };
     let group = builder.group;
-    facts.primary.is_some_and(|source| group.has_address(source)) || group.replicas().any(is_its_replica)
+    info.primary.is_some_and(|source| group.has_address(source)) || group.replicas().any(is_its_replica)
 }
 
 /// Requests a lookup of a host name, and returns its address once a fresh result exists.
@@ -232,14 +232,14 @@ pub(super) fn address_of(builder: &mut PlanBuilder<'_>, host: &HostName, port: u
 
 /// Adds replicas that the primary lists by unknown host names, by the same rules as those with addresses.
 pub(super) fn discover(builder: &mut PlanBuilder<'_>, room: usize) {
-    let Some((facts, _)) = builder.info(builder.group.primary) else {
+    let Some((info, _)) = builder.info(builder.group.primary) else {
         return;
     };
     if !builder.input.fleet.resolves_names() {
         return;
     }
     let mut hosts = BTreeMap::new();
-    for line in facts.named_replicas.iter().take(room) {
+    for line in info.named_replicas.iter().take(room) {
         let unknown_at = |address: &Address| !builder.group.hosts.contains_key(address);
         let found = builder
             .state

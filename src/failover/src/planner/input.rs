@@ -53,7 +53,7 @@ impl PlannerInput<'_> {
     pub(super) fn primary_is_gone(&self) -> bool {
         let (seen, member) = (self.sightings.get(&self.group.primary), self.group.primary_member());
         seen.zip(member).is_some_and(|(seen, member)| {
-            seen.refused || seen.last_info.as_ref().is_some_and(|facts| member.was_restarted(facts))
+            seen.refused || seen.last_info.as_ref().is_some_and(|info| member.was_restarted(info))
         })
     }
 
@@ -79,18 +79,18 @@ impl PlannerInput<'_> {
 
     /// Whether a member was promoted externally in another region, or replicates from one that was.
     /// Both are left alone.
-    pub(super) fn is_in_remote_promotion(&self, address: Address, facts: &InstanceInfo) -> bool {
-        let is_promoted = |address, facts: &InstanceInfo| {
-            is_promoted_in_remote_region(self.group, self.fleet, address, facts, self.times.log)
+    pub(super) fn is_in_remote_promotion(&self, address: Address, info: &InstanceInfo) -> bool {
+        let is_promoted = |address, info: &InstanceInfo| {
+            is_promoted_in_remote_region(self.group, self.fleet, address, info, self.times.log)
         };
-        let followed = self.group.upstream_replica(facts);
+        let followed = self.group.upstream_replica(info);
         let source = followed.and_then(|followed| Some((followed, self.sightings.get(&followed)?.last_info.as_ref()?)));
-        is_promoted(address, facts) || source.is_some_and(|(followed, facts)| is_promoted(followed, facts))
+        is_promoted(address, info) || source.is_some_and(|(followed, info)| is_promoted(followed, info))
     }
 
     /// Returns an instance's INFO with the host names of members replaced by their addresses.
-    pub(super) fn with_resolved_names(&self, facts: Arc<InstanceInfo>) -> Arc<InstanceInfo> {
-        self.group.canonicalize_info(&facts).map_or(facts, Arc::new)
+    pub(super) fn with_resolved_names(&self, info: Arc<InstanceInfo>) -> Arc<InstanceInfo> {
+        self.group.canonicalize_info(&info).map_or(info, Arc::new)
     }
 
     /// Whether any node sees the primary Down. Rejected credentials of this node do not count.

@@ -21,21 +21,21 @@ const RETRY_MS: DurationMs = 5_000;
 /// Returns the replicas that have been disconnected from a healthy keeper for too long. `since`
 /// holds when each lost its link.
 pub(super) fn refused(
-    scene: &PlannerInput<'_>,
+    input: &PlannerInput<'_>,
     since: &BTreeMap<Address, Instant>,
     now: Instant,
 ) -> impl Iterator<Item = Address> {
     let is_refused = move |(address, since): &(&Address, &Instant)| {
-        let facts = scene.sightings.get(address).and_then(|seen| seen.last_info.as_ref());
-        now.since(**since) >= UNLINKED_MS && facts.is_some_and(|facts| scene.group.replicates_from_keeper(facts))
+        let info = input.sightings.get(address).and_then(|seen| seen.last_info.as_ref());
+        now.since(**since) >= UNLINKED_MS && info.is_some_and(|info| input.group.replicates_from_keeper(info))
     };
     since.iter().filter(is_refused).map(|(address, _)| *address)
 }
 
 /// Whether a replica is pointed at a keeper that no longer serves the group. Its link may still be
 /// up.
-fn follows_former(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
-    let source = builder.group.external_upstream(facts);
+fn follows_former(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
+    let source = builder.group.external_upstream(info);
     source.is_some_and(|source| builder.input.fleet.is_keeper(source))
 }
 
@@ -50,17 +50,17 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let is_off = maintenance::is_on(builder.input);
     let replicas = group.replicas().filter(|(_, member)| member.quarantine.is_none());
     for (address, member) in replicas {
-        let Some((facts, facts_at)) = builder.info(*address).filter(|_| builder.accepts_commands(*address)) else {
+        let Some((info, facts_at)) = builder.info(*address).filter(|_| builder.accepts_commands(*address)) else {
             continue;
         };
         let is_recent = |at, ms| builder.now.since(at) < ms;
         let last = builder.state.orders.get(address);
-        let is_left_over = follows_former(builder, &facts) && !facts.is_syncing_or_loading();
+        let is_left_over = follows_former(builder, &info) && !info.is_syncing_or_loading();
         let source = match DesiredSource::of(builder.input, *address) {
             DesiredSource::Keeper(keeper) if !is_off => {
                 let refused = builder.state.keeper_refused_at.get(address);
-                let follows_primary = facts.primary == Some(group.primary) && !group.replicates_from_keeper(&facts);
-                let is_free = is_left_over || facts.is_streaming() && follows_primary;
+                let follows_primary = info.primary == Some(group.primary) && !group.replicates_from_keeper(&info);
+                let is_free = is_left_over || info.is_streaming() && follows_primary;
                 if !is_free || refused.is_some_and(|at| is_recent(*at, REFUSED_MS)) {
                     continue;
                 }
@@ -69,7 +69,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
             DesiredSource::Keeper(_) | DesiredSource::Primary if is_left_over => group.primary,
             _ => continue,
         };
-        if member.run_id.as_ref() != Some(&facts.run_id) || builder.has_order_for(*address) {
+        if member.run_id.as_ref() != Some(&info.run_id) || builder.has_order_for(*address) {
             continue;
         }
         if let Some(last) = last {
@@ -82,8 +82,8 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
             }
         }
         // What a keeper passes on is that of the primary.
-        if may_sync_from_primary(builder, (&facts, facts_at), Instant(0)) {
-            order_replicaof(builder, (*address, &facts.run_id), source, false);
+        if may_sync_from_primary(builder, (&info, facts_at), Instant(0)) {
+            order_replicaof(builder, (*address, &info.run_id), source, false);
         }
     }
 }
@@ -128,13 +128,13 @@ mod tests {
         (replica.primary, replica.primary_link_up) = (Some(KEEPER), false);
         (replica.primary_host, replica.primary_port) = (KEEPER.ip.to_string(), KEEPER.port);
         let sightings = BTreeMap::from([(ABROAD, up_sighting(replica, NOW))]);
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             sightings: &sightings,
             fleet: &Regions("nj"),
             ..scene()
         };
-        let refused = |ms| refused(&scene, &[(ABROAD, NOW.minus(ms))].into(), NOW).count();
+        let refused = |ms| refused(&input, &[(ABROAD, NOW.minus(ms))].into(), NOW).count();
         assert_eq!((refused(UNLINKED_MS - 1), refused(UNLINKED_MS)), (0, 1));
     }
 
@@ -173,13 +173,13 @@ mod tests {
             (PRIMARY, up_sighting(healthy_info("a", Role::Primary), NOW)),
             (ABROAD, up_sighting(replica, NOW)),
         ]);
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             sightings: &sightings,
             fleet: &Regions(region),
             ..scene()
         };
-        let mut builder = PlanBuilder::new(&scene, &memory, NOW);
+        let mut builder = PlanBuilder::new(&input, &memory, NOW);
         plan(&mut builder);
         let order = |action| match action {
             Action::Order {
@@ -196,11 +196,11 @@ mod tests {
         assert_eq!(ordered("nj", Some(KEEPER), |_| {}), Some(KEEPER));
         assert_eq!(ordered("nj", None, |_| {}), None);
         assert_eq!(ordered("bj", Some(KEEPER), |_| {}), None, "it is beside the primary");
-        let copying = |facts: &mut InstanceInfo| facts.sync_in_progress = true;
+        let copying = |info: &mut InstanceInfo| info.sync_in_progress = true;
         assert_eq!(ordered("nj", Some(KEEPER), copying), None, "its copy would begin anew");
-        let follows = |facts: &mut InstanceInfo| {
-            facts.primary = Some(KEEPER);
-            (facts.primary_host, facts.primary_port) = (KEEPER.ip.to_string(), KEEPER.port);
+        let follows = |info: &mut InstanceInfo| {
+            info.primary = Some(KEEPER);
+            (info.primary_host, info.primary_port) = (KEEPER.ip.to_string(), KEEPER.port);
         };
         assert_eq!(ordered("nj", Some(KEEPER), follows), None, "it does already");
         assert_eq!(

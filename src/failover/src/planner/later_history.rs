@@ -21,11 +21,11 @@ pub(super) fn record(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Optio
         return None;
     }
     let copies = group.replicas().filter_map(|(address, member)| {
-        let facts = has_lost_primary(builder, *address, member)?;
-        Some((*address, member, facts))
+        let info = has_lost_primary(builder, *address, member)?;
+        Some((*address, member, info))
     });
-    let (address, member, facts) = copies.max_by_key(|(_, _, facts)| facts.data_offset())?;
-    let its = facts.lineage.as_ref()?;
+    let (address, member, info) = copies.max_by_key(|(_, _, info)| info.data_offset())?;
+    let its = info.lineage.as_ref()?;
     let known = [
         group.primary_lineage(),
         member.lineage.as_ref().filter(|_| member.synced),
@@ -40,7 +40,7 @@ pub(super) fn record(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Optio
         ..recorded.clone()
     };
     let copy = Member {
-        run_id: Some(facts.run_id.clone()),
+        run_id: Some(info.run_id.clone()),
         lineage: Some(its.clone()),
         synced: true,
         non_empty: true,
@@ -57,12 +57,12 @@ pub(super) fn record(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Optio
 /// another primary that is still running.
 fn has_lost_primary(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<Arc<InstanceInfo>> {
     let group = builder.group;
-    let (facts, _) = builder.info(address).filter(|_| builder.sees_up(address))?;
-    let follows = facts.role == Role::Replica && facts.primary == Some(group.primary);
-    let has_lost_it = !facts.primary_link_up && facts.primary_link_down_ms.is_some();
+    let (info, _) = builder.info(address).filter(|_| builder.sees_up(address))?;
+    let follows = info.role == Role::Replica && info.primary == Some(group.primary);
+    let has_lost_it = !info.primary_link_up && info.primary_link_down_ms.is_some();
     let is_ours =
-        member.quarantine.is_none() && foreign_evidence(group, builder.input.fleet, address, member, &facts).is_none();
-    (follows && has_lost_it && is_ours && facts.keys > 0 && !facts.loading).then_some(facts)
+        member.quarantine.is_none() && foreign_evidence(group, builder.input.fleet, address, member, &info).is_none();
+    (follows && has_lost_it && is_ours && info.keys > 0 && !info.loading).then_some(info)
 }
 
 #[cfg(test)]
@@ -98,16 +98,16 @@ mod tests {
         group.members.insert(ADDRESSES[1], known);
         let seen = ADDRESSES
             .into_iter()
-            .zip([primary, replica].map(|facts| up_sighting(facts, NOW)));
+            .zip([primary, replica].map(|info| up_sighting(info, NOW)));
         let (sightings, mut memory) = (BTreeMap::from_iter(seen), PlannerState::new(NOW));
         for _ in 0..5 {
-            let scene = PlannerInput {
+            let input = PlannerInput {
                 group: &group,
                 sightings: &sightings,
                 ..scene()
             };
-            memory.observe(&scene, NOW);
-            for action in plan(&scene, &memory, NOW).actions {
+            memory.observe(&input, NOW);
+            for action in plan(&input, &memory, NOW).actions {
                 match action {
                     Action::Propose(Command::Learn { members, .. }) => group.members.extend(members),
                     Action::Propose(Command::Prove { .. }) => group.unproven = false,

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{Address, DurationMs, Instant, NodeId};
 
+use crate::planner::candidates::eligibility::Ineligible;
 use crate::planner::candidates::selection::Selection;
-use crate::planner::candidates::unfit::Ineligible;
 use crate::planner::plan_builder::PlanBuilder;
 
 /// How long a leader keeps leadership before it may hand it over, so that leadership does not travel in circles.
@@ -125,13 +125,13 @@ mod tests {
         let (group, sightings) = (group(), BTreeMap::new());
         let mut tally = Tally::default();
         tally.reachable.insert(2, [ADDRESSES[1]].into());
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             sightings: &sightings,
             tally: &tally,
             ..scene()
         };
-        node_for_candidate(&PlanBuilder::new(&scene, memory, now), ADDRESSES[1])
+        node_for_candidate(&PlanBuilder::new(&input, memory, now), ADDRESSES[1])
     }
 
     /// Two nodes that each saw a replica Up, and found the other's unfit, handed leadership back and forth.
@@ -147,13 +147,13 @@ mod tests {
             let mut tally = Tally::default();
             tally.reachable.insert(2, [ADDRESSES[1]].into());
             tally.eligible.insert(2, fit);
-            let scene = PlannerInput {
+            let input = PlannerInput {
                 group: &group,
                 tally: &tally,
                 ..scene()
             };
             let memory = PlannerState::new(TOOK_OVER);
-            node_with_candidates(&PlanBuilder::new(&scene, &memory, TOOK_OVER.plus(60_000)), &selection)
+            node_with_candidates(&PlanBuilder::new(&input, &memory, TOOK_OVER.plus(60_000)), &selection)
         };
         assert!(matches!(handover([ADDRESSES[1]].into()), Handover::Node(2)));
         assert!(matches!(handover(BTreeSet::new()), Handover::None));

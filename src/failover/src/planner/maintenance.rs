@@ -16,13 +16,13 @@ use crate::planner::{PlannerInput, adopt, keepers, record_members};
 const CLOCK_READ_AGAIN_MS: DurationMs = 10_000;
 
 /// Whether a failover is due, but automatic failover is off. `is_replaceable`: the primary was demoted, or has lost its data.
-pub(super) fn blocks_failover(scene: &PlannerInput<'_>, is_replaceable: bool) -> bool {
-    is_on(scene) && (scene.outage_agreed() || is_replaceable)
+pub(super) fn blocks_failover(input: &PlannerInput<'_>, is_replaceable: bool) -> bool {
+    is_on(input) && (input.outage_agreed() || is_replaceable)
 }
 
 /// Whether automatic failover is off now.
-pub(super) fn is_on(scene: &PlannerInput<'_>) -> bool {
-    scene.group.config.automatic.is_off(scene.times.wall)
+pub(super) fn is_on(input: &PlannerInput<'_>) -> bool {
+    input.group.config.automatic.is_off(input.times.wall)
 }
 
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {

@@ -46,36 +46,36 @@ pub enum FailoverRefusal {
 /// and the *brake on flapping* do not block it. If the candidate has to be recorded first, that is
 /// the only action, and the request must be planned again.
 pub fn plan_manual_failover(
-    scene: &PlannerInput<'_>,
+    input: &PlannerInput<'_>,
     memory: &PlannerState,
     options: FailoverOptions,
     now: Instant,
 ) -> Result<Vec<Action>, FailoverRefusal> {
     if options.coordinated {
-        check_primary(scene, memory, now)?;
+        check_primary(input, memory, now)?;
     }
-    let primary = memory.latest_info(scene, scene.group.primary);
-    let reinstates = options.to == Some(scene.group.primary);
-    let is_demoted = primary.is_some_and(|(facts, _)| facts.role == Role::Replica);
+    let primary = memory.latest_info(input, input.group.primary);
+    let reinstates = options.to == Some(input.group.primary);
+    let is_demoted = primary.is_some_and(|(info, _)| info.role == Role::Replica);
     // Earlier releases accept the recorded primary as the candidate of an automatic failover only.
-    let as_automatic = reinstates && !scene.fleet.has_level(EVIDENCE_LEVEL);
-    if reinstates && !(options.allow_old_data && is_demoted) || as_automatic && maintenance::is_on(scene) {
+    let as_automatic = reinstates && !input.fleet.has_level(EVIDENCE_LEVEL);
+    if reinstates && !(options.allow_old_data && is_demoted) || as_automatic && maintenance::is_on(input) {
         return Err(FailoverRefusal::IsPrimary);
     }
-    if options.to.is_some_and(|to| !scene.group.members.contains_key(&to)) {
+    if options.to.is_some_and(|to| !input.group.members.contains_key(&to)) {
         return Err(FailoverRefusal::NoSuchReplica);
     }
-    if scene.group.failover.is_some() {
+    if input.group.failover.is_some() {
         return Err(FailoverRefusal::InProgress);
     }
-    if scene.group.config.mode == GroupMode::Observe {
+    if input.group.config.mode == GroupMode::Observe {
         return Err(FailoverRefusal::Observing);
     }
-    let (candidate, run_id) = choose(scene, memory, options, now)?;
-    if let Some(command) = accept_as_candidate(&PlanBuilder::new(scene, memory, now), candidate) {
+    let (candidate, run_id) = choose(input, memory, options, now)?;
+    if let Some(command) = accept_as_candidate(&PlanBuilder::new(input, memory, now), candidate) {
         return Ok(vec![Action::Propose(command)]);
     }
-    let mut actions: Vec<Action> = [candidate, scene.group.primary]
+    let mut actions: Vec<Action> = [candidate, input.group.primary]
         .into_iter()
         .filter(|address| memory.lacks_link(*address, now))
         .map(Action::OpenLink)
@@ -83,7 +83,7 @@ pub fn plan_manual_failover(
     if let Some(twin) = options.twin {
         let twin = SplitCandidate {
             address: twin,
-            run_id: fit(scene, memory, SelectionPurpose::Twin, twin, now)?,
+            run_id: fit(input, memory, SelectionPurpose::Twin, twin, now)?,
         };
         actions.extend(
             memory
@@ -91,8 +91,8 @@ pub fn plan_manual_failover(
                 .then_some(Action::OpenLink(twin.address)),
         );
         actions.push(Action::Propose(Command::OpenSplit {
-            group: scene.group.id,
-            on: scene.group.version,
+            group: input.group.id,
+            on: input.group.version,
             candidate,
             run_id,
             twin,
@@ -100,8 +100,8 @@ pub fn plan_manual_failover(
         return Ok(actions);
     }
     actions.push(Action::Propose(Command::OpenFailover {
-        group: scene.group.id,
-        on: scene.group.version,
+        group: input.group.id,
+        on: input.group.version,
         kind: if options.coordinated {
             FailoverKind::Coordinated
         } else if as_automatic {
@@ -109,7 +109,7 @@ pub fn plan_manual_failover(
         } else {
             FailoverKind::Operator
         },
-        votes: scene.tally.down,
+        votes: input.tally.down,
         silent_ms: None,
         candidate,
         run_id,
@@ -118,15 +118,15 @@ pub fn plan_manual_failover(
 }
 
 fn choose(
-    scene: &PlannerInput<'_>,
+    input: &PlannerInput<'_>,
     memory: &PlannerState,
     options: FailoverOptions,
     now: Instant,
 ) -> Result<(Address, RunId), FailoverRefusal> {
     // Votes below the quorum do not count as an outage here: INFO is not read more often for them, and would be too
     // old.
-    let own = scene.sightings.get(&scene.group.primary);
-    let down = scene.outage_agreed() || own.is_some_and(|own| own.verdict.is_down());
+    let own = input.sightings.get(&input.group.primary);
+    let down = input.outage_agreed() || own.is_some_and(|own| own.verdict.is_down());
     let purpose = match down {
         _ if options.coordinated => SelectionPurpose::Coordinated,
         _ if options.allow_old_data && options.to.is_some() => SelectionPurpose::Override,
@@ -135,47 +135,47 @@ fn choose(
         false => SelectionPurpose::Planned,
     };
     let Some(to) = options.to else {
-        let selection = select(scene, memory, purpose, now);
+        let selection = select(input, memory, purpose, now);
         let reasons = selection.reasons();
         return selection.chosen.ok_or(FailoverRefusal::NoGoodReplica(reasons));
     };
-    Ok((to, fit(scene, memory, purpose, to, now)?))
+    Ok((to, fit(input, memory, purpose, to, now)?))
 }
 
 /// Returns the run id of the instance at `to`, if it can be promoted.
 fn fit(
-    scene: &PlannerInput<'_>,
+    input: &PlannerInput<'_>,
     memory: &PlannerState,
     purpose: SelectionPurpose,
     to: Address,
     now: Instant,
 ) -> Result<RunId, FailoverRefusal> {
-    check_candidate(scene, memory, purpose, to, now)
+    check_candidate(input, memory, purpose, to, now)
         .map_err(|unfit| FailoverRefusal::NoGoodReplica(BTreeMap::from([(to, unfit.to_string().into())])))
 }
 
 /// Checks that the primary can step down. Before Redis 6.2 it cannot: CLIENT PAUSE blocks every
 /// command there, including the one to step down, and releases waiting writes ahead of it.
-fn check_primary(scene: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> Result<(), FailoverRefusal> {
-    let primary = scene.group.primary;
-    let there = scene.accepts_commands(primary, now);
-    let Some((facts, _)) = memory.latest_info(scene, primary).filter(|_| there) else {
+fn check_primary(input: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> Result<(), FailoverRefusal> {
+    let primary = input.group.primary;
+    let there = input.accepts_commands(primary, now);
+    let Some((info, _)) = memory.latest_info(input, primary).filter(|_| there) else {
         return Err(FailoverRefusal::NoGoodPrimary("the leader does not reach it"));
     };
-    if !facts.release.supports_write_pause() {
+    if !info.release.supports_write_pause() {
         return Err(FailoverRefusal::OldPrimary);
     }
-    let known = scene.group.primary_member().and_then(|member| member.run_id.as_ref());
-    if facts.role != Role::Primary || known != Some(&facts.run_id) {
+    let known = input.group.primary_member().and_then(|member| member.run_id.as_ref());
+    if info.role != Role::Primary || known != Some(&info.run_id) {
         return Err(FailoverRefusal::NoGoodPrimary("it was restarted or is not a master"));
     }
-    if facts.loading {
+    if info.loading {
         return Err(FailoverRefusal::NoGoodPrimary("it is loading its data"));
     }
-    if facts.failing_over == Some(true) {
+    if info.failing_over == Some(true) {
         return Err(FailoverRefusal::NoGoodPrimary("its own FAILOVER is in progress"));
     }
-    if facts.primary_offset == 0 && !facts.run_id.is_real() {
+    if info.primary_offset == 0 && !info.run_id.is_real() {
         // Dragonfly reports no offset: every replica would seem to have all data.
         return Err(FailoverRefusal::NoGoodPrimary(
             "it reports no replication offset: use FAILOVER without COORDINATED",
@@ -186,10 +186,10 @@ fn check_primary(scene: &PlannerInput<'_>, memory: &PlannerState, now: Instant) 
 
 /// Returns the replicas that SENTINEL RESET forgets: those that are quarantined, or Down for this
 /// node and not responding to commands.
-pub fn replicas_to_forget(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
-    let is_down = |address: &Address| scene.sightings.get(address).is_some_and(|seen| seen.verdict.is_down());
-    let down = |address: &Address| is_down(address) && !scene.accepts_commands(*address, now);
-    scene
+pub fn replicas_to_forget(input: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
+    let is_down = |address: &Address| input.sightings.get(address).is_some_and(|seen| seen.verdict.is_down());
+    let down = |address: &Address| is_down(address) && !input.accepts_commands(*address, now);
+    input
         .group
         .replicas()
         .filter(|(address, member)| down(address) || member.quarantine.is_some())

@@ -98,14 +98,14 @@ impl Order {
 
     /// Whether INFO shows that the order took effect. Always false for `Pause`, `Unpause` and
     /// `TakeBack`.
-    pub fn is_confirmed_by(&self, facts: &InstanceInfo) -> bool {
+    pub fn is_confirmed_by(&self, info: &InstanceInfo) -> bool {
         match self {
-            Self::Promote => facts.role == Role::Primary,
+            Self::Promote => info.role == Role::Primary,
             Self::ReplicaOf { primary, host, .. } => {
-                facts.role == Role::Replica && follows(facts, *primary, host.as_ref())
+                info.role == Role::Replica && follows(info, *primary, host.as_ref())
             }
-            Self::Hold | Self::StepDown { .. } => facts.has_stepped_down(),
-            Self::Yield { to, host, .. } => facts.failing_over == Some(true) || follows(facts, *to, host.as_ref()),
+            Self::Hold | Self::StepDown { .. } => info.has_stepped_down(),
+            Self::Yield { to, host, .. } => info.failing_over == Some(true) || follows(info, *to, host.as_ref()),
             Self::Pause { .. } | Self::Unpause | Self::TakeBack => false,
         }
     }
@@ -145,11 +145,11 @@ impl fmt::Display for Order {
     }
 }
 
-fn follows(facts: &InstanceInfo, primary: Address, host: Option<&HostName>) -> bool {
-    let same_host = |host: &HostName| host.as_str().eq_ignore_ascii_case(&facts.primary_host);
-    let by_name = host.is_some_and(same_host) && facts.primary_port == primary.port;
+fn follows(info: &InstanceInfo, primary: Address, host: Option<&HostName>) -> bool {
+    let same_host = |host: &HostName| host.as_str().eq_ignore_ascii_case(&info.primary_host);
+    let by_name = host.is_some_and(same_host) && info.primary_port == primary.port;
     // The primary behind a keeper stands for that in `primary`.
-    by_name || facts.is_replicaof(primary) || facts.primary == Some(primary)
+    by_name || info.is_replicaof(primary) || info.primary == Some(primary)
 }
 
 #[cfg(test)]
@@ -164,10 +164,10 @@ mod tests {
             host: HostName::new("redis-b").ok(),
             ms: 70,
         };
-        let mut facts = crate::detection::parse_info(b"role:slave\r\nrun_id:a\r\n").unwrap();
-        (facts.primary_host, facts.primary_port) = ("Redis-B".to_owned(), 6379);
-        assert!(order.is_confirmed_by(&facts));
-        facts.primary_port = 6380;
-        assert!(!order.is_confirmed_by(&facts));
+        let mut info = crate::detection::parse_info(b"role:slave\r\nrun_id:a\r\n").unwrap();
+        (info.primary_host, info.primary_port) = ("Redis-B".to_owned(), 6379);
+        assert!(order.is_confirmed_by(&info));
+        info.primary_port = 6380;
+        assert!(!order.is_confirmed_by(&info));
     }
 }

@@ -26,7 +26,7 @@ pub(super) enum OrderLinkStatus {
     /// Open to the expected process.
     Ready {
         /// The last INFO that was read on it.
-        facts: Arc<InstanceInfo>,
+        info: Arc<InstanceInfo>,
         facts_at: Instant,
         /// An INFO request is outstanding.
         reading: bool,
@@ -50,11 +50,11 @@ pub(super) enum LastOrderStatus<'a> {
 }
 
 impl<'a> PlanBuilder<'a> {
-    pub(super) fn new(scene: &'a PlannerInput<'a>, memory: &'a PlannerState, now: Instant) -> Self {
+    pub(super) fn new(input: &'a PlannerInput<'a>, state: &'a PlannerState, now: Instant) -> Self {
         Self {
-            input: scene,
-            group: scene.group,
-            state: memory,
+            input,
+            group: input.group,
+            state,
             now,
             actions: Vec::new(),
             wake_at: None,
@@ -170,9 +170,9 @@ impl<'a> PlanBuilder<'a> {
     /// Adds an order to the plan, or records a defect if it breaks a safety rule. Only one order
     /// per instance may be outstanding, because replies could be mixed up.
     pub(super) fn order(&mut self, address: Address, run_id: &RunId, order: Order) {
-        let facts = self.info(address).map(|(facts, _)| facts);
+        let info = self.info(address).map(|(info, _)| info);
         let to = (address, run_id);
-        if let Some(rule) = broken_rule(self.group, to, facts.as_deref(), &order, self.input.times.wall) {
+        if let Some(rule) = broken_rule(self.group, to, info.as_deref(), &order, self.input.times.wall) {
             return self.record_defect(rule);
         }
         if self.order_in_flight(address) {
@@ -200,11 +200,11 @@ impl<'a> PlanBuilder<'a> {
     pub(super) fn link(&mut self, address: Address, run_id: &RunId) -> OrderLinkStatus {
         match self.state.links.get(&address) {
             Some(OrderLinkState::Open {
-                facts,
+                info,
                 facts_at,
                 reading,
-            }) if facts.run_id == *run_id => OrderLinkStatus::Ready {
-                facts: facts.clone(),
+            }) if info.run_id == *run_id => OrderLinkStatus::Ready {
+                info: info.clone(),
                 facts_at: *facts_at,
                 reading: *reading,
             },
@@ -240,7 +240,7 @@ impl<'a> PlanBuilder<'a> {
 
     fn probed_since(&self, address: Address, at: Instant, run_id: &RunId) -> bool {
         self.sighting(address).is_some_and(|sighting| {
-            let same = sighting.last_info.as_ref().is_some_and(|facts| facts.run_id == *run_id);
+            let same = sighting.last_info.as_ref().is_some_and(|info| info.run_id == *run_id);
             same && sighting.last_info_at.is_some_and(|facts_at| facts_at > at)
         })
     }

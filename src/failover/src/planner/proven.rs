@@ -21,20 +21,20 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     if !group.unproven || builder.has_proposal() || !builder.sees_up(address) || !builder.is_connected(address) {
         return;
     }
-    let Some((facts, member)) = builder.info(address).zip(group.primary_member()) else {
+    let Some((info, member)) = builder.info(address).zip(group.primary_member()) else {
         return;
     };
-    let is_foreign = foreign_evidence(group, builder.input.fleet, address, member, &facts.0).is_some();
+    let is_foreign = foreign_evidence(group, builder.input.fleet, address, member, &info.0).is_some();
     if is_foreign {
         return;
     }
-    if let Some(command) = later_history::record(builder, &facts.0) {
+    if let Some(command) = later_history::record(builder, &info.0) {
         return builder.propose(command);
     }
-    if !is_proven(group, &facts.0) {
+    if !is_proven(group, &info.0) {
         return;
     }
-    if let Some(successor) = successor(builder, &facts.0) {
+    if let Some(successor) = successor(builder, &info.0) {
         if let Some(command) = adopt(builder, successor) {
             builder.propose(command);
         }
@@ -64,8 +64,8 @@ fn others_seen(builder: &PlanBuilder<'_>) -> bool {
 fn successor(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Option<Address> {
     let mut replicas = builder.group.replicas();
     let is_successor = |(address, member): &(&Address, &Member)| {
-        let facts = builder.info(**address).filter(|_| builder.sees_up(**address));
-        facts.is_some_and(|(facts, _)| has_replaced(builder, member, &facts, primary))
+        let info = builder.info(**address).filter(|_| builder.sees_up(**address));
+        info.is_some_and(|(info, _)| has_replaced(builder, member, &info, primary))
     };
     let (address, _) = replicas.find(is_successor)?;
     replicas.all(|other| !is_successor(&other)).then_some(*address)
@@ -73,34 +73,34 @@ fn successor(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Option<Addres
 
 /// Whether a master has replaced the primary and continues its history. A manually detached replica
 /// does not count: it has no replicas, while the primary still has its own.
-fn has_replaced(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo, primary: &InstanceInfo) -> bool {
-    let has_replicas = |facts| is_followed(builder.group, facts);
+fn has_replaced(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo, primary: &InstanceInfo) -> bool {
+    let has_replicas = |info| is_followed(builder.group, info);
     // The process on record can have left a timeline only by a promotion, also if the primary has restarted under a new id since.
-    let recorded = builder.group.primary_lineage().filter(|_| !member.was_restarted(facts));
+    let recorded = builder.group.primary_lineage().filter(|_| !member.was_restarted(info));
     let mut own = primary.lineage.iter().chain(recorded).map(|lineage| &lineage.replid);
-    let left = facts.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
+    let left = info.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
     let is_new = !member.promoted && member.quarantine.is_none();
-    let is_master = facts.role == Role::Primary && !facts.loading && facts.keys > 0;
-    is_new && is_master && own.any(|own| Some(own) == left) && (has_replicas(facts) || !has_replicas(primary))
+    let is_master = info.role == Role::Primary && !info.loading && info.keys > 0;
+    is_new && is_master && own.any(|own| Some(own) == left) && (has_replicas(info) || !has_replicas(primary))
 }
 
 /// Whether members of the group replicate from this instance.
-fn is_followed(group: &Group, facts: &InstanceInfo) -> bool {
-    let mut listed = facts.replicas.iter();
+fn is_followed(group: &Group, info: &InstanceInfo) -> bool {
+    let mut listed = info.replicas.iter();
     listed.any(|line| group.members.contains_key(&line.address))
 }
 
 /// Whether the instance is a master with the group's data. An instance that planned work removed is
 /// not.
-fn is_proven(group: &Group, facts: &InstanceInfo) -> bool {
+fn is_proven(group: &Group, info: &InstanceInfo) -> bool {
     let Some(member) = group.primary_member() else {
         return false;
     };
-    let has_its_data = related(facts.lineage.as_ref(), member.lineage.as_ref());
+    let has_its_data = related(info.lineage.as_ref(), member.lineage.as_ref());
     // Before Redis 7 a restarted master has no id that shows where its data comes from.
-    let is_restarted = member.run_id.as_ref() != Some(&facts.run_id);
-    let may_have_it = (is_restarted && facts.keys > 0) || !member.non_empty || member.lineage.is_none();
-    facts.role == Role::Primary && !facts.loading && (is_followed(group, facts) || has_its_data || may_have_it)
+    let is_restarted = member.run_id.as_ref() != Some(&info.run_id);
+    let may_have_it = (is_restarted && info.keys > 0) || !member.non_empty || member.lineage.is_none();
+    info.role == Role::Primary && !info.loading && (is_followed(group, info) || has_its_data || may_have_it)
 }
 
 #[cfg(test)]
@@ -131,14 +131,14 @@ mod tests {
         group.unproven = true;
         group.members.insert(ADDRESSES[1], replica);
         let seen = ADDRESSES.into_iter().zip(seen);
-        let sightings = seen.filter_map(|(address, facts)| Some((address, up_sighting(facts?, now))));
-        let scene = PlannerInput {
+        let sightings = seen.filter_map(|(address, info)| Some((address, up_sighting(info?, now))));
+        let input = PlannerInput {
             group: &group,
             sightings: &sightings.collect::<BTreeMap<_, _>>(),
             ..scene()
         };
         let memory = PlannerState::new(restored_at);
-        let mut builder = PlanBuilder::new(&scene, &memory, now);
+        let mut builder = PlanBuilder::new(&input, &memory, now);
         plan(&mut builder);
         builder.finish().actions.into_iter().find_map(|action| match action {
             Action::Propose(command) => Some(command),
@@ -159,38 +159,35 @@ mod tests {
             proven(planned(0, |member, _| member.promoted = true)),
             "a person did that before the backup"
         );
-        let replica = |facts: &mut Option<InstanceInfo>| {
+        let replica = |info: &mut Option<InstanceInfo>| {
             let line = |address| ReplicaLine { address, offset: 1 };
-            facts.as_mut().unwrap().replicas = ADDRESSES[..2].iter().copied().map(line).collect();
+            info.as_mut().unwrap().replicas = ADDRESSES[..2].iter().copied().map(line).collect();
         };
         assert!(
             proven(planned(0, |_, seen| replica(&mut seen[0]))),
             "it was detached by hand: the replicas have stayed"
         );
         assert!(adopted(planned(0, |_, seen| seen.iter_mut().for_each(replica))));
-        let other_data = |facts: &mut InstanceInfo| facts.lineage.as_mut().unwrap().replid2 = Some("older".into());
+        let other_data = |info: &mut InstanceInfo| info.lineage.as_mut().unwrap().replid2 = Some("older".into());
         assert!(proven(planned(0, |_, seen| other_data(seen[1].as_mut().unwrap()))));
     }
 
     #[test]
     fn a_primary_proves_itself_by_its_role_and_its_data() {
         let proven = |run_id: &str, change: fn(&mut InstanceInfo)| {
-            let mut facts = healthy_info(run_id, Role::Primary);
-            change(&mut facts);
-            is_proven(&group(), &facts)
+            let mut info = healthy_info(run_id, Role::Primary);
+            change(&mut info);
+            is_proven(&group(), &info)
         };
-        let other_data = |facts: &mut InstanceInfo| facts.lineage.as_mut().unwrap().replid = "other".into();
+        let other_data = |info: &mut InstanceInfo| info.lineage.as_mut().unwrap().replid = "other".into();
         assert!(proven("a", |_| {}));
-        assert!(
-            !proven("a", |facts| facts.role = Role::Replica),
-            "it has left the group"
-        );
+        assert!(!proven("a", |info| info.role = Role::Replica), "it has left the group");
         assert!(!proven("a", other_data), "it has copied another group since");
         assert!(proven("restarted", other_data), "Redis 6.2 loaded its data");
         assert!(
-            !proven("restarted", |facts| {
-                facts.lineage.as_mut().unwrap().replid = "other".into();
-                facts.keys = 0;
+            !proven("restarted", |info| {
+                info.lineage.as_mut().unwrap().replid = "other".into();
+                info.keys = 0;
             }),
             "an empty instance at the old address"
         );

@@ -14,9 +14,9 @@ use crate::planner::candidates::selection::PRIORITY_DEFAULT;
 use crate::planner::data::{estimate, freshness, marks, recent_key_counts, waiting};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{has_opaque_replid, is_source_of, related, same_replid, synced_foreign_data};
-use crate::planner::safety::promoted_abroad::is_promoted_in_remote_region;
+use crate::planner::safety::remote_promotion::is_promoted_in_remote_region;
 use crate::planner::safety::returned_primary;
-use crate::planner::safety::stranger::{Occupant, quarantine_reason};
+use crate::planner::safety::unrelated_instance::{Occupant, quarantine_reason};
 use crate::planner::{PlannerInput, host_names, same_process};
 
 /// INFO polling interval while a new replica is not in sync yet.
@@ -49,20 +49,15 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
 /// Returns the command that records a selected member as having the group's data, if that is still
 /// needed. The state accepts only such a member as a candidate, and its data becomes the group's.
 pub(super) fn accept_as_candidate(builder: &PlanBuilder<'_>, address: Address) -> Option<Command> {
-    let (member, (facts, _)) = builder.group.members.get(&address).zip(builder.info(address))?;
-    let is_recorded = member.run_id.as_ref() == Some(&facts.run_id) && member.quarantine.is_none();
-    if is_recorded && member.synced && !synced_foreign_data(builder.group, Some(member), &facts) {
+    let (member, (info, _)) = builder.group.members.get(&address).zip(builder.info(address))?;
+    let is_recorded = member.run_id.as_ref() == Some(&info.run_id) && member.quarantine.is_none();
+    if is_recorded && member.synced && !synced_foreign_data(builder.group, Some(member), &info) {
         return None;
     }
     let accepted = Member {
-        run_id: Some(facts.run_id.clone()),
-        lineage: facts.lineage.clone(),
-        synced: true,
-        non_empty: facts.keys > 0,
         quarantine: None,
         joining: false,
-        old: Some(StaleReason::Restarted),
-        ..member.clone()
+        ..member.with_accepted_data(&info, Some(StaleReason::Restarted))
     };
     let (group, on) = builder.target();
     let members = [(address, accepted)].into();
@@ -76,19 +71,19 @@ pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address
         if !builder.sees_up(*address) && !is_connected_demoted_primary(builder, *address) {
             continue;
         }
-        let Some((facts, at)) = builder.info(*address) else {
+        let Some((info, at)) = builder.info(*address) else {
             continue;
         };
         if *address == builder.group.primary && returned_primary::is_undecided(builder) {
             continue;
         }
-        if host_names::address_in_doubt(builder, *address, member, &facts) {
+        if host_names::address_in_doubt(builder, *address, member, &info) {
             continue;
         }
-        if same_process::is_duplicate(builder, *address, member, &facts) {
+        if same_process::is_duplicate(builder, *address, member, &info) {
             continue;
         }
-        let updated = member_by_info(builder, *address, member, &facts).filter(|updated| updated != member);
+        let updated = member_by_info(builder, *address, member, &info).filter(|updated| updated != member);
         match updated {
             // INFO from before this node led may be older than the record.
             Some(_) if at < builder.state.took_over_at => builder.refresh_info_since(builder.state.took_over_at),
@@ -128,49 +123,44 @@ fn is_connected_demoted_primary(builder: &PlanBuilder<'_>, address: Address) -> 
 }
 
 /// Derives a member's record from its INFO; `None` while that is unreliable.
-fn member_by_info(
-    builder: &PlanBuilder<'_>,
-    address: Address,
-    member: &Member,
-    facts: &InstanceInfo,
-) -> Option<Member> {
-    if facts.loading {
+fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, info: &InstanceInfo) -> Option<Member> {
+    if info.loading {
         return None;
     }
-    let quarantine = quarantine_reason(builder.input, address, member, facts);
+    let quarantine = quarantine_reason(builder.input, address, member, info);
     if quarantine.is_some() {
         // The run id is not recorded: the process may belong to another group.
         let mut member = member.clone();
         member.quarantine = quarantine;
         if defects::is_on(Mutation::QuarantinedOnRecord) {
-            member.run_id = Some(facts.run_id.clone());
+            member.run_id = Some(info.run_id.clone());
         }
         return Some(member);
     }
-    if Occupant::of(builder.input, address, member, facts).is_undecided() {
+    if Occupant::of(builder.input, address, member, info).is_undecided() {
         return None;
     }
     if address == builder.group.primary {
-        return primary_by_info(builder, member, facts);
+        return primary_by_info(builder, member, info);
     }
-    let synced = in_sync(builder.group, facts)
-        || returned_primary::is_fully_synced_replica(builder, facts)
+    let synced = in_sync(builder.group, info)
+        || returned_primary::is_fully_synced_replica(builder, info)
         // The primary died before this was recorded.
-        || freshness::is_complete(builder.group, facts)
-        || (member.synced && kept_its_data(builder, member, facts));
+        || freshness::is_complete(builder.group, info)
+        || (member.synced && kept_its_data(builder, member, info));
     Some(Member {
-        run_id: Some(facts.run_id.clone()),
-        lineage: facts.lineage.clone(),
+        run_id: Some(info.run_id.clone()),
+        lineage: info.lineage.clone(),
         synced,
-        non_empty: facts.keys > 0,
+        non_empty: info.keys > 0,
         quarantine: None,
-        priority: priority(member, facts),
+        priority: priority(member, info),
         joining: member.joining && !synced,
         reads: member.reads.clone(),
-        old: marks::stale_mark(builder, address, member, facts)
+        old: marks::stale_mark(builder, address, member, info)
             .filter(|_| synced)
-            .or_else(|| marks::stale_mark_of_master(member, facts)),
-        promoted: is_promoted(builder.input, address, member, facts),
+            .or_else(|| marks::stale_mark_of_master(member, info)),
+        promoted: is_promoted(builder.input, address, member, info),
         ephemeral: is_ephemeral(builder, address),
     })
 }
@@ -181,39 +171,39 @@ fn is_ephemeral(builder: &PlanBuilder<'_>, address: Address) -> bool {
 
 /// Whether the instance was promoted externally and must keep the writes it accepted. After a
 /// restore such an instance may be the real primary, which `proven` decides first.
-fn is_promoted(scene: &PlannerInput<'_>, address: Address, member: &Member, facts: &InstanceInfo) -> bool {
-    let is_decided = !scene.group.unproven || member.promoted;
-    let is_kept = scene.fleet.has_level(PROMOTED_LEVEL);
-    is_decided && is_kept && is_promoted_in_remote_region(scene.group, scene.fleet, address, facts, scene.times.log)
+fn is_promoted(input: &PlannerInput<'_>, address: Address, member: &Member, info: &InstanceInfo) -> bool {
+    let is_decided = !input.group.unproven || member.promoted;
+    let is_kept = input.fleet.has_level(PROMOTED_LEVEL);
+    is_decided && is_kept && is_promoted_in_remote_region(input.group, input.fleet, address, info, input.times.log)
 }
 
 /// Returns the priority to record. The default is recorded only if it replaces another value.
-fn priority(member: &Member, facts: &InstanceInfo) -> Option<u32> {
-    let reported = facts.priority;
+fn priority(member: &Member, info: &InstanceInfo) -> Option<u32> {
+    let reported = info.priority;
     let usual = member.priority.is_none() && reported == Some(PRIORITY_DEFAULT);
     reported.filter(|_| !usual).or(member.priority)
 }
 
 /// Derives the primary's record from INFO that has passed the identity checks.
-fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> Option<Member> {
+fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo) -> Option<Member> {
     let group = builder.group;
     // A new process that was quarantined has not been compared with the replicas yet.
-    if facts.role == Role::Primary && member.quarantine.is_some() && member.was_restarted(facts) {
+    if info.role == Role::Primary && member.quarantine.is_some() && member.was_restarted(info) {
         return Some(Member {
             quarantine: None,
             ..member.clone()
         });
     }
-    if facts.role == Role::Primary {
+    if info.role == Role::Primary {
         // Whether another instance has more is decided after the failover that promoted it.
-        let is_open = group.failover.is_some() && member.run_id.as_ref() == Some(&facts.run_id);
+        let is_open = group.failover.is_some() && member.run_id.as_ref() == Some(&info.run_id);
         return Some(Member {
-            run_id: Some(facts.run_id.clone()),
-            lineage: facts.lineage.clone(),
+            run_id: Some(info.run_id.clone()),
+            lineage: info.lineage.clone(),
             synced: true,
-            non_empty: facts.keys > 0,
+            non_empty: info.keys > 0,
             quarantine: None,
-            priority: priority(member, facts),
+            priority: priority(member, info),
             joining: false,
             reads: member.reads.clone(),
             old: member.old.filter(|_| is_open),
@@ -223,28 +213,28 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceI
     }
     // A primary that was restarted as a replica, and has copied no instance since, may have to be reinstated. Any other
     // one that reports `role:slave` has the lineage of the instance that it follows.
-    let as_it_was = same_replid(member.lineage.as_ref(), facts.lineage.as_ref());
-    let copied_nothing = !facts.primary_link_up && !facts.sync_in_progress;
+    let as_it_was = same_replid(member.lineage.as_ref(), info.lineage.as_ref());
+    let copied_nothing = !info.primary_link_up && !info.sync_in_progress;
     let lineage = if as_it_was && copied_nothing {
         &member.lineage
-    } else if restarted_with_its_data(builder, member, facts) {
-        &facts.lineage
+    } else if restarted_with_its_data(builder, member, info) {
+        &info.lineage
     } else {
         return None;
     };
     // Without keys, it has lost nothing if it has kept its offset or its append-only file.
-    let was_flushed = match member.was_restarted(facts) {
-        true => facts.aof == AofState::InUse,
-        false => facts.offset() != InstanceInfo::NO_OFFSET,
+    let was_flushed = match member.was_restarted(info) {
+        true => info.aof == AofState::InUse,
+        false => info.offset() != InstanceInfo::NO_OFFSET,
     };
     Some(Member {
-        run_id: Some(facts.run_id.clone()),
+        run_id: Some(info.run_id.clone()),
         lineage: lineage.clone(),
-        non_empty: facts.keys > 0 || member.non_empty && !was_flushed,
+        non_empty: info.keys > 0 || member.non_empty && !was_flushed,
         quarantine: None,
         // It counts if another instance is the primary before this one is reinstated.
         old: member
-            .was_restarted(facts)
+            .was_restarted(info)
             .then_some(StaleReason::Restarted)
             .or(member.old),
         ..member.clone()
@@ -252,59 +242,59 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceI
 }
 
 /// Whether the replica is in sync with the data of the group now.
-pub fn in_sync(group: &Group, facts: &InstanceInfo) -> bool {
-    let copies = facts.role == Role::Replica && facts.primary_link_up && !facts.sync_in_progress;
+pub fn in_sync(group: &Group, info: &InstanceInfo) -> bool {
+    let copies = info.role == Role::Replica && info.primary_link_up && !info.sync_in_progress;
     if !copies {
         return false;
     }
-    match (group.primary_lineage(), &facts.lineage) {
+    match (group.primary_lineage(), &info.lineage) {
         (Some(ours), Some(its)) => ours.related(its),
         // Redis before 4 has no replication ids: the address decides.
-        _ => facts.primary == Some(group.primary),
+        _ => info.primary == Some(group.primary),
     }
 }
 
 /// Whether a member that was in sync still has that data. A replica keeps it until the RDB of a
 /// full resync has arrived.
-pub(super) fn kept_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> bool {
+pub(super) fn kept_its_data(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo) -> bool {
     // One in quarantine may have copied a stranger, and its append-only file does not say whose data that is.
     let had_our_data = member.quarantine.is_none();
-    data_descends(builder.group, member, facts) || had_our_data && restarted_with_its_data(builder, member, facts)
+    data_descends(builder.group, member, info) || had_our_data && restarted_with_its_data(builder, member, info)
 }
 
 /// Whether a replica was restarted with its own data. Redis stores replication ids only in
 /// snapshots, so a replica that loaded its append-only file has a new id and no offset. The data is
 /// its own as long as it has not resynced since.
-fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> bool {
+fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo) -> bool {
     let group = builder.group;
-    if !member.was_restarted(facts) {
+    if !member.was_restarted(info) {
         return false;
     }
     let ours = |followed| is_source_of(group, builder.input.fleet, followed);
     // Its first copy may be on its way: until that is there, it has what it had.
-    let is_first_copy = facts.primary_link_down_ms.is_none();
-    let has_copied_nothing = !facts.primary_link_up && (!facts.sync_in_progress || is_first_copy);
+    let is_first_copy = info.primary_link_down_ms.is_none();
+    let has_copied_nothing = !info.primary_link_up && (!info.sync_in_progress || is_first_copy);
     // A primary may have served before it was made a replica. Any other offset comes from a copy.
-    let has_own_offset = facts.role == Role::Replica && Some(member) == group.primary_member();
-    let copied_nothing = has_copied_nothing && (facts.replica_offset <= InstanceInfo::NO_OFFSET || has_own_offset);
+    let has_own_offset = info.role == Role::Replica && Some(member) == group.primary_member();
+    let copied_nothing = has_copied_nothing && (info.replica_offset <= InstanceInfo::NO_OFFSET || has_own_offset);
     // The key count of a queue passes through zero.
-    let is_own_file = facts.aof == AofState::InUse && estimate::resembles(facts, &recent_key_counts(builder));
-    let has_data = member.non_empty && facts.keys > 0 || is_own_file;
+    let is_own_file = info.aof == AofState::InUse && estimate::resembles(info, &recent_key_counts(builder));
+    let has_data = member.non_empty && info.keys > 0 || is_own_file;
     // Its configuration may name the primary by a host name that the nodes do not know.
-    let follows_group = facts.role == Role::Replica && facts.primary.is_none_or(ours);
+    let follows_group = info.role == Role::Replica && info.primary.is_none_or(ours);
     // A static configuration makes it a master at each start.
-    let forgot_its_role = facts.role == Role::Primary && facts.aof == AofState::InUse;
-    (follows_group || forgot_its_role) && copied_nothing && has_data && !has_id_of_others(builder, member, facts)
+    let forgot_its_role = info.role == Role::Primary && info.aof == AofState::InUse;
+    (follows_group || forgot_its_role) && copied_nothing && has_data && !has_id_of_others(builder, member, info)
 }
 
 /// Whether a restarted instance has loaded another instance's data. The replication id that Redis
 /// generates at startup is unique, so an id shared with other instances came with the data.
-fn has_id_of_others(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> bool {
-    let its = facts.lineage.as_ref();
+fn has_id_of_others(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo) -> bool {
+    let its = info.lineage.as_ref();
     let is_others = |other: &Member| other.run_id != member.run_id && related(its, other.lineage.as_ref());
     let is_seen = |address: &Address| {
         let other = builder.info(*address).map(|(other, _)| other);
-        other.is_some_and(|other| other.run_id != facts.run_id && related(its, other.lineage.as_ref()))
+        other.is_some_and(|other| other.run_id != info.run_id && related(its, other.lineage.as_ref()))
     };
     let members = &builder.group.members;
     let was_ours = its.is_some_and(|its| builder.group.histories.contains(&its.replid));
@@ -314,11 +304,11 @@ fn has_id_of_others(builder: &PlanBuilder<'_>, member: &Member, facts: &Instance
 }
 
 /// Whether the data still descends from what it was when the member was in sync.
-fn data_descends(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
-    let lineage = facts.lineage.as_ref();
+fn data_descends(group: &Group, member: &Member, info: &InstanceInfo) -> bool {
+    let lineage = info.lineage.as_ref();
     let kept = related(lineage, member.lineage.as_ref()) || related(lineage, group.primary_lineage());
-    let same_process = member.run_id.as_ref() == Some(&facts.run_id);
-    let no_lineage = lineage.is_none() || has_opaque_replid(member, facts);
+    let same_process = member.run_id.as_ref() == Some(&info.run_id);
+    let no_lineage = lineage.is_none() || has_opaque_replid(member, info);
     kept || (no_lineage && same_process) || defects::is_on(Mutation::SyncedForEver)
 }
 
@@ -344,14 +334,14 @@ fn watch_new_replicas(builder: &mut PlanBuilder<'_>) {
 /// Whether the replicas that the primary lists can be added.
 fn may_discover(builder: &mut PlanBuilder<'_>, changes: &BTreeMap<Address, Member>) -> bool {
     let primary = builder.group.primary;
-    let Some((facts, at)) = builder.info(primary) else {
+    let Some((info, at)) = builder.info(primary) else {
         return false;
     };
     let quarantined = changes
         .get(&primary)
         .or(builder.group.primary_member())
         .is_some_and(|member| member.quarantine.is_some());
-    if !builder.sees_up(primary) || facts.role != Role::Primary || quarantined {
+    if !builder.sees_up(primary) || info.role != Role::Primary || quarantined {
         return false;
     }
     if let Some(until) = builder.state.forgotten_until.filter(|until| at < *until) {
@@ -374,17 +364,17 @@ fn behind_replicas(builder: &PlanBuilder<'_>) -> Vec<ReplicaLine> {
     }
     let since = memory.forgotten_until.unwrap_or_default().max(memory.took_over_at);
     let sources = group.replicas().filter_map(|(address, _)| builder.info(*address));
-    let sources = sources.filter(|(facts, at)| facts.primary == Some(group.primary) && *at >= since);
+    let sources = sources.filter(|(info, at)| info.primary == Some(group.primary) && *at >= since);
     sources
-        .flat_map(|(facts, _)| there(&facts).cloned().collect::<Vec<_>>())
+        .flat_map(|(info, _)| there(&info).cloned().collect::<Vec<_>>())
         .collect()
 }
 
 /// Returns the listed replicas that still acknowledge. One that has left the group may be shut
 /// down.
-fn there(facts: &InstanceInfo) -> impl Iterator<Item = &ReplicaLine> {
-    let is_there = |line: &&ReplicaLine| !facts.unresponsive_replicas.contains(&line.address);
-    facts.replicas.iter().filter(is_there)
+fn there(info: &InstanceInfo) -> impl Iterator<Item = &ReplicaLine> {
+    let is_there = |line: &&ReplicaLine| !info.unresponsive_replicas.contains(&line.address);
+    info.replicas.iter().filter(is_there)
 }
 
 /// Adds replicas that the primary lists and the group does not have. Any replication state counts:
@@ -392,12 +382,12 @@ fn there(facts: &InstanceInfo) -> impl Iterator<Item = &ReplicaLine> {
 /// synced mark makes it a candidate.
 fn discover(builder: &mut PlanBuilder<'_>, changes: &mut BTreeMap<Address, Member>) {
     let primary = builder.group.primary;
-    let Some((facts, at)) = builder.info(primary).filter(|_| may_discover(builder, changes)) else {
+    let Some((info, at)) = builder.info(primary).filter(|_| may_discover(builder, changes)) else {
         return;
     };
     let took_over_at = builder.state.took_over_at;
     let behind = behind_replicas(builder);
-    for line in there(&facts).chain(&behind) {
+    for line in there(&info).chain(&behind) {
         let address = line.address;
         let known = builder.group.has_address(address);
         let taken = builder.input.fleet.address(builder.group.id, address).is_some();

@@ -17,8 +17,8 @@ const FRESH_MS: DurationMs = 2_000;
 
 /// Returns the recorded primary and its run id, if it is stuck in Redis's own `FAILOVER`.
 pub(super) fn primary_stuck_in_failover(builder: &mut PlanBuilder<'_>) -> Option<(Address, RunId)> {
-    let (facts, _) = builder.info(builder.group.primary)?;
-    let stuck = facts.failing_over == Some(true);
+    let (info, _) = builder.info(builder.group.primary)?;
+    let stuck = info.failing_over == Some(true);
     stuck.then(|| reinstatable(builder, DEMOTED_MS)).flatten()
 }
 
@@ -32,8 +32,8 @@ pub(super) fn demoted_primary(builder: &mut PlanBuilder<'_>) -> Option<(Address,
 /// Like `demoted_primary`, for a primary that stepped down in a failover of which the state has no
 /// record, because the nodes were restored in the middle of it.
 pub(super) fn stepped_down_primary(builder: &mut PlanBuilder<'_>) -> Option<(Address, RunId)> {
-    let (facts, _) = builder.info(builder.group.primary)?;
-    facts.has_stepped_down().then(|| demoted_primary(builder)).flatten()
+    let (info, _) = builder.info(builder.group.primary)?;
+    info.has_stepped_down().then(|| demoted_primary(builder)).flatten()
 }
 
 fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: DurationMs) -> Option<(Address, RunId)> {
@@ -48,30 +48,30 @@ fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: DurationMs) -> Optio
         builder.wake_by(due);
         return None;
     }
-    let (facts, at) = builder.info(primary)?;
+    let (info, at) = builder.info(primary)?;
     if at < due || builder.now.since(at) > FRESH_MS {
         builder.refresh_info_since(due.max(builder.now.minus(FRESH_MS)));
         builder.wake_by(builder.now.plus(FRESH_MS));
         return None;
     }
-    if let Some(failed) = builder.excluded_candidate(primary, &facts.run_id) {
+    if let Some(failed) = builder.excluded_candidate(primary, &info.run_id) {
         builder.wake_by(failed.until);
         return None;
     }
     let member = builder.group.primary_member()?;
-    let foreign = foreign_evidence(builder.group, builder.input.fleet, primary, member, &facts).is_some();
+    let foreign = foreign_evidence(builder.group, builder.input.fleet, primary, member, &info).is_some();
     let ours = member.quarantine.is_none() && member.synced && !foreign;
-    (ours && has_its_data(builder.group, member, &facts)).then(|| (primary, facts.run_id.clone()))
+    (ours && has_its_data(builder.group, member, &info)).then(|| (primary, info.run_id.clone()))
 }
 
 /// *Proven data* for the primary itself, whose record defines the data of the group.
-fn has_its_data(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
-    let same_process = member.run_id.as_ref() == Some(&facts.run_id);
-    let kept = match (&member.lineage, &facts.lineage) {
-        (Some(_), Some(_)) => !synced_foreign_data(group, Some(member), facts),
+fn has_its_data(group: &Group, member: &Member, info: &InstanceInfo) -> bool {
+    let same_process = member.run_id.as_ref() == Some(&info.run_id);
+    let kept = match (&member.lineage, &info.lineage) {
+        (Some(_), Some(_)) => !synced_foreign_data(group, Some(member), info),
         // Redis before 4 has no replication ids: the data is its own unless it copies another instance.
-        _ => !facts.primary_link_up,
+        _ => !info.primary_link_up,
     };
-    let has_keys = facts.keys > 0 || !member.non_empty;
-    same_process && kept && has_keys && facts.role == Role::Replica && !facts.loading && !facts.is_detached()
+    let has_keys = info.keys > 0 || !member.non_empty;
+    same_process && kept && has_keys && info.role == Role::Replica && !info.loading && !info.is_detached()
 }

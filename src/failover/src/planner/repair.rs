@@ -42,17 +42,17 @@ enum Deviation {
 /// listed until the repair is published, because its INFO may show the result before the order's
 /// reply arrives.
 pub(super) fn observe(
-    scene: &PlannerInput<'_>,
+    input: &PlannerInput<'_>,
     orders: &BTreeMap<Address, SentOrder>,
     wrong_since: &mut BTreeMap<Address, Instant>,
     now: Instant,
 ) {
-    let deviating = deviating_members(scene, now);
+    let deviating = deviating_members(input, now);
     wrong_since.retain(|address, _| {
         let order = orders
             .get(address)
             .filter(|order| !matches!(order.answer, Some(Err(_))));
-        deviating.contains(address) || order.is_some_and(|order| is_repair(order, scene.group.primary, now))
+        deviating.contains(address) || order.is_some_and(|order| is_repair(order, input.group.primary, now))
     });
     for address in deviating {
         wrong_since.entry(address).or_insert(now);
@@ -66,17 +66,17 @@ fn is_repair(memory: &SentOrder, primary: Address, now: Instant) -> bool {
 }
 
 /// Returns the members that deviate from the committed topology, as this node sees them.
-fn deviating_members(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
+fn deviating_members(input: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
     let deviation = |address: &Address| {
-        let facts = scene.sightings.get(address)?.last_info.as_ref();
-        let facts = facts.filter(|_| scene.accepts_commands(*address, now))?;
-        deviation(scene, *address, &scene.with_resolved_names(facts.clone()))
+        let info = input.sightings.get(address)?.last_info.as_ref();
+        let info = info.filter(|_| input.accepts_commands(*address, now))?;
+        deviation(input, *address, &input.with_resolved_names(info.clone()))
     };
     let ours = |address: &Address| {
-        let member = scene.group.members.get(address);
+        let member = input.group.members.get(address);
         member.is_some_and(|member| member.quarantine.is_none())
     };
-    scene
+    input
         .group
         .replicas()
         .map(|(address, _)| *address)
@@ -84,48 +84,48 @@ fn deviating_members(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address
         .collect()
 }
 
-fn deviation(scene: &PlannerInput<'_>, address: Address, facts: &InstanceInfo) -> Option<Deviation> {
-    let group = scene.group;
-    if facts.is_detached() && scene.fleet.may_be_from_backup() {
+fn deviation(input: &PlannerInput<'_>, address: Address, info: &InstanceInfo) -> Option<Deviation> {
+    let group = input.group;
+    if info.is_detached() && input.fleet.may_be_from_backup() {
         // It may have left by plan after the backup. Otherwise the order to detach it came after it had joined again.
         return None;
     }
-    if same_process::is_primary_itself(group, &facts.run_id) || scene.is_in_remote_promotion(address, facts) {
+    if same_process::is_primary_itself(group, &info.run_id) || input.is_in_remote_promotion(address, info) {
         return None;
     }
-    if facts.role == Role::Primary || facts.failing_over == Some(true) {
+    if info.role == Role::Primary || info.failing_over == Some(true) {
         // While the record may be old, this may be the primary, or the server of others at a former address.
         return (!group.unproven).then_some(Deviation::StrayMaster);
     }
-    let Some(followed) = facts.primary else {
+    let Some(followed) = info.primary else {
         // It follows a host name that is not known here, maybe of a primary that is gone.
-        let named = facts.role == Role::Replica && !facts.primary_host.is_empty();
-        let lost = named && !facts.primary_link_up && !facts.sync_in_progress;
+        let named = info.role == Role::Replica && !info.primary_host.is_empty();
+        let lost = named && !info.primary_link_up && !info.sync_in_progress;
         return lost.then_some(Deviation::WrongPrimary);
     };
     if followed == group.primary {
         return None;
     }
-    if DesiredSource::of(scene, address) == DesiredSource::Bridge(followed) {
-        return is_refused(scene, followed, facts).then_some(Deviation::WrongPrimary);
+    if DesiredSource::of(input, address) == DesiredSource::Bridge(followed) {
+        return is_refused(input, followed, info).then_some(Deviation::WrongPrimary);
     }
     // A replica in sync through an unknown address follows the same primary under another address. A chain through a
     // replica of this group is repaired, as by Sentinel, and so is one through an instance of another group. Only the
     // newer replication id counts: replicas of a forgotten former primary still have the older one.
-    let by_another_way = facts.primary_link_up && same_replid(facts.lineage.as_ref(), group.primary_lineage());
-    let known = group.members.contains_key(&followed) || scene.fleet.address(group.id, followed).is_some();
+    let by_another_way = info.primary_link_up && same_replid(info.lineage.as_ref(), group.primary_lineage());
+    let known = group.members.contains_key(&followed) || input.fleet.address(group.id, followed).is_some();
     (known || !by_another_way).then_some(Deviation::WrongPrimary)
 }
 
 /// Whether a replica cannot connect to its healthy bridge, for example because of a firewall or a
 /// different password.
-fn is_refused(scene: &PlannerInput<'_>, bridge: Address, facts: &InstanceInfo) -> bool {
-    let source = scene.sightings.get(&bridge).filter(|seen| seen.verdict == Verdict::Up);
+fn is_refused(input: &PlannerInput<'_>, bridge: Address, info: &InstanceInfo) -> bool {
+    let source = input.sightings.get(&bridge).filter(|seen| seen.verdict == Verdict::Up);
     let is_well = source
         .and_then(|seen| seen.last_info.as_ref())
-        .is_some_and(|facts| !facts.is_link_down());
-    let is_trying = facts.is_link_down() && !facts.is_syncing_or_loading();
-    is_well && is_trying && facts.primary_link_down_ms.is_none_or(|ms| ms >= WRONG_PRIMARY_MS)
+        .is_some_and(|info| !info.is_link_down());
+    let is_trying = info.is_link_down() && !info.is_syncing_or_loading();
+    is_well && is_trying && info.primary_link_down_ms.is_none_or(|ms| ms >= WRONG_PRIMARY_MS)
 }
 
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
@@ -153,7 +153,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
 /// resync.
 fn free_slots(builder: &PlanBuilder<'_>) -> usize {
     let copying = |address: &Address, at: &Instant| {
-        let synced = builder.info(*address).is_some_and(|(facts, _)| facts.primary_link_up);
+        let synced = builder.info(*address).is_some_and(|(info, _)| info.primary_link_up);
         builder.now.since(*at) < REPAIR_MS && !synced
     };
     let busy = builder
@@ -166,19 +166,19 @@ fn free_slots(builder: &PlanBuilder<'_>) -> usize {
 }
 
 fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_slots: &mut usize) {
-    let Some((facts, facts_at)) = builder.info(address) else {
+    let Some((info, facts_at)) = builder.info(address) else {
         return;
     };
     if order_reply(builder, address) == RepairReply::Handled {
         return;
     }
-    let Some(deviation) = deviation(builder.input, address, &facts) else {
+    let Some(deviation) = deviation(builder.input, address, &info) else {
         return;
     };
-    if would_lose_foreign_data(builder.group, address, &facts) {
+    if would_lose_foreign_data(builder.group, address, &info) {
         return;
     }
-    let due = due(builder, address, deviation, since, &facts);
+    let due = due(builder, address, deviation, since, &info);
     if builder.now < due {
         builder.wake_by(due);
         return;
@@ -186,7 +186,7 @@ fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_
     let Some(run_id) = recorded_process(builder, address) else {
         return;
     };
-    if !may_sync_from_primary(builder, (&facts, facts_at), since) {
+    if !may_sync_from_primary(builder, (&info, facts_at), since) {
         return;
     }
     if deviation == Deviation::WrongPrimary && *free_slots == 0 {
@@ -194,7 +194,7 @@ fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_
         return;
     }
     let source = match DesiredSource::of(builder.input, address) {
-        DesiredSource::Keeper(keeper) if !builder.group.replicates_from_keeper(&facts) => keeper,
+        DesiredSource::Keeper(keeper) if !builder.group.replicates_from_keeper(&info) => keeper,
         _ => builder.group.primary,
     };
     if order_replicaof(builder, (address, &run_id), source, deviation == Deviation::StrayMaster) {
@@ -255,17 +255,17 @@ fn due(
     address: Address,
     deviation: Deviation,
     since: Instant,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
 ) -> Instant {
     let is_joining = builder.group.members.get(&address).is_some_and(|member| member.joining);
     let patience_ms = match deviation {
         Deviation::StrayMaster if was_primary(builder.group, address) || is_joining => 0,
         Deviation::StrayMaster => STRAY_MS,
-        Deviation::WrongPrimary if builder.group.replicates_from_keeper(facts) => keepers::UNLINKED_MS,
+        Deviation::WrongPrimary if builder.group.replicates_from_keeper(info) => keepers::UNLINKED_MS,
         // Others copy it.
         Deviation::WrongPrimary if builder.group.bridges.contains(&address) => 0,
         Deviation::WrongPrimary
-            if facts
+            if info
                 .primary
                 .is_some_and(|followed| was_primary(builder.group, followed)) =>
         {
@@ -297,17 +297,17 @@ mod tests {
         let lineage = group.members.values_mut().next().unwrap().lineage.as_mut().unwrap();
         lineage.replid = "new".into();
         lineage.replid2 = Some("old".into());
-        let mut facts = healthy_info("b", Role::Replica);
-        facts.primary = followed.parse().ok();
-        let lineage = facts.lineage.as_mut().unwrap();
+        let mut info = healthy_info("b", Role::Replica);
+        info.primary = followed.parse().ok();
+        let lineage = info.lineage.as_mut().unwrap();
         lineage.replid = replid.into();
         lineage.replid2 = replid2.map(Into::into);
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             fleet: &OtherGroup,
             ..scene()
         };
-        deviation(&scene, ADDRESSES[1], &facts)
+        deviation(&input, ADDRESSES[1], &info)
     }
 
     #[test]
@@ -329,26 +329,26 @@ mod tests {
     /// The case of `replicaof redis-master 6379` in a container, after redis-master is gone.
     #[test]
     fn a_replica_that_cannot_resolve_its_primary_is_repaired() {
-        let mut facts = healthy_info("b", Role::Replica);
-        (facts.primary, facts.primary_host) = (None, "redis-master".to_owned());
+        let mut info = healthy_info("b", Role::Replica);
+        (info.primary, info.primary_host) = (None, "redis-master".to_owned());
         assert_eq!(
-            deviation(&scene(), ADDRESSES[1], &facts),
+            deviation(&scene(), ADDRESSES[1], &info),
             None,
             "the name resolves for the replica"
         );
-        facts.primary_link_up = false;
-        assert_eq!(deviation(&scene(), ADDRESSES[1], &facts), Some(Deviation::WrongPrimary));
-        facts.sync_in_progress = true;
-        assert_eq!(deviation(&scene(), ADDRESSES[1], &facts), None);
+        info.primary_link_up = false;
+        assert_eq!(deviation(&scene(), ADDRESSES[1], &info), Some(Deviation::WrongPrimary));
+        info.sync_in_progress = true;
+        assert_eq!(deviation(&scene(), ADDRESSES[1], &info), None);
     }
 
     #[test]
     fn a_former_primary_whose_own_failover_does_not_end_is_repaired() {
-        let mut facts = healthy_info("b", Role::Replica);
-        facts.primary = Some(group().primary);
-        assert_eq!(deviation(&scene(), ADDRESSES[1], &facts), None);
-        facts.failing_over = Some(true);
-        assert_eq!(deviation(&scene(), ADDRESSES[1], &facts), Some(Deviation::StrayMaster));
+        let mut info = healthy_info("b", Role::Replica);
+        info.primary = Some(group().primary);
+        assert_eq!(deviation(&scene(), ADDRESSES[1], &info), None);
+        info.failing_over = Some(true);
+        assert_eq!(deviation(&scene(), ADDRESSES[1], &info), Some(Deviation::StrayMaster));
     }
 
     #[test]
@@ -359,19 +359,19 @@ mod tests {
                 true
             }
         }
-        let mut facts = healthy_info("b", Role::Replica);
-        facts.primary_link_up = false;
-        (facts.primary_host, facts.primary_port) = (InstanceInfo::DETACHED_SERVED.to_string(), 0);
-        facts.primary = Some(Address {
+        let mut info = healthy_info("b", Role::Replica);
+        info.primary_link_up = false;
+        (info.primary_host, info.primary_port) = (InstanceInfo::DETACHED_SERVED.to_string(), 0);
+        info.primary = Some(Address {
             ip: InstanceInfo::DETACHED_SERVED.into(),
             port: 0,
         });
-        assert_eq!(deviation(&scene(), ADDRESSES[1], &facts), Some(Deviation::WrongPrimary));
+        assert_eq!(deviation(&scene(), ADDRESSES[1], &info), Some(Deviation::WrongPrimary));
         let restored = PlannerInput {
             fleet: &Backup,
             ..scene()
         };
-        assert_eq!(deviation(&restored, ADDRESSES[1], &facts), None);
+        assert_eq!(deviation(&restored, ADDRESSES[1], &info), None);
     }
 
     /// RESET had forgotten the former primary, which then came back.
@@ -399,14 +399,14 @@ mod tests {
             let sightings =
                 sightings.map(|(address, run_id, role)| (address, up_sighting(healthy_info(run_id, role), now)));
             let sightings = BTreeMap::from(sightings);
-            let scene = PlannerInput {
+            let input = PlannerInput {
                 group: &group,
                 sightings: &sightings,
                 ..scene()
             };
             change(&mut memory);
-            memory.observe(&scene, now);
-            let actions = planner::plan(&scene, &memory, now).actions;
+            memory.observe(&input, now);
+            let actions = planner::plan(&input, &memory, now).actions;
             let is_repair = |action: &Action| matches!(action, Action::Propose(Command::Repaired { .. }));
             actions.iter().any(is_repair)
         };

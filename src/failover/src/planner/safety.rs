@@ -3,8 +3,8 @@
 pub(super) mod brake;
 pub(super) mod identity;
 pub(super) mod order_guard;
-pub(crate) mod promoted_abroad;
+pub(crate) mod remote_promotion;
 pub(super) mod returned_primary;
 pub(super) mod returning_link;
-pub(super) mod stranger;
 pub(super) mod sync_source;
+pub(super) mod unrelated_instance;

@@ -65,7 +65,7 @@ pub(super) fn primary_elsewhere(builder: &mut PlanBuilder<'_>) -> bool {
     let serves = |address: &Address| {
         let is_master = builder
             .info(*address)
-            .is_some_and(|(facts, _)| facts.role == Role::Primary && !facts.loading);
+            .is_some_and(|(info, _)| info.role == Role::Primary && !info.loading);
         is_master && process_at(builder, *address) == known
     };
     let found = others_of(builder, primary).into_iter().find(serves);
@@ -84,24 +84,24 @@ pub(super) fn is_primary_itself(group: &Group, run_id: &RunId) -> bool {
 }
 
 /// Whether an unrecorded member is a process that is already known at another address.
-pub(super) fn is_duplicate(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &InstanceInfo) -> bool {
-    if member.run_id.is_some() || !facts.run_id.is_real() {
+pub(super) fn is_duplicate(builder: &PlanBuilder<'_>, address: Address, member: &Member, info: &InstanceInfo) -> bool {
+    if member.run_id.is_some() || !info.run_id.is_real() {
         return false;
     }
-    let is_same = |other: &Address| *other != address && process_at(builder, *other) == Some(&facts.run_id);
+    let is_same = |other: &Address| *other != address && process_at(builder, *other) == Some(&info.run_id);
     let mut recorded = builder
         .group
         .members
         .iter()
         .filter(|(_, member)| member.run_id.is_some());
-    recorded.any(|(other, _)| is_same(other)) || builder.input.fleet.joins(builder.group.id, &facts.run_id)
+    recorded.any(|(other, _)| is_same(other)) || builder.input.fleet.joins(builder.group.id, &info.run_id)
 }
 
 /// Returns the run id of the process that currently answers at an address.
 fn process_at<'a>(builder: &PlanBuilder<'a>, address: Address) -> Option<&'a RunId> {
     let answers = builder.sees_up(address) && builder.is_connected(address);
-    let facts = builder.sighting(address).filter(|_| answers)?.last_info.as_ref()?;
-    Some(&facts.run_id).filter(|run_id| run_id.is_real())
+    let info = builder.sighting(address).filter(|_| answers)?.last_info.as_ref()?;
+    Some(&info.run_id).filter(|run_id| run_id.is_real())
 }
 
 fn others_of(builder: &PlanBuilder<'_>, member: Address) -> BTreeSet<Address> {
@@ -186,13 +186,13 @@ fn is_given(builder: &PlanBuilder<'_>, address: Address) -> bool {
 /// Whether the primary lists a replica at exactly this address; `None` if its list is not known.
 fn is_listed(builder: &PlanBuilder<'_>, address: Address) -> Option<bool> {
     let primary = builder.group.primary;
-    let facts = builder
+    let info = builder
         .sighting(primary)
         .filter(|_| builder.sees_up(primary))?
         .last_info
         .as_ref()?;
     let is_it = |line: &ReplicaLine| line.address == address;
-    (facts.role == Role::Primary).then(|| facts.replicas.iter().any(is_it))
+    (info.role == Role::Primary).then(|| info.replicas.iter().any(is_it))
 }
 
 /// Returns the address at which the primary lists this replica, if nothing answers there because
@@ -200,9 +200,9 @@ fn is_listed(builder: &PlanBuilder<'_>, address: Address) -> Option<bool> {
 /// synced replica without a line must own one of the unaccounted lines.
 fn listed_elsewhere(builder: &PlanBuilder<'_>, address: Address) -> Option<Address> {
     let is_hidden = |member: &Address| {
-        let facts = builder.info(*member).filter(|_| process_at(builder, *member).is_some());
-        let follows = facts.is_some_and(|(facts, _)| {
-            facts.role == Role::Replica && facts.primary_link_up && facts.primary == Some(builder.group.primary)
+        let info = builder.info(*member).filter(|_| process_at(builder, *member).is_some());
+        let follows = info.is_some_and(|(info, _)| {
+            info.role == Role::Replica && info.primary_link_up && info.primary == Some(builder.group.primary)
         });
         let others = others_of(builder, *member);
         let is_listed = |at: &Address| is_listed(builder, *at) != Some(false);

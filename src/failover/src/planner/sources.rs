@@ -36,8 +36,8 @@ pub(super) enum DesiredSource {
 }
 
 impl DesiredSource {
-    pub(super) fn of(scene: &PlannerInput<'_>, member: Address) -> Self {
-        let (group, elsewhere) = (scene.group, scene.fleet);
+    pub(super) fn of(input: &PlannerInput<'_>, member: Address) -> Self {
+        let (group, elsewhere) = (input.group, input.fleet);
         if let Some(bridge) = group.bridge_for(member, |address| elsewhere.region(address)) {
             return Self::Bridge(bridge);
         }
@@ -51,7 +51,7 @@ impl DesiredSource {
 pub(super) fn recorded_process(builder: &PlanBuilder<'_>, address: Address) -> Option<RunId> {
     let member = builder.group.members.get(&address)?;
     let known = member.run_id.clone().filter(|_| member.quarantine.is_none())?;
-    let is_other = builder.info(address).is_some_and(|(facts, _)| facts.run_id != known);
+    let is_other = builder.info(address).is_some_and(|(info, _)| info.run_id != known);
     (!is_other).then_some(known)
 }
 
@@ -59,11 +59,11 @@ pub(super) fn recorded_process(builder: &PlanBuilder<'_>, address: Address) -> O
 /// data. If that is not established, requests fresh INFO and schedules another check.
 pub(super) fn may_sync_from_primary(
     builder: &mut PlanBuilder<'_>,
-    (facts, facts_at): (&Arc<InstanceInfo>, Instant),
+    (info, facts_at): (&Arc<InstanceInfo>, Instant),
     since: Instant,
 ) -> bool {
     let fresh_since = builder.now.minus(FRESH_MS).max(since);
-    if builder.now.since(facts_at) <= FRESH_MS && primary_is_well(builder, Some(facts), fresh_since) {
+    if builder.now.since(facts_at) <= FRESH_MS && primary_is_well(builder, Some(info), fresh_since) {
         return true;
     }
     builder.refresh_info_since(fresh_since);
@@ -75,7 +75,7 @@ pub(super) fn may_sync_from_primary(
 /// often. An empty process may have come back at that address, and every replica pointed at it
 /// would lose its data.
 pub(super) fn may_sync_from_new_primary(builder: &mut PlanBuilder<'_>, address: Address) -> bool {
-    let own = builder.info(address).map(|(facts, _)| facts);
+    let own = builder.info(address).map(|(info, _)| info);
     let is_well = primary_is_well(builder, own.as_deref(), Instant(0));
     if !is_well {
         // The INFO that a new leader has may be from before the promotion.
@@ -95,7 +95,7 @@ fn primary_is_well(builder: &PlanBuilder<'_>, other: Option<&InstanceInfo>, sinc
     let was_just_promoted = is_in_failover && builder.now.since(builder.attempt().entered_at) <= RECONNECT_MS;
     let is_there = builder.sees_up(primary) && (builder.is_connected(primary) || was_just_promoted);
     let seen = builder.info(primary).filter(|(_, at)| *at >= since);
-    is_there && seen.is_some_and(|(facts, _)| is_safe_sync_source(group, &facts, other))
+    is_there && seen.is_some_and(|(info, _)| is_safe_sync_source(group, &info, other))
 }
 
 /// Orders a member to replicate from `source`, provided that it is connected and no other order is

@@ -105,7 +105,7 @@ pub(super) struct PausedPrimary {
 pub(super) enum OrderLinkState {
     Opening,
     Open {
-        facts: Arc<InstanceInfo>,
+        info: Arc<InstanceInfo>,
         facts_at: Instant,
         /// An INFO request is outstanding.
         reading: bool,
@@ -201,40 +201,40 @@ impl PlannerState {
 
     /// Updates since when each tracked condition has held. Must be called before each plan;
     /// repeated calls change nothing.
-    pub fn observe(&mut self, scene: &PlannerInput<'_>, now: Instant) {
-        since(&mut self.undisputed_at, !scene.seen_up_by_majority(), now);
-        since(&mut self.alarm_at, scene.any_node_sees_down(), now);
-        since(&mut self.agreed_at, scene.outage_agreed(), now);
-        self.observe_primary_data(scene, now);
-        self.observe_loss(scene);
-        self.observe_down(scene, now);
-        let key = scene.group.vote_key();
+    pub fn observe(&mut self, input: &PlannerInput<'_>, now: Instant) {
+        since(&mut self.undisputed_at, !input.seen_up_by_majority(), now);
+        since(&mut self.alarm_at, input.any_node_sees_down(), now);
+        since(&mut self.agreed_at, input.outage_agreed(), now);
+        self.observe_primary_data(input, now);
+        self.observe_loss(input);
+        self.observe_down(input, now);
+        let key = input.group.vote_key();
         if self.collected.as_ref().is_none_or(|(known, _)| *known != key) {
             self.collected = Some((key, now));
         }
-        self.observe_stage(scene, now);
-        let switched = scene.group.switches.last().map(|last| last.revision);
+        self.observe_stage(input, now);
+        let switched = input.group.switches.last().map(|last| last.revision);
         if self.switch_known.map(|(revision, _)| revision) != switched {
             self.switch_known = switched.map(|revision| (revision, now));
         }
-        self.observe_demotion(scene, now);
+        self.observe_demotion(input, now);
         let demoted = self
             .demoted
             .is_some_and(|(_, since)| now.since(since) >= no_failover::DEMOTED_MS);
-        let is_held_back = maintenance::blocks_failover(scene, demoted || self.emptied_at().is_some());
+        let is_held_back = maintenance::blocks_failover(input, demoted || self.emptied_at().is_some());
         since(&mut self.held_back_at, is_held_back, now);
-        repair::observe(scene, &self.orders, &mut self.wrong_since, now);
-        let refused = keepers::refused(scene, &self.wrong_since, now);
+        repair::observe(input, &self.orders, &mut self.wrong_since, now);
+        let refused = keepers::refused(input, &self.wrong_since, now);
         self.keeper_refused_at.extend(refused.map(|address| (address, now)));
-        let known = |address: &Address| scene.group.members.contains_key(address);
-        self.observe_forgotten(scene, now);
+        let known = |address: &Address| input.group.members.contains_key(address);
+        self.observe_forgotten(input, now);
         self.links.retain(|address, _| known(address));
         // A pause of an instance that has left ends by itself.
         self.paused = self.paused.take().filter(|paused| known(&paused.address));
         self.orders.retain(|address, _| known(address));
         self.failed_candidates.retain(|address, _| known(address));
         // A member that has been the primary since is repaired again without a pause.
-        let is_replica = |address: &Address| known(address) && *address != scene.group.primary;
+        let is_replica = |address: &Address| known(address) && *address != input.group.primary;
         self.repaired_at.retain(|address, _| is_replica(address));
         self.bridge_refused_at.retain(|address, _| known(address));
         let recent = |lookup: &HostLookup| lookup.in_flight || now.since(lookup.asked_at) < Self::LOOKUP_MS;
@@ -243,10 +243,10 @@ impl PlannerState {
 
     /// Updates the suspicion that the primary has lost data. INFO on the order connection may show
     /// a new process before the probe does.
-    fn observe_primary_data(&mut self, scene: &PlannerInput<'_>, now: Instant) {
-        let newest = self.latest_info(scene, scene.group.primary).map(|(facts, _)| facts);
+    fn observe_primary_data(&mut self, input: &PlannerInput<'_>, now: Instant) {
+        let newest = self.latest_info(input, input.group.primary).map(|(info, _)| info);
         let known = self.suspect_primary.take();
-        self.suspect_primary = newest.and_then(|facts| SuspectPrimary::observe(known, scene, &facts, now));
+        self.suspect_primary = newest.and_then(|info| SuspectPrimary::observe(known, input, &info, now));
     }
 
     /// Returns when the primary was found to have restarted without its data.
@@ -255,10 +255,10 @@ impl PlannerState {
         emptied.map(|returned| returned.at)
     }
 
-    fn observe_demotion(&mut self, scene: &PlannerInput<'_>, now: Instant) {
-        let primary = scene.group.primary;
-        let newest = self.latest_info(scene, primary);
-        let demoted = newest.is_some_and(|(facts, _)| facts.role == Role::Replica);
+    fn observe_demotion(&mut self, input: &PlannerInput<'_>, now: Instant) {
+        let primary = input.group.primary;
+        let newest = self.latest_info(input, primary);
+        let demoted = newest.is_some_and(|(info, _)| info.role == Role::Replica);
         let known = self.demoted.filter(|(address, _)| *address == primary);
         self.demoted = demoted.then(|| known.unwrap_or((primary, now)));
     }
@@ -267,44 +267,44 @@ impl PlannerState {
     /// bridge is.
     pub(super) fn latest_info(
         &self,
-        scene: &PlannerInput<'_>,
+        input: &PlannerInput<'_>,
         address: Address,
     ) -> Option<(Arc<InstanceInfo>, Instant)> {
-        let (facts, at) = self.own_facts(scene, address)?;
-        let bridge = scene.group.upstream_bridge(&facts).filter(|bridge| *bridge != address);
-        let bridge = bridge.and_then(|bridge| self.own_facts(scene, bridge));
-        let facts = match bridge.filter(|(bridge, _)| facts.primary_link_up && bridge.is_link_down()) {
+        let (info, at) = self.own_facts(input, address)?;
+        let bridge = input.group.upstream_bridge(&info).filter(|bridge| *bridge != address);
+        let bridge = bridge.and_then(|bridge| self.own_facts(input, bridge));
+        let info = match bridge.filter(|(bridge, _)| info.primary_link_up && bridge.is_link_down()) {
             Some((bridge, _)) => Arc::new(InstanceInfo {
                 primary_link_up: false,
                 primary_link_down_ms: bridge.primary_link_down_ms,
-                ..InstanceInfo::clone(&facts)
+                ..InstanceInfo::clone(&info)
             }),
-            None => facts,
+            None => info,
         };
-        Some((facts, at))
+        Some((info, at))
     }
 
     /// The newest INFO of an instance, from the probe or from its order connection.
-    fn own_facts(&self, scene: &PlannerInput<'_>, address: Address) -> Option<(Arc<InstanceInfo>, Instant)> {
-        let sighting = scene.sightings.get(&address);
+    fn own_facts(&self, input: &PlannerInput<'_>, address: Address) -> Option<(Arc<InstanceInfo>, Instant)> {
+        let sighting = input.sightings.get(&address);
         let probed = sighting.and_then(|sighting| sighting.last_info.clone().zip(sighting.last_info_at));
         let read = match self.links.get(&address) {
-            Some(OrderLinkState::Open { facts, facts_at, .. }) => Some((facts.clone(), *facts_at)),
+            Some(OrderLinkState::Open { info, facts_at, .. }) => Some((info.clone(), *facts_at)),
             _ => None,
         };
         let newest = match (probed, read) {
             (Some(probed), Some(read)) => Some(if read.1 > probed.1 { read } else { probed }),
             (probed, read) => probed.or(read),
         };
-        let facts_of = |facts: Arc<InstanceInfo>| match facts.is_active_replica && address == scene.group.primary {
-            true => Arc::new(InstanceInfo::clone(&facts).as_recorded_primary()),
-            false => facts,
+        let facts_of = |info: Arc<InstanceInfo>| match info.is_active_replica && address == input.group.primary {
+            true => Arc::new(InstanceInfo::clone(&info).as_recorded_primary()),
+            false => info,
         };
-        newest.map(|(facts, at)| (scene.with_resolved_names(facts_of(facts)), at))
+        newest.map(|(info, at)| (input.with_resolved_names(facts_of(info)), at))
     }
 
-    fn observe_stage(&mut self, scene: &PlannerInput<'_>, now: Instant) {
-        let Some(failover) = &scene.group.failover else {
+    fn observe_stage(&mut self, input: &PlannerInput<'_>, now: Instant) {
+        let Some(failover) = &input.group.failover else {
             self.attempt = None;
             return;
         };
@@ -341,12 +341,12 @@ impl PlannerState {
     }
 
     /// Records that the executor has started an action.
-    pub fn on_action_started(&mut self, scene: &PlannerInput<'_>, action: &Action, now: Instant) {
+    pub fn on_action_started(&mut self, input: &PlannerInput<'_>, action: &Action, now: Instant) {
         match action {
             Action::Propose(Command::OpenFailover { .. } | Command::OpenSplit { .. }) => {
-                self.opening = Some(scene.group.epoch + 1)
+                self.opening = Some(input.group.epoch + 1)
             }
-            Action::Propose(Command::AbortFailover { fault, .. }) => self.record_failed_candidate(scene, fault, now),
+            Action::Propose(Command::AbortFailover { fault, .. }) => self.record_failed_candidate(input, fault, now),
             Action::Propose(Command::Repaired { member, .. }) => {
                 self.orders.remove(member);
                 self.repaired_at.insert(*member, now);
@@ -360,11 +360,11 @@ impl PlannerState {
                     *reading = true;
                 }
             }
-            Action::ResolveHost { host, port, .. } => self.lookup_started(scene, host, *port, now),
+            Action::ResolveHost { host, port, .. } => self.lookup_started(input, host, *port, now),
             Action::RefreshInfo => self.info_asked_at = Some(now),
             Action::HandOver(_) => self.offered_at = Some(now),
             Action::Order { address, run_id, order } => {
-                if bridges::sends_back(scene, *address, order) {
+                if bridges::sends_back(input, *address, order) {
                     self.bridge_refused_at.insert(*address, now);
                 }
                 self.ordered(*address, run_id, order, now);
@@ -424,9 +424,9 @@ impl PlannerState {
         result: Result<Option<InstanceInfo>, OrderFailure>,
         now: Instant,
     ) {
-        let result = result.map(|facts| facts.map(Arc::new));
+        let result = result.map(|info| info.map(Arc::new));
         match &result {
-            Ok(Some(facts)) => self.read_after_order(address, facts, now),
+            Ok(Some(info)) => self.read_after_order(address, info, now),
             Ok(None) | Err(OrderFailure::OtherProcess | OrderFailure::Unknown) => {
                 self.links.remove(&address);
             }
@@ -456,11 +456,11 @@ impl PlannerState {
         order.answer = Some(result);
     }
 
-    fn read_after_order(&mut self, address: Address, facts: &Arc<InstanceInfo>, now: Instant) {
+    fn read_after_order(&mut self, address: Address, info: &Arc<InstanceInfo>, now: Instant) {
         self.links.insert(
             address,
             OrderLinkState::Open {
-                facts: facts.clone(),
+                info: info.clone(),
                 facts_at: now,
                 reading: false,
             },
@@ -471,13 +471,13 @@ impl PlannerState {
             .as_mut()
             .filter(|paused| pausing && paused.address == address)
         {
-            paused.offset = Some(facts.primary_offset);
+            paused.offset = Some(info.primary_offset);
         }
     }
 
-    fn record_failed_candidate(&mut self, scene: &PlannerInput<'_>, fault: &FailoverAbortReason, now: Instant) {
+    fn record_failed_candidate(&mut self, input: &PlannerInput<'_>, fault: &FailoverAbortReason, now: Instant) {
         let (Some(failover), FailoverAbortReason::Candidate(_) | FailoverAbortReason::Timeout) =
-            (&scene.group.failover, fault)
+            (&input.group.failover, fault)
         else {
             return;
         };
@@ -504,9 +504,9 @@ impl PlannerState {
 
     /// Notes when a member was removed (RESET), or an instance that had left was forgotten. The order that detaches the latter
     /// may be on its way: until then it looks like a replica that an operator has attached.
-    fn observe_forgotten(&mut self, scene: &PlannerInput<'_>, now: Instant) {
-        let outsiders = scene.fleet.outsiders(scene.group.id);
-        let is_known = |address: &Address| outsiders.contains(address) || scene.group.has_address(*address);
+    fn observe_forgotten(&mut self, input: &PlannerInput<'_>, now: Instant) {
+        let outsiders = input.fleet.outsiders(input.group.id);
+        let is_known = |address: &Address| outsiders.contains(address) || input.group.has_address(*address);
         let until = if !self.outsiders.iter().all(is_known) {
             Some(now.plus(Self::DETACHED_MS))
         } else if !self.members.iter().all(is_known) {
@@ -515,7 +515,7 @@ impl PlannerState {
             None
         };
         self.forgotten_until = self.forgotten_until.max(until);
-        self.members = scene.group.addresses().copied().collect();
+        self.members = input.group.addresses().copied().collect();
         self.outsiders = outsiders;
     }
 
@@ -527,8 +527,8 @@ impl PlannerState {
     /// Records an opened connection with its first INFO, or its failure.
     pub fn link_opened(&mut self, address: Address, result: Result<InstanceInfo, OrderLinkError>, now: Instant) {
         let link = match result {
-            Ok(facts) => OrderLinkState::Open {
-                facts: Arc::new(facts),
+            Ok(info) => OrderLinkState::Open {
+                info: Arc::new(info),
                 facts_at: now,
                 reading: false,
             },
@@ -584,17 +584,17 @@ impl PlannerState {
         wait_ms.unwrap_or(GroupConfig::ACCEPT_LOSS_AFTER_MS)
     }
 
-    fn observe_loss(&mut self, scene: &PlannerInput<'_>) {
-        match scene.sightings.get(&scene.group.primary).map(|seen| seen.verdict) {
+    fn observe_loss(&mut self, input: &PlannerInput<'_>) {
+        match input.sightings.get(&input.group.primary).map(|seen| seen.verdict) {
             Some(Verdict::Down { since }) => self.lost_at = Some(since),
             _ if self.suspect_primary.is_none() => self.lost_at = None,
             _ => {}
         }
     }
 
-    fn observe_down(&mut self, scene: &PlannerInput<'_>, now: Instant) {
-        let is_down = |address: &Address| scene.sightings.get(address).is_some_and(|seen| seen.verdict.is_down());
-        let members = &scene.group.members;
+    fn observe_down(&mut self, input: &PlannerInput<'_>, now: Instant) {
+        let is_down = |address: &Address| input.sightings.get(address).is_some_and(|seen| seen.verdict.is_down());
+        let members = &input.group.members;
         self.back_at.retain(|address, _| members.contains_key(address));
         for back_at in self.back_at.values_mut() {
             back_at.get_or_insert(now);
@@ -613,23 +613,23 @@ impl PlannerState {
     /// waited for.
     pub(crate) fn was_lost_with_primary(
         &self,
-        scene: &PlannerInput<'_>,
+        input: &PlannerInput<'_>,
         address: Address,
         returned_at: Instant,
     ) -> bool {
         let lost_at = self.lost_at.map_or(returned_at, |lost_at| lost_at.min(returned_at));
-        match scene.sightings.get(&address).map(|seen| seen.verdict) {
+        match input.sightings.get(&address).map(|seen| seen.verdict) {
             Some(Verdict::Down { since }) => since.plus(SIMULTANEOUS_MS) >= lost_at,
             _ => true,
         }
     }
 
-    pub(super) fn lookup_started(&mut self, scene: &PlannerInput<'_>, host: &Host, port: u16, now: Instant) {
-        let member = host_names::member_named(scene.group, host, port);
-        let seen = member.and_then(|address| self.latest_info(scene, address));
+    pub(super) fn lookup_started(&mut self, input: &PlannerInput<'_>, host: &Host, port: u16, now: Instant) {
+        let member = host_names::member_named(input.group, host, port);
+        let seen = member.and_then(|address| self.latest_info(input, address));
         let lookup = self.lookups.entry((host.clone(), port)).or_default();
         (lookup.asked_at, lookup.in_flight) = (now, true);
-        lookup.asked_about = seen.map(|(facts, _)| facts.run_id.clone());
+        lookup.asked_about = seen.map(|(info, _)| info.run_id.clone());
     }
 
     /// Records the result of a host lookup (`None` if it failed). Returns whether the name changed

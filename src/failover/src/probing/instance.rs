@@ -6,14 +6,14 @@
 //!
 //! Each turn handles one event, then brings everything up to date in [`InstanceProbe::advance`].
 
-mod answers;
-mod following;
-
 use std::sync::Arc;
 
 use cfgserver_model::resp::Reply;
-use cfgserver_model::runtime_settings::RuntimeSettings;
-use cfgserver_model::{Address, DurationMs, Event, InstanceInfo, Instant, LinkState, Role, Sighting, Verdict};
+use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSettings};
+use cfgserver_model::{
+    Address, AofState, DurationMs, Event, Group, GroupConfig, GroupMode, InstanceInfo, Instant, LinkState, Role,
+    Sighting, Verdict,
+};
 use cfgserver_state::foreign_sentinels::SentinelHello;
 
 use super::connection::{
@@ -23,7 +23,11 @@ use super::group_context::{GroupContext, Suspicion};
 use super::schedule::{ProbePhase, ReconnectBackoff, coalesce};
 use super::sighting_builder::{SightingBuilder, SightingChange, verdict_event};
 use super::{NodeHealth, ProbeSettings};
-use crate::detection::{DownCause, FailureDetector, PingReply, ProbeLevel, is_access_error};
+use crate::detection::{
+    DetectorRules, DownCause, FailureDetector, PingReply, ProbeLevel, REMOTE_MS, is_access_error, is_maxclients_error,
+    parse_info, sentinel_subscribers, with_rename_hint,
+};
+use crate::probing::sighting_builder::info_events;
 
 /// Bounds of the connect timeout, which is otherwise half of down-after.
 const CONNECT_MS: (DurationMs, DurationMs) = (100, 2_000);
@@ -151,7 +155,7 @@ impl InstanceProbe {
     /// immediately.
     pub fn new(address: Address, phase: ProbePhase, context: GroupContext, turn: &ProbeTurn<'_>) -> Self {
         let now = turn.now;
-        let rules = following::rules(&context.group, address, ProbeLevel::Near, turn);
+        let rules = rules(&context.group, address, ProbeLevel::Near, turn);
         let mut sighting = SightingBuilder::new(now);
         sighting.inherit(context.moved.get(&address), None);
         Self {
@@ -188,9 +192,9 @@ impl InstanceProbe {
             ProbeEvent::Connected(slot) => self.connected(slot, turn),
             ProbeEvent::Ended(slot, failure) => self.ended(slot, &failure, turn),
             ProbeEvent::Answered(slot, request, answer) => self.answered(slot, request, answer, turn),
-            ProbeEvent::Informed(slot, facts) => {
+            ProbeEvent::Informed(slot, info) => {
                 self.note_answer(slot, ProbeRequest::Info, turn.now);
-                self.take_facts(facts, &[], turn);
+                self.take_facts(info, &[], turn);
             }
         }
         self.advance(before.as_ref(), turn);
@@ -480,6 +484,312 @@ impl InstanceProbe {
 impl ProbeTurn<'_> {
     fn log(&mut self, finding: ProbeLogEntry) {
         self.actions.push(ProbeAction::Log(finding));
+    }
+}
+
+const SAVE_POINTS_EVERY_MS: DurationMs = 60_000;
+
+/// Interprets an instance's replies to the probe.
+impl InstanceProbe {
+    fn answered(&mut self, slot: ConnectionSlot, request: ProbeRequest, answer: &Reply, turn: &mut ProbeTurn<'_>) {
+        let open = self.connection(slot).open();
+        let asked_at = open
+            .and_then(|open| open.ping_sent_at)
+            .filter(|_| request == ProbeRequest::Ping);
+        if let Some(asked_at) = asked_at {
+            turn.health.record_ping_latency(turn.now.since(asked_at));
+        }
+        self.note_answer(slot, request, turn.now);
+        match request {
+            ProbeRequest::Ping => self.take_ping(slot, answer, turn),
+            ProbeRequest::Info => {
+                self.take_info(answer, turn);
+                self.ask_save_points(slot, turn);
+            }
+            ProbeRequest::Sentinels | ProbeRequest::SentinelList => self.take_sentinels(slot, answer, turn),
+            ProbeRequest::SavePoints => self.sighting.save_points(has_save_points(answer)),
+            ProbeRequest::Name | ProbeRequest::ScriptKill => {}
+        }
+    }
+
+    fn take_ping(&mut self, slot: ConnectionSlot, answer: &Reply, turn: &mut ProbeTurn<'_>) {
+        let (meaning, text) = ping_answer(answer);
+        self.detector.on_ping_reply(meaning, turn.now);
+        self.sighting.error(&with_rename_hint(text));
+        if text.starts_with("BUSY") {
+            self.kill_script(slot, turn);
+        }
+        if slot != self.main && matches!(meaning, PingReply::Pong | PingReply::Busy) {
+            turn.log(ProbeLogEntry::SecondAnswers);
+            let silent = std::mem::replace(&mut self.main, slot);
+            self.close(silent, turn);
+        }
+    }
+
+    /// Sends SCRIPT KILL once while the instance is down, as Sentinel does. Only the leader does
+    /// so, and not in mode `observe`. Redis refuses to kill a script that has written.
+    fn kill_script(&mut self, slot: ConnectionSlot, turn: &mut ProbeTurn<'_>) {
+        let may = turn.is_leader && self.context.group.config.mode == GroupMode::Manage;
+        if may && self.detector.verdict().is_down() && !self.sighting.has_script_killed() {
+            turn.log(ProbeLogEntry::ScriptKilled);
+            self.send(slot, ProbeRequest::ScriptKill, turn);
+            self.sighting.script_killed();
+        }
+    }
+
+    fn take_info(&mut self, answer: &Reply, turn: &mut ProbeTurn<'_>) {
+        match answer {
+            Reply::Bulk(text) => match parse_info(text) {
+                Ok(info) => self.take_facts(Arc::new(info), text, turn),
+                Err(error) => self.miss_info(&error.to_string(), turn),
+            },
+            // The first answer on a new connection, whatever the request was, and the last one.
+            Reply::Error(text) if is_maxclients_error(text) => {
+                self.detector.on_ping_reply(PingReply::Locked, turn.now);
+                self.sighting.error(text);
+            }
+            Reply::Error(text) => self.miss_info(&with_rename_hint(text), turn),
+            _ => self.miss_info("info is no text", turn),
+        }
+    }
+
+    fn take_facts(&mut self, mut info: Arc<InstanceInfo>, text: &[u8], turn: &mut ProbeTurn<'_>) {
+        if info.is_active_replica && self.detector.rules().recorded_role == Role::Primary {
+            info = Arc::new(InstanceInfo::clone(&info).as_recorded_primary());
+        }
+        let seen = self.detector.on_info(&info, turn.now);
+        self.sighting.on_info(info, text, turn.now);
+        let events = info_events(&self.context.group, self.address, seen);
+        turn.actions.extend(events.map(ProbeAction::Announce));
+    }
+
+    /// Requests the save points once per connection, and periodically from an instance without any.
+    /// A failover does not wait for such an instance, which would lose data if an operator has
+    /// enabled snapshots since.
+    fn ask_save_points(&mut self, slot: ConnectionSlot, turn: &mut ProbeTurn<'_>) {
+        let has_aof = self.sighting.last_info().is_none_or(|info| info.aof != AofState::Off);
+        let (is_ephemeral, now) = (self.sighting.is_ephemeral(), turn.now);
+        let is_due = |open: &mut OpenProbeConnection| {
+            let asked_at = open.save_points_asked_at;
+            asked_at.is_none_or(|at| is_ephemeral && now.since(at) >= SAVE_POINTS_EVERY_MS)
+        };
+        if !has_aof && self.connection(slot).open().is_some_and(is_due) {
+            self.send(slot, ProbeRequest::SavePoints, turn);
+        }
+    }
+
+    /// Logs that INFO is unusable. The replicas of such a primary are never discovered, so it
+    /// cannot be failed over, and the operator must learn that before it dies.
+    fn miss_info(&mut self, error: &str, turn: &mut ProbeTurn<'_>) {
+        if self.sighting.info_error(error) {
+            turn.log(ProbeLogEntry::UnusableInfo(error.to_owned()));
+        }
+    }
+
+    /// Handles the replies that detect Sentinels of other clusters on the instance. Subscribing to
+    /// their hello channel would cost a connection per instance, so the subscriber count is
+    /// requested with each INFO, and the client list only if it is not zero.
+    fn take_sentinels(&mut self, slot: ConnectionSlot, answer: &Reply, turn: &mut ProbeTurn<'_>) {
+        match answer {
+            Reply::Array(items) if matches!(items.get(1), Some(Reply::Integer(count)) if *count > 0) => {
+                self.send(slot, ProbeRequest::SentinelList, turn);
+            }
+            // Not sent again on this connection: a forbidden request only fills the instance's log.
+            Reply::Error(_) => {
+                if let Some(open) = self.connection(slot).open() {
+                    open.hides_sentinels = true;
+                }
+            }
+            Reply::Bulk(list) => {
+                let group = self.context.group.id;
+                let hello = |id, ip| SentinelHello {
+                    group,
+                    id,
+                    address: Address { ip, port: 0 },
+                };
+                let found = sentinel_subscribers(list)
+                    .into_iter()
+                    .map(|watcher| hello(watcher.id, watcher.ip));
+                turn.actions.extend(found.map(ProbeAction::NoteSentinel));
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Parses the reply to `CONFIG GET save`; `None` if the command is refused, or the server has no
+/// such setting.
+fn has_save_points(answer: &Reply) -> Option<bool> {
+    match answer {
+        Reply::Array(items) => match items.as_slice() {
+            [_, Reply::Bulk(points)] => Some(!points.is_empty()),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Classifies a reply to PING, and returns the error text to show.
+fn ping_answer(answer: &Reply) -> (PingReply, &str) {
+    match answer {
+        Reply::Simple(text) if text == "PONG" => (PingReply::Pong, ""),
+        Reply::Error(text) if text.starts_with("LOADING") || text.starts_with("MASTERDOWN") => (PingReply::Busy, text),
+        Reply::Error(text) if is_access_error(text) => (PingReply::Locked, text),
+        Reply::Error(text) => (PingReply::Unacceptable, text),
+        _ => (PingReply::Unacceptable, "unexpected answer to ping"),
+    }
+}
+
+/// INFO interval while the group is on alert or the instance is unsettled.
+const INFO_FAST_MS: DurationMs = 1_000;
+/// INFO interval for a primary without replicas: a new replica can replace it only once it is
+/// discovered.
+const INFO_ALONE_MS: DurationMs = 2_000;
+/// The down-after for a member without an address. Another process has its former one, so there is
+/// no point in waiting longer.
+const NO_ADDRESS_MS: DurationMs = 1_000;
+
+/// Keeps a probe in line with its inputs: settings, the recorded role, the probe level and the
+/// group's alert state.
+impl InstanceProbe {
+    /// Applies changes of the context, the settings or the probe level. `old` is the previous
+    /// context, if it has just changed.
+    fn apply_context(&mut self, old: Option<&GroupContext>, turn: &mut ProbeTurn<'_>) {
+        let now = turn.now;
+        let same_settings = Arc::ptr_eq(turn.runtime_settings, &self.runtime_settings);
+        let before = *self.detector.rules();
+        let pace = self.pace(now);
+        if old.is_none() && same_settings && pace == before.level {
+            return;
+        }
+        self.runtime_settings = turn.runtime_settings.clone();
+        let rules = rules(&self.context.group, self.address, pace, turn);
+        self.detector.configure(rules, now);
+        let requested = old.is_some_and(|old| self.context.wants_info_since(old));
+        let now_alert = rules.level == ProbeLevel::Alert && before.level != ProbeLevel::Alert;
+        if rules.recorded_role != before.recorded_role || now_alert {
+            self.ping_at = now;
+            self.info_at = now;
+        } else if requested {
+            self.info_at = now;
+        }
+        self.ping_at = self.ping_at.min(self.phase.next(now, rules.period_ms()));
+        if before.level == ProbeLevel::Remote && !matches!(rules.level, ProbeLevel::Remote | ProbeLevel::Alert) {
+            // A new leader looks at thousands: not at all of them in the same moment.
+            let soon = self.phase.next(now, INFO_FAST_MS);
+            self.info_asked_at = soon.minus(self.info_period_ms(turn.settings));
+            self.info_at = self.info_at.min(soon);
+        }
+        if let Some(old) = old.filter(|old| !Arc::ptr_eq(&old.group, &self.context.group)) {
+            self.follow_config(&old.group.config, turn);
+        }
+        if rules.recorded_role != before.recorded_role {
+            // Subscribers know the instance as down under its former role: publish it as down under the new one, too.
+            self.announce_verdict(Verdict::Unknown, turn);
+        }
+    }
+
+    /// Returns the current probe level.
+    fn pace(&self, now: Instant) -> ProbeLevel {
+        if self.context.is_alert(now) {
+            return ProbeLevel::Alert;
+        }
+        let recorded = self.context.group.recorded_role(self.address);
+        self.context
+            .levels
+            .level_for(recorded, &self.detector, self.is_connected())
+    }
+
+    /// Returns the current INFO interval.
+    fn info_period_ms(&self, settings: &ProbeSettings) -> DurationMs {
+        let rules = self.detector.rules();
+        // What comes after loading, which instance is a master without being the primary, and that writes are accepted again,
+        // must not wait.
+        let unsettled = |info: &InstanceInfo| {
+            info.loading
+                || match info.role {
+                    Role::Replica => !info.primary_link_up,
+                    Role::Primary => rules.recorded_role == Role::Replica,
+                }
+        };
+        let fast = rules.level == ProbeLevel::Alert
+            || self.detector.reports_wrong_role()
+            || self.sighting.last_info().is_none_or(unsettled)
+            || self.sighting.lacks_info()
+            || self.sighting.refuses_writes();
+        let usual_ms = match rules.level {
+            ProbeLevel::Remote => settings.info_every_ms.max(REMOTE_MS),
+            _ => settings.info_every_ms,
+        };
+        let calm_ms = self.runtime_settings.changed_ms(DebugPeriod::Info).unwrap_or(usual_ms);
+        if fast {
+            INFO_FAST_MS.min(calm_ms)
+        } else if self.may_get_its_first_replica() {
+            INFO_ALONE_MS.min(calm_ms)
+        } else {
+            calm_ms
+        }
+    }
+
+    /// Whether this node leads, or may lead next, and the instance is a primary without a known replica.
+    fn may_get_its_first_replica(&self) -> bool {
+        let group = &self.context.group;
+        self.context.levels.replicas == ProbeLevel::Calm && group.primary == self.address && group.members.len() == 1
+    }
+
+    /// Sends `CLIENT SETNAME` again if the client name has changed.
+    fn rename(&mut self, turn: &mut ProbeTurn<'_>) {
+        if std::mem::replace(&mut self.named, turn.name_version) != turn.name_version {
+            for slot in [ConnectionSlot::A, ConnectionSlot::B] {
+                self.send(slot, ProbeRequest::Name, turn);
+            }
+        }
+    }
+
+    fn is_connected(&self) -> bool {
+        matches!(self.connections[self.main as usize], ProbeConnection::Open(_))
+    }
+
+    /// Reconnects if the group's credentials or TLS setting changed, and applies changed command
+    /// renames.
+    fn follow_config(&mut self, old: &GroupConfig, turn: &mut ProbeTurn<'_>) {
+        let new = &self.context.group.config;
+        let same_login = old.connection_params() == new.connection_params();
+        if same_login && old.renamed == new.renamed {
+            return;
+        }
+        let (now, main) = (turn.now, self.main);
+        if same_login
+            && self.connection(main.other()).is_none()
+            && let Some(open) = self.connection(main).open()
+        {
+            // Nothing that counts on the connection is lost for a name.
+            open.hides_sentinels = false;
+            turn.actions.push(ProbeAction::RenameCommands(main));
+            self.ping_at = now;
+            self.info_at = now;
+            return;
+        }
+        self.close(main, turn);
+        self.close(main.other(), turn);
+        self.pause.reset();
+        self.connect_at = now;
+    }
+}
+
+fn rules(group: &Group, address: Address, pace: ProbeLevel, turn: &ProbeTurn<'_>) -> DetectorRules {
+    let config = &group.config;
+    DetectorRules {
+        recorded_role: group.recorded_role(address),
+        down_after_ms: match address.is_placeholder() {
+            true => config.effective_down_after_ms().min(NO_ADDRESS_MS),
+            false => config.effective_down_after_ms(),
+        },
+        refused_after_ms: config.refused_after_ms,
+        reboot_down_after_ms: config.reboot_down_after_ms,
+        min_interval_ms: turn.settings.min_interval_ms,
+        max_interval_ms: turn.runtime_settings.period_ms(DebugPeriod::Ping),
+        level: pace,
     }
 }
 

@@ -150,25 +150,25 @@ impl SightingBuilder {
     }
 
     /// Records an INFO reply. `text` is the raw reply.
-    pub(super) fn on_info(&mut self, facts: Arc<InstanceInfo>, text: &[u8], now: Instant) {
+    pub(super) fn on_info(&mut self, info: Arc<InstanceInfo>, text: &[u8], now: Instant) {
         self.info_error("");
-        if facts.role == Role::Replica {
+        if info.role == Role::Replica {
             self.write_refusals.reset();
             self.sighting.write_refusals.clear();
         } else if !text.is_empty() {
             self.sighting.write_refusals = self.write_refusals.on_info(text, now);
         }
-        if self.sighting.offset_history.needs_sample(&facts, now) {
-            Arc::make_mut(&mut self.sighting.offset_history).record(&facts, now);
+        if self.sighting.offset_history.needs_sample(&info, now) {
+            Arc::make_mut(&mut self.sighting.offset_history).record(&info, now);
         }
         let kept = &text[..text.len().min(Sighting::INFO_BYTES_MAX)];
         self.sighting.raw_info = Some(kept.into());
-        self.sighting.last_info = Some(facts);
+        self.sighting.last_info = Some(info);
         self.sighting.last_info_at = Some(now);
         self.changed = true;
     }
 
-    pub(super) fn facts(&self) -> Option<&InstanceInfo> {
+    pub(super) fn last_info(&self) -> Option<&InstanceInfo> {
         self.sighting.last_info.as_deref()
     }
 
@@ -188,7 +188,7 @@ impl SightingBuilder {
         let sighting = &mut self.sighting;
         let script_killed = sighting.script_killed && detector.verdict().is_down();
         let ok_reply_at = detector.ok_at().unwrap_or(sighting.watched_since);
-        if sighting.last_info.as_ref().is_some_and(|facts| facts.is_streaming()) {
+        if sighting.last_info.as_ref().is_some_and(|info| info.is_streaming()) {
             sighting.in_sync_at = Some(ok_reply_at);
         }
         self.changed |= put(&mut sighting.verdict, detector.verdict())

@@ -106,7 +106,7 @@ fn fit_replicas(
     sightings: &BTreeMap<Address, Sighting>,
     (times, now): (ClockReading, Instant),
 ) -> BTreeSet<Address> {
-    let scene = PlannerInput {
+    let input = PlannerInput {
         group,
         sightings,
         tally: &Tally::default(),
@@ -114,7 +114,7 @@ fn fit_replicas(
         node: NodeId::default(),
         times,
     };
-    planner::eligible_replicas(&scene, now)
+    planner::eligible_replicas(&input, now)
 }
 
 #[cfg(test)]

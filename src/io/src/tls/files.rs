@@ -62,7 +62,7 @@ impl TlsFile {
     /// The first private key in the file.
     pub(super) fn key(&self) -> Result<PrivateKeyDer<'static>, TlsFileError> {
         let (content, sections) = self.read()?;
-        let others = fs::metadata(&self.path).is_ok_and(|facts| facts.permissions().mode() & OTHERS != 0);
+        let others = fs::metadata(&self.path).is_ok_and(|metadata| metadata.permissions().mode() & OTHERS != 0);
         if others {
             return Err(self.refuse("every user of this machine has access to it, remove that (chmod o-rwx)"));
         }
@@ -83,11 +83,11 @@ impl TlsFile {
 
     fn read(&self) -> Result<(Vec<u8>, Vec<Section>), TlsFileError> {
         let unreadable = |error| self.refuse(format!("cannot be read: {error}"));
-        let facts = fs::metadata(&self.path).map_err(unreadable)?;
-        if !facts.is_file() {
+        let metadata = fs::metadata(&self.path).map_err(unreadable)?;
+        if !metadata.is_file() {
             return Err(self.refuse("is not a file"));
         }
-        if facts.len() > BYTES_MAX {
+        if metadata.len() > BYTES_MAX {
             return Err(self.refuse("is longer than 4 MiB"));
         }
         let content = fs::read(&self.path).map_err(unreadable)?;

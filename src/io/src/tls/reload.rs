@@ -29,13 +29,13 @@ pub(super) fn stamps(files: &TlsFiles) -> Vec<Option<FileStamp>> {
 }
 
 fn stamp(path: &Path) -> Option<FileStamp> {
-    let facts = fs::metadata(path).ok()?;
+    let metadata = fs::metadata(path).ok()?;
     Some((
-        facts.dev(),
-        facts.ino(),
-        facts.size(),
-        facts.mtime(),
-        facts.mtime_nsec(),
+        metadata.dev(),
+        metadata.ino(),
+        metadata.size(),
+        metadata.mtime(),
+        metadata.mtime_nsec(),
     ))
 }
 

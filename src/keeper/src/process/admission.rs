@@ -91,9 +91,9 @@ impl Keeper {
         // It gets nothing until it has a reply, and says so.
         let asked = candidates.into_iter().map(|(address, kept)| async move {
             let target = InstanceTarget::new(address, &kept.desired.borrow().login).with_tls(&self.config.tls);
-            let (_, facts) = connect_and_info(&target).await?;
-            let is_waiting = facts.role == Role::Replica && !facts.primary_link_up;
-            (is_waiting && facts.is_replicaof(self.config.address)).then_some((address, kept))
+            let (_, info) = connect_and_info(&target).await?;
+            let is_waiting = info.role == Role::Replica && !info.primary_link_up;
+            (is_waiting && info.is_replicaof(self.config.address)).then_some((address, kept))
         });
         let asked: Vec<_> = stream::iter(asked).buffer_unordered(CONCURRENT_QUERIES).collect().await;
         let mut waiting = asked.into_iter().flatten();

@@ -57,7 +57,7 @@ pub(super) async fn forward_full_resync(
         return Err("the replica has had one just now".to_owned());
     }
     let target = |address| InstanceTarget::new(address, &kept.desired.borrow().login).with_tls(&keeper.config.tls);
-    let receiver = connect_and_info(&target(address)).await.map(|(_, facts)| facts.release);
+    let receiver = connect_and_info(&target(address)).await.map(|(_, info)| info.release);
     let (source, link) = choose(keeper, kept, address, receiver.as_ref()).await?;
     let begun = FullSyncLink::begin(link, replica.version(), replica.capabilities());
     let begun = while_waiting(stream, tokio::time::timeout(READ_TIMEOUT, begun)).await?;
@@ -137,7 +137,7 @@ async fn choose(
     let others = group.sources.iter().copied().filter(|other| *other != connected);
     let target = |source| InstanceTarget::new(source, &group.login).with_tls(&keeper.config.tls);
     let primary = match group.sources.last() {
-        Some(primary) => connect_and_info(&target(*primary)).await.map(|(_, facts)| facts),
+        Some(primary) => connect_and_info(&target(*primary)).await.map(|(_, info)| info),
         None => None,
     };
     let mut newer = None;
@@ -147,23 +147,19 @@ async fn choose(
             why = format!("{replica} cannot load the data of {source}");
             continue;
         }
-        let Some((link, facts)) = connect_and_info(&target(source)).await else {
+        let Some((link, info)) = connect_and_info(&target(source)).await else {
             why = format!("{source} does not reply");
             continue;
         };
-        if counts_keepers(&facts) || facts.is_syncing_or_loading() {
+        if counts_keepers(&info) || info.is_syncing_or_loading() {
             continue;
         }
         // Another region would have no whole copy.
-        if facts.role == Role::Replica
-            && primary
-                .as_ref()
-                .is_some_and(|primary| has_dropped_keys(&facts, primary))
-        {
+        if info.role == Role::Replica && primary.as_ref().is_some_and(|primary| has_dropped_keys(&info, primary)) {
             why = format!("{source} has dropped keys");
             continue;
         }
-        if receiver.is_none_or(|receiver| receiver.can_load_data_of(&facts.release)) {
+        if receiver.is_none_or(|receiver| receiver.can_load_data_of(&info.release)) {
             return Ok((source, link));
         }
         newer = newer.or(Some((source, link)));

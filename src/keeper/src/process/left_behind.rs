@@ -331,8 +331,8 @@ pub(super) fn expire_saved(dir: &Path, now: Timestamp, keep_ms: DurationMs) -> i
     let mut all: Vec<(SystemTime, u64, PathBuf)> = Vec::new();
     for file in files {
         let file = file?;
-        let facts = file.metadata()?;
-        all.push((facts.modified()?, facts.len(), file.path()));
+        let metadata = file.metadata()?;
+        all.push((metadata.modified()?, metadata.len(), file.path()));
     }
     all.sort();
     let mut bytes: u64 = all.iter().map(|(_, bytes, _)| bytes).sum();

@@ -219,16 +219,16 @@ pub(super) async fn query_backlog(target: &InstanceTarget) -> Result<(Link, Back
         Some(Reply::Error(error)) => return Err(UpstreamError::Fault(error.to_string())),
         _ => return Err("its INFO cannot be read".into()),
     };
-    let facts = parse_info(text).map_err(|error| UpstreamError::Fault(error.to_string()))?;
-    if counts_keepers(&facts) {
+    let info = parse_info(text).map_err(|error| UpstreamError::Fault(error.to_string()))?;
+    if counts_keepers(&info) {
         return Err(UpstreamError::CountsKeeper);
     }
     let text = String::from_utf8_lossy(text);
     let first = backlog_start_offset(&text);
-    if first.is_none() && facts.role == Role::Primary && facts.lineage.is_some() && !facts.loading {
+    if first.is_none() && info.role == Role::Primary && info.lineage.is_some() && !info.loading {
         return Err(UpstreamError::NoBacklog);
     }
-    let backlog = Backlog::read(&facts, first)?;
+    let backlog = Backlog::read(&info, first)?;
     let size = text
         .lines()
         .find_map(|line| line.strip_prefix("repl_backlog_size:")?.trim().parse().ok());

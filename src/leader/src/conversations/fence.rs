@@ -30,11 +30,11 @@ impl Fence<'_> {
     pub const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
 
     /// Whether all preconditions hold right now, given the last INFO read on the connection.
-    pub fn may_write(&self, facts: &InstanceInfo) -> bool {
+    pub fn may_write(&self, info: &InstanceInfo) -> bool {
         let state = self.context.state();
-        let is_meant = facts.run_id == *self.process;
+        let is_meant = info.run_id == *self.process;
         let leads = || self.context.holds_lease() || defects::is_on(Mutation::OrderAfterLease);
-        is_meant && state.may_send_orders() && (self.is_desired)(&state, facts) && leads()
+        is_meant && state.may_send_orders() && (self.is_desired)(&state, info) && leads()
     }
 
     /// Sends requests if the preconditions hold. The replies may include error replies.
@@ -45,7 +45,7 @@ impl Fence<'_> {
     ) -> Result<Vec<Reply>, OrderError> {
         self.check_process(connection)?;
         let _under_way = InFlightGuard::new(self.context);
-        let may_write = |facts: &InstanceInfo| self.may_write(facts);
+        let may_write = |info: &InstanceInfo| self.may_write(info);
         connection.send(requests, &may_write, self.timeout).await
     }
 
@@ -62,7 +62,7 @@ impl Fence<'_> {
     /// Fails with the run id found if the connection leads to another process. That is more
     /// informative than a generic fence failure.
     fn check_process(&self, connection: &dyn InstanceConnection) -> Result<(), OrderError> {
-        let found = &connection.facts().run_id;
+        let found = &connection.last_info().run_id;
         match found == self.process {
             true => Ok(()),
             false => Err(OrderError::OtherProcess { found: found.clone() }),

@@ -69,7 +69,7 @@ pub async fn apply_fleet(
 /// The instances' replies that a fleet plan is based on.
 struct PlanQueryResults {
     /// INFO of each instance of a new group, or the error.
-    facts: BTreeMap<Address, Result<InstanceInfo, QueryError>>,
+    info: BTreeMap<Address, Result<InstanceInfo, QueryError>>,
     /// Replies of joining instances and their primaries.
     members: instance_changes::JoinQueryResults,
     /// Key samples of the groups that are to be split.
@@ -85,7 +85,7 @@ struct PlanQueryResults {
 }
 
 async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &FleetRequest) -> PlanQueryResults {
-    let facts = ask_new_instances(context, term, state, request).await;
+    let info = ask_new_instances(context, term, state, request).await;
     let mut of_new_groups = ask_for_access(context, state, request).await;
     ask_for_wanted_settings(context, state, request).await;
     let joining = fleet::instances_to_join(state, request);
@@ -93,7 +93,7 @@ async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &F
     let mut members = instance_changes::ask(context, joining).await;
     members.newcomers.append(&mut of_new_groups);
     PlanQueryResults {
-        facts,
+        info,
         members,
         samples: sample_keys(context, state, request).await,
         sentinels: ask_for_sentinels(context, state, request).await,
@@ -112,14 +112,14 @@ fn make_plan(
 ) -> (FleetPlan, FleetChange) {
     let keys = |group: &Group| {
         let sightings = context.seen(group.id);
-        let facts = sightings.get(&group.primary)?.last_info.as_ref()?;
-        Some(facts.keys)
+        let info = sightings.get(&group.primary)?.last_info.as_ref()?;
+        Some(info.keys)
     };
     let instance = |group: &Group, address: Address| {
         let (sightings, seen) = (context.sightings(), context.seen(group.id));
         let sighting = seen.get(&address).cloned().unwrap_or_default();
-        let new = replies.facts.get(&address).and_then(|facts| facts.as_ref().ok());
-        let memory = sighting.last_info.as_deref().or(new).map(|facts| facts.memory);
+        let new = replies.info.get(&address).and_then(|info| info.as_ref().ok());
+        let memory = sighting.last_info.as_deref().or(new).map(|info| info.memory);
         // An apply rolls out what its plan has shown, also if the instance has missed the second question.
         let known = || match request.apply {
             true => context.redis_settings().last_values(address, context.now()).cloned(),
@@ -144,7 +144,7 @@ fn make_plan(
             .map(|keeper| keeper.address),
     );
     let around = FleetPlanInput {
-        new_instances: &replies.facts,
+        new_instances: &replies.info,
         keys: &keys,
         joining_instances: &replies.members.newcomers,
         data: &|group| replies.members.data_of(context, group),
@@ -254,11 +254,11 @@ async fn ask_new_instances(
         .into_iter()
         .map(|login| async move {
             let address = login.address;
-            let facts = match context.links().open(login, term, QUERY_TIMEOUT).await {
-                Ok(connection) => Ok(connection.facts().clone()),
+            let info = match context.links().open(login, term, QUERY_TIMEOUT).await {
+                Ok(connection) => Ok(connection.last_info().clone()),
                 Err(error) => Err(error.into()),
             };
-            (address, facts)
+            (address, info)
         });
     all(asked).await
 }

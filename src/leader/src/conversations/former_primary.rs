@@ -69,15 +69,15 @@ async fn promote(
         let (term, state) = checked.next_check()?;
         let group = state.group_named(name.as_str()).ok_or(WriteError::NoSuchGroup)?;
         let login = InstanceConnectInfo::new(former, &group.config);
-        let facts = fetch_info(context, login.clone()).await;
+        let info = fetch_info(context, login.clone()).await;
         let seen = LeaderObservations::new(context, term, &state);
         let groups = BTreeSet::from([group.id]);
-        let mut faults: Vec<String> = against(&state, group, former, &facts).into_iter().collect();
+        let mut faults: Vec<String> = against(&state, group, former, &info).into_iter().collect();
         let late = seen.proxies(&groups).into_iter().filter(|(_, follows)| !follows);
         faults.extend(late.map(|(proxy, _)| {
             format!("proxy {proxy} still sends the keys of both halves to {former}: wait until it follows, or end it")
         }));
-        let (Ok(facts), []) = (facts, faults.as_slice()) else {
+        let (Ok(info), []) = (info, faults.as_slice()) else {
             return Err(WriteError::RefusedWithCode(format!(
                 "NOGOODSLAVE {}",
                 faults.join("; ")
@@ -85,8 +85,8 @@ async fn promote(
         };
         let parted = group.switches.last().map_or(state.header().now, |switch| switch.at);
         let member = Member {
-            run_id: Some(facts.run_id.clone()),
-            lineage: facts.lineage.clone(),
+            run_id: Some(info.run_id.clone()),
+            lineage: info.lineage.clone(),
             synced: true,
             non_empty: true,
             old: Some(StaleReason::Since(parted)),
@@ -101,7 +101,7 @@ async fn promote(
         };
         if let Some(AppliedChange { revision, outcome }) = checked.propose(Command::Planned { change }).await? {
             info!(target: "cfgserver::control", group = %name, address = %former, "the former primary is taken back");
-            serve_stale_reads(context, login, term, &facts).await;
+            serve_stale_reads(context, login, term, &info).await;
             return Ok(WriteReply::Outcome { outcome, revision });
         }
     }
@@ -109,14 +109,14 @@ async fn promote(
 
 /// Re-enables stale reads on an instance that served them before it was detached. Otherwise it
 /// would later refuse reads as a replica.
-async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceConnectInfo, term: Term, facts: &InstanceInfo) {
-    let served = facts.primary_host.parse() == Ok::<Ipv4Addr, _>(InstanceInfo::DETACHED_SERVED);
-    if !served || !facts.is_detached() {
+async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceConnectInfo, term: Term, info: &InstanceInfo) {
+    let served = info.primary_host.parse() == Ok::<Ipv4Addr, _>(InstanceInfo::DETACHED_SERVED);
+    if !served || !info.is_detached() {
         return;
     }
     let fence = Fence {
         context,
-        process: &facts.run_id,
+        process: &info.run_id,
         is_desired: &|_, _| true,
         timeout: Fence::ORDER_TIMEOUT,
     };
@@ -132,12 +132,12 @@ async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceConnectIn
 }
 
 /// Returns why the former primary cannot be promoted, if there is a blocker.
-fn against(state: &State, group: &Group, former: Address, facts: &Result<InstanceInfo, QueryError>) -> Option<String> {
-    match facts {
+fn against(state: &State, group: &Group, former: Address, info: &Result<InstanceInfo, QueryError>) -> Option<String> {
+    match info {
         Err(error) => Some(format!("{former} is unknown: {error}")),
-        Ok(facts) if facts.loading => Some(format!("{former} is loading its data")),
-        Ok(facts) if facts.keys == 0 => Some(format!("{former} holds {}", count(0, "key"))),
-        Ok(facts) if !is_former_primary(state, group, facts) => Some(format!(
+        Ok(info) if info.loading => Some(format!("{former} is loading its data")),
+        Ok(info) if info.keys == 0 => Some(format!("{former} holds {}", count(0, "key"))),
+        Ok(info) if !is_former_primary(state, group, info) => Some(format!(
             "{former} is another process than the former primary, and its data has another history. If it is that instance all the \
              same: redis-cli -h {} -p {} REPLICAOF 127.0.0.1 0, and again",
             former.ip, former.port

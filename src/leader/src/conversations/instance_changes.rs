@@ -159,18 +159,18 @@ pub(super) async fn inspect_joining_instance(
     if let Some(primary) = primary {
         access::try_replica_login(context, login, primary, &mut access).await;
     }
-    let facts = read_info(replies.first())?;
+    let info = read_info(replies.first())?;
     let number = |place: usize| replies.get(place).and_then(setting_value)?.parse::<u64>().ok();
     Ok(JoiningInstanceInfo {
         // INFO has it too, since Redis 4. It may be one that CONFIG does not show to this user.
-        max_memory: number(1).unwrap_or(facts.memory.limit),
+        max_memory: number(1).unwrap_or(info.memory.limit),
         min_replicas: number(2).unwrap_or_default(),
         priority: number(3),
         // Compatible servers may have no such setting.
         databases: number(4)
             .and_then(|number| number.try_into().ok())
             .filter(|number| *number > 0),
-        facts,
+        info,
         access,
     })
 }

@@ -34,7 +34,7 @@ pub async fn clean_up_batch(
     let group = state.group(order.group).ok_or("the group is gone")?;
     let process = order.process.as_ref().ok_or("the group has no known primary")?;
     let connection = match kept {
-        Some(connection) if connection.facts().run_id == *process => connection,
+        Some(connection) if connection.last_info().run_id == *process => connection,
         _ => {
             if !may_send_orders(context, group).await {
                 return Err("this cluster only watches".to_owned());
@@ -45,7 +45,7 @@ pub async fn clean_up_batch(
         }
     };
     let connection = connection.as_mut();
-    if connection.facts().run_id != *process {
+    if connection.last_info().run_id != *process {
         return Err(OTHER_PROCESS.to_owned());
     }
     let found = scan(&mut ScanTransport::On(connection), order.from.as_ref(), order.keys).await?;

@@ -134,7 +134,7 @@ pub trait QueryConnection: Send + Sync {
 /// A leader's connection to one Redis process.
 pub trait InstanceConnection: Send {
     /// Returns the INFO last read on this connection.
-    fn facts(&self) -> &InstanceInfo;
+    fn last_info(&self) -> &InstanceInfo;
     /// Sends requests, calling `may_write` right before the write. The replies may include error
     /// replies.
     fn send<'a>(

@@ -49,14 +49,14 @@ impl PendingResync<'_> {
     /// Finds out what the instance has alone by the last INFO on `connection`, and commits it.
     pub(super) async fn record_lost_writes(&self, connection: &mut dyn OrderConnection) -> WritePause {
         let context = self.fence.context;
-        let facts = connection.facts().clone();
+        let info = connection.last_info().clone();
         let is_kept = context.state().header().level >= FORKS_LEVEL;
-        if !self.fence.may_write(&facts) {
+        if !self.fence.may_write(&info) {
             return WritePause::NotPaused;
         }
         if self.is_new() || !is_kept {
             // Nothing is recorded. The pause still keeps clients from writing between the fence's check and the order.
-            let may_pause = facts.role == Role::Primary && facts.release.supports_write_pause();
+            let may_pause = info.role == Role::Primary && info.release.supports_write_pause();
             let is_held = may_pause && self.hold(connection).await.is_ok();
             return if is_held {
                 WritePause::Paused
@@ -66,10 +66,10 @@ impl PendingResync<'_> {
         }
         let primary = context.sightings().sighting(self.group.id, self.group.primary);
         let primary = primary.and_then(|sighting| sighting.last_info);
-        if facts.role == Role::Replica {
+        if info.role == Role::Replica {
             // A member that it is linked to has all that it has, and is accounted for in its turn. A keeper is reset without that.
-            let is_covered = facts.primary_link_up && facts.primary.is_none_or(|source| self.group.has_address(source));
-            let surplus = surplus_of_replica(self.group, &facts, primary.as_deref());
+            let is_covered = info.primary_link_up && info.primary.is_none_or(|source| self.group.has_address(source));
+            let surplus = surplus_of_replica(self.group, &info, primary.as_deref());
             if let Some(surplus) = surplus.filter(|_| !is_covered) {
                 self.report_surplus(surplus).await;
             }
@@ -78,12 +78,12 @@ impl PendingResync<'_> {
         let own = diverged_writes(
             self.group,
             self.address,
-            &facts,
+            &info,
             primary.as_deref(),
             context.times().wall,
         );
         let is_settled = own.is_settled(self.group, self.address);
-        let held = match facts.release.supports_write_pause() {
+        let held = match info.release.supports_write_pause() {
             true => self.hold(connection).await.map_err(|error| {
                 let refused = "it does not hold its writes back";
                 format!("{refused}: {error}")
@@ -95,7 +95,7 @@ impl PendingResync<'_> {
         } else {
             WritePause::NotPaused
         };
-        let facts = connection.facts();
+        let info = connection.last_info();
         let effective = own.from.as_ref().ok();
         let effective = effective.and_then(|fork| effective_fork(self.group, fork, primary.as_deref()));
         let is_exact = effective.is_some();
@@ -105,16 +105,16 @@ impl PendingResync<'_> {
                 (Ok(loss), saved) => (as_lower_bound(loss), saved),
                 (Err(why), _) => {
                     // Requests are counted from the start of the process, not from the fork.
-                    let changed = match facts.aof {
+                    let changed = match info.aof {
                         AofState::Off => self.changed(&why).await,
                         AofState::Created | AofState::InUse => None,
                     };
-                    (changed.unwrap_or_else(|| unknown(&why, bytes_max(facts, fork))), None)
+                    (changed.unwrap_or_else(|| unknown(&why, bytes_max(info, fork))), None)
                 }
             },
-            (Ok(fork), Err(why)) => (unknown(&why, bytes_max(facts, fork)), None),
+            (Ok(fork), Err(why)) => (unknown(&why, bytes_max(info, fork)), None),
             (Err(why), held) => {
-                let since = Fork::of(facts).filter(|_| held.is_ok());
+                let since = Fork::of(info).filter(|_| held.is_ok());
                 match self.read_since_start(why, since.as_ref()).await {
                     None if is_settled && writes == WritePause::Paused => return writes,
                     None => (unknown(why, None), None),
@@ -129,7 +129,7 @@ impl PendingResync<'_> {
             saved,
             kept: None,
             switch: own.switch,
-            run_id: (context.state().header().level >= EVIDENCE_LEVEL).then(|| facts.run_id.clone()),
+            run_id: (context.state().header().level >= EVIDENCE_LEVEL).then(|| info.run_id.clone()),
         };
         self.commit(lost).await;
         writes
@@ -267,7 +267,7 @@ impl PendingResync<'_> {
 
 /// Lets clients write again. They find a replica, unless the order failed.
 pub(super) async fn unpause_writes(connection: &mut dyn OrderConnection, process: &RunId) {
-    if connection.facts().run_id == *process {
+    if connection.last_info().run_id == *process {
         // The pause ends by itself.
         let unpause = [request(["CLIENT", "UNPAUSE"])];
         _ = connection.send(&unpause, &|_| true, REQUEST_TIMEOUT).await;
@@ -302,6 +302,6 @@ fn loss(count: LossCount) -> Result<WriteLoss, String> {
 }
 
 /// Returns an upper bound on the bytes written since `fork`. Includes replication pings.
-fn bytes_max(facts: &InstanceInfo, fork: &Fork) -> Option<u64> {
-    Some((facts.primary_offset + 1).saturating_sub(fork.first))
+fn bytes_max(info: &InstanceInfo, fork: &Fork) -> Option<u64> {
+    Some((info.primary_offset + 1).saturating_sub(fork.first))
 }

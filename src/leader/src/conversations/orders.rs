@@ -68,14 +68,14 @@ pub async fn open_for_orders(
     if let Err(OrderError::Replaced { others, generation }) = &opened {
         yield_to_later_generation(context, others.clone(), *generation).await;
     }
-    let (connection, facts) = match opened {
+    let (connection, info) = match opened {
         Ok(connection) => {
-            let facts = connection.facts().clone();
-            (Some(connection), Ok(facts))
+            let info = connection.last_info().clone();
+            (Some(connection), Ok(info))
         }
         Err(error) => (None, Err(link_fault(id, &error))),
     };
-    JobDone::new(id, connection, ConnectionEvent::Opened(facts))
+    JobDone::new(id, connection, ConnectionEvent::Opened(info))
 }
 
 /// Runs a job on an open order connection.
@@ -116,15 +116,9 @@ async fn give(
     let fence = Fence {
         context,
         process: run_id,
-        is_desired: &|state, facts| {
+        is_desired: &|state, info| {
             let (sightings, wall) = (context.seen(id.group), context.times().wall);
-            is_wanted(
-                state,
-                &sightings,
-                OrderCheckInput { info: facts, wall },
-                id,
-                (run_id, &order),
-            )
+            is_wanted(state, &sightings, OrderCheckInput { info, wall }, id, (run_id, &order))
         },
         timeout: Fence::ORDER_TIMEOUT,
     };
@@ -165,8 +159,8 @@ pub(super) async fn send_order(
         _ => WritePause::NotPaused,
     };
     let given = AtomicBool::new(false);
-    let may_leave = |facts: &InstanceInfo| {
-        let may_write = fence.may_write(facts);
+    let may_leave = |info: &InstanceInfo| {
+        let may_write = fence.may_write(info);
         if may_write {
             let repeated = given.swap(true, Ordering::Relaxed);
             debug!(target: "cfgserver::order", group = group.id.0, term, %address, %run_id, %order, repeated, "leaves");
@@ -252,10 +246,10 @@ mod tests {
             address,
             serial: 1,
         };
-        let facts = parse_info(b"run_id:a\r\nrole:master\r\n").unwrap();
+        let info = parse_info(b"run_id:a\r\nrole:master\r\n").unwrap();
         let wants = |state: &State, order: &Order| {
-            let read = OrderCheckInput { info: &facts, wall };
-            is_wanted(state, &BTreeMap::new(), read, id, (&facts.run_id, order))
+            let read = OrderCheckInput { info: &info, wall };
+            is_wanted(state, &BTreeMap::new(), read, id, (&info.run_id, order))
         };
         assert!(wants(&state, &Order::Unpause));
         assert!(!wants(&state, &Order::Promote), "no failover is open");

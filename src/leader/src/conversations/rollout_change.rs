@@ -107,7 +107,7 @@ impl InstanceSettingsUpdate<'_> {
         };
         // One that is not on record yet may be a stranger at this address.
         let recorded = group.members.get(&address).and_then(|member| member.run_id.as_ref());
-        let Some(process) = recorded.filter(|recorded| **recorded == connection.facts().run_id) else {
+        let Some(process) = recorded.filter(|recorded| **recorded == connection.last_info().run_id) else {
             return Some(self.unreachable(ObservedSettings::Unreachable(QueryError::other(
                 "another process runs there now",
             ))));

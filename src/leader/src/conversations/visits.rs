@@ -82,8 +82,8 @@ async fn turn(
     let (group, address) = (visit.group, login.address);
     let stale_reads = stale_reads(context, login.clone()).await;
     // A node of a Redis Cluster refuses REPLICAOF, but it would pause its clients.
-    let is_wanted = |state: &State, facts: &InstanceInfo| {
-        !facts.cluster_enabled && may_order(state, visit, facts, context.times().wall)
+    let is_wanted = |state: &State, info: &InstanceInfo| {
+        !info.cluster_enabled && may_order(state, visit, info, context.times().wall)
     };
     let fence = Fence {
         context,
@@ -107,7 +107,7 @@ async fn turn(
                 .await?;
         }
     }
-    let stale = visit.order.stale_reads(connection.facts());
+    let stale = visit.order.stale_reads(connection.last_info());
     let stale = stale.map(|value| request(["CONFIG", "SET", StaleReads::SETTING, value]));
     // What the fleet file wants counts most.
     let settings: Vec<Request> = stale.into_iter().chain(settings).collect();
@@ -120,7 +120,7 @@ async fn turn(
             done => done?,
         }
     }
-    let order = visit.order.to_order(connection.facts(), stale_reads);
+    let order = visit.order.to_order(connection.last_info(), stale_reads);
     let state = context.state();
     let (group, order) = state.group(group).zip(order).ok_or(OrderError::LeaseLost)?;
     let found = send_order(fence, term, (group, address), connection.as_mut(), &order).await?;
@@ -136,7 +136,7 @@ async fn open(
     fence: &Fence<'_>,
 ) -> Result<Box<dyn OrderConnection>, OrderError> {
     let connection = context.links().open(login, term, VISIT_TIMEOUT).await?;
-    if fence.may_write(connection.facts()) {
+    if fence.may_write(connection.last_info()) {
         Ok(connection)
     } else {
         Err(OrderError::LeaseLost)

@@ -27,7 +27,7 @@ pub(super) fn leave_alone(draft: &mut FleetPlanDraft<'_>) -> BTreeMap<GroupName,
         let (wanted, begun) = (set(wanted), set(last.splits.get(name)));
         let holds_keys = |address: &&Address| {
             let found = draft.input.joining_instances.get(*address);
-            found.is_some_and(|found| found.as_ref().is_ok_and(|found| found.facts.keys > 0))
+            found.is_some_and(|found| found.as_ref().is_ok_and(|found| found.info.keys > 0))
         };
         let holding: Vec<Address> = wanted.iter().filter(holds_keys).copied().collect();
         let discard = discard_options(&holding);

@@ -26,11 +26,11 @@ pub fn infer_topology(
     let mut known: Vec<(Address, &InstanceInfo)> = Vec::new();
     for address in instances {
         match seen.get(address) {
-            Some(Ok(facts)) if facts.cluster_enabled => faults.push(format!("{address} {}", RedisCluster::NO_GROUP)),
-            Some(Ok(facts)) if facts.loading => faults.push(format!("{address} is still loading its data")),
-            Some(Ok(facts)) => match known.iter().find(|(_, other)| is_same_process(other, facts)) {
+            Some(Ok(info)) if info.cluster_enabled => faults.push(format!("{address} {}", RedisCluster::NO_GROUP)),
+            Some(Ok(info)) if info.loading => faults.push(format!("{address} is still loading its data")),
+            Some(Ok(info)) => match known.iter().find(|(_, other)| is_same_process(other, info)) {
                 Some((other, _)) => faults.push(format!("{address} is the same instance as {other}")),
-                None => known.push((*address, facts)),
+                None => known.push((*address, info)),
             },
             Some(Err(error)) => faults.push(format!("{address} {}", error.predicate())),
             None => faults.push(format!("{address} was not asked")),
@@ -39,18 +39,18 @@ pub fn infer_topology(
     if !faults.is_empty() {
         return Err(faults);
     }
-    let follows = |(address, facts): &(Address, &InstanceInfo), other: &(Address, &InstanceInfo)| {
+    let follows = |(address, info): &(Address, &InstanceInfo), other: &(Address, &InstanceInfo)| {
         let listed = other.1.replicas.iter().any(|line| line.address == *address);
         // It may follow the primary at another address, or by a keeper that passes nothing on until the group is known.
-        let copies = other.1.role == Role::Primary && has_history_of(facts, other.1);
-        facts.role == Role::Replica && (facts.primary == Some(other.0) || listed || copies)
+        let copies = other.1.role == Role::Primary && has_history_of(info, other.1);
+        info.role == Role::Replica && (info.primary == Some(other.0) || listed || copies)
     };
     let strangers = known
         .iter()
         .filter(|one| one.1.role == Role::Replica && !known.iter().any(|other| follows(one, other)));
     let strangers: Vec<String> = strangers
-        .map(|(address, facts)| {
-            let (host, port) = (&facts.primary_host, facts.primary_port);
+        .map(|(address, info)| {
+            let (host, port) = (&info.primary_host, info.primary_port);
             format!(
                 "{address} follows {host}:{port}, which is not in the list: add it, or make {address} a master first"
             )
@@ -59,7 +59,7 @@ pub fn infer_topology(
     if !strangers.is_empty() {
         return Err(strangers);
     }
-    let masters: Vec<_> = known.iter().filter(|(_, facts)| facts.role == Role::Primary).collect();
+    let masters: Vec<_> = known.iter().filter(|(_, info)| info.role == Role::Primary).collect();
     let leads = |one: &(Address, &InstanceInfo)| one.1.keys > 0 || known.iter().any(|other| follows(other, one));
     let leading: Vec<_> = masters.iter().copied().filter(|one| leads(one)).collect();
     let primary = match leading.as_slice() {
@@ -79,9 +79,9 @@ pub fn infer_topology(
             "all instances are replicas of each other: make one a master".to_owned(),
         ]);
     };
-    let joins = |facts: &InstanceInfo, address: Address| facts.role == Role::Primary && address != primary;
-    let instances = known.iter().map(|(address, facts)| {
-        let process = joins(facts, *address).then(|| facts.run_id.clone());
+    let joins = |info: &InstanceInfo, address: Address| info.role == Role::Primary && address != primary;
+    let instances = known.iter().map(|(address, info)| {
+        let process = joins(info, *address).then(|| info.run_id.clone());
         (*address, process)
     });
     Ok(InitialTopology {
@@ -119,16 +119,16 @@ mod tests {
             } else {
                 Role::Primary
             };
-            let mut facts = healthy_info(&address.to_string(), role);
-            (facts.primary, facts.keys) = (*follows, *keys);
-            facts.replicas.clear();
-            if let Some(lineage) = &mut facts.lineage {
+            let mut info = healthy_info(&address.to_string(), role);
+            (info.primary, info.keys) = (*follows, *keys);
+            info.replicas.clear();
+            if let Some(lineage) = &mut info.lineage {
                 lineage.replid = follows.unwrap_or(*address).to_string().into();
             }
             if let Some(follows) = follows {
-                (facts.primary_host, facts.primary_port) = (follows.ip.to_string(), follows.port);
+                (info.primary_host, info.primary_port) = (follows.ip.to_string(), follows.port);
             }
-            (*address, Ok(facts))
+            (*address, Ok(info))
         };
         instances.iter().map(one).collect()
     }
@@ -177,13 +177,13 @@ mod tests {
     #[test]
     fn a_replica_is_known_by_its_data() {
         let mut instances = seen(&[(A, None, 7), (B, Some(C), 7)]);
-        if let Some(Ok(facts)) = instances.get_mut(&B) {
-            facts.lineage.as_mut().unwrap().replid = A.to_string().into();
-            facts.primary_link_up = false;
+        if let Some(Ok(info)) = instances.get_mut(&B) {
+            info.lineage.as_mut().unwrap().replid = A.to_string().into();
+            info.primary_link_up = false;
         }
         assert_eq!(infer_topology(&[A, B], &instances).map(|formed| formed.primary), Ok(A));
-        if let Some(Ok(facts)) = instances.get_mut(&A) {
-            let lineage = facts.lineage.as_mut().unwrap();
+        if let Some(Ok(info)) = instances.get_mut(&A) {
+            let lineage = info.lineage.as_mut().unwrap();
             lineage.replid2 = Some(std::mem::replace(&mut lineage.replid, "promoted since".into()));
         }
         assert_eq!(infer_topology(&[A, B], &instances).map(|formed| formed.primary), Ok(A));
@@ -192,8 +192,8 @@ mod tests {
     #[test]
     fn every_instance_must_have_answered_with_its_data_loaded() {
         let mut instances = seen(&[(A, None, 0), (B, None, 0)]);
-        if let Some(Ok(facts)) = instances.get_mut(&A) {
-            facts.loading = true;
+        if let Some(Ok(info)) = instances.get_mut(&A) {
+            info.loading = true;
         }
         instances.insert(C, Err(QueryError::other("connection refused")));
         let faults = infer_topology(&[A, B, C], &instances).unwrap_err();

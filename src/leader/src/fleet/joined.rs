@@ -28,8 +28,8 @@ const PREVIEW: &str = "Joined pools are a preview and can lose acknowledged writ
 /// INFO and permissions of an instance in a pool that is to be joined.
 #[derive(Clone, Debug)]
 pub struct JoinedInstance {
-    facts: InstanceInfo,
-    info: String,
+    info: InstanceInfo,
+    text: String,
     /// The commands that the nodes' user may not run there.
     denied: Option<String>,
 }
@@ -44,16 +44,16 @@ impl JoinedInstance {
             Reply::Error(why) => Some(format!("scripts ({why})")),
             other => other.as_text().filter(|missing| !missing.is_empty()).map(str::to_owned),
         };
-        let facts = parse_info(info).map_err(|error| error.to_string())?;
+        let parsed = parse_info(info).map_err(|error| error.to_string())?;
         Ok(Self {
-            facts,
-            info: String::from_utf8_lossy(info).into_owned(),
+            info: parsed,
+            text: String::from_utf8_lossy(info).into_owned(),
             denied,
         })
     }
 
     fn field(&self, name: &str) -> Option<&str> {
-        self.info
+        self.text
             .lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
     }
@@ -353,11 +353,11 @@ fn check_new(
         }
     }
     let all = || seen.iter().flatten();
-    let old = all().find(|(_, its)| !its.facts.release.has_functions());
+    let old = all().find(|(_, its)| !its.info.release.has_functions());
     reasons.extend(old.map(|(address, its)| {
         format!(
             "{address} runs {}, and joined pools need Redis 7.0 or later",
-            its.facts.release.label()
+            its.info.release.label()
         )
     }));
     let denied = all()
@@ -369,7 +369,7 @@ fn check_new(
     reasons.extend(release_fault(draft, sides));
     let has_keys = seen
         .each_ref()
-        .map(|seen| seen.iter().any(|(_, its)| its.facts.keys > 0));
+        .map(|seen| seen.iter().any(|(_, its)| its.info.keys > 0));
     let named = sides.map(|(pool, _)| request.fill.contains(&pool.name));
     let [one, other] = sides.map(|(pool, _)| &pool.name);
     let fill = match (named, has_keys) {
@@ -397,7 +397,7 @@ fn check_new(
 fn release_fault(draft: &FleetPlanDraft<'_>, sides: [(&Pool, &str); 2]) -> Option<String> {
     let releases = |server: &PoolServer| {
         let all = instances(draft.state, draft.request, &server.group).into_iter();
-        Vec::from_iter(all.filter_map(|address| Some(&draft.input.joined.get(&address)?.as_ref().ok()?.facts.release)))
+        Vec::from_iter(all.filter_map(|address| Some(&draft.input.joined.get(&address)?.as_ref().ok()?.info.release)))
     };
     let twins = BTreeMap::from_iter(sides[1].0.config.servers.iter().map(|server| (&server.name, server)));
     sides[0].0.config.servers.iter().find_map(|server| {
@@ -433,12 +433,12 @@ fn warnings(
         lines.extend((!which.is_empty()).then(|| format!("{which}: {text}")));
     };
     let evicts =
-        |its: &JoinedInstance| its.facts.memory.limit > 0 && its.field("maxmemory_policy") != Some("noeviction");
+        |its: &JoinedInstance| its.info.memory.limit > 0 && its.field("maxmemory_policy") != Some("noeviction");
     warn(
         &evicts,
         "maxmemory-policy is not noeviction. A key that one region evicts is deleted in both.",
     );
-    let has_others = |its: &JoinedInstance| keys_per_database(&its.info).into_keys().any(|database| database != 0);
+    let has_others = |its: &JoinedInstance| keys_per_database(&its.text).into_keys().any(|database| database != 0);
     warn(&has_others, "keys in other databases than 0 are not passed on.");
     let backlog = |its: &JoinedInstance| its.field("repl_backlog_size").and_then(|size| size.parse::<u64>().ok());
     let is_short = |its: &JoinedInstance| backlog(its).is_some_and(|bytes| bytes < BACKLOG_BYTES_MIN);
@@ -448,12 +448,12 @@ fn warnings(
     );
     if let Some(fill) = fill {
         let most = |side: usize, of: fn(&InstanceInfo) -> u64| {
-            seen[side].iter().map(|(_, its)| of(&its.facts)).max().unwrap_or(0)
+            seen[side].iter().map(|(_, its)| of(&its.info)).max().unwrap_or(0)
         };
-        let (pool, needed) = (&sides[fill].0.name, most(1 - fill, |facts| facts.memory.used));
+        let (pool, needed) = (&sides[fill].0.name, most(1 - fill, |info| info.memory.used));
         let limits = seen[fill]
             .iter()
-            .map(|(_, its)| its.facts.memory.limit)
+            .map(|(_, its)| its.info.memory.limit)
             .filter(|limit| *limit > 0);
         let short = limits.min().filter(|limit| *limit < needed).map(data_size);
         lines.extend(short.map(|limit| {
@@ -462,7 +462,7 @@ fn warnings(
                 data_size(needed)
             )
         }));
-        let keys = most(fill, |facts| facts.keys);
+        let keys = most(fill, |info| info.keys);
         lines.extend((keys > 0).then(|| {
             format!(
                 "The keys of {pool} are replaced, up to {} in a group. A keeper saves those that differ.",

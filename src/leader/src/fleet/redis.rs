@@ -344,12 +344,12 @@ impl RolloutWarnings {
     /// Counts an instance that would evict keys or refuse writes because of the change.
     fn note_memory(
         &mut self,
-        facts: &InstancePlanInfo,
+        info: &InstancePlanInfo,
         seen: &ObservedSettings,
         wanted: &DesiredSettings,
         mut changed: impl Iterator<Item = &'static RedisSetting>,
     ) {
-        let Some((used, limit)) = facts.memory else { return };
+        let Some((used, limit)) = info.memory else { return };
         if !changed.any(|setting| setting.effect == SettingSideEffect::DeletesKeys) {
             return;
         }

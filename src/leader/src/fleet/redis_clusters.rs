@@ -351,14 +351,14 @@ fn existing(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster, wanted: RedisC
 }
 
 fn mind_spares(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) {
-    let scene = ClusterInput {
+    let input = ClusterInput {
         state: draft.state,
         cluster: &seen.cluster,
         snapshot: &seen.picture,
         times: ClockReading::default(),
     };
     for spare in seen.cluster.spares() {
-        let fault = spare_blocker(&scene, spare, None);
+        let fault = spare_blocker(&input, spare, None);
         let name = &seen.cluster.name;
         draft
             .plan

@@ -117,7 +117,7 @@ impl ConnectionEvent {
     pub fn keeps_connection(&self) -> bool {
         match self {
             Self::Opened(result) | Self::Read(result) => result.is_ok(),
-            Self::Answered(Ok(facts)) => facts.is_some(),
+            Self::Answered(Ok(info)) => info.is_some(),
             Self::Answered(Err(fault)) => match fault {
                 OrderFailure::LeaseLost | OrderFailure::Refused(_) => true,
                 OrderFailure::OtherProcess | OrderFailure::Unreachable | OrderFailure::Unknown => false,

@@ -2,17 +2,19 @@
 
 #[cfg(test)]
 mod tests;
-mod work;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use cfgserver_failover::detection::VoteTable;
+use cfgserver_failover::detection::{QueryError, VoteTable};
 use cfgserver_failover::planner::{
     self, Action, FailoverOptions, FailoverPlan, OrderFailure, PlannerInput, PlannerState, ResolvedHost,
     VerdictsByNode, plan_manual_failover,
 };
-use cfgserver_model::{Address, DurationMs, Group, GroupId, Host, Instant, NodeId, Revision};
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{
+    Address, ClockReading, DurationMs, Group, GroupId, Host, InstanceInfo, Instant, NodeId, Revision,
+};
 use cfgserver_state::{Command, Rejection, State};
 
 use crate::leadership::order_connections::OrderConnections;
@@ -20,7 +22,9 @@ use crate::leadership::requests::{self, FailoverRequest};
 use crate::leadership::timers::Timers;
 use crate::leadership::{ConnectionEvent, ConnectionId, ConnectionJob, ConnectionOwner, LeaderAction};
 use crate::messages::{WriteError, WriteReply};
-use crate::planned_work::PlannedWorkReconciler;
+use crate::planned_work::{
+    CleanupBatch, CleanupResult, FleetObservations, PlannedStatus, PlannedStep, PlannedWorkReconciler,
+};
 
 /// Minimum interval between scans of the state for changed groups. The leader's own proposals do
 /// not wait for a scan.
@@ -207,12 +211,12 @@ impl<R> LeaderEngine<R> {
 
 /// Planning of one group.
 impl<R> LeaderEngine<R> {
-    /// Plans a group that is [`ready`](Self::ready), and starts the plan's actions. `scene` holds
+    /// Plans a group that is [`ready`](Self::ready), and starts the plan's actions. `input` holds
     /// the group's observations. `note` is shown the plan, and cannot affect it.
     pub fn plan(
         &mut self,
         group: &Arc<Group>,
-        scene: &PlannerInput<'_>,
+        input: &PlannerInput<'_>,
         now: Instant,
         note: impl FnOnce(&PlanContext<'_>),
     ) {
@@ -225,8 +229,8 @@ impl<R> LeaderEngine<R> {
             memory.link_closed(address);
         }
         let held_back_before = memory.blocked_since();
-        memory.observe(scene, now);
-        let (plan, request) = self.decide(scene, &memory, now);
+        memory.observe(input, now);
+        let (plan, request) = self.decide(input, &memory, now);
         note(&PlanContext {
             planner_state: &memory,
             previously_blocked_since: held_back_before,
@@ -236,7 +240,7 @@ impl<R> LeaderEngine<R> {
             now,
         });
         for action in &plan.actions {
-            memory.on_action_started(scene, action, now);
+            memory.on_action_started(input, action, now);
         }
         let at_rest = memory.is_idle();
         let wanted = |address| memory.has_link(address);
@@ -253,12 +257,12 @@ impl<R> LeaderEngine<R> {
     /// planner.
     fn decide(
         &mut self,
-        scene: &PlannerInput<'_>,
+        input: &PlannerInput<'_>,
         memory: &PlannerState,
         now: Instant,
     ) -> (FailoverPlan, Option<FailoverRequest<R>>) {
-        while let Some(request) = self.next_request(scene.group.id) {
-            match plan_manual_failover(scene, memory, request.options, now) {
+        while let Some(request) = self.next_request(input.group.id) {
+            match plan_manual_failover(input, memory, request.options, now) {
                 Ok(actions) => {
                     let plan = FailoverPlan {
                         actions,
@@ -268,11 +272,11 @@ impl<R> LeaderEngine<R> {
                 }
                 Err(refusal) => match (requests::refused(refusal), request.reply) {
                     (why, Some(reply)) => self.refuse(reply, why),
-                    (why, None) => self.work.on_move_refused(scene.group.id, requests::in_words(&why), now),
+                    (why, None) => self.work.on_move_refused(input.group.id, requests::in_words(&why), now),
                 },
             }
         }
-        (planner::plan(scene, memory, now), None)
+        (planner::plan(input, memory, now), None)
     }
 
     fn next_request(&mut self, id: GroupId) -> Option<FailoverRequest<R>> {
@@ -458,11 +462,11 @@ impl<R> LeaderEngine<R> {
     }
 
     /// Handles `CFG EXPLAIN`: describes a group as the next plan would evaluate it.
-    pub fn explain(&self, scene: &PlannerInput<'_>, voices: &VerdictsByNode, now: Instant) -> Vec<String> {
-        let known = self.planner_states.get(&scene.group.id).cloned();
+    pub fn explain(&self, input: &PlannerInput<'_>, voices: &VerdictsByNode, now: Instant) -> Vec<String> {
+        let known = self.planner_states.get(&input.group.id).cloned();
         let mut memory = known.unwrap_or_else(|| PlannerState::new(self.since));
-        memory.observe(scene, now);
-        planner::explain(scene, &memory, Some(voices), now)
+        memory.observe(input, now);
+        planner::explain(input, &memory, Some(voices), now)
     }
 
     /// Returns the planner's state for a group.
@@ -509,5 +513,90 @@ impl<R> LeaderEngine<R> {
         let proposed = self.proposing.into_values().filter_map(|proposal| proposal.request);
         let waiting = waiting.filter_map(|request| Some((request.reply?, WriteError::NoLeader)));
         waiting.chain(proposed.filter_map(|request| Some((request.reply?, WriteError::Unknown))))
+    }
+}
+
+/// The engine's side of planned work: requests switchovers as an operator would, and commits
+/// progress.
+impl<R> LeaderEngine<R> {
+    /// Takes the next steps of planned work if a poll is due, and returns whether it was. Call this
+    /// before planning the due groups, so that its requests are planned against the same state or
+    /// not at all.
+    pub fn plan_work(
+        &mut self,
+        state: &Arc<State>,
+        seen: &dyn FleetObservations,
+        times: ClockReading,
+        now: Instant,
+    ) -> bool {
+        self.requests.retain(|_, requests| {
+            requests.retain(|request| request.reply.is_some());
+            !requests.is_empty()
+        });
+        if self.hand_over != LeadershipTransfer::No || state.is_observe_only() || !self.work.is_due(state, now) {
+            return false;
+        }
+        let (requests, proposing, awaited) = (&self.requests, &self.proposing, &self.awaited);
+        let is_busy =
+            |id: GroupId| requests.contains_key(&id) || proposing.contains_key(&id) || awaited.contains_key(&id);
+        let steps = self.work.poll(state, seen, &is_busy, times, now);
+        for step in steps {
+            match step {
+                PlannedStep::Part { group, to, twin } => self.ask_for(group, true, to, Some(twin)),
+                PlannedStep::Move { group, to, write_loss } => {
+                    let coordinated = !write_loss && !defects::is_on(Mutation::PlannedMoveLosesWrites);
+                    self.ask_for(group, coordinated, to, None);
+                }
+                PlannedStep::Clean(order) => self.actions.push(LeaderAction::Clean(order)),
+                PlannedStep::Commit(command) => self.actions.push(LeaderAction::Commit(command)),
+                PlannedStep::Visit(visit) => self.actions.push(LeaderAction::Visit(visit)),
+                PlannedStep::Refresh(group) => self.actions.push(LeaderAction::RefreshInfo(group)),
+            }
+        }
+        true
+    }
+
+    fn ask_for(&mut self, group: GroupId, coordinated: bool, to: Address, twin: Option<Address>) {
+        let options = FailoverOptions {
+            coordinated,
+            to: Some(to),
+            twin,
+            allow_old_data: false,
+        };
+        let request = FailoverRequest { options, reply: None };
+        self.requests.entry(group).or_default().push_back(request);
+        self.dirty.insert(group);
+    }
+
+    /// Handles the result of one key cleanup batch after a split.
+    pub fn on_cleanup_result(&mut self, order: &CleanupBatch, result: Result<CleanupResult, String>, now: Instant) {
+        self.work.on_cleanup_result(order, result, now);
+    }
+
+    /// Handles the result of a visit to a non-member instance: its INFO, or the error.
+    pub fn on_visit_result(&mut self, address: Address, result: Result<InstanceInfo, QueryError>, now: Instant) {
+        self.work.on_visit_result(address, result, now);
+    }
+
+    /// Notifies the engine that an operator has resumed a group's planned work.
+    pub fn on_work_resumed(&mut self, state: &State, group: GroupId) {
+        self.work.on_resumed(state, group);
+    }
+
+    /// Returns the status of the remaining planned work.
+    pub fn planned_status(&self, state: &State) -> PlannedStatus {
+        self.work.status(state)
+    }
+
+    /// Records how long writes were paused, if `command` completed a switchover or split.
+    fn note_pause(&mut self, id: GroupId, command: &Command, reply: &WriteReply, now: Instant) {
+        let moves = matches!(
+            command,
+            Command::CompletePromotion { .. } | Command::CompleteSplit { .. }
+        );
+        let memory = self.planner_states.get(&id).filter(|_| moves && reply.is_done());
+        if let Some(since) = memory.and_then(|memory| memory.writes_paused_since()) {
+            self.work.on_moved(id, now.since(since));
+        }
     }
 }

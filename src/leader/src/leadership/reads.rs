@@ -139,10 +139,10 @@ mod tests {
         now: u64,
     }
 
-    fn up(facts: InstanceInfo) -> Sighting {
+    fn up(info: InstanceInfo) -> Sighting {
         Sighting {
             verdict: Verdict::Up,
-            last_info: Some(Arc::new(facts)),
+            last_info: Some(Arc::new(info)),
             ..Sighting::default()
         }
     }

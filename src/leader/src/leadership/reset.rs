@@ -48,7 +48,7 @@ impl ResetRequest {
             if group.failover.as_ref().is_some_and(Failover::is_undecided) {
                 return Err(WriteError::InProgress);
             }
-            let scene = PlannerInput {
+            let input = PlannerInput {
                 group,
                 sightings: &sightings(group.id),
                 tally: &Tally::default(),
@@ -56,7 +56,7 @@ impl ResetRequest {
                 node,
                 times,
             };
-            let mut forget = replicas_to_forget(&scene, now);
+            let mut forget = replicas_to_forget(&input, now);
             forget.retain(|address| !is_on_record(state, group, *address));
             groups.push(ResetGroup {
                 group: group.id,

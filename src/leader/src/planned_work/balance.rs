@@ -24,11 +24,11 @@ use spread::{Movable, spread};
 pub use steps::BalanceRow;
 pub(super) use steps::balance_row;
 
+use super::goals::{check_group, goal_deadline, refusals};
 use super::instances::GroupView;
 use super::placement::may_lead;
 use super::plan::in_redis_clusters;
 use super::watch::fleet::GroupedReasons;
-use super::wishes::{check_group, goal_deadline, refusals};
 use super::{FleetObservations, MOVES_AT_ONCE};
 use crate::planned_work::plan::{by_restarts, proxies_follow};
 
@@ -127,7 +127,7 @@ pub fn check_balance(
     let pictures: Vec<_> = pictures.collect();
     let mut evened = counts.clone();
     for (cluster, picture) in &pictures {
-        let scene = ClusterInput {
+        let input = ClusterInput {
             state,
             cluster,
             snapshot: picture,
@@ -136,14 +136,14 @@ pub fn check_balance(
         picture
             .primaries()
             .for_each(|(.., node)| *counts.entry(node.address.ip).or_default() += 1);
-        if let Some(why) = state.observe_only_reason(cluster).or_else(|| scene.instability()) {
+        if let Some(why) = state.observe_only_reason(cluster).or_else(|| input.instability()) {
             picture
                 .primaries()
                 .for_each(|(.., node)| *evened.entry(node.address.ip).or_default() += 1);
             plan.left_alone.entry(why).or_default().push(cluster.name.to_string());
             continue;
         }
-        for Movable { group, primary, others } in shards::evened_out(&scene) {
+        for Movable { group, primary, others } in shards::evened_out(&input) {
             *evened.entry(primary.ip).or_default() += 1;
             let group = PrimaryOwner::Shard(cluster.name.clone(), group);
             movable.push(Movable { group, primary, others });

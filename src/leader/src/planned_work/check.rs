@@ -196,7 +196,7 @@ impl DrainCheck<'_> {
                 continue;
             };
             let check = ShardCheck {
-                scene: ClusterInput {
+                input: ClusterInput {
                     state,
                     cluster,
                     snapshot: &picture,
@@ -257,9 +257,9 @@ impl DrainCheck<'_> {
             if let Some(why) = group_wait_reason(group, foreign, self.times.wall) {
                 self.note(DrainBlockerKind::LeftAlone, &group.name, why);
             }
-            let facts = seen.get(&primary).and_then(|sighting| sighting.last_info.as_ref());
-            if let Some(facts) = facts.filter(|facts| !facts.release.supports_write_pause()) {
-                let why = format!("{primary} runs {}, which cannot hold writes back", facts.release);
+            let info = seen.get(&primary).and_then(|sighting| sighting.last_info.as_ref());
+            if let Some(info) = info.filter(|info| !info.release.supports_write_pause()) {
+                let why = format!("{primary} runs {}, which cannot hold writes back", info.release);
                 self.note(DrainBlockerKind::OldRedis, &group.name, why);
             }
         }
@@ -284,8 +284,8 @@ impl DrainCheck<'_> {
         for (kind, why) in settings.promotion_blockers(self.settings.get(&group.primary), copies) {
             self.note(kind, &group.name, format!("{next} {why}"));
         }
-        let facts = |address: &Address| seen.get(address)?.last_info.as_deref();
-        let found = facts(&next).and_then(|its| promotion_risk(its, facts(&group.primary)));
+        let info = |address: &Address| seen.get(address)?.last_info.as_deref();
+        let found = info(&next).and_then(|its| promotion_risk(its, info(&group.primary)));
         if let Some(why) = found.filter(|found| *found == PromotionRisk::SnapshotFailed && settings.saves) {
             self.note(DrainBlockerKind::FailedSnapshot, &group.name, format!("{next} {why}"));
         }
@@ -341,18 +341,18 @@ impl DrainCheck<'_> {
     /// Adds a blocker if an instance would need a full resync after a restart.
     fn restart(&mut self, group: &Group, address: Address, seen: &BTreeMap<Address, Sighting>) {
         let sighting = seen.get(&address);
-        let facts = sighting.and_then(|sighting| sighting.last_info.as_ref());
-        let info = sighting
+        let info = sighting.and_then(|sighting| sighting.last_info.as_ref());
+        let text = sighting
             .and_then(|sighting| sighting.raw_info.as_deref())
             .unwrap_or_default();
-        self.plan.data_bytes += facts.map_or(0, |facts| facts.memory.used);
+        self.plan.data_bytes += info.map_or(0, |info| info.memory.used);
         let why = match self.settings.get(&address) {
             None => "its settings cannot be read",
             Some(settings) if settings.appends => {
                 "has an append-only file, which does not keep the replication position"
             }
             Some(settings) if !settings.saves => "has no snapshots, which keep the replication position",
-            Some(_) if info_field(info, "config_file") == Some("") => {
+            Some(_) if info_field(text, "config_file") == Some("") => {
                 "has no configuration file, and forgets its primary"
             }
             Some(_) => return,

@@ -5,12 +5,13 @@
 
 mod access;
 mod check;
-mod orders;
 mod rows;
 
 use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
 
 pub use access::{AccessConfig, AccessSetup, JoinTarget};
+use cfgserver_failover::planner::Order;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
     Address, DurationMs, Group, GroupId, GroupName, HostName, InstanceInfo, JoiningInstance, LoadedKeys, Membership,
@@ -18,7 +19,6 @@ use cfgserver_model::{
 };
 use cfgserver_state::State;
 pub use check::{JoinRequirements, JoiningInstanceInfo, JoiningInstances, MembershipBlockers, check_members};
-pub use orders::StaleReads;
 pub use rows::{MembersPhase, MembersRow, UnusedRow};
 pub(super) use rows::{group_lines, members_rows, unused_rows};
 use serde::{Deserialize, Serialize};
@@ -125,46 +125,46 @@ pub(super) enum JoinProgress {
 }
 
 /// Returns the member that an instance replicates from.
-fn follows(group: &Group, facts: &InstanceInfo) -> Option<Address> {
-    let named = group.canonicalize_info(facts);
-    let followed = named.as_ref().unwrap_or(facts).primary;
-    followed.filter(|followed| facts.role == Role::Replica && group.members.contains_key(followed))
+fn follows(group: &Group, info: &InstanceInfo) -> Option<Address> {
+    let named = group.canonicalize_info(info);
+    let followed = named.as_ref().unwrap_or(info).primary;
+    followed.filter(|followed| info.role == Role::Replica && group.members.contains_key(followed))
 }
 
 /// Whether a replica has finished its full resync and is receiving writes.
-fn has_copied(facts: &InstanceInfo) -> bool {
-    let is_copying = facts.is_syncing_or_loading();
-    (facts.primary_link_up && !is_copying) || defects::is_on(Mutation::JoinsBeforeItsCopy)
+fn has_copied(info: &InstanceInfo) -> bool {
+    let is_copying = info.is_syncing_or_loading();
+    (info.primary_link_up && !is_copying) || defects::is_on(Mutation::JoinsBeforeItsCopy)
 }
 
 /// Classifies a joining instance by its INFO.
-pub(super) fn join_progress(group: &Group, joining: &JoiningInstance, facts: &InstanceInfo) -> JoinProgress {
-    let (followed, is_copying) = (follows(group, facts), facts.is_syncing_or_loading());
+pub(super) fn join_progress(group: &Group, joining: &JoiningInstance, info: &InstanceInfo) -> JoinProgress {
+    let (followed, is_copying) = (follows(group, info), info.is_syncing_or_loading());
     let may_discard = joining.may_discard || defects::is_on(Mutation::JoinsWithOtherData);
-    let holds = || format!("holds {}", cfgserver_model::text::count(facts.keys, "key"));
-    if facts.run_id != joining.run_id {
+    let holds = || format!("holds {}", cfgserver_model::text::count(info.keys, "key"));
+    if info.run_id != joining.run_id {
         return match followed {
-            None if facts.loading => JoinProgress::Ineligible("is loading its data".to_owned()),
+            None if info.loading => JoinProgress::Ineligible("is loading its data".to_owned()),
             // It was stopped as a replica of nothing, and came back as one with what it had.
-            None if joining.copies && facts.is_detached() => JoinProgress::Restarted(facts.run_id.clone()),
-            None if facts.keys > 0 => JoinProgress::Ineligible(format!(
+            None if joining.copies && info.is_detached() => JoinProgress::Restarted(info.run_id.clone()),
+            None if info.keys > 0 => JoinProgress::Ineligible(format!(
                 "is another process than the one that was checked, and {}",
                 holds()
             )),
-            _ => JoinProgress::Restarted(facts.run_id.clone()),
+            _ => JoinProgress::Restarted(info.run_id.clone()),
         };
     }
     match followed {
-        Some(from) if !has_copied(facts) => JoinProgress::Syncing {
+        Some(from) if !has_copied(info) => JoinProgress::Syncing {
             from,
             is_running: is_copying,
         },
         Some(from) if from == group.primary => JoinProgress::InSync,
         Some(_) => JoinProgress::SyncedFromReplica,
-        None if facts.loading => JoinProgress::Ineligible("is loading its data".to_owned()),
-        None if facts.keys == 0 || may_discard => JoinProgress::Ready,
+        None if info.loading => JoinProgress::Ineligible("is loading its data".to_owned()),
+        None if info.keys == 0 || may_discard => JoinProgress::Ready,
         // It was stopped in the middle of a copy, and nothing else has been done with it since.
-        None if joining.copies && facts.is_detached() => JoinProgress::Ready,
+        None if joining.copies && info.is_detached() => JoinProgress::Ready,
         None => JoinProgress::Ineligible(holds()),
     }
 }
@@ -177,60 +177,60 @@ pub(super) fn must_detach(
     state: &State,
     (group, membership): (&Group, &Membership),
     address: Address,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
 ) -> bool {
-    if facts.is_detached() || defects::is_on(Mutation::LeftAndServes) {
+    if info.is_detached() || defects::is_on(Mutation::LeftAndServes) {
         return false;
     }
-    let follows_group = follows(group, facts).is_some();
+    let follows_group = follows(group, info).is_some();
     let is_former = state.former_primary(group) == Some(address);
     if let Some(left) = membership.left.get(&address) {
-        let same_process = left.run_id.as_ref() == Some(&facts.run_id) && facts.run_id.is_real();
-        let lineages = left.lineage.as_ref().zip(facts.lineage.as_ref());
+        let same_process = left.run_id.as_ref() == Some(&info.run_id) && info.run_id.is_real();
+        let lineages = left.lineage.as_ref().zip(info.lineage.as_ref());
         let has_its_data = lineages.is_some_and(|(one, other)| one.related(other));
-        let is_it = same_process || has_its_data || is_former && is_restarted(state, group, left.at, facts);
+        let is_it = same_process || has_its_data || is_former && is_restarted(state, group, left.at, info);
         return is_it && (left.was_member || follows_group);
     }
     let Some(joining) = membership.joining.get(&address) else {
         return false;
     };
-    let same_process = joining.run_id == facts.run_id;
-    if is_former && !same_process && facts.role == Role::Primary {
+    let same_process = joining.run_id == info.run_id;
+    if is_former && !same_process && info.role == Role::Primary {
         // No proxy uses it any more. Later the address may have a new owner, whose data is its own.
-        let is_soon = began(state, facts) <= membership.since.0 + RESTARTED_MS;
-        return (is_soon || group.shares_history_with(facts)) && is_restarted(state, group, membership.since, facts);
+        let is_soon = began(state, info) <= membership.since.0 + RESTARTED_MS;
+        return (is_soon || group.shares_history_with(info)) && is_restarted(state, group, membership.since, info);
     }
-    membership.held.is_some() && same_process && follows_group && !facts.primary_link_up
+    membership.held.is_some() && same_process && follows_group && !info.primary_link_up
 }
 
 /// Whether a master at a former primary's address is that instance, restarted without what `CONFIG
 /// REWRITE` had saved, as containers are. Proxies that have not switched yet still write there, so
 /// only a process with data of its own counts as a new owner.
-fn is_restarted(state: &State, group: &Group, since: Timestamp, facts: &InstanceInfo) -> bool {
+fn is_restarted(state: &State, group: &Group, since: Timestamp, info: &InstanceInfo) -> bool {
     let has_other_data =
-        matches!(facts.loaded, LoadedKeys::Snapshot(keys) if keys > 0) && !group.shares_history_with(facts);
-    facts.role == Role::Primary && began(state, facts) + START_MS >= since.0 && !has_other_data
+        matches!(info.loaded, LoadedKeys::Snapshot(keys) if keys > 0) && !group.shares_history_with(info);
+    info.role == Role::Primary && began(state, info) + START_MS >= since.0 && !has_other_data
 }
 
 /// Returns a process's start time, in milliseconds since the Unix epoch.
-fn began(state: &State, facts: &InstanceInfo) -> DurationMs {
-    state.header().now.0.saturating_sub(facts.uptime_s * 1_000)
+fn began(state: &State, info: &InstanceInfo) -> DurationMs {
+    state.header().now.0.saturating_sub(info.uptime_s * 1_000)
 }
 
 /// Whether an instance is the former primary of a split group, judging by its run id, its data, or
 /// its being detached. An unrelated instance may have taken over its address.
-pub fn is_former_primary(state: &State, group: &Group, facts: &InstanceInfo) -> bool {
+pub fn is_former_primary(state: &State, group: &Group, info: &InstanceInfo) -> bool {
     let process = state.former_primary(group).and_then(|address| {
         let membership = state.membership(state.joining_or_left_group(address)?)?;
         let left = membership.left.get(&address).and_then(|left| left.run_id.as_ref());
         left.or_else(|| membership.joining.get(&address).map(|joining| &joining.run_id))
     });
-    let is_it = facts.run_id.is_real() && process == Some(&facts.run_id);
-    is_it || facts.is_detached() || group.shares_history_with(facts)
+    let is_it = info.run_id.is_real() && process == Some(&info.run_id);
+    is_it || info.is_detached() || group.shares_history_with(info)
 }
 
-/// Whether a visit's order may be written now. `facts` is the last INFO read on its connection.
-pub fn may_order(state: &State, visit: &Visit, facts: &InstanceInfo, wall: Timestamp) -> bool {
+/// Whether a visit's order may be written now. `info` is the last INFO read on its connection.
+pub fn may_order(state: &State, visit: &Visit, info: &InstanceInfo, wall: Timestamp) -> bool {
     let Some((group, membership)) = state.group(visit.group).zip(state.membership(visit.group)) else {
         return false;
     };
@@ -245,7 +245,7 @@ pub fn may_order(state: &State, visit: &Visit, facts: &InstanceInfo, wall: Times
             let is_fit = joining
                 .filter(|joining| joining.run_id == *run_id)
                 .is_some_and(|joining| {
-                    let newcomer = join_progress(group, joining, facts);
+                    let newcomer = join_progress(group, joining, info);
                     matches!(
                         newcomer,
                         JoinProgress::Ready | JoinProgress::Syncing { .. } | JoinProgress::SyncedFromReplica
@@ -254,8 +254,79 @@ pub fn may_order(state: &State, visit: &Visit, facts: &InstanceInfo, wall: Times
             goes_on && group.failover.is_none() && group.members.contains_key(from) && is_fit
         }
         VisitOrder::Detach { run_id } => {
-            facts.run_id == *run_id && must_detach(state, (group, membership), visit.address, facts)
+            info.run_id == *run_id && must_detach(state, (group, membership), visit.address, info)
         }
+    }
+}
+
+/// Whether a replica serves reads while it has no link to its primary (`replica-serve-stale-data`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StaleReads {
+    /// Stale reads are served. This is the Redis default.
+    Served,
+    /// Stale reads are refused.
+    Refused,
+}
+
+/// The settings and orders that a visit sends to a non-member instance, in that sequence and on one
+/// connection.
+impl StaleReads {
+    /// The name of the setting.
+    pub const SETTING: &'static str = InstanceInfo::STALE_READS;
+
+    /// Parses the setting's value. Assumes the default if it could not be read.
+    pub fn of(value: Option<&str>) -> Self {
+        if value == Some("no") {
+            Self::Refused
+        } else {
+            Self::Served
+        }
+    }
+}
+
+/// Returns an address at which nothing listens. Its replicas stay disconnected, even after a
+/// restart. The IP address encodes the previous stale-reads setting.
+fn nowhere(before: StaleReads) -> Address {
+    let host = match before {
+        StaleReads::Served => InstanceInfo::DETACHED_SERVED,
+        StaleReads::Refused => InstanceInfo::DETACHED_SILENT,
+    };
+    Address {
+        ip: IpAddr::V4(host),
+        port: 0,
+    }
+}
+
+impl VisitOrder {
+    /// Returns the run id of the process to reconfigure; `None` if the visit only reads INFO.
+    pub fn target_process(&self) -> Option<&RunId> {
+        match self {
+            Self::Look => None,
+            Self::Copy { run_id, .. } | Self::Detach { run_id } => Some(run_id),
+        }
+    }
+
+    /// Returns the value to give [`StaleReads::SETTING`] before the orders; `None` to leave it
+    /// unchanged. A rejoining instance gets its previous value back, and others keep what their
+    /// operators set. The detach order changes the setting itself.
+    pub fn stale_reads(&self, info: &InstanceInfo) -> Option<&'static str> {
+        let served_before = || info.primary_host.parse() == Ok::<Ipv4Addr, _>(InstanceInfo::DETACHED_SERVED);
+        let joins_again = matches!(self, Self::Copy { .. }) && info.is_detached();
+        (joins_again && served_before()).then_some("yes")
+    }
+
+    /// The order for an instance with this INFO, whose stale-reads setting was `before` when the visit began.
+    pub fn to_order(&self, info: &InstanceInfo, before: StaleReads) -> Option<Order> {
+        let (primary, leaves) = match self {
+            Self::Look => return None,
+            Self::Copy { from, .. } => (*from, false),
+            Self::Detach { .. } => (nowhere(before), true),
+        };
+        Some(Order::ReplicaOf {
+            primary,
+            host: None,
+            disconnect_clients: info.role == Role::Primary || leaves,
+        })
     }
 }
 
@@ -280,8 +351,8 @@ mod tests {
     #[test]
     fn only_the_checked_process_loses_data_and_only_if_an_operator_named_it() {
         let mut full = healthy_info("new", Role::Primary);
-        let unfit = |joining: &JoiningInstance, facts: &InstanceInfo| {
-            matches!(join_progress(&group(), joining, facts), JoinProgress::Ineligible(_))
+        let unfit = |joining: &JoiningInstance, info: &InstanceInfo| {
+            matches!(join_progress(&group(), joining, info), JoinProgress::Ineligible(_))
         };
         assert!(unfit(&joining("new"), &full));
         let named = JoiningInstance {
@@ -307,7 +378,7 @@ mod tests {
     #[test]
     fn an_instance_is_in_sync_only_with_the_primary() {
         let mut copy = healthy_info("new", Role::Replica);
-        let judged = |facts: &InstanceInfo| join_progress(&group(), &joining("new"), facts);
+        let judged = |info: &InstanceInfo| join_progress(&group(), &joining("new"), info);
         assert_eq!(judged(&copy), JoinProgress::InSync);
         copy.sync_in_progress = true;
         let from = ADDRESSES[0];
@@ -354,7 +425,7 @@ mod tests {
         };
         let state = State::default();
         let must =
-            |membership: &Membership, facts: &InstanceInfo| must_detach(&state, (&group(), membership), NEW, facts);
+            |membership: &Membership, info: &InstanceInfo| must_detach(&state, (&group(), membership), NEW, info);
         let mut back = healthy_info(&"a".repeat(40), Role::Primary);
         assert!(must(&left(true), &back), "the process");
         assert!(!must(&left(false), &back), "it has never copied the group");
@@ -365,5 +436,46 @@ mod tests {
         let mut detached = healthy_info(&"a".repeat(40), Role::Replica);
         (detached.primary, detached.primary_host, detached.primary_port) = (None, "127.0.0.1".to_owned(), 0);
         assert!(!must(&left(true), &detached));
+    }
+
+    #[test]
+    fn only_the_clients_of_a_joining_master_are_disconnected() {
+        let copy = VisitOrder::Copy {
+            run_id: RunId::new("new"),
+            from: ADDRESSES[0],
+        };
+        let order = |role| {
+            copy.to_order(&healthy_info("new", role), StaleReads::Served)
+                .map(|order| order.to_string())
+        };
+        let follow = format!("follow {}", ADDRESSES[0]);
+        assert_eq!(order(Role::Primary), Some(format!("{follow}, disconnect clients")));
+        assert_eq!(order(Role::Replica), Some(follow));
+    }
+
+    #[test]
+    fn an_instance_that_joins_keeps_its_stale_reads_also_if_it_had_left_a_group() {
+        let run_id = RunId::new("new");
+        let copy = VisitOrder::Copy {
+            run_id: run_id.clone(),
+            from: ADDRESSES[0],
+        };
+        let detach = VisitOrder::Detach { run_id };
+        let fresh = healthy_info("new", Role::Primary);
+        assert_eq!(copy.stale_reads(&fresh), None);
+        for (before, joined) in [(StaleReads::Served, Some("yes")), (StaleReads::Refused, None)] {
+            assert_eq!(detach.stale_reads(&fresh), None);
+            let followed = detach.to_order(&fresh, before).and_then(|order| match order {
+                Order::ReplicaOf { primary, .. } => Some(primary),
+                _ => None,
+            });
+            let mut detached = healthy_info("new", Role::Replica);
+            (detached.primary, detached.primary_port) = (None, 0);
+            detached.primary_host = followed.map(|address| address.ip.to_string()).unwrap_or_default();
+            assert!(detached.is_detached());
+            assert_eq!(copy.stale_reads(&detached), joined);
+            let silenced = followed.is_some_and(InstanceInfo::is_detached_from_reads);
+            assert_eq!(silenced, before == StaleReads::Served);
+        }
     }
 }

@@ -102,7 +102,7 @@ impl<'a> GroupView<'a> {
 
     /// Classifies the replicas by the rules of a switchover that loses no write.
     pub(super) fn successors(self) -> Successors {
-        let selection = self.with_planner_input(|scene, memory| select(scene, memory, self.purpose, self.now));
+        let selection = self.with_planner_input(|input, memory| select(input, memory, self.purpose, self.now));
         let unfit = selection
             .ineligible
             .iter()
@@ -159,12 +159,12 @@ impl<'a> GroupView<'a> {
 
     /// Returns why the failover planner considers a replica ineligible.
     fn fault(self, address: Address) -> Option<Ineligible> {
-        self.with_planner_input(|scene, memory| promotion_blocker(scene, memory, self.purpose, address, self.now))
+        self.with_planner_input(|input, memory| promotion_blocker(input, memory, self.purpose, address, self.now))
     }
 
     /// Calls `look` with the failover planner's input for this group, and a fresh planner state.
     pub(super) fn with_planner_input<T>(self, look: impl FnOnce(&PlannerInput<'_>, &PlannerState) -> T) -> T {
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: self.group,
             sightings: self.seen,
             tally: &Tally::default(),
@@ -172,20 +172,20 @@ impl<'a> GroupView<'a> {
             node: 0,
             times: self.times,
         };
-        look(&scene, &PlannerState::new(self.now))
+        look(&input, &PlannerState::new(self.now))
     }
 
     /// Returns why a replica would refuse writes as the primary, if that is certain.
     pub(super) fn hindrance(self, address: Address) -> Option<String> {
-        let facts = |address: &Address| self.seen.get(address)?.last_info.as_deref();
-        let found = promotion_risk(facts(&address)?, facts(&self.group.primary))?;
+        let info = |address: &Address| self.seen.get(address)?.last_info.as_deref();
+        let found = promotion_risk(info(&address)?, info(&self.group.primary))?;
         found.is_certain().then(|| found.to_string())
     }
 
     /// Returns a blocker if a replica is disconnected or lags too far behind.
     fn lag(self, address: Address) -> Option<String> {
-        let facts = self.seen.get(&address)?.last_info.as_ref()?;
-        if !facts.primary_link_up {
+        let info = self.seen.get(&address)?.last_info.as_ref()?;
+        if !info.primary_link_up {
             let link = || "its link to the primary is down".to_owned();
             return Some(needs_upgrade(self.group, self.seen, address).unwrap_or_else(link));
         }
@@ -215,12 +215,12 @@ pub(super) fn incomplete_data_reason(
     address: Address,
 ) -> Option<Cow<'static, str>> {
     out_of_sync(group, seen, address).or_else(|| {
-        let facts = seen
+        let info = seen
             .get(&address)?
             .last_info
             .as_ref()
             .filter(|_| address != group.primary)?;
-        missing_keys(group, seen, address, facts).map(|missing| missing.to_string().into())
+        missing_keys(group, seen, address, info).map(|missing| missing.to_string().into())
     })
 }
 
@@ -252,22 +252,22 @@ fn fault(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) ->
         Some(Verdict::Down { .. }) => return Some("down"),
         Some(Verdict::Unknown) | None => return Some("not seen yet"),
     }
-    let Some(facts) = sighting.and_then(|sighting| sighting.last_info.as_ref()) else {
+    let Some(info) = sighting.and_then(|sighting| sighting.last_info.as_ref()) else {
         return Some("no INFO reply yet");
     };
-    let named = group.canonicalize_info(facts);
-    let facts = named.as_ref().unwrap_or(facts);
-    if facts.loading {
+    let named = group.canonicalize_info(info);
+    let info = named.as_ref().unwrap_or(info);
+    if info.loading {
         Some("loading its data")
     } else if address == group.primary {
         // It may have lost its data: until that is decided, every other instance may have the last copy.
         let recorded = group.primary_member().and_then(|member| member.run_id.as_ref());
-        (recorded != Some(&facts.run_id)).then_some("was restarted")
-    } else if facts.role != Role::Replica || !follows_group(group, facts) {
+        (recorded != Some(&info.run_id)).then_some("was restarted")
+    } else if info.role != Role::Replica || !follows_group(group, info) {
         Some("does not follow the primary yet")
-    } else if facts.sync_in_progress {
+    } else if info.sync_in_progress {
         Some("copies the data of the primary")
-    } else if !group.is_linked(facts, |address| seen.get(&address)?.last_info.as_deref()) {
+    } else if !group.is_linked(info, |address| seen.get(&address)?.last_info.as_deref()) {
         Some("its link to the primary is down")
     } else {
         None
@@ -283,15 +283,15 @@ pub(super) fn is_needed_as_bridge(
     address: Address,
 ) -> bool {
     let follows = |(other, member): (&Address, &Member)| {
-        let facts = seen.get(other).filter(|sighting| sighting.verdict == Verdict::Up);
-        let follows = facts.and_then(|sighting| group.upstream_replica(sighting.last_info.as_ref()?)) == Some(address);
+        let info = seen.get(other).filter(|sighting| sighting.verdict == Verdict::Up);
+        let follows = info.and_then(|sighting| group.upstream_replica(sighting.last_info.as_ref()?)) == Some(address);
         follows && member.has_current_data() && member.quarantine.is_none() && !state.is_drained(other.ip)
     };
     !group.bridges.is_empty() && group.replicas().any(follows)
 }
 
 /// Whether a replica replicates from the primary, directly or through a bridge.
-fn follows_group(group: &Group, facts: &InstanceInfo) -> bool {
+fn follows_group(group: &Group, info: &InstanceInfo) -> bool {
     let is_source = |followed| followed == group.primary || group.bridges.contains(&followed);
-    facts.primary.is_some_and(is_source)
+    info.primary.is_some_and(is_source)
 }

@@ -20,7 +20,7 @@ use super::settings::InstanceSettings;
 
 /// Drain preflight check of one Redis Cluster that has nodes on the drained hosts.
 pub(super) struct ShardCheck<'a> {
-    pub(super) scene: ClusterInput<'a>,
+    pub(super) input: ClusterInput<'a>,
     pub(super) hosts: &'a BTreeSet<IpAddr>,
     pub(super) settings: &'a BTreeMap<Address, InstanceSettings>,
     pub(super) plan: &'a mut DrainPlan,
@@ -29,12 +29,12 @@ pub(super) struct ShardCheck<'a> {
 
 impl ShardCheck<'_> {
     fn is_away(&self, node: &ObservedClusterNode) -> bool {
-        self.hosts.contains(&node.address.ip) || self.scene.state.is_drained(node.address.ip)
+        self.hosts.contains(&node.address.ip) || self.input.state.is_drained(node.address.ip)
     }
 
     /// Adds the impact to the plan, and returns the blockers as kind, subject and reason.
     pub(super) fn run(mut self) -> Vec<(DrainBlockerKind, String, String)> {
-        let (picture, name) = (self.scene.snapshot, &self.scene.cluster.name);
+        let (picture, name) = (self.input.snapshot, &self.input.cluster.name);
         let here = picture
             .nodes
             .iter()
@@ -42,7 +42,7 @@ impl ShardCheck<'_> {
         let (mut shards, mut primaries) = (BTreeSet::new(), 0);
         for (id, node) in here {
             self.plan.instances += 1;
-            self.plan.data_bytes += node.info().map_or(0, |facts| facts.memory.used);
+            self.plan.data_bytes += node.info().map_or(0, |info| info.memory.used);
             primaries += u64::from(picture.is_primary(id));
             shards.extend(node.shard);
         }
@@ -50,14 +50,14 @@ impl ShardCheck<'_> {
         let stuck: BTreeSet<ShardNumber> = shards.into_iter().filter(|shard| !self.shard(*shard)).collect();
         let is_lost = |shard: ShardNumber, primary: &ObservedClusterNode| {
             let can_move = || {
-                ranked_candidates(&self.scene, shard, ShardMovePurpose::Leave)
+                ranked_candidates(&self.input, shard, ShardMovePurpose::Leave)
                     .iter()
                     .any(|(_, node, why)| why.is_none() && !self.is_away(node))
             };
             stuck.contains(&shard) || !primary.is_up() || self.is_away(primary) && !can_move()
         };
         if !picture.has_majority_without(is_lost) {
-            let drained = self.scene.state.drains().filter(|(_, drain)| drain.is_active());
+            let drained = self.input.state.drains().filter(|(_, drain)| drain.is_active());
             let away: BTreeSet<String> = drained
                 .map(|(host, _)| host)
                 .chain(self.hosts)
@@ -69,9 +69,9 @@ impl ShardCheck<'_> {
                 .push((DrainBlockerKind::ShardMajority, name.to_string(), why));
         }
         let left_alone = self
-            .scene
+            .input
             .state
-            .observe_only_reason(self.scene.cluster)
+            .observe_only_reason(self.input.cluster)
             .filter(|_| primaries > 0);
         self.found
             .extend(left_alone.map(|why| (DrainBlockerKind::LeftAlone, name.to_string(), why)));
@@ -80,13 +80,13 @@ impl ShardCheck<'_> {
 
     /// Returns whether the shard has a primary while the hosts are away.
     fn shard(&mut self, shard: ShardNumber) -> bool {
-        let (scene, picture) = (self.scene, self.scene.snapshot);
+        let (input, picture) = (self.input, self.input.snapshot);
         let Some((_, primary)) = picture.primary(shard) else {
             return true;
         };
-        let what = format!("{} shard {shard}", scene.cluster.name);
+        let what = format!("{} shard {shard}", input.cluster.name);
         let moves = self.is_away(primary);
-        let replicas = ranked_candidates(&scene, shard, ShardMovePurpose::Leave);
+        let replicas = ranked_candidates(&input, shard, ShardMovePurpose::Leave);
         let elsewhere: Vec<_> = replicas
             .into_iter()
             .filter(|(_, node, _)| !self.is_away(node))

@@ -353,8 +353,8 @@ impl PlannedWorkReconciler {
             let seen = fleet.seen.sightings(group.id);
             for (address, member) in own_on(group, host) {
                 let fault = out_of_sync(group, &seen, *address);
-                let facts = seen.get(address).and_then(|sighting| sighting.last_info.as_ref());
-                let run_id = facts.map(|facts| &facts.run_id);
+                let info = seen.get(address).and_then(|sighting| sighting.last_info.as_ref());
+                let run_id = info.map(|info| &info.run_id);
                 let is_down = seen.get(address).is_some_and(|sighting| sighting.verdict.is_down());
                 let is_new = match &drain.stage {
                     DrainStage::Ready { processes } => {

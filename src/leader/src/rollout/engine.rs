@@ -447,7 +447,7 @@ fn health(look: &RolloutView<'_>, group: &Group, address: Address, since: Instan
     let is_new = sighting.last_info_at.is_some_and(|at| at >= since);
     match sighting.last_info.filter(|_| is_new) {
         None => RolloutHealth::Unknown,
-        Some(facts) if facts.role == Role::Replica && !facts.primary_link_up => {
+        Some(info) if info.role == Role::Replica && !info.primary_link_up => {
             RolloutHealth::Unhealthy("does not replicate any more")
         }
         Some(_) => RolloutHealth::Healthy,

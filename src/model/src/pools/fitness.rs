@@ -59,26 +59,26 @@ pub fn read_eligibility(
         Verdict::Down { .. } if seen.locked_out => return ReadEligibility::Unusable(Sighting::LOCKED),
         Verdict::Down { .. } => return ReadEligibility::Unusable("down"),
     }
-    let Some(facts) = &seen.last_info else {
+    let Some(info) = &seen.last_info else {
         return ReadEligibility::Unknown;
     };
-    if facts.loading {
+    if info.loading {
         return ReadEligibility::Unusable("loading its data");
     }
-    if facts.role == Role::Primary {
+    if info.role == Role::Primary {
         return ReadEligibility::Unusable("a master");
     }
     let primary = sightings.get(&group.primary).filter(|seen| seen.verdict == Verdict::Up);
     let primary = primary.and_then(|seen| seen.last_info.as_ref());
-    if primary.is_none_or(|facts| facts.role != Role::Primary) {
+    if primary.is_none_or(|info| info.role != Role::Primary) {
         return ReadEligibility::Unknown;
     }
     let facts_of = |address| sightings.get(&address)?.last_info.as_deref();
-    if facts.sync_in_progress || !group.is_linked(facts, facts_of) {
+    if info.sync_in_progress || !group.is_linked(info, facts_of) {
         return ReadEligibility::Lagging(None);
     }
     let behind = group.replication_lag_bytes(address, facts_of);
-    match behind.or_else(|| behind_keeper(group, facts, seen, sightings.get(&group.primary)?)) {
+    match behind.or_else(|| behind_keeper(group, info, seen, sightings.get(&group.primary)?)) {
         None => ReadEligibility::Unknown,
         Some(behind) if behind > rules.max_replica_lag_bytes => ReadEligibility::Lagging(Some(behind)),
         Some(_) => ReadEligibility::Eligible,
@@ -87,14 +87,14 @@ pub fn read_eligibility(
 
 /// Returns the lag in bytes of a replica that replicates from the keeper, and so is not listed by
 /// the primary. Compares its offset with the primary's offset at the time of its INFO.
-fn behind_keeper(group: &Group, facts: &InstanceInfo, seen: &Sighting, primary: &Sighting) -> Option<u64> {
-    let replid = &facts
+fn behind_keeper(group: &Group, info: &InstanceInfo, seen: &Sighting, primary: &Sighting) -> Option<u64> {
+    let replid = &info
         .lineage
         .as_ref()
-        .filter(|_| group.replicates_from_keeper(facts))?
+        .filter(|_| group.replicates_from_keeper(info))?
         .replid;
     let written = primary.offset_history.offset_at(replid, seen.last_info_at?)?;
-    Some(written.saturating_sub(facts.replica_offset))
+    Some(written.saturating_sub(info.replica_offset))
 }
 
 #[cfg(test)]
@@ -124,9 +124,9 @@ mod tests {
             of_primary.primary_offset = offset;
             written.record(&of_primary, Instant(at));
         }
-        let up = |facts: InstanceInfo, at: u64| Sighting {
+        let up = |info: InstanceInfo, at: u64| Sighting {
             verdict: Verdict::Up,
-            last_info: Some(Arc::new(facts)),
+            last_info: Some(Arc::new(info)),
             last_info_at: Some(Instant(at)),
             ..Sighting::default()
         };

@@ -21,7 +21,7 @@ impl Leader {
             let voices: VerdictsByNode = state.electorate().map(voice).collect();
             (votes.tally(&key, state.electorate(), now), voices)
         };
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group,
             sightings: &self.shared.board.sightings(group.id),
             tally: &tally,
@@ -29,7 +29,7 @@ impl Leader {
             node: self.shared.node,
             times: state.times(self.shared.clock.times()),
         };
-        let mut lines = self.engine.explain(&scene, &voices, now);
+        let mut lines = self.engine.explain(&input, &voices, now);
         if state.is_observe_only() {
             lines.insert(0, format!("this cluster {}", state.header().standing));
         }

@@ -151,7 +151,7 @@ impl Leader {
             .votes()
             .of(self.term)
             .tally(&group.vote_key(), state.electorate(), now);
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             sightings: &board.sightings(id),
             tally: &tally,
@@ -160,11 +160,11 @@ impl Leader {
             times: state.times(clock.times()),
         };
         let warned = self.warned.entry(id).or_default();
-        self.engine.plan(&group, &scene, now, |planned| {
-            plan_log::maintenance(&scene, planned);
+        self.engine.plan(&group, &input, now, |planned| {
+            plan_log::maintenance(&input, planned);
             let warnings = sentinel::warnings(&group, state.electorate().count(), board.as_ref());
             plan_log::warnings(&group, warned, warnings);
-            plan_log::plan(&scene, planned);
+            plan_log::plan(&input, planned);
         });
     }
 

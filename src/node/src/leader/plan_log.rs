@@ -77,11 +77,11 @@ pub(super) fn proposed(group: GroupId, command: &Command, result: &Result<WriteR
 }
 
 /// Logs once that the leader would fail over a group but automatic failover is off.
-pub(super) fn maintenance(scene: &PlannerInput<'_>, planned: &PlanContext<'_>) {
+pub(super) fn maintenance(input: &PlannerInput<'_>, planned: &PlanContext<'_>) {
     if planned.previously_blocked_since.is_none() && planned.planner_state.blocked_since().is_some() {
-        let automatic = scene.group.config.automatic;
+        let automatic = input.group.config.automatic;
         info!(
-            target: "cfgserver::control", group = %scene.group.name, failover = %automatic,
+            target: "cfgserver::control", group = %input.group.name, failover = %automatic,
             "automatic failover is off, nothing promoted; SENTINEL FAILOVER is still carried out"
         );
     }
@@ -96,9 +96,9 @@ pub(super) fn warnings(group: &Group, known: &mut Vec<String>, now: Vec<String>)
 }
 
 /// Logs a planner defect, and the replicas that an imminent failover skips, with reasons.
-pub(super) fn plan(scene: &PlannerInput<'_>, planned: &PlanContext<'_>) {
+pub(super) fn plan(input: &PlannerInput<'_>, planned: &PlanContext<'_>) {
     if let Some(defect) = &planned.plan.defect {
-        error!(target: "cfgserver::control", group = %scene.group.name, defect, "please report this");
+        error!(target: "cfgserver::control", group = %input.group.name, defect, "please report this");
     }
     for action in &planned.plan.actions {
         let Action::Propose(Command::OpenFailover { kind, candidate, .. }) = action else {
@@ -111,10 +111,10 @@ pub(super) fn plan(scene: &PlannerInput<'_>, planned: &PlanContext<'_>) {
             // Chosen by INFO after a moment that only the planner knows.
             FailoverKind::Emptied => continue,
         };
-        for (address, reason) in select(scene, planned.planner_state, purpose, planned.now).ineligible {
+        for (address, reason) in select(input, planned.planner_state, purpose, planned.now).ineligible {
             if address != *candidate {
                 info!(
-                    target: "cfgserver::control", group = %scene.group.name, %address, %reason, "replica passed over"
+                    target: "cfgserver::control", group = %input.group.name, %address, %reason, "replica passed over"
                 );
             }
         }

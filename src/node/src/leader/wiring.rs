@@ -28,7 +28,7 @@ use tokio::sync::Semaphore;
 use tracing::info;
 
 use crate::board::Board;
-use crate::leader::{DnsResolver, RaftProposer, own_writes};
+use crate::leader::{DnsResolver, RaftProposer, diverged_writes};
 
 impl RaftProposer for RaftHandle {
     fn propose(&self, command: Command, by: RequestedBy) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
@@ -86,7 +86,7 @@ impl RedisLinks {
             lender,
             tls,
             board: None,
-            readers: Arc::new(Semaphore::new(own_writes::READERS)),
+            readers: Arc::new(Semaphore::new(diverged_writes::READERS)),
         }
     }
 
@@ -209,8 +209,8 @@ impl OrderLinks for RedisLinks {
         let node = self.board.as_ref().map_or(0, |board| board.status().id);
         Box::pin(async move {
             // Without a turn it is tried all the same.
-            let _turn = tokio::time::timeout(own_writes::READER_SLOT_TIMEOUT, readers.acquire()).await;
-            own_writes::read(leaver, target, primary, folder.as_ref(), node).await
+            let _turn = tokio::time::timeout(diverged_writes::READER_SLOT_TIMEOUT, readers.acquire()).await;
+            diverged_writes::read(leaver, target, primary, folder.as_ref(), node).await
         })
     }
 }

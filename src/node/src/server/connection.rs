@@ -8,15 +8,15 @@
 //! answers nothing and takes no events from the hub. This throttles a client that sends without
 //! reading. A subscriber's queue fills up in the hub, and its connection is then closed.
 
-mod events;
-mod hold;
-mod waiting;
-
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
 
-use cfgserver_api::commands::{Effect, LocalAction, Session, dispatch};
+use cfgserver_api::commands::{DeferredReply, Effect, LocalAction, Session, WaitCondition, dispatch, wait_condition};
+use cfgserver_api::status::DocumentKind;
 use cfgserver_api::view::{ListenerMode, Stats, View};
 use cfgserver_io::net::Stream;
 use cfgserver_io::runtime::Runtime;
@@ -25,10 +25,10 @@ use cfgserver_leader::messages::{Requester, WriteReply};
 use cfgserver_model::access::DenialReason;
 use cfgserver_model::resp::{Reply, Request};
 use cfgserver_model::{GroupName, Instant, Revision};
-use cfgserver_state::sentinel::RenderedEvent;
+use cfgserver_state::State;
+use cfgserver_state::sentinel::{RenderedEvent, errors};
 use futures_util::future::BoxFuture;
-use hold::RequestDelay;
-use tracing::{debug, trace, warn};
+use tracing::{debug, info, trace, warn};
 
 use super::classify::{is_auth, is_http, reads_counters, subscribes};
 use super::input::Input;
@@ -39,8 +39,13 @@ use super::socket::{address_text, close, reset};
 use super::threads::serve_on;
 use super::topics::Topics;
 use super::{ServerState, users};
-use crate::events::Subscription;
+use crate::board::StartupProgress;
+use crate::events::{EventFilter, Subscription};
 use crate::proxies::ConnectedProxy;
+use crate::server::classify::subscribes_beyond_switches;
+use crate::server::close_signal::CloseReason;
+use crate::server::input::SocketReadResult;
+use crate::server::pause::Pause;
 
 /// Maximum number of requests handled per step, so that a busy connection does not starve the
 /// others on its thread.
@@ -505,5 +510,387 @@ impl Connection {
             warn!(target: "cfgserver::server", client = host, reason = %fault, "TLS connection failed");
         }
         debug!(target: "cfgserver::server", id = self.registration.id(), %error, "connection lost");
+    }
+}
+
+/// Delivers the hub's events to one connection, correctly ordered with the reply to its pending
+/// write.
+impl Connection {
+    /// Subscribes to the hub when a waiting request subscribes. Call it before loading the state that this request is
+    /// answered from: otherwise an event between the two would be missed.
+    fn update_subscription(&mut self) {
+        let wants = self.session.subscribed() || self.requests.iter().any(subscribes);
+        match (&self.subscription, wants) {
+            (None, true) => self.subscription = Some(self.shared.hub.subscribe()),
+            (Some(_), false) => self.subscription = None,
+            _ => {}
+        }
+        if let Some(subscription) = &mut self.subscription {
+            let will_want_more = self.requests.iter().any(subscribes_beyond_switches);
+            subscription.set_filter(if self.session.receives_only_switches() && !will_want_more {
+                EventFilter::Switches
+            } else {
+                EventFilter::All
+            });
+        }
+    }
+
+    fn deliver(&mut self, view: &View<'_>) {
+        let Some(mut subscription) = self.subscription.take() else {
+            return;
+        };
+        if subscription.overflowed() {
+            warn!(target: "cfgserver::server", id = self.registration.id(), "subscriber closed: event queue full");
+            self.phase = ClientConnectionPhase::Closed;
+            return;
+        }
+        if let Some(before) = self.revision_before_reply() {
+            self.deliver_up_to(before.min(view.state.revision()), &mut subscription, view);
+            if self.has_room() {
+                let held = self.reply_to_write();
+                held.iter().for_each(|event| self.send_event(event, view));
+            }
+        }
+        if self.revision_before_reply().is_none() {
+            self.deliver_up_to(view.state.revision(), &mut subscription, view);
+        }
+        self.subscription = Some(subscription);
+    }
+
+    fn deliver_up_to(&mut self, revision: Revision, subscription: &mut Subscription, view: &View<'_>) {
+        while self.has_room()
+            && self.write.as_ref().is_none_or(|write| write.held_event.is_none())
+            && let Some(event) = subscription.try_next(revision)
+        {
+            match &mut self.write {
+                Some(write) if write.holds(&event) => write.held_event = Some(event),
+                _ => self.send_event(&event, view),
+            }
+        }
+    }
+
+    fn send_event(&mut self, event: &RenderedEvent, view: &View<'_>) {
+        if let Some(reply) = self.session.deliver(event, view) {
+            self.put(&reply);
+        }
+    }
+
+    /// Registers a Sentinel-aware proxy when it subscribes, and warns if it would confuse two of
+    /// its group names.
+    fn recognise_proxy(&mut self, state: &State) {
+        if let Some((short, long)) = self.session.take_prefix_collision() {
+            self.shared.prefix_warnings.warn(self.session.peer(), &short, &long);
+        }
+        if let Some(report) = self.session.take_legacy_proxy_report(state) {
+            // The former entry goes first: it has the same number.
+            self.proxy = None;
+            self.proxy = Some(ConnectedProxy::register(
+                &self.shared.board,
+                self.registration.id(),
+                report,
+            ));
+        }
+    }
+
+    /// Returns the revision up to which events must precede the reply to a completed write, or
+    /// `None` if no reply is due.
+    fn revision_before_reply(&self) -> Option<Revision> {
+        match self.write.as_ref()?.stage {
+            WriteStage::Running(_) => None,
+            WriteStage::Done((_, revision)) => Some(revision),
+        }
+    }
+
+    /// Replies to a completed write. Returns the event that was held until then.
+    fn reply_to_write(&mut self) -> Option<Arc<RenderedEvent>> {
+        let write = self.write.take()?;
+        if let WriteStage::Done((reply, _)) = write.stage {
+            self.put(&reply);
+        }
+        write.held_event
+    }
+}
+
+/// Why the next request is not answered yet.
+#[derive(Clone, Copy, Debug)]
+enum RequestDelay {
+    Pause(Pause),
+    /// The node can give a better reply soon, for example when it has caught up with its cluster.
+    Deferral(Deferral),
+}
+
+/// A request deferred for a better reply: its deadline, and the startup progress and revision whose
+/// change triggers a retry.
+#[derive(Clone, Copy, Debug)]
+struct Deferral {
+    until: Instant,
+    settled: StartupProgress,
+    revision: Revision,
+}
+
+/// Delays a connection's next request: for `CLIENT PAUSE`, or because a better reply will soon be
+/// possible.
+impl Connection {
+    /// Returns why the request must wait, if it must. No request waits while the server is
+    /// stopping.
+    fn delay_for(&mut self, request: &Request, view: &View<'_>) -> Option<RequestDelay> {
+        let pause = self.shared.pauses.affecting(request, view.now).map(RequestDelay::Pause);
+        let hold = pause.or_else(|| self.deferral_of(request, view).map(RequestDelay::Deferral))?;
+        (!self.shared.tasks.stopping().is_cancelled()).then_some(hold)
+    }
+
+    /// Returns the deferral of a request, if any. Pipelined requests share one deadline; otherwise
+    /// the last of a hundred lookups would wait a hundred times as long.
+    fn deferral_of(&mut self, request: &Request, view: &View<'_>) -> Option<Deferral> {
+        let awaited = wait_condition(&mut self.session, view, request, self.requests.front())?;
+        if awaited == WaitCondition::NextRequest && self.phase != ClientConnectionPhase::Open {
+            return None;
+        }
+        let since = *self.deferred_since.get_or_insert(view.now);
+        let until = awaited.deadline(since, view.node);
+        (view.now < until).then(|| Deferral {
+            until,
+            settled: StartupProgress::of(view.node),
+            revision: view.state.revision(),
+        })
+    }
+}
+
+impl RequestDelay {
+    /// Resolves when the request should be tried again.
+    async fn wait(self, shared: &ServerState) {
+        let deferral = match self {
+            Self::Pause(pause) => return shared.pauses.wait_until_over(pause, &shared.clock).await,
+            Self::Deferral(deferral) => deferral,
+        };
+        let (mut settled, mut revision) = (shared.board.watch_startup_progress(), shared.board.watch_revision());
+        let stopping = shared.tasks.stopping();
+        tokio::select! {
+            biased;
+            () = stopping.cancelled() => {}
+            _ = settled.wait_for(|now| *now != deferral.settled) => {}
+            _ = revision.wait_for(|now| *now != deferral.revision) => {}
+            () = shared.clock.sleep_until(deferral.until) => {}
+        }
+    }
+}
+
+/// Timeout for a connection to close while the server is stopping.
+const DRAIN_CLOSE_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// Why a waiting connection woke up.
+enum ConnectionWakeup {
+    Readable,
+    Writable,
+    Events,
+    /// The cluster has executed or refused the write.
+    Written(ReplyAtRevision),
+    /// The delayed request can be retried.
+    Resumed,
+    /// A partial request or a TLS handshake timed out.
+    Incomplete,
+    Killed,
+    Draining,
+    CloseTimeout,
+}
+
+/// Waits for I/O, events and timeouts between a connection's steps, and handles each wakeup.
+impl From<CloseReason> for ConnectionWakeup {
+    fn from(reason: CloseReason) -> Self {
+        match reason {
+            CloseReason::Killed => Self::Killed,
+            CloseReason::Draining => Self::Draining,
+        }
+    }
+}
+
+impl Connection {
+    async fn wait(&mut self, stream: &Stream) -> io::Result<ConnectionWakeup> {
+        let open = self.phase == ClientConnectionPhase::Open;
+        let room = self.has_room();
+        // While a request is held the socket is read, to notice a client that disconnects; but at most one more
+        // request.
+        let held = self.hold.is_some() && self.requests.len() == 1 && self.input.is_exhausted();
+        let reading = open && room && self.write.is_none() && (held || !self.has_more());
+        let incomplete_since = self.input.incomplete_since().filter(|_| reading);
+        let has_received = self.input.has_received();
+        if has_received || !stream.awaits_handshake() {
+            self.securing_since = None;
+        } else if self.securing_since.is_none() {
+            self.securing_since = Some(self.shared.clock.now());
+        }
+        let deadline = match self.securing_since {
+            Some(since) => Some(since.plus(self.shared.options.handshake_ms)),
+            None => incomplete_since.map(|since| since.plus(self.shared.options.partial_request_timeout_ms)),
+        };
+        // An event that waits for the reply to a write holds back all later events.
+        let sends_events = room && self.write.as_ref().is_none_or(|write| write.held_event.is_none());
+        let close_signal = self.registration.close_signal();
+        if reading && has_received && deadline.is_none() && self.is_idle() {
+            // This path runs tens of thousands of times a second: it polls only what can happen to an idle connection.
+            let subscription = self.subscription.as_ref();
+            return poll_fn(|context| {
+                if let Poll::Ready(reason) = close_signal.poll_reason(context) {
+                    return Poll::Ready(Ok(reason.into()));
+                }
+                if let Poll::Ready(ready) = stream.poll_readable(context) {
+                    return Poll::Ready(ready.map(|()| ConnectionWakeup::Readable));
+                }
+                match subscription.map_or(Poll::Pending, |subscription| subscription.poll_ready(context)) {
+                    Poll::Ready(()) => Poll::Ready(Ok(ConnectionWakeup::Events)),
+                    Poll::Pending => Poll::Pending,
+                }
+            })
+            .await;
+        }
+        tokio::select! {
+            biased;
+            () = close_signal.killed(), if self.phase != ClientConnectionPhase::Closed => Ok(ConnectionWakeup::Killed),
+            () = close_signal.draining(), if open && has_received => Ok(ConnectionWakeup::Draining),
+            ready = stream.readable(), if reading => ready.map(|()| ConnectionWakeup::Readable),
+            // After `readable`: a first request that has already arrived is answered, and the connection is not reset.
+            () = close_signal.draining(), if open => Ok(ConnectionWakeup::Draining),
+            ready = stream.writable(), if !self.output.is_empty() || stream.has_unsent() => ready.map(|()| ConnectionWakeup::Writable),
+            () = events(&mut self.subscription, sends_events) => Ok(ConnectionWakeup::Events),
+            reply = written(&mut self.write) => Ok(ConnectionWakeup::Written(reply)),
+            () = resumed(self.hold, &self.shared) => Ok(ConnectionWakeup::Resumed),
+            () = self.shared.clock.sleep_until(deadline.unwrap_or_default()), if deadline.is_some() => {
+                Ok(ConnectionWakeup::Incomplete)
+            }
+            () = close_timeout(&self.shared), if !open => Ok(ConnectionWakeup::CloseTimeout),
+        }
+    }
+
+    /// Whether only a request or an event can come next.
+    fn is_idle(&self) -> bool {
+        self.write.is_none() && self.hold.is_none() && self.output.is_empty()
+    }
+
+    fn react(&mut self, woken: ConnectionWakeup, stream: &Stream) -> io::Result<()> {
+        match woken {
+            ConnectionWakeup::Readable => match self.input.read(stream)? {
+                SocketReadResult::Bytes(count) => {
+                    self.shared.counters.input(count);
+                    if self.hold.is_none() {
+                        self.deferred_since = None;
+                    }
+                }
+                SocketReadResult::Nothing => {}
+                SocketReadResult::End if matches!(self.hold, Some(RequestDelay::Pause(_))) => {
+                    self.phase = ClientConnectionPhase::Closed
+                }
+                SocketReadResult::End => self.phase = ClientConnectionPhase::Finishing(None),
+            },
+            // The next step sends and delivers.
+            ConnectionWakeup::Writable | ConnectionWakeup::Events | ConnectionWakeup::Resumed => {}
+            ConnectionWakeup::Killed | ConnectionWakeup::CloseTimeout => self.phase = ClientConnectionPhase::Closed,
+            ConnectionWakeup::Written(reply) => self.written(reply),
+            ConnectionWakeup::Incomplete if self.securing_since.is_some() => {
+                let limit_ms = self.shared.options.handshake_ms;
+                let id = self.registration.id();
+                info!(target: "cfgserver::server", id, limit_ms, "connection closed: no TLS handshake");
+                self.phase = ClientConnectionPhase::Closed;
+            }
+            ConnectionWakeup::Incomplete => {
+                let limit_ms = self.shared.options.partial_request_timeout_ms;
+                let id = self.registration.id();
+                info!(target: "cfgserver::server", id, limit_ms, "connection closed: incomplete request");
+                let error = format!("ERR Protocol error: request not complete after {limit_ms} ms");
+                self.phase = ClientConnectionPhase::Finishing(Some(error));
+            }
+            ConnectionWakeup::Draining if self.input.has_received() => {
+                self.phase = ClientConnectionPhase::Finishing(None)
+            }
+            ConnectionWakeup::Draining => self.phase = ClientConnectionPhase::Reset,
+        }
+        Ok(())
+    }
+
+    /// Delays the reply to a wrong password. Later requests on this connection wait for it.
+    fn reply_later(&mut self, reply: Reply) {
+        let over = self.shared.delay_failed_auth(self.session.peer());
+        self.reply_after(None, async move {
+            over.await;
+            (reply, 0)
+        });
+    }
+
+    /// Renders an expensive reply on the survey thread. Later requests on this connection wait for
+    /// it.
+    fn survey(&mut self, survey: DeferredReply) {
+        let made = self.shared.clone().survey(survey);
+        self.reply_after(
+            None,
+            async move { (made.await.unwrap_or(Reply::error(errors::LOADING)), 0) },
+        );
+    }
+
+    /// Replies with a JSON document that includes the leader's data. Later requests on this
+    /// connection wait for it.
+    fn document(&mut self, made: DeferredReply, whole: DocumentKind) {
+        let deputy = self.session.internal_session(self.shared.clock.now());
+        let made = self.shared.clone().complete_document(deputy, made, whole);
+        self.reply_after(None, async move { (made.await, 0) });
+    }
+
+    /// Sends a reply when the future resolves; later requests on this connection wait for it.
+    /// `monitors` is the group that the request adds, if any.
+    fn reply_after(
+        &mut self,
+        monitors: Option<GroupName>,
+        reply: impl Future<Output = ReplyAtRevision> + Send + 'static,
+    ) {
+        self.write = Some(PendingWrite {
+            stage: WriteStage::Running(Box::pin(reply)),
+            monitors,
+            held_event: None,
+        });
+    }
+
+    /// Records the reply to a write. For a subscriber the next step sends it, in order with the
+    /// write's events.
+    fn written(&mut self, reply: ReplyAtRevision) {
+        if let Some(write) = &mut self.write {
+            write.stage = WriteStage::Done(reply);
+        }
+        if self.subscription.is_none() {
+            self.reply_to_write();
+        }
+    }
+}
+
+/// Resolves when there is an event, if events can be sent now, and always when the subscription is closed.
+async fn events(subscription: &mut Option<Subscription>, sends_events: bool) {
+    match subscription {
+        Some(subscription) if sends_events => subscription.ready().await,
+        Some(subscription) => subscription.closed().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Resolves when a closing connection made no progress for too long: the client may have stopped reading.
+async fn close_timeout(shared: &ServerState) {
+    let limit = if shared.tasks.stopping().is_cancelled() {
+        DRAIN_CLOSE_TIMEOUT
+    } else {
+        Duration::from_millis(shared.options.partial_request_timeout_ms)
+    };
+    tokio::time::sleep(limit).await;
+}
+
+async fn resumed(hold: Option<RequestDelay>, shared: &ServerState) {
+    match hold {
+        Some(hold) => hold.wait(shared).await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn written(write: &mut Option<PendingWrite>) -> ReplyAtRevision {
+    match write {
+        Some(PendingWrite {
+            stage: WriteStage::Running(reply),
+            ..
+        }) => reply.await,
+        _ => std::future::pending().await,
     }
 }

@@ -6,7 +6,6 @@
 
 mod ballast;
 mod error;
-mod filled;
 mod frames;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
@@ -24,7 +23,7 @@ mod wal_sync;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::{fmt, io};
+use std::{fmt, fs, io};
 
 use ballast::Ballast;
 use cfgserver_io::lock;
@@ -80,7 +79,7 @@ impl RocksStore {
     /// `fresh_incarnation` is a random text of letters and digits. It becomes the permanent id of a new directory, and
     /// is ignored for an existing one: see [`RocksStore::incarnation`].
     pub fn open(dir: impl AsRef<Path>, fresh_incarnation: &str) -> Result<Self, OpenError> {
-        filled::check(dir.as_ref())?;
+        check_complete(dir.as_ref())?;
         Self::open_any(dir.as_ref(), fresh_incarnation)
     }
 
@@ -345,6 +344,47 @@ impl Store for RocksStore {
 
     fn free_bytes(&self) -> Option<u64> {
         self.room.free_bytes()
+    }
+}
+
+const UNFINISHED: &str = "CFGSERVER.unfinished";
+
+/// Refuses a directory that was never completed.
+fn check_complete(dir: &Path) -> Result<(), OpenError> {
+    if dir.join(UNFINISHED).exists() {
+        return Err(OpenError::Unfinished { dir: dir.to_owned() });
+    }
+    Ok(())
+}
+
+/// Creates a data directory with initial content, before a node starts on it.
+///
+/// A marker file flags the directory until it is complete, so that no node bootstraps an empty
+/// cluster there.
+impl RocksStore {
+    /// Creates a data directory and fills it. Blocks. The directory is complete and durable when this returns.
+    pub fn create(dir: &Path, incarnation: &str, fill: impl FnOnce(&Self) -> io::Result<()>) -> Result<(), OpenError> {
+        let failed = |error: io::Error| OpenError::from_io(dir, &error);
+        check_complete(dir)?;
+        if marker::Marker::read(dir)?.is_some() {
+            return Err(OpenError::NotEmpty { dir: dir.to_owned() });
+        }
+        private::make_dir(dir).map_err(failed)?;
+        let note = dir.join(UNFINISHED);
+        private::make_file(&note)
+            .and_then(|file| file.sync_all())
+            .map_err(failed)?;
+        let filled = Self::open_any(dir, incarnation).and_then(|store| fill(&store).map_err(failed));
+        if let Err(fault) = filled {
+            if matches!(fault, OpenError::Foreign { .. }) {
+                // Nothing was written there.
+                _ = fs::remove_file(&note);
+            }
+            return Err(fault);
+        }
+        fs::remove_file(&note)
+            .and_then(|()| marker::sync_dir(dir))
+            .map_err(failed)
     }
 }
 

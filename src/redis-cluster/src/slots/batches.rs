@@ -71,8 +71,8 @@ fn ends_of<'a>(picture: &'a RedisClusterSnapshot, route: &SlotRoute) -> [Option<
 
 /// Starts the next batch of a planned move. Only slots that are still on the planned source are
 /// moved.
-pub(super) fn begin(scene: &ClusterInput<'_>, planned: &SlotMove) -> ClusterDecision {
-    let picture = scene.snapshot;
+pub(super) fn begin(input: &ClusterInput<'_>, planned: &SlotMove) -> ClusterDecision {
+    let picture = input.snapshot;
     let [from, to] = ends_of(picture, &planned.route);
     let there = from
         .map(|from| planned.slots.intersection(&from.slots))
@@ -81,19 +81,19 @@ pub(super) fn begin(scene: &ClusterInput<'_>, planned: &SlotMove) -> ClusterDeci
         .zip(to)
         .filter(|(from, to)| !there.is_empty() && from.address != to.address)
     else {
-        return ClusterDecision::record(scene.work_with(|slots| _ = slots.remove_from_plan(&planned.slots)));
+        return ClusterDecision::record(input.work_with(|slots| _ = slots.remove_from_plan(&planned.slots)));
     };
     if let Some(why) = [from, to].into_iter().find_map(|node| not_ready(picture, node)) {
         return why;
     }
-    if scene.is_drained(to.address) {
+    if input.is_drained(to.address) {
         return ClusterDecision::Blocked(format!("{} stands on a drained host", to.address));
     }
     let Some((giver, taker)) = from.info().zip(to.info()) else {
         return ClusterDecision::Idle;
     };
     if let Some(why) = migration_blocker(giver, (to.address, taker), planned.bytes_of(&there)) {
-        return ClusterDecision::record(scene.work_with(|slots| slots.fail(why)));
+        return ClusterDecision::record(input.work_with(|slots| slots.fail(why)));
     }
     // Redis replaces no primary without slots: a new shard gets its first one alone, and at once.
     let most = match to.shard {
@@ -104,7 +104,7 @@ pub(super) fn begin(scene: &ClusterInput<'_>, planned: &SlotMove) -> ClusterDeci
         slots: there.lowest(most.max(1)),
         route: Some(planned.route.clone()),
         is_atomic: giver.atomic_migration_protocol_with(taker).is_some(),
-        at: scene.times.log,
+        at: input.times.log,
         source: Some(giver.run_id.clone()),
         ..SlotBatch::default()
     }))
@@ -120,9 +120,7 @@ fn not_ready(picture: &RedisClusterSnapshot, node: &ObservedClusterNode) -> Opti
     }
     let mut replicas = node.shard.into_iter().flat_map(|shard| picture.replicas(shard));
     let (_, behind) = replicas.find(|(_, replica)| replica.is_up() && !replica.is_in_sync_with(node))?;
-    let copies = behind
-        .info()
-        .is_some_and(|facts| facts.sync_in_progress || facts.loading);
+    let copies = behind.info().is_some_and(|info| info.sync_in_progress || info.loading);
     let why = format!("{}, a replica of {address}, is not in sync", behind.address);
     Some(if copies {
         ClusterDecision::InProgress(why)
@@ -132,24 +130,24 @@ fn not_ready(picture: &RedisClusterSnapshot, node: &ObservedClusterNode) -> Opti
 }
 
 /// Plans the next step of the recorded batch.
-pub(crate) fn continue_batch(scene: &ClusterInput<'_>, slots: &SlotWork, batch: &SlotBatch) -> ClusterDecision {
+pub(crate) fn continue_batch(input: &ClusterInput<'_>, slots: &SlotWork, batch: &SlotBatch) -> ClusterDecision {
     match &batch.route {
-        Some(route) if batch.is_atomic => watch_migration(scene, slots, batch, route),
-        _ => move_keys(scene, batch),
+        Some(route) if batch.is_atomic => watch_migration(input, slots, batch, route),
+        _ => move_keys(input, batch),
     }
 }
 
-fn pause(scene: &ClusterInput<'_>, batch: &SlotBatch) -> Option<ClusterDecision> {
+fn pause(input: &ClusterInput<'_>, batch: &SlotBatch) -> Option<ClusterDecision> {
     let ms = AGAIN_MS << batch.tries.checked_sub(1)?.min(TRIES_MAX - 1);
     let why = || format!("slots {} are tried again: {}", batch.slots, batch.fault);
-    (scene.since(batch.at) < ms).then(|| ClusterDecision::Blocked(why()))
+    (input.since(batch.at) < ms).then(|| ClusterDecision::Blocked(why()))
 }
 
-fn move_keys(scene: &ClusterInput<'_>, batch: &SlotBatch) -> ClusterDecision {
-    let picture = scene.snapshot;
+fn move_keys(input: &ClusterInput<'_>, batch: &SlotBatch) -> ClusterDecision {
+    let picture = input.snapshot;
     let [from, to] = batch.route.as_ref().map_or([None; 2], |route| ends_of(picture, route));
-    if let Some(why) = scene.missing_primary() {
-        return hold_writes(scene, batch, from).unwrap_or(ClusterDecision::Blocked(why));
+    if let Some(why) = input.missing_primary() {
+        return hold_writes(input, batch, from).unwrap_or(ClusterDecision::Blocked(why));
     }
     if let Some(to) = to.filter(|to| !to.is_up() && !is_known_empty(picture, batch)) {
         return ClusterDecision::Blocked(format!(
@@ -158,11 +156,11 @@ fn move_keys(scene: &ClusterInput<'_>, batch: &SlotBatch) -> ClusterDecision {
         ));
     }
     let is_urgent = !picture.disputed.is_empty() || !picture.uncovered.is_empty();
-    let is_early = scene.since(batch.at) < OPEN_MS && batch.tries == 0 && !is_urgent;
+    let is_early = input.since(batch.at) < OPEN_MS && batch.tries == 0 && !is_urgent;
     if batch.route.is_none() && (is_early || picture.reachable_nodes().any(|(_, answers)| answers.is_migrating)) {
         return ClusterDecision::InProgress("another program may still move slots".to_owned());
     }
-    pause(scene, batch).unwrap_or(ClusterDecision::job(SlotJob::Continue))
+    pause(input, batch).unwrap_or(ClusterDecision::job(SlotJob::Continue))
 }
 
 /// Whether the dead primary of a new shard had no key, by its replicas.
@@ -179,13 +177,13 @@ fn is_known_empty(picture: &RedisClusterSnapshot, batch: &SlotBatch) -> bool {
 /// slots are marked again. The successor does not know that keys have left, and would let clients
 /// recreate them.
 fn hold_writes(
-    scene: &ClusterInput<'_>,
+    input: &ClusterInput<'_>,
     batch: &SlotBatch,
     from: Option<&ObservedClusterNode>,
 ) -> Option<ClusterDecision> {
     let shard = from.filter(|from| !from.is_up())?.shard?;
-    let (dead, _) = scene.snapshot.primary(shard)?;
-    let orders = scene.snapshot.replicas(shard).filter_map(|(_, node)| {
+    let (dead, _) = input.snapshot.primary(shard)?;
+    let orders = input.snapshot.replicas(shard).filter_map(|(_, node)| {
         let answers = node.report()?;
         // A pause also holds back what a living primary sends.
         let is_cut_off = !answers.instance_info.primary_link_up || answers.view.line(dead)?.failing != FailureFlag::No;
@@ -199,7 +197,7 @@ fn hold_writes(
         ..batch.clone()
     };
     let is_wanted = !orders.is_empty() && !defects::is_on(Mutation::SuccessorTakesWrites);
-    is_wanted.then(|| ClusterDecision::record_and_order(scene.work_with(|slots| slots.batch = Some(batch)), orders))
+    is_wanted.then(|| ClusterDecision::record_and_order(input.work_with(|slots| slots.batch = Some(batch)), orders))
 }
 
 /// Records a failed attempt to move keys. After `TRIES_MAX` attempts the batch is rolled back; if
@@ -228,12 +226,12 @@ pub fn roll_back_batch(slots: &mut SlotWork, why: String) {
 }
 
 fn watch_migration(
-    scene: &ClusterInput<'_>,
+    input: &ClusterInput<'_>,
     slots: &SlotWork,
     batch: &SlotBatch,
     route: &SlotRoute,
 ) -> ClusterDecision {
-    let picture = scene.snapshot;
+    let picture = input.snapshot;
     let primaries = picture
         .reachable_nodes()
         .filter(|(_, its)| its.view.own.primary.is_none());
@@ -243,7 +241,7 @@ fn watch_migration(
         fault: fault.to_owned(),
         ..batch.clone()
     };
-    let unrest = scene.instability();
+    let unrest = input.instability();
     if let Some((node, its, one)) = listed.iter().find(|(.., one)| one.is_running && one.is_initiator) {
         // Redis would try for ever.
         let is_over = slots.ends.is_some() || one.has_failed && unrest.is_none();
@@ -260,7 +258,7 @@ fn watch_migration(
         };
         let batch = with_fault(if one.error.is_empty() { &batch.fault } else { &one.error });
         let order = ClusterOrder::new(node.address, its, OrderKind::CancelMigration(way));
-        return ClusterDecision::record_and_order(scene.work_with(|slots| slots.batch = Some(batch)), vec![order]);
+        return ClusterDecision::record_and_order(input.work_with(|slots| slots.batch = Some(batch)), vec![order]);
     }
     let winding_up = listed.iter().find(|(.., one)| one.is_running);
     if let Some(why) = unrest.or_else(|| Some(format!("{} still takes part in a migration", winding_up?.0.address))) {
@@ -274,7 +272,7 @@ fn watch_migration(
     let finished = |slots: &mut SlotWork| slots.finish(&batch.slots, &arrived);
     let goes_on = !left.is_empty() && slots.ends.is_none();
     let Some((from, to)) = from.zip(to).filter(|(_, to)| goes_on && to.down_ms().is_none()) else {
-        return ClusterDecision::record(scene.work_with(finished));
+        return ClusterDecision::record(input.work_with(finished));
     };
     let said = |one: &&AtomicMigration| one.has_failed && one.is_initiator && !one.error.is_empty();
     let fault = listed
@@ -288,19 +286,19 @@ fn watch_migration(
             "slots {left} did not move to {} in {TRIES_MAX} tries: {}",
             to.address, batch.fault
         );
-        return ClusterDecision::record(scene.work_with(|slots| {
+        return ClusterDecision::record(input.work_with(|slots| {
             slots.fail(why);
             finished(slots);
         }));
     }
-    let waits = pause(scene, &batch).or_else(|| [from, to].into_iter().find_map(|node| not_ready(picture, node)));
+    let waits = pause(input, &batch).or_else(|| [from, to].into_iter().find_map(|node| not_ready(picture, node)));
     waits
-        .or_else(|| start(scene, batch, left, [from, to]))
+        .or_else(|| start(input, batch, left, [from, to]))
         .unwrap_or(ClusterDecision::Idle)
 }
 
 fn start(
-    scene: &ClusterInput<'_>,
+    input: &ClusterInput<'_>,
     mut batch: SlotBatch,
     slots: Slots,
     [from, to]: [&ObservedClusterNode; 2],
@@ -308,7 +306,7 @@ fn start(
     let (giver, taker) = (from.report()?, to.report()?);
     let Some(way) = giver.instance_info.atomic_migration_protocol_with(&taker.instance_info) else {
         // A successor runs another release, or a module was loaded.
-        return Some(ClusterDecision::record(scene.work_with(|slots| slots.batch = None)));
+        return Some(ClusterDecision::record(input.work_with(|slots| slots.batch = None)));
     };
     let kind = OrderKind::Migrate {
         way,
@@ -319,7 +317,7 @@ fn start(
         AtomicMigrationProtocol::Redis => ClusterOrder::new(to.address, taker, kind),
         AtomicMigrationProtocol::Valkey => ClusterOrder::new(from.address, giver, kind),
     };
-    (batch.tries, batch.at) = (batch.tries + 1, scene.times.log);
-    let work = scene.work_with(|slots| slots.batch = Some(batch));
+    (batch.tries, batch.at) = (batch.tries + 1, input.times.log);
+    let work = input.work_with(|slots| slots.batch = Some(batch));
     Some(ClusterDecision::record_and_order(work, vec![order]))
 }

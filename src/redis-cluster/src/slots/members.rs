@@ -14,10 +14,10 @@ use crate::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind, spare_blocke
 const LEAVE_AT_ONCE: usize = 8;
 
 /// Plans the next orders for all joining nodes; [`ClusterDecision::Idle`] once they all have their roles.
-pub(super) fn join(scene: &ClusterInput<'_>, joining: &[JoiningNode]) -> ClusterDecision {
+pub(super) fn join(input: &ClusterInput<'_>, joining: &[JoiningNode]) -> ClusterDecision {
     let (mut orders, mut waits) = (Vec::new(), ClusterDecision::Idle);
     for node in joining {
-        match join_one(scene, node) {
+        match join_one(input, node) {
             ClusterDecision::Step(step) => orders.extend(step.orders),
             ClusterDecision::Idle => {}
             other => waits = other,
@@ -30,13 +30,13 @@ pub(super) fn join(scene: &ClusterInput<'_>, joining: &[JoiningNode]) -> Cluster
     }
 }
 
-fn join_one(scene: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
-    let (picture, address) = (scene.snapshot, node.address);
-    let Some(own) = scene.joining_node(&node.id, node.address) else {
+fn join_one(input: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
+    let (picture, address) = (input.snapshot, node.address);
+    let Some(own) = input.joining_node(&node.id, node.address) else {
         return ClusterDecision::Blocked(format!("the new node {address} does not answer"));
     };
     let order = |kind| ClusterOrder::new(address, own, kind);
-    if !scene.has_met(&node.id, node.address) {
+    if !input.has_met(&node.id, node.address) {
         let first = picture
             .primaries()
             .find_map(|(.., node)| Some((node.address, node.report()?)));
@@ -94,38 +94,38 @@ fn join_one(scene: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
 }
 
 /// Whether a node that was replaced or has left still runs under its id.
-fn still_runs(scene: &ClusterInput<'_>, id: &ClusterNodeId) -> bool {
-    let mut retired = scene.cluster.work.retired.iter().filter(|(other, _)| other == id);
+fn still_runs(input: &ClusterInput<'_>, id: &ClusterNodeId) -> bool {
+    let mut retired = input.cluster.work.retired.iter().filter(|(other, _)| other == id);
     // Its address is asked only from the look after its retirement on.
     retired.any(|(_, address)| {
-        !scene.snapshot.outside.contains_key(address) || scene.outside(*address).is_some_and(|its| its.view.id == *id)
+        !input.snapshot.outside.contains_key(address) || input.outside(*address).is_some_and(|its| its.view.id == *id)
     })
 }
 
 /// Whether a shard has given its last slot away.
-fn is_gone(scene: &ClusterInput<'_>, shard: ShardNumber) -> bool {
-    scene.snapshot.uncovered.is_empty() && !scene.snapshot.shards.contains_key(&shard)
+fn is_gone(input: &ClusterInput<'_>, shard: ShardNumber) -> bool {
+    input.snapshot.uncovered.is_empty() && !input.snapshot.shards.contains_key(&shard)
 }
 
 /// Retires the nodes that may go now; `replace` resets them and has them forgotten. [`ClusterDecision::Idle`] if only shards with slots are left.
-pub(super) fn leave(scene: &ClusterInput<'_>, slots: &SlotWork) -> ClusterDecision {
-    let (picture, leaving) = (scene.snapshot, &slots.plan.leaving);
-    let mut retired = scene.cluster.work.retired.iter();
+pub(super) fn leave(input: &ClusterInput<'_>, slots: &SlotWork) -> ClusterDecision {
+    let (picture, leaving) = (input.snapshot, &slots.plan.leaving);
+    let mut retired = input.cluster.work.retired.iter();
     if let Some((_, address)) = retired.find(|(id, _)| leaving.contains_key(id)) {
         return ClusterDecision::Blocked(format!("{address} is reset once it has no keys that other nodes lack"));
     }
-    let (mut work, mut waits) = (scene.work(), ClusterDecision::Idle);
+    let (mut work, mut waits) = (input.work(), ClusterDecision::Idle);
     let nodes = leaving
         .iter()
         .filter_map(|(id, after)| Some((id, picture.nodes.get(id)?, *after)));
-    let due = nodes.filter(|(id, _, after)| after.is_none_or(|shard| is_gone(scene, shard)) && !picture.is_primary(id));
+    let due = nodes.filter(|(id, _, after)| after.is_none_or(|shard| is_gone(input, shard)) && !picture.is_primary(id));
     for (id, node, after) in due.take(LEAVE_AT_ONCE) {
         let keeps_copy = |shard| {
             picture
                 .in_sync_replicas(shard)
                 .any(|(copy, _)| !leaving.contains_key(copy))
         };
-        let needs_none = after.is_some() || scene.cluster.config.shape.replicas == Some(0);
+        let needs_none = after.is_some() || input.cluster.config.shape.replicas == Some(0);
         match needs_none || node.shard.is_none_or(keeps_copy) {
             true => retire(&mut work, id, node.address),
             false => {
@@ -133,7 +133,7 @@ pub(super) fn leave(scene: &ClusterInput<'_>, slots: &SlotWork) -> ClusterDecisi
             }
         }
     }
-    if work == scene.cluster.work {
+    if work == input.cluster.work {
         waits
     } else {
         ClusterDecision::record(work)
@@ -142,44 +142,44 @@ pub(super) fn leave(scene: &ClusterInput<'_>, slots: &SlotWork) -> ClusterDecisi
 
 /// Removes nodes that have joined or left from the plan. If one cannot join, the plan is dropped,
 /// and a new one is made.
-pub(super) fn drop_ended(scene: &ClusterInput<'_>, work: &mut ClusterWork, slots: &mut SlotWork) {
-    let (picture, plan) = (scene.snapshot, &mut slots.plan);
+pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork, slots: &mut SlotWork) {
+    let (picture, plan) = (input.snapshot, &mut slots.plan);
     for shard in Vec::from_iter(plan.leaving.values().flatten().copied()) {
         let nodes = picture.nodes.iter().filter(|(_, node)| node.shard == Some(shard));
         plan.leaving.extend(nodes.map(|(id, _)| (id.clone(), Some(shard))));
     }
     plan.leaving.retain(|id, after| match picture.nodes.get(id) {
         Some(node) => !picture.is_primary(id) || node.shard == *after,
-        None => still_runs(scene, id),
+        None => still_runs(input, id),
     });
     let has_shard = |node: &JoiningNode| picture.nodes.get(&node.id).is_some_and(|node| node.shard.is_some());
     let is_down = |node: &JoiningNode| picture.nodes.get(&node.id).is_some_and(|node| node.down_ms().is_some());
     plan.joining
-        .retain(|node| !has_shard(node) || !is_down(node) && join_one(scene, node) != ClusterDecision::Idle);
+        .retain(|node| !has_shard(node) || !is_down(node) && join_one(input, node) != ClusterDecision::Idle);
     let has_failed = |node: &JoiningNode| match picture.nodes.contains_key(&node.id) {
         true => is_down(node),
         false if !picture.outside.contains_key(&node.address) => false,
         false => {
-            scene.joining_node(&node.id, node.address).is_none()
-                || !scene.has_met(&node.id, node.address) && spare_blocker(scene, node.address, None).is_some()
+            input.joining_node(&node.id, node.address).is_none()
+                || !input.has_met(&node.id, node.address) && spare_blocker(input, node.address, None).is_some()
         }
     };
     if slots.ends.is_none() && !plan.joining.iter().any(has_failed) {
         return;
     }
     for node in std::mem::take(&mut plan.joining) {
-        if !has_shard(&node) && scene.has_met(&node.id, node.address) {
+        if !has_shard(&node) && input.has_met(&node.id, node.address) {
             retire(work, &node.id, node.address);
         }
     }
     plan.moves.clear();
     plan.leaving
-        .retain(|id, after| after.is_some_and(|shard| is_gone(scene, shard)) && !work.is_retired(id));
+        .retain(|id, after| after.is_some_and(|shard| is_gone(input, shard)) && !work.is_retired(id));
 }
 
 /// Notes the nodes that are down while slots move, until they have a role again.
-pub(super) fn note_absent(scene: &ClusterInput<'_>, work: &mut ClusterWork) {
-    let picture = scene.snapshot;
+pub(super) fn note_absent(input: &ClusterInput<'_>, work: &mut ClusterWork) {
+    let picture = input.snapshot;
     let down = picture
         .nodes
         .iter()
@@ -188,7 +188,7 @@ pub(super) fn note_absent(scene: &ClusterInput<'_>, work: &mut ClusterWork) {
         .extend(down.filter_map(|(id, node)| Some((id.clone(), node.shard?))));
     work.absent.retain(|id, shard| {
         let has_role = |its: &ClusterNodeReport| its.view.own.primary.is_some() || picture.is_primary(id);
-        !is_gone(scene, *shard)
+        !is_gone(input, *shard)
             && picture
                 .nodes
                 .get(id)
@@ -199,9 +199,9 @@ pub(super) fn note_absent(scene: &ClusterInput<'_>, work: &mut ClusterWork) {
 /// Makes former primaries that came back without a role replicas of their successors. Redis does
 /// that itself only if the successor has all their former slots. Otherwise they keep the keys of
 /// slots that were migrating, and only an empty primary can become a replica.
-pub(super) fn reattach_former_primaries(scene: &ClusterInput<'_>) -> ClusterDecision {
-    let orders = scene.cluster.work.absent.iter().filter_map(|(id, shard)| {
-        let (node, (primary, successor)) = (scene.snapshot.nodes.get(id)?, scene.snapshot.primary(*shard)?);
+pub(super) fn reattach_former_primaries(input: &ClusterInput<'_>) -> ClusterDecision {
+    let orders = input.cluster.work.absent.iter().filter_map(|(id, shard)| {
+        let (node, (primary, successor)) = (input.snapshot.nodes.get(id)?, input.snapshot.primary(*shard)?);
         let own = node.report().filter(|own| own.view.own.slots.is_empty())?;
         let kind = match own.instance_info.keys {
             0 => OrderKind::Copy(primary.clone()),
@@ -213,7 +213,7 @@ pub(super) fn reattach_former_primaries(scene: &ClusterInput<'_>) -> ClusterDeci
         let is_known = own.view.line(primary)?.primary.is_none();
         is_known.then(|| ClusterOrder::new(node.address, own, kind))
     });
-    let orders = Vec::from_iter(orders.filter(|_| scene.instability().is_none()));
+    let orders = Vec::from_iter(orders.filter(|_| input.instability().is_none()));
     if orders.is_empty() {
         ClusterDecision::Idle
     } else {
@@ -224,7 +224,7 @@ pub(super) fn reattach_former_primaries(scene: &ClusterInput<'_>) -> ClusterDeci
 /// Whether the keys of a former primary are from a snapshot that is not newer than what its successor had when it took over. Each of them
 /// has a later state elsewhere, or was deleted. Keys from an append-only file, or of a process that only hung, may be the only copies.
 fn has_outdated_keys(former: &InstanceInfo, successor: &InstanceInfo) -> bool {
-    let continued = |facts: &InstanceInfo| facts.lineage.as_ref()?.replid2.clone();
+    let continued = |info: &InstanceInfo| info.lineage.as_ref()?.replid2.clone();
     let is_older = match continued(successor) {
         // A successor that was restarted does not show what it took over.
         None => false,

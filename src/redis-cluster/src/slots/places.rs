@@ -29,7 +29,7 @@ enum SpareStrategy {
 }
 
 struct SpareSelection<'a> {
-    scene: &'a ClusterInput<'a>,
+    input: &'a ClusterInput<'a>,
     care: SpareStrategy,
     free: Vec<(Address, &'a ClusterNodeReport)>,
     chosen: Vec<JoiningNode>,
@@ -37,30 +37,30 @@ struct SpareSelection<'a> {
 
 /// Chooses the spares that join, each new primary before its replicas. No host gets two nodes of
 /// one shard.
-pub(super) fn choose(scene: &ClusterInput<'_>, wanted: &NodesNeeded) -> Result<Vec<JoiningNode>, String> {
+pub(super) fn choose(input: &ClusterInput<'_>, wanted: &NodesNeeded) -> Result<Vec<JoiningNode>, String> {
     let (mut free, mut faults) = (Vec::new(), Vec::new());
-    for address in scene.cluster.spares() {
-        let drained = || scene.is_drained(address).then(|| "stands on a drained host".to_owned());
+    for address in input.cluster.spares() {
+        let drained = || input.is_drained(address).then(|| "stands on a drained host".to_owned());
         match (
-            spare_blocker(scene, address, None).or_else(drained),
-            scene.outside(address),
+            spare_blocker(input, address, None).or_else(drained),
+            input.outside(address),
         ) {
             (None, Some(answers)) => free.push((address, answers)),
             (why, _) => faults.push(format!("; {address} {}", why.unwrap_or_default())),
         }
     }
     // Nodes that were added by hand, or by work that a restore has forgotten.
-    let idle = scene
+    let idle = input
         .snapshot
         .reachable_nodes()
         .filter(|(node, its)| node.shard.is_none() && its.instance_info.keys == 0);
-    let idle = idle.filter(|(node, _)| !scene.is_drained(node.address));
+    let idle = idle.filter(|(node, _)| !input.is_drained(node.address));
     free.extend(idle.map(|(node, answers)| (node.address, answers)));
     let found = [SpareStrategy::Spread, SpareStrategy::Enough]
         .into_iter()
         .find_map(|care| {
             let choice = SpareSelection {
-                scene,
+                input,
                 care,
                 free: free.clone(),
                 chosen: Vec::new(),
@@ -82,14 +82,14 @@ pub(super) fn choose(scene: &ClusterInput<'_>, wanted: &NodesNeeded) -> Result<V
 
 impl<'a> SpareSelection<'a> {
     fn all(mut self, wanted: &NodesNeeded) -> Option<Vec<JoiningNode>> {
-        let picture = self.scene.snapshot;
+        let picture = self.input.snapshot;
         for shard in &wanted.lacking {
             let (id, primary) = picture.primary(*shard)?;
             let hosts = picture.replicas(*shard).map(|(_, node)| node.address.ip);
             let hosts = hosts.chain([primary.address.ip]).collect();
-            let scene = self.scene;
+            let input = self.input;
             self.replica(id, hosts, |address, _| {
-                spare_blocker(scene, address, Some(*shard)).is_none()
+                spare_blocker(input, address, Some(*shard)).is_none()
             })?;
         }
         for _ in 0..wanted.new_shards {
@@ -119,10 +119,10 @@ impl<'a> SpareSelection<'a> {
     }
 
     fn primary(&mut self) -> Option<(Address, &'a ClusterNodeReport)> {
-        let present = self.scene.snapshot.primaries().map(|(.., node)| node.address.ip);
+        let present = self.input.snapshot.primaries().map(|(.., node)| node.address.ip);
         let new = self.chosen.iter().filter(|node| node.copies.is_none());
         let hosts: Vec<IpAddr> = present.chain(new.map(|node| node.address.ip)).collect();
-        let zones = Zones::of(self.scene.state);
+        let zones = Zones::of(self.input.state);
         let primaries = (0..self.free.len()).filter(|place| self.free[*place].1.view.own.primary.is_none());
         let place = primaries.min_by_key(|place| {
             let (host, is_spare) = (self.free[*place].0.ip, self.free[*place].1.view.others.is_empty());
@@ -144,7 +144,7 @@ impl<'a> SpareSelection<'a> {
     ) -> Option<()> {
         let chosen = self.chosen.iter().filter(|node| node.copies.as_ref() == Some(of));
         hosts.extend(chosen.map(|node| node.address.ip));
-        let zones = Zones::of(self.scene.state);
+        let zones = Zones::of(self.input.state);
         let free = self.free.iter().enumerate();
         let free = free.filter(|(_, (address, answers))| !hosts.contains(&address.ip) && fits(*address, answers));
         let (place, _) = free.min_by_key(|(_, (address, answers))| {
@@ -163,8 +163,8 @@ impl<'a> SpareSelection<'a> {
 
 /// Returns the replicas of a shard beyond `wanted`. Replicas that are in sync, and on other hosts
 /// and zones than the rest, stay.
-pub(super) fn surplus(scene: &ClusterInput<'_>, shard: ShardNumber, wanted: usize) -> Vec<ClusterNodeId> {
-    let (picture, zones) = (scene.snapshot, Zones::of(scene.state));
+pub(super) fn surplus(input: &ClusterInput<'_>, shard: ShardNumber, wanted: usize) -> Vec<ClusterNodeId> {
+    let (picture, zones) = (input.snapshot, Zones::of(input.state));
     let mut hosts = Vec::from_iter(picture.primary(shard).map(|(_, node)| node.address.ip));
     let mut left = Vec::from_iter(picture.replicas(shard));
     for _ in 0..wanted.min(left.len()) {

@@ -40,11 +40,11 @@ struct PlannedShard<'a> {
     number: Option<ShardNumber>,
     id: ClusterNodeId,
     address: Address,
-    facts: &'a InstanceInfo,
+    info: &'a InstanceInfo,
 }
 
 struct SlotPlanner<'a> {
-    scene: &'a ClusterInput<'a>,
+    input: &'a ClusterInput<'a>,
     /// Slot sizes, indexed by slot number.
     sizes: Vec<SlotSize>,
     sides: Vec<PlannedShard<'a>>,
@@ -61,23 +61,23 @@ enum DescriptionScope {
 }
 
 /// Whether the plan for a goal may move slots, and so needs their sizes.
-pub fn needs_sizes(scene: &ClusterInput<'_>, goal: SlotGoal) -> bool {
-    let wanted = scene.cluster.config.shape.shards.map(usize::from);
+pub fn needs_sizes(input: &ClusterInput<'_>, goal: SlotGoal) -> bool {
+    let wanted = input.cluster.config.shape.shards.map(usize::from);
     match goal {
         SlotGoal::Close | SlotGoal::Found => false,
         SlotGoal::Even(_) | SlotGoal::EvenShape => true,
-        SlotGoal::Shape => wanted.is_some_and(|wanted| wanted != scene.snapshot.shards.len()),
+        SlotGoal::Shape => wanted.is_some_and(|wanted| wanted != input.snapshot.shards.len()),
     }
 }
 
 /// Plans the node changes and slot moves that reach `goal`.
-pub fn plan_slots(scene: &ClusterInput<'_>, goal: SlotGoal, sizes: &SlotSizes) -> PlannedSlots {
-    plan(scene, goal, sizes, DescriptionScope::NodesAndData)
+pub fn plan_slots(input: &ClusterInput<'_>, goal: SlotGoal, sizes: &SlotSizes) -> PlannedSlots {
+    plan(input, goal, sizes, DescriptionScope::NodesAndData)
 }
 
-fn plan(scene: &ClusterInput<'_>, goal: SlotGoal, sizes: &SlotSizes, described: DescriptionScope) -> PlannedSlots {
+fn plan(input: &ClusterInput<'_>, goal: SlotGoal, sizes: &SlotSizes, described: DescriptionScope) -> PlannedSlots {
     let mut planner = SlotPlanner {
-        scene,
+        input,
         sizes: Vec::from_iter((0..Slots::COUNT).map(|slot| sizes.get(&slot).copied().unwrap_or_default())),
         sides: Vec::new(),
         described,
@@ -93,19 +93,19 @@ fn plan(scene: &ClusterInput<'_>, goal: SlotGoal, sizes: &SlotSizes, described: 
 }
 
 /// Plans a new Redis Cluster as if its only node, which has no slots yet, had all of them.
-pub fn plan_bootstrap(scene: &ClusterInput<'_>) -> PlannedSlots {
-    let mut picture = RedisClusterSnapshot::clone(scene.snapshot);
+pub fn plan_bootstrap(input: &ClusterInput<'_>) -> PlannedSlots {
+    let mut picture = RedisClusterSnapshot::clone(input.snapshot);
     if let Some((id, node)) = picture.nodes.iter_mut().next() {
         (node.shard, node.slots, picture.uncovered) = (Some(1), Slots::all(), Slots::default());
         let (primary, replicas) = (id.clone(), Vec::new());
         picture.shards.insert(1, Shard { primary, replicas });
     }
     let picture = &picture;
-    let scene = ClusterInput {
+    let input = ClusterInput {
         snapshot: picture,
-        ..*scene
+        ..*input
     };
-    let mut planned = plan(&scene, SlotGoal::Shape, &SlotSizes::new(), DescriptionScope::Nodes);
+    let mut planned = plan(&input, SlotGoal::Shape, &SlotSizes::new(), DescriptionScope::Nodes);
     let first = picture.nodes.values().map(|node| format!("first     {}", node.address));
     planned.lines.splice(0..0, first);
     planned
@@ -123,18 +123,18 @@ impl<'a> SlotPlanner<'a> {
     }
 
     fn plan(&mut self, goal: SlotGoal) -> Result<(), String> {
-        let (scene, picture) = (self.scene, self.scene.snapshot);
+        let (input, picture) = (self.input, self.input.snapshot);
         if !picture.uncovered.is_empty() {
             return Err(format!("slots {} have no owner", picture.uncovered));
         }
         for (number, id, node) in picture.primaries() {
             let (number, id, address) = (Some(number), id.clone(), node.address);
-            let facts = node.info().ok_or_else(|| format!("{address} does not answer"))?;
+            let info = node.info().ok_or_else(|| format!("{address} does not answer"))?;
             self.sides.push(PlannedShard {
                 number,
                 id,
                 address,
-                facts,
+                info,
             });
         }
         let mut owners = SlotOwners {
@@ -150,7 +150,7 @@ impl<'a> SlotPlanner<'a> {
             SlotGoal::Even(measure) => measure,
             _ => self.shape(&mut owners).map(|()| BalanceMetric::Memory)?,
         };
-        match needs_sizes(scene, goal) {
+        match needs_sizes(input, goal) {
             true => self.moves(owners, goal, measure),
             false => Ok(()),
         }
@@ -158,7 +158,7 @@ impl<'a> SlotPlanner<'a> {
 
     /// Chooses the nodes that join and leave. Of too many shards, those with the least data go.
     fn shape(&mut self, owners: &mut SlotOwners) -> Result<(), String> {
-        let (scene, picture, shape) = (self.scene, self.scene.snapshot, self.scene.cluster.config.shape);
+        let (input, picture, shape) = (self.input, self.input.snapshot, self.input.cluster.config.shape);
         let (present, totals) = (self.sides.len(), owners.totals(&self.weights(BalanceMetric::Memory)));
         let shards = shape.shards.map_or(present, usize::from);
         let mut by_size = Vec::from_iter(0..present);
@@ -178,21 +178,21 @@ impl<'a> SlotPlanner<'a> {
                 let nodes = shard.replicas.iter().chain([&shard.primary]);
                 leaving.extend(nodes.map(|id| (id.clone(), Some(*number))));
             } else if shape.replicas.is_some() {
-                let surplus = places::surplus(scene, *number, wanted.replicas);
+                let surplus = places::surplus(input, *number, wanted.replicas);
                 leaving.extend(surplus.into_iter().map(|id| (id, None)));
                 wanted
                     .lacking
                     .extend((shard.replicas.len()..wanted.replicas).map(|_| *number));
             }
         }
-        self.planned.plan.joining = places::choose(scene, &wanted)?;
+        self.planned.plan.joining = places::choose(input, &wanted)?;
         for node in self.planned.plan.joining.iter().filter(|node| node.copies.is_none()) {
-            let answers = scene.joining_node(&node.id, node.address);
+            let answers = input.joining_node(&node.id, node.address);
             self.sides.push(PlannedShard {
                 number: None,
                 id: node.id.clone(),
                 address: node.address,
-                facts: &answers
+                info: &answers
                     .ok_or_else(|| format!("{} does not answer", node.address))?
                     .instance_info,
             });
@@ -209,7 +209,7 @@ impl<'a> SlotPlanner<'a> {
     }
 
     fn describe_nodes(&mut self) {
-        let (picture, plan) = (self.scene.snapshot, self.planned.plan.clone());
+        let (picture, plan) = (self.input.snapshot, self.planned.plan.clone());
         let list = |addresses: Vec<Address>| Vec::from_iter(addresses.iter().map(Address::to_string)).join(", ");
         for side in 0..self.sides.len() {
             let PlannedShard {
@@ -240,17 +240,17 @@ impl<'a> SlotPlanner<'a> {
     }
 
     fn is_atomic(&self) -> bool {
-        let with_first = |side: &PlannedShard<'_>| side.facts.atomic_migration_protocol_with(self.sides[0].facts);
+        let with_first = |side: &PlannedShard<'_>| side.info.atomic_migration_protocol_with(self.sides[0].info);
         self.sides.iter().all(|side| with_first(side).is_some())
     }
 
     /// Returns why a slot cannot be moved.
     fn pinned(&self, slot: usize, is_atomic: bool) -> Option<String> {
-        let work = self.scene.cluster.work.slots.as_ref();
+        let work = self.input.cluster.work.slots.as_ref();
         let known = work.and_then(|work| work.pinned.as_ref());
         let known = known.filter(|(slots, _)| u16::try_from(slot).is_ok_and(|slot| slots.contains(slot)));
         let largest = self.sizes[slot].largest_key;
-        let is_big = !is_atomic && largest > big_key_bytes(self.scene.snapshot);
+        let is_big = !is_atomic && largest > big_key_bytes(self.input.snapshot);
         let big = || {
             format!(
                 "slot {slot} has a key of {}, which would block both nodes",
@@ -339,10 +339,10 @@ impl<'a> SlotPlanner<'a> {
             );
             let (giver, taker) = (&self.sides[from], &self.sides[to]);
             gets[to] += bytes;
-            let fault = migration_blocker(giver.facts, (taker.address, taker.facts), gets[to]);
+            let fault = migration_blocker(giver.info, (taker.address, taker.info), gets[to]);
             let fault = fault.filter(|_| unfit_takers.insert(to));
             self.planned.refused.extend(fault);
-            let is_atomic = giver.facts.atomic_migration_protocol_with(taker.facts).is_some();
+            let is_atomic = giver.info.atomic_migration_protocol_with(taker.info).is_some();
             atomic += u64::from(is_atomic);
             ms += match is_atomic {
                 true => bytes / ATOMIC_BYTES_PER_MS,
@@ -403,7 +403,7 @@ impl<'a> SlotPlanner<'a> {
     }
 
     fn describe_big_keys(&mut self, is_atomic: bool) {
-        let limit = big_key_bytes(self.scene.snapshot);
+        let limit = big_key_bytes(self.input.snapshot);
         let moving = Slots::union(self.planned.plan.moves.iter().map(|one| &one.slots));
         let big = (0..Slots::COUNT).filter(|slot| self.sizes[usize::from(*slot)].largest_key > limit);
         let big = Slots::of(big.filter(|slot| !is_atomic || moving.contains(*slot)));

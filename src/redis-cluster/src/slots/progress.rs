@@ -23,10 +23,10 @@ pub fn primary_for<'a>(
     node.shard.map_or(Some((id, node)), |shard| picture.primary(shard))
 }
 
-pub(crate) fn next(scene: &ClusterInput<'_>) -> ClusterDecision {
-    let (picture, name) = (scene.snapshot, &scene.cluster.name);
-    let returns = members::reattach_former_primaries(scene);
-    let Some(slots) = scene
+pub(crate) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
+    let (picture, name) = (input.snapshot, &input.cluster.name);
+    let returns = members::reattach_former_primaries(input);
+    let Some(slots) = input
         .cluster
         .work
         .slots
@@ -36,19 +36,19 @@ pub(crate) fn next(scene: &ClusterInput<'_>) -> ClusterDecision {
         return returns;
     };
     if slots.goal == SlotGoal::Found {
-        return found(scene);
+        return found(input);
     }
-    if let Some(why) = scene.unknown_node_blocker() {
+    if let Some(why) = input.unknown_node_blocker() {
         return ClusterDecision::Blocked(why);
     }
-    if scene.cluster.work.replacing.is_some() {
+    if input.cluster.work.replacing.is_some() {
         return ClusterDecision::InProgress("a node is replaced first".to_owned());
     }
-    if let Some(why) = scene.missing_primary() {
+    if let Some(why) = input.missing_primary() {
         return ClusterDecision::Blocked(why);
     }
     // Nodes disagree until all know the new ones.
-    let joins = members::join(scene, &slots.plan.joining);
+    let joins = members::join(input, &slots.plan.joining);
     if joins != ClusterDecision::Idle {
         return joins;
     }
@@ -61,36 +61,36 @@ pub(crate) fn next(scene: &ClusterInput<'_>) -> ClusterDecision {
             ),
         });
     }
-    if let Some(why) = scene.instability() {
+    if let Some(why) = input.instability() {
         return ClusterDecision::Blocked(why);
     }
     if let Some(first) = slots.plan.moves.first() {
-        return batches::begin(scene, first);
+        return batches::begin(input, first);
     }
-    match members::leave(scene, slots) {
+    match members::leave(input, slots) {
         ClusterDecision::Idle => ClusterDecision::job(SlotJob::Plan),
         next => next,
     }
 }
 
 /// Gives all slots to the only node. Shards are added as to any other Redis Cluster.
-fn found(scene: &ClusterInput<'_>) -> ClusterDecision {
-    let Some((node, answers)) = scene.snapshot.reachable_nodes().next() else {
+fn found(input: &ClusterInput<'_>) -> ClusterDecision {
+    let Some((node, answers)) = input.snapshot.reachable_nodes().next() else {
         return ClusterDecision::Blocked("its first node does not answer".to_owned());
     };
     let is_empty = answers.instance_info.keys == 0 && answers.view.others.is_empty() && !answers.view.knows_slots();
     if is_empty {
         return ClusterDecision::order(vec![ClusterOrder::new(node.address, answers, OrderKind::Found)]);
     }
-    ClusterDecision::record(scene.work_with(|slots| match scene.snapshot.uncovered.is_empty() {
+    ClusterDecision::record(input.work_with(|slots| match input.snapshot.uncovered.is_empty() {
         true => slots.goal = SlotGoal::Shape,
         false => slots.fail(format!("{} is not empty any more", node.address)),
     }))
 }
 
 /// Returns the work updated with a new plan: it continues with that plan, finishes, or fails.
-pub fn adopt_slot_plan(scene: &ClusterInput<'_>, planned: PlannedSlots) -> ClusterWork {
-    let mut work = scene.work();
+pub fn adopt_slot_plan(input: &ClusterInput<'_>, planned: PlannedSlots) -> ClusterWork {
+    let mut work = input.work();
     let Some(mut slots) = work.slots.take() else {
         return work;
     };
@@ -118,13 +118,13 @@ pub fn adopt_slot_plan(scene: &ClusterInput<'_>, planned: PlannedSlots) -> Clust
 }
 
 /// Updates the plan to match the nodes, and ends work of which nothing is left.
-pub(crate) fn drop_ended(scene: &ClusterInput<'_>, work: &mut ClusterWork) {
-    members::note_absent(scene, work);
+pub(crate) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
+    members::note_absent(input, work);
     let Some(mut slots) = work.slots.take_if(|slots| slots.batch.is_none()) else {
         return;
     };
-    members::drop_ended(scene, work, &mut slots);
-    follow_primaries(scene.snapshot, &mut slots);
+    members::drop_ended(input, work, &mut slots);
+    follow_primaries(input.snapshot, &mut slots);
     let is_over = slots.plan.is_empty() && (slots.ends.is_some() || slots.goal == SlotGoal::Close);
     match is_over {
         true => work.halted = slots.ends.map(|end| AbortedSlotWork { goal: slots.goal, end }),

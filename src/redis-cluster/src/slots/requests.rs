@@ -38,9 +38,9 @@ pub fn unsettled_slots(picture: &RedisClusterSnapshot) -> Slots {
 }
 
 pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, found: &SlotFindings) {
-    let (scene, name) = (check.scene, &check.scene.cluster.name);
-    let slots = unsettled_slots(scene.snapshot);
-    let lost = scene.snapshot.uncovered.without(&slots);
+    let (input, name) = (check.input, &check.input.cluster.name);
+    let slots = unsettled_slots(input.snapshot);
+    let lost = input.snapshot.uncovered.without(&slots);
     if !lost.is_empty() {
         check.add_line(format!(
             "slots {lost} have no owner and no keys: CLUSTER ADDSLOTS gives them one"
@@ -49,15 +49,15 @@ pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, fou
     if slots.is_empty() {
         return check.add_line("no slot is open or disputed".to_owned());
     }
-    let work = scene.cluster.work.slots.as_ref();
+    let work = input.cluster.work.slots.as_ref();
     let is_busy = work.is_some_and(|work| work.batch.is_some());
     let busy =
         is_busy.then(|| format!("slots of {name} are on their way: cfgserver changes cancel {name} closes them"));
     check.refuse(
         [
-            scene.planned_work_blocker(),
+            input.planned_work_blocker(),
             busy,
-            scene.missing_primary(),
+            input.missing_primary(),
             found.error.clone(),
         ]
         .into_iter()
@@ -81,36 +81,36 @@ pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, fou
     // Work that waits for these slots goes on afterwards.
     let mut work = work
         .cloned()
-        .unwrap_or_else(|| SlotWork::new(SlotGoal::Close, scene.times.log));
+        .unwrap_or_else(|| SlotWork::new(SlotGoal::Close, input.times.log));
     work.batch = Some(SlotBatch {
         slots,
         keep,
-        at: scene.times.log,
+        at: input.times.log,
         ..SlotBatch::default()
     });
     check.work.begin_slot_work(work);
 }
 
 pub(crate) fn reshard(check: &mut ClusterPreflight<'_>, by: BalanceMetric, found: &SlotFindings) {
-    let (scene, picture) = (check.scene, check.scene.snapshot);
+    let (input, picture) = (check.input, check.input.snapshot);
     check.refuse_if_busy();
-    check.refuse(scene.unknown_node_blocker());
+    check.refuse(input.unknown_node_blocker());
     if picture.open_ms >= LEFT_OPEN_MS {
-        let (slots, name) = (&picture.open, &scene.cluster.name);
+        let (slots, name) = (&picture.open, &input.cluster.name);
         check.refuse([format!("slots {slots} are open: cfgserver redis-cluster close {name}")]);
     }
     if found.error.is_some() {
         return check.refuse(found.error.clone());
     }
     let goal = SlotGoal::Even(by);
-    let planned = plan_slots(scene, goal, &found.sizes);
+    let planned = plan_slots(input, goal, &found.sizes);
     planned.lines.into_iter().for_each(|line| check.add_line(line));
     check.refuse(planned.refused);
     if !planned.plan.is_empty() {
         check.work.begin_slot_work(SlotWork {
             plan: planned.plan,
             rounds: 1,
-            ..SlotWork::new(goal, scene.times.log)
+            ..SlotWork::new(goal, input.times.log)
         });
     }
 }

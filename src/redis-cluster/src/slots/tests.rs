@@ -262,8 +262,8 @@ fn come_back_with(bench: &mut MockCluster, history: &str, offset: u64) {
     come_back_alone(bench);
     for (node, history, offset) in [(1, history, offset), (4, "last", 100)] {
         let (replid, replid2) = (format!("of{node}").into(), Some(history.into()));
-        let facts = bench.info(node);
-        (facts.lineage, facts.second_offset) = (Some(Lineage { replid, replid2 }), offset);
+        let info = bench.info(node);
+        (info.lineage, info.second_offset) = (Some(Lineage { replid, replid2 }), offset);
     }
     (bench.info(1).keys, bench.info(1).loaded) = (7, LoadedKeys::Snapshot(20));
 }

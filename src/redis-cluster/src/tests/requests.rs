@@ -83,7 +83,7 @@ const TAKEOVER: &[ClusterTestCase] = &[
     ("one has no replica", |b| { lose_majority(b); b.kill(4) }, "ok: ..no replica has its data..5000 slots stay unserved.."),
     ("none has", |b| { lose_majority(b); b.kill(4); b.kill(5) }, "refused: too few of the dead primaries have a replica.."),
     ("replicas that are back empty",
-        |b| { lose_majority(b); for node in [4, 5] { let facts = b.info(node); (facts.keys, facts.primary_link_down_ms) = (0, None) } },
+        |b| { lose_majority(b); for node in [4, 5] { let info = b.info(node); (info.keys, info.primary_link_down_ms) = (0, None) } },
         "refused: too few of the dead primaries have a replica.."),
     ("no node answers", |b| (1..=6).for_each(|node| b.cut(node)), "refused: no node of carts answers.."),
     ("paused", |b| { lose_majority(b); b.switch(PlannedWorkMode::Paused) }, "refused: planned work is paused.."),

@@ -199,9 +199,9 @@ const RECOVERIES: &[ClusterTestCase] = &[
     ("neighbours reach one again", |b| { given_up(b); b.revive(2); b.cut(2) }, "wait: shard 2: other nodes still reach its primary"),
     ("the word of the operator expires", |b| { given_up(b); b.advance(120_000) }, "record []"),
     ("a new address", |b| b.readdress(4), "1 CLUSTER MEET h9 7004"),
-    ("a replica asks a former address", |b| { let facts = b.info(4); (facts.primary, facts.primary_link_up) = (Some(at(8)), false) }, "4 CLUSTER REPLICATE #1"),
+    ("a replica asks a former address", |b| { let info = b.info(4); (info.primary, info.primary_link_up) = (Some(at(8)), false) }, "4 CLUSTER REPLICATE #1"),
     ("and its primary is empty",
-        |b| { let facts = b.info(4); (facts.primary, facts.primary_link_up) = (Some(at(8)), false); b.info(1).keys = 0 }, "rest"),
+        |b| { let info = b.info(4); (info.primary, info.primary_link_up) = (Some(at(8)), false); b.info(1).keys = 0 }, "rest"),
 ];
 
 #[test]

@@ -13,9 +13,9 @@ use cfgserver_model::Fork;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::writes::CommandEffect;
 
+use crate::replication::diverged_writes::{BacklogInfo, BacklogRange, CONNECT_TIMEOUT, DivergedWritesError};
+use crate::replication::expiry_tracker::{ByKey, CLOCK_SKEW_MS, hash_of};
 use crate::replication::key_changes::{KeyLifetime, key_changes};
-use crate::replication::key_lives::{ByKey, CLOCK_SKEW_MS, hash_of};
-use crate::replication::own_writes::{BacklogInfo, BacklogRange, CONNECT_TIMEOUT, DivergedWritesError};
 use crate::replication::{DeletedKey, DeletionCause, DeletionLookup};
 use crate::{InstanceTarget, Link, LinkError, request};
 

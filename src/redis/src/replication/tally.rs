@@ -9,7 +9,7 @@ use cfgserver_model::resp::encode_request;
 use cfgserver_model::writes::CommandEffect;
 use cfgserver_relay::is_relay_key;
 
-use crate::replication::key_lives::hash_of;
+use crate::replication::expiry_tracker::hash_of;
 use crate::replication::{CommandReader, DeletionCause, ExpiryTracker, StreamCommand};
 
 /// Size of the chunks in which commands are emitted.

@@ -45,22 +45,22 @@ impl Backlog {
 
     /// Builds a backlog from an instance's `INFO`, or explains why a keeper cannot replicate from
     /// it. `first` is the offset of the backlog's first byte, if it has one.
-    pub fn read(facts: &InstanceInfo, first: Option<u64>) -> Result<Self, &'static str> {
-        if facts.loading || (facts.role == Role::Replica && !facts.primary_link_up) {
+    pub fn read(info: &InstanceInfo, first: Option<u64>) -> Result<Self, &'static str> {
+        if info.loading || (info.role == Role::Replica && !info.primary_link_up) {
             return Err("it has no link to its primary");
         }
-        let lineage = facts.lineage.as_ref();
+        let lineage = info.lineage.as_ref();
         let lineage = lineage.ok_or("it is older than Redis 4.0, or shows no replication ids")?;
-        if FAULTY.contains(&facts.release.version()) {
+        if FAULTY.contains(&info.release.version()) {
             return Err("Redis 6.0.0 to 6.0.3 change their history: upgrade it");
         }
         let former = lineage.replid2.as_ref();
         Ok(Self {
             id: lineage.replid.to_string(),
-            former: former.map(|former| (former.to_string(), facts.second_offset)),
+            former: former.map(|former| (former.to_string(), info.second_offset)),
             first: first.ok_or(Self::MISSING)?,
-            next: facts.primary_offset + 1,
-            role: facts.role,
+            next: info.primary_offset + 1,
+            role: info.role,
             has_room: false,
         })
     }

@@ -46,8 +46,8 @@ impl SourcePrimaryInfo {
 
 /// Whether this instance would count a keeper for `min-replicas-to-write`, and so accept writes
 /// that no other instance has.
-pub fn counts_keepers(facts: &InstanceInfo) -> bool {
-    facts.role == Role::Primary && facts.needs_replicas
+pub fn counts_keepers(info: &InstanceInfo) -> bool {
+    info.role == Role::Primary && info.needs_replicas
 }
 
 #[cfg(test)]

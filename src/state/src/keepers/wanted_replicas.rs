@@ -31,12 +31,12 @@ impl MinReplicasStatus {
     ) -> Option<Self> {
         let seen = may_have_keeper(group, regions).then(|| seen(group.id))?;
         let primary = seen.get(&group.primary)?;
-        let counts = |seen: &Sighting| seen.last_info.as_ref().is_some_and(|facts| facts.needs_replicas);
+        let counts = |seen: &Sighting| seen.last_info.as_ref().is_some_and(|info| info.needs_replicas);
         let primary = Some(primary).filter(|primary| counts(primary))?;
         let home = regions.of_ip(group.primary.ip);
         let is_in_sync = |seen: &Sighting| {
-            let facts = seen.last_info.as_deref().filter(|facts| facts.role == Role::Replica);
-            let follows = facts.is_some_and(|facts| facts.is_streaming() && facts.primary == Some(group.primary));
+            let info = seen.last_info.as_deref().filter(|info| info.role == Role::Replica);
+            let follows = info.is_some_and(|info| info.is_streaming() && info.primary == Some(group.primary));
             follows && seen.verdict == Verdict::Up && now.since(seen.reply_at) < SILENT_MS
         };
         let at_home = group.replicas().filter(|(address, _)| {

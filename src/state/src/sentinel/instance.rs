@@ -202,8 +202,8 @@ impl ReplicaEntry<'_> {
     /// Whether `SENTINEL REPLICAS` lists the replica, which can opt out with `replica-announced
     /// no`.
     pub fn announced(&self) -> bool {
-        let facts = self.sighting.and_then(|sighting| sighting.last_info.as_ref());
-        facts.is_none_or(|facts| facts.announced)
+        let info = self.sighting.and_then(|sighting| sighting.last_info.as_ref());
+        info.is_none_or(|info| info.announced)
     }
 
     pub fn render(&self) -> Reply {
@@ -224,35 +224,35 @@ impl ReplicaEntry<'_> {
     }
 
     fn replication_fields(&self, fields: &mut EntryFields) {
-        let facts = self.sighting.and_then(|sighting| sighting.last_info.as_ref());
-        let up = facts.is_some_and(|facts| facts.primary_link_up);
-        let down_ms = match facts {
+        let info = self.sighting.and_then(|sighting| sighting.last_info.as_ref());
+        let up = info.is_some_and(|info| info.primary_link_up);
+        let down_ms = match info {
             // Never connected: Redis shows -1 second.
-            Some(facts) if !up => facts.primary_link_down_ms.map_or(-1000, |ms| ms as i64),
+            Some(info) if !up => info.primary_link_down_ms.map_or(-1000, |ms| ms as i64),
             _ => 0,
         };
         fields.put("master-link-down-time", down_ms);
         fields.put("master-link-status", if up { "ok" } else { "err" });
-        self.primary_fields(fields, facts.map(|facts| &**facts));
-        let priority = facts.and_then(|facts| facts.priority).or(self.member.priority);
+        self.primary_fields(fields, info.map(|info| &**info));
+        let priority = info.and_then(|info| info.priority).or(self.member.priority);
         fields.put("slave-priority", priority.unwrap_or(100));
-        fields.put("slave-repl-offset", facts.map_or(0, |facts| facts.replica_offset));
+        fields.put("slave-repl-offset", info.map_or(0, |info| info.replica_offset));
         fields.put("replica-announced", u8::from(self.announced()));
     }
 
     /// Writes `master-host` and `master-port`. Some clients ignore chained replicas, so one behind
     /// a bridge or a keeper is shown as replicating from the primary.
-    fn primary_fields(&self, fields: &mut EntryFields, facts: Option<&InstanceInfo>) {
+    fn primary_fields(&self, fields: &mut EntryFields, info: Option<&InstanceInfo>) {
         let group = self.group;
-        if facts.is_some_and(|facts| group.upstream_bridge(facts).is_some() || group.replicates_from_keeper(facts)) {
+        if info.is_some_and(|info| group.upstream_bridge(info).is_some() || group.replicates_from_keeper(info)) {
             let place = group.primary_endpoint(self.naming);
             fields.put("master-host", place.host());
             fields.put("master-port", place.address.port);
             return;
         }
-        let host = facts.map_or("", |facts| facts.primary_host.as_str());
+        let host = info.map_or("", |info| info.primary_host.as_str());
         fields.put("master-host", if host.is_empty() { "?" } else { host });
-        fields.put("master-port", facts.map_or(0, |facts| facts.primary_port));
+        fields.put("master-port", info.map_or(0, |info| info.primary_port));
     }
 
     fn own_fields(&self, fields: &mut EntryFields) {
@@ -322,7 +322,7 @@ pub fn node_role_name(role: NodeRole) -> &'static str {
 fn run_id<'a>(sighting: Option<&'a Sighting>, member: Option<&'a Member>) -> &'a str {
     let seen = sighting
         .and_then(|sighting| sighting.last_info.as_ref())
-        .map(|facts| &facts.run_id);
+        .map(|info| &info.run_id);
     let recorded = member.and_then(|member| member.run_id.as_ref());
     seen.or(recorded).map_or("", RunId::as_str)
 }
@@ -398,8 +398,8 @@ impl EntryFields {
 
     fn reported(&mut self, sighting: Option<&Sighting>, expected: Role, now: Instant) {
         let age = |then: Option<Instant>| then.map_or(0, |then| now.since(then));
-        let facts = sighting.and_then(|sighting| sighting.last_info.as_ref());
-        let role = match facts.map_or(expected, |facts| facts.role) {
+        let info = sighting.and_then(|sighting| sighting.last_info.as_ref());
+        let role = match info.map_or(expected, |info| info.role) {
             Role::Primary => "master",
             Role::Replica => "slave",
         };

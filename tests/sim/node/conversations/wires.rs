@@ -208,8 +208,8 @@ struct ObservedOrderLink {
 }
 
 impl InstanceConnection for ObservedOrderLink {
-    fn facts(&self) -> &InstanceInfo {
-        self.link.facts()
+    fn last_info(&self) -> &InstanceInfo {
+        self.link.last_info()
     }
 
     fn send<'a>(

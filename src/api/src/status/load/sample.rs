@@ -25,15 +25,15 @@ pub(super) struct Counter {
 }
 
 impl Counter {
-    fn after(last: Option<Self>, facts: &InstanceInfo, at: Instant) -> Self {
-        let total = facts.requests.total;
+    fn after(last: Option<Self>, info: &InstanceInfo, at: Instant) -> Self {
+        let total = info.requests.total;
         let per_second = match last {
             Some(last) if at.since(last.at) < RATE_MS_MIN => return last,
             // Without a restart or CONFIG RESETSTAT.
-            Some(last) if total >= last.total && facts.uptime_s >= at.since(last.at) / 1_000 => {
+            Some(last) if total >= last.total && info.uptime_s >= at.since(last.at) / 1_000 => {
                 (total - last.total).saturating_mul(1_000) / at.since(last.at)
             }
-            _ => facts.requests.per_second,
+            _ => info.requests.per_second,
         };
         Self { total, at, per_second }
     }
@@ -51,22 +51,22 @@ impl Sample {
     /// data is not necessarily gone.
     fn take(&mut self, address: Address, info: Option<(&InstanceInfo, Instant)>, is_down: bool) -> Load {
         let (of_host, host) = self.hosts.entry(address.ip).or_default();
-        let Some((facts, at)) = info else {
+        let Some((info, at)) = info else {
             return Load::default();
         };
         let mut load = Load {
             memory: MemoryUse {
-                memory_used: facts.memory.used,
-                memory_limit: facts.memory.limit,
+                memory_used: info.memory.used,
+                memory_limit: info.memory.limit,
             },
             ..Load::default()
         };
         if !is_down {
-            let counter = Counter::after(self.last.get(&address).copied(), facts, at);
+            let counter = Counter::after(self.last.get(&address).copied(), info, at);
             self.counters.insert(address, counter);
-            (load.requests_per_second, load.clients) = (counter.per_second, facts.clients);
+            (load.requests_per_second, load.clients) = (counter.per_second, info.clients);
             *of_host = of_host.plus(load);
-            host.merge(&Host::running(facts.memory));
+            host.merge(&Host::running(info.memory));
         }
         load
     }

@@ -104,10 +104,10 @@ fn member<'a>(
     seen: &BTreeMap<Address, Sighting>,
 ) -> Cell<'a> {
     let facts_of = |address: Address| seen.get(&address).and_then(|sighting| sighting.last_info.as_deref());
-    let (sighting, facts, is_primary) = (seen.get(&address), facts_of(address), address == group.primary);
+    let (sighting, info, is_primary) = (seen.get(&address), facts_of(address), address == group.primary);
     let is_down = sighting.and_then(down_since).is_some();
     let is_up = sighting.is_some_and(|sighting| sighting.verdict == Verdict::Up);
-    let is_copy = facts.is_some_and(|facts| facts.is_streaming() && group.is_linked(facts, facts_of));
+    let is_copy = info.is_some_and(|info| info.is_streaming() && group.is_linked(info, facts_of));
     let state = match is_primary {
         true if without_primary(group, seen) == Some(GroupHealth::NoPrimary) => CellState::Lost,
         false if is_down => CellState::Down,
@@ -118,15 +118,15 @@ fn member<'a>(
         false if group.bridges.contains(&address) => CellState::Bridge,
         false => CellState::Replica,
     };
-    let facts = facts.filter(|_| is_up);
-    let keeper = |facts| group.keeper.filter(|_| group.replicates_from_keeper(facts));
-    let feeds = |keeper: &Address| facts.is_some_and(|facts| facts.replicas.iter().any(|line| line.address == *keeper));
+    let info = info.filter(|_| is_up);
+    let keeper = |info| group.keeper.filter(|_| group.replicates_from_keeper(info));
+    let feeds = |keeper: &Address| info.is_some_and(|info| info.replicas.iter().any(|line| line.address == *keeper));
     Cell {
         address,
         name: group.name.as_str(),
         state,
         links: Links {
-            copies: facts.and_then(|facts| group.upstream_replica(facts).or_else(|| keeper(facts))),
+            copies: info.and_then(|info| group.upstream_replica(info).or_else(|| keeper(info))),
             feeds: group.keeper.filter(feeds),
             shard: None,
         },

@@ -45,16 +45,16 @@ pub(super) fn rank(kind: &str) -> Option<Problem> {
 
 pub(super) struct Findings<'a> {
     pub(super) sources: &'a StatusInput<'a>,
-    pub(super) scene: &'a ClusterInput<'a>,
+    pub(super) input: &'a ClusterInput<'a>,
     problems: Vec<(Problem, Finding)>,
     notes: Vec<Finding>,
 }
 
 /// Returns a Redis Cluster's problems, worst first, and its notes.
-pub(super) fn collect_findings(sources: &StatusInput<'_>, scene: &ClusterInput<'_>) -> (Vec<Finding>, Vec<Finding>) {
+pub(super) fn collect_findings(sources: &StatusInput<'_>, input: &ClusterInput<'_>) -> (Vec<Finding>, Vec<Finding>) {
     let mut found = Findings {
         sources,
-        scene,
+        input,
         problems: Vec::new(),
         notes: Vec::new(),
     };
@@ -62,7 +62,7 @@ pub(super) fn collect_findings(sources: &StatusInput<'_>, scene: &ClusterInput<'
     found.slots();
     found.slot_work();
     found.nodes();
-    scene.snapshot.shards.keys().for_each(|shard| found.shard(*shard));
+    input.snapshot.shards.keys().for_each(|shard| found.shard(*shard));
     places::add(&mut found);
     found.outsiders();
     found.settings();
@@ -97,7 +97,7 @@ impl Findings<'_> {
     }
 
     fn majority(&mut self) {
-        let (picture, name) = (self.scene.snapshot, &self.scene.cluster.name);
+        let (picture, name) = (self.input.snapshot, &self.input.cluster.name);
         let lost = readdressed_nodes(picture);
         let is_silent = |node: &ObservedClusterNode| node.unreachable_ms().is_some_and(|ms| ms >= ALL_SILENT_MS);
         if picture.nodes.values().all(is_silent) {
@@ -129,8 +129,8 @@ impl Findings<'_> {
     }
 
     fn nodes(&mut self) {
-        let (scene, picture) = (self.scene, self.scene.snapshot);
-        let silence_ms = scene.state.config_of(&scene.cluster.config).effective_down_after_ms();
+        let (input, picture) = (self.input, self.input.snapshot);
+        let silence_ms = input.state.config_of(&input.cluster.config).effective_down_after_ms();
         let is_any_up = picture.reachable_nodes().next().is_some();
         for (id, node) in &picture.nodes {
             let what = format!("node {}", node.address);
@@ -165,7 +165,7 @@ impl Findings<'_> {
                     self.problem(Problem::NodeDown, "nodes are down", what, text);
                 }
                 NodeReachability::Up
-                    if node.shard.is_none() && picture.uncovered.is_empty() && scene.cluster.work.slots.is_none() =>
+                    if node.shard.is_none() && picture.uncovered.is_empty() && input.cluster.work.slots.is_none() =>
                 {
                     self.note(
                         "cluster-node-idle",
@@ -179,7 +179,7 @@ impl Findings<'_> {
         for (replica, _, primary) in misdirected_replicas(picture) {
             let asks = replica
                 .info()
-                .map(|facts| format!("{}:{}", facts.primary_host, facts.primary_port));
+                .map(|info| format!("{}:{}", info.primary_host, info.primary_port));
             let text = format!(
                 "asks {} for data, and its primary is at {}",
                 asks.unwrap_or_default(),
@@ -211,8 +211,8 @@ impl Findings<'_> {
 
     /// Describes whether and when a down replica will be replaced, as a suffix for its finding.
     fn fate(&self, id: &ClusterNodeId, node: &ObservedClusterNode) -> String {
-        let scene = self.scene;
-        if let Some(replacing) = scene
+        let input = self.input;
+        if let Some(replacing) = input
             .cluster
             .work
             .replacing
@@ -221,12 +221,12 @@ impl Findings<'_> {
         {
             return format!("; {} is replacing it", replacing.spare_address);
         }
-        let Some((ms, shard)) = scene.replaced_in_ms(id).zip(node.shard) else {
+        let Some((ms, shard)) = input.replaced_in_ms(id).zip(node.shard) else {
             return String::new();
         };
-        match scene
+        match input
             .planned_work_blocker()
-            .map_or_else(|| choose_spare(scene, shard, id), Err)
+            .map_or_else(|| choose_spare(input, shard, id), Err)
         {
             Ok(spare) => format!("; {spare} replaces it in {}", format_duration(ms.max(1_000))),
             Err(why) => format!("; it is not replaced: {why}"),
@@ -234,7 +234,7 @@ impl Findings<'_> {
     }
 
     fn shard(&mut self, shard: ShardNumber) {
-        let picture = self.scene.snapshot;
+        let picture = self.input.snapshot;
         let Some((_, primary)) = picture.primary(shard) else {
             return;
         };
@@ -258,7 +258,7 @@ impl Findings<'_> {
         // Nothing is guessed about nodes that cannot be read, and a promotion interrupts the copies for a moment.
         let is_unknown = |node: &&ObservedClusterNode| !node.is_up() && node.down_ms().is_none();
         let is_moving = self
-            .scene
+            .input
             .cluster
             .work
             .moving
@@ -278,7 +278,7 @@ impl Findings<'_> {
         };
         let text = format!("has one copy: {why}");
         match replicas.iter().any(|node| self.is_announced(node)) {
-            _ if self.scene.cluster.config.shape.replicas == Some(0) => self.note(Problem::OneCopy.kind(), what, text),
+            _ if self.input.cluster.config.shape.replicas == Some(0) => self.note(Problem::OneCopy.kind(), what, text),
             true => self.note(Problem::OneCopy.kind(), what, text + ", on a drained host"),
             false => self.problem(Problem::OneCopy, "shards have one copy", what, text),
         }
@@ -286,7 +286,7 @@ impl Findings<'_> {
 
     /// Reports ineligible spares, retired nodes that still run, and blocked planned work.
     fn outsiders(&mut self) {
-        let (scene, cluster) = (self.scene, self.scene.cluster);
+        let (input, cluster) = (self.input, self.input.cluster);
         let is_joining = |address| {
             cluster
                 .work
@@ -296,12 +296,12 @@ impl Findings<'_> {
                 || cluster.work.joining().any(|other| other == address)
         };
         for spare in cluster.spares().filter(|spare| !is_joining(*spare)) {
-            if let Some(why) = spare_blocker(scene, spare, None) {
+            if let Some(why) = spare_blocker(input, spare, None) {
                 self.note("cluster-spare-unfit", format!("spare {spare}"), why);
             }
         }
         for (id, address) in &cluster.work.retired {
-            let answers = scene
+            let answers = input
                 .snapshot
                 .outside
                 .get(address)
@@ -318,21 +318,21 @@ impl Findings<'_> {
                 self.problem(Problem::Retired, "a former node runs", format!("node {address}"), text);
             }
         }
-        if let Some(why) = scene
+        if let Some(why) = input
             .snapshot
             .waits
             .first()
-            .filter(|_| scene.snapshot.waits_ms >= STUCK_AFTER_MS && cluster.work.is_pending())
+            .filter(|_| input.snapshot.waits_ms >= STUCK_AFTER_MS && cluster.work.is_pending())
         {
-            let text = format!("has waited for {}: {why}", format_duration(scene.snapshot.waits_ms));
+            let text = format!("has waited for {}: {why}", format_duration(input.snapshot.waits_ms));
             self.note("cluster-work-held", "work".to_owned(), text);
         }
     }
 
     /// Reports Redis settings that interfere with failovers or spares.
     fn settings(&mut self) {
-        let (scene, picture) = (self.scene, self.scene.snapshot);
-        let has_spares = scene.cluster.spares().next().is_some();
+        let (input, picture) = (self.input, self.input.snapshot);
+        let has_spares = input.cluster.spares().next().is_some();
         type Has<'a> = &'a dyn Fn(&ClusterSettings) -> bool;
         let rules: [(&str, &str, Has<'_>); 4] = [
             (
@@ -365,7 +365,7 @@ impl Findings<'_> {
                 self.note("cluster-setting", count(nodes, "node"), format!("{setting}: {effect}"));
             }
         }
-        if scene.state.config_of(&scene.cluster.config).mode == GroupMode::Observe {
+        if input.state.config_of(&input.cluster.config).mode == GroupMode::Observe {
             self.note("observed", "mode".to_owned(), "observe: it gets no orders".to_owned());
         }
     }

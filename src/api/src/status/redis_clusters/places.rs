@@ -10,8 +10,8 @@ use cfgserver_state::Zones;
 use super::findings::{Findings, Problem};
 
 pub(super) fn add(found: &mut Findings<'_>) {
-    let (scene, picture) = (found.scene, found.scene.snapshot);
-    let zones = Zones::of(scene.state);
+    let (input, picture) = (found.input, found.input.snapshot);
+    let zones = Zones::of(input.state);
     let has_zones = zones.names().nth(1).is_some();
     let zone = |ip: IpAddr| Some(zones.of_ip(ip)).filter(|zone| has_zones && !zone.is_empty());
     for (shard, _, primary) in picture.primaries() {
@@ -45,11 +45,11 @@ pub(super) fn add(found: &mut Findings<'_>) {
                 "has {number} of {} primaries: without it there is no majority, and nothing fails over",
                 hosts.len()
             );
-            let spread: Vec<IpAddr> = spread_shards(scene).values().map(|address| address.ip).collect();
+            let spread: Vec<IpAddr> = spread_shards(input).values().map(|address| address.ip).collect();
             let is_drained = picture
                 .nodes
                 .values()
-                .any(|node| scene.state.drain(node.address.ip).is_some());
+                .any(|node| input.state.drain(node.address.ip).is_some());
             // Where no other distribution is better, an operator can do nothing about it tonight.
             match decisive(&spread, place_of).is_empty() && !is_drained {
                 true => found.problem(

@@ -33,8 +33,8 @@ pub struct SlotChange {
 }
 
 impl SlotChange {
-    pub(super) fn of(scene: &ClusterInput<'_>) -> Option<Self> {
-        let (picture, work) = (scene.snapshot, scene.cluster.work.slots.as_ref()?);
+    pub(super) fn of(input: &ClusterInput<'_>) -> Option<Self> {
+        let (picture, work) = (input.snapshot, input.cluster.work.slots.as_ref()?);
         let route = work.batch.as_ref().and_then(|batch| batch.route.as_ref());
         let ends = [
             route.and_then(|route| picture.primary(route.from)),
@@ -43,7 +43,7 @@ impl SlotChange {
         let [from, to] = ends.map(|end| end.map(|(_, node)| node.address.to_string()).unwrap_or_default());
         Some(Self {
             goal: work.goal.to_string(),
-            since_ms: scene.times.log.0.saturating_sub(work.since.0),
+            since_ms: input.times.log.0.saturating_sub(work.since.0),
             slots_moved: work.moved.count(),
             slots_left: work.remaining_slots().count(),
             bytes_moved: work.moved_bytes,
@@ -57,10 +57,10 @@ impl SlotChange {
 
 /// Returns the slots of a cfgserver migration that is proceeding normally. Nodes are polled one
 /// after another, so such a slot may appear to have no owner, or two.
-pub(super) fn in_healthy_migration(scene: &ClusterInput<'_>) -> Slots {
-    let picture = scene.snapshot;
+pub(super) fn in_healthy_migration(input: &ClusterInput<'_>) -> Slots {
+    let picture = input.snapshot;
     let is_well = picture.open_ms < PASSING_MS && picture.primaries().all(|(.., node)| node.is_up());
-    let work = scene.cluster.work.slots.as_ref();
+    let work = input.cluster.work.slots.as_ref();
     let work = work.filter(|work| is_well && work.goal != SlotGoal::Close);
     work.map(|work| Slots::union([&work.moved, &work.remaining_slots()]))
         .unwrap_or_default()
@@ -86,9 +86,9 @@ fn slots(slots: &Slots) -> String {
 impl Findings<'_> {
     pub(super) fn slots(&mut self) {
         let (picture, name, passing) = (
-            self.scene.snapshot,
-            &self.scene.cluster.name,
-            in_healthy_migration(self.scene),
+            self.input.snapshot,
+            &self.input.cluster.name,
+            in_healthy_migration(self.input),
         );
         let [uncovered, disputed, open] =
             [&picture.uncovered, &picture.disputed, &picture.open].map(|slots| slots.without(&passing));
@@ -133,8 +133,8 @@ impl Findings<'_> {
     }
 
     pub(super) fn slot_work(&mut self) {
-        let (cluster, name) = (self.scene.cluster, &self.scene.cluster.name);
-        if let Some(change) = SlotChange::of(self.scene) {
+        let (cluster, name) = (self.input.cluster, &self.input.cluster.name);
+        if let Some(change) = SlotChange::of(self.input) {
             let (moved, all) = (change.slots_moved, change.slots_moved + change.slots_left);
             let mut text = format!("{} for {}", change.goal, format_duration(change.since_ms));
             if all > 0 {

@@ -57,7 +57,7 @@ const FINDINGS: &[ClusterTestCase] = &[
     ("nodes go on disagreeing", |b| { b.peer_line(5, 1).slots = slots(0, 9); b.advance(5_000) }, "!cluster-nodes-disagree 1 node ..such as h3:7005"),
     ("no guess about a node that refuses", |b| b.refuse(4), "!cluster-node-unknown node h2:7004 asks for a login"),
     ("only cfgserver misses a node", |b| { b.cut(4); b.advance(60_000) }, "!cluster-node-unknown node h2:7004 ..its neighbours still reach it"),
-    ("a replica asks a former address", |b| { let facts = b.info(4); (facts.primary, facts.primary_link_up) = (Some(at(8)), false) },
+    ("a replica asks a former address", |b| { let info = b.info(4); (info.primary, info.primary_link_up) = (Some(at(8)), false) },
         "!cluster-one-copy shard 1 .. | !cluster-replica-strayed node h2:7004 .."),
     ("CLUSTERDOWN", |b| b.answers(1).info.is_ok = false, "!cluster-refuses-clients node h1:7001 .."),
     ("a shard on one host", |b| { b.make_replica(4, 2); b.make_replica(5, 1) }, "-one-host shard 2 has its primary h2:7002 and the replica h2:7004 on one host"),

@@ -188,16 +188,16 @@ fn an_instance_without_a_run_id_is_identified_by_port_and_process_id() {
     let read = |lines: &str| parse_info(lines.replace('\n', "\r\n").as_bytes());
     let primary = "dragonfly_version:df-v1.34.0\ntcp_port:6380\nuptime_in_seconds:5\nrole:master\n\
                    slave0:ip=10.0.0.2,port=6379,state=stable_sync,lag=0\nmaster_replid:aa\n";
-    let facts = read(primary).unwrap();
-    assert_eq!(facts.run_id, RunId::substitute(6380, None));
-    assert!(!facts.run_id.is_real());
-    assert_eq!((facts.role, facts.replicas.len()), (Role::Primary, 1));
+    let info = read(primary).unwrap();
+    assert_eq!(info.run_id, RunId::substitute(6380, None));
+    assert!(!info.run_id.is_real());
+    assert_eq!((info.role, info.replicas.len()), (Role::Primary, 1));
     let replica = "process_id:17\ntcp_port:6380\nrole:replica\nmaster_host:10.0.0.1\nmaster_port:6379\n\
                    master_link_status:up\nmaster_replid:aa\nslave_repl_offset:7\n";
-    let facts = read(replica).unwrap();
-    assert_eq!(facts.run_id, RunId::substitute(6380, Some(17)));
-    assert_eq!((facts.role, facts.primary_link_up), (Role::Replica, true));
-    assert_eq!(facts.lineage.unwrap().replid.as_ref(), "aa");
+    let info = read(replica).unwrap();
+    assert_eq!(info.run_id, RunId::substitute(6380, Some(17)));
+    assert_eq!((info.role, info.primary_link_up), (Role::Replica, true));
+    assert_eq!(info.lineage.unwrap().replid.as_ref(), "aa");
     assert_eq!(read("role:master\n"), Err(InfoError::NoRunId));
 }
 

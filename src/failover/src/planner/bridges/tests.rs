@@ -41,7 +41,7 @@ impl Fleet {
             group,
             seen: seen
                 .into_iter()
-                .map(|(at, facts)| (at, up_sighting(facts, NOW)))
+                .map(|(at, info)| (at, up_sighting(info, NOW)))
                 .collect(),
             memory: PlannerState::new(Instant(0)),
         }
@@ -53,13 +53,13 @@ impl Fleet {
     }
 
     fn actions(&self) -> Vec<Action> {
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &self.group,
             sightings: &self.seen,
             fleet: &Regions,
             ..scene()
         };
-        let mut builder = PlanBuilder::new(&scene, &self.memory, NOW);
+        let mut builder = PlanBuilder::new(&input, &self.memory, NOW);
         plan(&mut builder);
         builder.finish().actions
     }
@@ -75,8 +75,8 @@ impl Fleet {
     /// The order to the other replica, on a connection on which its present INFO was read.
     fn order(&mut self) -> Option<Order> {
         for address in [BRIDGE, OTHER] {
-            let facts = self.seen[&address].last_info.as_deref().unwrap().clone();
-            self.memory.info_read(address, Ok(facts), NOW);
+            let info = self.seen[&address].last_info.as_deref().unwrap().clone();
+            self.memory.info_read(address, Ok(info), NOW);
         }
         self.actions().into_iter().find_map(|action| match action {
             Action::Order { address, order, .. } => {
@@ -92,9 +92,9 @@ impl Fleet {
 fn a_region_with_several_replicas_gets_a_bridge() {
     let mut fleet = Fleet::new(&[]);
     assert_eq!(fleet.proposed(), Some(vec![BRIDGE]));
-    fleet.change(OTHER, |facts| facts.replica_offset += 1);
+    fleet.change(OTHER, |info| info.replica_offset += 1);
     assert_eq!(fleet.proposed(), Some(vec![OTHER]), "it has more");
-    fleet.change(PRIMARY, |facts| facts.needs_replicas = true);
+    fleet.change(PRIMARY, |info| info.needs_replicas = true);
     assert_eq!(fleet.proposed(), None, "the primary counts its replicas");
     let mut alone = Fleet::new(&[]);
     alone.group.members.remove(&OTHER);
@@ -109,13 +109,13 @@ fn a_bridge_that_is_away_is_replaced() {
     assert_eq!(fleet.proposed(), None);
     fleet.seen.get_mut(&BRIDGE).unwrap().verdict = down(AWAY_MS);
     assert_eq!(fleet.proposed(), Some(vec![OTHER]));
-    fleet.change(OTHER, |facts| facts.primary_link_up = false);
+    fleet.change(OTHER, |info| info.primary_link_up = false);
     assert_eq!(
         fleet.proposed(),
         Some(Vec::new()),
         "the other one copies the primary itself"
     );
-    fleet.change(OTHER, |facts| facts.primary = Some(BRIDGE));
+    fleet.change(OTHER, |info| info.primary = Some(BRIDGE));
     assert_eq!(fleet.proposed(), Some(vec![OTHER]), "it was cut off with the bridge");
 }
 
@@ -135,8 +135,8 @@ fn a_bridge_is_not_replaced_by_one_that_was_away_as_well() {
 #[test]
 fn a_former_primary_that_is_back_is_the_bridge_of_those_that_follow_it() {
     let mut fleet = Fleet::new(&[]);
-    fleet.change(BRIDGE, |facts| (facts.role, facts.primary) = (Role::Primary, None));
-    fleet.change(OTHER, |facts| facts.primary = Some(BRIDGE));
+    fleet.change(BRIDGE, |info| (info.role, info.primary) = (Role::Primary, None));
+    fleet.change(OTHER, |info| info.primary = Some(BRIDGE));
     assert_eq!(fleet.proposed(), None, "nobody there gets the writes of the group");
     fleet.group.switches.push(Switch {
         revision: 1,
@@ -156,7 +156,7 @@ fn a_former_primary_that_is_back_is_the_bridge_of_those_that_follow_it() {
 #[test]
 fn a_bridge_gives_way_to_one_whose_copy_all_can_load() {
     let mut fleet = Fleet::new(&[BRIDGE]);
-    fleet.change(BRIDGE, |facts| facts.release = ServerRelease::redis("8.2.0"));
+    fleet.change(BRIDGE, |info| info.release = ServerRelease::redis("8.2.0"));
     assert_eq!(fleet.proposed(), Some(vec![OTHER]));
 }
 
@@ -164,8 +164,8 @@ fn a_bridge_gives_way_to_one_whose_copy_all_can_load() {
 fn only_a_replica_that_could_not_reach_its_bridge_stays_with_the_primary() {
     for (followed, next) in [(None, Some(Order::Hold)), (Some(BRIDGE), None)] {
         let mut fleet = Fleet::new(&[BRIDGE]);
-        fleet.change(OTHER, |facts| facts.primary = followed);
-        let scene = PlannerInput {
+        fleet.change(OTHER, |info| info.primary = followed);
+        let input = PlannerInput {
             group: &fleet.group,
             sightings: &fleet.seen,
             fleet: &Regions,
@@ -187,9 +187,9 @@ fn only_a_replica_that_could_not_reach_its_bridge_stays_with_the_primary() {
             was_primary: false,
         });
         for action in [repair, repaired] {
-            fleet.memory.on_action_started(&scene, &action, NOW);
+            fleet.memory.on_action_started(&input, &action, NOW);
         }
-        fleet.change(OTHER, |facts| facts.primary = Some(PRIMARY));
+        fleet.change(OTHER, |info| info.primary = Some(PRIMARY));
         assert_eq!(fleet.order(), next, "it followed {followed:?}");
     }
 }
@@ -198,18 +198,18 @@ fn only_a_replica_that_could_not_reach_its_bridge_stays_with_the_primary() {
 fn a_replica_waits_until_the_bridge_has_as_much() {
     let mut fleet = Fleet::new(&[BRIDGE]);
     assert_eq!(fleet.order(), Some(Order::Hold));
-    fleet.change(OTHER, |facts| (facts.primary, facts.primary_link_up) = (None, false));
-    fleet.change(OTHER, |facts| facts.replica_offset += 1);
+    fleet.change(OTHER, |info| (info.primary, info.primary_link_up) = (None, false));
+    fleet.change(OTHER, |info| info.replica_offset += 1);
     assert_eq!(fleet.order(), None, "the bridge has less");
-    fleet.change(BRIDGE, |facts| facts.replica_offset += 1);
+    fleet.change(BRIDGE, |info| info.replica_offset += 1);
     let follow = Order::ReplicaOf {
         primary: BRIDGE,
         host: None,
         disconnect_clients: false,
     };
     assert_eq!(fleet.order(), Some(follow));
-    fleet.change(OTHER, |facts| {
-        (facts.primary, facts.primary_link_up) = (Some(BRIDGE), true)
+    fleet.change(OTHER, |info| {
+        (info.primary, info.primary_link_up) = (Some(BRIDGE), true)
     });
     assert_eq!(fleet.order(), None);
 }

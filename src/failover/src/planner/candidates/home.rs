@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use cfgserver_model::{Address, FailoverRegion, Member};
 
+use crate::planner::candidates::eligibility::Ineligible;
 use crate::planner::candidates::selection::PRIORITY_DEFAULT;
-use crate::planner::candidates::unfit::Ineligible;
 use crate::planner::data::missing_keys::missing;
 use crate::planner::plan_builder::PlanBuilder;
 
@@ -42,10 +42,10 @@ pub(super) fn is_abroad(builder: &PlanBuilder<'_>, address: Address) -> bool {
 /// Whether a replica is in its pool's home region while the primary is not, and a failover may move
 /// the primary there.
 pub(super) fn leads_back(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    let (group, scene) = (builder.group, builder.input);
-    let is_given_up = |address| scene.fleet.taken_over_by(address, scene.times.log).is_some();
-    scene.fleet.home(&group.name) == Some(scene.fleet.region(address))
-        && scene.fleet.are_apart(group.primary, address)
+    let (group, input) = (builder.group, builder.input);
+    let is_given_up = |address| input.fleet.taken_over_by(address, input.times.log).is_some();
+    input.fleet.home(&group.name) == Some(input.fleet.region(address))
+        && input.fleet.are_apart(group.primary, address)
         && group.config.failover_region != FailoverRegion::Same
         && !is_given_up(address)
         && !is_given_up(group.primary)
@@ -53,8 +53,8 @@ pub(super) fn leads_back(builder: &PlanBuilder<'_>, address: Address) -> bool {
 
 /// Returns the region that takes over from the primary's region, if that was declared lost.
 pub(super) fn taken_over_by<'a>(builder: &PlanBuilder<'a>) -> Option<&'a str> {
-    let scene = builder.input;
-    scene.fleet.taken_over_by(scene.group.primary, scene.times.log)
+    let input = builder.input;
+    input.fleet.taken_over_by(input.group.primary, input.times.log)
 }
 
 /// Whether the group has a promotable replica in the primary's region, regardless of its current
@@ -62,8 +62,8 @@ pub(super) fn taken_over_by<'a>(builder: &PlanBuilder<'a>) -> Option<&'a str> {
 fn has_another_at_home(builder: &PlanBuilder<'_>, home: &str) -> bool {
     let may_lead = |address: Address, member: &Member| {
         let has_priority = member.priority.unwrap_or(PRIORITY_DEFAULT) > 0;
-        let facts = builder.info(address);
-        let lacks_keys = || facts.is_some_and(|(facts, _)| missing(builder, address, &facts).is_some());
+        let info = builder.info(address);
+        let lacks_keys = || info.is_some_and(|(info, _)| missing(builder, address, &info).is_some());
         member.quarantine.is_none() && member.has_current_data() && has_priority && !lacks_keys()
     };
     let mut replicas = builder.group.replicas();
@@ -137,18 +137,18 @@ mod tests {
         regions: Regions,
     ) -> Option<usize> {
         let seen = up.iter().map(|(at, offset)| {
-            let mut facts = healthy_info(["a", "b", "c"][*at], Role::Replica);
-            facts.replica_offset = *offset;
-            (ADDRESSES[*at], up_sighting(facts, NOW))
+            let mut info = healthy_info(["a", "b", "c"][*at], Role::Replica);
+            info.replica_offset = *offset;
+            (ADDRESSES[*at], up_sighting(info, NOW))
         });
         let sightings = seen.collect::<BTreeMap<_, _>>();
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group,
             sightings: &sightings,
             fleet: &regions,
             ..scene()
         };
-        let (address, _) = select(&scene, &PlannerState::new(NOW), purpose, NOW).chosen?;
+        let (address, _) = select(&input, &PlannerState::new(NOW), purpose, NOW).chosen?;
         ADDRESSES.iter().position(|known| *known == address)
     }
 

@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use cfgserver_model::{Address, InstanceInfo, KeyCount};
 
-use crate::planner::candidates::hindrance::{promotion_risk, too_little_memory};
+use crate::planner::candidates::eligibility::Ineligible;
+use crate::planner::candidates::promotion_risk::{promotion_risk, too_little_memory};
 use crate::planner::candidates::release::stranded_replica;
 use crate::planner::candidates::selection::SelectionPurpose;
-use crate::planner::candidates::unfit::Ineligible;
 use crate::planner::data::missing_keys::{MissingKeys, missing};
 use crate::planner::plan_builder::PlanBuilder;
 
@@ -24,26 +24,26 @@ pub(super) fn check(
     builder: &PlanBuilder<'_>,
     purpose: SelectionPurpose,
     address: Address,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
 ) -> Result<(), Ineligible> {
     if !purpose.has_healthy_primary() {
         let is_back = matches!(purpose, SelectionPurpose::Returned { .. });
-        let fault = is_back.then(|| keeps_fewer_keys(builder, address, facts)).flatten();
+        let fault = is_back.then(|| keeps_fewer_keys(builder, address, info)).flatten();
         return fault.map_or(Ok(()), Err);
     }
-    let primary = builder.info(builder.group.primary).map(|(facts, _)| facts);
+    let primary = builder.info(builder.group.primary).map(|(info, _)| info);
     let primary = primary.as_deref();
-    let mut faults: Vec<Ineligible> = missing(builder, address, facts)
+    let mut faults: Vec<Ineligible> = missing(builder, address, info)
         .map(Ineligible::MissingKeys)
         .into_iter()
         .collect();
-    let hindered = promotion_risk(facts, primary).filter(|found| purpose.is_switchover() && found.is_certain());
+    let hindered = promotion_risk(info, primary).filter(|found| purpose.is_switchover() && found.is_certain());
     faults.extend(match hindered {
         Some(hindered) => Some(Ineligible::Risky(hindered)),
-        None => too_little_memory(facts, primary).map(Ineligible::TooLittleMemory),
+        None => too_little_memory(info, primary).map(Ineligible::TooLittleMemory),
     });
     if purpose.is_switchover() {
-        faults.extend(copies_left_behind(builder, purpose, address, facts));
+        faults.extend(copies_left_behind(builder, purpose, address, info));
     }
     match faults.len() {
         0 => Ok(()),
@@ -54,16 +54,15 @@ pub(super) fn check(
 
 /// Returns a blocker if the keys that a replica has dropped, or would evict as primary, leave it
 /// with fewer than the current primary has.
-fn keeps_fewer_keys(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Option<Ineligible> {
+fn keeps_fewer_keys(builder: &PlanBuilder<'_>, address: Address, info: &InstanceInfo) -> Option<Ineligible> {
     let (primary, _) = builder.info(builder.group.primary)?;
     let would_keep = || {
-        let fault = too_little_memory(facts, Some(&primary))?;
-        let used = facts.memory.used.saturating_sub(facts.memory.uncounted).max(1);
-        let kept = u128::from(facts.keys) * u128::from(fault.limit) / u128::from(used);
+        let fault = too_little_memory(info, Some(&primary))?;
+        let used = info.memory.used.saturating_sub(info.memory.uncounted).max(1);
+        let kept = u128::from(info.keys) * u128::from(fault.limit) / u128::from(used);
         Some((Ineligible::TooLittleMemory(fault), kept))
     };
-    let missing =
-        missing(builder, address, facts).map(|fault| (Ineligible::MissingKeys(fault), u128::from(facts.keys)));
+    let missing = missing(builder, address, info).map(|fault| (Ineligible::MissingKeys(fault), u128::from(info.keys)));
     let (fault, kept) = missing.or_else(would_keep)?;
     (kept < u128::from(primary.keys)).then_some(fault)
 }
@@ -87,7 +86,7 @@ fn copies_left_behind(
     builder: &PlanBuilder<'_>,
     purpose: SelectionPurpose,
     address: Address,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
 ) -> Option<Ineligible> {
     let (group, elsewhere) = (builder.group, builder.input.fleet);
     let stays = |other: Address| {
@@ -100,7 +99,7 @@ fn copies_left_behind(
         other,
         why: Arc::from(format!(
             "runs {}, and {other} in region {} runs {its}",
-            facts.release,
+            info.release,
             elsewhere.region(other)
         )),
     })
@@ -136,19 +135,19 @@ mod tests {
         }
     }
 
-    fn seen(facts: InstanceInfo) -> Sighting {
+    fn seen(info: InstanceInfo) -> Sighting {
         let mut history = StreamHistory::default();
-        history.record(&facts, NOW);
+        history.record(&info, NOW);
         Sighting {
             offset_history: history.into(),
-            ..up_sighting(facts, NOW)
+            ..up_sighting(info, NOW)
         }
     }
 
     /// What speaks against a replica at home, for each purpose; there is another one in nj.
     fn against(purpose: SelectionPurpose, change: impl Fn(&mut InstanceInfo, &mut InstanceInfo)) -> Option<Ineligible> {
-        look(change, |scene, memory| {
-            promotion_blocker(scene, memory, purpose, REPLICA, NOW)
+        look(change, |input, memory| {
+            promotion_blocker(input, memory, purpose, REPLICA, NOW)
         })
     }
 
@@ -164,14 +163,14 @@ mod tests {
         far.run_id = cfgserver_model::RunId::new("c");
         change(&mut primary, &mut replica);
         let all = [(ADDRESSES[0], primary), (REPLICA, replica), (ADDRESSES[2], far)];
-        let sightings: BTreeMap<_, _> = all.into_iter().map(|(address, facts)| (address, seen(facts))).collect();
-        let scene = PlannerInput {
+        let sightings: BTreeMap<_, _> = all.into_iter().map(|(address, info)| (address, seen(info))).collect();
+        let input = PlannerInput {
             group: &group,
             sightings: &sightings,
             fleet: &Regions { part_together: false },
             ..scene()
         };
-        see(&scene, &PlannerState::new(NOW))
+        see(&input, &PlannerState::new(NOW))
     }
 
     const EACH: [SelectionPurpose; 6] = [
@@ -220,12 +219,12 @@ mod tests {
     fn the_half_that_parts_may_run_a_newer_release_than_the_copies_that_stay() {
         let newer = |_: &mut InstanceInfo, replica: &mut InstanceInfo| replica.release = ServerRelease::redis("8.2.3");
         assert_eq!(against(SelectionPurpose::Twin, newer), None);
-        let with_the_far_copy = look(newer, |scene, memory| {
+        let with_the_far_copy = look(newer, |input, memory| {
             let elsewhere = &Regions { part_together: true };
             promotion_blocker(
                 &PlannerInput {
                     fleet: elsewhere,
-                    ..*scene
+                    ..*input
                 },
                 memory,
                 SelectionPurpose::Twin,
@@ -239,8 +238,8 @@ mod tests {
     /// It lacks the last writes, and the replica most keys.
     #[test]
     fn a_primary_that_is_back_stays_if_the_replica_would_keep_fewer_keys() {
-        let is_worse = |scene: &PlannerInput<'_>, memory: &PlannerState| {
-            let builder = PlanBuilder::new(scene, memory, NOW);
+        let is_worse = |input: &PlannerInput<'_>, memory: &PlannerState| {
+            let builder = PlanBuilder::new(input, memory, NOW);
             let replica = builder.info(REPLICA).unwrap().0;
             check(&builder, SelectionPurpose::Returned { since: NOW }, REPLICA, &replica).is_err()
         };
@@ -283,8 +282,8 @@ mod tests {
     fn a_replica_may_not_drop_a_single_key_that_the_primary_has_room_for() {
         let is_unfit = |primary_limit: u64, used: u64| {
             let unfit = against(SelectionPurpose::Standby, |primary, replica| {
-                for (facts, limit) in [(primary, primary_limit), (replica, 1 << 30)] {
-                    (facts.memory.used, facts.memory.limit, facts.memory.evicts) = (used, limit, true);
+                for (info, limit) in [(primary, primary_limit), (replica, 1 << 30)] {
+                    (info.memory.used, info.memory.limit, info.memory.evicts) = (used, limit, true);
                 }
             });
             matches!(unfit, Some(Ineligible::TooLittleMemory(_)))

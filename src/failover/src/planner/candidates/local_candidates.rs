@@ -18,16 +18,16 @@ pub fn needs_candidate(group: &Group) -> bool {
 /// Returns the replicas that this node would promote if it led. Member updates that it would record
 /// first are taken into account: a replica that the leader cannot reach may have restarted since it
 /// was recorded.
-pub fn eligible_replicas(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
+pub fn eligible_replicas(input: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
     let memory = PlannerState::new(Instant::default());
-    let mut group = scene.group.clone();
-    let changes = record_members::changed_members(&mut PlanBuilder::new(scene, &memory, now));
+    let mut group = input.group.clone();
+    let changes = record_members::changed_members(&mut PlanBuilder::new(input, &memory, now));
     group.members.extend(changes);
-    let scene = PlannerInput {
+    let input = PlannerInput {
         group: &group,
-        ..*scene
+        ..*input
     };
-    let unfit = select(&scene, &memory, SelectionPurpose::Outage, now).ineligible;
+    let unfit = select(&input, &memory, SelectionPurpose::Outage, now).ineligible;
     let replicas = group.replicas().map(|(address, _)| *address);
     replicas.filter(|address| !unfit.contains_key(address)).collect()
 }
@@ -49,15 +49,15 @@ mod tests {
         let mut group = group();
         group.members.insert(ADDRESSES[1], member("b"));
         group.members.insert(ADDRESSES[2], member("c"));
-        let mut facts = healthy_info("b", Role::Replica);
-        change(&mut facts);
-        let seen = up_sighting(facts, NOW);
-        let scene = PlannerInput {
+        let mut info = healthy_info("b", Role::Replica);
+        change(&mut info);
+        let seen = up_sighting(info, NOW);
+        let input = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from([(ADDRESSES[1], seen)]),
             ..scene()
         };
-        let fit = eligible_replicas(&scene, NOW);
+        let fit = eligible_replicas(&input, NOW);
         assert!(!fit.contains(&ADDRESSES[2]), "this replica was never seen");
         fit.contains(&ADDRESSES[1])
     }
@@ -65,16 +65,16 @@ mod tests {
     #[test]
     fn a_replica_that_is_up_may_still_be_unfit() {
         assert!(is_fit(|_| {}));
-        assert!(!is_fit(|facts| facts.loading = true));
-        assert!(!is_fit(|facts| facts.priority = Some(0)));
+        assert!(!is_fit(|info| info.loading = true));
+        assert!(!is_fit(|info| info.priority = Some(0)));
     }
 
     #[test]
     fn a_restarted_replica_is_fit_if_it_would_be_recorded_first() {
-        assert!(is_fit(|facts| facts.run_id = RunId::new("restarted")));
-        assert!(!is_fit(|facts| {
-            facts.run_id = RunId::new("restarted");
-            facts.lineage.as_mut().unwrap().replid = "of another stream".into();
+        assert!(is_fit(|info| info.run_id = RunId::new("restarted")));
+        assert!(!is_fit(|info| {
+            info.run_id = RunId::new("restarted");
+            info.lineage.as_mut().unwrap().replid = "of another stream".into();
         }));
     }
 }

@@ -32,8 +32,8 @@ pub fn stranded_replica(
 /// Returns an explanation if a disconnected replica cannot resync because its release is too old
 /// for the primary's data.
 pub fn needs_upgrade(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) -> Option<String> {
-    let facts = |address: &Address| seen.get(address)?.last_info.as_ref();
-    let (replica, primary) = (facts(&address)?, facts(&group.primary)?);
+    let info = |address: &Address| seen.get(address)?.last_info.as_ref();
+    let (replica, primary) = (info(&address)?, info(&group.primary)?);
     let is_cut_off = replica.role == Role::Replica && !replica.primary_link_up;
     rdb_incompatibility(&replica.release, &primary.release).filter(|_| is_cut_off)
 }

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict};
 
-use crate::planner::candidates::hindrance::{promotion_risk, too_little_memory};
+use crate::planner::candidates::eligibility::Ineligible;
+use crate::planner::candidates::promotion_risk::{promotion_risk, too_little_memory};
 use crate::planner::candidates::release::needs_upgrade;
-use crate::planner::candidates::unfit::Ineligible;
 use crate::planner::candidates::{home, leading};
 use crate::planner::data::{self, DataGrade, ObservedReplica};
 use crate::planner::plan_builder::PlanBuilder;
@@ -183,17 +183,17 @@ struct Rank {
 }
 
 /// Selects the replica to promote.
-pub fn select(scene: &PlannerInput<'_>, memory: &PlannerState, purpose: SelectionPurpose, now: Instant) -> Selection {
-    let builder = PlanBuilder::new(scene, memory, now);
+pub fn select(input: &PlannerInput<'_>, memory: &PlannerState, purpose: SelectionPurpose, now: Instant) -> Selection {
+    let builder = PlanBuilder::new(input, memory, now);
     let mut selection = Selection::default();
     let mut fit: Vec<(Rank, Address, RunId)> = Vec::new();
-    for (address, member) in scene.group.replicas() {
+    for (address, member) in input.group.replicas() {
         selection.replicas_with_data += u64::from(has_copy(&builder, *address, member));
         match fitness_by_place(&builder, purpose, *address, member) {
-            Err(unfit) => _ = selection.ineligible.insert(*address, explained(scene, *address, unfit)),
-            Ok((facts, grade)) => {
-                let rank = rank(&builder, purpose, (*address, member), &facts, grade);
-                fit.push((rank, *address, facts.run_id.clone()));
+            Err(unfit) => _ = selection.ineligible.insert(*address, explained(input, *address, unfit)),
+            Ok((info, grade)) => {
+                let rank = rank(&builder, purpose, (*address, member), &info, grade);
+                fit.push((rank, *address, info.run_id.clone()));
             }
         }
     }
@@ -204,9 +204,9 @@ pub fn select(scene: &PlannerInput<'_>, memory: &PlannerState, purpose: Selectio
 }
 
 /// Whether a replica can be promoted: [`select`] without the order and the reasons.
-pub fn has_candidate(scene: &PlannerInput<'_>, memory: &PlannerState, purpose: SelectionPurpose, now: Instant) -> bool {
-    let builder = PlanBuilder::new(scene, memory, now);
-    let mut replicas = scene.group.replicas();
+pub fn has_candidate(input: &PlannerInput<'_>, memory: &PlannerState, purpose: SelectionPurpose, now: Instant) -> bool {
+    let builder = PlanBuilder::new(input, memory, now);
+    let mut replicas = input.group.replicas();
     replicas.any(|(address, member)| fitness_by_place(&builder, purpose, *address, member).is_ok())
 }
 
@@ -238,19 +238,19 @@ fn may_return(builder: &PlanBuilder<'_>, purpose: SelectionPurpose, address: Add
 
 /// Returns why a given replica cannot be promoted, ignoring the region rules.
 pub fn promotion_blocker(
-    scene: &PlannerInput<'_>,
+    input: &PlannerInput<'_>,
     memory: &PlannerState,
     purpose: SelectionPurpose,
     address: Address,
     now: Instant,
 ) -> Option<Ineligible> {
-    let fault = check_candidate(scene, memory, purpose, address, now).err()?;
-    Some(explained(scene, address, fault))
+    let fault = check_candidate(input, memory, purpose, address, now).err()?;
+    Some(explained(input, address, fault))
 }
 
 /// Replaces a missing-data reason with `TooOld` if the replica needs an upgrade before it can
 /// resync.
-fn explained(scene: &PlannerInput<'_>, address: Address, unfit: Ineligible) -> Ineligible {
+fn explained(input: &PlannerInput<'_>, address: Address, unfit: Ineligible) -> Ineligible {
     // One that cannot load a copy loses its data, and asks for the next copy at once.
     let is_without_copy = matches!(
         unfit,
@@ -262,84 +262,84 @@ fn explained(scene: &PlannerInput<'_>, address: Address, unfit: Ineligible) -> I
             | Ineligible::Empty
             | Ineligible::MissingKeys(_)
     );
-    let too_old = needs_upgrade(scene.group, scene.sightings, address).filter(|_| is_without_copy);
+    let too_old = needs_upgrade(input.group, input.sightings, address).filter(|_| is_without_copy);
     too_old.map_or(unfit, |why| Ineligible::NeedsUpgrade(why.into()))
 }
 
 /// Returns a replica's run id if it can be promoted, or the reason why not.
 pub(crate) fn check_candidate(
-    scene: &PlannerInput<'_>,
+    input: &PlannerInput<'_>,
     memory: &PlannerState,
     purpose: SelectionPurpose,
     address: Address,
     now: Instant,
 ) -> Result<RunId, Ineligible> {
-    let member = scene.group.members.get(&address).ok_or(Ineligible::NotProbed)?;
-    let (facts, _) = fitness(&PlanBuilder::new(scene, memory, now), purpose, address, member)?;
-    Ok(facts.run_id.clone())
+    let member = input.group.members.get(&address).ok_or(Ineligible::NotProbed)?;
+    let (info, _) = fitness(&PlanBuilder::new(input, memory, now), purpose, address, member)?;
+    Ok(info.run_id.clone())
 }
 
 /// Returns the replica priority. A master reports none, so the last reported one applies.
-fn priority(member: &Member, facts: &InstanceInfo) -> u32 {
-    facts.priority.or(member.priority).unwrap_or(PRIORITY_DEFAULT)
+fn priority(member: &Member, info: &InstanceInfo) -> u32 {
+    info.priority.or(member.priority).unwrap_or(PRIORITY_DEFAULT)
 }
 
 fn rank(
     builder: &PlanBuilder<'_>,
     purpose: SelectionPurpose,
     (address, member): (Address, &Member),
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
     grade: DataGrade,
 ) -> Rank {
-    let scene = builder.input;
-    let lineage = scene.group.primary_lineage();
+    let input = builder.input;
+    let lineage = input.group.primary_lineage();
     let offset = if defects::is_on(Mutation::OffsetIgnored) {
         0
     } else {
-        facts.data_offset()
+        info.data_offset()
     };
     // A coordinated failover waits until the candidate has everything: offsets that were read at different moments differ.
     let data = match purpose {
         SelectionPurpose::Coordinated | SelectionPurpose::Twin => offset / SMALL_LAG_BYTES,
         _ => offset,
     };
-    let left_behind = left_behind(builder, facts);
+    let left_behind = left_behind(builder, info);
     let primary = builder.info(builder.group.primary);
-    let primary = primary.as_ref().map(|(facts, _)| &**facts);
+    let primary = primary.as_ref().map(|(info, _)| &**info);
     // A restarted primary goes on record only after its replicas.
     let continued = primary.and_then(|primary| primary.lineage.as_ref());
-    let its = facts.lineage.as_ref();
+    let its = info.lineage.as_ref();
     let is_ours = related(lineage, its) || related(lineage, continued) && related(continued, its);
-    let is_hindered = promotion_risk(facts, primary).is_some();
+    let is_hindered = promotion_risk(info, primary).is_some();
     let is_planned = purpose.has_healthy_primary();
     let stays_away = !home::leads_back(builder, address);
     let most = if purpose.prefers_most_data() || grade > DataGrade::Incomplete {
-        (offset, facts.keys)
+        (offset, info.keys)
     } else {
         (0, 0)
     };
     Rank {
         grade,
         // An instance that is restarted without its configuration is a master, whatever it has. One that others promoted has most.
-        stray: facts.role == Role::Primary && !purpose.accepts_old_data() && !member.promoted,
-        evicts: !purpose.prefers_most_data() && too_little_memory(facts, primary).is_some(),
+        stray: info.role == Role::Primary && !purpose.accepts_old_data() && !member.promoted,
+        evicts: !purpose.prefers_most_data() && too_little_memory(info, primary).is_some(),
         most: std::cmp::Reverse(most),
-        drained: scene.fleet.is_drained(address),
+        drained: input.fleet.is_drained(address),
         abroad: (!purpose.stays_home() || home::taken_over_by(builder).is_some()) && home::is_abroad(builder, address),
         hindered_by_plan: is_planned && is_hindered,
         left_behind_by_plan: if is_planned { left_behind } else { 0 },
-        priority: priority(member, facts),
+        priority: priority(member, info),
         stays_away_by_plan: purpose.is_switchover() && stays_away,
         other_lineage: lineage.is_some() && !is_ours,
         data: std::cmp::Reverse(data),
         hindered: is_hindered,
-        needs_replicas: facts.needs_replicas,
+        needs_replicas: info.needs_replicas,
         left_behind,
         stays_away,
-        behind_bridge: scene.group.upstream_bridge(facts).is_some(),
-        other_zone: !scene.fleet.share_zone(address, scene.group.primary),
+        behind_bridge: input.group.upstream_bridge(info).is_some(),
+        other_zone: !input.fleet.share_zone(address, input.group.primary),
         offset: std::cmp::Reverse(offset),
-        run_id: facts.run_id.as_str().to_ascii_lowercase(),
+        run_id: info.run_id.as_str().to_ascii_lowercase(),
     }
 }
 
@@ -347,13 +347,12 @@ fn rank(
 /// rolling upgrade the newest release is promoted last: older ones would lose their data in a full
 /// resync from it.
 fn left_behind(builder: &PlanBuilder<'_>, candidate: &InstanceInfo) -> usize {
-    let facts = builder
+    let info = builder
         .group
         .members
         .keys()
         .filter_map(|address| builder.info(*address));
-    facts
-        .filter(|(other, _)| !other.release.can_replicate_from(&candidate.release))
+    info.filter(|(other, _)| !other.release.can_replicate_from(&candidate.release))
         .count()
 }
 
@@ -364,80 +363,80 @@ fn fitness(
     member: &Member,
 ) -> Result<(Arc<InstanceInfo>, DataGrade), Ineligible> {
     if purpose == SelectionPurpose::Override {
-        return reachable_member(builder, address).map(|facts| (facts, DataGrade::Unproven));
+        return reachable_member(builder, address).map(|info| (info, DataGrade::Unproven));
     }
     if let Some(why) = &member.quarantine {
         return Err(Ineligible::Quarantined(why.clone()));
     }
-    let (facts, facts_at) = check_replies(builder, address)?;
+    let (info, facts_at) = check_replies(builder, address)?;
     check_age(builder, purpose, facts_at)?;
-    if priority(member, &facts) == 0 && !defects::is_on(Mutation::PriorityZeroChosen) {
+    if priority(member, &info) == 0 && !defects::is_on(Mutation::PriorityZeroChosen) {
         return Err(Ineligible::PriorityZero);
     }
-    if facts.is_detached() {
+    if info.is_detached() {
         return Err(Ineligible::Detached);
     }
-    if facts.loading {
+    if info.loading {
         return Err(Ineligible::Loading);
     }
-    if purpose.has_healthy_primary() && same_process::is_primary_itself(builder.group, &facts.run_id) {
+    if purpose.has_healthy_primary() && same_process::is_primary_itself(builder.group, &info.run_id) {
         return Err(Ineligible::IsPrimary);
     }
-    if purpose.is_coordinated() && facts.role == Role::Primary {
+    if purpose.is_coordinated() && info.role == Role::Primary {
         return Err(Ineligible::Master);
     }
-    if member.run_id.as_ref() != Some(&facts.run_id) {
+    if member.run_id.as_ref() != Some(&info.run_id) {
         return Err(Ineligible::Restarted);
     }
     // The present INFO may show evidence that is not recorded yet.
-    if let Some(why) = foreign_evidence(builder.group, builder.input.fleet, address, member, &facts) {
+    if let Some(why) = foreign_evidence(builder.group, builder.input.fleet, address, member, &info) {
         return Err(Ineligible::Quarantined(why));
     }
-    if let Some(failed) = builder.excluded_candidate(address, &facts.run_id) {
+    if let Some(failed) = builder.excluded_candidate(address, &info.run_id) {
         return Err(Ineligible::Failed(failed.why.clone()));
     }
     let replica = ObservedReplica {
         address,
         member,
-        facts: &facts,
+        info: &info,
     };
     let grade = data::grade_data(builder, purpose, replica);
     // A planned failover names all reasons at once.
     if matches!(grade, Ok(_) | Err(Ineligible::MissingKeys(_))) {
-        leading::check(builder, purpose, address, &facts)?;
+        leading::check(builder, purpose, address, &info)?;
     }
-    Ok((facts.clone(), grade?))
+    Ok((info.clone(), grade?))
 }
 
 /// Checks only that a member is reachable, is not loading, and is neither another group's instance
 /// nor the primary at another address.
 fn reachable_member(builder: &PlanBuilder<'_>, address: Address) -> Result<Arc<InstanceInfo>, Ineligible> {
-    let (facts, facts_at) = check_replies(builder, address)?;
+    let (info, facts_at) = check_replies(builder, address)?;
     check_age(builder, SelectionPurpose::Override, facts_at)?;
-    if let Some(why) = claimed_elsewhere(builder.group, builder.input.fleet, address, &facts) {
+    if let Some(why) = claimed_elsewhere(builder.group, builder.input.fleet, address, &info) {
         return Err(Ineligible::Quarantined(why));
     }
-    if address != builder.group.primary && same_process::is_primary_itself(builder.group, &facts.run_id) {
+    if address != builder.group.primary && same_process::is_primary_itself(builder.group, &info.run_id) {
         return Err(Ineligible::IsPrimary);
     }
-    if facts.loading {
+    if info.loading {
         Err(Ineligible::Loading)
     } else {
-        Ok(facts)
+        Ok(info)
     }
 }
 
 /// Whether a replica's data is as good as a candidate's has to be.
 fn has_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
-    let Ok((facts, _)) = check_replies(builder, address) else {
+    let Ok((info, _)) = check_replies(builder, address) else {
         return false;
     };
-    let is_known = member.run_id.as_ref() == Some(&facts.run_id) || in_sync(builder.group, &facts);
-    let is_ours = || foreign_evidence(builder.group, builder.input.fleet, address, member, &facts).is_none();
-    let is_another = !same_process::is_primary_itself(builder.group, &facts.run_id);
-    let is_there = member.quarantine.is_none() && !facts.is_detached() && !facts.loading && is_another;
-    let facts = &facts;
-    let replica = ObservedReplica { address, member, facts };
+    let is_known = member.run_id.as_ref() == Some(&info.run_id) || in_sync(builder.group, &info);
+    let is_ours = || foreign_evidence(builder.group, builder.input.fleet, address, member, &info).is_none();
+    let is_another = !same_process::is_primary_itself(builder.group, &info.run_id);
+    let is_there = member.quarantine.is_none() && !info.is_detached() && !info.loading && is_another;
+    let info = &info;
+    let replica = ObservedReplica { address, member, info };
     is_there && is_known && is_ours() && data::grade_data(builder, SelectionPurpose::Planned, replica).is_ok()
 }
 
@@ -455,14 +454,14 @@ fn check_replies(builder: &PlanBuilder<'_>, address: Address) -> Result<(Arc<Ins
     if refused_at.is_some_and(|at| sighting.ok_reply_at <= at) {
         return Err(Ineligible::Disconnected);
     }
-    let (facts, facts_at) = builder.info(address).ok_or(Ineligible::NoInfo)?;
+    let (info, facts_at) = builder.info(address).ok_or(Ineligible::NoInfo)?;
     let replied_at = sighting.ok_reply_at.max(facts_at);
     if builder.now.since(replied_at) > SILENCE_MS_MAX {
         return Err(Ineligible::Unresponsive);
     }
     let linked = sighting.link == LinkState::Connected || builder.state.link_is_open(address);
     if linked {
-        Ok((facts, facts_at))
+        Ok((info, facts_at))
     } else {
         Err(Ineligible::Disconnected)
     }

@@ -43,23 +43,23 @@ pub(crate) fn max_lag_ms(config: &GroupConfig) -> DurationMs {
 
 /// Whether a process may have started without keys. For versions that do not report what they
 /// loaded.
-pub(crate) fn may_have_started_empty(facts: &InstanceInfo) -> bool {
-    facts.loaded == LoadedKeys::AtLeast(0) && facts.uptime_s <= JUST_STARTED_S
+pub(crate) fn may_have_started_empty(info: &InstanceInfo) -> bool {
+    info.loaded == LoadedKeys::AtLeast(0) && info.uptime_s <= JUST_STARTED_S
 }
 
 /// Whether a process has just started empty, and has no more keys than a health check or load
 /// balancer would write.
-pub(crate) fn has_first_keys(facts: &InstanceInfo) -> bool {
-    loaded_keys(facts) == 0 && facts.uptime_s <= JUST_STARTED_S && facts.keys < FEW_KEYS
+pub(crate) fn has_first_keys(info: &InstanceInfo) -> bool {
+    loaded_keys(info) == 0 && info.uptime_s <= JUST_STARTED_S && info.keys < FEW_KEYS
 }
 
 /// Returns how many keys a process loaded at startup, as far as its version reports it. Clients
 /// wrote the rest.
-pub(crate) fn loaded_keys(facts: &InstanceInfo) -> u64 {
-    match facts.loaded {
-        _ if facts.loaded_nothing() => 0,
+pub(crate) fn loaded_keys(info: &InstanceInfo) -> u64 {
+    match info.loaded {
+        _ if info.loaded_nothing() => 0,
         LoadedKeys::Snapshot(keys) | LoadedKeys::AtLeast(keys) => keys,
-        LoadedKeys::Unknown => facts.keys,
+        LoadedKeys::Unknown => info.keys,
     }
 }
 
@@ -94,9 +94,9 @@ pub(crate) fn has_lost_keys(
 
 /// Whether data loaded without a replication history could be the group's, judging by its recent
 /// key counts.
-pub(crate) fn resembles(facts: &InstanceInfo, lately: &[KeyCount]) -> bool {
-    let is_too_small = fewest_lasting(lately).is_some_and(|fewest| is_far_fewer(facts.keys, fewest));
-    !is_too_small && !is_far_more(facts.keys, lately)
+pub(crate) fn resembles(info: &InstanceInfo, lately: &[KeyCount]) -> bool {
+    let is_too_small = fewest_lasting(lately).is_some_and(|fewest| is_far_fewer(info.keys, fewest));
+    !is_too_small && !is_far_more(info.keys, lately)
 }
 
 /// Whether `keys` is far more than the group can recently have had. A fluctuating count may have
@@ -115,10 +115,10 @@ pub(crate) fn is_far_more(keys: u64, lately: &[KeyCount]) -> bool {
 }
 
 /// Whether a process has loaded far more keys than a primary can have had, whose stream grew by `unseen` bytes between two counts.
-pub(crate) fn is_too_large_for_former_primary(facts: &InstanceInfo, lately: &[KeyCount], unseen: u64) -> bool {
-    let keys = loaded_keys(facts).saturating_sub(unseen / KEY_BYTES);
+pub(crate) fn is_too_large_for_former_primary(info: &InstanceInfo, lately: &[KeyCount], unseen: u64) -> bool {
+    let keys = loaded_keys(info).saturating_sub(unseen / KEY_BYTES);
     // Producers may have filled its queue since, which an append-only file does not show.
-    let may_be_filled = facts.loaded == LoadedKeys::Unknown && may_swing(lately);
+    let may_be_filled = info.loaded == LoadedKeys::Unknown && may_swing(lately);
     is_far_more(if may_be_filled { keys / NEGLIGIBLE_PART } else { keys }, lately)
 }
 
@@ -139,8 +139,8 @@ fn fewest_lasting(counts: &[KeyCount]) -> Option<u64> {
 }
 
 /// Returns the number of keys without an expiry.
-pub(crate) fn persistent_keys(facts: &InstanceInfo) -> u64 {
-    facts.keys.saturating_sub(facts.volatile_keys)
+pub(crate) fn persistent_keys(info: &InstanceInfo) -> u64 {
+    info.keys.saturating_sub(info.volatile_keys)
 }
 
 #[cfg(test)]

@@ -22,9 +22,9 @@ pub(super) fn staleness(
     purpose: SelectionPurpose,
     replica: ObservedReplica<'_>,
 ) -> Option<(DataGrade, Ineligible)> {
-    let ObservedReplica { address, member, facts } = replica;
+    let ObservedReplica { address, member, info } = replica;
     let stale = Some((DataGrade::Stale, Ineligible::DisconnectedTooLong));
-    let is_linked = facts.role == Role::Replica && facts.primary_link_up;
+    let is_linked = info.role == Role::Replica && info.primary_link_up;
     let is_restarted = !is_linked && is_restarted(builder, replica);
     if is_restarted && !purpose.has_healthy_primary() {
         return match grade_of_restarted(builder, replica) {
@@ -32,7 +32,7 @@ pub(super) fn staleness(
             grade => Some((grade, Ineligible::StaleAfterRestart)),
         };
     }
-    if facts.role == Role::Replica && lags_too_far(builder, replica) {
+    if info.role == Role::Replica && lags_too_far(builder, replica) {
         return stale;
     }
     if is_linked {
@@ -44,15 +44,15 @@ pub(super) fn staleness(
     if is_restarted {
         return Some((DataGrade::Uncertain, Ineligible::StaleAfterRestart));
     }
-    if purpose.has_healthy_primary() && out_of_sync_since(builder, address, facts).is_some() {
-        return Some(match facts.role {
+    if purpose.has_healthy_primary() && out_of_sync_since(builder, address, info).is_some() {
+        return Some(match info.role {
             Role::Primary => (DataGrade::Recent, Ineligible::StrayMaster),
             Role::Replica => (DataGrade::Recent, Ineligible::NotConnected),
         });
     }
-    let link_ms = facts.primary_link_down_ms.filter(|_| facts.role == Role::Replica);
+    let link_ms = info.primary_link_down_ms.filter(|_| info.role == Role::Replica);
     // INFO can be newer than the record: it may have been in sync since.
-    let marked_ms = match member.old.filter(|_| !is_complete(builder.group, facts)) {
+    let marked_ms = match member.old.filter(|_| !is_complete(builder.group, info)) {
         Some(StaleReason::Since(since)) => Some(builder.input.times.log.0.saturating_sub(since.0)),
         _ => None,
     };
@@ -60,11 +60,11 @@ pub(super) fn staleness(
 }
 
 /// Whether the process has its data from a file, and has not been in sync since.
-fn is_restarted(builder: &PlanBuilder<'_>, ObservedReplica { member, facts, .. }: ObservedReplica<'_>) -> bool {
-    let never_connected = facts.role == Role::Replica && facts.primary_link_down_ms.is_none() && facts.run_id.is_real();
+fn is_restarted(builder: &PlanBuilder<'_>, ObservedReplica { member, info, .. }: ObservedReplica<'_>) -> bool {
+    let never_connected = info.role == Role::Replica && info.primary_link_down_ms.is_none() && info.run_id.is_real();
     let is_unmarked = never_connected && !builder.input.fleet.has_level(STALE_DATA_LEVEL);
-    let is_marked = member.old == Some(StaleReason::Restarted) || member.was_restarted(facts);
-    is_unmarked || is_marked && !is_complete(builder.group, facts)
+    let is_marked = member.old == Some(StaleReason::Restarted) || member.was_restarted(info);
+    is_unmarked || is_marked && !is_complete(builder.group, info)
 }
 
 /// Sentinel's rule: a replica may be out of sync for as long as the primary is down, plus ten times down-after.
@@ -79,7 +79,7 @@ fn grade_of_restarted(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -
         true => DataGrade::Uncertain,
         false => DataGrade::Recent,
     };
-    if has_recent_offset(builder, replica.facts) {
+    if has_recent_offset(builder, replica.info) {
         return recent;
     }
     let in_sync_at = seen.and_then(|seen| seen.in_sync_at);
@@ -95,9 +95,9 @@ fn grade_of_restarted(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -
     if is_old_file || is_too_long_ago(builder, synced_ms.unwrap_or(watched_ms).min(replaced_ms)) {
         return DataGrade::Stale;
     }
-    let has_every_write = replica.facts.aof == AofState::InUse && synced_ms.is_some_and(|ms| ms < replaced_ms);
+    let has_every_write = replica.info.aof == AofState::InUse && synced_ms.is_some_and(|ms| ms < replaced_ms);
     let (primary, lately) = (builder.info(group.primary), recent_key_counts(builder));
-    let is_short = primary.is_some_and(|(primary, _)| estimate::has_lost_keys(replica.facts, &primary, &lately, false));
+    let is_short = primary.is_some_and(|(primary, _)| estimate::has_lost_keys(replica.info, &primary, &lately, false));
     if has_every_write && !is_short {
         recent
     } else {
@@ -107,20 +107,20 @@ fn grade_of_restarted(builder: &PlanBuilder<'_>, replica: ObservedReplica<'_>) -
 
 /// Returns where the data ends in each stream that a primary may have had: its own, and the one it
 /// forked from.
-fn positions(facts: &InstanceInfo) -> impl Iterator<Item = ReplicationPosition> {
-    let fork = facts.fork_position().map(|fork| ReplicationPosition {
-        offset: fork.offset.min(facts.data_offset()),
+fn positions(info: &InstanceInfo) -> impl Iterator<Item = ReplicationPosition> {
+    let fork = info.fork_position().map(|fork| ReplicationPosition {
+        offset: fork.offset.min(info.data_offset()),
         ..fork
     });
-    facts.position().into_iter().chain(fork)
+    info.position().into_iter().chain(fork)
 }
 
 /// Whether the data includes what the primary had written shortly before its last reply.
-fn has_recent_offset(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
+fn has_recent_offset(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
     let Some(primary) = builder.sighting(builder.group.primary) else {
         return false;
     };
-    positions(facts).any(|ReplicationPosition { replid, offset }| {
+    positions(info).any(|ReplicationPosition { replid, offset }| {
         let written = |at: Instant| primary.offset_history.offset_at(&replid, at);
         let is_idle = |written: u64| {
             let since = primary
@@ -136,7 +136,7 @@ fn has_recent_offset(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
 
 /// Returns a lower bound for the member's replication lag. Also detects a replica that stalled, or
 /// whose packets were dropped, while its link is up.
-fn lag_ms(builder: &PlanBuilder<'_>, ObservedReplica { address, facts, .. }: ObservedReplica<'_>) -> DurationMs {
+fn lag_ms(builder: &PlanBuilder<'_>, ObservedReplica { address, info, .. }: ObservedReplica<'_>) -> DurationMs {
     let group = builder.group;
     let Some(primary) = builder.sighting(group.primary) else {
         return 0;
@@ -144,12 +144,12 @@ fn lag_ms(builder: &PlanBuilder<'_>, ObservedReplica { address, facts, .. }: Obs
     let read_at = builder.info(address).map_or(builder.now, |(_, at)| at);
     // Offsets continue over switches: a snapshot from an earlier timeline lacks what came later in the present one.
     let is_earlier = |at: &ReplicationPosition| group.histories.contains(&at.replid);
-    let earlier = positions(facts).find(is_earlier).zip(group.primary_lineage());
+    let earlier = positions(info).find(is_earlier).zip(group.primary_lineage());
     let continued = earlier.map(|(at, present)| ReplicationPosition {
         replid: present.replid.clone(),
         ..at
     });
-    let lag = positions(facts)
+    let lag = positions(info)
         .chain(continued)
         .find_map(|ReplicationPosition { replid, offset }| {
             let since = primary.offset_history.first_exceeded_at(&replid, offset)?;
@@ -170,38 +170,38 @@ pub(crate) fn loaded_stale_sync_file(builder: &PlanBuilder<'_>, replica: Observe
     is_restarted(builder, replica)
         && waiting::is_ephemeral(builder, replica.address)
         && lag_ms(builder, replica) > SHORT_GAP_MS
-        && !has_recent_offset(builder, replica.facts)
+        && !has_recent_offset(builder, replica.info)
 }
 
 /// Whether this process has fully synced with the group's current history and still knows its
 /// offset. Its data is then what the primary had at that offset, even if that was nothing.
-pub(crate) fn is_complete(group: &Group, facts: &InstanceInfo) -> bool {
-    let ours = group.primary_lineage().filter(|_| !facts.sync_in_progress);
-    ours.is_some_and(|ours| is_complete_copy(&ours.replid, facts))
+pub(crate) fn is_complete(group: &Group, info: &InstanceInfo) -> bool {
+    let ours = group.primary_lineage().filter(|_| !info.sync_in_progress);
+    ours.is_some_and(|ours| is_complete_copy(&ours.replid, info))
 }
 
 /// Whether this replica has fully synced with the history `replid` and still knows its offset, even
 /// while another full resync is under way.
-pub(crate) fn is_complete_copy(replid: &str, facts: &InstanceInfo) -> bool {
-    let was_connected = facts.primary_link_up || facts.primary_link_down_ms.is_some();
-    let has_place = facts.replica_offset != InstanceInfo::NO_OFFSET && !facts.loading;
-    let is_its = facts.lineage.as_ref().is_some_and(|its| *its.replid == *replid);
-    facts.role == Role::Replica && was_connected && has_place && is_its
+pub(crate) fn is_complete_copy(replid: &str, info: &InstanceInfo) -> bool {
+    let was_connected = info.primary_link_up || info.primary_link_down_ms.is_some();
+    let has_place = info.replica_offset != InstanceInfo::NO_OFFSET && !info.loading;
+    let is_its = info.lineage.as_ref().is_some_and(|its| *its.replid == *replid);
+    info.role == Role::Replica && was_connected && has_place && is_its
 }
 
 /// Whether the replica had fully synced with the group's history and stayed connected until the
 /// primary was lost. If it has received nothing, or has no keys yet, it merely lacks the last
 /// writes like any other replica: Redis sends the first ones up to a second after it reports a new
 /// replica as online.
-pub(super) fn replicated_until_outage(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
+pub(super) fn replicated_until_outage(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
     // A primary that is back as a replica may have everything itself.
     let primary = builder.info(builder.group.primary);
     if primary.is_some_and(|(primary, _)| primary.role == Role::Replica) {
         return false;
     }
     let lost_ms = primary_down_ms(builder) + builder.group.config.effective_down_after_ms() + LINK_ROUNDING_MS;
-    let until_the_end = facts.primary_link_up || facts.primary_link_down_ms.is_some_and(|ms| ms <= lost_ms);
-    until_the_end && is_complete(builder.group, facts)
+    let until_the_end = info.primary_link_up || info.primary_link_down_ms.is_some_and(|ms| ms <= lost_ms);
+    until_the_end && is_complete(builder.group, info)
 }
 
 /// Returns how long the primary has been down. A node that never got a reply does not know when it
@@ -220,21 +220,21 @@ pub(super) fn primary_down_ms(builder: &PlanBuilder<'_>) -> DurationMs {
         _ => 0,
     };
     // A primary that is judged down for loading too long has served nothing since its start.
-    let loading = builder.info(builder.group.primary).filter(|(facts, _)| facts.loading);
-    let seen_ms = loading.map_or(seen_ms, |(facts, at)| {
-        seen_ms.max(facts.uptime_s * 1_000 + builder.now.since(at))
+    let loading = builder.info(builder.group.primary).filter(|(info, _)| info.loading);
+    let seen_ms = loading.map_or(seen_ms, |(info, at)| {
+        seen_ms.max(info.uptime_s * 1_000 + builder.now.since(at))
     });
     // A primary that came back as a replica replies, but does not serve: its replicas report since when.
     let demoted = builder
         .info(builder.group.primary)
-        .is_some_and(|(facts, _)| facts.role == Role::Replica);
+        .is_some_and(|(info, _)| info.role == Role::Replica);
     let ever_replied = sighting.ok_reply_at > sighting.watched_since;
     if !demoted && (ever_replied || !sighting.verdict.is_down()) {
         return seen_ms;
     }
     let lost_ms = builder.group.replicas().filter_map(|(address, member)| {
-        let (facts, _) = builder.info(*address).filter(|_| member.synced)?;
-        facts.primary_link_down_ms.filter(|_| facts.role == Role::Replica)
+        let (info, _) = builder.info(*address).filter(|_| member.synced)?;
+        info.primary_link_down_ms.filter(|_| info.role == Role::Replica)
     });
     let demoted_ms = demoted.then(|| builder.now.since(sighting.role_since));
     lost_ms.min().max(demoted_ms).unwrap_or(0).max(seen_ms)

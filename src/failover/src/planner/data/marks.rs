@@ -18,29 +18,29 @@ pub(crate) fn stale_mark(
     builder: &PlanBuilder<'_>,
     address: Address,
     member: &Member,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
 ) -> Option<StaleReason> {
-    let is_new_copy = is_fully_synced_replica(builder, facts);
-    if in_sync(builder.group, facts)
-        || is_new_copy && facts.primary_link_up
+    let is_new_copy = is_fully_synced_replica(builder, info);
+    if in_sync(builder.group, info)
+        || is_new_copy && info.primary_link_up
         || !builder.input.fleet.has_level(STALE_DATA_LEVEL)
     {
         return None;
     }
-    let is_complete = is_complete(builder.group, facts) || is_new_copy;
-    let restarted = member.was_restarted(facts);
+    let is_complete = is_complete(builder.group, info) || is_new_copy;
+    let restarted = member.was_restarted(info);
     if restarted && !is_complete {
         return Some(StaleReason::Restarted);
     }
     let in_log = |at: Instant| Timestamp(builder.input.times.log.0.saturating_sub(builder.now.since(at)));
     // It may have been in sync since it was marked, unseen.
     let was_in_sync_since = |old: &StaleReason| match old {
-        StaleReason::Since(at) => in_log(not_in_sync_since(builder, address, facts)).0 > at.0 + SHORT_GAP_MS,
+        StaleReason::Since(at) => in_log(not_in_sync_since(builder, address, info)).0 > at.0 + SHORT_GAP_MS,
         StaleReason::Restarted => true,
     };
     let known = member.old.filter(|old| !is_complete || !was_in_sync_since(old));
     known.or_else(|| {
-        let since = out_of_sync_since(builder, address, facts).filter(|_| builder.group.failover.is_none())?;
+        let since = out_of_sync_since(builder, address, info).filter(|_| builder.group.failover.is_none())?;
         Some(StaleReason::Since(in_log(since)))
     })
 }
@@ -48,28 +48,28 @@ pub(crate) fn stale_mark(
 /// Returns the staleness mark for an out-of-sync master. A former primary keeps the time since it
 /// left the group's history, because clients may still write to it. A restarted member is marked as
 /// such, because it lost its role and was not promoted.
-pub(crate) fn stale_mark_of_master(member: &Member, facts: &InstanceInfo) -> Option<StaleReason> {
-    let restarted = member.was_restarted(facts);
+pub(crate) fn stale_mark_of_master(member: &Member, info: &InstanceInfo) -> Option<StaleReason> {
+    let restarted = member.was_restarted(info);
     let mark = member.old.or(restarted.then_some(StaleReason::Restarted));
-    mark.filter(|_| facts.role == Role::Primary)
+    mark.filter(|_| info.role == Role::Primary)
 }
 
 /// Returns since when a replica has been out of sync, if the primary stayed alive for a while after
 /// that.
-pub(super) fn out_of_sync_since(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Option<Instant> {
+pub(super) fn out_of_sync_since(builder: &PlanBuilder<'_>, address: Address, info: &InstanceInfo) -> Option<Instant> {
     let primary = builder.group.primary;
     let serves = builder
         .info(primary)
-        .is_some_and(|(facts, _)| facts.role == Role::Primary);
+        .is_some_and(|(info, _)| info.role == Role::Primary);
     let alive_at = builder.sighting(primary).filter(|_| serves)?.ok_reply_at;
-    let since = not_in_sync_since(builder, address, facts);
+    let since = not_in_sync_since(builder, address, info);
     (alive_at >= since.plus(SHORT_GAP_MS)).then_some(since)
 }
 
 /// Returns when an out-of-sync replica lost sync, as far as this node knows.
-fn not_in_sync_since(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Instant {
+fn not_in_sync_since(builder: &PlanBuilder<'_>, address: Address, info: &InstanceInfo) -> Instant {
     let read_at = builder.info(address).map_or(builder.now, |(_, at)| at);
-    match facts.primary_link_down_ms.filter(|_| facts.role == Role::Replica) {
+    match info.primary_link_down_ms.filter(|_| info.role == Role::Replica) {
         Some(ms) => read_at.minus(ms),
         None => {
             let role_since = builder.sighting(address).map_or(builder.now, |seen| seen.role_since);

@@ -66,14 +66,14 @@ pub fn missing_keys(
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
     address: Address,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
 ) -> Option<MissingKeys> {
-    let replid = &facts.lineage.as_ref()?.replid;
+    let replid = &info.lineage.as_ref()?.replid;
     let counts = |address: &Address| {
         seen.get(address)
             .map_or(&[][..], |seen| seen.offset_history.key_counts(replid))
     };
-    let now = KeyCount::of(facts)?;
+    let now = KeyCount::of(info)?;
     let own = counts(&address);
     match counts(&group.primary) {
         [] => {
@@ -85,8 +85,8 @@ pub fn missing_keys(
 }
 
 /// Calls [`missing_keys`] with the planner's input.
-pub(crate) fn missing(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Option<MissingKeys> {
-    missing_keys(builder.group, builder.input.sightings, address, facts)
+pub(crate) fn missing(builder: &PlanBuilder<'_>, address: Address, info: &InstanceInfo) -> Option<MissingKeys> {
+    missing_keys(builder.group, builder.input.sightings, address, info)
 }
 
 /// Compares the counts of a replica, `own` and then `now`, with those of its primary.

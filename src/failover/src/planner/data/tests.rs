@@ -23,9 +23,9 @@ struct Case {
     stalled_ms: DurationMs,
 }
 
-fn replica<'a>(member: &'a Member, facts: &'a InstanceInfo) -> ObservedReplica<'a> {
+fn replica<'a>(member: &'a Member, info: &'a InstanceInfo) -> ObservedReplica<'a> {
     let address = ADDRESSES[1];
-    ObservedReplica { address, member, facts }
+    ObservedReplica { address, member, info }
 }
 
 impl Case {
@@ -59,7 +59,7 @@ impl Case {
             watched_since: NOW.minus(60_000),
             ..up_sighting(self.replica.clone(), NOW)
         };
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from([(ADDRESSES[0], primary), (ADDRESSES[1], replica_seen)]),
             times: ClockReading::both(LOG),
@@ -67,7 +67,7 @@ impl Case {
             ..scene()
         };
         let memory = PlannerState::new(NOW);
-        look(&PlanBuilder::new(&scene, &memory, NOW), &replica)
+        look(&PlanBuilder::new(&input, &memory, NOW), &replica)
     }
 
     fn unfit(&self, purpose: SelectionPurpose) -> Option<Ineligible> {
@@ -155,11 +155,11 @@ fn a_replica_without_old_writes_is_old_whatever_its_link_shows() {
             case.look(|builder, member| {
                 let mut sightings = builder.input.sightings.clone();
                 sightings.get_mut(&ADDRESSES[0]).unwrap().offset_history = known.into();
-                let scene = PlannerInput {
+                let input = PlannerInput {
                     sightings: &sightings,
                     ..*builder.input
                 };
-                let builder = PlanBuilder::new(&scene, builder.state, NOW);
+                let builder = PlanBuilder::new(&input, builder.state, NOW);
                 grade_data(&builder, SelectionPurpose::Outage, replica(member, &case.replica)).err()
             })
         };
@@ -202,28 +202,26 @@ fn a_planned_move_needs_a_connected_replica() {
 #[test]
 fn a_copy_is_complete_if_the_process_was_in_sync_and_knows_its_place() {
     let complete = |change: fn(&mut InstanceInfo)| {
-        let mut facts = healthy_info("b", Role::Replica);
-        change(&mut facts);
-        is_complete(&group(), &facts)
+        let mut info = healthy_info("b", Role::Replica);
+        change(&mut info);
+        is_complete(&group(), &info)
     };
     assert!(complete(|_| {}));
     assert!(
-        complete(|facts| (facts.replica_offset, facts.keys) = (0, 0)),
+        complete(|info| (info.replica_offset, info.keys) = (0, 0)),
         "a copy of a primary that had nothing yet"
     );
-    let lost = |facts: &mut InstanceInfo| (facts.primary_link_up, facts.primary_link_down_ms) = (false, Some(2_000));
+    let lost = |info: &mut InstanceInfo| (info.primary_link_up, info.primary_link_down_ms) = (false, Some(2_000));
     assert!(complete(lost), "it has lost its primary");
     assert!(
-        !complete(|facts| facts.replica_offset = InstanceInfo::NO_OFFSET),
+        !complete(|info| info.replica_offset = InstanceInfo::NO_OFFSET),
         "it could not load a new copy, and has lost the old one"
     );
-    assert!(!complete(|facts| facts.sync_in_progress = true));
+    assert!(!complete(|info| info.sync_in_progress = true));
     assert!(
-        !complete(|facts| (facts.primary_link_up, facts.primary_link_down_ms) = (false, None)),
+        !complete(|info| (info.primary_link_up, info.primary_link_down_ms) = (false, None)),
         "restarted, and not in sync since"
     );
-    assert!(!complete(
-        |facts| facts.lineage.as_mut().unwrap().replid = "fresh".into()
-    ));
-    assert!(!complete(|facts| facts.role = Role::Primary));
+    assert!(!complete(|info| info.lineage.as_mut().unwrap().replid = "fresh".into()));
+    assert!(!complete(|info| info.role = Role::Primary));
 }

@@ -28,10 +28,8 @@ pub(super) fn check(
     if grade == DataGrade::Empty {
         // Whoever has the keys would be overwritten as a replica of this one.
         let has_more = |(address, member): (&Address, &Member)| {
-            let facts = builder.info(*address).filter(|_| builder.accepts_commands(*address));
-            facts.is_some_and(|(facts, _)| {
-                facts.keys > replica.facts.keys && (member.synced || *address == group.primary)
-            })
+            let info = builder.info(*address).filter(|_| builder.accepts_commands(*address));
+            info.is_some_and(|(info, _)| info.keys > replica.info.keys && (member.synced || *address == group.primary))
         };
         let has_keys = group
             .primary_member()
@@ -67,16 +65,16 @@ pub(super) fn check(
 fn may_return_with_more(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
     let is_primary = address == builder.group.primary;
     if builder.accepts_commands(address) {
-        let facts = builder.info(address).map(|(facts, _)| facts);
-        let may_have_more = |facts: &InstanceInfo| match is_primary {
+        let info = builder.info(address).map(|(info, _)| info);
+        let may_have_more = |info: &InstanceInfo| match is_primary {
             // Its source may be a successor that the nodes do not know.
-            true if facts.role == Role::Replica => {
-                facts.keys > 0 || facts.primary.is_none_or(|source| !builder.group.has_address(source))
+            true if info.role == Role::Replica => {
+                info.keys > 0 || info.primary.is_none_or(|source| !builder.group.has_address(source))
             }
-            true => facts.keys > 0 || builder.sees_up(address),
-            false => facts.keys > 0 && member.was_restarted(facts),
+            true => info.keys > 0 || builder.sees_up(address),
+            false => info.keys > 0 && member.was_restarted(info),
         };
-        return facts.is_none_or(|facts| facts.loading || may_have_more(&facts));
+        return info.is_none_or(|info| info.loading || may_have_more(&info));
     }
     let lost_at = builder.now.minus(freshness::primary_down_ms(builder));
     let had_it = member.has_current_data() && builder.state.was_lost_with_primary(builder.input, address, lost_at);

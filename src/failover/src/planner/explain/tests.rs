@@ -72,7 +72,7 @@ impl Case {
     }
 
     fn lines(&self) -> Vec<String> {
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &self.group,
             sightings: &self.sightings,
             tally: &self.tally,
@@ -80,7 +80,7 @@ impl Case {
             ..scene()
         };
         let voices = BTreeMap::from([(1, Some(VoteVerdict::Down)), (2, Some(VoteVerdict::Down)), (3, None)]);
-        explain(&scene, &PlannerState::new(Instant(0)), Some(&voices), NOW)
+        explain(&input, &PlannerState::new(Instant(0)), Some(&voices), NOW)
     }
 
     fn line(&self, start: &str) -> String {

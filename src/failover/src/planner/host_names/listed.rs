@@ -19,18 +19,16 @@ use crate::planner::safety::identity::same_replid;
 /// discovered like any other.
 pub(crate) fn claim_listed(builder: &mut PlanBuilder<'_>) {
     let (group, elsewhere) = (builder.group, builder.input.fleet);
-    let Some((facts, _)) = builder.info(group.primary).filter(|_| elsewhere.has_level(NAMES_LEVEL)) else {
+    let Some((info, _)) = builder.info(group.primary).filter(|_| elsewhere.has_level(NAMES_LEVEL)) else {
         return;
     };
     let resolved = |line: &NamedReplica| {
         let found = fresh_lookup(builder, &line.host, line.port)?.found.as_ref()?;
         Address::new(*found.ips.first()?, line.port).ok()
     };
-    let by_address = facts.replicas.iter().map(|line| line.address);
+    let by_address = info.replicas.iter().map(|line| line.address);
     let unknown = by_address.filter(|address| !group.has_address(*address));
-    let listed: Vec<Address> = unknown
-        .chain(facts.named_replicas.iter().filter_map(resolved))
-        .collect();
+    let listed: Vec<Address> = unknown.chain(info.named_replicas.iter().filter_map(resolved)).collect();
     for address in listed {
         if let Some(AddressHolder::Group(holder)) = elsewhere.holder(address)
             && !builder.has_proposal()
@@ -63,19 +61,19 @@ fn yields(builder: &mut PlanBuilder<'_>, holder: &Group, address: Address) -> bo
     request_lookup(builder, address.ip, address.port, LookupSchedule::every(CALM_MS));
     let there =
         fresh_lookup(builder, address.ip, address.port).and_then(|lookup| lookup.found.as_ref()?.instance.as_ref());
-    let (Some((_, facts)), Some(member)) = (there, holder.members.get(&holder.canonical_address(address))) else {
+    let (Some((_, info)), Some(member)) = (there, holder.members.get(&holder.canonical_address(address))) else {
         return false;
     };
     // While the name of an own member fails, a new pod that replicates from the group goes on record in its place.
     let is_obsolete =
-        member.quarantine.is_some() || member.run_id.as_ref() != Some(&facts.run_id) || is_own && is_name_gone;
-    is_obsolete && is_our_replica(builder.group, facts)
+        member.quarantine.is_some() || member.run_id.as_ref() != Some(&info.run_id) || is_own && is_name_gone;
+    is_obsolete && is_our_replica(builder.group, info)
 }
 
-fn is_our_replica(group: &Group, facts: &InstanceInfo) -> bool {
+fn is_our_replica(group: &Group, info: &InstanceInfo) -> bool {
     let source = group
-        .canonicalize_info(facts)
-        .map_or(facts.primary, |named| named.primary);
-    let is_in_sync = facts.primary_link_up && same_replid(facts.lineage.as_ref(), group.primary_lineage());
-    facts.role == Role::Replica && (source == Some(group.primary) || is_in_sync)
+        .canonicalize_info(info)
+        .map_or(info.primary, |named| named.primary);
+    let is_in_sync = info.primary_link_up && same_replid(info.lineage.as_ref(), group.primary_lineage());
+    info.role == Role::Replica && (source == Some(group.primary) || is_in_sync)
 }

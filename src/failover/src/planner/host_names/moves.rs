@@ -17,7 +17,7 @@ use cfgserver_state::{Command, NAMES_LEVEL, Relocation, State};
 use super::{HostLookup, LookupSchedule, SILENT_MS, UNSETTLED_MS, answers, fresh_lookup, is_attached, request_lookup};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::of_group_lineage;
-use crate::planner::safety::stranger::{self, Occupant};
+use crate::planner::safety::unrelated_instance::{self, Occupant};
 
 /// The record that holds an address.
 pub enum AddressHolder<'a> {
@@ -58,7 +58,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
             continue;
         };
         let found = destination(builder, *address, member, lookup).filter(|(to, _)| !is_claimed(&moves, *to));
-        match found.map(|(to, facts)| (*to, claim(builder, *address, *to, facts))) {
+        match found.map(|(to, info)| (*to, claim(builder, *address, *to, info))) {
             Some((to, AddressClaim::Free)) => _ = moves.insert(*address, Some(to)),
             Some((to, AddressClaim::Yielded(holder, lookup))) => {
                 moves.insert(*address, Some(to));
@@ -118,13 +118,13 @@ fn destination<'a>(
         .instance
         .as_ref()?;
     let named = builder.group.canonicalize_info(&there.1);
-    let facts = named.as_ref().unwrap_or(&there.1);
-    let is_same_process = member.run_id.as_ref() == Some(&facts.run_id) && facts.run_id.is_real();
+    let info = named.as_ref().unwrap_or(&there.1);
+    let is_same_process = member.run_id.as_ref() == Some(&info.run_id) && info.run_id.is_real();
     // A replica moves in any case, and is quarantined there with advice for operators. Clients would follow the primary at once.
     let is_suspect = address == builder.group.primary
-        && (stranger::quarantine_reason(builder.input, address, member, facts).is_some()
-            || Occupant::of(builder.input, builder.group.primary, member, facts).is_unrelated_primary());
-    let is_ours = !is_suspect && !is_of_another_group(builder, member, facts);
+        && (unrelated_instance::quarantine_reason(builder.input, address, member, info).is_some()
+            || Occupant::of(builder.input, builder.group.primary, member, info).is_unrelated_primary());
+    let is_ours = !is_suspect && !is_of_another_group(builder, member, info);
     (is_ours && (is_same_process || is_gone(builder, address, member))).then_some(there)
 }
 
@@ -134,44 +134,44 @@ fn is_gone(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool
         return address.is_placeholder();
     };
     let was_tried = seen.verdict != Verdict::Unknown || builder.now.since(seen.watched_since) >= SILENT_MS;
-    let is_other = |facts: &InstanceInfo| member.run_id.as_ref() != Some(&facts.run_id);
+    let is_other = |info: &InstanceInfo| member.run_id.as_ref() != Some(&info.run_id);
     let is_lost = address.is_placeholder() || was_tried && !answers(builder, address);
     is_lost || seen.verdict.is_down() || seen.last_info.as_deref().is_some_and(is_other)
 }
 
-fn is_of_another_group(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> bool {
+fn is_of_another_group(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo) -> bool {
     let (id, elsewhere) = (builder.group.id, builder.input.fleet);
-    let mut replids = facts.lineage.iter().flat_map(|lineage| lineage.ids());
+    let mut replids = info.lineage.iter().flat_map(|lineage| lineage.ids());
     let has_their_data = replids.any(|replid| elsewhere.replid(id, replid).is_some());
-    elsewhere.run_id(id, &facts.run_id).is_some() || has_their_data && !of_group_lineage(builder.group, member, facts)
+    elsewhere.run_id(id, &info.run_id).is_some() || has_their_data && !of_group_lineage(builder.group, member, info)
 }
 
 /// Whether an unrelated process has the address of a member, and the name does not resolve there.
 fn is_displaced(builder: &PlanBuilder<'_>, address: Address, member: &Member, lookup: &HostLookup) -> bool {
-    let Some((facts, _)) = builder.info(address).filter(|_| builder.is_connected(address)) else {
+    let Some((info, _)) = builder.info(address).filter(|_| builder.is_connected(address)) else {
         return false;
     };
-    let is_new = member.was_restarted(&facts) && lookup.is_about(&facts);
-    if !is_new || lookup.leads_to(address) || of_group_lineage(builder.group, member, &facts) {
+    let is_new = member.was_restarted(&info) && lookup.is_about(&info);
+    if !is_new || lookup.leads_to(address) || of_group_lineage(builder.group, member, &info) {
         return false;
     }
     match lookup.found {
         Some(_) => true,
         // A failure of the resolver must not depose a primary that has restarted from its append-only file.
-        None if address == builder.group.primary => is_of_another_group(builder, member, &facts),
-        None => !is_attached(builder, address, &facts),
+        None if address == builder.group.primary => is_of_another_group(builder, member, &info),
+        None => !is_attached(builder, address, &info),
     }
 }
 
 /// Decides whether the member at `from` can move to `to`, where a process answered with the given
 /// INFO.
-fn claim<'a>(builder: &mut PlanBuilder<'a>, from: Address, to: Address, facts: &InstanceInfo) -> AddressClaim<'a> {
+fn claim<'a>(builder: &mut PlanBuilder<'a>, from: Address, to: Address, info: &InstanceInfo) -> AddressClaim<'a> {
     let holder = match builder.input.fleet.holder(to) {
         None => return AddressClaim::Free,
         Some(AddressHolder::Group(holder)) => holder,
         Some(AddressHolder::Outsider(membership)) => {
             let former = membership.left.get(&to);
-            let is_gone = former.is_some_and(|former| former.run_id.as_ref() != Some(&facts.run_id));
+            let is_gone = former.is_some_and(|former| former.run_id.as_ref() != Some(&info.run_id));
             return if is_gone {
                 AddressClaim::Free
             } else {
@@ -183,8 +183,8 @@ fn claim<'a>(builder: &mut PlanBuilder<'a>, from: Address, to: Address, facts: &
     let recorded = holder.members.get(&to).and_then(|member| member.run_id.as_ref());
     // A primary keeps its process, and does not become a known replica. Other records may have got the process before its name was looked up.
     let changes_role =
-        to == holder.primary || from == builder.group.primary && facts.role != Role::Primary && host.is_none();
-    if recorded == Some(&facts.run_id) && changes_role {
+        to == holder.primary || from == builder.group.primary && info.role != Role::Primary && host.is_none();
+    if recorded == Some(&info.run_id) && changes_role {
         return AddressClaim::Refused;
     }
     let Some(host) = host else {

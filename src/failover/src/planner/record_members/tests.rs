@@ -14,15 +14,15 @@ const NOW: Instant = Instant(1_000_000);
 fn planning<T>(group: &Group, seen: &[(Address, &InstanceInfo)], ask: impl FnOnce(&PlanBuilder<'_>) -> T) -> T {
     let sightings = seen
         .iter()
-        .map(|(address, facts)| (*address, up_sighting(InstanceInfo::clone(facts), NOW)));
-    let scene = PlannerInput {
+        .map(|(address, info)| (*address, up_sighting(InstanceInfo::clone(info), NOW)));
+    let input = PlannerInput {
         group,
         sightings: &sightings.collect(),
         ..scene()
     };
     let mut memory = PlannerState::new(NOW);
-    memory.observe(&scene, NOW);
-    ask(&PlanBuilder::new(&scene, &memory, NOW))
+    memory.observe(&input, NOW);
+    ask(&PlanBuilder::new(&input, &memory, NOW))
 }
 
 /// Redis 7.0 reports this after a start with `appendonly yes` while its primary is away.
@@ -38,26 +38,23 @@ fn a_replica_that_loaded_its_append_only_file_has_kept_its_data() {
         })
     };
     assert!(kept(|_| {}));
-    assert!(!kept(|facts| facts.keys = 0), "it has no keys");
+    assert!(!kept(|info| info.keys = 0), "it has no keys");
     assert!(
-        !kept(|facts| facts.run_id = RunId::new("b")),
+        !kept(|info| info.run_id = RunId::new("b")),
         "not restarted, so it copied an instance"
     );
     assert!(
-        !kept(|facts| facts.replica_offset = 100),
+        !kept(|info| info.replica_offset = 100),
         "it copied an instance after the restart"
     );
-    assert!(
-        !kept(|facts| facts.sync_in_progress = true),
-        "it is copying an instance"
-    );
-    let first_copy = |facts: &mut InstanceInfo| (facts.sync_in_progress, facts.primary_link_down_ms) = (true, None);
+    assert!(!kept(|info| info.sync_in_progress = true), "it is copying an instance");
+    let first_copy = |info: &mut InstanceInfo| (info.sync_in_progress, info.primary_link_down_ms) = (true, None);
     assert!(kept(first_copy), "it has not received that yet");
     assert!(
-        !kept(|facts| facts.primary = "192.168.0.9:6379".parse().ok()),
+        !kept(|info| info.primary = "192.168.0.9:6379".parse().ok()),
         "it follows an unknown instance"
     );
-    assert!(!kept(|facts| facts.role = Role::Primary), "a master may have any data");
+    assert!(!kept(|info| info.role = Role::Primary), "a master may have any data");
 }
 
 /// A stranger had the address of the primary for a while, and the replicas copied it.
@@ -110,14 +107,14 @@ fn a_primary_that_is_down_for_its_role_alone_is_recorded() {
             last_info_at: Some(NOW),
             ..Sighting::default()
         };
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from([(ADDRESSES[0], seen)]),
             ..scene()
         };
         let mut memory = PlannerState::new(NOW);
-        memory.observe(&scene, NOW);
-        let changes = changed_members(&mut PlanBuilder::new(&scene, &memory, NOW));
+        memory.observe(&input, NOW);
+        let changes = changed_members(&mut PlanBuilder::new(&input, &memory, NOW));
         changes.get(&ADDRESSES[0]).and_then(|member| member.run_id.clone())
     };
     assert_eq!(learns(LinkState::Connected), Some(RunId::new("restarted")));
@@ -159,7 +156,7 @@ fn a_primary_that_loaded_its_append_only_file_as_a_replica_is_recorded_with_its_
     restarted.primary_link_up = false;
     restarted.replica_offset = 1;
     restarted.lineage.as_mut().unwrap().replid = "fresh".into();
-    let updated = |facts: &InstanceInfo| planning(&group, &[], |builder| primary_by_info(builder, &member("a"), facts));
+    let updated = |info: &InstanceInfo| planning(&group, &[], |builder| primary_by_info(builder, &member("a"), info));
     let expected = Member {
         run_id: Some(RunId::new("restarted")),
         old: Some(StaleReason::Restarted),
@@ -193,15 +190,15 @@ fn an_instance_that_left_is_not_discovered_from_an_older_info() {
     let seen_at = |at| BTreeMap::from([(ADDRESSES[0], up_sighting(primary.clone(), at))]);
     let mut memory = PlannerState::new(NOW);
     let mut discovers = |is_forgotten, read_at: Instant, now| {
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             sightings: &seen_at(read_at),
             fleet: &Forgotten(is_forgotten),
             ..scene()
         };
-        memory.observe(&scene, now);
+        memory.observe(&input, now);
         let mut changes = BTreeMap::new();
-        discover(&mut PlanBuilder::new(&scene, &memory, now), &mut changes);
+        discover(&mut PlanBuilder::new(&input, &memory, now), &mut changes);
         changes.contains_key(&ADDRESSES[1])
     };
     discovers(false, NOW, NOW);
@@ -221,16 +218,16 @@ fn a_restart_that_makes_a_master_is_on_record_also_without_sync() {
         ..member("b")
     };
     let mut restarted = healthy_info("b, restarted", Role::Primary);
-    let recorded = |known: &Member, facts: &InstanceInfo| {
+    let recorded = |known: &Member, info: &InstanceInfo| {
         let (group, sightings) = (group(), BTreeMap::new());
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             sightings: &sightings,
             ..scene()
         };
         let memory = PlannerState::new(NOW);
-        let builder = PlanBuilder::new(&scene, &memory, NOW);
-        member_by_info(&builder, ADDRESSES[1], known, facts).unwrap()
+        let builder = PlanBuilder::new(&input, &memory, NOW);
+        member_by_info(&builder, ADDRESSES[1], known, info).unwrap()
     };
     let after = recorded(&known, &restarted);
     assert_eq!((after.synced, after.old), (false, Some(StaleReason::Restarted)));
@@ -308,12 +305,12 @@ fn who_was_promoted_since_the_backup_is_not_marked_before_the_primary_is_proven(
             ..member("b")
         };
         group.members.insert(ADDRESSES[1], known.clone());
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             fleet: &Regions,
             ..scene()
         };
-        is_promoted(&scene, ADDRESSES[1], &known, &promoted)
+        is_promoted(&input, ADDRESSES[1], &known, &promoted)
     };
     assert!(!is_marked(true, false));
     assert!(is_marked(false, false));

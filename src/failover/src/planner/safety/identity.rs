@@ -16,23 +16,23 @@ pub(crate) fn foreign_evidence(
     elsewhere: &dyn FleetLookup,
     address: Address,
     member: &Member,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
 ) -> Option<Quarantine> {
-    if let Some(why) = claimed_elsewhere(group, elsewhere, address, facts) {
+    if let Some(why) = claimed_elsewhere(group, elsewhere, address, info) {
         return Some(why);
     }
-    if is_unknown_in_strict_group(group, address, member, &facts.run_id) {
+    if is_unknown_in_strict_group(group, address, member, &info.run_id) {
         return Some("unknown run id (SENTINEL SET name identity open accepts it)".into());
     }
-    if let Some(other) = data_owner(group, elsewhere, address, member, facts) {
+    if let Some(other) = data_owner(group, elsewhere, address, member, info) {
         let why = format!("its data belongs to group '{other}'");
         return Some(with_advice(group, address, &why));
     }
     // MONITOR named the primary, so its role, replicas and data are no evidence; other checks handle them.
-    if address == group.primary || of_group_lineage(group, member, facts) || group.shares_history_with(facts) {
+    if address == group.primary || of_group_lineage(group, member, info) || group.shares_history_with(info) {
         return None;
     }
-    let why = foreign_replication(group, elsewhere, facts)?;
+    let why = foreign_replication(group, elsewhere, info)?;
     Some(with_advice(group, address, &why))
 }
 
@@ -42,15 +42,15 @@ pub(crate) fn claimed_elsewhere(
     group: &Group,
     elsewhere: &dyn FleetLookup,
     address: Address,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
 ) -> Option<Quarantine> {
-    if facts.cluster_enabled {
+    if info.cluster_enabled {
         return Some(format!("it {}", RedisCluster::NO_GROUP).into());
     }
     if let Some(other) = elsewhere.address(group.id, address) {
         return Some(format!("its address belongs to group '{other}'").into());
     }
-    let other = elsewhere.run_id(group.id, &facts.run_id)?;
+    let other = elsewhere.run_id(group.id, &info.run_id)?;
     Some(format!("its run id belongs to group '{other}'").into())
 }
 
@@ -74,10 +74,10 @@ fn is_unknown_in_strict_group(group: &Group, address: Address, member: &Member, 
 }
 
 /// Whether the data descends from that of the group, or from the recorded data of this member.
-pub(crate) fn of_group_lineage(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
+pub(crate) fn of_group_lineage(group: &Group, member: &Member, info: &InstanceInfo) -> bool {
     let own = member.lineage.as_ref().filter(|_| member.synced);
-    let its = facts.lineage.as_ref();
-    related(its, group.primary_lineage()) || related(its, own) || member.synced && has_opaque_replid(member, facts)
+    let its = info.lineage.as_ref();
+    related(its, group.primary_lineage()) || related(its, own) || member.synced && has_opaque_replid(member, info)
 }
 
 /// Returns the other group whose data the instance has, if a group has recorded that data.
@@ -86,14 +86,14 @@ pub(crate) fn data_owner(
     elsewhere: &dyn FleetLookup,
     address: Address,
     member: &Member,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
 ) -> Option<GroupName> {
-    if of_group_lineage(group, member, facts) {
+    if of_group_lineage(group, member, info) {
         return None;
     }
     // The second id shows where the data of a restarted master comes from. That of a primary does not count: MONITOR may have named an
     // instance that was split off another group on purpose.
-    let mut ids = facts
+    let mut ids = info
         .lineage
         .as_ref()?
         .ids()
@@ -101,10 +101,10 @@ pub(crate) fn data_owner(
     ids.find_map(|id| elsewhere.replid(group.id, id))
 }
 
-fn foreign_replication(group: &Group, elsewhere: &dyn FleetLookup, facts: &InstanceInfo) -> Option<String> {
-    match facts.role {
+fn foreign_replication(group: &Group, elsewhere: &dyn FleetLookup, info: &InstanceInfo) -> Option<String> {
+    match info.role {
         Role::Replica => {
-            let primary = facts.primary?;
+            let primary = info.primary?;
             // Redis before 4 has no replication ids: a replica that follows a member of the group is accepted.
             // A replica that was restarted still has the address of its keeper.
             (!is_source_of(group, elsewhere, primary)).then(|| format!("follows {primary}, which is not in this group"))
@@ -112,7 +112,7 @@ fn foreign_replication(group: &Group, elsewhere: &dyn FleetLookup, facts: &Insta
         Role::Primary => {
             let is_known =
                 |address| group.members.contains_key(address) || elsewhere.outsiders(group.id).contains(address);
-            let unknown = facts.replicas.iter().find(|line| !is_known(&line.address))?;
+            let unknown = info.replicas.iter().find(|line| !is_known(&line.address))?;
             Some(format!("has replica {}, which is not in this group", unknown.address))
         }
     }
@@ -138,49 +138,47 @@ pub(crate) fn same_replid(one: Option<&Lineage>, other: Option<&Lineage>) -> boo
 /// Whether the recorded process is a master whose replication id does not reveal where its data
 /// came from. A restarted Redis generates a new id for its first replica, as do Dragonfly and KeyDB
 /// on promotion, without a second id that shows the origin.
-pub(crate) fn has_opaque_replid(member: &Member, facts: &InstanceInfo) -> bool {
-    let same_process = member.run_id.as_ref() == Some(&facts.run_id);
-    let has_no_origin = member.old.is_some() && facts.lineage.as_ref().is_none_or(|its| its.replid2.is_none());
-    facts.role == Role::Primary
-        && same_process
-        && (has_no_origin || !facts.run_id.is_real() || member.lineage.is_none())
+pub(crate) fn has_opaque_replid(member: &Member, info: &InstanceInfo) -> bool {
+    let same_process = member.run_id.as_ref() == Some(&info.run_id);
+    let has_no_origin = member.old.is_some() && info.lineage.as_ref().is_none_or(|its| its.replid2.is_none());
+    info.role == Role::Primary && same_process && (has_no_origin || !info.run_id.is_real() || member.lineage.is_none())
 }
 
 /// Whether the instance has resynced data that is neither the group's nor its own recorded data. A
 /// restarted master has a new id but its own data; a master that is still the recorded process was
 /// promoted after such a resync.
-pub(crate) fn synced_foreign_data(group: &Group, member: Option<&Member>, facts: &InstanceInfo) -> bool {
-    if member.is_some_and(|member| has_opaque_replid(member, facts)) {
+pub(crate) fn synced_foreign_data(group: &Group, member: Option<&Member>, info: &InstanceInfo) -> bool {
+    if member.is_some_and(|member| has_opaque_replid(member, info)) {
         return false;
     }
     let known = [
         member.and_then(|member| member.lineage.as_ref()),
         group.primary_lineage(),
     ];
-    let its = facts.lineage.as_ref();
+    let its = info.lineage.as_ref();
     let is_primary = member.is_some() && member == group.primary_member();
-    let kept = known.into_iter().any(|known| related(its, known)) || is_primary && is_copy_of_replica(group, facts);
-    let on_record = member.is_some_and(|member| member.run_id.as_ref() == Some(&facts.run_id));
-    let copies = facts.role == Role::Replica || on_record;
+    let kept = known.into_iter().any(|known| related(its, known)) || is_primary && is_copy_of_replica(group, info);
+    let on_record = member.is_some_and(|member| member.run_id.as_ref() == Some(&info.run_id));
+    let copies = info.role == Role::Replica || on_record;
     copies && its.is_some() && known.iter().any(Option::is_some) && !kept
 }
 
 /// Whether the data was copied from a replica of the group, as after `REPLICAOF` on a primary.
-fn is_copy_of_replica(group: &Group, facts: &InstanceInfo) -> bool {
+fn is_copy_of_replica(group: &Group, info: &InstanceInfo) -> bool {
     // Its source may have been promoted by hand and restarted since, under an id that the group never had on record.
-    let source = group.upstream_replica(facts);
+    let source = group.upstream_replica(info);
     let has_data =
         |address, replica: &Member| (replica.synced || source == Some(address)) && replica.quarantine.is_none();
     let mut sources = group
         .replicas()
         .filter(|(address, replica)| has_data(**address, replica));
-    sources.any(|(_, replica)| related(facts.lineage.as_ref(), replica.lineage.as_ref()))
+    sources.any(|(_, replica)| related(info.lineage.as_ref(), replica.lineage.as_ref()))
 }
 
 /// Whether a replica is loading, as in a full resync. Its own data is already deleted then, though
 /// it still reports the old lineage.
-pub(crate) fn is_loading_resync(facts: &InstanceInfo) -> bool {
-    facts.role == Role::Replica && facts.loading
+pub(crate) fn is_loading_resync(info: &InstanceInfo) -> bool {
+    info.role == Role::Replica && info.loading
 }
 
 /// Whether both lineages are known and share a replication id.

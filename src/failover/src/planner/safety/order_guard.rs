@@ -10,8 +10,8 @@ use cfgserver_model::{
 
 use crate::planner::Order;
 use crate::planner::safety::identity;
-use crate::planner::safety::stranger::Occupant;
 use crate::planner::safety::sync_source::{has_lost_data, would_lose_foreign_data};
+use crate::planner::safety::unrelated_instance::Occupant;
 use crate::planner::same_process::is_primary_itself;
 
 /// The input of the check right before an order is written.
@@ -44,9 +44,9 @@ pub fn is_order_still_valid(
                 .and_then(|sighting| sighting.last_info.as_deref());
             let known = [Some(read.info), seen].into_iter().flatten();
             let member = group.members.get(&address);
-            let mut same_process = known.filter(|facts| facts.run_id == *run_id);
+            let mut same_process = known.filter(|info| info.run_id == *run_id);
             !same_process
-                .any(|facts| identity::synced_foreign_data(group, member, facts) || identity::is_loading_resync(facts))
+                .any(|info| identity::synced_foreign_data(group, member, info) || identity::is_loading_resync(info))
         }
         // *Known identity*: the data may have come since the order was planned.
         Order::ReplicaOf { .. } if would_lose_foreign_data(group, address, read.info) => false,
@@ -65,7 +65,7 @@ pub fn is_order_still_valid(
             };
             let is_as_recorded = sightings.get(source).is_some_and(|seen| {
                 let recorded = group.members.get(source).and_then(|member| member.run_id.as_ref());
-                let as_recorded = |facts: &InstanceInfo| recorded == Some(&facts.run_id);
+                let as_recorded = |info: &InstanceInfo| recorded == Some(&info.run_id);
                 seen.verdict == Verdict::Up && seen.last_info.as_deref().is_none_or(as_recorded)
             });
             is_as_recorded || defects::is_on(Mutation::CarelessRepair)
@@ -97,7 +97,7 @@ fn is_stranger(
         now: read.wall,
         address,
         member,
-        facts: read.info,
+        info: read.info,
     });
     occupant.and_then(Occupant::why_unrelated).is_some()
 }
@@ -106,7 +106,7 @@ fn is_stranger(
 pub(crate) fn broken_rule(
     group: &Group,
     (address, run_id): (Address, &RunId),
-    facts: Option<&InstanceInfo>,
+    info: Option<&InstanceInfo>,
     order: &Order,
     wall: Timestamp,
 ) -> Option<&'static str> {
@@ -119,7 +119,7 @@ pub(crate) fn broken_rule(
         .filter(|open| open.stage == FailoverStage::Promote);
     // This program has put it behind the keeper, and takes it away again also while automatic failover is off: the primary may refuse
     // writes until it has that replica.
-    let leaves_keeper = || facts.is_some_and(|facts| group.external_upstream(facts).is_some());
+    let leaves_keeper = || info.is_some_and(|info| group.external_upstream(info).is_some());
     match order {
         Order::Promote => {
             let committed = promoting.is_some_and(|open| open.candidates().any(|one| one == (address, run_id)));

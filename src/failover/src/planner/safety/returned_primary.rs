@@ -51,11 +51,11 @@ impl SuspectPrimary {
     /// be compared with its replicas.
     pub(crate) fn observe(
         known: Option<Self>,
-        scene: &PlannerInput<'_>,
+        input: &PlannerInput<'_>,
         primary: &InstanceInfo,
         now: Instant,
     ) -> Option<Self> {
-        let group = scene.group;
+        let group = input.group;
         let member = group.primary_member()?;
         // The last INFO at an address that the primary has just got is that of its former owner.
         let is_recorded_for = |other: &Member| other.run_id.as_ref() == Some(&primary.run_id);
@@ -70,7 +70,7 @@ impl SuspectPrimary {
         // Without a run id only the replication id shows a restart.
         let is_restarted = member.was_restarted(primary) || has_nothing && !primary.run_id.is_real();
         let is_emptied = is_restarted && has_nothing && member.non_empty;
-        let is_compared = match group.config.unmanaged_reason(scene.times.wall) {
+        let is_compared = match group.config.unmanaged_reason(input.times.wall) {
             Some(UnmanagedReason::Observed) => false,
             // An operator may have put a backup in place of the data.
             Some(UnmanagedReason::FailoverOff(_)) => is_emptied,
@@ -168,13 +168,13 @@ pub(crate) fn is_undecided(builder: &mut PlanBuilder<'_>) -> bool {
 /// Whether to wait for a connected replica without a timeout: it is loading, or it has more data
 /// and must first be recorded or wait for maintenance to end.
 fn is_back(builder: &PlanBuilder<'_>, address: Address, member: &Member, returned: &SuspectPrimary) -> bool {
-    let Some((facts, _)) = builder.info(address).filter(|_| builder.is_connected(address)) else {
+    let Some((info, _)) = builder.info(address).filter(|_| builder.is_connected(address)) else {
         return false;
     };
-    if facts.loading {
-        return member.was_restarted(&facts) || returned.is_emptied;
+    if info.loading {
+        return member.was_restarted(&info) || returned.is_emptied;
     }
-    (member.was_restarted(&facts) || maintenance::is_on(builder.input)) && had_more(builder, address, member)
+    (member.was_restarted(&info) || maintenance::is_on(builder.input)) && had_more(builder, address, member)
 }
 
 /// Whether a replica has fully synced with the suspect primary: with its unrecorded process, or
@@ -193,23 +193,23 @@ pub(crate) fn is_fully_synced_replica(builder: &PlanBuilder<'_>, replica: &Insta
 /// Whether a replica that does not answer, or has just failed as a candidate, may have more than the primary, which came back at `since`.
 fn may_return(builder: &PlanBuilder<'_>, address: Address, member: &Member, since: Instant) -> bool {
     // A node that was just started does not know what the replica had.
-    let facts = builder.info(address);
-    let may_have_more = facts.is_none() || had_more(builder, address, member);
+    let info = builder.info(address);
+    let may_have_more = info.is_none() || had_more(builder, address, member);
     if !builder.is_connected(address) {
         let was_lost = builder.state.was_lost_with_primary(builder.input, address, since);
         return may_have_more && was_lost && !waiting::is_gone_with_its_data(builder, address);
     }
-    facts.is_none_or(|(facts, at)| {
+    info.is_none_or(|(info, at)| {
         // One that replies again counts as up with its next reply.
-        let is_passed_over = !builder.sees_up(address) || builder.excluded_candidate(address, &facts.run_id).is_some();
+        let is_passed_over = !builder.sees_up(address) || builder.excluded_candidate(address, &info.run_id).is_some();
         at < since || is_passed_over && may_have_more
     })
 }
 
 /// Whether a replica had more data than the primary, by its last INFO.
 fn had_more(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
-    let has_more = |facts: &InstanceInfo| check(builder, ObservedReplica { address, member, facts }).is_ok();
-    builder.info(address).is_some_and(|(facts, _)| has_more(&facts))
+    let has_more = |info: &InstanceInfo| check(builder, ObservedReplica { address, member, info }).is_ok();
+    builder.info(address).is_some_and(|(info, _)| has_more(&info))
 }
 
 /// Checks that a replica has more of the group's history than the primary.
@@ -231,7 +231,7 @@ fn has_more(
     primary: &InstanceInfo,
     returned: &SuspectPrimary,
 ) -> bool {
-    let (group, member, replica) = (builder.group, rival.member, rival.facts);
+    let (group, member, replica) = (builder.group, rival.member, rival.info);
     let copies_it = match &replica.lineage {
         Some(_) => same_replid(replica.lineage.as_ref(), primary.lineage.as_ref()),
         None => primary.keys > 0 && (replica.keys <= primary.keys || returned.began_empty && in_sync(group, replica)),

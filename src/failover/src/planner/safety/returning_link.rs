@@ -13,18 +13,18 @@ const SEEN_MS_MAX: DurationMs = 3_500;
 /// Returns until when a failover to this candidate waits for the primary, if the candidate became
 /// reachable during the outage and is still connected to it.
 pub(crate) fn awaits_primary_until(
-    scene: &PlannerInput<'_>,
+    input: &PlannerInput<'_>,
     memory: &PlannerState,
     candidate: Address,
     now: Instant,
 ) -> Option<Instant> {
-    let agreed_at = memory.agreed_at.filter(|_| !scene.is_taken_over())?;
-    let (facts, _) = memory.latest_info(scene, candidate)?;
+    let agreed_at = memory.agreed_at.filter(|_| !input.is_taken_over())?;
+    let (info, _) = memory.latest_info(input, candidate)?;
     let came_back_at = memory.came_back_at(candidate).filter(|at| *at >= agreed_at);
     // This node may lead because it was the first to see the candidate again.
-    let abort = scene.group.outage.as_ref().and(scene.group.abort.as_ref());
+    let abort = input.group.outage.as_ref().and(input.group.abort.as_ref());
     let was_unfit = abort.is_some_and(|abort| abort.replicas.contains_key(&candidate));
     let since = came_back_at.max(was_unfit.then_some(memory.took_over_at))?;
-    let until = since.plus(scene.group.config.down_after_ms.min(SEEN_MS_MAX));
-    (facts.primary_link_up && now < until).then_some(until)
+    let until = since.plus(input.group.config.down_after_ms.min(SEEN_MS_MAX));
+    (info.primary_link_up && now < until).then_some(until)
 }

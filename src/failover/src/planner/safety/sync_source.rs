@@ -43,7 +43,7 @@ pub(crate) fn has_keys_alone(group: &Group, primary: &InstanceInfo, instance: &I
 /// Whether an instance is not repaired because it has keys and the primary has none. An operator
 /// has to decide.
 pub fn has_the_only_keys(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) -> bool {
-    let Some(facts) = seen.get(&address).and_then(|sighting| sighting.last_info.as_deref()) else {
+    let Some(info) = seen.get(&address).and_then(|sighting| sighting.last_info.as_deref()) else {
         return false;
     };
     let primary = seen
@@ -56,16 +56,16 @@ pub fn has_the_only_keys(group: &Group, seen: &BTreeMap<Address, Sighting>, addr
         .get(&address)
         .is_some_and(|member| member.quarantine.is_none());
     let is_at_rest =
-        group.failover.is_none() && group.outage.is_none() && !facts.is_streaming() && !facts.is_syncing_or_loading();
-    let is_alone = address != group.primary && primary.is_some_and(|primary| has_keys_alone(group, primary, facts));
+        group.failover.is_none() && group.outage.is_none() && !info.is_streaming() && !info.is_syncing_or_loading();
+    let is_alone = address != group.primary && primary.is_some_and(|primary| has_keys_alone(group, primary, info));
     is_trusted && is_at_rest && is_alone
 }
 
 /// Whether an instance that was to join the group empty has since received data of its own, which
 /// replicating would destroy.
-pub(crate) fn would_lose_foreign_data(group: &Group, address: Address, facts: &InstanceInfo) -> bool {
+pub(crate) fn would_lose_foreign_data(group: &Group, address: Address, info: &InstanceInfo) -> bool {
     let joins = group.members.get(&address).is_some_and(|member| member.joining);
-    joins && (facts.keys > 0 || facts.loading) && facts.role == Role::Primary
+    joins && (info.keys > 0 || info.loading) && info.role == Role::Primary
 }
 
 /// Whether the primary has all data that the other instance ever received from it. Missing keys were then deleted, not
@@ -187,7 +187,7 @@ mod tests {
             primary.keys = primary_keys;
             primary.lineage.as_mut().unwrap().replid = "restarted without data".into();
             let seen = [(group.primary, primary), (former, healthy_info("b", role))];
-            let seen = seen.map(|(address, facts)| (address, up_sighting(facts, Instant(0))));
+            let seen = seen.map(|(address, info)| (address, up_sighting(info, Instant(0))));
             has_the_only_keys(&group, &BTreeMap::from(seen), former)
         };
         assert!(is_left(0, Role::Primary));
@@ -201,9 +201,9 @@ mod tests {
         let mut group = group();
         let address = cfgserver_model::testing::ADDRESSES[1];
         let loses = |group: &Group, role, keys| {
-            let mut facts = healthy_info("b", role);
-            facts.keys = keys;
-            would_lose_foreign_data(group, address, &facts)
+            let mut info = healthy_info("b", role);
+            info.keys = keys;
+            would_lose_foreign_data(group, address, &info)
         };
         let mut member = group.members.values().next().unwrap().clone();
         member.joining = true;

@@ -56,12 +56,12 @@ pub(super) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
     };
     let promoted = promoted_before(builder, failover, attempt);
     let promoted_by_this_failover = promoted && may_be_promoted_by_this_failover(builder, failover, attempt);
-    let (facts, facts_at, reading) = match builder.link(primary, &run_id) {
+    let (info, facts_at, reading) = match builder.link(primary, &run_id) {
         OrderLinkStatus::Ready {
-            facts,
+            info,
             facts_at,
             reading,
-        } => (facts, facts_at, reading),
+        } => (info, facts_at, reading),
         // The candidate is a master because the old primary had stepped down, so the old primary is not needed any
         // more.
         OrderLinkStatus::Refused | OrderLinkStatus::OtherProcess if promoted_by_this_failover => {
@@ -77,8 +77,8 @@ pub(super) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
         OrderLinkStatus::OtherProcess => return PromotionGate::Abort("restarted".into()),
         OrderLinkStatus::NotYet => return PromotionGate::Wait,
     };
-    let facts = builder.input.with_resolved_names(facts);
-    let fresh_since = if facts.role == Role::Replica {
+    let info = builder.input.with_resolved_names(info);
+    let fresh_since = if info.role == Role::Replica {
         attempt.entered_at.max(builder.now.minus(FRESH_MS))
     } else {
         attempt.entered_at
@@ -90,17 +90,17 @@ pub(super) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
         prefetch_candidate_info(builder, failover, attempt);
         return PromotionGate::Wait;
     }
-    if facts.failing_over == Some(true) {
+    if info.failing_over == Some(true) {
         poll_info(builder, primary);
         poll_info(builder, failover.candidate);
         return PromotionGate::Wait;
     }
     // Its own FAILOVER, and older versions of cfgserver, make it a replica of the candidate.
-    let has_stepped_down = facts.has_stepped_down() || facts.primary == Some(failover.candidate);
-    match facts.role {
+    let has_stepped_down = info.has_stepped_down() || info.primary == Some(failover.candidate);
+    match info.role {
         Role::Replica if has_stepped_down && promoted => PromotionGate::Open,
         Role::Replica if has_stepped_down => {
-            let written = facts.primary_offset;
+            let written = info.primary_offset;
             match candidates_caught_up(builder, failover, attempt, written) {
                 PromotionGate::Wait if cannot_catch_up(builder, failover, facts_at) => {
                     PromotionGate::Abort("wrote more than its candidate has".into())
@@ -116,7 +116,7 @@ pub(super) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
         Role::Primary if !attempt.promote_sent && builder.now >= deadline(builder, failover, attempt) => {
             PromotionGate::Wait
         }
-        Role::Primary => step_down(builder, failover, attempt, &run_id, &facts),
+        Role::Primary => step_down(builder, failover, attempt, &run_id, &info),
     }
 }
 
@@ -126,7 +126,7 @@ pub(super) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
 fn cannot_catch_up(builder: &mut PlanBuilder<'_>, failover: &Failover, stepped_down_at: Instant) -> bool {
     failover.candidates().any(|(candidate, run_id)| {
         let link = builder.link(candidate, run_id);
-        matches!(link, OrderLinkStatus::Ready { facts, facts_at, .. } if facts_at > stepped_down_at && !facts.primary_link_up)
+        matches!(link, OrderLinkStatus::Ready { info, facts_at, .. } if facts_at > stepped_down_at && !info.primary_link_up)
     })
 }
 
@@ -204,7 +204,7 @@ fn step_down(
     failover: &Failover,
     attempt: &FailoverAttempt,
     run_id: &RunId,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
 ) -> PromotionGate {
     let primary = failover.old_primary;
     let is_any = |_: &Order| true;
@@ -220,7 +220,7 @@ fn step_down(
         LastOrderStatus::None if has_lost_its_link(builder, failover, attempt) => {
             return PromotionGate::Abort("its candidate is not connected to it".into());
         }
-        LastOrderStatus::None => return pause_and_step_down(builder, failover, attempt, run_id, facts),
+        LastOrderStatus::None => return pause_and_step_down(builder, failover, attempt, run_id, info),
         LastOrderStatus::InFlight => {
             prefetch_candidate_info(builder, failover, attempt);
             return PromotionGate::Wait;
@@ -236,14 +236,14 @@ fn step_down(
         }
     };
     match (order, answer) {
-        (Order::Pause { .. }, _) => pause_and_step_down(builder, failover, attempt, run_id, facts),
+        (Order::Pause { .. }, _) => pause_and_step_down(builder, failover, attempt, run_id, info),
         (_, Some(Err(OrderFailure::OtherProcess))) => PromotionGate::Abort("restarted".into()),
         (_, Some(Err(OrderFailure::Unreachable))) => PromotionGate::Abort("connection refused".into()),
         (Order::StepDown { .. }, Some(Err(OrderFailure::Refused(text)))) => {
-            order_own_failover(builder, failover, run_id, facts, &text)
+            order_own_failover(builder, failover, run_id, info, &text)
         }
         (Order::Yield { .. }, Some(Err(OrderFailure::Refused(text)))) => PromotionGate::Abort(text),
-        (Order::Yield { .. }, Some(Err(_))) => order_own_failover(builder, failover, run_id, facts, "no answer"),
+        (Order::Yield { .. }, Some(Err(_))) => order_own_failover(builder, failover, run_id, info, "no answer"),
         // The order had no effect. The pause may have run out meanwhile, so it is ordered again first.
         (Order::StepDown { .. }, Some(Err(_))) => {
             builder.order(primary, run_id, Order::Pause { ms: PAUSE_MS });
@@ -282,15 +282,15 @@ fn behind(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAtte
 fn has_lost_its_link(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> bool {
     let mut candidates = failover.candidates();
     candidates.any(|(candidate, _)| {
-        let facts = read_in_stage(builder, candidate, attempt);
-        facts.is_some_and(|facts| facts.role == Role::Replica && !facts.primary_link_up)
+        let info = read_in_stage(builder, candidate, attempt);
+        info.is_some_and(|info| info.role == Role::Replica && !info.primary_link_up)
     })
 }
 
 /// The last INFO on an order connection, if it was read in this stage.
 fn read_in_stage(builder: &PlanBuilder<'_>, address: Address, attempt: &FailoverAttempt) -> Option<Arc<InstanceInfo>> {
     match builder.state.links.get(&address) {
-        Some(OrderLinkState::Open { facts, facts_at, .. }) if *facts_at >= attempt.entered_at => Some(facts.clone()),
+        Some(OrderLinkState::Open { info, facts_at, .. }) if *facts_at >= attempt.entered_at => Some(info.clone()),
         _ => None,
     }
 }
@@ -301,7 +301,7 @@ fn pause_and_step_down(
     failover: &Failover,
     attempt: &FailoverAttempt,
     run_id: &RunId,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
 ) -> PromotionGate {
     let primary = failover.old_primary;
     let since = match pause(builder, primary, run_id, attempt) {
@@ -311,7 +311,7 @@ fn pause_and_step_down(
             return PromotionGate::Wait;
         }
         WritePauseStatus::Unsupported => {
-            return order_own_failover(builder, failover, run_id, facts, "does not pause writes");
+            return order_own_failover(builder, failover, run_id, info, "does not pause writes");
         }
         WritePauseStatus::NoPrimary => return PromotionGate::Abort("connection refused".into()),
     };
@@ -337,7 +337,7 @@ fn pause_and_step_down(
 /// INFO may be half a minute old.
 fn unfit_at_end(builder: &mut PlanBuilder<'_>, failover: &Failover, run_id: &RunId) -> Option<Arc<str>> {
     let mut read = |address: Address, run_id: &RunId| match builder.link(address, run_id) {
-        OrderLinkStatus::Ready { facts, .. } => Some(facts),
+        OrderLinkStatus::Ready { info, .. } => Some(info),
         _ => None,
     };
     let primary = read(failover.old_primary, run_id)?;
@@ -353,10 +353,10 @@ fn order_own_failover(
     builder: &mut PlanBuilder<'_>,
     failover: &Failover,
     run_id: &RunId,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
     why: &str,
 ) -> PromotionGate {
-    if facts.failing_over.is_none() {
+    if info.failing_over.is_none() {
         let why: Arc<str> = format!("{why}, and has no FAILOVER").into();
         return PromotionGate::Abort(why);
     }
@@ -371,11 +371,11 @@ fn order_own_failover(
 
 /// The host name that the candidate has announced to the old primary, if there is one.
 fn announced_name(builder: &PlanBuilder<'_>, failover: &Failover) -> Option<HostName> {
-    let Some(OrderLinkState::Open { facts, .. }) = builder.state.links.get(&failover.old_primary) else {
+    let Some(OrderLinkState::Open { info, .. }) = builder.state.links.get(&failover.old_primary) else {
         return None;
     };
     let is_it = |line: &&NamedReplica| builder.group.member_named(&line.host, line.port) == Some(failover.candidate);
-    facts.named_replicas.iter().find(is_it).map(|line| line.host.clone())
+    info.named_replicas.iter().find(is_it).map(|line| line.host.clone())
 }
 
 #[cfg(test)]

@@ -190,8 +190,8 @@ fn outage(builder: &mut PlanBuilder<'_>) {
 /// first.
 fn find_present_primary(builder: &mut PlanBuilder<'_>) {
     let primary = builder.group.primary;
-    let facts = builder.info(primary).filter(|_| builder.is_connected(primary));
-    if facts.is_none_or(|(facts, _)| facts.role != Role::Replica) {
+    let info = builder.info(primary).filter(|_| builder.is_connected(primary));
+    if info.is_none_or(|(info, _)| info.role != Role::Replica) {
         return;
     }
     match after_restore::plan(builder) {
@@ -362,13 +362,13 @@ mod tests {
                 electorate: 3,
                 ..Tally::default()
             };
-            let scene = PlannerInput {
+            let input = PlannerInput {
                 group: &group,
                 tally: &tally,
                 ..scene()
             };
-            memory.observe(&scene, at);
-            waits = others_may_disagree(&PlanBuilder::new(&scene, &memory, at));
+            memory.observe(&input, at);
+            waits = others_may_disagree(&PlanBuilder::new(&input, &memory, at));
         }
         waits
     }

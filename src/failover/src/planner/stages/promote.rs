@@ -36,9 +36,9 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover) {
     let attempt = builder.attempt();
     builder.open_links_early();
     match candidate_state(builder, failover, &attempt) {
-        CandidateStatus::Promoted(facts) => match &failover.twin {
-            None => complete(builder, failover, &facts),
-            Some(twin) => super::twin::promote(builder, failover, &attempt, &facts, twin),
+        CandidateStatus::Promoted(info) => match &failover.twin {
+            None => complete(builder, failover, &info),
+            Some(twin) => super::twin::promote(builder, failover, &attempt, &info, twin),
         },
         CandidateStatus::Lost(why) => abort(builder, failover, FailoverAbortReason::Candidate(why)),
         // The primary is healthy: the failover is undone instead of looking for another way.
@@ -93,11 +93,11 @@ fn candidate_state(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
         return CandidateStatus::Unreachable { why, since };
     }
     if defects::is_on(Mutation::AnyProcessCompletes)
-        && let Some((facts, at)) = builder.info(candidate)
+        && let Some((info, at)) = builder.info(candidate)
         && at > attempt.entered_at
-        && facts.role == Role::Primary
+        && info.role == Role::Primary
     {
-        return CandidateStatus::Promoted(facts);
+        return CandidateStatus::Promoted(info);
     }
     if restarted(builder, failover, attempt) {
         return CandidateStatus::Lost("restarted".into());
@@ -112,16 +112,16 @@ fn candidate_state(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
     }
     // Its own data is deleted while a copy is loaded.
     let newest = builder.info(candidate);
-    if newest.is_some_and(|(facts, _)| identity::is_loading_resync(&facts)) {
+    if newest.is_some_and(|(info, _)| identity::is_loading_resync(&info)) {
         return CandidateStatus::Lost("loading its data".into());
     }
     match builder.link(candidate, &failover.candidate_run_id) {
         OrderLinkStatus::Ready {
-            facts,
+            info,
             facts_at,
             reading,
         } if info_is_too_old(builder, candidate)
-            || connection_info_is_outdated(builder, failover, &facts)
+            || connection_info_is_outdated(builder, failover, &info)
             || order_was_held_back(&last, facts_at) =>
         {
             if !reading {
@@ -177,43 +177,41 @@ fn connection_info_is_outdated(builder: &PlanBuilder<'_>, failover: &Failover, r
 /// came back empty while the order was delayed or lost.
 fn copied_other_data(builder: &PlanBuilder<'_>, failover: &Failover) -> bool {
     let newest = builder.info(failover.candidate);
-    let Some((facts, _)) = newest.filter(|(facts, _)| facts.run_id == failover.candidate_run_id) else {
+    let Some((info, _)) = newest.filter(|(info, _)| info.run_id == failover.candidate_run_id) else {
         return false;
     };
     let member = builder.group.members.get(&failover.candidate);
-    identity::synced_foreign_data(builder.group, member, &facts)
+    identity::synced_foreign_data(builder.group, member, &info)
 }
 
 /// Whether the candidate completed a full resync from an empty primary just before its promotion.
-fn lost_its_data(builder: &PlanBuilder<'_>, failover: &Failover, facts: &InstanceInfo) -> bool {
+fn lost_its_data(builder: &PlanBuilder<'_>, failover: &Failover, info: &InstanceInfo) -> bool {
     let Some(member) = builder.group.members.get(&failover.candidate) else {
         return false;
     };
-    let its = facts.lineage.as_ref();
+    let its = info.lineage.as_ref();
     let known = [member.lineage.as_ref(), builder.group.primary_lineage()];
     let kept = its.is_none() || known.into_iter().any(|known| related(its, known));
-    member.non_empty && facts.keys == 0 && !kept
+    member.non_empty && info.keys == 0 && !kept
 }
 
 /// Whether the candidate completed a full resync of another group's data just before its promotion.
-fn has_data_of_another_group(builder: &PlanBuilder<'_>, failover: &Failover, facts: &InstanceInfo) -> bool {
+fn has_data_of_another_group(builder: &PlanBuilder<'_>, failover: &Failover, info: &InstanceInfo) -> bool {
     let (group, address) = (builder.group, failover.candidate);
     let member = group.members.get(&address);
-    member.is_some_and(|member| identity::data_owner(group, builder.input.fleet, address, member, facts).is_some())
+    member.is_some_and(|member| identity::data_owner(group, builder.input.fleet, address, member, info).is_some())
 }
 
 /// Derives the candidate's state from the reply to Promote; `None` if the order must be repeated.
 fn state_by_reply(builder: &mut PlanBuilder<'_>, failover: &Failover, memory: &SentOrder) -> Option<CandidateStatus> {
     match memory.answer.as_ref()? {
-        Ok(Some(facts)) if is_other_process(failover, facts) => Some(CandidateStatus::Lost("restarted".into())),
+        Ok(Some(info)) if is_other_process(failover, info) => Some(CandidateStatus::Lost("restarted".into())),
         // The candidate stays a stray master, and the next failover selects a replica that still has the data.
-        Ok(Some(facts)) if lost_its_data(builder, failover, facts) => {
-            Some(CandidateStatus::Lost("lost its data".into()))
-        }
-        Ok(Some(facts)) if has_data_of_another_group(builder, failover, facts) => {
+        Ok(Some(info)) if lost_its_data(builder, failover, info) => Some(CandidateStatus::Lost("lost its data".into())),
+        Ok(Some(info)) if has_data_of_another_group(builder, failover, info) => {
             Some(CandidateStatus::Lost("copied other data".into()))
         }
-        Ok(Some(facts)) if facts.role == Role::Primary => Some(CandidateStatus::Promoted(facts.clone())),
+        Ok(Some(info)) if info.role == Role::Primary => Some(CandidateStatus::Promoted(info.clone())),
         Ok(Some(_)) => Some(CandidateStatus::Lost("stayed a replica".into())),
         Err(OrderFailure::OtherProcess) => Some(CandidateStatus::Lost("restarted".into())),
         Err(OrderFailure::Unreachable) => Some(CandidateStatus::Lost("connection refused".into())),
@@ -232,14 +230,14 @@ fn state_by_reply(builder: &mut PlanBuilder<'_>, failover: &Failover, memory: &S
 /// Whether the probe has seen another process at the address since this leader first saw the stage.
 fn restarted(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> bool {
     builder.sighting(failover.candidate).is_some_and(|sighting| {
-        let other = |facts: &Arc<InstanceInfo>| facts.run_id != failover.candidate_run_id;
+        let other = |info: &Arc<InstanceInfo>| info.run_id != failover.candidate_run_id;
         let fresh = sighting.last_info_at.is_some_and(|at| at > attempt.entered_at);
         fresh && sighting.last_info.as_ref().is_some_and(other)
     })
 }
 
-fn complete(builder: &mut PlanBuilder<'_>, failover: &Failover, facts: &InstanceInfo) {
-    if is_other_process(failover, facts) {
+fn complete(builder: &mut PlanBuilder<'_>, failover: &Failover, info: &InstanceInfo) {
+    if is_other_process(failover, info) {
         return builder.record_defect("only the committed process completes a promotion");
     }
     let (group, on) = builder.target();
@@ -247,12 +245,12 @@ fn complete(builder: &mut PlanBuilder<'_>, failover: &Failover, facts: &Instance
         group,
         on,
         epoch: failover.epoch,
-        proof: SwitchProof::of(facts),
+        proof: SwitchProof::of(info),
     });
 }
 
-fn is_other_process(failover: &Failover, facts: &InstanceInfo) -> bool {
-    facts.run_id != failover.candidate_run_id && !defects::is_on(Mutation::AnyProcessCompletes)
+fn is_other_process(failover: &Failover, info: &InstanceInfo) -> bool {
+    info.run_id != failover.candidate_run_id && !defects::is_on(Mutation::AnyProcessCompletes)
 }
 
 fn is_coordinated(failover: &Failover) -> bool {
@@ -319,9 +317,9 @@ fn may_cancel(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Failover
     if !cancellable || agreed_down || !builder.sees_up(failover.old_primary) {
         return false;
     }
-    builder.info(failover.old_primary).is_some_and(|(facts, _)| {
-        let same = failover.old_run_id.as_ref() == Some(&facts.run_id);
-        same && facts.role == Role::Primary
+    builder.info(failover.old_primary).is_some_and(|(info, _)| {
+        let same = failover.old_run_id.as_ref() == Some(&info.run_id);
+        same && info.role == Role::Primary
     })
 }
 

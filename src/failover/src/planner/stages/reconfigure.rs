@@ -106,10 +106,10 @@ fn next_step(builder: &PlanBuilder<'_>, address: Address, step: ReconfStep) -> R
         BridgeLinkStatus::Disconnected => return step,
         BridgeLinkStatus::NotBridged => {}
     }
-    let following = seen.filter(|(facts, _)| follows(builder, facts));
+    let following = seen.filter(|(info, _)| follows(builder, info));
     let entered_at = builder.attempt().entered_at;
-    if let Some((facts, _)) = following {
-        let synced = facts.primary_link_up && !facts.sync_in_progress;
+    if let Some((info, _)) = following {
+        let synced = info.primary_link_up && !info.sync_in_progress;
         let is_too_old = needs_upgrade(builder.group, builder.input.sightings, address).is_some();
         return match synced {
             true => ReconfStep::Done,
@@ -150,16 +150,16 @@ fn stepped_down(builder: &PlanBuilder<'_>, address: Address) -> bool {
     failover.is_some_and(|open| open.kind == FailoverKind::Coordinated && open.old_primary == address)
 }
 
-fn follows(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
+fn follows(builder: &PlanBuilder<'_>, info: &InstanceInfo) -> bool {
     // An instance whose own FAILOVER does not end still holds writes back.
-    if facts.role != Role::Replica || facts.failing_over == Some(true) {
+    if info.role != Role::Replica || info.failing_over == Some(true) {
         return false;
     }
-    match facts.primary {
+    match info.primary {
         Some(primary) => primary == builder.group.primary,
         // It follows a host name, so the replication id decides. Only the newer id of the new primary counts: replicas
         // of the old primary have the older one.
-        None => facts.primary_link_up && same_replid(facts.lineage.as_ref(), builder.group.primary_lineage()),
+        None => info.primary_link_up && same_replid(info.lineage.as_ref(), builder.group.primary_lineage()),
     }
 }
 
@@ -175,7 +175,7 @@ enum BridgeLinkStatus {
 }
 
 fn behind_bridge(builder: &PlanBuilder<'_>, address: Address) -> BridgeLinkStatus {
-    let (DesiredSource::Bridge(bridge), Some((facts, _))) =
+    let (DesiredSource::Bridge(bridge), Some((info, _))) =
         (DesiredSource::of(builder.input, address), builder.info(address))
     else {
         return BridgeLinkStatus::NotBridged;
@@ -188,10 +188,10 @@ fn behind_bridge(builder: &PlanBuilder<'_>, address: Address) -> BridgeLinkStatu
     let stage = builder.group.failover.as_ref().map(|failover| &failover.stage);
     let is_given_up =
         matches!(stage, Some(FailoverStage::Reconfigure { steps }) if steps.get(&bridge) == Some(&ReconfStep::GivenUp));
-    if facts.primary != Some(bridge) || is_given_up || !builder.sees_up(bridge) {
+    if info.primary != Some(bridge) || is_given_up || !builder.sees_up(bridge) {
         return BridgeLinkStatus::NotBridged;
     }
-    match facts.is_streaming() {
+    match info.is_streaming() {
         true => BridgeLinkStatus::InSync,
         false => BridgeLinkStatus::Disconnected,
     }
@@ -235,11 +235,11 @@ fn unreachable(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let Some(member) = builder.group.members.get(&address) else {
         return true;
     };
-    let seen = builder.info(address).map(|(facts, _)| facts);
+    let seen = builder.info(address).map(|(info, _)| info);
     let is_left_alone = seen
         .as_ref()
-        .is_some_and(|facts| builder.input.is_in_remote_promotion(address, facts));
-    let process = seen.map(|facts| facts.run_id.clone()).or_else(|| member.run_id.clone());
+        .is_some_and(|info| builder.input.is_in_remote_promotion(address, info));
+    let process = seen.map(|info| info.run_id.clone()).or_else(|| member.run_id.clone());
     let is_primary = process.is_some_and(|run_id| same_process::is_primary_itself(builder.group, &run_id));
     member.quarantine.is_some() || is_left_alone || is_primary || builder.is_unreachable(address)
 }
@@ -328,7 +328,7 @@ fn reconfigure(builder: &mut PlanBuilder<'_>, failover: &Failover, address: Addr
     };
     let is_master = builder
         .info(address)
-        .is_some_and(|(facts, _)| facts.role == Role::Primary);
+        .is_some_and(|(info, _)| info.role == Role::Primary);
     let was_primary = address == failover.old_primary || is_master;
     order_replicaof(builder, (address, &run_id), builder.group.primary, was_primary)
 }

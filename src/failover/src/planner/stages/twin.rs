@@ -33,14 +33,14 @@ pub(super) fn promote(
     twin: &SplitCandidate,
 ) {
     match second(builder, attempt, first, twin) {
-        TwinStatus::Promoted(facts) => {
+        TwinStatus::Promoted(info) => {
             let (group, on) = builder.target();
             builder.propose(Command::CompleteSplit {
                 group,
                 on,
                 epoch: failover.epoch,
                 proof: SwitchProof::of(first),
-                twin: SwitchProof::of(&facts),
+                twin: SwitchProof::of(&info),
             });
         }
         TwinStatus::Lost(why) => {
@@ -73,8 +73,8 @@ fn second(
     match builder.last_order(twin.address, attempt.entered_at, is_promote) {
         LastOrderStatus::InFlight => return TwinStatus::Wait,
         LastOrderStatus::Ended(memory) => match &memory.answer {
-            Some(Ok(Some(facts))) if facts.run_id != twin.run_id => return TwinStatus::Lost("restarted".into()),
-            Some(Ok(Some(facts))) if facts.role == Role::Primary => return TwinStatus::Promoted(facts.clone()),
+            Some(Ok(Some(info))) if info.run_id != twin.run_id => return TwinStatus::Lost("restarted".into()),
+            Some(Ok(Some(info))) if info.role == Role::Primary => return TwinStatus::Promoted(info.clone()),
             Some(Ok(Some(_))) => return TwinStatus::Lost("stayed a replica".into()),
             Some(Err(OrderFailure::OtherProcess)) => return TwinStatus::Lost("restarted".into()),
             Some(Err(OrderFailure::Unreachable)) => return TwinStatus::Lost("connection refused".into()),
@@ -89,27 +89,27 @@ fn second(
         },
         LastOrderStatus::None => {}
     }
-    let (facts, facts_at, reading) = match builder.link(twin.address, &twin.run_id) {
+    let (info, facts_at, reading) = match builder.link(twin.address, &twin.run_id) {
         OrderLinkStatus::Ready {
-            facts,
+            info,
             facts_at,
             reading,
-        } => (facts, facts_at, reading),
+        } => (info, facts_at, reading),
         OrderLinkStatus::OtherProcess => return TwinStatus::Lost("restarted".into()),
         OrderLinkStatus::Refused => return TwinStatus::Lost("connection refused".into()),
         OrderLinkStatus::NotYet => return TwinStatus::Wait,
     };
     let is_of_stage = facts_at >= attempt.entered_at;
-    if is_of_stage && facts.role == Role::Primary {
+    if is_of_stage && info.role == Role::Primary {
         // By the order of a former leader.
-        return TwinStatus::Promoted(facts);
+        return TwinStatus::Promoted(info);
     }
-    let has_all = Fork::of(first).is_some_and(|fork| facts.replica_offset + 1 >= fork.first);
+    let has_all = Fork::of(first).is_some_and(|fork| info.replica_offset + 1 >= fork.first);
     if is_of_stage && has_all {
         if !builder.order_in_flight(twin.address) {
             builder.order(twin.address, &twin.run_id, Order::Promote);
         }
-    } else if is_of_stage && !facts.primary_link_up {
+    } else if is_of_stage && !info.primary_link_up {
         return TwinStatus::Lost("has less data than the other candidate".into());
     } else if !reading {
         builder.act(Action::ReadInfo(twin.address));

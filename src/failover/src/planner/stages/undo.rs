@@ -52,7 +52,7 @@ fn undo(builder: &mut PlanBuilder<'_>, failover: &Failover) -> Undone {
     match builder.last_order(primary, builder.attempt().entered_at, is_take_back) {
         LastOrderStatus::InFlight => return Undone::NotYet,
         LastOrderStatus::Ended(memory) => match &memory.answer {
-            Some(Ok(Some(facts))) if accepts_writes(facts) => return Undone::Yes,
+            Some(Ok(Some(info))) if accepts_writes(info) => return Undone::Yes,
             Some(Err(OrderFailure::OtherProcess | OrderFailure::Unreachable)) => return Undone::Yes,
             _ => {
                 let retry_at = memory.at.plus(RETRY_MS);
@@ -70,8 +70,8 @@ fn undo(builder: &mut PlanBuilder<'_>, failover: &Failover) -> Undone {
     Undone::NotYet
 }
 
-fn accepts_writes(facts: &InstanceInfo) -> bool {
-    facts.role == Role::Primary && facts.failing_over != Some(true)
+fn accepts_writes(info: &InstanceInfo) -> bool {
+    info.role == Role::Primary && info.failing_over != Some(true)
 }
 
 fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: &FailoverAbortReason) {
@@ -133,13 +133,13 @@ mod tests {
         }
 
         fn plan_at(&mut self, now: Instant) -> Vec<Action> {
-            let scene = PlannerInput {
+            let input = PlannerInput {
                 group: &self.group,
                 tally: &self.tally,
                 ..scene()
             };
-            self.memory.observe(&scene, NOW);
-            planner::plan(&scene, &self.memory, now).actions
+            self.memory.observe(&input, NOW);
+            planner::plan(&input, &self.memory, now).actions
         }
 
         fn ends_at(&mut self, now: Instant) -> bool {
@@ -157,7 +157,7 @@ mod tests {
 
         fn open(&mut self, role: Role) {
             let open = OrderLinkState::Open {
-                facts: Arc::new(healthy_info("a", role)),
+                info: Arc::new(healthy_info("a", role)),
                 facts_at: NOW,
                 reading: false,
             };

@@ -46,7 +46,7 @@ fn a_late_answer_to_an_unpause_does_not_hide_the_pause_of_another_primary() {
 #[test]
 fn a_primary_that_lost_its_data_is_noticed_on_its_order_connection() {
     let seen = BTreeMap::from([(ADDRESSES[0], up_sighting(healthy_info("a", Role::Primary), Instant(1)))]);
-    let scene = PlannerInput {
+    let input = PlannerInput {
         sightings: &seen,
         ..scene()
     };
@@ -57,10 +57,10 @@ fn a_primary_that_lost_its_data_is_noticed_on_its_order_connection() {
         replid2: None,
     });
     let mut memory = PlannerState::new(Instant(0));
-    memory.observe(&scene, Instant(1));
+    memory.observe(&input, Instant(1));
     assert_eq!(memory.emptied_at(), None);
     memory.link_opened(ADDRESSES[0], Ok(emptied), Instant(2));
-    memory.observe(&scene, Instant(2));
+    memory.observe(&input, Instant(2));
     assert_eq!(memory.emptied_at(), Some(Instant(2)));
 }
 

@@ -282,8 +282,8 @@ impl FakeCluster {
         };
         let is_asked = matches!(host, Host::Ip(_)) || known.is_some_and(|known| known.ip != ip);
         let address = Address { ip, port };
-        let facts = self.read_on_link(address).ok().filter(|_| is_asked);
-        let there = facts.map(|facts| (address, facts));
+        let info = self.read_on_link(address).ok().filter(|_| is_asked);
+        let there = info.map(|info| (address, info));
         Some(ResolvedHost {
             ips: vec![ip],
             instance: there,
@@ -391,17 +391,17 @@ impl FakeCluster {
         };
         let now = self.instant();
         let mut memory = self.memories.remove(&id).unwrap_or_else(|| PlannerState::new(now));
-        let plan = self.with_scene(&group, |scene| {
-            memory.observe(scene, now);
-            let plan = planner::plan(scene, &memory, now);
+        let plan = self.with_scene(&group, |input| {
+            memory.observe(input, now);
+            let plan = planner::plan(input, &memory, now);
             assert_eq!(
                 plan,
-                planner::plan(scene, &memory, now),
+                planner::plan(input, &memory, now),
                 "the same scene gives the same plan"
             );
             assert_eq!(plan.defect, None, "it must never be planned");
             for action in &plan.actions {
-                memory.on_action_started(scene, action, now);
+                memory.on_action_started(input, action, now);
             }
             plan
         });
@@ -436,10 +436,10 @@ impl FakeCluster {
             .memories
             .remove(&group.id)
             .unwrap_or_else(|| PlannerState::new(now));
-        let asked = self.with_scene(&group, |scene| {
-            let asked = planner::plan_manual_failover(scene, &memory, options, now);
+        let asked = self.with_scene(&group, |input| {
+            let asked = planner::plan_manual_failover(input, &memory, options, now);
             for action in asked.iter().flatten() {
-                memory.on_action_started(scene, action, now);
+                memory.on_action_started(input, action, now);
             }
             asked
         });

@@ -180,7 +180,7 @@ fn put(cluster: &mut FakeCluster, name: &str, setting: Setting) {
 
 fn reset(cluster: &mut FakeCluster, name: &str) {
     let group = cluster.group(name);
-    let forget = cluster.with_scene(&group, |scene| planner::replicas_to_forget(scene, cluster.instant()));
+    let forget = cluster.with_scene(&group, |input| planner::replicas_to_forget(input, cluster.instant()));
     let outcome = cluster.commit(&Command::Reset {
         groups: vec![ResetGroup {
             group: group.id,
@@ -262,8 +262,8 @@ fn parse_options(words: &[&str]) -> FailoverOptions {
 /// Prints when the next failover is due, as `CFG EXPLAIN` does.
 fn next_attempt(cluster: &mut FakeCluster, name: &str) {
     let (group, now) = (cluster.group(name), cluster.instant());
-    let lines = cluster.with_scene(&group, |scene| {
-        planner::explain(scene, &PlannerState::new(now), None, now)
+    let lines = cluster.with_scene(&group, |input| {
+        planner::explain(input, &PlannerState::new(now), None, now)
     });
     let line = lines.into_iter().find(|line| line.starts_with("next attempt"));
     cluster.print(line.unwrap());

@@ -34,8 +34,8 @@ impl FakeCluster {
                 for address in group.addresses() {
                     let sighting = seen.entry(*address).or_insert_with(|| first_sighting(now));
                     let news = self.look(sighting, *node, *address, group);
-                    self.news_of_votes |= news.verdict || news.facts;
-                    if (news.verdict || news.facts) && *node == self.leader {
+                    self.news_of_votes |= news.verdict || news.info;
+                    if (news.verdict || news.info) && *node == self.leader {
                         self.dirty.insert(group.id);
                     }
                 }
@@ -47,7 +47,7 @@ impl FakeCluster {
     fn look(&self, sighting: &mut Sighting, node: NodeId, address: Address, group: &Group) -> News {
         let now = self.instant();
         let before = sighting.verdict;
-        let mut facts = false;
+        let mut info = false;
         let silent = now.since(sighting.ok_reply_at) >= group.config.effective_down_after_ms();
         let newly_down = silent && !sighting.verdict.is_down();
         let server = self.at(address);
@@ -69,9 +69,9 @@ impl FakeCluster {
             if reconnected || due || before != sighting.verdict {
                 let known = sighting.last_info.clone();
                 self.read_info(sighting, address, now);
-                facts = known != sighting.last_info;
+                info = known != sighting.last_info;
             }
-            if sighting.last_info.as_ref().is_some_and(|facts| facts.is_streaming()) {
+            if sighting.last_info.as_ref().is_some_and(|info| info.is_streaming()) {
                 sighting.in_sync_at = Some(sighting.ok_reply_at);
             }
         } else {
@@ -82,19 +82,19 @@ impl FakeCluster {
         }
         News {
             verdict: before != sighting.verdict || newly_refused,
-            facts,
+            info,
         }
     }
 
     fn read_info(&self, sighting: &mut Sighting, address: Address, now: Instant) {
-        let facts = self.facts_at(address);
-        if sighting.last_info.as_ref().is_none_or(|known| known.role != facts.role) {
+        let info = self.facts_at(address);
+        if sighting.last_info.as_ref().is_none_or(|known| known.role != info.role) {
             sighting.role_since = now;
         }
-        if sighting.offset_history.needs_sample(&facts, now) {
-            Arc::make_mut(&mut sighting.offset_history).record(&facts, now);
+        if sighting.offset_history.needs_sample(&info, now) {
+            Arc::make_mut(&mut sighting.offset_history).record(&info, now);
         }
-        sighting.last_info = Some(Arc::new(facts));
+        sighting.last_info = Some(Arc::new(info));
         sighting.last_info_at = Some(now);
     }
 
@@ -141,7 +141,7 @@ impl FakeCluster {
         if !planner::needs_candidate(group) {
             return BTreeSet::new();
         }
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group,
             sightings: &self.sightings[&node],
             tally: &Tally::default(),
@@ -149,7 +149,7 @@ impl FakeCluster {
             node,
             times: self.times(),
         };
-        planner::eligible_replicas(&scene, self.instant())
+        planner::eligible_replicas(&input, self.instant())
     }
 
     pub(super) fn count_votes(&mut self) {
@@ -170,7 +170,7 @@ impl FakeCluster {
 /// What changed with a look at an instance.
 struct News {
     verdict: bool,
-    facts: bool,
+    info: bool,
 }
 
 fn first_sighting(now: Instant) -> Sighting {

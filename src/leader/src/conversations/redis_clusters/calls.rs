@@ -128,7 +128,7 @@ impl SlotClient<'_> {
         requests: &[Request],
     ) -> Result<Vec<Reply>, OrderError> {
         let kept = locked(&self.kept.orders).remove(&(address, term));
-        let mut connection = match kept.filter(|kept| kept.facts().run_id == *fence.process) {
+        let mut connection = match kept.filter(|kept| kept.last_info().run_id == *fence.process) {
             Some(connection) => connection,
             None => open_beside(self.context, (self.login(address), term), QUERY_TIMEOUT).await?,
         };

@@ -134,9 +134,9 @@ impl StepOrders<'_> {
 
     async fn send(&self, order: &ClusterOrder, requests: &[Request]) -> Result<(), OrderError> {
         let context = self.context;
-        let is_wanted = |state: &State, facts: &InstanceInfo| {
+        let is_wanted = |state: &State, info: &InstanceInfo| {
             context.now().since(self.planned_at) <= SNAPSHOT_MS_MAX
-                && order.kind.precondition_holds(facts)
+                && order.kind.precondition_holds(info)
                 && state.allows_orders(self.cluster, context.times().wall)
         };
         let fence = Fence {

@@ -46,8 +46,8 @@ pub(crate) async fn request(
         let picture = fresh_picture(context, &state, &wider).await;
         let found = ask_about_slots(context, &state, cluster, &picture, &request.action).await;
         let (plan, work) = {
-            let (scene, known) = (step_input(context, &state, cluster, &picture), context.redis_clusters());
-            check_request(&scene, &request.action, (context.node(), &known.reports), &found)
+            let (input, known) = (step_input(context, &state, cluster, &picture), context.redis_clusters());
+            check_request(&input, &request.action, (context.node(), &known.reports), &found)
         };
         if !request.check && !plan.refused.is_empty() {
             let reasons = plan.refused.join("; ");
@@ -138,7 +138,7 @@ pub async fn check_monitor(context: &dyn LeaderContext, command: &Command) -> Re
     let levels = defaults.into_iter().chain([settings.as_slice()]);
     let login = InstanceConnectInfo::new(*primary, &settings::inherited(&GroupConfig::default(), levels));
     match within(context, MONITOR_TIMEOUT, visits::fetch_info(context, login)).await {
-        Some(Ok(facts)) if facts.cluster_enabled => {
+        Some(Ok(info)) if info.cluster_enabled => {
             Err(WriteError::Refused(Rejection::ClusterNode(*primary).to_string()))
         }
         _ => Ok(()),

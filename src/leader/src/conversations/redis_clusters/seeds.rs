@@ -106,21 +106,21 @@ async fn ask_seeds_of(
     }
     let picture = questions.poll(context, &cluster).await;
     cluster.nodes = known_nodes(&cluster, &picture);
-    let (scene, shape) = (step_input(context, state, &cluster, &picture), cluster.config.shape);
+    let (input, shape) = (step_input(context, state, &cluster, &picture), cluster.config.shape);
     let is_wanted = recorded.is_none_or(|known| known.config.shape != shape || request.overwrite);
     let reshaping = if founds {
-        Some((SlotGoal::Found, plan_bootstrap(&scene)))
+        Some((SlotGoal::Found, plan_bootstrap(&input)))
     } else if is_wanted
         && shape != ClusterShape::default()
         && !picture.shards.is_empty()
         && cluster.work.slots.is_none()
     {
         let (config, kept) = (&questions.config, &SlotConnectionCache::default());
-        let sizes = match needs_sizes(&scene, SlotGoal::Shape) {
+        let sizes = match needs_sizes(&input, SlotGoal::Shape) {
             true => measure(SlotClient { context, config, kept }, &picture, BalanceMetric::Memory).await,
             false => Ok(SlotSizes::new()),
         };
-        let planned = sizes.map(|sizes| plan_slots(&scene, SlotGoal::Shape, &sizes));
+        let planned = sizes.map(|sizes| plan_slots(&input, SlotGoal::Shape, &sizes));
         let planned = planned.unwrap_or_else(|stop| PlannedSlots {
             refused: vec![stop.to_string()],
             ..PlannedSlots::default()

@@ -36,7 +36,7 @@ pub(super) async fn measure(
     let budget = KEYS_OF_SHARD.min(KEYS_OF_ALL / picture.shards.len().max(1) as u64);
     let asked = picture.primaries().map(|(.., node)| async move {
         let (address, slots) = (node.address, &node.slots);
-        let has_stats = node.info().is_some_and(|facts| facts.release.has_slot_stats());
+        let has_stats = node.info().is_some_and(|info| info.release.has_slot_stats());
         let mut sizes = match has_stats {
             true => stats(calls, address, slots).await?,
             false => SlotSizes::new(),

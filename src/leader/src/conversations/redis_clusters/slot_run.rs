@@ -156,7 +156,7 @@ impl<'a> SlotRun<'a> {
 
     async fn plan(&mut self) -> Result<(), SlotJobError> {
         let (context, state) = (self.calls.context, self.calls.context.state());
-        let scene = step_input(context, &state, &self.cluster, self.picture);
+        let input = step_input(context, &state, &self.cluster, self.picture);
         let Some(goal) = self.cluster.work.slots.as_ref().map(|slots| slots.goal) else {
             return Ok(());
         };
@@ -165,14 +165,14 @@ impl<'a> SlotRun<'a> {
             SlotGoal::Even(by) if is_first => by,
             _ => BalanceMetric::Memory,
         };
-        let sizes = match needs_sizes(&scene, goal) {
+        let sizes = match needs_sizes(&input, goal) {
             true => measure(self.calls, self.picture, by).await?,
             false => SlotSizes::new(),
         };
-        let planned = plan_slots(&scene, goal, &sizes);
+        let planned = plan_slots(&input, goal, &sizes);
         let plan = planned.lines.join("; ");
         info!(target: "cfgserver::control", redis_cluster = %self.cluster.name, %goal, plan, "slots are planned");
-        let work = Box::new(adopt_slot_plan(&scene, planned));
+        let work = Box::new(adopt_slot_plan(&input, planned));
         commit_work(context, &self.cluster, work)
             .await
             .map(drop)

@@ -36,17 +36,17 @@ pub(super) struct SlotSurvey {
 /// Whether the slots of a primary must be counted one by one.
 fn is_counted(node: &ObservedClusterNode) -> bool {
     node.info()
-        .is_some_and(|facts| facts.keys > 0 && !facts.release.has_slot_stats())
+        .is_some_and(|info| info.keys > 0 && !info.release.has_slot_stats())
 }
 
 impl SlotSurvey {
     fn is_due(&self, id: &ClusterNodeId, node: &ObservedClusterNode, now: Instant) -> bool {
-        let Some(facts) = node.info() else { return false };
+        let Some(info) = node.info() else { return false };
         let Some(last) = self.primaries.get(id) else {
             return true;
         };
-        let has_changed = last.slots != node.slots.count() || last.keys.abs_diff(facts.keys) > last.keys / 4;
-        let every_ms = match facts.release.has_slot_stats() {
+        let has_changed = last.slots != node.slots.count() || last.keys.abs_diff(info.keys) > last.keys / 4;
+        let every_ms = match info.release.has_slot_stats() {
             _ if has_changed => CHANGED_EVERY_MS,
             true => STATS_EVERY_MS,
             false => COUNT_EVERY_MS,
@@ -74,13 +74,13 @@ impl SlotSurvey {
             }
         }
         let asked = due.into_iter().filter_map(|(_, id, node)| {
-            let facts = node.info()?;
+            let info = node.info()?;
             Some(async move {
-                let found = match facts.keys {
+                let found = match info.keys {
                     0 => None,
-                    _ => notable(calls, node.address, &node.slots, facts.release.has_slot_stats()).await,
+                    _ => notable(calls, node.address, &node.slots, info.release.has_slot_stats()).await,
                 };
-                let (at, slots, keys) = (picture.at, node.slots.count(), facts.keys);
+                let (at, slots, keys) = (picture.at, node.slots.count(), info.keys);
                 (id.clone(), PrimarySlotStats { at, slots, keys, found })
             })
         });

@@ -150,9 +150,9 @@ impl ClusterWatch {
     /// time.
     fn has_step(&self, context: &dyn LeaderContext, state: &State, cluster: &RedisCluster) -> bool {
         let Some(picture) = &self.picture else { return true };
-        let scene = step_input(context, state, cluster, picture);
-        let is_soon = |id| scene.replaced_in_ms(id).is_some_and(|ms| ms <= UNHEALTHY_EVERY_MS);
-        next_step(&scene, false) != ClusterDecision::Idle
+        let input = step_input(context, state, cluster, picture);
+        let is_soon = |id| input.replaced_in_ms(id).is_some_and(|ms| ms <= UNHEALTHY_EVERY_MS);
+        next_step(&input, false) != ClusterDecision::Idle
             || self.waits.is_some()
             || picture.nodes.keys().any(is_soon)
             || known_nodes(cluster, picture) != cluster.nodes
@@ -209,13 +209,13 @@ impl ClusterWatch {
             return if is_done { MOVING_MS } else { CALM_MS };
         }
         let was_ordered = self.ordered.is_some() && self.ordered == cluster.work.moving;
-        let scene = step_input(context, state, cluster, picture);
-        let next = next_step(&scene, was_ordered);
+        let input = step_input(context, state, cluster, picture);
+        let next = next_step(&input, was_ordered);
         let moves_on = matches!(next, ClusterDecision::InProgress(_));
         let waits = match next {
             ClusterDecision::Idle => {
                 (self.waits, self.last_orders) = (None, None);
-                let due_ms = picture.nodes.keys().filter_map(|id| scene.replaced_in_ms(id));
+                let due_ms = picture.nodes.keys().filter_map(|id| input.replaced_in_ms(id));
                 return due_ms.filter(|ms| *ms > 0).fold(CALM_MS, DurationMs::min);
             }
             ClusterDecision::Blocked(why) | ClusterDecision::InProgress(why) => Some(why),

@@ -81,8 +81,8 @@ impl FakeCluster {
     }
 
     fn facts(&self, address: Address) -> InstanceInfo {
-        let facts = self.seen[&address].last_info.as_deref();
-        facts.unwrap().clone()
+        let info = self.seen[&address].last_info.as_deref();
+        info.unwrap().clone()
     }
 
     fn commit(&mut self, command: Command) -> WriteReply {
@@ -115,7 +115,7 @@ impl FakeCluster {
             let Some(group) = self.engine.ready(id, &self.state, now) else {
                 continue;
             };
-            let scene = PlannerInput {
+            let input = PlannerInput {
                 group: &group,
                 sightings: &self.seen,
                 tally: &self.votes.of(1).tally(&group.vote_key(), self.state.electorate(), now),
@@ -123,7 +123,7 @@ impl FakeCluster {
                 node: 1,
                 times: ClockReading::default(),
             };
-            self.engine.plan(&group, &scene, now, |_| self.plans += 1);
+            self.engine.plan(&group, &input, now, |_| self.plans += 1);
         }
         self.engine.take_actions()
     }
@@ -296,13 +296,13 @@ fn leadership_is_handed_over_when_no_order_is_under_way() {
 fn an_order_of_a_removed_group_still_counts_and_its_connection_is_closed_after_it() {
     let (mut world, id) = ordering();
     let name = GroupName::new("g").unwrap();
-    let facts = world.facts(id.address);
+    let info = world.facts(id.address);
     world.commit(Command::Remove { name });
     world.catch_up();
     let close = LeaderAction::Close(id);
     assert!(!world.after(SCAN_EVERY_MS).contains(&close));
     assert!(world.engine.has_orders());
-    let answer = ConnectionEvent::Answered(Ok(Some(facts)));
+    let answer = ConnectionEvent::Answered(Ok(Some(info)));
     world.engine.on_job_done(id, answer, ConnectionOwner::Leader, world.now);
     assert!(world.turn().contains(&close));
     assert!(!world.engine.has_orders());

@@ -12,11 +12,11 @@ use cfgserver_state::Zones;
 use super::spread::{Movable, spread};
 
 /// Returns each shard with the replicas that are eligible to become its primary.
-fn movable(scene: &ClusterInput<'_>) -> Vec<Movable<ShardNumber>> {
-    let shards = scene.snapshot.primaries().map(|(shard, _, primary)| {
-        let home = scene.state.region(primary.address);
-        let fit = ranked_candidates(scene, shard, ShardMovePurpose::Stay).into_iter();
-        let fit = fit.filter(|(_, node, against)| against.is_none() && scene.state.region(node.address) == home);
+fn movable(input: &ClusterInput<'_>) -> Vec<Movable<ShardNumber>> {
+    let shards = input.snapshot.primaries().map(|(shard, _, primary)| {
+        let home = input.state.region(primary.address);
+        let fit = ranked_candidates(input, shard, ShardMovePurpose::Stay).into_iter();
+        let fit = fit.filter(|(_, node, against)| against.is_none() && input.state.region(node.address) == home);
         Movable {
             group: shard,
             primary: primary.address,
@@ -27,8 +27,8 @@ fn movable(scene: &ClusterInput<'_>) -> Vec<Movable<ShardNumber>> {
 }
 
 /// Returns the address of each shard's primary if this Redis Cluster alone were spread evenly.
-pub fn spread_shards(scene: &ClusterInput<'_>) -> BTreeMap<ShardNumber, Address> {
-    let (movable, zones) = (movable(scene), Zones::of(scene.state));
+pub fn spread_shards(input: &ClusterInput<'_>) -> BTreeMap<ShardNumber, Address> {
+    let (movable, zones) = (movable(input), Zones::of(input.state));
     let mut counts: BTreeMap<IpAddr, u64> = BTreeMap::new();
     movable
         .iter()
@@ -40,12 +40,12 @@ pub fn spread_shards(scene: &ClusterInput<'_>) -> BTreeMap<ShardNumber, Address>
 
 /// Returns the shards at their evenly spread addresses, each with the alternatives that keep its
 /// Redis Cluster just as even. No two shards are offered the same host, or the same other zone.
-pub(super) fn evened_out(scene: &ClusterInput<'_>) -> Vec<Movable<ShardNumber>> {
-    let (places, zones) = (spread_shards(scene), Zones::of(scene.state));
+pub(super) fn evened_out(input: &ClusterInput<'_>) -> Vec<Movable<ShardNumber>> {
+    let (places, zones) = (spread_shards(input), Zones::of(input.state));
     let on_host = |host: IpAddr| places.values().filter(|place| place.ip == host).count();
     let in_zone = |zone: &str| places.values().filter(|place| zones.of_ip(place.ip) == zone).count();
     let (mut offered_hosts, mut offered_zones) = (BTreeSet::new(), BTreeSet::new());
-    let mut shards = movable(scene);
+    let mut shards = movable(input);
     for shard in &mut shards {
         let place = places.get(&shard.group).copied().unwrap_or(shard.primary);
         shard.others.push(std::mem::replace(&mut shard.primary, place));

@@ -16,7 +16,7 @@ use super::follows;
 /// INFO, settings and access configuration of an instance that is to join a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoiningInstanceInfo {
-    pub facts: InstanceInfo,
+    pub info: InstanceInfo,
     /// The instance's `maxmemory`; 0 if unlimited or unreadable.
     pub max_memory: u64,
     /// The instance's `min-replicas-to-write`; 0 if unset or unreadable.
@@ -30,9 +30,9 @@ pub struct JoiningInstanceInfo {
 
 /// Assumes an instance without a password and with default settings.
 impl From<InstanceInfo> for JoiningInstanceInfo {
-    fn from(facts: InstanceInfo) -> Self {
+    fn from(info: InstanceInfo) -> Self {
         Self {
-            facts,
+            info,
             max_memory: 0,
             min_replicas: 0,
             priority: None,
@@ -61,14 +61,14 @@ pub struct JoinRequirements {
 impl JoinRequirements {
     /// Derives the requirements from the sighting of a group's primary.
     pub fn of(primary: Option<&Sighting>) -> Self {
-        let facts = primary.and_then(|sighting| sighting.last_info.as_ref());
-        let info = primary
+        let info = primary.and_then(|sighting| sighting.last_info.as_ref());
+        let text = primary
             .and_then(|sighting| sighting.raw_info.as_deref())
             .unwrap_or_default();
         Self {
-            release: facts.map(|facts| facts.release.clone()).unwrap_or_default(),
-            bytes: facts.map_or(0, |facts| facts.memory.used),
-            database: keys_per_database(&String::from_utf8_lossy(info)).into_keys().max(),
+            release: info.map(|info| info.release.clone()).unwrap_or_default(),
+            bytes: info.map_or(0, |info| info.memory.used),
+            database: keys_per_database(&String::from_utf8_lossy(text)).into_keys().max(),
             access: None,
         }
     }
@@ -178,7 +178,7 @@ fn faults(
         return Err(format!("it belongs to group {other}").into());
     }
     let JoiningInstanceInfo {
-        facts,
+        info,
         max_memory,
         databases,
         access,
@@ -189,41 +189,41 @@ fn faults(
         None => return Err("it was not asked".to_owned().into()),
     };
     let mut faults = Vec::new();
-    if facts.loading {
+    if info.loading {
         faults.push("it is still loading its data".to_owned());
     }
-    let follows_group = follows(group, facts).is_some();
+    let follows_group = follows(group, info).is_some();
     let is_given_up = may_discard || defects::is_on(Mutation::JoinsWithOtherData);
     let mut with_keys = Vec::new();
-    if facts.keys > 0 && !is_given_up && !follows_group {
+    if info.keys > 0 && !is_given_up && !follows_group {
         with_keys.push(address);
-        faults.push(format!("it holds {}", count(facts.keys, "key")));
+        faults.push(format!("it holds {}", count(info.keys, "key")));
     }
-    if facts.keys > 0 && may_discard && !follows_group && !facts.run_id.is_real() {
+    if info.keys > 0 && may_discard && !follows_group && !info.run_id.is_real() {
         // After a restart other data would be taken for the data that the operator has seen.
         faults.push(format!(
             "it holds {}, and has no run id to recognise its process by: empty it yourself",
-            count(facts.keys, "key")
+            count(info.keys, "key")
         ));
     }
-    if facts.cluster_enabled {
+    if info.cluster_enabled {
         faults.push(format!("it {}", RedisCluster::NO_GROUP));
     }
-    if facts.role == Role::Replica && !follows_group && !facts.is_detached() {
-        let (host, port) = (&facts.primary_host, facts.primary_port);
+    if info.role == Role::Replica && !follows_group && !info.is_detached() {
+        let (host, port) = (&info.primary_host, info.primary_port);
         faults.push(format!("it follows {host}:{port}: make it a master first"));
     }
-    if !(facts.replicas.is_empty() && facts.named_replicas.is_empty()) {
+    if !(info.replicas.is_empty() && info.named_replicas.is_empty()) {
         faults.push("it has replicas".to_owned());
     }
     let is_same = |member: &&Address| {
         let run_id = group.members.get(*member).and_then(|member| member.run_id.as_ref());
-        facts.run_id.is_real() && run_id == Some(&facts.run_id)
+        info.run_id.is_real() && run_id == Some(&info.run_id)
     };
     if let Some(member) = group.members.keys().find(is_same) {
         faults.push(format!("it is the same instance as {member}"));
     }
-    if let Some(other) = FleetLookup::run_id(state, group.id, &facts.run_id) {
+    if let Some(other) = FleetLookup::run_id(state, group.id, &info.run_id) {
         faults.push(format!("it is an instance of group {other}, under another address"));
     }
     if state.is_drained(address.ip) {
@@ -241,8 +241,8 @@ fn faults(
             count(has.into(), "database")
         ));
     }
-    if !facts.release.can_replicate_from(&data.release) {
-        let (its, primarys) = (&facts.release, data.release.label_next_to(&facts.release));
+    if !info.release.can_replicate_from(&data.release) {
+        let (its, primarys) = (&info.release, data.release.label_next_to(&info.release));
         faults.push(format!("it runs {its}, and the primary {primarys}"));
     }
     if let Some(primary) = &data.access
@@ -257,7 +257,7 @@ fn faults(
         });
     }
     Ok(JoiningInstance {
-        run_id: facts.run_id.clone(),
+        run_id: info.run_id.clone(),
         may_discard,
         copies: false,
     })
@@ -336,12 +336,12 @@ mod tests {
 
     #[test]
     fn all_that_speaks_against_an_instance_is_named_at_once() {
-        let mut facts = healthy_info("new", Role::Primary);
-        (facts.keys, facts.release) = (1_204, ServerRelease::redis("6.2.14"));
+        let mut info = healthy_info("new", Role::Primary);
+        (info.keys, info.release) = (1_204, ServerRelease::redis("6.2.14"));
         let found = JoiningInstanceInfo {
             max_memory: 4 << 30,
             databases: Some(4),
-            ..JoiningInstanceInfo::from(facts)
+            ..JoiningInstanceInfo::from(info)
         };
         let against = checked(&state(), found, false, &[]).unwrap_err();
         let expected = [
@@ -357,16 +357,16 @@ mod tests {
 
     #[test]
     fn data_is_discarded_only_in_a_process_that_can_be_recognised() {
-        let mut facts = healthy_info("new", Role::Primary);
-        facts.run_id = RunId::substitute(6379, None);
-        let found = |facts: &InstanceInfo| JoiningInstanceInfo::from(facts.clone());
-        let refused = checked(&state(), found(&facts), true, &[]).unwrap_err();
+        let mut info = healthy_info("new", Role::Primary);
+        info.run_id = RunId::substitute(6379, None);
+        let found = |info: &InstanceInfo| JoiningInstanceInfo::from(info.clone());
+        let refused = checked(&state(), found(&info), true, &[]).unwrap_err();
         assert!(
             refused.lines[1].contains("no run id") && refused.with_keys.is_empty(),
             "{refused:?}"
         );
-        facts.keys = 0;
-        assert!(checked(&state(), found(&facts), true, &[]).is_ok());
+        info.keys = 0;
+        assert!(checked(&state(), found(&info), true, &[]).is_ok());
     }
 
     #[test]

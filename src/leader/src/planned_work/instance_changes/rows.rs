@@ -104,20 +104,20 @@ impl MembersRow {
         self.total_bytes.saturating_sub(self.copied_bytes)
     }
 
-    /// Adds the progress of one joining instance. `facts` is its INFO, and `data` the size of the
+    /// Adds the progress of one joining instance. `info` is its INFO, and `data` the size of the
     /// dataset.
-    pub(crate) fn add_sync_progress(&mut self, facts: Option<&InstanceInfo>, data: u64) {
+    pub(crate) fn add_sync_progress(&mut self, info: Option<&InstanceInfo>, data: u64) {
         self.total_bytes += data;
-        let Some(facts) = facts.filter(|facts| facts.role == Role::Replica) else {
+        let Some(info) = info.filter(|info| info.role == Role::Replica) else {
             return;
         };
-        let is_whole = facts.primary_link_up;
+        let is_whole = info.primary_link_up;
         self.copied_bytes += if is_whole {
             data
         } else {
-            facts.sync_progress.estimate_transferred(data)
+            info.sync_progress.estimate_transferred(data)
         };
-        let loaded = [self.loaded_percent, facts.loaded_percent];
+        let loaded = [self.loaded_percent, info.loaded_percent];
         self.loaded_percent = loaded.into_iter().flatten().min();
     }
 

@@ -10,11 +10,11 @@ use cfgserver_state::{Regions, State};
 use serde::{Deserialize, Serialize};
 
 use super::StayingGroups;
+use crate::planned_work::goals::{check_group, goal_deadline, refusals};
 use crate::planned_work::instances::GroupView;
 use crate::planned_work::placement::may_lead;
 use crate::planned_work::plan::{by_restarts, proxies_follow};
 use crate::planned_work::watch::fleet::GroupedReasons;
-use crate::planned_work::wishes::{check_group, goal_deadline, refusals};
 use crate::planned_work::{FleetObservations, InstanceSettings};
 
 /// Arguments of `CFG REGION SWITCH` and `CFG REGION HOME`.
@@ -209,8 +209,8 @@ fn successor(
     let there = group.replicas().map(|(address, _)| *address);
     let there: Vec<Address> = there.filter(|address| regions.of_ip(address.ip) == region).collect();
     let data = |address: &Address| {
-        let facts = look.seen.get(address).and_then(|sighting| sighting.last_info.as_ref());
-        facts.map_or(0, |facts| facts.replica_offset)
+        let info = look.seen.get(address).and_then(|sighting| sighting.last_info.as_ref());
+        info.map_or(0, |info| info.replica_offset)
     };
     let against = |address: &Address| {
         let leaves = (!may_lead(state, group, *address)).then(|| "is to have no primary now".to_owned());

@@ -184,18 +184,18 @@ fn lacks_replicas(
 /// Returns the best replica with its last observed lag in bytes, or why none can take over.
 fn best(look: GroupView<'_>, is_there: impl Fn(&Address) -> bool) -> Result<(Address, u64), String> {
     let group: &Group = look.group;
-    let facts = |address: &Address| look.seen.get(address)?.last_info.as_ref();
-    let written = facts(&group.primary).map_or(0, |facts| facts.primary_offset);
+    let info = |address: &Address| look.seen.get(address)?.last_info.as_ref();
+    let written = info(&group.primary).map_or(0, |info| info.primary_offset);
     let (mut fit, mut against) = (Vec::new(), Vec::new());
     for (address, _) in group.replicas().filter(|(address, _)| is_there(address)) {
-        match look.with_planner_input(|scene, memory| {
-            promotion_blocker(scene, memory, SelectionPurpose::Forced, *address, look.now)
+        match look.with_planner_input(|input, memory| {
+            promotion_blocker(input, memory, SelectionPurpose::Forced, *address, look.now)
         }) {
             Some(why) => against.push(format!("{address} {why}")),
             None => {
-                let has = facts(address).map_or(0, |facts| facts.replica_offset);
+                let has = info(address).map_or(0, |info| info.replica_offset);
                 // The primary's own list is older, but both of its numbers are from the same moment.
-                let listed = group.replication_lag_bytes(*address, |address| facts(&address).map(|facts| &**facts));
+                let listed = group.replication_lag_bytes(*address, |address| info(&address).map(|info| &**info));
                 let behind = written.saturating_sub(has).max(listed.unwrap_or(0));
                 fit.push((behind, look.hindrance(*address).is_some(), *address));
             }

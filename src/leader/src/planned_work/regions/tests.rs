@@ -109,9 +109,9 @@ impl Fleet {
 
     fn change(&mut self, at: Address, change: impl FnOnce(&mut InstanceInfo)) {
         let seen = self.seen.values_mut().find_map(|seen| seen.get_mut(&at)).unwrap();
-        let mut facts = seen.last_info.as_deref().unwrap().clone();
-        change(&mut facts);
-        seen.last_info = Some(std::sync::Arc::new(facts));
+        let mut info = seen.last_info.as_deref().unwrap().clone();
+        change(&mut info);
+        seen.last_info = Some(std::sync::Arc::new(info));
     }
 
     fn switch(&self, to: &str, partly: bool) -> (SwitchPlan, BTreeMap<GroupId, Option<Address>>) {
@@ -149,7 +149,7 @@ fn a_switch_names_every_group_that_cannot_move() {
     assert_eq!((plan.moves, plan.stays.len(), plan.refused.len()), (2, 0, 0));
     let to: Vec<_> = wishes.into_values().collect();
     assert_eq!(to, [Some(address(2, 1)), Some(address(2, 2))]);
-    fleet.change(address(2, 2), |facts| facts.primary_link_up = false);
+    fleet.change(address(2, 2), |info| info.primary_link_up = false);
     let (plan, _) = fleet.switch("nj", false);
     let lines = plan.staying();
     assert!(
@@ -223,13 +223,13 @@ fn a_takeover_is_refused_while_the_other_region_answers_and_says_what_was_behind
     assert!(refused[0].ends_with("cfgserver region switch nj"), "{refused:?}");
     for number in [1, 2] {
         let at = address(1, number);
-        fleet.change(at, |facts| facts.primary_offset = 100 + u64::from(number) * 1_000);
+        fleet.change(at, |info| info.primary_offset = 100 + u64::from(number) * 1_000);
         let mut seen = fleet.seen.values_mut();
         let seen = seen.find_map(|seen| seen.get_mut(&at)).unwrap();
         seen.verdict = Verdict::Down { since: Instant(40_000) };
         seen.ok_reply_at = Instant(30_000);
-        fleet.change(address(2, number), |facts| {
-            (facts.primary_link_up, facts.primary_link_down_ms) = (false, Some(20_000));
+        fleet.change(address(2, number), |info| {
+            (info.primary_link_up, info.primary_link_down_ms) = (false, Some(20_000));
         });
     }
     let plan = fleet.take_over();
@@ -247,10 +247,10 @@ fn a_takeover_says_first_what_would_not_fit_into_the_other_region() {
         let mut seen = fleet.seen.values_mut();
         let seen = seen.find_map(|seen| seen.get_mut(&at)).unwrap();
         seen.verdict = Verdict::Down { since: Instant(40_000) };
-        fleet.change(address(2, number), |facts| {
-            (facts.primary_link_up, facts.primary_link_down_ms) = (false, Some(10_000));
-            (facts.memory.used, facts.memory.limit) = (14 << 20, 6 << 20);
-            facts.memory.evicts = number == 1;
+        fleet.change(address(2, number), |info| {
+            (info.primary_link_up, info.primary_link_down_ms) = (false, Some(10_000));
+            (info.memory.used, info.memory.limit) = (14 << 20, 6 << 20);
+            info.memory.evicts = number == 1;
         });
     }
     let plan = fleet.take_over();
@@ -269,8 +269,8 @@ fn a_takeover_says_first_what_would_not_fit_into_the_other_region() {
 #[test]
 fn no_primary_moves_to_a_release_that_the_others_cannot_follow() {
     let mut fleet = Fleet::new();
-    fleet.change(address(2, 2), |facts| {
-        facts.release = cfgserver_model::ServerRelease::redis("8.2.3")
+    fleet.change(address(2, 2), |info| {
+        info.release = cfgserver_model::ServerRelease::redis("8.2.3")
     });
     let (plan, wishes) = fleet.switch("nj", false);
     let lines = plan.staying();

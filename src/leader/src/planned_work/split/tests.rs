@@ -174,9 +174,9 @@ impl Parted {
 
     /// What a probe sees of a primary.
     fn sees(&mut self, address: Address, process: &str, lineage: Lineage) {
-        let mut facts = healthy_info(process, Role::Primary);
-        (facts.lineage, facts.keys) = (Some(lineage), 1_000_000);
-        self.seen.insert(address, up_sighting(facts, Instant(self.now)));
+        let mut info = healthy_info(process, Role::Primary);
+        (info.lineage, info.keys) = (Some(lineage), 1_000_000);
+        self.seen.insert(address, up_sighting(info, Instant(self.now)));
     }
 
     /// The primary of a half was restarted without its data, and the leader has recorded that.
@@ -213,8 +213,8 @@ impl Parted {
     }
 
     /// The steps after a visit to the former primary.
-    fn visited(&mut self, facts: InstanceInfo) -> Vec<PlannedStep> {
-        self.watch.on_visit_result(FORMER, Ok(facts), Instant(self.now));
+    fn visited(&mut self, info: InstanceInfo) -> Vec<PlannedStep> {
+        self.watch.on_visit_result(FORMER, Ok(info), Instant(self.now));
         self.look()
     }
 
@@ -225,10 +225,10 @@ impl Parted {
 
 /// The former primary as it waits outside.
 fn put_aside() -> InstanceInfo {
-    let mut facts = healthy_info("a", Role::Replica);
-    (facts.primary, facts.primary_host, facts.primary_link_up) = (None, "127.0.0.1".to_owned(), false);
-    facts.keys = 1_000;
-    facts
+    let mut info = healthy_info("a", Role::Replica);
+    (info.primary, info.primary_host, info.primary_link_up) = (None, "127.0.0.1".to_owned(), false);
+    info.keys = 1_000;
+    info
 }
 
 fn detaches(steps: &[PlannedStep]) -> bool {
@@ -258,9 +258,9 @@ fn no_group_parts_while_its_former_primary_could_not_follow_the_next_one() {
             } else {
                 Role::Replica
             };
-            let mut facts = healthy_info(process, role);
-            (facts.release, facts.primary) = (ServerRelease::redis(release), (address != FORMER).then_some(FORMER));
-            parted.seen.insert(address, up_sighting(facts, now));
+            let mut info = healthy_info(process, role);
+            (info.release, info.primary) = (ServerRelease::redis(release), (address != FORMER).then_some(FORMER));
+            parted.seen.insert(address, up_sighting(info, now));
         }
         let steps = parted.look();
         let parts = steps.iter().any(|step| matches!(step, PlannedStep::Part { .. }));
@@ -277,38 +277,38 @@ fn no_group_parts_while_its_former_primary_could_not_follow_the_next_one() {
 #[test]
 fn a_former_primary_that_forgets_its_role_is_put_aside_again() {
     let restarted = |change: fn(&mut InstanceInfo)| {
-        let mut facts = healthy_info("restarted", Role::Primary);
-        facts.lineage = Some(Lineage {
+        let mut info = healthy_info("restarted", Role::Primary);
+        info.lineage = Some(Lineage {
             replid: "fresh".into(),
             replid2: None,
         });
-        change(&mut facts);
-        facts
+        change(&mut info);
+        info
     };
-    let is_detached = |facts: InstanceInfo| {
+    let is_detached = |info: InstanceInfo| {
         let mut parted = Parted::new();
         assert!(!detaches(&parted.visited(put_aside())));
-        let waiting = detaches(&parted.visited(facts.clone()));
+        let waiting = detaches(&parted.visited(info.clone()));
         parted.is_followed();
-        let joining = detaches(&parted.visited(facts));
+        let joining = detaches(&parted.visited(info));
         assert_eq!(waiting, joining);
         waiting
     };
-    assert!(is_detached(restarted(|facts| facts.lineage = Some(lineage("fresh")))));
+    assert!(is_detached(restarted(|info| info.lineage = Some(lineage("fresh")))));
     assert!(
-        is_detached(restarted(|facts| facts.loaded = LoadedKeys::Snapshot(0))),
+        is_detached(restarted(|info| info.loaded = LoadedKeys::Snapshot(0))),
         "without its data"
     );
     assert!(
-        is_detached(restarted(|facts| facts.loaded = LoadedKeys::AtLeast(900))),
+        is_detached(restarted(|info| info.loaded = LoadedKeys::AtLeast(900))),
         "Redis 6.2"
     );
     assert!(
-        !is_detached(restarted(|facts| facts.loaded = LoadedKeys::Snapshot(5))),
+        !is_detached(restarted(|info| info.loaded = LoadedKeys::Snapshot(5))),
         "a new owner with data of its own"
     );
     assert!(
-        !is_detached(restarted(|facts| facts.uptime_s = 90)),
+        !is_detached(restarted(|info| info.uptime_s = 90)),
         "it ran before the halves parted"
     );
 }
@@ -318,12 +318,12 @@ fn a_master_at_the_address_of_a_former_primary_is_another_one_after_a_while() {
     let mut parted = Parted::new();
     parted.is_followed();
     let is_detached = |parted: &mut Parted, replid: &str| {
-        let mut facts = healthy_info("another", Role::Primary);
-        facts.lineage = Some(Lineage {
+        let mut info = healthy_info("another", Role::Primary);
+        info.lineage = Some(Lineage {
             replid: replid.into(),
             replid2: None,
         });
-        detaches(&parted.visited(facts))
+        detaches(&parted.visited(info))
     };
     parted.now += 3_600_000;
     parted.apply(Command::Noop);

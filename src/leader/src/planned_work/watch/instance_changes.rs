@@ -11,9 +11,9 @@ use std::borrow::Cow;
 
 use cfgserver_failover::detection::QueryError;
 use cfgserver_failover::planner::{self, FleetLookup};
-use cfgserver_model::{InstanceInfo, Membership, Role};
-use cfgserver_state::MembersChange;
-use outsiders::{has_fresh_sighting, has_more_than_primary};
+use cfgserver_model::text::count;
+use cfgserver_model::{InstanceInfo, JoiningInstance, LinkState, Membership, Role};
+use cfgserver_state::{HalfData, MembersChange};
 
 use super::pace::ResyncRate;
 use super::*;
@@ -98,16 +98,16 @@ impl PlannedWorkReconciler {
                 return;
             }
         }
-        if let Ok(facts) = &result {
+        if let Ok(info) = &result {
             let copy = known.copies.entry(address).or_default();
-            let is_running = facts.is_syncing_or_loading();
-            if facts.primary_link_up {
+            let is_running = info.is_syncing_or_loading();
+            if info.primary_link_up {
                 copy.broken = 0;
             } else if copy.is_running && !is_running {
                 copy.broken += 1;
             }
             copy.is_running = is_running;
-            let begins = facts.role == Role::Replica && !facts.primary_link_up && !is_running;
+            let begins = info.role == Role::Replica && !info.primary_link_up && !is_running;
             copy.begins = begins.then(|| copy.begins.unwrap_or(now));
         }
         known.seen.insert(address, (result, now));
@@ -224,8 +224,8 @@ impl PlannedWorkReconciler {
         for address in membership.joining.keys() {
             let known = self.outsiders.seen.get(address);
             row.add_sync_progress(known.and_then(|(seen, _)| seen.as_ref().ok()), data);
-            let facts = match self.outsiders.fresh(*address, fleet.now).cloned() {
-                Some(Ok(facts)) => facts,
+            let info = match self.outsiders.fresh(*address, fleet.now).cloned() {
+                Some(Ok(info)) => info,
                 Some(Err(error)) => {
                     row.waits.push(format!("{address} {}", error.predicate()));
                     self.visit_again(fleet, group.id, *address, JOINING_POLL_MS);
@@ -236,11 +236,11 @@ impl PlannedWorkReconciler {
                     continue;
                 }
             };
-            if must_detach(fleet.state, (group, membership), *address, &facts) {
-                let run_id = facts.run_id.clone();
+            if must_detach(fleet.state, (group, membership), *address, &info) {
+                let run_id = info.run_id.clone();
                 self.visit(fleet, group.id, *address, VisitOrder::Detach { run_id });
             } else if goes_on {
-                self.look_at_newcomer(fleet, of, *address, &facts, busy, row);
+                self.look_at_newcomer(fleet, of, *address, &info, busy, row);
             }
             self.visit_again(fleet, group.id, *address, JOINING_POLL_MS);
         }
@@ -254,7 +254,7 @@ impl PlannedWorkReconciler {
         fleet: &mut ReconcilePass<'_>,
         of: MembershipView<'_>,
         address: Address,
-        facts: &InstanceInfo,
+        info: &InstanceInfo,
         busy: &mut BusyHosts,
         row: &mut MembersRow,
     ) {
@@ -271,7 +271,7 @@ impl PlannedWorkReconciler {
         }
         let on = membership.version;
         let broken = self.outsiders.copies.get(&address).map_or(0, |copy| copy.broken);
-        match join_progress(group, joining, facts) {
+        match join_progress(group, joining, info) {
             JoinProgress::Restarted(run_id) => {
                 let change = MembersChange::Restarted { on, address, run_id };
                 self.commit_members(fleet, group.id, on, change);
@@ -297,7 +297,7 @@ impl PlannedWorkReconciler {
                 is_running: false,
             } if !self.outsiders.can_begin((group, seen), address, from) => {
                 let source = seen.get(&from).and_then(|sighting| sighting.last_info.as_ref());
-                let is_old = source.and_then(|source| planner::rdb_incompatibility(&facts.release, &source.release));
+                let is_old = source.and_then(|source| planner::rdb_incompatibility(&info.release, &source.release));
                 row.waits.push(match is_old {
                     Some(why) => format!("{address} {why}"),
                     None => format!("{address} cannot begin to copy {from}: the log of {address} says why"),
@@ -309,7 +309,7 @@ impl PlannedWorkReconciler {
                     row.sources.push(from.to_string());
                 }
             }
-            JoinProgress::Ready => match has_more_than_primary(fleet.state, of, joining, address, facts) {
+            JoinProgress::Ready => match has_more_than_primary(fleet.state, of, joining, address, info) {
                 Some(why) => row.waits.push(why),
                 None => self.begin_copy(fleet, of, address, busy, row),
             },
@@ -331,7 +331,7 @@ impl PlannedWorkReconciler {
                 // The primary may have come back without its data, which other replicas still have.
                 let is_careless =
                     defects::is_on(Mutation::JoinsWithAnyCopy) || defects::is_on(Mutation::JoinsBeforeItsCopy);
-                if !planner::in_sync(group, facts) && !is_careless {
+                if !planner::in_sync(group, info) && !is_careless {
                     row.waits.push(format!(
                         "{address} copied other data than {} is known to have",
                         group.primary
@@ -339,11 +339,11 @@ impl PlannedWorkReconciler {
                     return self.refresh(fleet, group.id);
                 }
                 let member = Member {
-                    run_id: Some(facts.run_id.clone()),
-                    lineage: facts.lineage.clone(),
+                    run_id: Some(info.run_id.clone()),
+                    lineage: info.lineage.clone(),
                     synced: true,
-                    non_empty: facts.keys > 0,
-                    priority: facts.priority.filter(|priority| *priority != PRIORITY_DEFAULT),
+                    non_empty: info.keys > 0,
+                    priority: info.priority.filter(|priority| *priority != PRIORITY_DEFAULT),
                     ..Member::default()
                 };
                 let member = Box::new(member);
@@ -485,8 +485,141 @@ impl PlannedWorkReconciler {
     }
 }
 
-mod former;
-mod outsiders;
+/// Polling interval for an instance that has left its group.
+const LEFT_POLL_MS: DurationMs = 5_000;
+/// Polling interval for the former primary of a split group, to which proxies may still write.
+const AWAITED_POLL_MS: DurationMs = 200;
+
+/// Fences instances that have left their groups, so that they do not serve clients.
+impl PlannedWorkReconciler {
+    /// Detaches former members that could serve the group's clients, even while planned work is
+    /// paused. Adds those that are due for a poll to `former`, with the time of their last poll.
+    fn fence_former(
+        &mut self,
+        fleet: &mut ReconcilePass<'_>,
+        group: &Arc<Group>,
+        membership: &Membership,
+        former: &mut Vec<(Option<Instant>, GroupId, Address)>,
+    ) {
+        for address in membership.left.keys() {
+            match self.outsiders.fresh(*address, fleet.now) {
+                Some(Ok(info)) if must_detach(fleet.state, (group, membership), *address, info) => {
+                    let run_id = info.run_id.clone();
+                    self.visit(fleet, group.id, *address, VisitOrder::Detach { run_id });
+                }
+                _ => {
+                    let at = self.outsiders.seen.get(address).map(|(_, at)| *at);
+                    // Proxies that do not follow yet would write to a former primary that has forgotten its role.
+                    let is_awaited = fleet.state.former_primary(group) == Some(*address);
+                    let every_ms = if is_awaited { AWAITED_POLL_MS } else { LEFT_POLL_MS };
+                    if at.is_none_or(|at| fleet.now.since(at) >= every_ms) {
+                        former.push((at, group.id, *address));
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Queries on the observed state of joining and former instances, and of their replication sources.
+impl NonMemberTracker {
+    /// Returns an instance's last visit result, unless it is stale.
+    fn fresh(&self, address: Address, now: Instant) -> Option<&Result<InstanceInfo, QueryError>> {
+        let (seen, at) = self.seen.get(&address)?;
+        (now.since(*at) <= SEEN_MS_MAX).then_some(seen)
+    }
+
+    /// Whether a full resync that has not started yet still can: its source is in sync, and it has
+    /// not been waiting for too long.
+    fn can_begin(
+        &self,
+        (group, seen): (&Group, &BTreeMap<Address, Sighting>),
+        address: Address,
+        from: Address,
+    ) -> bool {
+        let copy = self.copies.get(&address).copied().unwrap_or_default();
+        let last = self.seen.get(&address).map(|(_, at)| *at);
+        let tries_for = copy.begins.zip(last).map_or(0, |(since, last)| last.since(since));
+        out_of_sync(group, seen, from).is_none() && tries_for < BEGIN_MS_MAX
+    }
+
+    /// Returns the hosts that are busy with full resyncs. Resyncs that cannot start do not count:
+    /// groups whose primaries died would otherwise deadlock on each other's hosts.
+    fn busy_hosts(&self, state: &State, fleet: &dyn FleetObservations) -> BusyHosts {
+        let mut busy = BusyHosts::new();
+        for (id, membership) in state.memberships() {
+            let Some(group) = state.group(*id) else { continue };
+            for (address, joining) in &membership.joining {
+                let Some((Ok(info), _)) = self.seen.get(address) else {
+                    continue;
+                };
+                if let JoinProgress::Syncing { from, is_running } = join_progress(group, joining, info)
+                    && (is_running || self.can_begin((group, &fleet.sightings(*id)), *address, from))
+                {
+                    busy.entry(address.ip).or_insert(*id);
+                    busy.entry(from.ip).or_insert(*id);
+                }
+            }
+        }
+        busy
+    }
+
+    /// Returns a group's joining instances that have all or part of its data. Running resyncs are
+    /// stopped while the group is paused.
+    fn copying(&self, group: &Group, membership: &Membership) -> BTreeSet<Address> {
+        let newcomers = membership.joining.iter().filter(|(address, joining)| {
+            let Some((Ok(info), _)) = self.seen.get(*address) else {
+                return false;
+            };
+            let newcomer = join_progress(group, joining, info);
+            matches!(
+                newcomer,
+                JoinProgress::Syncing { .. } | JoinProgress::SyncedFromReplica | JoinProgress::InSync
+            )
+        });
+        newcomers.map(|(address, _)| *address).collect()
+    }
+}
+
+/// Whether an instance is connected and has just replied to INFO, so that its sighting is current.
+fn has_fresh_sighting(seen: &BTreeMap<Address, Sighting>, address: Address, now: Instant) -> bool {
+    seen.get(&address).is_some_and(|sighting| {
+        let is_fresh = sighting.last_info_at.is_some_and(|at| now.since(at) <= SEEN_MS_MAX);
+        is_fresh && sighting.link == LinkState::Connected
+    })
+}
+
+/// Returns a blocker if a joining instance with an earlier copy of the group's data may hold the
+/// last one, because the primary has since restarted without its data.
+fn has_more_than_primary(
+    state: &State,
+    of: MembershipView<'_>,
+    joining: &JoiningInstance,
+    address: Address,
+    info: &InstanceInfo,
+) -> Option<String> {
+    let (group, primary) = (of.group, of.group.primary);
+    let known = of.seen.get(&primary).and_then(|sighting| sighting.last_info.as_ref())?;
+    let is_former = state.former_primary(group) == Some(address);
+    let has_more = match state.half_data(group).filter(|_| is_former) {
+        Some(data) => data == HalfData::Lost && info.keys > 0,
+        // Without a record of its history only the number of keys is left.
+        None => info.keys / 2 > known.keys,
+    };
+    let has_more = has_more && joining.copies && !joining.may_discard;
+    has_more.then(|| {
+        let (name, keys, left) = (&group.name, count(info.keys, "key"), known.keys);
+        let back = match is_former {
+            true => format!("SENTINEL FAILOVER {name} ALLOW-OLD-DATA TO {address} goes back to them, "),
+            false => String::new(),
+        };
+        format!(
+            "{address} holds {keys}, and the primary {primary} {left}: was it restarted without its data? {back}CFG REPLICA ADD {name} \
+             {address} DISCARD-DATA gives up what {address} holds"
+        )
+    })
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;

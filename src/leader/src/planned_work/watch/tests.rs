@@ -114,8 +114,8 @@ impl Drained {
         self.seen = BTreeMap::from([(primary, self.up(leads)), (replica, self.up(follows))]);
     }
 
-    fn up(&self, facts: InstanceInfo) -> Sighting {
-        up_sighting(facts, Instant(self.now))
+    fn up(&self, info: InstanceInfo) -> Sighting {
+        up_sighting(info, Instant(self.now))
     }
 
     /// What a drain of this host would do, and the drain to begin.

@@ -38,10 +38,10 @@ impl Sightings for Seen<'_> {
             true => Verdict::Down { since },
             false => Verdict::Up,
         };
-        let facts = healthy_info("x", group.recorded_role(address));
+        let info = healthy_info("x", group.recorded_role(address));
         Some(Sighting {
             verdict,
-            last_info: Some(Arc::new(facts)),
+            last_info: Some(Arc::new(info)),
             last_info_at: Some(since),
             ..Sighting::default()
         })

@@ -143,12 +143,12 @@ fn only_a_synced_unquarantined_known_process_is_a_candidate() {
         let Group {
             id: group, version: on, ..
         } = world.group("g");
-        let mut facts = member(2);
-        change(&mut facts);
+        let mut info = member(2);
+        change(&mut info);
         world.done(Command::Learn {
             group,
             on,
-            members: [(at(2), facts)].into(),
+            members: [(at(2), info)].into(),
         });
     };
     for change in [

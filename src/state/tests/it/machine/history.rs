@@ -149,14 +149,14 @@ fn every_decision_of_operators_is_kept_and_nothing_that_the_leader_learns() {
         ["group g: reset 127.0.0.1:3 -> -"]
     );
     let on = world.group("g").version;
-    let facts = Member {
+    let info = Member {
         non_empty: false,
         ..member(2)
     };
     let learn = Command::Learn {
         group: id,
         on,
-        members: [(at(2), facts), (at(4), member(4))].into(),
+        members: [(at(2), info), (at(4), member(4))].into(),
     };
     assert_eq!(world.recorded(learn, None), None);
 }

@@ -91,7 +91,7 @@ fn a_priority_alone_is_kept_without_a_new_version_and_outlasts_leaders_that_do_n
     let before = world.group("g");
     let (group, on) = (before.id, before.version);
     let learn = |priority: Option<u32>, synced: bool| {
-        let facts = Member {
+        let info = Member {
             priority,
             synced,
             ..member(2)
@@ -99,7 +99,7 @@ fn a_priority_alone_is_kept_without_a_new_version_and_outlasts_leaders_that_do_n
         Command::Learn {
             group,
             on,
-            members: [(at(2), facts)].into(),
+            members: [(at(2), info)].into(),
         }
     };
     let revision = world.state.revision();

@@ -91,7 +91,7 @@ impl<'a> ServerIndex<'a> {
         self.groups.get(&address).copied()
     }
 
-    /// See [`Known::addresses`].
+    /// See [`ImportContext::addresses`].
     pub(super) fn addresses(&self, server: &ProxyServer) -> Result<Vec<Address>, String> {
         self.known.addresses(server)
     }
@@ -144,7 +144,7 @@ impl<'a> ServerIndex<'a> {
         if is_in_cluster && !self.known.primaries.is_empty() {
             return !self.known.primaries.contains(&address);
         }
-        matches!(self.known.info_replies.get(&address), Some(ServerInfoReply::Info(facts)) if facts.role == Role::Replica)
+        matches!(self.known.info_replies.get(&address), Some(ServerInfoReply::Info(info)) if info.role == Role::Replica)
     }
 
     /// Determines how two addresses that are listed for the same server relate to each other.
@@ -167,8 +167,8 @@ impl<'a> ServerIndex<'a> {
         }
         match (asked(one), asked(other)) {
             (None, _) | (_, None) => AddressRelation::StaleAddress,
-            (Some(ServerInfoReply::Info(facts)), Some(ServerInfoReply::Info(others))) => {
-                relation((one, facts), (other, others))
+            (Some(ServerInfoReply::Info(info)), Some(ServerInfoReply::Info(others))) => {
+                relation((one, info), (other, others))
             }
             (Some(ServerInfoReply::Failed(why)), _) => unclear(one, why),
             (_, Some(ServerInfoReply::Failed(why))) => unclear(other, why),
@@ -177,27 +177,27 @@ impl<'a> ServerIndex<'a> {
 
     /// Determines how an address relates to a group that does not list it.
     fn beside(&self, group: &GroupName, address: Address) -> AddressRelation {
-        let follows = |facts: &InstanceInfo| {
-            let primary = facts.primary.filter(|_| facts.role == Role::Replica);
+        let follows = |info: &InstanceInfo| {
+            let primary = info.primary.filter(|_| info.role == Role::Replica);
             primary.is_some_and(|primary| self.instances(group).contains(&primary))
         };
         match self.known.info_replies.get(&address) {
             None => AddressRelation::StaleAddress,
-            Some(ServerInfoReply::Info(facts)) if follows(facts) => AddressRelation::SameGroup,
+            Some(ServerInfoReply::Info(info)) if follows(info) => AddressRelation::SameGroup,
             Some(_) => AddressRelation::DistinctServers(format!("{address} is no instance of group {group}")),
         }
     }
 }
 
-fn relation((one, facts): (Address, &InstanceInfo), (other, others): (Address, &InstanceInfo)) -> AddressRelation {
-    let is_one_process = facts.run_id.is_real() && facts.run_id == others.run_id;
+fn relation((one, info): (Address, &InstanceInfo), (other, others): (Address, &InstanceInfo)) -> AddressRelation {
+    let is_one_process = info.run_id.is_real() && info.run_id == others.run_id;
     let follows =
         |replica: &InstanceInfo, primary: Address| replica.role == Role::Replica && replica.primary == Some(primary);
     // A master that was filled from a backup of the other one shares its history, and is another server all the same.
-    let is_copy = facts.role == Role::Replica || others.role == Role::Replica;
-    let replid = |facts: &InstanceInfo| facts.lineage.as_ref().map(|lineage| lineage.replid.clone());
-    let is_one_stream = is_copy && replid(facts).is_some() && replid(facts) == replid(others);
-    if is_one_process || follows(facts, other) || follows(others, one) || is_one_stream {
+    let is_copy = info.role == Role::Replica || others.role == Role::Replica;
+    let replid = |info: &InstanceInfo| info.lineage.as_ref().map(|lineage| lineage.replid.clone());
+    let is_one_stream = is_copy && replid(info).is_some() && replid(info) == replid(others);
+    if is_one_process || follows(info, other) || follows(others, one) || is_one_stream {
         return AddressRelation::SameGroup;
     }
     AddressRelation::DistinctServers(match is_copy {

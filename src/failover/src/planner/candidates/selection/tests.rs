@@ -28,12 +28,12 @@ fn unfit_with(
     memory: &PlannerState,
     purpose: SelectionPurpose,
 ) -> Option<Ineligible> {
-    let scene = PlannerInput {
+    let input = PlannerInput {
         group,
         sightings,
         ..scene()
     };
-    let selection = select(&scene, memory, purpose, NOW);
+    let selection = select(&input, memory, purpose, NOW);
     assert_eq!(
         selection.chosen.is_none(),
         selection.ineligible.contains_key(&ADDRESSES[1])
@@ -49,9 +49,9 @@ fn healthy() -> (Group, Sighting) {
 
 fn changed(change: impl Fn(&mut InstanceInfo)) -> Option<Ineligible> {
     let (group, mut seen) = healthy();
-    let mut facts = healthy_info("b", Role::Replica);
-    change(&mut facts);
-    seen.last_info = Some(Arc::new(facts));
+    let mut info = healthy_info("b", Role::Replica);
+    change(&mut info);
+    seen.last_info = Some(Arc::new(info));
     reason(&group, seen, SelectionPurpose::Outage)
 }
 
@@ -81,30 +81,23 @@ fn each_filter_gives_its_reason() {
         Some(Ineligible::Disconnected)
     );
     assert_eq!(unfit(|seen| seen.last_info = None), Some(Ineligible::NoInfo));
-    assert_eq!(
-        changed(|facts| facts.priority = Some(0)),
-        Some(Ineligible::PriorityZero)
-    );
+    assert_eq!(changed(|info| info.priority = Some(0)), Some(Ineligible::PriorityZero));
     // A replica with `replica-announced no` can still be promoted, as by Sentinel.
-    assert_eq!(changed(|facts| facts.announced = false), None);
-    assert_eq!(changed(|facts| facts.loading = true), Some(Ineligible::Loading));
-    assert_eq!(
-        changed(|facts| facts.sync_in_progress = true),
-        None,
-        "it keeps its data"
-    );
-    let first_sync = |facts: &mut InstanceInfo| (facts.sync_in_progress, facts.keys) = (true, 0);
+    assert_eq!(changed(|info| info.announced = false), None);
+    assert_eq!(changed(|info| info.loading = true), Some(Ineligible::Loading));
+    assert_eq!(changed(|info| info.sync_in_progress = true), None, "it keeps its data");
+    let first_sync = |info: &mut InstanceInfo| (info.sync_in_progress, info.keys) = (true, 0);
     assert_eq!(changed(first_sync), Some(Ineligible::Resyncing));
     assert_eq!(
-        changed(|facts| facts.run_id = RunId::new("another")),
+        changed(|info| info.run_id = RunId::new("another")),
         Some(Ineligible::Restarted)
     );
-    let receives = |facts: &mut InstanceInfo| (facts.replica_offset, facts.keys) = (1, 0);
+    let receives = |info: &mut InstanceInfo| (info.replica_offset, info.keys) = (1, 0);
     assert_eq!(changed(receives), Some(Ineligible::NothingReceived));
-    let lost = |facts: &mut InstanceInfo| (facts.keys, facts.lineage) = (0, None);
+    let lost = |info: &mut InstanceInfo| (info.keys, info.lineage) = (0, None);
     assert_eq!(changed(lost), Some(Ineligible::Empty));
     let cut_off =
-        |ms: DurationMs| changed(|facts| (facts.primary_link_up, facts.primary_link_down_ms) = (false, Some(ms)));
+        |ms: DurationMs| changed(|info| (info.primary_link_up, info.primary_link_down_ms) = (false, Some(ms)));
     assert_eq!(
         cut_off(300_001),
         Some(Ineligible::DisconnectedTooLong),
@@ -116,7 +109,7 @@ fn each_filter_gives_its_reason() {
 /// Redis 4.0 to 6.2 report this after a new copy was begun and never arrived.
 #[test]
 fn a_replica_without_an_offset_still_has_its_data() {
-    assert_eq!(changed(|facts| facts.replica_offset = 1), None);
+    assert_eq!(changed(|info| info.replica_offset = 1), None);
 }
 
 /// Both replicas had begun a new copy.
@@ -125,20 +118,20 @@ fn of_replicas_without_an_offset_the_one_with_more_data_is_best() {
     let (mut group, seen) = healthy();
     group.members.insert(ADDRESSES[2], member("c"));
     let with = |run_id: &str, primary_offset: u64| {
-        let mut facts = healthy_info(run_id, Role::Replica);
-        (facts.primary_offset, facts.replica_offset) = (primary_offset, 1);
+        let mut info = healthy_info(run_id, Role::Replica);
+        (info.primary_offset, info.replica_offset) = (primary_offset, 1);
         Sighting {
-            last_info: Some(Arc::new(facts)),
+            last_info: Some(Arc::new(info)),
             ..seen.clone()
         }
     };
     let sightings = BTreeMap::from([(ADDRESSES[1], with("b", 4_390)), (ADDRESSES[2], with("c", 6_906))]);
-    let scene = PlannerInput {
+    let input = PlannerInput {
         group: &group,
         sightings: &sightings,
         ..scene()
     };
-    let chosen = select(&scene, &PlannerState::new(NOW), SelectionPurpose::Outage, NOW).chosen;
+    let chosen = select(&input, &PlannerState::new(NOW), SelectionPurpose::Outage, NOW).chosen;
     assert_eq!(chosen, Some((ADDRESSES[2], RunId::new("c"))));
 }
 
@@ -157,21 +150,21 @@ fn of_equally_good_replicas_the_one_in_the_zone_of_the_primary_is_best() {
     group.members.insert(ADDRESSES[2], member("c"));
     let order = |elsewhere: &dyn FleetLookup, purpose: SelectionPurpose, [first, second]: [(u64, u32); 2]| {
         let with = |run_id: &str, (offset, priority): (u64, u32)| {
-            let mut facts = healthy_info(run_id, Role::Replica);
-            (facts.replica_offset, facts.priority) = (offset, Some(priority));
+            let mut info = healthy_info(run_id, Role::Replica);
+            (info.replica_offset, info.priority) = (offset, Some(priority));
             Sighting {
-                last_info: Some(Arc::new(facts)),
+                last_info: Some(Arc::new(info)),
                 ..seen.clone()
             }
         };
         let sightings = BTreeMap::from([(ADDRESSES[1], with("b", first)), (ADDRESSES[2], with("c", second))]);
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             sightings: &sightings,
             fleet: elsewhere,
             ..scene()
         };
-        let selection = select(&scene, &PlannerState::new(NOW), purpose, NOW);
+        let selection = select(&input, &PlannerState::new(NOW), purpose, NOW);
         assert_eq!(
             selection.chosen.map(|(address, _)| address),
             selection.eligible.first().copied()
@@ -215,7 +208,7 @@ fn a_replica_that_copied_a_stream_unknown_to_the_log_is_not_chosen() {
         let replid = replid.into();
         Some(Lineage { replid, replid2: None })
     };
-    let elsewhere = |facts: &mut InstanceInfo| facts.lineage = lineage("of another stream");
+    let elsewhere = |info: &mut InstanceInfo| info.lineage = lineage("of another stream");
     assert_eq!(changed(elsewhere), Some(Ineligible::NeverInSync));
     let (mut group, mut seen) = healthy();
     group.members.get_mut(&ADDRESSES[1]).unwrap().lineage = lineage("its own");
@@ -253,9 +246,9 @@ fn a_primary_that_came_back_as_a_replica_has_been_down_since_its_replicas_lost_i
 #[test]
 fn a_replica_that_follows_the_primary_of_another_group_is_not_promoted() {
     let unknown = "192.168.0.9:6379".parse().unwrap();
-    let unfit = changed(|facts| {
-        facts.lineage.as_mut().unwrap().replid = "their-data".into();
-        facts.primary = Some(unknown);
+    let unfit = changed(|info| {
+        info.lineage.as_mut().unwrap().replid = "their-data".into();
+        info.primary = Some(unknown);
     });
     assert!(matches!(unfit, Some(Ineligible::Quarantined(_))), "{unfit:?}");
 }
@@ -277,7 +270,7 @@ fn a_connection_that_is_being_opened_does_not_count() {
         Some(Ineligible::Disconnected)
     );
     let open = OrderLinkState::Open {
-        facts: Arc::new(healthy_info("b", Role::Replica)),
+        info: Arc::new(healthy_info("b", Role::Replica)),
         facts_at: NOW,
         reading: false,
     };
@@ -341,8 +334,8 @@ fn a_copy_of_a_primary_that_has_written_nothing_is_complete() {
         let mut replica = healthy_info("b", Role::Replica);
         replica.replica_offset = 0;
         cut_off(&mut replica);
-        let with = |facts: InstanceInfo| Sighting {
-            last_info: Some(Arc::new(facts)),
+        let with = |info: InstanceInfo| Sighting {
+            last_info: Some(Arc::new(info)),
             ..seen.clone()
         };
         let sightings = BTreeMap::from([(ADDRESSES[0], with(primary)), (ADDRESSES[1], with(replica))]);
@@ -403,8 +396,8 @@ fn an_empty_replica_is_fit_if_clients_deleted_the_keys() {
         (replica.keys, replica.replica_offset) = (0, 160);
         cut_off(&mut replica);
         change(&mut group, &mut replica);
-        let with = |facts: InstanceInfo| Sighting {
-            last_info: Some(Arc::new(facts)),
+        let with = |info: InstanceInfo| Sighting {
+            last_info: Some(Arc::new(info)),
             ..seen.clone()
         };
         let mut sightings = BTreeMap::from([(ADDRESSES[1], with(replica))]);
@@ -430,9 +423,9 @@ fn an_empty_replica_is_fit_if_clients_deleted_the_keys() {
         group.members.get_mut(&ADDRESSES[1]).unwrap().non_empty = false;
     };
     assert_eq!(unfit(None, &never_had), empty, "it may not have got the first key");
-    let other_stream = |_: &mut Group, facts: &mut InstanceInfo| {
-        facts.lineage.as_mut().unwrap().replid = "of a primary that came back empty".into();
-        facts.lineage.as_mut().unwrap().replid2 = Some("data".into());
+    let other_stream = |_: &mut Group, info: &mut InstanceInfo| {
+        info.lineage.as_mut().unwrap().replid = "of a primary that came back empty".into();
+        info.lineage.as_mut().unwrap().replid2 = Some("data".into());
     };
     assert_eq!(unfit(None, &other_stream), empty);
 }
@@ -442,11 +435,11 @@ fn an_empty_replica_is_fit_if_clients_deleted_the_keys() {
 fn a_master_is_no_candidate_of_a_coordinated_failover() {
     let (group, seen) = healthy();
     let master = |purpose| {
-        let facts = Some(Arc::new(healthy_info("b", Role::Primary)));
+        let info = Some(Arc::new(healthy_info("b", Role::Primary)));
         reason(
             &group,
             Sighting {
-                last_info: facts,
+                last_info: info,
                 ..seen.clone()
             },
             purpose,
@@ -460,8 +453,8 @@ fn a_master_is_no_candidate_of_a_coordinated_failover() {
 #[test]
 fn a_replica_that_cannot_load_the_data_needs_its_upgrade() {
     let (group, seen) = healthy();
-    let with = |facts: InstanceInfo| Sighting {
-        last_info: Some(Arc::new(facts)),
+    let with = |info: InstanceInfo| Sighting {
+        last_info: Some(Arc::new(info)),
         ..seen.clone()
     };
     let mut primary = healthy_info("a", Role::Primary);
@@ -470,12 +463,12 @@ fn a_replica_that_cannot_load_the_data_needs_its_upgrade() {
     (replica.release, replica.primary_link_up) = (ServerRelease::redis("6.2.14"), false);
     (replica.replica_offset, replica.keys) = (1, 0);
     let sightings = BTreeMap::from([(ADDRESSES[0], with(primary)), (ADDRESSES[1], with(replica))]);
-    let scene = PlannerInput {
+    let input = PlannerInput {
         group: &group,
         sightings: &sightings,
         ..scene()
     };
-    let selection = select(&scene, &PlannerState::new(NOW), SelectionPurpose::Planned, NOW);
+    let selection = select(&input, &PlannerState::new(NOW), SelectionPurpose::Planned, NOW);
     assert_eq!(
         selection.ineligible[&ADDRESSES[1]].to_string(),
         "runs Redis 6.2.14, which cannot load the data of 7.0.15: its upgrade cures that"
@@ -488,10 +481,10 @@ fn the_newest_release_is_promoted_last() {
     let (mut group, seen) = healthy();
     group.members.insert(ADDRESSES[2], member("c"));
     let with = |run_id: &str, role, version: &str, offset: u64| {
-        let mut facts = healthy_info(run_id, role);
-        (facts.release, facts.replica_offset) = (ServerRelease::redis(version), offset);
+        let mut info = healthy_info(run_id, role);
+        (info.release, info.replica_offset) = (ServerRelease::redis(version), offset);
         Sighting {
-            last_info: Some(Arc::new(facts)),
+            last_info: Some(Arc::new(info)),
             ..seen.clone()
         }
     };
@@ -501,12 +494,12 @@ fn the_newest_release_is_promoted_last() {
             (ADDRESSES[1], with("b", Role::Replica, "7.0.15", 100)),
             (ADDRESSES[2], with("c", Role::Replica, "6.2.14", older_has)),
         ]);
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             sightings: &sightings,
             ..scene()
         };
-        let chosen = select(&scene, &PlannerState::new(NOW), purpose, NOW).chosen;
+        let chosen = select(&input, &PlannerState::new(NOW), purpose, NOW).chosen;
         chosen.map(|(address, _)| address)
     };
     assert_eq!(chosen(SelectionPurpose::Coordinated, 99), Some(ADDRESSES[2]));

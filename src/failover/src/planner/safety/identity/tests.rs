@@ -14,8 +14,8 @@ fn lineage(replid: &str) -> Option<Lineage> {
     })
 }
 
-fn why(address: Address, facts: &InstanceInfo) -> Option<String> {
-    foreign_evidence(&group(), &OtherGroup, address, &member("b"), facts).map(|why| why.to_string())
+fn why(address: Address, info: &InstanceInfo) -> Option<String> {
+    foreign_evidence(&group(), &OtherGroup, address, &member("b"), info).map(|why| why.to_string())
 }
 
 #[test]

@@ -27,17 +27,17 @@ fn more_in(mut group: Group, change: impl FnOnce(&mut InstanceInfo, &mut Instanc
     let mut known = member("b");
     change(&mut primary, &mut replica, &mut known);
     group.members.insert(ADDRESSES[1], known.clone());
-    let scene = PlannerInput {
+    let input = PlannerInput {
         group: &group,
         sightings: &BTreeMap::from([(ADDRESSES[0], up_sighting(primary, NOW))]),
         ..scene()
     };
     let mut memory = PlannerState::new(NOW);
-    memory.observe(&scene, NOW);
-    let (address, member, facts) = (ADDRESSES[1], &known, &replica);
+    memory.observe(&input, NOW);
+    let (address, member, info) = (ADDRESSES[1], &known, &replica);
     check(
-        &PlanBuilder::new(&scene, &memory, NOW),
-        ObservedReplica { address, member, facts },
+        &PlanBuilder::new(&input, &memory, NOW),
+        ObservedReplica { address, member, info },
     )
     .is_ok()
 }
@@ -58,14 +58,14 @@ fn a_replica_that_replies_again_is_waited_for() {
             verdict,
             ..up_sighting(replica.clone(), NOW)
         };
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from([(ADDRESSES[0], up_sighting(primary.clone(), NOW)), (ADDRESSES[1], seen)]),
             ..scene()
         };
         let mut memory = PlannerState::new(NOW);
-        memory.observe(&scene, NOW);
-        is_undecided(&mut PlanBuilder::new(&scene, &memory, NOW))
+        memory.observe(&input, NOW);
+        is_undecided(&mut PlanBuilder::new(&input, &memory, NOW))
     };
     assert!(waits(Verdict::Down { since: NOW }));
     assert!(!waits(Verdict::Up), "it is compared now");
@@ -87,22 +87,22 @@ fn is_awaited(verdict: Verdict, after_ms: DurationMs, change: impl FnOnce(&mut I
     if verdict.is_down() {
         (replica.verdict, replica.link) = (verdict, LinkState::Disconnected);
     }
-    let scene = PlannerInput {
+    let input = PlannerInput {
         group: &group,
         sightings: &BTreeMap::from([(ADDRESSES[0], up_sighting(primary, now)), (ADDRESSES[1], replica)]),
         ..scene()
     };
     let mut memory = PlannerState::new(Instant(0));
-    memory.observe(&scene, NOW);
-    is_undecided(&mut PlanBuilder::new(&scene, &memory, now))
+    memory.observe(&input, NOW);
+    is_undecided(&mut PlanBuilder::new(&input, &memory, now))
 }
 
 #[test]
 fn an_emptied_primary_waits_for_a_replica_that_may_have_the_data() {
     let later = PlannerState::replica_wait_ms(&group());
-    let loading = |facts: &mut InstanceInfo| (facts.loading, facts.keys) = (true, 0);
+    let loading = |info: &mut InstanceInfo| (info.loading, info.keys) = (true, 0);
     assert!(is_awaited(Verdict::Up, later, loading), "it has much to load");
-    let restarted = |facts: &mut InstanceInfo| facts.run_id = RunId::new("b, restarted");
+    let restarted = |info: &mut InstanceInfo| info.run_id = RunId::new("b, restarted");
     assert!(is_awaited(Verdict::Up, 1_000, restarted));
     let away = Verdict::Down { since: NOW };
     assert!(is_awaited(away, 1_000, |_| {}));
@@ -111,8 +111,8 @@ fn an_emptied_primary_waits_for_a_replica_that_may_have_the_data() {
         since: NOW.minus(60_000),
     };
     assert!(!is_awaited(long_gone, 1_000, |_| {}));
-    assert!(!is_awaited(away, 1_000, |facts| facts.keys = 0));
-    let copies = |facts: &mut InstanceInfo| (facts.keys, facts.sync_in_progress) = (0, true);
+    assert!(!is_awaited(away, 1_000, |info| info.keys = 0));
+    let copies = |info: &mut InstanceInfo| (info.keys, info.sync_in_progress) = (0, true);
     assert!(!is_awaited(Verdict::Up, 1_000, copies));
 }
 

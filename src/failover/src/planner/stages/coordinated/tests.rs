@@ -138,12 +138,12 @@ fn a_new_leader_assumes_a_pause_in_a_coordinated_failover() {
     for (kind, paused) in [(FailoverKind::Coordinated, true), (FailoverKind::Operator, false)] {
         let mut group = case.group.clone();
         group.failover.as_mut().unwrap().kind = kind;
-        let scene = crate::planner::PlannerInput {
+        let input = crate::planner::PlannerInput {
             group: &group,
             ..scene()
         };
         let mut memory = PlannerState::new(NOW);
-        memory.observe(&scene, NOW);
+        memory.observe(&input, NOW);
         assert_eq!(memory.paused.is_some_and(|paused| paused.address == PRIMARY), paused);
     }
 }
@@ -328,12 +328,12 @@ fn the_pause_began_with_its_first_order() {
         run_id: RunId::new("a"),
         order: PAUSE,
     };
-    let scene = crate::planner::PlannerInput {
+    let input = crate::planner::PlannerInput {
         group: &case.group,
         ..scene()
     };
     for at in [SOON, SOON.plus(100)] {
-        memory.on_action_started(&scene, &pause, at);
+        memory.on_action_started(&input, &pause, at);
         assert_eq!(memory.paused.as_ref().unwrap().since, Some(SOON));
     }
 }

@@ -71,7 +71,7 @@ pub(crate) fn fence(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt:
 /// two masters. INFO from before this stage does not count, because the candidate may have been the primary then.
 pub(crate) fn promoted_before(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> bool {
     let link = builder.link(failover.candidate, &failover.candidate_run_id);
-    matches!(link, OrderLinkStatus::Ready { facts, facts_at, .. } if facts.role == Role::Primary && facts_at >= attempt.entered_at)
+    matches!(link, OrderLinkStatus::Ready { info, facts_at, .. } if info.role == Role::Primary && facts_at >= attempt.entered_at)
 }
 
 /// Returns the run id of the old primary if its writes can be paused; `None` if there is nothing to
@@ -88,7 +88,7 @@ fn fenceable(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverA
     }
     let run_id = failover.old_run_id.clone()?;
     let seen = builder.info(failover.old_primary);
-    let is_old_primary = seen.is_none_or(|(facts, _)| facts.role == Role::Primary && facts.run_id == run_id);
+    let is_old_primary = seen.is_none_or(|(info, _)| info.role == Role::Primary && info.run_id == run_id);
     (is_old_primary || planned(builder, failover)).then_some(run_id)
 }
 
@@ -132,12 +132,12 @@ pub(crate) fn pause(
 ) -> WritePauseStatus {
     let is_pause = |order: &Order| matches!(order, Order::Pause { .. });
     let last = builder.last_order(primary, attempt.entered_at, is_pause);
-    let facts = match builder.link(primary, run_id) {
+    let info = match builder.link(primary, run_id) {
         OrderLinkStatus::Ready {
-            facts,
+            info,
             facts_at,
             reading,
-        } if facts.role == Role::Replica => {
+        } if info.role == Role::Replica => {
             if facts_at >= attempt.entered_at {
                 return WritePauseStatus::NoPrimary;
             }
@@ -147,7 +147,7 @@ pub(crate) fn pause(
             }
             return WritePauseStatus::Pending;
         }
-        OrderLinkStatus::Ready { facts, .. } => facts,
+        OrderLinkStatus::Ready { info, .. } => info,
         OrderLinkStatus::Refused | OrderLinkStatus::OtherProcess => return WritePauseStatus::NoPrimary,
         // A pause outlives the connection that ordered it.
         OrderLinkStatus::NotYet => {
@@ -159,7 +159,7 @@ pub(crate) fn pause(
             };
         }
     };
-    if !facts.release.supports_write_pause() {
+    if !info.release.supports_write_pause() {
         return WritePauseStatus::Unsupported;
     }
     match last {
@@ -206,9 +206,7 @@ pub(crate) fn read_primary_offset(
         return PrimaryOffset::Offset(offset);
     }
     match builder.link(primary, run_id) {
-        OrderLinkStatus::Ready { facts, facts_at, .. } if facts_at > since => {
-            PrimaryOffset::Offset(facts.primary_offset)
-        }
+        OrderLinkStatus::Ready { info, facts_at, .. } if facts_at > since => PrimaryOffset::Offset(info.primary_offset),
         OrderLinkStatus::Ready { reading, .. } => {
             if !reading {
                 builder.act(Action::ReadInfo(primary));
@@ -232,8 +230,8 @@ pub(crate) fn candidates_caught_up(
     let mut gate = PromotionGate::Open;
     for (candidate, run_id) in failover.candidates() {
         match builder.link(candidate, run_id) {
-            OrderLinkStatus::Ready { facts, facts_at, .. }
-                if facts_at >= attempt.entered_at && facts.replica_offset >= offset => {}
+            OrderLinkStatus::Ready { info, facts_at, .. }
+                if facts_at >= attempt.entered_at && info.replica_offset >= offset => {}
             OrderLinkStatus::Ready { reading: false, .. } => {
                 builder.act(Action::ReadInfo(candidate));
                 gate = PromotionGate::Wait;

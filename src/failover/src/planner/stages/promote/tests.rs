@@ -67,34 +67,34 @@ impl Case {
         case
     }
 
-    pub(crate) fn sees(&mut self, address: Address, verdict: Verdict, facts: InstanceInfo) {
+    pub(crate) fn sees(&mut self, address: Address, verdict: Verdict, info: InstanceInfo) {
         let sighting = Sighting {
             verdict,
             link: LinkState::Connected,
-            last_info: Some(Arc::new(facts)),
+            last_info: Some(Arc::new(info)),
             last_info_at: Some(NOW),
             ..Sighting::default()
         };
         self.sightings.insert(address, sighting);
     }
 
-    pub(crate) fn answer(&mut self, address: Address, run_id: &str, order: Order, facts: InstanceInfo) {
-        let facts = Arc::new(facts);
+    pub(crate) fn answer(&mut self, address: Address, run_id: &str, order: Order, info: InstanceInfo) {
+        let info = Arc::new(info);
         let run_id = RunId::new(run_id);
-        assert_eq!(facts.run_id, run_id);
+        assert_eq!(info.run_id, run_id);
         let answered = SentOrder {
             order,
             at: NOW,
             epoch: Some(1),
-            answer: Some(Ok(Some(facts.clone()))),
+            answer: Some(Ok(Some(info.clone()))),
         };
         self.memory.orders.insert(address, answered);
-        self.link(address, facts, NOW);
+        self.link(address, info, NOW);
     }
 
-    pub(crate) fn link(&mut self, address: Address, facts: Arc<InstanceInfo>, facts_at: Instant) {
+    pub(crate) fn link(&mut self, address: Address, info: Arc<InstanceInfo>, facts_at: Instant) {
         let open = OrderLinkState::Open {
-            facts,
+            info,
             facts_at,
             reading: false,
         };
@@ -113,14 +113,14 @@ impl Case {
     }
 
     pub(crate) fn plan_at(&self, now: Instant) -> Vec<Action> {
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &self.group,
             sightings: &self.sightings,
             tally: &self.tally,
             fleet: &OtherGroup,
             ..scene()
         };
-        planner::plan(&scene, &self.memory, now).actions
+        planner::plan(&input, &self.memory, now).actions
     }
 
     fn promotes(&self) -> bool {

@@ -41,18 +41,18 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFailure, waited: DurationMs
         } else {
             Role::Replica
         };
-        let mut facts = healthy_info(run_id, role);
-        facts.primary = (address != primary).then_some(old_primary);
-        let facts = Arc::new(facts);
+        let mut info = healthy_info(run_id, role);
+        info.primary = (address != primary).then_some(old_primary);
+        let info = Arc::new(info);
         let sighting = Sighting {
             verdict: Verdict::Up,
             link: LinkState::Connected,
-            last_info: Some(facts.clone()),
+            last_info: Some(info.clone()),
             last_info_at: Some(NOW),
             ..Sighting::default()
         };
         let open = OrderLinkState::Open {
-            facts,
+            info,
             facts_at: NOW,
             reading: false,
         };
@@ -87,12 +87,12 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFailure, waited: DurationMs
         answer: Some(Err(fault)),
     };
     memory.orders.insert(first, order);
-    let scene = PlannerInput {
+    let input = PlannerInput {
         group: &group,
         sightings: &sightings,
         ..scene()
     };
-    let actions = planner::plan(&scene, &memory, NOW.plus(waited)).actions;
+    let actions = planner::plan(&input, &memory, NOW.plus(waited)).actions;
     let ordered = actions.into_iter().filter_map(|action| match action {
         Action::Order { address, .. } => Some(address),
         _ => None,
@@ -128,13 +128,13 @@ fn an_order_that_was_not_sent_keeps_no_slot() {
 fn step_of(group: &Group, elsewhere: &dyn FleetLookup, replica: Seen<'_>, waited: DurationMs) -> ReconfStep {
     let primary = ADDRESSES[0];
     let with = |run_id, (role, version, follows): (Role, &str, Option<Address>)| {
-        let mut facts = healthy_info(run_id, role);
-        facts.release = ServerRelease::redis(version);
-        (facts.primary, facts.primary_link_up) = (follows, replica.is_linked);
+        let mut info = healthy_info(run_id, role);
+        info.release = ServerRelease::redis(version);
+        (info.primary, info.primary_link_up) = (follows, replica.is_linked);
         Sighting {
             verdict: Verdict::Up,
             link: LinkState::Connected,
-            last_info: Some(Arc::new(facts)),
+            last_info: Some(Arc::new(info)),
             last_info_at: Some(NOW),
             ..Sighting::default()
         }
@@ -162,13 +162,13 @@ fn step_of(group: &Group, elsewhere: &dyn FleetLookup, replica: Seen<'_>, waited
     memory
         .orders
         .extend(replica.is_ordered.then_some((replica.address, order)));
-    let scene = PlannerInput {
+    let input = PlannerInput {
         group,
         sightings: &sightings,
         fleet: elsewhere,
         ..scene()
     };
-    let builder = PlanBuilder::new(&scene, &memory, NOW.plus(waited));
+    let builder = PlanBuilder::new(&input, &memory, NOW.plus(waited));
     next_step(&builder, replica.address, ReconfStep::InProgress)
 }
 
@@ -256,20 +256,20 @@ fn a_failover_does_not_stay_open_for_a_member_that_alone_has_keys() {
     group.members.insert(former, member("b"));
     let step = |primary_keys, waited| {
         let seen = |run_id, keys| {
-            let mut facts = healthy_info(run_id, Role::Primary);
-            facts.keys = keys;
-            facts.lineage.as_mut().unwrap().replid = run_id.into();
-            cfgserver_model::testing::up_sighting(facts, NOW.plus(waited))
+            let mut info = healthy_info(run_id, Role::Primary);
+            info.keys = keys;
+            info.lineage.as_mut().unwrap().replid = run_id.into();
+            cfgserver_model::testing::up_sighting(info, NOW.plus(waited))
         };
         let sightings = BTreeMap::from([(primary, seen("a", primary_keys)), (former, seen("b", 1))]);
         let mut memory = PlannerState::new(NOW);
         memory.attempt = Some(ATTEMPT);
-        let scene = PlannerInput {
+        let input = PlannerInput {
             group: &group,
             sightings: &sightings,
             ..scene()
         };
-        let builder = PlanBuilder::new(&scene, &memory, NOW.plus(waited));
+        let builder = PlanBuilder::new(&input, &memory, NOW.plus(waited));
         next_step(&builder, former, ReconfStep::Waiting)
     };
     assert_eq!(step(0, SENT_MS_MAX), ReconfStep::GivenUp);

@@ -19,9 +19,9 @@ struct Moving {
 }
 
 fn follows(run_id: &str, primary: Address) -> InstanceInfo {
-    let mut facts = healthy_info(run_id, Role::Replica);
-    facts.primary = Some(primary);
-    facts
+    let mut info = healthy_info(run_id, Role::Replica);
+    info.primary = Some(primary);
+    info
 }
 
 impl Moving {
@@ -86,8 +86,8 @@ impl Moving {
     }
 
     /// What a probe sees of a member.
-    fn sees(&mut self, address: Address, facts: InstanceInfo) {
-        self.seen.insert(address, up_sighting(facts, Instant(self.now)));
+    fn sees(&mut self, address: Address, info: InstanceInfo) {
+        self.seen.insert(address, up_sighting(info, Instant(self.now)));
     }
 
     fn look(&mut self) -> Vec<PlannedStep> {
@@ -99,8 +99,8 @@ impl Moving {
     }
 
     /// The next steps after a visit with this result.
-    fn visited(&mut self, address: Address, facts: InstanceInfo) -> Vec<PlannedStep> {
-        self.watch.on_visit_result(address, Ok(facts), Instant(self.now));
+    fn visited(&mut self, address: Address, info: InstanceInfo) -> Vec<PlannedStep> {
+        self.watch.on_visit_result(address, Ok(info), Instant(self.now));
         self.look()
     }
 

@@ -39,17 +39,17 @@ fn against(replica: fn(&mut InstanceInfo), users: [Option<&str>; 2]) -> Vec<(Dra
 #[test]
 fn a_replica_that_would_refuse_writes_does_not_take_over_by_plan() {
     let full = against(
-        |facts| (facts.memory.limit, facts.memory.used) = (100 << 20, 99 << 20),
+        |info| (info.memory.limit, info.memory.used) = (100 << 20, 99 << 20),
         [None; 2],
     );
     let why = "has a maxmemory of 100 MiB, which is less than the primary has, and uses 99.0 MiB";
     assert_eq!(full, [(DrainBlockerKind::NoReplica, format!("{THERE} {why}"))]);
-    let unlogged = against(|facts| facts.aof_write_failed = true, [None; 2]);
+    let unlogged = against(|info| info.aof_write_failed = true, [None; 2]);
     assert!(
         matches!(&unlogged[..], [(DrainBlockerKind::NoReplica, why)] if why.contains("append-only")),
         "{unlogged:?}"
     );
-    let unsaved = against(|facts| facts.snapshot_failed = true, [None; 2]);
+    let unsaved = against(|info| info.snapshot_failed = true, [None; 2]);
     assert!(
         matches!(&unsaved[..], [(DrainBlockerKind::FailedSnapshot, why)] if why.contains("snapshot")),
         "{unsaved:?}"

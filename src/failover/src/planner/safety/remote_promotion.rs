@@ -14,33 +14,33 @@ pub fn is_promoted_in_remote_region(
     group: &Group,
     elsewhere: &dyn FleetLookup,
     address: Address,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
     now: Timestamp,
 ) -> bool {
     let given_up = group.given_up.get(&address);
     let is_own = given_up.is_some_and(|at| now.0.saturating_sub(at.0) < LONG_AGO_MS);
-    let member = group.members.get(&address).filter(|_| facts.role == Role::Primary);
-    let member = member.filter(|_| !was_replaced(group, facts));
+    let member = group.members.get(&address).filter(|_| info.role == Role::Primary);
+    let member = member.filter(|_| !was_replaced(group, info));
     elsewhere.are_apart(group.primary, address)
-        && member.is_some_and(|member| stays_promoted(member, facts) || !is_own && has_left(group, member, facts))
+        && member.is_some_and(|member| stays_promoted(member, info) || !is_own && has_left(group, member, info))
 }
 
 /// Whether the primary continues this master's history. The master is then a former primary, even
 /// if a restored record has it as a replica.
-fn was_replaced(group: &Group, facts: &InstanceInfo) -> bool {
+fn was_replaced(group: &Group, info: &InstanceInfo) -> bool {
     let left = group.primary_lineage().and_then(|lineage| lineage.replid2.as_ref());
-    left.is_some() && left == facts.lineage.as_ref().map(|lineage| &lineage.replid)
+    left.is_some() && left == info.lineage.as_ref().map(|lineage| &lineage.replid)
 }
 
 /// A promoted instance that is restarted without its data has nothing to keep.
-fn stays_promoted(member: &Member, facts: &InstanceInfo) -> bool {
-    let has_its_data = member.run_id.as_ref() == Some(&facts.run_id) || facts.keys > 0 || facts.loading;
+fn stays_promoted(member: &Member, info: &InstanceInfo) -> bool {
+    let has_its_data = member.run_id.as_ref() == Some(&info.run_id) || info.keys > 0 || info.loading;
     member.promoted && has_its_data
 }
 
 /// Whether the recorded process has forked from the group's history as a master. False for a former
 /// primary, and for an instance that restarted without its configuration.
-fn has_left(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
+fn has_left(group: &Group, member: &Member, info: &InstanceInfo) -> bool {
     // A former primary that has not been in sync since the last switch.
     let switched_at = group.switches.last().map_or(Timestamp(0), |switch| switch.at);
     let is_promoted = |member: &&Member| match member.old {
@@ -48,12 +48,12 @@ fn has_left(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
         Some(StaleReason::Since(since)) => since > switched_at,
         None => true,
     };
-    let left = facts.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
+    let left = info.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
     let is_left = |lineage: &Lineage| Some(&lineage.replid) == left;
     // Until now it was a replica with this id, whatever has become of its primary.
     let had_it = member.synced && member.lineage.as_ref().is_some_and(is_left);
     let left_primary = group.primary_lineage().is_some_and(is_left) && is_promoted(&member);
-    member.run_id.as_ref() == Some(&facts.run_id) && (had_it || left_primary)
+    member.run_id.as_ref() == Some(&info.run_id) && (had_it || left_primary)
 }
 
 #[cfg(test)]
@@ -87,7 +87,7 @@ mod tests {
         assert!(is_left_alone("nj", |_| {}));
         assert!(!is_left_alone("bj", |_| {}));
         assert!(!is_left_alone("", |_| {}));
-        let restarted = |facts: &mut InstanceInfo| facts.run_id = cfgserver_model::RunId::new("another");
+        let restarted = |info: &mut InstanceInfo| info.run_id = cfgserver_model::RunId::new("another");
         assert!(!is_left_alone("nj", restarted));
         // The backup is from before both switches: the one that made it the primary, and the one that replaced it.
         let mut since = group.clone();
@@ -108,7 +108,7 @@ mod tests {
                 NOW
             ));
         }
-        let former = |facts: &mut InstanceInfo| facts.lineage.as_mut().unwrap().replid2 = Some("older".into());
+        let former = |info: &mut InstanceInfo| info.lineage.as_mut().unwrap().replid2 = Some("older".into());
         assert!(!is_left_alone("nj", former));
         let mut promoted = healthy_info("b", Role::Primary);
         let lineage = promoted.lineage.as_mut().unwrap();
@@ -143,8 +143,8 @@ mod tests {
         let mut promoted = healthy_info("b", Role::Primary);
         let lineage = promoted.lineage.as_mut().unwrap();
         (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
-        let is_left_alone = |group: &Group, facts: &InstanceInfo| {
-            is_promoted_in_remote_region(group, &Regions("nj"), ADDRESSES[1], facts, NOW)
+        let is_left_alone = |group: &Group, info: &InstanceInfo| {
+            is_promoted_in_remote_region(group, &Regions("nj"), ADDRESSES[1], info, NOW)
         };
         assert!(is_left_alone(&group, &promoted));
         let recorded = Member {

@@ -13,7 +13,7 @@ const NOW: Timestamp = Timestamp(10_000_000);
 /// A master that answers at the address of a replica, and shares no history with the group, which has 10 keys.
 struct Found {
     member: Member,
-    facts: InstanceInfo,
+    info: InstanceInfo,
     switches: Vec<Switch>,
     primary: InstanceInfo,
     histories: Vec<Arc<str>>,
@@ -23,13 +23,13 @@ struct Found {
 
 impl Found {
     fn new(loaded: LoadedKeys) -> Self {
-        let mut facts = healthy_info("another", Role::Primary);
-        facts.lineage = lineage("another", None);
+        let mut info = healthy_info("another", Role::Primary);
+        info.lineage = lineage("another", None);
         let mut primary = cfgserver_model::testing::healthy_info("a", Role::Primary);
-        (facts.loaded, facts.keys, primary.keys) = (loaded, 10, 10);
+        (info.loaded, info.keys, primary.keys) = (loaded, 10, 10);
         Self {
             member: member("b"),
-            facts,
+            info,
             switches: Vec::new(),
             primary,
             histories: Vec::new(),
@@ -67,15 +67,15 @@ impl Found {
         group.switches.clone_from(&self.switches);
         group.histories.clone_from(&self.histories);
         group.unproven = self.is_restored;
-        let seen = [(PRIMARY, self.primary.clone()), (MEMBER, self.facts.clone())];
-        let seen = seen.map(|(address, facts)| (address, up_sighting(facts, Instant(1))));
-        let mut scene = PlannerInput {
+        let seen = [(PRIMARY, self.primary.clone()), (MEMBER, self.info.clone())];
+        let seen = seen.map(|(address, info)| (address, up_sighting(info, Instant(1))));
+        let mut input = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from(seen),
             ..scene()
         };
-        scene.times.log = NOW;
-        quarantine_reason(&scene, MEMBER, &self.member, &self.facts).map(|why| why.to_string())
+        input.times.log = NOW;
+        quarantine_reason(&input, MEMBER, &self.member, &self.info).map(|why| why.to_string())
     }
 
     fn is_ours(&self) -> bool {
@@ -94,7 +94,7 @@ fn lineage(replid: &str, replid2: Option<&str>) -> Option<Lineage> {
 fn a_master_that_was_never_a_replica_is_a_stranger_also_without_keys() {
     let listed = |keys| {
         Found::new(LoadedKeys::Unknown).with(|found| {
-            (found.member, found.facts.keys) = (Member::default(), keys);
+            (found.member, found.info.keys) = (Member::default(), keys);
         })
     };
     let why = listed(10).why().unwrap();
@@ -104,9 +104,9 @@ fn a_master_that_was_never_a_replica_is_a_stranger_also_without_keys() {
         "{why}"
     );
     assert!(!listed(0).is_ours());
-    let follows = |found: &mut Found| found.facts = healthy_info("another", Role::Replica);
+    let follows = |found: &mut Found| found.info = healthy_info("another", Role::Replica);
     assert!(listed(10).with(follows).is_ours());
-    let was_one = |found: &mut Found| found.facts.lineage = lineage("another", Some("data"));
+    let was_one = |found: &mut Found| found.info.lineage = lineage("another", Some("data"));
     assert!(
         listed(10).with(was_one).is_ours(),
         "restarted without its configuration"
@@ -118,12 +118,12 @@ fn a_member_that_was_restarted_without_its_configuration_is_ours() {
     let snapshot = Found::new(LoadedKeys::Snapshot(10));
     assert!(
         snapshot
-            .with(|found| found.facts.lineage = lineage("new", Some("data")))
+            .with(|found| found.info.lineage = lineage("new", Some("data")))
             .is_ours()
     );
     assert!(
         Found::new(LoadedKeys::Snapshot(0))
-            .with(|found| found.facts.keys = 0)
+            .with(|found| found.info.keys = 0)
             .is_ours()
     );
     assert!(Found::new(LoadedKeys::Unknown).is_ours(), "it has an append-only file");
@@ -133,7 +133,7 @@ fn a_member_that_was_restarted_without_its_configuration_is_ours() {
 /// Its snapshot is from before the last two switches.
 #[test]
 fn a_master_with_a_former_history_of_the_group_is_ours() {
-    let old = |found: &mut Found| found.facts.lineage = lineage("new", Some("long ago"));
+    let old = |found: &mut Found| found.info.lineage = lineage("new", Some("long ago"));
     let found = Found::new(LoadedKeys::Snapshot(10)).with(old);
     assert!(!found.is_ours());
     assert!(found.with(|found| found.histories = vec!["long ago".into()]).is_ours());
@@ -142,7 +142,7 @@ fn a_master_with_a_former_history_of_the_group_is_ours() {
 /// All nodes were away, and operators have moved the primary and restarted instances meanwhile.
 #[test]
 fn a_master_whose_history_the_recorded_primary_has_now_is_ours() {
-    let moved_on = |found: &mut Found| found.facts.lineage = lineage("latest", Some("later"));
+    let moved_on = |found: &mut Found| found.info.lineage = lineage("latest", Some("later"));
     let found = || Found::new(LoadedKeys::Unknown).with(moved_on);
     assert!(!found().is_ours());
     let follows = |found: &mut Found| found.primary.lineage = lineage("latest", Some("later"));
@@ -167,11 +167,11 @@ fn a_new_owner_of_the_address_is_known_by_its_keys() {
         !Found::new(LoadedKeys::Snapshot(10)).is_ours(),
         "they come from no replica"
     );
-    let of_others = |found: &mut Found| found.facts.lineage = lineage("another", Some("theirs"));
+    let of_others = |found: &mut Found| found.info.lineage = lineage("another", Some("theirs"));
     assert!(!Found::new(LoadedKeys::Unknown).with(of_others).is_ours());
     let has = |keys| {
         Found::new(LoadedKeys::Unknown)
-            .with(|found| found.facts.keys = keys)
+            .with(|found| found.info.keys = keys)
             .is_ours()
     };
     assert_eq!([4, 5, 21, 22].map(has), [false, true, true, false]);
@@ -181,8 +181,8 @@ fn a_new_owner_of_the_address_is_known_by_its_keys() {
 #[test]
 fn an_instance_that_gets_keys_before_it_is_turned_keeps_them() {
     let empty = |found: &mut Found| {
-        found.member.run_id = Some(found.facts.run_id.clone());
-        (found.member.lineage, found.member.synced) = (found.facts.lineage.clone(), false);
+        found.member.run_id = Some(found.info.run_id.clone());
+        (found.member.lineage, found.member.synced) = (found.info.lineage.clone(), false);
         found.member.non_empty = false;
     };
     assert!(!Found::new(LoadedKeys::Unknown).with(empty).is_ours());
@@ -196,7 +196,7 @@ fn an_instance_that_gets_keys_before_it_is_turned_keeps_them() {
 fn a_stranger_stays_one_when_it_is_restarted_until_it_has_no_keys() {
     let known = |found: &mut Found| found.member.quarantine = Some(Quarantine::FOREIGN_KEYS.into());
     assert!(!Found::new(LoadedKeys::Unknown).with(known).is_ours());
-    let emptied = |found: &mut Found| found.facts.keys = 0;
+    let emptied = |found: &mut Found| found.info.keys = 0;
     assert!(Found::new(LoadedKeys::Unknown).with(known).with(emptied).is_ours());
 }
 
@@ -205,7 +205,7 @@ fn a_stranger_stays_one_when_it_is_restarted_until_it_has_no_keys() {
 fn a_former_primary_is_ours_if_it_is_back_soon() {
     assert!(Found::new(LoadedKeys::Snapshot(0)).replaced(60_000).is_ours());
     let from = |loaded| {
-        let of_others = |found: &mut Found| found.facts.lineage = lineage("new", Some("before it joined"));
+        let of_others = |found: &mut Found| found.info.lineage = lineage("new", Some("before it joined"));
         Found::new(loaded).replaced(60_000).with(of_others).is_ours()
     };
     assert_eq!([0, 10].map(|keys| from(LoadedKeys::Snapshot(keys))), [true, false]);
@@ -228,7 +228,7 @@ fn a_former_primary_is_ours_if_it_is_back_soon() {
 fn a_former_primary_that_has_followed_and_restarts_empty_is_ours_with_its_first_keys() {
     let is_ours = |replaced_ms, keys, uptime_s| {
         let found = Found::new(LoadedKeys::Snapshot(0)).replaced(replaced_ms).with(|found| {
-            (found.member.old, found.facts.keys, found.facts.uptime_s) = (None, keys, uptime_s);
+            (found.member.old, found.info.keys, found.info.uptime_s) = (None, keys, uptime_s);
         });
         found.is_ours()
     };
@@ -242,10 +242,10 @@ fn a_former_primary_that_has_followed_and_restarts_empty_is_ours_with_its_first_
 fn a_replica_that_gets_other_data_by_a_host_name_is_a_stranger() {
     let named = |change: fn(&mut InstanceInfo)| {
         Found::new(LoadedKeys::Unknown).with(|found| {
-            found.facts = healthy_info("b", Role::Replica);
-            (found.facts.primary, found.facts.primary_host) = (None, "elsewhere".to_owned());
-            (found.facts.primary_port, found.facts.lineage) = (6379, lineage("theirs", None));
-            change(&mut found.facts);
+            found.info = healthy_info("b", Role::Replica);
+            (found.info.primary, found.info.primary_host) = (None, "elsewhere".to_owned());
+            (found.info.primary_port, found.info.lineage) = (6379, lineage("theirs", None));
+            change(&mut found.info);
         })
     };
     let why = named(|_| {}).why().unwrap();
@@ -253,9 +253,9 @@ fn a_replica_that_gets_other_data_by_a_host_name_is_a_stranger() {
         why.starts_with("follows elsewhere:6379, which is not in this group; "),
         "{why}"
     );
-    assert!(named(|facts| facts.lineage = lineage("data", None)).is_ours());
+    assert!(named(|info| info.lineage = lineage("data", None)).is_ours());
     assert!(
-        named(|facts| facts.primary_link_up = false).is_ours(),
+        named(|info| info.primary_link_up = false).is_ours(),
         "it has not got anything"
     );
 }
@@ -263,9 +263,9 @@ fn a_replica_that_gets_other_data_by_a_host_name_is_a_stranger() {
 #[test]
 fn servers_without_replication_ids_are_known_by_their_process() {
     let old = |found: &mut Found| {
-        (found.facts.lineage, found.member.lineage) = (None, None);
-        found.facts.release = ServerRelease::redis("2.8.24");
-        found.facts.run_id = RunId::new("b");
+        (found.info.lineage, found.member.lineage) = (None, None);
+        found.info.release = ServerRelease::redis("2.8.24");
+        found.info.run_id = RunId::new("b");
     };
     assert!(Found::new(LoadedKeys::Unknown).with(old).is_ours());
 }
@@ -273,7 +273,7 @@ fn servers_without_replication_ids_are_known_by_their_process() {
 /// A backlog was worked off while it was away.
 #[test]
 fn a_former_primary_with_its_own_file_is_ours_however_many_keys_it_has() {
-    let with_a_backlog = || Found::new(LoadedKeys::Unknown).with(|found| found.facts.keys = 1_500);
+    let with_a_backlog = || Found::new(LoadedKeys::Unknown).with(|found| found.info.keys = 1_500);
     assert!(with_a_backlog().replaced(15_000).is_ours());
     assert!(!with_a_backlog().is_ours(), "no member had so many");
 }
@@ -281,10 +281,10 @@ fn a_former_primary_with_its_own_file_is_ours_however_many_keys_it_has() {
 #[test]
 fn an_empty_file_of_a_dead_replica_does_not_vouch_for_keys_that_clients_wrote() {
     let in_its_directory = |loaded| {
-        Found::new(LoadedKeys::Snapshot(loaded)).with(|found| found.facts.lineage = lineage("new", Some("data")))
+        Found::new(LoadedKeys::Snapshot(loaded)).with(|found| found.info.lineage = lineage("new", Some("data")))
     };
     assert!(!in_its_directory(0).is_ours());
-    assert!(in_its_directory(0).with(|found| found.facts.keys = 0).is_ours());
+    assert!(in_its_directory(0).with(|found| found.info.keys = 0).is_ours());
     assert!(in_its_directory(0).replaced(5_000).is_ours(), "of the group's clients");
     assert!(in_its_directory(3).is_ours());
 }

@@ -56,7 +56,7 @@ pub fn diverged_writes(
     }
     // It was promoted by others, and has a history of its own since.
     let promoted = Fork::of(own);
-    let primary_id = primary.and_then(|facts| Some(&facts.lineage.as_ref()?.replid));
+    let primary_id = primary.and_then(|info| Some(&info.lineage.as_ref()?.replid));
     if let Some(promoted) = promoted.clone().filter(|promoted| primary_id == Some(&promoted.replid)) {
         return known((None, promoted));
     }

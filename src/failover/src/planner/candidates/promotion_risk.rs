@@ -110,10 +110,10 @@ pub fn promotion_risk(replica: &InstanceInfo, primary: Option<&InstanceInfo>) ->
         return Some(PromotionRisk::Memory { used, limit });
     }
     let is_worse = |failed: fn(&InstanceInfo) -> bool| failed(replica) && !primary.is_some_and(failed);
-    if is_worse(|facts| facts.aof_write_failed) {
+    if is_worse(|info| info.aof_write_failed) {
         return Some(PromotionRisk::AofFailed);
     }
-    is_worse(|facts| facts.snapshot_failed).then_some(PromotionRisk::SnapshotFailed)
+    is_worse(|info| info.snapshot_failed).then_some(PromotionRisk::SnapshotFailed)
 }
 
 #[cfg(test)]
@@ -132,14 +132,14 @@ mod tests {
     #[test]
     fn a_replica_is_hindered_by_what_the_primary_does_not_have() {
         let with = |role, limit, used, snapshot_failed| {
-            let mut facts = healthy_info("a", role);
-            facts.memory = MemorySizes {
+            let mut info = healthy_info("a", role);
+            info.memory = MemorySizes {
                 used,
                 limit,
                 ..MemorySizes::default()
             };
-            facts.snapshot_failed = snapshot_failed;
-            facts
+            info.snapshot_failed = snapshot_failed;
+            info
         };
         let small = with(Role::Replica, 100, 98, false);
         let memory = Some(PromotionRisk::Memory { used: 98, limit: 100 });
@@ -166,23 +166,23 @@ mod tests {
         let mut group = group();
         group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
         let faults: [fn(&mut InstanceInfo); 3] = [
-            |facts| (facts.memory.limit, facts.memory.used) = (100, 101),
-            |facts| facts.snapshot_failed = true,
-            |facts| facts.needs_replicas = true,
+            |info| (info.memory.limit, info.memory.used) = (100, 101),
+            |info| info.snapshot_failed = true,
+            |info| info.needs_replicas = true,
         ];
         let last = |fault: fn(&mut InstanceInfo), at: Address, written: u64, purpose| {
             let seen = |run_id: &str, address: Address| {
-                let mut facts = healthy_info(run_id, Role::Replica);
+                let mut info = healthy_info(run_id, Role::Replica);
                 if address == at {
-                    fault(&mut facts);
-                    facts.replica_offset += written;
+                    fault(&mut info);
+                    info.replica_offset += written;
                 }
-                (address, up_sighting(facts, NOW))
+                (address, up_sighting(info, NOW))
             };
             let sightings = BTreeMap::from([seen("b", ADDRESSES[1]), seen("c", ADDRESSES[2])]);
-            let mut scene: PlannerInput<'_> = scene();
-            (scene.group, scene.sightings) = (&group, &sightings);
-            select(&scene, &PlannerState::new(NOW), purpose, NOW).eligible[1]
+            let mut input: PlannerInput<'_> = scene();
+            (input.group, input.sightings) = (&group, &sightings);
+            select(&input, &PlannerState::new(NOW), purpose, NOW).eligible[1]
         };
         for at in [ADDRESSES[1], ADDRESSES[2]] {
             for fault in faults {

@@ -48,8 +48,8 @@ pub(super) fn check_group(look: GroupView<'_>, foreign: Option<Address>) -> Resu
         return Err("other planned work moves its primary".to_owned());
     }
     let primary = look.seen.get(&group.primary);
-    let facts = primary.and_then(|sighting| sighting.last_info.as_ref());
-    if facts.is_some_and(|facts| !facts.release.supports_write_pause()) {
+    let info = primary.and_then(|sighting| sighting.last_info.as_ref());
+    if info.is_some_and(|info| !info.release.supports_write_pause()) {
         return Err("Redis before 6.2 cannot hold writes back".to_owned());
     }
     Ok(())

@@ -37,16 +37,16 @@ const NEVER_FOLLOWED: &str = "is a master, and was never seen as a replica of th
 /// Returns why the instance at a member's address must not be reconfigured, or `None` if it may be.
 /// Where applicable, the text ends with the command that adds it to the group.
 pub(crate) fn quarantine_reason(
-    scene: &PlannerInput<'_>,
+    input: &PlannerInput<'_>,
     address: Address,
     member: &Member,
-    facts: &InstanceInfo,
+    info: &InstanceInfo,
 ) -> Option<Quarantine> {
-    let occupant = Occupant::of(scene, address, member, facts);
-    foreign_evidence(scene.group, scene.fleet, address, member, facts).or_else(|| {
+    let occupant = Occupant::of(input, address, member, info);
+    foreign_evidence(input.group, input.fleet, address, member, info).or_else(|| {
         let why = occupant.why_unrelated().map(str::to_owned);
         let why = why.or_else(|| occupant.follows_by_name())?;
-        Some(with_advice(scene.group, address, &why))
+        Some(with_advice(input.group, address, &why))
     })
 }
 
@@ -59,18 +59,18 @@ pub(crate) struct Occupant<'a> {
     pub(super) now: Timestamp,
     pub(super) address: Address,
     pub(super) member: &'a Member,
-    pub(super) facts: &'a InstanceInfo,
+    pub(super) info: &'a InstanceInfo,
 }
 
 impl<'a> Occupant<'a> {
-    pub(crate) fn of(scene: &PlannerInput<'a>, address: Address, member: &'a Member, facts: &'a InstanceInfo) -> Self {
+    pub(crate) fn of(input: &PlannerInput<'a>, address: Address, member: &'a Member, info: &'a InstanceInfo) -> Self {
         Self {
-            group: scene.group,
-            sightings: scene.sightings,
-            now: scene.times.log,
+            group: input.group,
+            sightings: input.sightings,
+            now: input.times.log,
             address,
             member,
-            facts,
+            info,
         }
     }
 
@@ -95,18 +95,18 @@ impl<'a> Occupant<'a> {
 
     fn looks_strange(self) -> Option<&'static str> {
         let Self {
-            group, member, facts, ..
+            group, member, info, ..
         } = self;
-        let is_promoted = member.promoted && !member.was_restarted(facts);
-        if self.address == group.primary || facts.role != Role::Primary || facts.loading || is_promoted {
+        let is_promoted = member.promoted && !member.was_restarted(info);
+        if self.address == group.primary || info.role != Role::Primary || info.loading || is_promoted {
             return None;
         }
         let was_primary = was_primary(group, self.address);
         // It may have gone on record in an outage, when there were no key counts to compare with.
-        let is_unproven = member.old == Some(StaleReason::Restarted) && facts.fork_position().is_none() && !was_primary;
+        let is_unproven = member.old == Some(StaleReason::Restarted) && info.fork_position().is_none() && !was_primary;
         let is_too_large =
-            || estimate::is_far_more(estimate::loaded_keys(facts), &self.key_counts(group.primary_lineage()));
-        if is_unproven && !member.was_restarted(facts) && is_too_large() {
+            || estimate::is_far_more(estimate::loaded_keys(info), &self.key_counts(group.primary_lineage()));
+        if is_unproven && !member.was_restarted(info) && is_too_large() {
             return Some(Quarantine::FOREIGN_KEYS);
         }
         if self.has_our_history() {
@@ -122,18 +122,18 @@ impl<'a> Occupant<'a> {
     /// left in its directory, and all its keys from clients. The group's own clients write only to
     /// instances that have replicas.
     fn has_only_written_keys(self) -> bool {
-        let Self { member, facts, .. } = self;
-        let is_new = member.was_restarted(facts) || member.old == Some(StaleReason::Restarted);
+        let Self { member, info, .. } = self;
+        let is_new = member.was_restarted(info) || member.old == Some(StaleReason::Restarted);
         let others = self.sightings.iter().filter(|(other, _)| **other != self.address);
         let mut theirs = others.filter_map(|(_, seen)| seen.last_info.as_ref());
-        let is_followed = theirs.any(|other| same_replid(other.lineage.as_ref(), facts.lineage.as_ref()));
-        is_new && facts.keys > 0 && facts.loaded_nothing() && !is_followed
+        let is_followed = theirs.any(|other| same_replid(other.lineage.as_ref(), info.lineage.as_ref()));
+        is_new && info.keys > 0 && info.loaded_nothing() && !is_followed
     }
 
     /// Whether a master without a replication id of the group has keys that were never the group's.
     fn has_other_keys(self) -> bool {
-        let Self { member, facts, .. } = self;
-        if facts.keys == 0 {
+        let Self { member, info, .. } = self;
+        if info.keys == 0 {
             // The queue of another application is empty now and then.
             return self.is_known_for_keys() && self.is_written_to();
         }
@@ -141,18 +141,18 @@ impl<'a> Occupant<'a> {
         if member.joining || self.is_known_for_keys() {
             return true;
         }
-        let parent = facts.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
+        let parent = info.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
         let is_child = parent.is_some() && parent == member.lineage.as_ref().map(|known| &known.replid);
-        let is_on_record = member.run_id.as_ref() == Some(&facts.run_id) || is_child;
+        let is_on_record = member.run_id.as_ref() == Some(&info.run_id) || is_child;
         if is_on_record && (member.synced || member.non_empty) {
             return false;
         }
         let replaced = self.group.switches_from(self.address).next_back();
         // It may have followed a promoted replica that never went on record: offsets continue over switches.
         let switched_at = replaced.and_then(|switch| Some(switch.fork.as_ref()?.first));
-        let continues = is_child || switched_at.is_some_and(|at| estimate::is_near(facts.second_offset, at));
+        let continues = is_child || switched_at.is_some_and(|at| estimate::is_near(info.second_offset, at));
         // A snapshot without keys may be from before it joined the group: then all its keys are from clients.
-        if parent.is_some() && !facts.loaded_nothing() && !continues {
+        if parent.is_some() && !info.loaded_nothing() && !continues {
             return true;
         }
         if self.address == self.group.primary {
@@ -162,22 +162,22 @@ impl<'a> Occupant<'a> {
             return self.is_too_large_for_former_primary(switch);
         }
         // A former primary is usually configured as a master, so it starts as one even after it has followed.
-        if replaced.is_some_and(|switch| self.now.0 <= switch.at.0 + LONG_AGO_MS) && estimate::has_first_keys(facts) {
+        if replaced.is_some_and(|switch| self.now.0 <= switch.at.0 + LONG_AGO_MS) && estimate::has_first_keys(info) {
             return false;
         }
-        let began_empty = facts.loaded_nothing() || estimate::may_have_started_empty(facts);
+        let began_empty = info.loaded_nothing() || estimate::may_have_started_empty(info);
         // A replica saves its place in the history of its primary: a start as a master shows that as well.
-        let is_no_replicas_file = matches!(facts.loaded, LoadedKeys::Snapshot(_));
+        let is_no_replicas_file = matches!(info.loaded, LoadedKeys::Snapshot(_));
         is_on_record
             || is_no_replicas_file
             || began_empty
-            || !estimate::resembles(facts, &self.key_counts(self.own_stream()))
+            || !estimate::resembles(info, &self.key_counts(self.own_stream()))
     }
 
     fn is_too_large_for_primary(self) -> bool {
         let keys = match self.started_after(self.lost_at()) {
-            true => estimate::loaded_keys(self.facts),
-            false => self.facts.keys,
+            true => estimate::loaded_keys(self.info),
+            false => self.info.keys,
         };
         // The counts of its replicas alone say nothing: they may lag.
         let own = self.own_stream().zip(self.sightings.get(&self.address));
@@ -194,7 +194,7 @@ impl<'a> Occupant<'a> {
         let ends: BTreeSet<u64> = ends.chain(switch.fork.as_ref().map(|fork| fork.first)).collect();
         let gaps = ends.iter().zip(ends.iter().skip(1)).map(|(from, to)| to - from);
         let unseen = gaps.max().unwrap_or_default();
-        is_comparable && estimate::is_too_large_for_former_primary(self.facts, &self.key_counts(stream), unseen)
+        is_comparable && estimate::is_too_large_for_former_primary(self.info, &self.key_counts(stream), unseen)
     }
 
     /// Returns the member's last replication stream. It may have ended with a switch, and its keys
@@ -234,7 +234,7 @@ impl<'a> Occupant<'a> {
         };
         self.sightings
             .get(&self.address)
-            .zip(self.facts.position())
+            .zip(self.info.position())
             .and_then(earlier)
             == Some(true)
     }
@@ -259,7 +259,7 @@ impl<'a> Occupant<'a> {
             return false;
         };
         // Another server has been there for longer.
-        let is_member = self.member.run_id.as_ref() == Some(&self.facts.run_id) || self.started_after(since);
+        let is_member = self.member.run_id.as_ref() == Some(&self.info.run_id) || self.started_after(since);
         since <= switch.at && is_member && self.started_at() <= switch.at.0 + LONG_AGO_MS
     }
 
@@ -274,29 +274,29 @@ impl<'a> Occupant<'a> {
     }
 
     fn started_at(self) -> u64 {
-        self.now.0.saturating_sub(self.facts.uptime_s * 1_000)
+        self.now.0.saturating_sub(self.info.uptime_s * 1_000)
     }
 
     /// Whether the instance has a current or former replication id of the group. The ids that other
     /// members report now count too, since the group may have moved on while no node was there to
     /// record it.
     fn has_our_history(self) -> bool {
-        let Self { group, facts, .. } = self;
+        let Self { group, info, .. } = self;
         let copies = group.members.values().filter(|other| other.quarantine.is_none());
         let recorded = copies.chain([self.member]).filter(|copy| copy.synced);
         // A replica that restarts with an outdated `replicaof` copies a known stranger, and does not vouch for it.
         let vouches = |(other, ..): &(Address, _, _)| *other == group.primary || !self.is_known_for_keys();
         let seen = self.other_copies().filter(vouches).map(|(.., other)| &other.lineage);
         let mut known = recorded.map(|copy| &copy.lineage).chain(seen);
-        group.shares_history_with(facts) || known.any(|known| related(facts.lineage.as_ref(), known.as_ref()))
+        group.shares_history_with(info) || known.any(|known| related(info.lineage.as_ref(), known.as_ref()))
     }
 
     /// Returns a reason if the instance replicates unrelated data from a host name that no member
     /// has.
     fn follows_by_name(self) -> Option<String> {
-        let Self { group, facts, .. } = self;
-        let is_named = facts.primary.is_none() && facts.primary_host.parse::<IpAddr>().is_err();
-        if self.address == group.primary || !is_named || !facts.is_streaming() || facts.keys == 0 {
+        let Self { group, info, .. } = self;
+        let is_named = info.primary.is_none() && info.primary_host.parse::<IpAddr>().is_err();
+        if self.address == group.primary || !is_named || !info.is_streaming() || info.keys == 0 {
             return None;
         }
         // The primary gets a new replication id with its first replica: its INFO must not be older.
@@ -305,8 +305,8 @@ impl<'a> Occupant<'a> {
             .sightings
             .get(&group.primary)
             .filter(|seen| seen.last_info_at >= Some(read_at))?;
-        let (its, ours) = (facts.lineage.as_ref()?, primary.last_info.as_ref()?.lineage.as_ref()?);
-        let (host, port) = (&facts.primary_host, facts.primary_port);
+        let (its, ours) = (info.lineage.as_ref()?, primary.last_info.as_ref()?.lineage.as_ref()?);
+        let (host, port) = (&info.primary_host, info.primary_port);
         (!its.related(ours) && !self.has_our_history())
             .then(|| format!("follows {host}:{port}, which is not in this group"))
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cfgserver_model::{Address, Quarantine, Sighting, Timestamp};
 
-use crate::planner::candidates::hindrance::{PromotionRisk, TooLittleMemory};
+use crate::planner::candidates::promotion_risk::{PromotionRisk, TooLittleMemory};
 use crate::planner::data::missing_keys::MissingKeys;
 
 /// Why a replica cannot be promoted.

@@ -233,7 +233,7 @@ fn number_primaries(
 pub fn known_nodes(cluster: &RedisCluster, picture: &RedisClusterSnapshot) -> KnownNodes {
     let known = |(id, node): (&ClusterNodeId, &ObservedClusterNode)| {
         let recorded = cluster.nodes.get(id);
-        let run_id = node.info().map(|facts| &facts.run_id);
+        let run_id = node.info().map(|info| &info.run_id);
         let known = KnownNode {
             address: node.address,
             shard: node.shard,
