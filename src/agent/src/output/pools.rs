@@ -301,7 +301,9 @@ impl TrackedPools {
                 .into_iter()
                 .map(|server| (server.name, server.weight, server.part_of))
                 .collect();
-            format!("{pool} {rules:?} {servers:?}")
+            // Its digest is in `running.json`: any other text restarts BDRP when its agent is upgraded.
+            let (hash, distribution, tag) = (rules.hash, rules.distribution, rules.hash_tag);
+            format!("{pool} Rules {{ hash: {hash:?}, distribution: {distribution:?}, hash_tag: {tag:?} }} {servers:?}")
         };
         self.shapes().into_iter().map(ring).collect()
     }

@@ -80,7 +80,7 @@ fn each_fault_is_reported() {
     );
     has_fault(
         |status| status.following.last_reply = Some(Timestamp(NOW.0 - 1_300)),
-        "node n:1 has not replied for 1 s",
+        "node n:1 has not replied for 1.3 s",
     );
     has_fault(|status| status.reconfigured = true, "a.toml has changed");
     has_fault(|status| status.groups.clear(), "no group is followed");
@@ -163,7 +163,7 @@ fn a_failed_node_is_shown_and_no_fault_while_another_is_followed() {
     };
     status.following.faults.insert("m:2".to_owned(), fault);
     assert!(status.faults(true, NOW).is_empty());
-    assert!(status.to_text(true, NOW).contains("m:2: refused (15 min 0 s ago)"));
+    assert!(status.to_text(true, NOW).contains("m:2: refused (15 min ago)"));
 }
 
 #[test]

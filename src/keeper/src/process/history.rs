@@ -251,7 +251,7 @@ mod tests {
         assert_eq!(text(&history, 101), "0123456789");
         assert_eq!(text(&history, 104), "3456789");
         assert_eq!(text(&history, 106), "56789");
-        assert_eq!(text(&history, 111), "End");
+        assert_eq!(text(&history, 111), "NotYetReceived");
         assert_eq!(text(&history, 100), "Lost");
         assert!(history.ends_with(b"3456789") && history.ends_with(b"789"));
         assert!(!history.ends_with(b"4456789") && !history.ends_with(b"x0123456789"));
@@ -291,7 +291,7 @@ mod tests {
         history.mark_saved(unsaved.generation + 1, history.extent.next);
         assert_eq!(history.pending_flush().from, 101, "of another history");
         history.mark_saved(unsaved.generation, history.extent.next);
-        assert!(text(&history, 101).starts_with("Saved"));
+        assert!(text(&history, 101).starts_with("OnDisk"));
         assert_eq!(history.extent.offer("a", 101), PsyncOffer::Continue);
         assert!(history.pending_flush().parts.is_empty());
 

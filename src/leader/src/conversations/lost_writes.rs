@@ -18,7 +18,7 @@ use cfgserver_model::resp::request;
 use cfgserver_model::text::count;
 use cfgserver_model::{
     Address, AofState, DurationMs, Fork, Group, InstanceConnectInfo, InstanceInfo, LossCount, LostWrites,
-    NodeLostWritesFile, Role, RunId, WriteLoss,
+    NodeLostWritesFile, Role, RunId, Verdict, WriteLoss,
 };
 use cfgserver_state::{Command, EVIDENCE_LEVEL, FORKS_LEVEL};
 
@@ -67,8 +67,15 @@ impl PendingResync<'_> {
         let primary = context.sightings().sighting(self.group.id, self.group.primary);
         let primary = primary.and_then(|sighting| sighting.last_info);
         if info.role == Role::Replica {
-            // A member that it is linked to has all that it has, and is accounted for in its turn. A keeper is reset without that.
-            let is_covered = info.primary_link_up && info.primary.is_none_or(|source| self.group.has_address(source));
+            // A member that it is linked to has all that it has, and is accounted for in its turn. That may never come for an
+            // unreachable one, which an operator may have demoted. A keeper is reset without accounting.
+            let is_up = |source| {
+                context
+                    .sightings()
+                    .sighting(self.group.id, source)
+                    .is_some_and(|seen| seen.verdict == Verdict::Up)
+            };
+            let is_covered = info.primary_link_up && info.primary.is_none_or(is_up);
             let surplus = surplus_of_replica(self.group, &info, primary.as_deref());
             if let Some(surplus) = surplus.filter(|_| !is_covered) {
                 self.report_surplus(surplus).await;
