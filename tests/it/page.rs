@@ -3,6 +3,7 @@
 mod browser;
 mod figures;
 mod map;
+mod served;
 
 use browser::Browser;
 use cfgserver_test_support::{Cluster, Lab, SOON, wait_until};

@@ -49,6 +49,7 @@ fn of_fleet(view: &View<'_>, sources: &StatusInput<'_>) -> String {
     let mut survey = FleetSurvey::new(sources);
     fleet::write(&mut text, view, sources, &mut survey);
     groups::write(&mut text, &survey.health);
+    groups::write_replicas(&mut text, &survey.replicas, survey.replica_count);
     view.knowledge
         .loads(&mut |loads| load::write(&mut text, &view.state, loads));
     text.into_string()

@@ -8,6 +8,7 @@
 //!                     recent         recent incidents, possibly over
 //!                     self_check     problems that a node reports about itself
 //!                     gathered       data collected in one pass over all groups
+//!                     lag            replication lag of each replica
 //!                     requests       pools over their request limit
 //!                     survey         the snapshot: pools, zones, hosts, nodes
 //!                     group, groups  one group in detail; groups by host, pool or search
@@ -30,6 +31,7 @@ mod hosts;
 mod joined;
 mod judge;
 mod keepers;
+mod lag;
 mod load;
 mod map;
 mod nodes;
@@ -60,6 +62,7 @@ pub use gathered::InstanceCounts;
 pub use group::{GroupStatus, InstanceRow, InstanceState, IsolatedPrimary, ServerRow};
 pub use groups::{GroupFilter, GroupList, GroupStateFilter, ListedGroup};
 pub use keepers::KEEPER_KIND_PREFIX;
+pub use lag::{ReplicaRow, ReplicationLag, ReplicationState, ScannedReplica};
 pub use load::{Load, LoadHistory, LoadReport, LoadScope};
 pub use map::MapCache;
 pub use proxies::{ProxyPool, ProxyRow};

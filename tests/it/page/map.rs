@@ -73,6 +73,7 @@ fn the_map_shows_who_copies_whom_a_failover_and_a_server_that_is_too_full() {
 
     browser.mouse(&cell(HOSTS[1], "shop-s0"), &["mouseMoved"]);
     browser.wait_true("document.querySelectorAll('#lines .copies').length === 3");
+    lines_leave_names_free(&browser);
     browser.wait_for(&format!("shop-s0 replica, {}:{}", HOSTS[1], groups[0][1].port));
     browser.mouse(&cell(HOSTS[1], "shop-s0"), &["mousePressed", "mouseReleased"]);
     browser.wait_true("location.hash === '#group/shop-s0'");
@@ -93,7 +94,7 @@ fn the_map_shows_who_copies_whom_a_failover_and_a_server_that_is_too_full() {
     browser.wait_for_all(&["1 change", "down: enough nodes agree after ", ": clients get "]);
 
     groups[1].iter_mut().for_each(Redis::kill);
-    browser.wait_for("shop-s1 cannot be written");
+    browser.wait_for("shop-s1 is down");
     commands_work(&browser);
     accessible(&browser);
 
@@ -114,9 +115,23 @@ fn the_map_shows_who_copies_whom_a_failover_and_a_server_that_is_too_full() {
     );
 }
 
+/// The middle of each name is outside the area to which lines are clipped.
+fn lines_leave_names_free(browser: &Browser) {
+    let script = "const [clip, origin] = [document.querySelector('#around-names path'), lines.getBoundingClientRect()];
+         clip.style.fillRule = 'evenodd';
+         const range = document.createRange();
+         return [...document.querySelectorAll('.cells .cell, .host .label')].every((name) => {
+           range.selectNode(name.firstChild);
+           const { x, y, width, height } = range.getBoundingClientRect();
+           return !clip.isPointInFill(new DOMPoint(x + width / 2 - origin.x, y + height / 2 - origin.y));
+         })";
+    assert_eq!(browser.run(script), true);
+}
+
 fn keyboard(browser: &Browser) {
     browser.press(ESCAPE);
     browser.wait_for("Busiest groups");
+    assert_eq!(browser.run("return panel.scrollHeight <= panel.clientHeight"), true);
     browser.run("document.querySelector('[data-box][tabindex=\"0\"]').focus()");
     browser.press(ARROW_DOWN);
     browser.press(ENTER);

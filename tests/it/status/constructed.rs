@@ -300,7 +300,7 @@ impl ConstructedFleet {
     pub(super) fn lose_writes(&mut self, name: &str, ago_ms: DurationMs) {
         let group = self.group(name);
         let lost = LostWrites {
-            instance: *group.replicas().next().unwrap().0,
+            instance: group.replicas().next().map_or(group.primary, |(address, _)| *address),
             at: Timestamp(self.wall.0 - ago_ms),
             loss: WriteLoss::Counted(LossCount {
                 writes: 7,
@@ -372,6 +372,15 @@ impl ConstructedFleet {
             times: ClockReading::both(self.wall),
             shows_user_names: true,
         }
+    }
+
+    /// The replica of a group has lacked so many bytes of its primary for so many milliseconds.
+    pub(super) fn delay_replica(&mut self, name: &str, bytes: u64, ms: DurationMs) {
+        let then = self.now.minus(ms);
+        let primary = self.seen(name, Role::Primary);
+        let info = Arc::make_mut(primary.last_info.as_mut().unwrap());
+        info.primary_offset = info.replicas[0].offset + bytes;
+        Arc::make_mut(&mut primary.offset_history).record(info, then);
     }
 
     /// Each zone is a region.

@@ -107,6 +107,16 @@ fn metrics_of_thousands_of_groups_stay_small() {
 }
 
 #[test]
+fn in_a_very_large_fleet_the_replicas_with_the_highest_lag_have_series() {
+    let mut fleet = ConstructedFleet::fresh(&[("a".to_owned(), 5_010), ("b".to_owned(), 5_010)]);
+    fleet.delay_replica("b-server999", 1 << 20, 20_000);
+    let text = fleet.metrics(&mut SwitchCounts::default());
+    let (values, _) = read(&text);
+    assert_eq!(values["cfgserver_replicas_without_series"], "20");
+    assert!(text.contains("cfgserver_replica_lag_seconds{group=\"b-server999\""));
+}
+
+#[test]
 fn the_manual_has_every_metric_and_rules_and_the_board_use_no_others() {
     let mut fleet = ConstructedFleet::new(&[("orders".to_owned(), 2), ("twin".to_owned(), 2)]);
     fleet.in_regions();

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_api::status::{FleetStatus, GroupHealth, Health};
+use cfgserver_api::status::{FleetStatus, GroupHealth, Health, ReplicationState};
 use cfgserver_api::view::SwitchCounts;
 use cfgserver_cli::tools::fleet_file::PlanDetail;
 use cfgserver_cli::tools::status::{StatusView, show, show_group};
@@ -46,6 +46,7 @@ fn the_tables_are_as_in_the_golden_file() {
     add("hosts", show(&status, &StatusView::Hosts, PlanDetail::Short));
     add("pools", show(&status, &StatusView::Pools, PlanDetail::Short));
     add("one-copy", show(&status, &StatusView::OneCopy, PlanDetail::Full));
+    add("replicas", show(&status, &StatusView::Replicas, PlanDetail::Short));
     let explained = ["state: no failure seen".to_owned()];
     add(
         "a group",
@@ -86,9 +87,116 @@ fn a_group_without_primary_is_the_worst_problem_and_says_why() {
     let status = fleet.status();
     let worst = &status.problems[0];
     assert_eq!(worst.what, "group orders-server001");
-    assert_eq!(worst.text, "has no primary for 12 s: automatic failover is off");
+    assert_eq!(
+        worst.text,
+        "has no primary for 12 s: primary 10.1.0.1:6401 is down; automatic failover is off"
+    );
     assert_eq!(status.problems[2].text, "down for 12 s: primary of orders-server001");
     assert_eq!(status.attention[0].name, "orders-server001");
+}
+
+#[test]
+fn a_group_whose_instances_are_all_down_names_each_with_its_role() {
+    let mut fleet = fleet();
+    fleet.lose_hosts(|ip| ip.to_string() == "10.1.0.1", 60_000);
+    fleet.lose_primary("orders-server001", 15_000);
+    let text = &fleet.status().problems[0].text;
+    assert!(
+        text.starts_with("has no primary for 12 s: primary 10.2.0.1:6401 is down; "),
+        "{text}"
+    );
+    let reason = fleet.group_status("orders-server002").condition.reason;
+    assert_eq!(reason, "replica 10.1.0.1:6402 down");
+}
+
+#[test]
+fn the_lag_of_a_replica_is_the_same_in_all_views_and_the_worst_comes_first() {
+    let mut fleet = fleet();
+    fleet.in_regions();
+    fleet.delay_replica("orders-server003", 5 << 20, 20_000);
+    fleet.delay_replica("orders-server005", 12 << 20, 30_000);
+    let cut_off = fleet.seen("sigma-server001", Role::Replica);
+    Arc::make_mut(cut_off.last_info.as_mut().unwrap()).primary_link_up = false;
+    let status = fleet.status();
+    let rows = status.replicas.iter().take(3);
+    let rows = Vec::from_iter(rows.map(|row| (row.group.as_str(), row.state, row.behind_ms)));
+    let expected = [
+        ("sigma-server001", ReplicationState::Disconnected, Some(0)),
+        ("orders-server005", ReplicationState::Streaming, Some(30_000)),
+        ("orders-server003", ReplicationState::Streaming, Some(20_000)),
+    ];
+    assert_eq!((rows, status.replicas.len()), (expected.to_vec(), 200));
+    let region = &status.regions[1];
+    assert_eq!((region.behind_bytes, region.behind_ms), (12 << 20, 30_000));
+    let instance = &fleet.group_status("orders-server005").instances[1];
+    assert_eq!(
+        (instance.behind_bytes, instance.behind_ms),
+        (Some(12 << 20), Some(30_000))
+    );
+    let overview = show(&status, &StatusView::Overview, PlanDetail::Short);
+    assert!(
+        overview.contains("30 s (10.2.0.1:6405 of orders-server005): cfgserver status replicas"),
+        "{overview}"
+    );
+    let metrics = fleet.metrics(&mut SwitchCounts::default());
+    for series in [
+        "cfgserver_replica_lag_bytes{group=\"orders-server005\",replica=\"10.2.0.1:6405\"} 12582912\n",
+        "cfgserver_replica_lag_seconds{group=\"orders-server005\",replica=\"10.2.0.1:6405\"} 30\n",
+        "cfgserver_replica_streaming{group=\"sigma-server001\",replica=\"10.2.0.5:6401\"} 0\n",
+    ] {
+        assert!(metrics.contains(series), "{series}");
+    }
+}
+
+#[test]
+fn a_replica_that_its_primary_does_not_list_is_compared_by_time_and_history() {
+    let (mut fleet, name) = (fleet(), "orders-server001");
+    let lag = |fleet: &ConstructedFleet| fleet.group_status(name).instances[1].behind_bytes;
+    let primary = fleet.seen(name, Role::Primary);
+    let earlier = primary.last_info_at.unwrap().minus(8_000);
+    let info = Arc::make_mut(primary.last_info.as_mut().unwrap());
+    Arc::make_mut(&mut primary.offset_history).record(info, earlier);
+    (info.primary_offset, info.replicas) = (9_000, Vec::new());
+    assert_eq!(lag(&fleet), Some(4_000));
+    fleet.seen(name, Role::Replica).last_info_at = Some(earlier);
+    assert_eq!(lag(&fleet), Some(0), "it had all writes when it was asked");
+    let info = Arc::make_mut(fleet.seen(name, Role::Replica).last_info.as_mut().unwrap());
+    (info.primary_link_up, info.replica_offset) = (false, 70_000);
+    info.lineage.as_mut().unwrap().replid = "f".repeat(40).into();
+    assert_eq!(lag(&fleet), Some(9_000), "its offset is of another stream");
+    Arc::make_mut(fleet.seen(name, Role::Primary).last_info.as_mut().unwrap()).primary_offset = 0;
+    assert_eq!(lag(&fleet), None, "it has never been in sync");
+}
+
+#[test]
+fn a_name_in_an_offered_command_is_quoted_for_a_shell() {
+    let mut fleet = fleet();
+    fleet.add_single_instances("cache", "$x;y");
+    fleet.lose_writes("$x;y", 60_000);
+    let problems = fleet.status().problems;
+    let lost = problems.iter().find(|problem| problem.kind == "lost-writes").unwrap();
+    assert!(lost.text.ends_with("cfgserver lost '$x;y'"), "{lost:?}");
+}
+
+#[test]
+fn the_view_of_proxies_lists_their_unrouted_servers() {
+    let mut status = fleet().status();
+    let server = r#"{"server":"s1","address":"10.1.0.1:6401","why":"no-group","group":"","fails":true}"#;
+    let proxy = format!(r#"{{"address":"p:1","state":"runs","unrouted":[{server}]}}"#);
+    status.add_proxies(vec![serde_json::from_str(&proxy).unwrap()]);
+    let text = show(&status, &StatusView::Proxies, PlanDetail::Short);
+    assert!(text.ends_with("10.1.0.1:6401  no-group, requests fail\n"), "{text}");
+}
+
+#[test]
+fn a_region_cannot_take_over_groups_that_have_no_replica_there() {
+    let mut fleet = fleet();
+    fleet.add_single_instances("cache", "forgotten");
+    fleet.in_regions();
+    let text = show(&fleet.status(), &StatusView::Regions, PlanDetail::Short);
+    let expected =
+        "bj can take over 100 of 100 groups.\nnj can take over 100 of 102 groups; 2 groups have no replica there.\n";
+    assert!(text.ends_with(expected), "{text}");
 }
 
 #[test]
@@ -411,6 +519,7 @@ fn a_thousand_pools_and_ten_thousand_groups_take_less_than_a_second_timed() {
             .all(|row| row.condition.health == GroupHealth::OneCopy)
     );
     assert_eq!(status.attention.len() as u64 + status.left_out.attention, 10_000);
+    assert_eq!((status.replicas.len(), status.left_out.replicas), (2_000, 8_000));
     assert!(text.len() < 2 << 20, "{} bytes", text.len());
     // Without optimisation everything takes many times as long.
     let limit = Duration::from_secs(if cfg!(debug_assertions) { 10 } else { 1 });

@@ -254,6 +254,11 @@ fn regions(text: &mut Exposition, status: &FleetStatus) {
     put("cfgserver_region_groups_elsewhere", help, |region| region.elsewhere);
     let help = "How many of them have a good copy here: a takeover would replace their primaries.";
     put("cfgserver_region_groups_ready", help, |region| region.ready);
+    let help =
+        "Groups that have their primary in another region, and no replica here: a takeover would leave them out.";
+    put("cfgserver_region_groups_without_replica", help, |region| {
+        region.without_replica
+    });
     let help = "Groups that have their primary here, and whose writes go to other regions through a keeper.";
     put("cfgserver_region_groups_kept", help, |region| {
         region.keepers.values().sum()

@@ -1,9 +1,9 @@
-//! Per-group metrics: primary up, replica ready, and time of the last switch.
+//! Per-group metrics: primary up, replica ready, time of the last switch, and replication lag.
 
 use cfgserver_model::Group;
 
 use super::exposition::{Exposition, MetricType, seconds};
-use crate::status::GroupHealth;
+use crate::status::{GroupHealth, ReplicationState, ScannedReplica};
 
 /// Maximum number of groups that get their own series. In a larger fleet, only unhealthy groups do.
 const GROUPS_MAX: usize = 10_000;
@@ -43,6 +43,34 @@ pub(super) fn write(text: &mut Exposition, health: &[(&Group, GroupHealth)]) {
         }
     }
     for metric in [primaries, replicas, switches] {
+        text.append(&metric);
+    }
+}
+
+/// Writes the link state and replication lag of `replicas`, which are the worst of `all` replicas.
+pub(super) fn write_replicas(text: &mut Exposition, replicas: &[ScannedReplica<'_>], all: usize) {
+    let help = "Replicas without series of their own: those with the least lag in a very large fleet.";
+    text.gauge("cfgserver_replicas_without_series", help, all - replicas.len());
+
+    let [mut links, mut sizes, mut ages] = [(); 3].map(|()| Exposition::default());
+    let help = "Whether a replica is up and receives the writes of its primary. Missing while the node cannot tell.";
+    let mut streaming = links.metric("cfgserver_replica_streaming", MetricType::Gauge, help);
+    let help = "Replication lag of a replica, in bytes. Missing while the node cannot tell.";
+    let mut lag_bytes = sizes.metric("cfgserver_replica_lag_bytes", MetricType::Gauge, help);
+    let help = "Replication lag of a replica: the least age of the oldest write that it lacks.";
+    let mut lag_seconds = ages.metric("cfgserver_replica_lag_seconds", MetricType::Gauge, help);
+    for replica in replicas {
+        let address = replica.address.to_string();
+        let labels = [("group", replica.group.name.as_str()), ("replica", &address)];
+        if replica.state != ReplicationState::Unknown {
+            streaming.value(&labels, u8::from(replica.state == ReplicationState::Streaming));
+        }
+        if let Some(lag) = replica.lag {
+            lag_bytes.value(&labels, lag.bytes);
+            lag_seconds.value(&labels, seconds(lag.ms));
+        }
+    }
+    for metric in [links, sizes, ages] {
         text.append(&metric);
     }
 }

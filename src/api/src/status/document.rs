@@ -6,7 +6,7 @@ use cfgserver_model::{DurationMs, NodeId, PlannedWorkMode, Revision, Timestamp, 
 use cfgserver_relay::JoinedRow;
 use serde::{Deserialize, Serialize};
 
-use super::{ProxyRow, RedisClusterRow};
+use super::{ProxyRow, RedisClusterRow, ReplicaRow};
 
 /// Identifies the node that produced a status snapshot, and how fresh the snapshot is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,6 +91,9 @@ pub struct FleetStatus {
     /// Groups whose instances all run on one host or in one zone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub one_place: Vec<ColocatedGroupRow>,
+    /// The replicas of all groups: those that do not stream first, then by replication lag.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replicas: Vec<ReplicaRow>,
     /// Number of rows truncated from each list.
     pub left_out: TruncatedRows,
     /// Number of instances that were added to groups and have not finished their initial sync.
@@ -301,6 +304,10 @@ pub struct RegionRow {
     pub elsewhere: u64,
     /// Number of `elsewhere` groups with a healthy replica here.
     pub ready: u64,
+    /// Groups that have their primary elsewhere, and no replica here. Groups of joined pools need
+    /// none, and are not counted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub without_replica: u64,
     /// Groups whose home is this region but whose primary is elsewhere.
     #[serde(skip_serializing_if = "is_default")]
     pub away: u64,
@@ -359,6 +366,9 @@ pub struct TruncatedRows {
     /// In `one-place`.
     #[serde(skip_serializing_if = "is_default")]
     pub one_place: u64,
+    /// In `replicas`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub replicas: u64,
 }
 
 /// Drift: changes made outside `cfgserver apply` since its last run.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_failover::planner::{MissingKeys, has_the_only_keys, is_promoted_in_remote_region, missing_keys};
-use cfgserver_model::text::{count, count_are, count_have, count_with_verb, format_duration, until};
+use cfgserver_model::text::{count, count_are, count_have, count_with_verb, format_duration, shell, until};
 use cfgserver_model::{
     Address, AutoFailover, DurationMs, Group, GroupMode, GroupName, RequiredCommand, Sighting, Timestamp, Verdict,
 };
@@ -251,8 +251,9 @@ impl<'a> GroupIssues<'a> {
         let text = match self.only_keys.as_slice() {
             [(address, group, keys)] => format!(
                 "has {}, and the primary of {group} none: it is left as it is. To make it the primary: \
-                 cfgserver failover {group} --allow-old-data --to {address}",
-                count(*keys, "key")
+                 cfgserver failover {}",
+                count(*keys, "key"),
+                shell::operand_with(group, &format!("--allow-old-data {}", shell::option("--to", address)))
             ),
             _ => "have keys, and the primaries of their groups none: cfgserver status GROUP".to_owned(),
         };
@@ -332,8 +333,9 @@ impl<'a> GroupIssues<'a> {
                 "GROUP"
             };
             let text = format!(
-                "{}: settings or permissions to correct: cfgserver status {group}",
-                subject(&self.warned)
+                "{}: settings or permissions to correct: cfgserver status {}",
+                subject(&self.warned),
+                shell::operand(group)
             );
             notes.push(note("warning", "note", text, &self.warned));
         }

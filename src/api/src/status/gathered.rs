@@ -10,6 +10,7 @@ use cfgserver_state::{Regions, Zones};
 use super::findings::GroupIssues;
 use super::hosts::HostContributions;
 use super::judge::{assess, is_healthy};
+use super::lag::ScannedReplica;
 use super::places::ColocationScan;
 use super::regions::RegionScan;
 use super::{GROUPS_PER_BATCH, GroupHealth, GroupRow, StatusInput};
@@ -22,6 +23,7 @@ pub(super) struct GroupScan<'a> {
     /// The unhealthy groups.
     pub(super) attention: Vec<GroupRow>,
     pub(super) instances: InstanceCounts,
+    pub(super) replicas: Vec<ScannedReplica<'a>>,
     pub(super) hosts: HostContributions,
     pub(super) found: GroupIssues<'a>,
     pub(super) places: ColocationScan<'a>,
@@ -82,6 +84,7 @@ impl<'a> GroupScan<'a> {
         let health = condition.as_ref().map_or(GroupHealth::Ok, |condition| condition.health);
         self.health.push((group, health));
         self.instances.add(group, seen);
+        self.replicas.extend(ScannedReplica::all(group, seen));
         self.hosts.add(sources, group, seen);
         self.found.add(sources, group, seen, electorate);
         self.places.add(group, zones);
@@ -95,6 +98,7 @@ impl<'a> GroupScan<'a> {
             health,
             attention,
             instances,
+            replicas,
             hosts,
             found,
             places,
@@ -103,6 +107,7 @@ impl<'a> GroupScan<'a> {
         self.health.extend(health);
         self.attention.extend(attention);
         self.instances.append(instances);
+        self.replicas.extend(replicas);
         self.hosts.append(hosts);
         self.found.append(found);
         self.places.append(places);

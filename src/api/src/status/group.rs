@@ -9,6 +9,7 @@ use cfgserver_state::sentinel::warnings;
 use serde::{Deserialize, Serialize};
 
 use super::judge::assess;
+use super::lag::replication_lag;
 use super::write_refusals::write_refusals;
 use super::{GroupCondition, MemoryUse, SnapshotOrigin, StatusInput, down_since};
 
@@ -71,6 +72,9 @@ pub struct InstanceRow {
     pub down_ms: Option<DurationMs>,
     /// Replication lag of a replica, in bytes; `None` if unknown.
     pub behind_bytes: Option<u64>,
+    /// Replication lag of a replica, in milliseconds; `None` if unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub behind_ms: Option<DurationMs>,
     /// The instance is a replica with a working replication link.
     pub follows: bool,
     /// Number of keys.
@@ -188,13 +192,7 @@ fn instance(
     let info = |address: Address| seen.get(&address).and_then(|sighting| sighting.last_info.as_deref());
     let own = info(address);
     let is_primary = address == group.primary;
-    let behind_bytes = own
-        .zip(info(group.primary))
-        .filter(|(own, _)| !is_primary && own.role == Role::Replica)
-        .map(|(own, primary)| {
-            let behind = group.replication_lag_bytes(address, info);
-            behind.unwrap_or_else(|| primary.primary_offset.saturating_sub(own.replica_offset))
-        });
+    let lag = replication_lag(group, address, seen);
     let memory = own.map(|own| own.memory).unwrap_or_default();
     InstanceRow {
         address: address.to_string(),
@@ -204,7 +202,8 @@ fn instance(
         is_bridge: group.bridges.contains(&address),
         state: sighting.map_or(InstanceState::Unknown, state),
         down_ms: sighting.and_then(down_since).map(|since| sources.now.since(since)),
-        behind_bytes,
+        behind_bytes: lag.map(|lag| lag.bytes),
+        behind_ms: lag.map(|lag| lag.ms),
         follows: own.is_some_and(|own| own.role == Role::Replica && group.is_linked(own, info)),
         keys: own.map(|own| own.keys),
         memory: MemoryUse {

@@ -1,6 +1,6 @@
 //! Findings about joined pools. They derive from keeper reports, which only the leader has.
 
-use cfgserver_model::text::{count, format_duration};
+use cfgserver_model::text::{count, format_duration, shell};
 use cfgserver_model::{DAY_MS, DurationMs, Timestamp};
 use cfgserver_relay::JoinedRow;
 use cfgserver_state::keepers::{JOINED_CLOCK_SKEW_MS_MAX, KeeperRow};
@@ -72,15 +72,17 @@ fn problems(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
     }
     if report.held > 0 {
         let text = format!(
-            "{} may differ, and no copy settles that by itself: cfgserver joined {name}",
-            count(report.held, "key")
+            "{} may differ, and no copy settles that by itself: cfgserver joined {}",
+            count(report.held, "key"),
+            shell::operand(name)
         );
         found.push(finding(row, "joined-unsettled", text, "has unsettled keys"));
     }
     if report.differing.first().is_some_and(|last| is_recent(last.at, now)) {
         let text = format!(
-            "{} differed without a reason, which is a defect of cfgserver: cfgserver joined {name}",
-            count(report.defects, "key")
+            "{} differed without a reason, which is a defect of cfgserver: cfgserver joined {}",
+            count(report.defects, "key"),
+            shell::operand(name)
         );
         found.push(finding(row, "joined-differs", text, "had keys that differed"));
     }

@@ -86,7 +86,14 @@ fn describe(
     let primary = seen.get(&group.primary);
     let reason = match health {
         GroupHealth::Ok => String::new(),
-        GroupHealth::NoPrimary => why_not_replaced(sources, group, seen, selection),
+        GroupHealth::NoPrimary => {
+            let why = why_not_replaced(sources, group, seen, selection);
+            // With only a replica named, an operator would start the instance that has the older data.
+            match primary.and_then(down_since) {
+                Some(_) => format!("primary {} is down; {why}", group.primary),
+                None => why,
+            }
+        }
         GroupHealth::OneCopy if sources.state.half_data(group) == Some(HalfData::Lost) => {
             let former = with_former_primary(sources, group);
             let or = former.map(|former| format!("; {former}")).unwrap_or_default();
@@ -205,7 +212,9 @@ fn against_replicas(selection: &Selection) -> String {
         return "no replica is known".to_owned();
     }
     let named = selection.ineligible.iter().take(NAMED_MAX);
-    let named: Vec<String> = named.map(|(address, unfit)| format!("{address} {unfit}")).collect();
+    let named: Vec<String> = named
+        .map(|(address, unfit)| format!("replica {address} {unfit}"))
+        .collect();
     match selection.ineligible.len().saturating_sub(NAMED_MAX) {
         0 => named.join("; "),
         more => format!("{}; and {more} more", named.join("; ")),

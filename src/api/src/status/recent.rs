@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::text::{count_have, count_with_verb, format_duration, format_loss};
+use cfgserver_model::text::{count_have, count_with_verb, format_duration, format_loss, shell};
 use cfgserver_model::{DurationMs, GroupName, LostWrites, Revision, Timestamp, WriteLoss};
 use cfgserver_state::HistoryEvent;
 
@@ -38,9 +38,10 @@ fn lost_writes(sources: &StatusInput<'_>) -> Option<Finding> {
     let recent: Vec<_> = recent.collect();
     let text = match recent.as_slice() {
         [(group, found, ms)] => format!(
-            "{}, found {} ago: cfgserver lost {group}",
+            "{}, found {} ago: cfgserver lost {}",
             format_loss(&found.loss),
-            format_duration(*ms)
+            format_duration(*ms),
+            shell::operand(group)
         ),
         _ => "have lost writes with a change of their primary: cfgserver lost".to_owned(),
     };
@@ -68,7 +69,10 @@ fn given_up(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Option<Finding> {
     let names: BTreeSet<&GroupName> = failed.filter(is_meant).collect();
     let text = match names.first() {
         Some(name) if names.len() == 1 => {
-            format!("a change of its primary was given up lately: cfgserver history {name}")
+            format!(
+                "a change of its primary was given up lately: cfgserver history {}",
+                shell::operand(name)
+            )
         }
         _ => "changes of their primaries were given up lately: cfgserver history".to_owned(),
     };

@@ -7,7 +7,7 @@ mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::text::count;
+use cfgserver_model::text::{count, shell};
 use cfgserver_model::{
     ClusterNodeId, DurationMs, GroupMode, NodeReachability, NotableSlots, ObservedClusterNode, RedisCluster,
     RedisClusterSnapshot, ShardNumber, Slots,
@@ -278,7 +278,10 @@ impl RedisClustersSummary {
         } else {
             "NAME"
         };
-        let text = format!("notes about places or settings: cfgserver status {name}");
+        let text = format!(
+            "notes about places or settings: cfgserver status {}",
+            shell::operand(name)
+        );
         let note = finding("redis-cluster-notes", "redis cluster", noted.iter(), text, |_| {
             String::new()
         });
@@ -298,7 +301,9 @@ fn one_line(same: &[(&RedisCluster, Finding)]) -> Option<Finding> {
         1 => format!("{} {}", first.what, first.text),
         _ => format!(
             "{}, such as {}: cfgserver status {}",
-            first.brief, cluster.name, cluster.name
+            first.brief,
+            cluster.name,
+            shell::operand(&cluster.name)
         ),
     };
     let brief = |number| match number {

@@ -2,7 +2,7 @@
 //! fetched separately and added afterwards.
 
 use cfgserver_leader::rollout::SettingsReport;
-use cfgserver_model::text::{count, count_with_verb, format_duration};
+use cfgserver_model::text::{count, count_with_verb, format_duration, shell};
 use cfgserver_state::RolloutStage;
 
 use super::{Finding, FleetStatus};
@@ -63,7 +63,7 @@ impl FleetStatus {
             Some(RolloutStage::Done) | None if differing > 0 => {
                 let names: Vec<&str> = report.settings.iter().map(|setting| setting.setting.as_str()).collect();
                 let instances_differ = count_with_verb(differing, "instance", ["differs", "differ"]);
-                let files = self.since_apply.as_ref().map(|last| last.files.join(" "));
+                let files = self.since_apply.as_ref().map(|last| shell::paths(&last.files));
                 let files = files
                     .filter(|files| !files.is_empty())
                     .unwrap_or_else(|| "FILE".to_owned());

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_failover::planner::needs_upgrade;
-use cfgserver_model::text::{count, count_are, format_duration};
-use cfgserver_model::{Address, DurationMs, Group, GroupName, InstanceInfo, Role, Sighting, Verdict};
+use cfgserver_model::text::{count, count_are, format_duration, shell};
+use cfgserver_model::{Address, DurationMs, Group, GroupName, Role, Sighting, Verdict};
 use cfgserver_state::Regions;
 
 use super::drains::is_downtime_expected;
 use super::findings::{finding, note, subject};
+use super::lag::replication_lag;
 use super::{Finding, NodeRow, RegionRow, StatusInput};
 
 /// Maximum acceptable replication lag of a replica in a remote region.
@@ -25,12 +26,10 @@ pub(super) struct RegionScan<'a> {
     away: Vec<&'a GroupName>,
     /// The first lagging replica that cannot catch up on its own, with the reason.
     too_old: Option<String>,
-}
-
-/// Replication lag, in bytes and milliseconds.
-struct Lag {
-    bytes: u64,
-    ms: DurationMs,
+    /// Number of groups outside joined pools: only a replica can take these over.
+    unjoined: u64,
+    /// Number of those groups that have an instance in each region.
+    unjoined_in: BTreeMap<&'a str, u64>,
 }
 
 impl<'a> RegionScan<'a> {
@@ -66,7 +65,7 @@ impl<'a> RegionScan<'a> {
             let Some(info) = info.filter(|info| info.role == Role::Replica && !info.sync_in_progress) else {
                 continue;
             };
-            let lag = lag(sources, group, *address, info, seen);
+            let lag = replication_lag(group, *address, seen).unwrap_or_default();
             let is_lost = seen
                 .get(&group.primary)
                 .is_some_and(|primary| primary.verdict.is_down());
@@ -83,6 +82,12 @@ impl<'a> RegionScan<'a> {
                 row.furthest = group.name.to_string();
             }
         }
+        if sources.state.joined_of(&group.name).is_none() {
+            self.unjoined += 1;
+            for region in there.iter().copied().filter(|region| *region != home).chain([home]) {
+                *self.unjoined_in.entry(region).or_default() += 1;
+            }
+        }
         for region in there.into_iter().filter(|region| *region != home) {
             let row = self.rows.entry(region).or_default();
             row.elsewhere += 1;
@@ -97,6 +102,10 @@ impl<'a> RegionScan<'a> {
     pub(super) fn append(&mut self, next: Self) {
         self.too_old = self.too_old.take().or(next.too_old);
         self.away.extend(next.away);
+        self.unjoined += next.unjoined;
+        for (region, groups) in next.unjoined_in {
+            *self.unjoined_in.entry(region).or_default() += groups;
+        }
         for (region, groups) in next.lacking {
             self.lacking.entry(region).or_default().extend(groups);
         }
@@ -132,10 +141,14 @@ impl<'a> RegionScan<'a> {
     fn lacking_copies(&self) -> Option<Finding> {
         let text = match self.lacking.first_key_value() {
             Some((region, groups)) if self.lacking.len() == 1 => match groups.as_slice() {
-                [group] => format!("could not take {group} over, and has no good copy of it: cfgserver status {group}"),
+                [group] => format!(
+                    "could not take {group} over, and has no good copy of it: cfgserver status {}",
+                    shell::operand(group)
+                ),
                 _ => format!(
-                    "could not take {} over, and has no good copies of them: cfgserver region switch {region} --check",
-                    count(groups.len() as u64, "group")
+                    "could not take {} over, and has no good copies of them: cfgserver region switch {}",
+                    count(groups.len() as u64, "group"),
+                    shell::operand_with(region, "--check")
                 ),
             },
             _ => "could not take all groups over, and have no good copies of some: cfgserver region".to_owned(),
@@ -181,6 +194,10 @@ impl<'a> RegionScan<'a> {
         let now = sources.times.log;
         let row = |(name, mut row): (&str, RegionRow)| {
             name.clone_into(&mut row.name);
+            // A region without instances only has nodes, and is not meant to take over.
+            if !name.is_empty() && row.primaries + row.replicas > 0 {
+                row.without_replica = self.unjoined - self.unjoined_in.get(name).copied().unwrap_or(0);
+            }
             for node in nodes {
                 let host = node.address.rsplit_once(':').map_or("", |(host, _)| host);
                 if regions.of_host(host.trim_matches(['[', ']'])) == name {
@@ -195,34 +212,6 @@ impl<'a> RegionScan<'a> {
             row
         };
         self.rows.into_iter().map(row).collect()
-    }
-}
-
-/// Computes a replica's lag from the higher of its acknowledged offset and its own reported offset,
-/// both from the latest INFO.
-fn lag(
-    sources: &StatusInput<'_>,
-    group: &Group,
-    address: Address,
-    info: &InstanceInfo,
-    seen: &BTreeMap<Address, Sighting>,
-) -> Lag {
-    let Some((primary, shown)) = seen
-        .get(&group.primary)
-        .and_then(|one| Some((one, one.last_info.as_deref()?)))
-    else {
-        return Lag { bytes: 0, ms: 0 };
-    };
-    let behind = group.replication_lag_bytes(address, |address| seen.get(&address)?.last_info.as_deref());
-    let acknowledged = behind.map_or(0, |bytes| shown.primary_offset.saturating_sub(bytes));
-    let has = acknowledged.max(info.replica_offset);
-    let replid = shown.lineage.as_ref().map_or("", |lineage| &lineage.replid);
-    // While the primary is away, the data grows no older than what the primary has written.
-    let at = primary.last_info_at.unwrap_or(sources.now);
-    let since = primary.offset_history.first_exceeded_at(replid, has);
-    Lag {
-        bytes: shown.primary_offset.saturating_sub(has),
-        ms: since.map_or(0, |since| at.since(since)),
     }
 }
 

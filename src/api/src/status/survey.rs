@@ -11,6 +11,7 @@ use cfgserver_state::{Regions, State, Zones};
 use super::drains::is_degraded_by_drain;
 use super::gathered::{GroupScan, InstanceCounts};
 use super::hosts::{Host, Hosts};
+use super::lag::{self, ScannedReplica};
 use super::nodes::is_drained;
 use super::redis_clusters::RedisClustersSummary;
 use super::{
@@ -25,11 +26,15 @@ const EXAMPLES_MAX: usize = 5;
 
 /// A fleet status snapshot, plus data for metrics that the JSON document omits.
 pub struct FleetSurvey<'a> {
-    /// The snapshot, without host rows.
+    /// The snapshot, without the rows of hosts and replicas.
     pub status: FleetStatus,
     /// The health of every group, in the order of their names.
     pub health: Vec<(&'a Group, GroupHealth)>,
     pub instances: InstanceCounts,
+    /// The replicas, worst first. In a very large fleet, only the worst ones.
+    pub replicas: Vec<ScannedReplica<'a>>,
+    /// Number of replicas in all groups.
+    pub replica_count: usize,
     /// Number of running primaries that reject writes, by error code.
     pub write_refusals: BTreeMap<String, u64>,
     hosts: Hosts,
@@ -38,7 +43,15 @@ pub struct FleetSurvey<'a> {
 impl FleetStatus {
     /// Builds the fleet status from one node's observations. Slow with thousands of groups.
     pub fn new(sources: &StatusInput<'_>) -> Self {
-        let FleetSurvey { mut status, hosts, .. } = FleetSurvey::new(sources);
+        let FleetSurvey {
+            mut status,
+            hosts,
+            replicas,
+            replica_count,
+            ..
+        } = FleetSurvey::new(sources);
+        status.replicas = replicas.iter().take(ROWS_MAX).map(ScannedReplica::row).collect();
+        status.left_out.replicas = (replica_count - status.replicas.len()) as u64;
         status.hosts = host_rows(sources, &hosts, &Zones::of(sources.state));
         status.truncate(ROWS_MAX);
         status
@@ -50,6 +63,7 @@ impl FleetStatus {
         self.left_out.pools += shorten(&mut self.pools, rows);
         self.left_out.attention += shorten(&mut self.attention, rows);
         self.left_out.one_place += shorten(&mut self.one_place, rows);
+        self.left_out.replicas += shorten(&mut self.replicas, rows);
     }
 
     /// Appends problems that only the leader knows, and downgrades the health accordingly.
@@ -93,6 +107,7 @@ impl<'a> FleetSurvey<'a> {
             health,
             mut attention,
             instances,
+            mut replicas,
             mut hosts,
             found,
             places,
@@ -100,6 +115,8 @@ impl<'a> FleetSurvey<'a> {
         } = GroupScan::new(sources, &zones, in_regions.as_ref());
         let clusters = RedisClustersSummary::new(sources, &mut hosts);
         let hosts = hosts.merge();
+        let replica_count = replicas.len();
+        lag::rank(&mut replicas);
         let (mut groups, mut without_pool) = (GroupCounts::default(), GroupCounts::default());
         for (group, health) in &health {
             groups.add(*health);
@@ -143,6 +160,7 @@ impl<'a> FleetSurvey<'a> {
             proxies: None,
             attention,
             one_place,
+            replicas: Vec::new(),
             left_out: TruncatedRows::default(),
             joining: found.joining,
             changing: changing(state),
@@ -154,6 +172,8 @@ impl<'a> FleetSurvey<'a> {
             status,
             health,
             instances,
+            replicas,
+            replica_count,
             write_refusals: found.write_refusals(),
             hosts,
         }

@@ -27,6 +27,7 @@ Examples:
   cfgserver status             # what needs attention, pools and zones
   cfgserver status hosts       # every host, those that are down first
   cfgserver status pools       # every pool
+  cfgserver status replicas    # every replica, by replication lag
   cfgserver status one-copy    # groups that cannot fail over or have no primary, and why
   cfgserver status one-place   # groups whose instances all stand on one host, or in one zone
   cfgserver status proxies     # every proxy, and whether it follows
@@ -69,6 +70,8 @@ pub enum StatusView {
     Proxies,
     /// Instances that no longer belong to any group.
     Unused,
+    /// Every replica, by replication lag.
+    Replicas,
     Groups,
     Nodes,
     Zones,

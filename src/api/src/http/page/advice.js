@@ -7,10 +7,24 @@ const SUFFERED = new Set([
   'no-primary',
   'refuses-writes',
   'proxy-fails',
+  'proxy-unrouted',
   'cluster-no-majority',
   'cluster-primary-down',
   'cluster-slots-uncovered',
   'cluster-refuses-clients',
+]);
+
+// Clients may get errors, and the nodes cannot tell. These are problems or notes.
+const DOUBTFUL = new Set([
+  'unknown',
+  'primary-silent',
+  'promoted-elsewhere',
+  'proxy-silent',
+  'proxy-behind',
+  'proxy-untracked',
+  'cluster-node-unknown',
+  'cluster-nodes-disagree',
+  'cluster-slots-disputed',
 ]);
 
 // Stands for the name of the only thing that a problem is about.
@@ -44,6 +58,8 @@ const ADVICE = {
   'drain-overdue': ['When it is back:', ['undrain', NAME], ['changes']],
   'rollout-stopped': ['Correct the value, and apply again:', ['changes']],
   'proxy-fails': ['Look at its agent:', ['status', 'proxies']],
+  'proxy-unrouted': ['Run cfgserver agent status on its host. Which servers:', ['status', NAME], ['status', 'proxies']],
+  'proxy-untracked': ['Run cfgserver agent check on its host. Which servers:', ['status', NAME], ['status', 'proxies']],
   'proxy-behind': ['Look at its agent:', ['status', 'proxies']],
   'proxy-ahead': ['Apply the present fleet file:', ['status', 'proxies']],
   'proxy-silent': ['Start its agent:', ['status', 'proxies']],
@@ -70,6 +86,8 @@ const ADVICE = {
 };
 
 export const isSuffered = (problem) => SUFFERED.has(problem.kind);
+export const isDoubtful = (finding) => DOUBTFUL.has(finding.kind);
+export const hasAdvice = (finding) => finding.kind in ADVICE;
 
 // `name`: that of the only thing that the problem is about, if there is one.
 export function advice(kind, name) {
@@ -81,6 +99,13 @@ export function advice(kind, name) {
 // Names are those of users: in a shell they stay one word of text.
 const quoted = (word) => (/^[\w@%+:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
+// The one place where the page writes a command for a POSIX shell. A name that looks like an option follows `--`.
+export function shellLine(command, names = [], options = []) {
+  const isLikeOption = names.some((name) => name.startsWith('-'));
+  const rest = isLikeOption ? [...options, '--', ...names] : [...names, ...options];
+  return ['cfgserver', ...command, ...rest].map(quoted).join(' ');
+}
+
 // `cfgserver status` takes these words for views of the fleet, whatever else is called so.
 const VIEWS = ['hosts', 'pools', 'proxies', 'unused', 'one-copy', 'one-place'];
 
@@ -88,9 +113,7 @@ const VIEWS = ['hosts', 'pools', 'proxies', 'unused', 'one-copy', 'one-place'];
 export function commandLine(status, command, name) {
   if (command[0] === 'status' && VIEWS.includes(name)) return commandLine(status, ['status', '--full']);
   const node = status.nodes.find((one) => one.id === status.node)?.address;
-  const option = node ? ['--node', node] : [];
-  if (name?.startsWith('-')) return ['cfgserver', ...command, ...option, '--', name].map(quoted).join(' ');
-  return ['cfgserver', ...command, ...(name === undefined ? [] : [name]), ...option].map(quoted).join(' ');
+  return shellLine(command, name === undefined ? [] : [name], node ? ['--node', node] : []);
 }
 
 // Without TLS a browser gives scripts no clipboard, but it copies the selection.

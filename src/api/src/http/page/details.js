@@ -1,10 +1,12 @@
 // One group, one host, one pool, and what a search finds.
 
+import { shellLine } from './advice.js';
 import { h, link, missing, section, state, table } from './elements.js';
 import { drainProgress, hostTable, memory } from './fleet.js';
 import { history, timeline } from './history.js';
+import { proxiesOfPool } from './proxies.js';
 import { redisCluster } from './redis_clusters.js';
-import { HEALTH, count, hostOf, size, span } from './words.js';
+import { HEALTH, count, hostOf, lag, span } from './words.js';
 
 // So many of the changes at one mark of the strip are read.
 export const CHANGES_MAX = 500;
@@ -89,12 +91,11 @@ const part = (...content) => h('span', { class: 'part' }, content);
 // Rows are [key, instance, group]: the group only where they are of several.
 function instances(rows) {
   const hasGroups = rows.some(([, , group]) => group);
-  const lag = (row) =>
-    row['is-primary'] || row.state !== 'up' || row['behind-bytes'] === null
-      ? ''
-      : row['behind-bytes'] > 0
-        ? `${size(row['behind-bytes'])} behind`
-        : 'in sync';
+  const behind = (row) => {
+    if (row['behind-bytes'] === null) return '';
+    if (row.state === 'up' && !row.follows) return `not streaming, lag ${lag(row)}`;
+    return row['behind-bytes'] > 0 ? `lag ${lag(row)}` : row.state === 'up' && 'in sync';
+  };
   const fit = (row) => {
     if (row['is-primary'] || row.state !== 'up') return null;
     return row.unfit ? part(state('warn', 'cannot take over'), ` ${row.unfit}`) : part('could take over');
@@ -112,7 +113,7 @@ function instances(rows) {
     ],
     [
       part(row.state === 'down' ? state('bad', `down for ${span(row['down-ms'] ?? 0)}`) : state(...ANSWERS[row.state])),
-      lag(row) && part(lag(row)),
+      behind(row) && part(behind(row)),
       fit(row),
       row['last-error'] && part(h('span', { class: 'dim' }, `last error: ${row['last-error']}`)),
     ],
@@ -156,7 +157,7 @@ function plan(answer) {
   return [
     h('p', null, isRefused ? state('bad', 'not now') : state('good', 'yes, after a drain')),
     h('pre', null, plan.lines.join('\n')),
-    !isRefused && h('p', { class: 'dim' }, `To move its primaries away first: cfgserver drain ${plan.hosts.join(' ')} --for 1h`),
+    !isRefused && h('p', { class: 'dim' }, `To move its primaries away first: ${shellLine(['drain'], plan.hosts, ['--for', '1h'])}`),
   ];
 }
 
@@ -175,30 +176,10 @@ const groupTable = (key, list) =>
 
 export function pool(answers, now, name) {
   const answer = answers.get(about.pool(name));
-  const followed = (answers.get('v1/status')?.value?.proxies ?? []).flatMap((proxy) =>
-    proxy.pools.filter((own) => own.name === name).map((own) => [proxy, own]),
-  );
-  const behind = (own) =>
-    own['behind-ms'] > 0 ? state('warn', `behind for ${span(own['behind-ms'])}`) : state('good', 'follows');
   return [
     title('Pool', name),
     section('Groups', answer?.value ? groupTable('pool', answer.value) : missing(answer)),
-    followed.length > 0 &&
-      section(
-        'Proxies',
-        table(
-          'pool-proxies',
-          [['Proxy'], ['Version', 'number'], ['Requests/s', 'number'], ['State']],
-          followed.map(([proxy, own]) => [
-            `${proxy.address} ${proxy.node}`,
-            proxy.address,
-            own.version || '',
-            own['requests-per-second'] ?? '',
-            proxy.state === 'fails' ? state('bad', 'fails') : behind(own),
-          ]),
-          ROWS,
-        ),
-      ),
+    proxiesOfPool(answers.get('v1/status')?.value, name),
   ];
 }
 

@@ -1,6 +1,6 @@
 // One problem or note as a line, with links to what it is about.
 
-import { advice, commandLine, copyable, isSuffered } from './advice.js';
+import { advice, commandLine, copyable, hasAdvice, isSuffered, shellLine } from './advice.js';
 import { begin, fold, h, link } from './elements.js';
 import { hostOf } from './words.js';
 
@@ -9,6 +9,7 @@ const ABOUT = {
   'no-primary': 'attention',
   'one-copy': 'attention',
   unknown: 'attention',
+  'refuses-writes': 'group',
   'quorum-too-high': 'group',
   'refuses-orders': 'group',
   'failover-off': 'group',
@@ -69,23 +70,32 @@ function line(key, one, about, text) {
 // The names are here: no command has to be typed for them.
 const withoutLists = (text) => text.replace(/: cfgserver status (one-copy|one-place|GROUP)$/, '');
 
+// The text of a finding, and below it what to do. The text does not repeat the command.
+function withAdvice(status, one, about) {
+  const { words, command, name } = advice(one.kind, one.count === 1 && about.length === 1 ? about[0][0] : undefined);
+  const same = `: ${shellLine(command, name === undefined ? [] : [name])}`;
+  const more = h('a', { href: `manual/trouble#${one.kind}`, 'aria-label': `Manual on ${one.kind}` }, 'Manual');
+  return [
+    withoutLists(one.text.endsWith(same) ? one.text.slice(0, -same.length) : one.text),
+    h('p', { class: 'do' }, `${words} `, copyable(commandLine(status, command, name)), ' ', more),
+  ];
+}
+
 export function note(status, one) {
-  const key = `${one.kind} ${one.names?.[0] ?? one.text}`;
-  return h('li', { key }, line(key, one, subjects(status, one), withoutLists(one.text)));
+  const [key, about] = [`${one.kind} ${one.names?.[0] ?? one.text}`, subjects(status, one)];
+  const [text, remedy] = hasAdvice(one) ? withAdvice(status, one, about) : [withoutLists(one.text)];
+  return h('li', { key }, line(key, one, about, text), remedy);
 }
 
 export function problem(status, one) {
   const about = subjects(status, one);
   // There is one problem of each kind, but for certificates, keepers and joined pools.
   const key = `!${one.kind} ${/^(certificate|keeper-|joined-)/.test(one.kind) ? one.what + (one.names?.[0] ?? '') : ''}`;
-  const { words, command, name } = advice(one.kind, one.count === 1 && about.length === 1 ? about[0][0] : undefined);
-  const same = `: ${['cfgserver', ...command, name ?? []].flat().join(' ')}`;
-  const text = withoutLists(one.text.endsWith(same) ? one.text.slice(0, -same.length) : one.text);
-  const more = h('a', { href: `manual/trouble#${one.kind}`, 'aria-label': `Manual on ${one.kind}` }, 'Manual');
+  const [text, remedy] = withAdvice(status, one, about);
   return h(
     'li',
     { key, class: isSuffered(one) ? 'suffered' : 'served' },
     h('div', null, h('b', { class: 'mark' }, isSuffered(one) ? '!! ' : '! '), line(key, one, about, text)),
-    h('p', { class: 'do' }, `${words} `, copyable(commandLine(status, command, name)), ' ', more),
+    remedy,
   );
 }

@@ -4,8 +4,9 @@ import { begin, fold, h, link, missing, section, state, table, time } from './el
 import { note } from './findings.js';
 import { history } from './history.js';
 import { joined } from './joined.js';
+import { proxies } from './proxies.js';
 import { redisClusters } from './redis_clusters.js';
-import { count, hostOf, percent, size, span, utc } from './words.js';
+import { count, hostOf, lag, percent, size, span, utc } from './words.js';
 
 const ROWS = 10;
 
@@ -26,6 +27,7 @@ export function fleet(answers, now) {
       ),
     work(status, answers.get('v1/changes'), now),
     pools(status),
+    replicas(status),
     joined(status, now),
     redisClusters(status),
     regions(status),
@@ -131,6 +133,13 @@ function moving(groups) {
   return [h('ul', { class: 'findings' }, shown.map(row)), more];
 }
 
+const TWO_RATES = h(
+  'p',
+  { class: 'wide dim' },
+  'Requests from proxies are what their agents report. The load panel counts at the primaries, so it includes direct clients ',
+  'and the probes of the nodes, but no reads from replicas.',
+);
+
 function pools(status) {
   const others = status['without-pool'];
   const all = ['ok', 'one-copy', 'no-primary', 'unknown'].reduce((sum, name) => sum + others[name], 0);
@@ -160,9 +169,10 @@ function pools(status) {
     ['No primary', 'number'],
     ['Unknown', 'number wide'],
     ['Proxies', 'number'],
-    ['Requests/s', 'number wide'],
+    ['Requests/s from proxies', 'number wide'],
   ];
-  return section('Pools', table('pools', columns, rows, ROWS, status['left-out'].pools));
+  const hasRates = status.pools.some((pool) => pool['requests-per-second'] !== undefined);
+  return section('Pools', table('pools', columns, rows, ROWS, status['left-out'].pools), hasRates && TWO_RATES);
 }
 
 function numbers(groups) {
@@ -189,7 +199,7 @@ function regions(status) {
     region.furthest === ''
       ? ''
       : [link('group', region.furthest), ` ${size(region['behind-bytes'])}, ${span(region['behind-ms'])}`],
-    region.elsewhere === 0 ? '' : ready(region),
+    ready(region),
     region['nodes-up'] < region.nodes ? state('bad', `${region['nodes-up']} of ${region.nodes}`) : region.nodes,
   ]);
   if (rows.length === 0) return null;
@@ -205,8 +215,11 @@ function regions(status) {
 }
 
 function ready(region) {
-  const text = `${region.ready} of ${count(region.elsewhere, 'group')}`;
-  return state(region.ready < region.elsewhere ? 'warn' : 'good', text);
+  const lacking = region['without-replica'] ?? 0;
+  const all = region.elsewhere + lacking;
+  if (all === 0) return '';
+  const text = `${region.ready} of ${count(all, 'group')}`;
+  return [state(region.ready < all ? 'warn' : 'good', text), lacking > 0 && `; ${lacking} without a replica there`];
 }
 
 function zones(status) {
@@ -264,29 +277,25 @@ export function hostTable(key, hosts, leftOut) {
 
 const hosts = (status) => status.hosts.length > 0 && section('Hosts', hostTable('hosts', status.hosts, status['left-out'].hosts));
 
-function proxies(status) {
-  if (!status.proxies)
-    return section(
-      'Proxies',
-      h('p', { class: 'dim' }, 'Not shown: only a leader knows them, and the user may need a permission.'),
-    );
-  if (status.proxies.length === 0) return section('Proxies', h('p', { class: 'dim' }, 'None is known.'));
-  const version = (pool) => [link('pool', pool.name), pool.version > 0 && ` ${pool.version}`, ' '];
-  const rows = status.proxies.map((proxy) => {
-    const behind = Math.max(0, ...proxy.pools.map((pool) => pool['behind-ms']));
-    const level = proxy.state === 'fails' ? 'bad' : behind > 0 ? 'warn' : 'good';
-    const reported = proxy.state === 'connected' ? '' : `${span(proxy['silent-ms'])} ago`;
-    return [
-      `${proxy.address} ${proxy.node}`,
-      proxy.address,
-      proxy.kind,
-      proxy.pools.map(version),
-      state(level, proxy.state, behind > 0 && `, behind for ${span(behind)}`),
-      reported,
-    ];
-  });
-  const columns = [['Proxy', 'address'], ['Kind', 'wide'], ['Pools and their versions'], ['State'], ['Reported', 'wide']];
-  return section('Proxies', table('proxies', columns, rows, ROWS));
+const REPLICATION = {
+  down: ['bad', 'down'],
+  disconnected: ['bad', 'disconnected'],
+  syncing: ['warn', 'full resync'],
+  unknown: ['warn', 'unknown'],
+  streaming: ['good', 'streaming'],
+};
+
+function replicas(status) {
+  const read = new Set((status.proxies ?? []).flatMap((proxy) => proxy.reads ?? []));
+  const rows = (status.replicas ?? []).map((row) => [
+    `${row.group} ${row.address}`,
+    link('host', hostOf(row.address), row.address),
+    link('group', row.group),
+    lag(row),
+    [state(...REPLICATION[row.state]), read.has(row.address) && ', in a read pool'],
+  ]);
+  const columns = [['Replica', 'address'], ['Group'], ['Lag', 'number'], ['State']];
+  return rows.length > 0 && section('Replicas by lag', table('replicas', columns, rows, ROWS, status['left-out'].replicas));
 }
 
 // The page of another node, if it listens at the same port as this one.

@@ -1,6 +1,7 @@
-// The band at the top. Red: clients suffer, or nothing is known. Amber: all are served, and something needs attention.
+// The band at the top. Red: clients suffer, or nothing is known. Amber: something needs attention, and no client is
+// known to suffer.
 
-import { isSuffered } from './advice.js';
+import { isDoubtful, isSuffered } from './advice.js';
 import { answers, contact, map, now, waitedFor } from './node.js';
 import { clockTime, count, span } from './words.js';
 
@@ -31,13 +32,14 @@ export function headline() {
   const cluster = status.cluster ? `cluster ${status.cluster.slice(0, 8)}` : 'no cluster';
   const up = status.nodes.filter((node) => !node.down).length;
   const source = `${cluster}, ${up} of ${status.nodes.length} nodes up, ${clockTime(map.source['time-ms'])}`;
-  if (status.health === 'ok') return { level: 'ok', words: 'OK: nothing needs attention', line: source };
+  const unseen = status.proxies ? '' : '; the state of proxies is not known';
+  if (status.health === 'ok') return { level: 'ok', words: 'OK: nothing needs attention', line: source + unseen };
   const briefs = firstBriefs(status.problems, 2);
-  const [title, line] = [`DEGRADED: ${briefs}`, `DEGRADED: ${briefs}; ${source}`];
+  const [title, line] = [`DEGRADED: ${briefs}`, `DEGRADED: ${briefs}; ${source}${unseen}`];
   const suffered = status.problems.filter(isSuffered);
   if (suffered.length > 0) return { level: 'bad', words: suffering(status, suffered), line, title };
-  const isUnsure = status.problems.some(({ kind }) => kind === 'unknown' || kind === 'cluster-node-unknown');
-  return { level: 'warn', words: isUnsure ? 'Not all is known' : 'All clients are served', line, title };
+  const isUnsure = !status.proxies || [...status.problems, ...status.notes].some(isDoubtful);
+  return { level: 'warn', words: isUnsure ? 'Clients may be affected' : 'All clients are served', line, title };
 }
 
 function firstBriefs(problems, few) {
@@ -45,12 +47,15 @@ function firstBriefs(problems, few) {
   return briefs.slice(0, few).join(', ') + (briefs.length > few ? `, ${briefs.length - few} more` : '');
 }
 
+// `shop-s1 is down, 2 groups refuse writes`
 function suffering(status, suffered) {
-  const unwritten = suffered.filter(({ kind }) => kind === 'no-primary' || kind === 'refuses-writes');
-  if (unwritten.length === 0) return firstBriefs(suffered, 1);
-  const groups = unwritten.reduce((sum, problem) => sum + problem.count, 0);
-  const name = unwritten[0].names?.[0] ?? status.attention[0]?.name;
-  return `${groups === 1 && name ? name : count(groups, 'group')} cannot be written`;
+  const inWords = ({ kind, count: number, names, brief }) => {
+    const verbs = { 'no-primary': ['is down', 'are down'], 'refuses-writes': ['refuses writes', 'refuse writes'] }[kind];
+    if (!verbs) return { brief };
+    const name = number === 1 ? (names?.[0] ?? status.attention[0]?.name) : undefined;
+    return { brief: `${name ?? count(number, 'group')} ${verbs[Number(number > 1)]}` };
+  };
+  return firstBriefs(suffered.map(inWords), 2);
 }
 
 function withoutAnswer(at, trouble) {

@@ -64,7 +64,7 @@ const requests = (load) => `${short(load['requests-per-second'])}/s`;
 
 export const poolRows = (pools) =>
   rows(
-    'Pools: requests, memory, the fullest server',
+    'Pools: requests at the primaries, memory, fullest server',
     pools.map(({ fullest, ...pool }) =>
       h(
         'li',

@@ -83,7 +83,7 @@ function view() {
 function needs() {
   const { kind, name } = view();
   const ofAll = [often('v1/changes'), load('fleet'), stripNeed(answers, map, now())];
-  return [statusNeed(Boolean(VIEWS[kind].hasAllRows) || wantsMoreOf(['hosts', 'pools'])), ...VIEWS[kind].needs(name), ...ofAll];
+  return [statusNeed(Boolean(VIEWS[kind].hasAllRows) || wantsMoreOf(['hosts', 'pools', 'replicas'])), ...VIEWS[kind].needs(name), ...ofAll];
 }
 
 function showMap() {
@@ -161,7 +161,6 @@ addEventListener('hashchange', () => {
   if (!isTyping || view().kind !== 'find') showSearch();
   renew();
   if (!isTyping) at(view().kind === 'fleet' ? 'main' : 'panel').focus({ preventScroll: true });
-  at('panel').scrollTop = 0;
   scrollTo(0, positions.get(hash) ?? 0);
 });
 

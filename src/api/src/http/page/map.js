@@ -4,8 +4,9 @@
 import { h, link, room, update } from './elements.js';
 import { drawBox, forms, sideOf, sign } from './map_cells.js';
 import { arrange, fit } from './map_layout.js';
-import { copies, traces } from './map_lines.js';
+import { aroundNames, copies, traces } from './map_lines.js';
 import { STATE_WORDS, leads } from './map_model.js';
+import { proxyConditions } from './proxies.js';
 import { address, count } from './words.js';
 
 // These follow console.css: the width up to which parts stand one below the other, and what is around the map.
@@ -49,17 +50,15 @@ const chip = ({ text, isBad, title, keeper = null }) =>
   h('span', { class: isBad ? 'chip bad' : 'chip', title, 'data-keeper': keeper }, text);
 
 function proxyChips(status) {
-  const serves = (proxy) => ['runs', 'connected', 'waits'].includes(proxy.state);
-  const isBad = (proxy) => !serves(proxy) || proxy.pools.some((pool) => pool['behind-ms'] > 10_000);
-  const all = status?.proxies ?? [];
-  const shown = all.length <= PROXIES_SHOWN ? all : all.filter(isBad).slice(0, PROXIES_SHOWN);
-  const word = (proxy) => (serves(proxy) ? 'behind' : proxy.state);
-  const chips = shown.map((proxy) => ({
-    text: isBad(proxy) ? `${proxy.address} ${word(proxy)}` : proxy.address,
-    isBad: isBad(proxy),
-    title: proxy.kind,
-  }));
-  return all.length > 0 ? { count: all.length, chips } : null;
+  if (!status?.proxies?.length) return null;
+  const condition = proxyConditions(status);
+  const all = status.proxies.map((proxy) => {
+    const [level, words] = condition(proxy);
+    const isBad = level === 'bad';
+    // Without the time, which would have the map drawn again with every reply.
+    return { text: isBad ? `${proxy.address} ${words.replace(/.*(behind) for .*/, '$1')}` : proxy.address, isBad, title: proxy.kind };
+  });
+  return { count: all.length, chips: all.length <= PROXIES_SHOWN ? all : all.filter(({ isBad }) => isBad).slice(0, PROXIES_SHOWN) };
 }
 
 /** @param {Choice} choice */
@@ -213,6 +212,19 @@ function areasOnScreen(map) {
   };
 }
 
+// Where the map has text: the names of regions, zones, hosts and cells.
+function namesOnScreen() {
+  const [origin, range, found] = [frame.getBoundingClientRect(), document.createRange(), []];
+  const texts = document.createTreeWalker(places.querySelector('.regions'), NodeFilter.SHOW_TEXT);
+  while (texts.nextNode()) {
+    if (texts.currentNode.data.trim() === '') continue;
+    range.selectNode(texts.currentNode);
+    const { x, y, width, height } = range.getBoundingClientRect();
+    found.push({ x: x - origin.x, y: y - origin.y, width, height });
+  }
+  return found;
+}
+
 function drawLines(map, names, isPhone) {
   // On a phone lines would cross the whole page: only those of what is chosen are drawn.
   const moves = names ? map.moves.filter((move) => names.has(move.name)) : isPhone ? [] : map.moves;
@@ -225,5 +237,6 @@ function drawLines(map, names, isPhone) {
   };
   const place = (cell) => [stateOf(cell), areas.cell(cell).x, areas.cell(cell).y];
   const inFront = !drawn.layout.isNamed && forms(cells.map(place), sideOf(drawn.layout.step));
-  update(lines, [h('g', null, inFront, names?.size === 1 && copies(cells, areas), traces(map, moves, areas))]);
+  drawn.clip ??= aroundNames(namesOnScreen());
+  update(lines, [drawn.clip, h('g', null, inFront, names?.size === 1 && copies(cells, areas), traces(map, moves, areas))]);
 }

@@ -42,10 +42,17 @@ function arrow(source, target, kinds, text) {
   return h(
     'g',
     { class: kinds },
-    h('path', { class: 'line', d: `M${start}Q${bend} ${end}` }),
+    h('path', { class: 'line', 'clip-path': 'url(#around-names)', d: `M${start}Q${bend} ${end}` }),
     h('path', { class: 'head', d: `M${end}L${barb(0.42)}L${barb(-0.42)}z` }),
     text && h('text', { x: top[0], y: top[1] }, text),
   );
+}
+
+// The whole map with a hole for each name: lines pass behind names.
+export function aroundNames(names) {
+  const hole = ({ x, y, width, height }) => `M${x - 1} ${y}h${width + 2}v${height}h${-width - 2}z`;
+  const d = `M-1e4 -1e4H1e5V1e5H-1e4z${names.map(hole).join('')}`;
+  return h('clipPath', { key: 'clip', id: 'around-names' }, h('path', { d, 'clip-rule': 'evenodd' }));
 }
 
 function grouped(moves, keyOf) {

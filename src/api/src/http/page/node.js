@@ -29,9 +29,18 @@ export const contact = {
 };
 
 const root = location.origin + location.pathname;
+const headers = loginInAddress();
 const sleepers = new Set();
 // The requests besides that for the map which are not answered yet, and when each went out.
 const asked = new Map();
+
+// The page itself needs no login, so a browser never uses that of `http://user:password@host/`. `location` hides it.
+function loginInAddress() {
+  const { username, password } = new URL(document.URL);
+  if (!username && !password) return {};
+  const bytes = `${username}:${password}`.replace(/%([\da-f]{2})/gi, (_, code) => String.fromCharCode(parseInt(code, 16)));
+  return { Authorization: `Basic ${btoa(bytes)}` };
+}
 
 // By the clock of the node: that of the browser may be wrong.
 export const now = () => (map.source ? map.source['time-ms'] + performance.now() - contact.answeredAt : Date.now());
@@ -67,7 +76,7 @@ async function receive(path) {
   };
   try {
     extend();
-    const response = await fetch(root + path, { signal: limit.signal, cache: 'no-store' });
+    const response = await fetch(root + path, { signal: limit.signal, cache: 'no-store', headers });
     const parts = response.body.pipeThrough(new TextDecoderStream()).getReader();
     let text = '';
     for (;;) {
@@ -82,6 +91,13 @@ async function receive(path) {
   }
 }
 
+// A refusal for lack of a permission names the rule that `ACL SETUSER` needs.
+function inWords(error) {
+  if (!error.startsWith('NOPERM')) return error;
+  const [, command] = /'([^']+)' command/.exec(error) ?? [];
+  return command ? `this user lacks the permission +${command}` : 'this user lacks a permission';
+}
+
 async function ask(path) {
   const { response, text } = await receive(path);
   let value;
@@ -92,7 +108,7 @@ async function ask(path) {
   }
   return response.ok && !value.error
     ? { value, status: response.status }
-    : { error: value.error ?? `HTTP ${response.status}`, status: response.status };
+    : { error: inWords(value.error ?? `HTTP ${response.status}`), status: response.status };
 }
 
 async function askForMap() {

@@ -113,6 +113,7 @@ function pool({ answers, name }) {
   const [shown, ...more] = begin('panel-pool', groups, ROWS);
   return [
     head('Pool', name),
+    h('p', { class: 'dim' }, 'At its primaries, from all clients'),
     numbers(answer),
     uneven && h('p', null, h('b', null, uneven)),
     groups.length > 0 && sizes(groups),

@@ -79,6 +79,10 @@ export function size(bytes) {
   return `${unit > 1 && number < 100 ? number.toFixed(1) : Math.floor(number)} ${name}`;
 }
 
+// The replication lag in a row of the node: `12.0 MiB, 20 s`. Empty if unknown.
+export const lag = ({ 'behind-bytes': bytes, 'behind-ms': ms }) =>
+  bytes === null ? '' : size(bytes) + (ms > 0 ? `, ${span(ms)}` : '');
+
 export const percent = (part, whole) => (whole > 0 ? Math.floor((part * 100) / whole) : 0);
 
 // `1 host`, `20 hosts`, `2 proxies`

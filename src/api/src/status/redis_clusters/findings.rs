@@ -2,7 +2,7 @@
 
 use cfgserver_leader::planned_work::STUCK_AFTER_MS;
 use cfgserver_model::macros::named_enum;
-use cfgserver_model::text::{count, format_duration};
+use cfgserver_model::text::{count, format_duration, shell};
 use cfgserver_model::{
     ClusterNodeId, ClusterSettings, DurationMs, GroupMode, NodeReachability, ObservedClusterNode, ShardNumber,
 };
@@ -102,12 +102,14 @@ impl Findings<'_> {
         let is_silent = |node: &ObservedClusterNode| node.unreachable_ms().is_some_and(|ms| ms >= ALL_SILENT_MS);
         if picture.nodes.values().all(is_silent) {
             let text = format!(
-                "are silent: start them. If they have new addresses: cfgserver redis-cluster takeover {name} --at HOST:PORT,..."
+                "are silent: start them. If they have new addresses: cfgserver redis-cluster takeover {}",
+                shell::operand_with(name, "--at HOST:PORT,...")
             );
             self.problem(Problem::NoMajority, "no node answers", "all nodes".to_owned(), text);
         } else if let Some(first) = lost.first() {
             let text = format!(
-                "answer at other addresses than their neighbours know, such as {first}: cfgserver redis-cluster takeover {name}"
+                "answer at other addresses than their neighbours know, such as {first}: cfgserver redis-cluster takeover {}",
+                shell::operand(name)
             );
             self.problem(
                 Problem::NewAddresses,
@@ -122,7 +124,8 @@ impl Findings<'_> {
                 .count();
             let what = format!("{down} of {} primaries", picture.shards.len());
             let text = format!(
-                "are down, and the others cannot elect new ones: start them, or: cfgserver redis-cluster takeover {name}"
+                "are down, and the others cannot elect new ones: start them, or: cfgserver redis-cluster takeover {}",
+                shell::operand(name)
             );
             self.problem(Problem::NoMajority, "no majority", what, text);
         }

@@ -1,7 +1,7 @@
 //! Slot status of a Redis Cluster: uncovered, disputed, open and migrating slots, and the largest
 //! and hottest.
 
-use cfgserver_model::text::{count, format_duration, format_size_progress};
+use cfgserver_model::text::{count, format_duration, format_size_progress, shell};
 use cfgserver_model::{
     DurationMs, NotableSlots, ObservedClusterNode, RedisClusterSnapshot, SlotGoal, SlotWorkAbort, Slots,
 };
@@ -102,7 +102,10 @@ impl Findings<'_> {
         }
         if !disputed.is_empty() {
             let owners = having(&|node| !Slots::overlapping([&node.slots, &disputed]).is_empty());
-            let text = format!("disputed: claimed by {owners}: cfgserver redis-cluster close {name}");
+            let text = format!(
+                "disputed: claimed by {owners}: cfgserver redis-cluster close {}",
+                shell::operand(name)
+            );
             self.problem(Problem::Disputed, "slots are disputed", slots(&disputed), text);
         }
         if !open.is_empty() {
@@ -110,8 +113,9 @@ impl Findings<'_> {
             match picture.open_ms >= PASSING_MS {
                 true => {
                     let text = format!(
-                        "open for {} at {nodes}: a migration has not ended: cfgserver redis-cluster close {name}",
-                        format_duration(picture.open_ms)
+                        "open for {} at {nodes}: a migration has not ended: cfgserver redis-cluster close {}",
+                        format_duration(picture.open_ms),
+                        shell::operand(name)
                     );
                     self.problem(Problem::Open, "slots are open", slots(&open), text);
                 }
@@ -154,12 +158,15 @@ impl Findings<'_> {
         let Some(halted) = &cluster.work.halted else { return };
         let text = match halted.goal {
             SlotGoal::Close => halted.to_string(),
-            _ => format!("{halted}. To go on: cfgserver changes resume {name}"),
+            _ => format!("{halted}. To go on: cfgserver changes resume {}", shell::operand(name)),
         };
         match halted.end {
             SlotWorkAbort::Cancelled => self.note("cluster-change-cancelled", "slots".to_owned(), text),
             SlotWorkAbort::Failed(_) => {
-                let text = format!("{text}. To leave it so: cfgserver changes cancel {name}");
+                let text = format!(
+                    "{text}. To leave it so: cfgserver changes cancel {}",
+                    shell::operand(name)
+                );
                 self.problem(Problem::Halted, "a change was given up", "slots".to_owned(), text);
             }
         }

@@ -1,8 +1,8 @@
 //! Text tables, and the header line shared by all status views.
 
 use cfgserver_api::status::{MemoryUse, SnapshotOrigin};
-use cfgserver_model::Timestamp;
 use cfgserver_model::text::{data_size, format_duration, format_size_progress};
+use cfgserver_model::{DurationMs, Timestamp};
 
 use crate::tools::fleet_file::PlanDetail;
 
@@ -89,6 +89,15 @@ pub(super) fn memory(memory: &MemoryUse) -> String {
         (0, 0) => String::new(),
         (used, 0) => data_size(used),
         (used, limit) => format_size_progress(used, limit),
+    }
+}
+
+/// Formats replication lag, such as `12 MiB, 20 s`. Empty if unknown.
+pub(super) fn lag(bytes: Option<u64>, ms: Option<DurationMs>) -> String {
+    match (bytes, ms) {
+        (None, _) => String::new(),
+        (Some(bytes), None | Some(0)) => data_size(bytes),
+        (Some(bytes), Some(ms)) => format!("{}, {}", data_size(bytes), format_duration(ms)),
     }
 }
 

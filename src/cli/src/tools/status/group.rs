@@ -3,9 +3,9 @@
 use std::fmt::Write;
 
 use cfgserver_api::status::{GroupHealth, GroupStatus, InstanceRow, InstanceState, IsolatedPrimary};
-use cfgserver_model::text::{data_size, format_duration};
+use cfgserver_model::text::format_duration;
 
-use super::columns::{Column, ColumnAlign, head, memory, table, without_leader};
+use super::columns::{Column, ColumnAlign, head, lag, memory, table, without_leader};
 use super::show::health_label;
 use crate::tools::fleet_file::PlanDetail;
 
@@ -70,7 +70,7 @@ fn instances(rows: &[InstanceRow]) -> String {
         ("ZONE", ColumnAlign::Left, &|row| row.zone.clone()),
         ("ROLE", ColumnAlign::Left, &|row| role(row).to_owned()),
         ("BEHIND", ColumnAlign::Right, &|row| {
-            row.behind_bytes.map_or_else(String::new, data_size)
+            lag(row.behind_bytes, row.behind_ms)
         }),
         ("KEYS", ColumnAlign::Right, &|row| {
             if_up(row, row.keys.map_or_else(String::new, |keys| keys.to_string()))

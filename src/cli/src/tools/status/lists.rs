@@ -3,7 +3,7 @@
 use cfgserver_api::status::{GroupList, GroupRow, InstanceRow, Load, MemoryUse};
 use cfgserver_model::text::count;
 
-use super::columns::{Column, ColumnAlign, memory, table};
+use super::columns::{Column, ColumnAlign, lag, memory, table};
 use super::group::{role, state};
 use super::show::{ROWS_ALONE, health_label};
 use crate::tools::fleet_file::PlanDetail;
@@ -47,7 +47,7 @@ fn pool_load(list: &GroupList) -> String {
     let Some(load) = list.load else { return String::new() };
     let (requests, clients) = (load.requests_per_second, count(load.clients, "client"));
     let text = format!(
-        "\nload: {requests} requests/s, {clients}, memory {}\n",
+        "\nload at the primaries: {requests} requests/s, {clients}, memory {}\n",
         fullness(load.memory)
     );
     match list.uneven.as_str() {
@@ -80,6 +80,9 @@ pub(super) fn show_list(list: &GroupList, detail: PlanDetail) -> String {
         ("INSTANCE", ColumnAlign::Left, &|(_, row)| row.address.clone()),
         ("GROUP", ColumnAlign::Left, &|(group, _)| (*group).to_owned()),
         ("ROLE", ColumnAlign::Left, &|(_, row)| role(row).to_owned()),
+        ("BEHIND", ColumnAlign::Right, &|(_, row)| {
+            lag(row.behind_bytes, row.behind_ms)
+        }),
         ("STATE", ColumnAlign::Left, &|(_, row)| state(row)),
     ];
     table(columns, &instances, detail, ROWS_ALONE, "--full", list.left_out)

@@ -8,7 +8,7 @@ use cfgserver_model::text::closest;
 use super::StatusView;
 
 /// All views, for "did you mean".
-const VIEWS: [&str; 10] = [
+const VIEWS: [&str; 11] = [
     "groups",
     "hosts",
     "nodes",
@@ -17,6 +17,7 @@ const VIEWS: [&str; 10] = [
     "pools",
     "proxies",
     "regions",
+    "replicas",
     "unused",
     "zones",
 ];
@@ -28,6 +29,8 @@ pub(super) fn resolve(status: &FleetStatus, word: &str) -> Option<StatusView> {
         "nodes" => StatusView::Nodes,
         "regions" => StatusView::Regions,
         "zones" => StatusView::Zones,
+        // A pool, zone or region of this name wins.
+        "replicas" | "lag" => thing(status, word).unwrap_or(StatusView::Replicas),
         _ => return thing(status, word),
     };
     Some(view)

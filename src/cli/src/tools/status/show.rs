@@ -7,15 +7,16 @@ use std::fmt::Write;
 
 use cfgserver_api::status::{
     ColocatedGroupRow, Finding, FleetStatus, GroupCounts, GroupHealth, Health, HostRow, KEEPER_KIND_PREFIX, NodeRow,
-    PoolRow, ProxyRow, RegionRow, SinceApply, ZoneRow,
+    PoolRow, ProxyRow, RegionRow, ReplicaRow, ReplicationState, SinceApply, ZoneRow,
 };
 use cfgserver_client::terminal::unless_zero;
 use cfgserver_leader::planned_work::pause_notice;
-use cfgserver_model::Timestamp;
-use cfgserver_model::text::{count, count_are, data_size, day_and_time, format_duration};
+use cfgserver_model::text::{count, count_are, count_have, data_size, day_and_time, format_duration};
+use cfgserver_model::{DurationMs, Timestamp};
+use cfgserver_state::proxies::UnroutedRow;
 
 use super::StatusView;
-use super::columns::{Column, ColumnAlign, head, memory, table, without_leader};
+use super::columns::{Column, ColumnAlign, head, lag, memory, table, without_leader};
 use super::lists::{GroupLine, group_table};
 use super::redis_cluster::redis_clusters;
 use crate::tools::changes::joined_table;
@@ -31,6 +32,9 @@ const HEADLINE_PROBLEMS: usize = 2;
 const ROWS_AMONG_OTHERS: usize = 20;
 /// Maximum rows, without `--full`, of a table that is a view of its own.
 pub(super) const ROWS_ALONE: usize = 40;
+/// Replication lag from which the overview names a replica. Acknowledgements alone take a second.
+const NOTABLE_LAG_MS: DurationMs = 2_000;
+const NOTABLE_LAG_BYTES: u64 = 10 << 20;
 
 /// Formats the selected view of a fleet status, preceded by the header lines.
 pub fn show(status: &FleetStatus, about: &StatusView, detail: PlanDetail) -> String {
@@ -43,6 +47,7 @@ pub fn show(status: &FleetStatus, about: &StatusView, detail: PlanDetail) -> Str
         StatusView::Hosts => hosts(status, detail),
         StatusView::Pools => pools(status, detail, ROWS_ALONE, "--full"),
         StatusView::OneCopy => groups(status, detail),
+        StatusView::Replicas => replicas(status, detail),
         StatusView::OnePlace => one_place(status, detail),
         StatusView::Regions | StatusView::Region(_) => regions(status),
         StatusView::Proxies | StatusView::Proxy(_) => proxies(status, detail),
@@ -119,6 +124,7 @@ fn everything(status: &FleetStatus, detail: PlanDetail) -> String {
     let sections = [
         findings,
         groups,
+        highest_lag(status),
         // Without the leader, nothing is known of their relays.
         status
             .proxies
@@ -198,7 +204,7 @@ fn pools(status: &FleetStatus, detail: PlanDetail, rows_max: usize, more: &str) 
         ("PROXIES", ColumnAlign::Right, &|pool| {
             unless_zero(pool.proxies, |all| format!("{} of {all}", pool.proxies_following))
         }),
-        ("REQUESTS/S", ColumnAlign::Right, &|pool| {
+        ("PROXY REQUESTS/S", ColumnAlign::Right, &|pool| {
             requests(pool.requests_per_second)
         }),
     ];
@@ -277,7 +283,8 @@ fn proxies(status: &FleetStatus, detail: PlanDetail) -> String {
     let proxies = match &status.proxies {
         None if !status.source.is_current() => return "Only a leader knows the proxies.\n".to_owned(),
         None => {
-            return "The proxies are not known: the leader did not reply, or its version does not list them.\n"
+            return "The proxies are not known: the leader did not reply, its version does not list them, or this user \
+                    lacks the permission +cfg|proxies.\n"
                 .to_owned();
         }
         Some(proxies) if proxies.is_empty() => return "No proxy is known.\n".to_owned(),
@@ -310,7 +317,29 @@ fn proxies(status: &FleetStatus, detail: PlanDetail) -> String {
             }
         }),
     ];
-    table(columns, proxies, detail, ROWS_ALONE, "--full", 0)
+    table(columns, proxies, detail, ROWS_ALONE, "--full", 0) + &unrouted(proxies, detail)
+}
+
+/// Lists the servers that proxies do not route, those whose requests fail first.
+fn unrouted(proxies: &[ProxyRow], detail: PlanDetail) -> String {
+    type Line<'a> = (&'a ProxyRow, &'a UnroutedRow);
+    let rows = proxies
+        .iter()
+        .flat_map(|proxy| proxy.unrouted.iter().map(move |row| (proxy, row)));
+    let mut rows: Vec<Line<'_>> = rows.collect();
+    if rows.is_empty() {
+        return String::new();
+    }
+    rows.sort_by_key(|(_, row)| !row.fails);
+    let columns: &[Column<'_, Line<'_>>] = &[
+        ("PROXY", ColumnAlign::Left, &|(proxy, _)| proxy.address.clone()),
+        ("NOT ROUTED", ColumnAlign::Left, &|(_, row)| row.server.clone()),
+        ("ADDRESS", ColumnAlign::Left, &|(_, row)| row.address.clone()),
+        ("WHY", ColumnAlign::Left, &|(_, row)| {
+            row.why.clone() + if row.fails { ", requests fail" } else { "" }
+        }),
+    ];
+    format!("\n{}", table(columns, &rows, detail, ROWS_AMONG_OTHERS, "--full", 0))
 }
 
 fn groups(status: &FleetStatus, detail: PlanDetail) -> String {
@@ -319,6 +348,47 @@ fn groups(status: &FleetStatus, detail: PlanDetail) -> String {
     }
     let rows: Vec<GroupLine<'_>> = status.attention.iter().map(|row| (row, &[][..], None)).collect();
     group_table(&rows, detail, status.left_out.attention)
+}
+
+fn replicas(status: &FleetStatus, detail: PlanDetail) -> String {
+    if status.replicas.is_empty() {
+        return "No group has a replica, or the version of the node does not list them.\n".to_owned();
+    }
+    let columns: &[Column<'_, ReplicaRow>] = &[
+        ("REPLICA", ColumnAlign::Left, &|row| row.address.clone()),
+        ("GROUP", ColumnAlign::Left, &|row| row.group.clone()),
+        ("BEHIND", ColumnAlign::Right, &|row| {
+            lag(row.behind_bytes, row.behind_ms)
+        }),
+        ("STATE", ColumnAlign::Left, &|row| {
+            replication_label(row.state).to_owned()
+        }),
+    ];
+    let left_out = status.left_out.replicas;
+    table(columns, &status.replicas, detail, ROWS_ALONE, "--full", left_out)
+}
+
+fn replication_label(state: ReplicationState) -> &'static str {
+    match state {
+        ReplicationState::Down => "down",
+        ReplicationState::Disconnected => "disconnected",
+        ReplicationState::Syncing => "full resync",
+        ReplicationState::Unknown => "unknown",
+        ReplicationState::Streaming => "streaming",
+    }
+}
+
+/// Names the running replica with the highest lag, if that is notable. One that is down is a
+/// problem already.
+fn highest_lag(status: &FleetStatus) -> String {
+    let running = status.replicas.iter().filter(|row| row.state != ReplicationState::Down);
+    let notable =
+        running.filter(|row| row.behind_ms >= Some(NOTABLE_LAG_MS) || row.behind_bytes >= Some(NOTABLE_LAG_BYTES));
+    let Some(row) = notable.max_by_key(|row| (row.behind_ms, row.behind_bytes)) else {
+        return String::new();
+    };
+    let (lag, address, group) = (lag(row.behind_bytes, row.behind_ms), &row.address, &row.group);
+    format!("replication lag: up to {lag} ({address} of {group}): cfgserver status replicas\n")
 }
 
 fn one_place(status: &FleetStatus, detail: PlanDetail) -> String {
@@ -421,9 +491,21 @@ pub(super) fn regions(status: &FleetStatus) -> String {
     ];
     let mut text = table(columns, &status.regions, PlanDetail::Full, 1, "", 0);
     text.push('\n');
-    for region in status.regions.iter().filter(|region| region.elsewhere > 0) {
-        let all = count(region.elsewhere, "group");
-        _ = writeln!(text, "{} can take over {} of {all}.", name(region), region.ready);
+    for region in status
+        .regions
+        .iter()
+        .filter(|region| region.elsewhere + region.without_replica > 0)
+    {
+        let all = count(region.elsewhere + region.without_replica, "group");
+        let lacking = unless_zero(region.without_replica, |number| {
+            format!("; {} no replica there", count_have(number, "group"))
+        });
+        _ = writeln!(
+            text,
+            "{} can take over {} of {all}{lacking}.",
+            name(region),
+            region.ready
+        );
     }
     for region in status.regions.iter().filter(|region| region.away > 0) {
         let groups_are = count_are(region.away, "group");
