@@ -1,7 +1,10 @@
 //! Commands that the program prints: each asks the nodes that it asked itself, and works as it stands.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
 
+use cfgserver_model::text::shell;
 use cfgserver_test_support::{Lab, Node, SOON, cfgserver, program, shown, wait_for, wait_until};
 
 /// Runs the program without settings of the environment; the exit code and everything that it printed.
@@ -85,6 +88,43 @@ fn a_printed_command_asks_the_nodes_that_were_named() {
     });
     let (code, text) = paste(of("resume"));
     assert_eq!(code, 0, "{text}");
+}
+
+#[test]
+fn a_shell_passes_every_quoted_byte_on_unchanged() {
+    let names = (1..=u8::MAX).flat_map(|byte| [vec![byte], vec![byte, b'a'], vec![b'a', byte], vec![b'a', byte, b'1']]);
+    let names: Vec<Vec<u8>> = names.filter(|name| name[0] != b'-').collect();
+    let paths: Vec<&OsStr> = names.iter().map(|name| OsStr::from_bytes(name)).collect();
+    let command = format!(r"printf '%s\0' {}", shell::paths(&paths));
+    for program in ["sh", "bash"] {
+        let output = Command::new(program).args(["-c", &command]).output().unwrap();
+        let passed: Vec<&[u8]> = output.stdout.split(|byte| *byte == 0).collect();
+        assert_eq!(passed[..passed.len() - 1], names, "{program}");
+    }
+}
+
+#[test]
+fn an_offered_apply_works_whatever_the_file_is_called() {
+    let lab = Lab::bare();
+    let node = Node::alone(&lab);
+    let place = format!("127.0.0.1:{}", node.port);
+    let folder = tempfile::tempdir().unwrap();
+    let names: [&[u8]; 4] = [b"my fleet.toml", b"it's $HOME *.toml", b"-f.toml", b"fl\xf6te.toml"];
+    for (number, name) in names.map(OsStr::from_bytes).into_iter().enumerate() {
+        let file = format!("[zones]\na = [\"10.{number}.0.0/16\"]\n");
+        std::fs::write(folder.path().join(name), file).unwrap();
+        let offered = wait_for("a plan", SOON, || {
+            let mut plan = cfgserver();
+            plan.current_dir(&folder)
+                .args(["plan", "--node", &place, "--"])
+                .arg(name);
+            let (_, text) = shown(&plan.output().unwrap());
+            text.lines()
+                .find_map(|line| Some(line[line.find("cfgserver apply")?..].to_owned()))
+        });
+        let (code, text) = paste(&format!("cd {} && {offered} --yes", shell::path(&folder)));
+        assert_eq!(code, 0, "{offered}: {text}");
+    }
 }
 
 /// What the environment names, the same shell has.

@@ -10,6 +10,7 @@ use cfgserver_client::operator::Operator;
 use cfgserver_client::tls::{TlsOptions, certificate_pair};
 use cfgserver_io::tls::{AuthClients, Tls, TlsClient, TlsFiles};
 use cfgserver_model::HostPort;
+use cfgserver_model::text::shell;
 use clap::{Arg, Args, Command, CommandFactory};
 
 use crate::import::PrefixedEnv;
@@ -36,19 +37,19 @@ pub(super) struct NodesArgs {
 
 impl NodesArgs {
     /// Returns the options given on the command line, each with its value if it takes one.
-    fn given(&self) -> Vec<(&'static str, Option<String>)> {
+    fn given(&self) -> Vec<(&'static str, Option<OsString>)> {
         let nodes: Vec<String> = self.node.iter().map(ToString::to_string).collect();
-        let nodes = (!nodes.is_empty()).then(|| nodes.join(","));
-        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let nodes = (!nodes.is_empty()).then(|| nodes.join(",").into());
+        let path = |path: &Option<PathBuf>| path.clone().map(OsString::from);
         let tls = &self.tls;
         let valued = [
             (NODE, nodes),
-            ("node-user", self.node_user.clone()),
+            ("node-user", self.node_user.clone().map(OsString::from)),
             ("node-password-file", path(&self.node_password_file)),
             ("tls-ca-cert-file", path(&tls.tls_ca_cert_file)),
             ("tls-cert-file", path(&tls.tls_cert_file)),
             ("tls-key-file", path(&tls.tls_key_file)),
-            ("tls-name", tls.tls_name.clone()),
+            ("tls-name", tls.tls_name.clone().map(OsString::from)),
         ];
         let valued = valued.into_iter().filter(|(_, value)| value.is_some());
         let tls = tls.tls.then_some(("tls", None));
@@ -134,7 +135,7 @@ pub(super) fn invocation_with_nodes(
 /// Renders the given connection options in each subcommand's syntax, for use in suggested commands.
 /// Settings from the environment are left out, because every command reads them itself.
 fn typed_for(line: &NodesArgs) -> BTreeMap<String, String> {
-    fn add(found: &mut BTreeMap<String, String>, of: &Command, path: &str, given: &[(&str, Option<String>)]) {
+    fn add(found: &mut BTreeMap<String, String>, of: &Command, path: &str, given: &[(&str, Option<OsString>)]) {
         for command in of.get_subcommands() {
             let name = format!("{path}{}", command.get_name());
             add(found, command, &format!("{name} "), given);
@@ -152,15 +153,21 @@ fn typed_for(line: &NodesArgs) -> BTreeMap<String, String> {
 }
 
 /// Renders an option in the syntax of `command`. Returns `None` if the command has no such option.
-fn typed(command: &Command, (option, value): &(&str, Option<String>)) -> Option<String> {
+fn typed(command: &Command, (option, value): &(&str, Option<OsString>)) -> Option<String> {
     let (name, argument) = argument(command, option)?;
-    let value = value.as_deref().map(|value| match argument.get_value_delimiter() {
+    let flag = format!("--{name}");
+    let Some(value) = value else {
+        return Some(format!(" {flag}"));
+    };
+    let Some(value) = value.to_str() else {
+        return Some(format!(" {flag} {}", shell::path(value)));
+    };
+    let value = match argument.get_value_delimiter() {
         // It asks one node.
         None if *option == NODE => value.split(',').next().unwrap_or(value),
         _ => value,
-    });
-    let value = value.map(|value| format!(" {}", in_shell(value))).unwrap_or_default();
-    Some(format!(" --{name}{value}"))
+    };
+    Some(format!(" {}", shell::option(&flag, value)))
 }
 
 /// Finds the equivalent of `option` in `command`, and its name there: `import` also spells
@@ -175,15 +182,6 @@ fn argument<'a>(command: &'a Command, option: &str) -> Option<(String, &'a Arg)>
         let argument = command.get_arguments().find(is_it)?;
         Some((name, argument))
     })
-}
-
-/// Quotes an argument for the shell if necessary.
-fn in_shell(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:,@%+=".contains(letter);
-    match word.chars().all(is_plain) && !word.is_empty() {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
-    }
 }
 
 fn places(given: Vec<HostPort>, set: Option<String>) -> Result<(Vec<HostPort>, bool), UsageError> {

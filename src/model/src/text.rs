@@ -1,8 +1,9 @@
-//! Helpers for human-facing text: decoding of configuration files, formatting of quantities, and
-//! spelling suggestions.
+//! Helpers for human-facing text: decoding of configuration files, formatting of quantities,
+//! spelling suggestions, and quoting for shells.
 
 mod file;
 mod phrases;
+pub mod shell;
 mod spelling;
 
 pub use file::{NotUtf8, decode, diagnose_line, has_placeholder, read};

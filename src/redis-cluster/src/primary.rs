@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use cfgserver_failover::planner::blocker_after_catch_up;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::text::{data_size, until};
+use cfgserver_model::text::{data_size, shell, until};
 use cfgserver_model::{
     ClusterNodeId, ClusterNodeReport, ClusterWork, DurationMs, ObservedClusterNode, PromotionKind, ShardMove,
     ShardMoveBackoff, ShardNumber, Timestamp,
@@ -230,7 +230,8 @@ pub(super) fn reason_to_wait(
         let (why, name) = (&given_up.why, &input.cluster.name);
         let end = at(given_up.until.0 - input.times.log.0);
         return Some(ClusterDecision::Blocked(format!(
-            "the last move was given up ({why}): the next one waits {end}, or for cfgserver changes resume {name}"
+            "the last move was given up ({why}): the next one waits {end}, or for cfgserver changes resume {}",
+            shell::operand(name)
         )));
     }
     let ms = cooldown_ms(input, shard, replica);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::is_default;
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::text::count;
+use cfgserver_model::text::{count, shell};
 use cfgserver_state::State;
 use cfgserver_state::keepers::{JoinedReport, KeeperRow, StreamCheckReport};
 use serde::{Deserialize, Serialize};
@@ -110,7 +110,8 @@ impl JoinedRow {
         let (name, undecided) = (&self.name, &self.report.undecided);
         let (first, servers) = (undecided.first()?, count(undecided.len() as u64, "server"));
         Some(format!(
-            "no region is known to have all data of {servers} ({first}). Name the pool to replace: cfgserver joined {name} --fill POOL"
+            "no region is known to have all data of {servers} ({first}). Name the pool to replace: cfgserver joined {}",
+            shell::operand_with(name, "--fill POOL")
         ))
     }
 

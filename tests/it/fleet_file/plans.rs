@@ -9,7 +9,9 @@ use cfgserver_leader::fleet::{
 };
 use cfgserver_leader::planned_work::{JoinRequirements, JoiningInstanceInfo};
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::{Address, ClusterId, GroupName, InstanceInfo, Member, RunId, ServerRelease, Setting, Timestamp};
+use cfgserver_model::{
+    Address, AutoFailover, ClusterId, GroupName, InstanceInfo, Member, RunId, ServerRelease, Setting, Timestamp,
+};
 use cfgserver_state::proxies::AllowlistSupport;
 use cfgserver_state::{
     Command, CommandOutcome, DesiredMembers, Entry, FleetChange, LEVEL, MembersChange, PlannedWorkChange, State, apply,
@@ -86,6 +88,15 @@ impl Cluster {
         );
     }
 
+    /// Turns a group's failover off until a time that the state's clock has passed, and the wall clock has not.
+    pub(super) fn turn_failover_off_after_clock_jump(&mut self, group: &str) {
+        apply(&mut self.state, &Entry::new(Command::Noop, Timestamp(8 * 3_600_000)));
+        self.done(Command::Set {
+            name: GroupName::new(group).unwrap(),
+            settings: vec![Setting::Automatic(AutoFailover::OffUntil(Timestamp(3_600_000)))],
+        });
+    }
+
     pub(super) fn plan(&self, request: &FleetRequest) -> (FleetPlan, FleetChange) {
         let instances = request.fleet.groups.values().flat_map(|group| &group.instances);
         let seen: BTreeMap<Address, Result<InstanceInfo, QueryError>> =
@@ -103,6 +114,7 @@ impl Cluster {
                 seeds: &BTreeMap::new(),
                 joined: &BTreeMap::new(),
                 keepers: &[],
+                wall: Timestamp(1),
                 new_instances: &seen,
                 keys: &keys,
                 joining_instances: &newcomers,

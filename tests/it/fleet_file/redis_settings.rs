@@ -67,6 +67,20 @@ fn a_plan_says_which_instances_change_and_what_that_costs() {
     assert!(change.rollout.is_some());
 }
 
+#[test]
+fn a_group_whose_failover_is_off_is_left_alone_after_a_clock_jump() {
+    let mut cluster = Cluster::new();
+    cluster.apply(&fleet("noeviction"));
+    answered(&mut cluster, 0);
+    cluster.turn_failover_off_after_clock_jump("orders-1");
+    let (plan, _) = cluster.plan(&request(&fleet("allkeys-lru")));
+    let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
+    assert!(
+        text.contains("2 instances are left alone: its failover is switched off"),
+        "{text}"
+    );
+}
+
 /// After a power cut, they are not back yet.
 #[test]
 fn instances_that_do_not_reply_get_new_settings_too() {

@@ -194,6 +194,15 @@ fn everything_that_speaks_against_a_split_is_said_at_once() {
 }
 
 #[test]
+fn a_group_whose_failover_is_off_is_not_split_after_a_clock_jump() {
+    let mut cluster = cluster();
+    cluster.turn_failover_off_after_clock_jump("p-s1");
+    let (code, text) = cluster.refusal(&request(&fleet("modula", &[S1, S2, NEW1, NEW2])));
+    assert_eq!(code, "CANNOTSPLIT");
+    assert!(text.contains("failover of the group is off"), "{text}");
+}
+
+#[test]
 fn a_group_of_one_instance_cannot_keep_its_half() {
     let mut cluster = Cluster::new();
     let single = ("s1", "instances = [\"10.1.0.1:1\"]");

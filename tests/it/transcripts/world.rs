@@ -618,6 +618,7 @@ impl TranscriptNode {
             seeds: &BTreeMap::new(),
             joined: &BTreeMap::new(),
             keepers: &[],
+            wall: self.wall,
             new_instances: &BTreeMap::new(),
             keys: &|_| None,
             joining_instances: &BTreeMap::new(),

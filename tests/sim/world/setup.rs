@@ -110,6 +110,7 @@ fn apply_first(state: &State, request: &str) -> Command {
         seeds: &BTreeMap::new(),
         joined: &BTreeMap::new(),
         keepers: &[],
+        wall: state.header().now,
         new_instances: &BTreeMap::new(),
         keys: &|_| None,
         joining_instances: &JoiningInstances::new(),

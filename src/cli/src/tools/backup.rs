@@ -22,7 +22,7 @@ use cfgserver_io::secret::Secret;
 use cfgserver_io::{complain, random};
 use cfgserver_model::NodeId;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::text::count;
+use cfgserver_model::text::{count, shell};
 use cfgserver_raft::consensus::{self, Survivor};
 use cfgserver_raft::storage::RocksStore;
 use cfgserver_state::backup::Backup;
@@ -119,14 +119,15 @@ pub fn restore(path: &Path, key: Option<&Secret>, dir: &Path, id: NodeId, by: &O
     let of_root = match is_owned_by_root(dir) {
         true => format!(
             "It belongs to root. If the node runs as another user: chown -R USER {}\n",
-            dir.display()
+            shell::path(dir)
         ),
         false => String::new(),
     };
     say(&format!(
-        "{described}\n{} has it now. Start the node with --data-dir {0} --node-id {id}; it is a cluster of one, and planned work is \
+        "{described}\n{} has it now. Start the node with --data-dir {} --node-id {id}; it is a cluster of one, and planned work is \
          paused.\nNever start a node of the former cluster with its old data again.\n{of_root}",
-        dir.display()
+        dir.display(),
+        shell::path(dir)
     ));
     Ok(EXIT_OK)
 }

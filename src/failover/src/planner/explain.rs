@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::text::format_loss;
+use cfgserver_model::text::{format_loss, shell};
 use cfgserver_model::{
     AbortedFailover, Address, DurationMs, Failover, FailoverAbortReason, FailoverStage, Instant, LostWrites, NodeId,
     ReconfStep, Role, Switch, UnmanagedReason, Verdict,
@@ -252,7 +252,11 @@ fn lost_writes(input: &PlannerInput<'_>, known: &LostWrites) -> String {
     let since = span(ago(input, known.at.0));
     let saved = known.saved.as_ref();
     let saved = saved.map_or_else(String::new, |saved| {
-        format!(", saved on node {}: cfgserver lost {}", saved.node, input.group.name)
+        format!(
+            ", saved on node {}: cfgserver lost {}",
+            saved.node,
+            shell::operand(&input.group.name)
+        )
     });
     if let Some(kept) = &known.kept {
         let (loss, instance) = (format_loss(&known.loss), known.instance);

@@ -158,6 +158,7 @@ fn make_plan(
         joined: &replies.joined,
         keepers: &keepers,
         instance: &instance,
+        wall: context.times().wall,
     };
     fleet::plan(state, request, &around)
 }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cfgserver_model::text::shell;
 use cfgserver_model::{Address, GroupName, ValueChange};
 use cfgserver_state::{AppliedFile, BEGUN_SPLITS_LEVEL};
 
@@ -55,7 +56,7 @@ pub(super) fn leave_alone(draft: &mut FleetPlanDraft<'_>) -> BTreeMap<GroupName,
 pub fn discard_options(holding: &[Address]) -> String {
     holding
         .iter()
-        .map(|address| format!(" --discard-data {address}"))
+        .map(|address| format!(" {}", shell::option("--discard-data", address)))
         .collect()
 }
 

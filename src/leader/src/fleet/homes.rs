@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use cfgserver_model::pools::Pool;
-use cfgserver_model::text::count_with_verb;
+use cfgserver_model::text::{count_with_verb, shell};
 use cfgserver_state::{Regions, State};
 
 use super::RefusalCode;
@@ -64,7 +64,8 @@ fn away(state: &State, regions: Regions<'_>, pool: &Pool) -> Vec<String> {
             ["has its primary", "have their primaries"],
         );
         lines.push(format!(
-            "Pool {name}: {groups_have} outside {home}. This moves none: cfgserver region home --pool {name}"
+            "Pool {name}: {groups_have} outside {home}. This moves none: cfgserver region home {}",
+            shell::option("--pool", name)
         ));
     }
     if !cannot.is_empty() {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cfgserver_model::pools::SplitStage;
+use cfgserver_model::text::shell;
 use cfgserver_model::{Address, Group, ValueChange};
 use cfgserver_state::{AppliedGroup, State};
 
@@ -159,7 +160,10 @@ fn change(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &BTreeSet<Address
         Err(MembershipBlockers { mut lines, with_keys }) => {
             lines.push("Correct the address or the instance.".to_owned());
             if let Some(address) = with_keys.first() {
-                lines.push(format!("To delete the data of an instance: --discard-data {address}"));
+                lines.push(format!(
+                    "To delete the data of an instance: {}",
+                    shell::option("--discard-data", address)
+                ));
             }
             draft.refuse(RefusalCode::CannotJoin, &[&"groups", &group.name], lines);
         }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_failover::detection::{keys_per_database, parse_info};
 use cfgserver_model::pools::{JoinedPair, Pool, PoolConfig, PoolName, PoolServer};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::text::{count, data_size};
+use cfgserver_model::text::{count, data_size, shell};
 use cfgserver_model::{Address, Group, GroupName, InstanceConnectInfo, InstanceInfo};
 use cfgserver_relay::has_expired_events;
 use cfgserver_state::keepers::EXAMPLES_MAX;
@@ -381,7 +381,9 @@ fn check_new(
         ([_, true], _) | (_, [_, false]) => Some(1),
         _ => {
             reasons.push(format!(
-                "both pools have keys. Name the one whose keys are replaced: --fill {other} or --fill {one}"
+                "both pools have keys. Name the one whose keys are replaced: {} or {}",
+                shell::option("--fill", other),
+                shell::option("--fill", one)
             ));
             None
         }
@@ -420,8 +422,8 @@ fn warnings(
     fill: Option<usize>,
 ) -> Vec<String> {
     let mut lines = vec![format!(
-        "Joined {name}: a lock can be held in both regions, and a queue can lose or repeat an element: cfgserver joined {} --check counts such commands.",
-        sides[fill.map_or(0, |fill| 1 - fill)].0.name
+        "Joined {name}: a lock can be held in both regions, and a queue can lose or repeat an element: cfgserver joined {} counts such commands.",
+        shell::operand_with(&sides[fill.map_or(0, |fill| 1 - fill)].0.name, "--check")
     )];
     let mut warn = |is: &dyn Fn(&JoinedInstance) -> bool, text: &str| {
         let which = abbreviate_names(

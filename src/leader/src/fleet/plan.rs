@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use cfgserver_failover::detection::QueryError;
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
 use cfgserver_model::{
-    Address, Author, Group, GroupMode, GroupName, InstanceInfo, RedisClusterName, Revision, ValueChange,
+    Address, Author, Group, GroupMode, GroupName, InstanceInfo, RedisClusterName, Revision, Timestamp, ValueChange,
 };
 use cfgserver_state::proxies::AllowlistSupport;
 use cfgserver_state::{AppliedFile, FleetChange, ObjectKind, State};
@@ -61,6 +61,8 @@ pub struct FleetPlanInput<'a> {
     pub keepers: &'a [Address],
     /// Returns the observations of an instance of an existing group.
     pub instance: &'a dyn Fn(&Group, Address) -> InstancePlanInfo,
+    /// Wall-clock time, by which `failover until` ends. The state's clock may be far ahead of it.
+    pub wall: Timestamp,
 }
 
 /// The plan of an `apply`, for both display and JSON output.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use cfgserver_model::pools::{self, Pool, PoolConfig, PoolName, PoolServer, ServerName};
 use cfgserver_model::ring::{self, KeyFraction};
-use cfgserver_model::text::closest;
+use cfgserver_model::text::{closest, shell};
 use cfgserver_model::{GroupName, ValueChange};
 use cfgserver_state::PoolChange;
 
@@ -126,7 +126,10 @@ fn refuse_older(draft: &mut FleetPlanDraft<'_>, pool: &Pool, proxies: &[String])
         format!(
             "proxy {first}{more} {verb} a later ring of pool {name} than the backup has from which the cluster was restored."
         ),
-        format!("If this is the present file, and has that ring: --allow-key-moves {name}"),
+        format!(
+            "If this is the present file, and has that ring: {}",
+            shell::option("--allow-key-moves", name)
+        ),
     ];
     draft.refuse(RefusalCode::MovesKeys, &[&"pools", name], lines);
 }
@@ -251,9 +254,13 @@ fn refuse_moves(draft: &mut FleetPlanDraft<'_>, pool: &Pool, config: &PoolConfig
     }
     lines.push(advice.to_owned());
     lines.push(format!(
-        "To give the pool more servers that take their keys along: cfgserver split {name}"
+        "To give the pool more servers that take their keys along: cfgserver split {}",
+        shell::operand(name)
     ));
-    lines.push(format!("If the keys may be lost (a cache): --allow-key-moves {name}"));
+    lines.push(format!(
+        "If the keys may be lost (a cache): {}",
+        shell::option("--allow-key-moves", name)
+    ));
     match server {
         Some(server) => draft.refuse(RefusalCode::MovesKeys, &[&"pools", name, &server], lines),
         None => draft.refuse(RefusalCode::MovesKeys, &[&"pools", name], lines),

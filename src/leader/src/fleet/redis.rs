@@ -7,7 +7,7 @@ use cfgserver_model::redis_settings::{
     self, DISRUPTIVE_SETTINGS, RedisSetting, SettingDisruption, SettingSideEffect, disruptions, info_of_new_group,
     new_disruptions,
 };
-use cfgserver_model::text::{count, count_are, count_with_verb};
+use cfgserver_model::text::{count, count_are, count_with_verb, shell};
 use cfgserver_model::{Address, Group, GroupName, SettingOverrides, ValueChange};
 use cfgserver_state::{RolloutOptions, SettingSource, State};
 
@@ -242,9 +242,7 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>, after: &State) {
                 minded.note_memory(&facts, seen, &values, differences.iter().map(|one| one.setting));
             }
             minded.note_stops(group, new_disruptions(&stopped, &stops));
-            if let RolloutPermit::Refused(reason) =
-                permit_for_group(group, facts.foreign_sentinel, draft.state.header().now)
-            {
+            if let RolloutPermit::Refused(reason) = permit_for_group(group, facts.foreign_sentinel, draft.input.wall) {
                 *minded.left_alone.entry(reason).or_default() += 1;
             }
             note_changes(&mut changing, group, &wanted, differences);
@@ -396,7 +394,7 @@ impl RolloutWarnings {
         if self.changing.len() > 1 && draft.request.only.is_empty() && draft.request.soak_ms == 0 {
             let pool = self.changing.iter().find_map(|group| after.pools_of(group).first());
             let pool = pool
-                .map(|pool| format!("One pool first: --only {pool}. "))
+                .map(|pool| format!("One pool first: {}. ", shell::option("--only", pool)))
                 .unwrap_or_default();
             mind.push(format!("{pool}A pause after the first group: --soak 10m."));
         }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use cfgserver_model::text::shell;
 use cfgserver_model::{
     Address, ClockReading, ClusterNodeReport, GroupConfig, GroupMode, HostPort, RedisCluster, RedisClusterConfig,
     RedisClusterName, RedisClusterSnapshot, SlotGoal, ValueChange, settings,
@@ -142,8 +143,9 @@ fn refuse_if_busy(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster) -> bool 
         return false;
     };
     let line = format!(
-        "the {} of {name} is under way: wait for it, or: cfgserver changes cancel {name}",
-        slots.goal
+        "the {} of {name} is under way: wait for it, or: cfgserver changes cancel {}",
+        slots.goal,
+        shell::operand(name)
     );
     draft.refuse(RefusalCode::CannotChange, &[&SECTION, name], vec![line]);
     true

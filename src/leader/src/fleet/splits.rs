@@ -11,6 +11,7 @@ use bytes::Bytes;
 use cfgserver_failover::planner::FleetLookup;
 use cfgserver_model::pools::{KeyOwner, Pool, PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage};
 use cfgserver_model::ring::{self, KeyFraction};
+use cfgserver_model::text::shell;
 use cfgserver_model::{Address, FailoverRegion, Group, GroupName};
 use cfgserver_state::State;
 
@@ -323,7 +324,8 @@ fn ways_out(draft: &FleetPlanDraft<'_>, pool: &PoolName, with_keys: &[Address]) 
     // Then the keys may be the only ones of a group that the backup does not know.
     let is_restored = draft.state.header().forgotten.is_some();
     let known = format!(
-        "if these instances had a group already, and the cluster is from an older backup: --allow-key-moves {pool}"
+        "if these instances had a group already, and the cluster is from an older backup: {}",
+        shell::option("--allow-key-moves", pool)
     );
     let unneeded = format!(
         "if their data is not needed, such as that of a split that was cancelled:{}",
@@ -385,8 +387,7 @@ fn against(
             data.release
         ));
     }
-    if let Some(why) = group_wait_reason(group, None, state.header().now).filter(|why| *why != WaitReason::FailoverOpen)
-    {
+    if let Some(why) = group_wait_reason(group, None, draft.input.wall).filter(|why| *why != WaitReason::FailoverOpen) {
         faults.push(why.to_string());
     }
     let proxies = |all: Vec<String>| {
@@ -400,7 +401,8 @@ fn against(
     };
     if let Some((first, more)) = proxies((draft.input.agentless_proxies)(&split.pool)) {
         faults.push(format!(
-            "proxy {first}{more} has no agent, so nobody knows its ring: give it one, or --ignore-proxy {first}"
+            "proxy {first}{more} has no agent, so nobody knows its ring: give it one, or {}",
+            shell::option("--ignore-proxy", &first)
         ));
     }
     if let Some((first, more)) = proxies((draft.input.ejecting_proxies)(&split.pool)) {

@@ -1,5 +1,6 @@
 //! Drives slot work between batches, and ends it.
 
+use cfgserver_model::text::shell;
 use cfgserver_model::{
     AbortedSlotWork, BalanceMetric, ClusterNodeId, ClusterWork, DurationMs, ObservedClusterNode, RedisClusterSnapshot,
     SlotGoal, SlotWork,
@@ -56,8 +57,9 @@ pub(crate) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
         return ClusterDecision::Blocked(match picture.open.is_empty() {
             true => "another program moves slots".to_owned(),
             false => format!(
-                "another program has opened slots {}. If it has ended: cfgserver redis-cluster close {name}",
-                picture.open
+                "another program has opened slots {}. If it has ended: cfgserver redis-cluster close {}",
+                picture.open,
+                shell::operand(name)
             ),
         });
     }

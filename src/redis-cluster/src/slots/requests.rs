@@ -1,6 +1,7 @@
 //! The `close` and `reshard` requests: preflight checks, the expected impact, and the resulting
 //! work.
 
+use cfgserver_model::text::shell;
 use cfgserver_model::{
     Address, BalanceMetric, DurationMs, RedisClusterSnapshot, SlotBatch, SlotGoal, SlotSizes, SlotWork, Slots,
 };
@@ -51,8 +52,12 @@ pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, fou
     }
     let work = input.cluster.work.slots.as_ref();
     let is_busy = work.is_some_and(|work| work.batch.is_some());
-    let busy =
-        is_busy.then(|| format!("slots of {name} are on their way: cfgserver changes cancel {name} closes them"));
+    let busy = is_busy.then(|| {
+        format!(
+            "slots of {name} are on their way: cfgserver changes cancel {} closes them",
+            shell::operand(name)
+        )
+    });
     check.refuse(
         [
             input.planned_work_blocker(),
@@ -73,9 +78,12 @@ pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, fou
             check.refuse([format!("{keep} has none of the keys that are on two nodes")]);
         }
         _ if found.conflicts.is_empty() => {}
-        Some(keep) => check.add_line(format!("Of these keys, the copies on {keep} stay; the others are deleted.")),
+        Some(keep) => check.add_line(format!(
+            "Of these keys, the copies on {keep} stay; the others are deleted."
+        )),
         None => check.add_line(format!(
-            "Their slots stay open until one copy of each is deleted, or: cfgserver redis-cluster close {name} --keep HOST:PORT"
+            "Their slots stay open until one copy of each is deleted, or: cfgserver redis-cluster close {}",
+            shell::operand_with(name, "--keep HOST:PORT")
         )),
     }
     // Work that waits for these slots goes on afterwards.
@@ -97,7 +105,10 @@ pub(crate) fn reshard(check: &mut ClusterPreflight<'_>, by: BalanceMetric, found
     check.refuse(input.unknown_node_blocker());
     if picture.open_ms >= LEFT_OPEN_MS {
         let (slots, name) = (&picture.open, &input.cluster.name);
-        check.refuse([format!("slots {slots} are open: cfgserver redis-cluster close {name}")]);
+        check.refuse([format!(
+            "slots {slots} are open: cfgserver redis-cluster close {}",
+            shell::operand(name)
+        )]);
     }
     if found.error.is_some() {
         return check.refuse(found.error.clone());

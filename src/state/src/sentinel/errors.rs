@@ -10,6 +10,7 @@ use std::fmt::Display;
 
 use cfgserver_model::GroupConfig;
 use cfgserver_model::resp::Reply;
+use cfgserver_model::text::shell;
 pub use kind::{ErrorReplyKind, split_code};
 pub use users::*;
 
@@ -340,7 +341,8 @@ pub const SPLIT_PAST_CUTOVER: &str =
 pub fn cannot_cancel_one_part(part: &[u8], whole: &[u8]) -> Reply {
     let (part, whole) = (echo(part), echo(whole));
     Reply::error(format!(
-        "ERR '{part}' is one of several parts of {whole}, which can only be cancelled together: cfgserver changes cancel {whole}"
+        "ERR '{part}' is one of several parts of {whole}, which can only be cancelled together: cfgserver changes cancel {}",
+        shell::operand(&whole)
     ))
 }
 

@@ -7,6 +7,7 @@ use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
 use cfgserver_io::complain;
+use cfgserver_model::text::shell;
 use rustix::fs::{Mode, OFlags, open};
 
 const ROOT: u32 = 0;
@@ -20,7 +21,8 @@ impl Drop for OwnershipGuard<'_> {
         if let Err(error) = hand_over(self.0) {
             let dir = self.0.display();
             complain!(
-                "Some files in {dir} belong to root ({error}). Give them to the user of the node: chown -R USER {dir}"
+                "Some files in {dir} belong to root ({error}). Give them to the user of the node: chown -R USER {}",
+                shell::path(self.0)
             );
         }
     }

@@ -10,7 +10,7 @@ use cfgserver_client::terminal::{say, unless_zero};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::complain;
 use cfgserver_leader::planned_work::{DrainPhase, DrainPlan, DrainRow, STUCK_AFTER_MS};
-use cfgserver_model::text::{count, count_with_verb, format_duration, until};
+use cfgserver_model::text::{count, count_with_verb, format_duration, shell, until};
 use cfgserver_model::{DurationMs, Timestamp};
 
 use super::run::{
@@ -137,7 +137,7 @@ async fn wait_until_ready(
                 complain!("To go on without a proxy: the same command with --ignore-proxy ADDRESS");
             }
             for host in given {
-                nodes.print_error(&format!("To end it: cfgserver undrain {host}"));
+                nodes.print_error(&format!("To end it: cfgserver undrain {}", shell::operand(host)));
             }
             return Ok(EXIT_PENDING);
         }

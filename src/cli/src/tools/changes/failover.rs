@@ -9,7 +9,7 @@ use cfgserver_client::replies::Fields;
 use cfgserver_client::terminal::say;
 use cfgserver_io::clock::Clock;
 use cfgserver_model::DurationMs;
-use cfgserver_model::text::{count, data_size, format_duration};
+use cfgserver_model::text::{count, data_size, format_duration, shell};
 use cfgserver_state::sentinel::errors::{ErrorReplyKind, split_code};
 use clap::Args;
 
@@ -269,7 +269,7 @@ async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Cluster
             nodes.print_error(&format!(
                 "cfgserver: not done after {}: cfgserver status {}",
                 format_duration(FAILOVER_TIMEOUT_MS),
-                group.name
+                shell::operand(&group.name)
             ));
             return Ok(EXIT_FAILED);
         }

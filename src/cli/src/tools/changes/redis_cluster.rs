@@ -12,6 +12,7 @@ use cfgserver_client::operator::Operator;
 use cfgserver_client::terminal::{confirm_with, say, say_document};
 use cfgserver_io::clock::Clock;
 use cfgserver_leader::planned_work::PlannedRow;
+use cfgserver_model::text::shell;
 use cfgserver_model::{Address, DurationMs, Slots};
 use cfgserver_redis_cluster::ClusterPlan;
 use clap::{Args, ValueEnum};
@@ -279,7 +280,8 @@ impl ClusterOperation<'_> {
                         .iter()
                         .for_each(|why| nodes.print_error(&format!("cfgserver: held: {why}")));
                     nodes.print_error(&format!(
-                        "It goes on by itself. To end it: cfgserver changes cancel {name}"
+                        "It goes on by itself. To end it: cfgserver changes cancel {}",
+                        shell::operand(&name)
                     ));
                     return Ok(EXIT_PENDING);
                 }
@@ -308,7 +310,8 @@ impl ClusterOperation<'_> {
             }
             if clock.now().since(worked_at) >= RESULT_TIMEOUT_MS {
                 nodes.print_error(&format!(
-                    "cfgserver: the work has ended without its result: cfgserver status {name}"
+                    "cfgserver: the work has ended without its result: cfgserver status {}",
+                    shell::operand(&name)
                 ));
                 return Ok(EXIT_PENDING);
             }

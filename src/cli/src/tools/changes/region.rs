@@ -12,7 +12,7 @@ use cfgserver_client::terminal::{confirm_with, say, say_document};
 use cfgserver_io::clock::Clock;
 use cfgserver_leader::planned_work::{BalancePlan, BalanceRow, PlannedRow, SwitchPlan, TakeoverPlan};
 use cfgserver_model::DurationMs;
-use cfgserver_model::text::count;
+use cfgserver_model::text::{count, shell};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 
 use super::run::{
@@ -129,7 +129,10 @@ pub fn take_over(options: &TakeoverOptions, operator: &Operator, nodes: &Cluster
         // Naming it on the command line is the answer.
         if options.lost.is_none() {
             if !stdin().is_terminal() {
-                bail!(NeedsOption(format!("a takeover needs --lost {lost}")));
+                bail!(NeedsOption(format!(
+                    "a takeover needs {}",
+                    shell::option("--lost", &lost)
+                )));
             }
             if !confirm_with("Type the name of the lost region to go on: ", |answer| answer == lost)? {
                 return Ok(EXIT_FAILED);

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use cfgserver_client::login::ClusterClient;
 use cfgserver_leader::fleet::{ALLOW_REVERT, BESIDE_SENTINELS};
 use cfgserver_model::pools::PoolName;
+use cfgserver_model::text::shell;
 use cfgserver_model::{Address, DurationMs, Revision, parse_duration};
 use clap::Args;
 
@@ -84,12 +85,6 @@ pub struct ApplyOptions {
     pub(super) soak: DurationMs,
 }
 
-/// Joins the file paths with spaces, as on the command line.
-pub(super) fn names(files: &[PathBuf]) -> String {
-    let names: Vec<String> = files.iter().map(|path| path.display().to_string()).collect();
-    names.join(" ")
-}
-
 fn time(text: &str) -> Result<DurationMs, String> {
     match text {
         "0" => Ok(0),
@@ -98,22 +93,25 @@ fn time(text: &str) -> Result<DurationMs, String> {
 }
 
 impl PlanOptions {
-    /// Returns the file paths as given on the command line.
+    /// Returns the file paths as arguments of a command.
     pub(super) fn file_args(&self) -> String {
-        names(&self.files)
+        shell::paths(&self.files)
     }
 
     /// Returns the `--only` options as given on the command line.
     pub(super) fn only_args(&self) -> String {
-        self.only.iter().map(|part| format!(" --only {part}")).collect()
+        self.only
+            .iter()
+            .map(|part| format!(" {}", shell::option("--only", part)))
+            .collect()
     }
 
     /// Returns all given options that affect what `apply` does, as command-line text.
     pub(super) fn apply_args(&self) -> String {
         let pools = self.allow_key_moves.iter();
-        let pools = pools.map(|pool| format!(" --allow-key-moves {pool}"));
+        let pools = pools.map(|pool| format!(" {}", shell::option("--allow-key-moves", pool)));
         let instances = self.discard_data.iter();
-        let instances = instances.map(|instance| format!(" --discard-data {instance}"));
+        let instances = instances.map(|instance| format!(" {}", shell::option("--discard-data", instance)));
         let prune = self.prune.map(|count| format!(" --prune {count}"));
         let overwrite = self.overwrite.then(|| " --overwrite".to_owned());
         let insists = [
@@ -123,9 +121,15 @@ impl PlanOptions {
         let insists = insists.into_iter().filter(|(is_given, _)| *is_given);
         let insists = insists.map(|(_, option)| format!(" {option}"));
         let keep = self.keep_foreign_keys.then(|| " --keep-foreign-keys".to_owned());
-        let proxies = self.ignore_proxy.iter().map(|proxy| format!(" --ignore-proxy {proxy}"));
+        let proxies = self
+            .ignore_proxy
+            .iter()
+            .map(|proxy| format!(" {}", shell::option("--ignore-proxy", proxy)));
         let rest = pools.chain(instances).chain(prune).chain(overwrite).chain(insists);
-        let filled = self.fill.iter().map(|pool| format!(" --fill {pool}"));
+        let filled = self
+            .fill
+            .iter()
+            .map(|pool| format!(" {}", shell::option("--fill", pool)));
         let rest: String = rest.chain(keep).chain(proxies).chain(filled).collect();
         self.only_args() + &rest
     }
@@ -144,6 +148,20 @@ mod tests {
     use cfgserver_client::login::ClientCredentials;
 
     use super::*;
+
+    #[test]
+    fn files_and_values_are_quoted_for_a_shell() {
+        let options = PlanOptions {
+            files: vec!["my fleet.toml".into(), "-a.toml".into()],
+            only: vec!["-p".to_owned(), "$p".to_owned()],
+            discard_data: vec!["[::1]:6379".parse().unwrap()],
+            ..PlanOptions::default()
+        };
+        assert_eq!(
+            options.file_args() + &options.apply_args(),
+            "'my fleet.toml' ./-a.toml --only=-p --only '$p' --discard-data '[::1]:6379'"
+        );
+    }
 
     #[test]
     fn a_command_to_type_has_the_options_of_its_plan() {

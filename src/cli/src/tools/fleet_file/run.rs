@@ -20,7 +20,7 @@ use cfgserver_leader::fleet::{
     ALLOW_REVERT, Fleet, FleetPlan, FleetPlanLine, FleetRefusal, FleetRequest, PendingInstanceChange, RefusalCode,
 };
 use cfgserver_leader::planned_work::{PlannedStatus, SplitPhase};
-use cfgserver_model::text::count_have;
+use cfgserver_model::text::{count_have, shell};
 use cfgserver_model::{DurationMs, GroupName, HostPort, Timestamp};
 use cfgserver_redis::LinkError;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
@@ -480,13 +480,17 @@ impl FleetRequests for NodeClient {
                                 .and_then(|row| row.waits.first());
                             let why = waits.map_or_else(String::new, |why| format!("{why}: "));
                             nodes.print_error(&format!(
-                                "cfgserver: {group}: {instance} {what}: {why}cfgserver changes {group}"
+                                "cfgserver: {group}: {instance} {what}: {why}cfgserver changes {}",
+                                shell::operand(group)
                             ));
                         }
                         let splits = planned.iter().flat_map(|status| &status.splits);
                         for split in splits.filter(|split| parts && !split.waits.is_empty()) {
                             let (group, why) = (&split.group, &split.waits[0]);
-                            nodes.print_error(&format!("cfgserver: {group}: waits: {why}: cfgserver changes {group}"));
+                            nodes.print_error(&format!(
+                                "cfgserver: {group}: waits: {why}: cfgserver changes {}",
+                                shell::operand(group)
+                            ));
                         }
                         return Ok((plan.unfinished, parts));
                     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
+use cfgserver_model::text::shell;
 use cfgserver_model::{
     BalanceMetric, DurationMs, InstanceInfo, Instant, RedisCluster, RedisClusterSnapshot, SlotBatch, SlotGoal,
     SlotSizes, SlotWork, Slots, Term,
@@ -322,7 +323,8 @@ impl<'a> SlotRun<'a> {
             if let Some((_, why)) = stuck {
                 work.ends = None;
                 work.fail(format!(
-                    "{why}. Slots {open} stay open: cfgserver redis-cluster close {name} lists the keys"
+                    "{why}. Slots {open} stay open: cfgserver redis-cluster close {name} lists the keys",
+                    name = shell::operand(name)
                 ));
             }
         })

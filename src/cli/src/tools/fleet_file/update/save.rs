@@ -9,9 +9,9 @@ use cfgserver_client::login::ClusterClient;
 use cfgserver_client::pending_file::PendingFile;
 use cfgserver_client::terminal::say;
 use cfgserver_leader::fleet::KnownFleet;
+use cfgserver_model::text::shell;
 
 use super::super::SourceFile;
-use super::super::options::names;
 use super::super::run::{read_fleet, read_sources};
 use super::update;
 use crate::tools::fleet_file::FleetRequests;
@@ -28,7 +28,7 @@ pub fn update_files(files: &[PathBuf], nodes: &ClusterClient) -> anyhow::Result<
         let known: KnownFleet = node.fleet(&["CFG", "FLEET", "APPLIED"]).await?;
         Ok((node.address, known))
     })?;
-    let names = names(files);
+    let names = shell::paths(files);
     let cluster = known.present.cluster.as_deref().unwrap_or_default();
     if let Some(other) = parsed.fleet.cluster.as_deref().filter(|id| !cluster.starts_with(id)) {
         bail!("{names} is for cluster {other}, and {place} belongs to {cluster}.\nNothing was done.");
