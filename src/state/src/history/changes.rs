@@ -22,6 +22,8 @@ const CHANGED_BYTES_MAX: usize = 1 << 20;
 /// Feature level from which the audit log includes rollouts that change only instances, and
 /// cancelled moves. All nodes must produce the same records.
 const ROLLOUTS_LEVEL: u32 = 4;
+/// Feature level from which a value with an end time is recorded even if that time has passed.
+const SET_VALUES_LEVEL: u32 = 6;
 
 type ValueChangeKey = (ObjectKind, Arc<str>, Option<Arc<str>>, Option<Arc<str>>);
 
@@ -99,7 +101,12 @@ pub(super) fn collect(
     let resets = events.iter().filter(|event| matches!(event.kind, EventKind::Reset(_)));
     let resets: BTreeSet<GroupId> = resets.filter_map(|event| event.group).collect();
     let mut found = ChangeCollector::default();
-    let now = after.header().now;
+    // The state's clock stays ahead after a clock jump, and would expire a `failover until` that was just set. So
+    // nothing expires here: values are recorded as they were set.
+    let now = match after.header().level {
+        ..SET_VALUES_LEVEL => after.header().now,
+        _ => Timestamp(0),
+    };
     for id in groups {
         match (before.group(*id), after.group(*id)) {
             (Some(old), Some(new)) => {

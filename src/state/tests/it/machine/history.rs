@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Author, FailoverAbortReason, FailoverKind, Group, GroupId, LossCount, LostWrites, Member, ReadOverride,
-    RequestedBy, Setting, Timestamp, WriteLoss,
+    Author, AutoFailover, FailoverAbortReason, FailoverKind, Group, GroupId, LossCount, LostWrites, Member,
+    PlannedWorkMode, ReadOverride, RequestedBy, Setting, Timestamp, WriteLoss,
 };
 use cfgserver_state::{
-    ChangedValue, Command, Entry, HISTORY_LEVEL, History, HistoryEvent, HistoryRecord, LEVEL, ObjectKind, ResetGroup,
-    State, SwitchKind, SwitchRecord, apply, testing,
+    ChangedValue, Command, Entry, HISTORY_LEVEL, History, HistoryEvent, HistoryRecord, LEVEL, ObjectKind,
+    PlannedWorkChange, ResetGroup, State, SwitchKind, SwitchRecord, apply, testing,
 };
 
 use super::{TestedState, at, member, monitor, name};
@@ -288,6 +288,59 @@ fn a_clock_that_was_ahead_dates_no_later_change_and_its_own_are_known() {
     assert_eq!(history.misdated(Timestamp(today + 3)), [wrong].into());
     // Years later, too.
     assert_eq!(history.misdated(Timestamp(9 * today)), [wrong].into());
+}
+
+#[test]
+fn values_with_an_end_are_recorded_as_they_were_set_after_a_clock_was_ahead() {
+    let end = Timestamp(1_800_000_000_000);
+    let failover = |value| set(&[Setting::Automatic(value)]);
+    // Ahead by less than the normal skew, and by hours.
+    for ahead_ms in [1_000, 8 * 3_600_000] {
+        let mut world = TestedState::with_history();
+        world.done(Command::Raise { level: LEVEL });
+        world.now = end.0 + ahead_ms;
+        world.done(Command::Noop);
+        world.now = end.0 - 30_000;
+        let mut lines = |command| world.changed(command).iter().map(line).collect::<Vec<_>>();
+        assert_eq!(
+            lines(failover(AutoFailover::OffUntil(end))),
+            ["group g: failover on -> until 1800000000"]
+        );
+        assert_eq!(
+            lines(failover(AutoFailover::On)),
+            ["group g: failover until 1800000000 -> on"]
+        );
+        let reads = Some(ReadOverride {
+            serves: false,
+            until: Some(end),
+            reason: "".into(),
+        });
+        assert_eq!(
+            lines(Command::OverrideReads {
+                name: name("g"),
+                address: at(3),
+                reads
+            }),
+            ["group g: reads 127.0.0.1:3 auto -> off until 1800000000"]
+        );
+        let change = PlannedWorkChange::Switch(PlannedWorkMode::PausedUntil(end));
+        let paused = lines(Command::Planned { change }).concat();
+        assert!(paused.ends_with("-> paused until 2027-01-15 08:00:00 UTC"), "{paused}");
+        lines(failover(AutoFailover::OffUntil(end)));
+        let removed = lines(Command::Remove { name: name("g") }).concat();
+        assert!(removed.contains("failover until 1800000000"), "{removed}");
+    }
+}
+
+/// Nodes of earlier versions must produce the same records.
+#[test]
+fn below_level_6_an_end_that_has_passed_is_not_recorded() {
+    let mut world = TestedState::with_history();
+    world.done(Command::Raise { level: 5 });
+    world.changed(set(&[Setting::Automatic(AutoFailover::Off)]));
+    let passed = AutoFailover::OffUntil(Timestamp(1));
+    let values = world.changed(set(&[Setting::Automatic(passed)]));
+    assert_eq!(line(&values[0]), "group g: failover off -> on");
 }
 
 #[test]
