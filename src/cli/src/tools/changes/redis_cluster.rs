@@ -281,7 +281,7 @@ impl ClusterOperation<'_> {
                         .for_each(|why| nodes.print_error(&format!("cfgserver: held: {why}")));
                     nodes.print_error(&format!(
                         "It goes on by itself. To end it: cfgserver changes cancel {}",
-                        shell::operand(&name)
+                        shell::operand(name)
                     ));
                     return Ok(EXIT_PENDING);
                 }
@@ -311,7 +311,7 @@ impl ClusterOperation<'_> {
             if clock.now().since(worked_at) >= RESULT_TIMEOUT_MS {
                 nodes.print_error(&format!(
                     "cfgserver: the work has ended without its result: cfgserver status {}",
-                    shell::operand(&name)
+                    shell::operand(name)
                 ));
                 return Ok(EXIT_PENDING);
             }
