@@ -154,6 +154,15 @@ groups:
           description: *names
           page: *page
           runbook_url: *runbook
+      - alert: CfgserverProxyUnrouted
+        expr: max_over_time(job_kind:cfgserver_problems{kind="proxy-unrouted"}[2m]) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: proxies with servers whose requests fail: {{ $value }}"
+          description: *names
+          page: *page
+          runbook_url: *runbook
       - alert: CfgserverProxiesBehind
         expr: max_over_time(job_kind:cfgserver_problems{kind="proxy-behind"}[2m]) > 0
         for: 5m
@@ -191,7 +200,7 @@ groups:
           runbook_url: *runbook
       - alert: CfgserverProblem
         expr: >-
-          max_over_time(job_kind:cfgserver_problems{kind!~"no-primary|refuses-writes|one-copy|node-down|region-.*|cluster-(no-majority|primary-down|slots-uncovered|slots-disputed|new-addresses|refuses-clients)|given-up|lost-writes|certificate|proxy-fails|proxy-behind|many-requests|joined-(stopped|undecided|differs)|node-not-ready|stalled|many-clients|slow-subscribers|logins-denied"}[2m])
+          max_over_time(job_kind:cfgserver_problems{kind!~"no-primary|refuses-writes|one-copy|node-down|region-.*|cluster-(no-majority|primary-down|slots-uncovered|slots-disputed|new-addresses|refuses-clients)|given-up|lost-writes|certificate|proxy-fails|proxy-unrouted|proxy-behind|many-requests|joined-(stopped|undecided|differs)|node-not-ready|stalled|many-clients|slow-subscribers|logins-denied"}[2m])
           > 0
         for: 5m
         labels: {severity: warning}

@@ -76,7 +76,7 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
     enclosure::furnish();
     let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("operate/seed-{}", options.seed));
     crate::run::keep_logs_on_panic(logs.clone());
-    let fleet = Fleet::open(options.has_joined);
+    let fleet = Fleet::open(options.has_joined, options.seed);
     let clients = Clients::start(&fleet);
     let mut run = Run::new(fleet, clients);
     let mut judge = Judge::default();
@@ -121,7 +121,8 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
     for proxy in &fleet.proxies {
         let (name, restarts) = (&proxy.host.name, proxy.restarts());
         println!("{name}: {} restarts for a new ring or port", restarts.for_rings);
-        if restarts.needless > 0 {
+        // With several connections to each server, only a restart gets a proxy away from a hung primary in time.
+        if restarts.needless > 0 && proxy.options.server_connections == 1 {
             lost.push(format!("{name}: {} restarts with the same ring", restarts.needless));
         }
     }

@@ -6,9 +6,12 @@ mod command_line;
 mod fake_node;
 mod follow;
 mod hook_and_bdrp;
+mod named_fleet;
+mod pool_options;
 mod pools;
 mod process;
 mod proxy;
+mod read_pools;
 mod requests;
 
 pub(crate) use fake_node::FakeNode;

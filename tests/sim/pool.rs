@@ -166,6 +166,7 @@ impl Simulation {
             named: false,
             rings: BTreeMap::new(),
             chars: Some(CharSign::Signed),
+            routing: Default::default(),
             requests: BTreeMap::new(),
         };
         if known.starts_at <= now {

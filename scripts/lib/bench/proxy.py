@@ -79,7 +79,7 @@ class Proxied:
         fleet = self.write("fleet.toml", self.fleet())
         wait_until("the fleet file is applied", 60, lambda: self.cli("apply", fleet, "--yes").wait() == 0)
         self.cli("changes", "resume").wait()
-        self.start_proxy()
+        self.start_proxy("proxy", self.pools)
         for group in self.groups:
             group.connect(self.pools[group.pool])
         self.notes = self.write("clients.txt", "")
@@ -100,15 +100,32 @@ class Proxied:
             text += f"[pools.{pool}]\nservers = [{', '.join(servers)}]\n"
         return text
 
-    def start_proxy(self):
-        pools = (f"{pool}:\n  listen: 127.0.0.1:{port}\n  redis: true\n  timeout: {TIMEOUT_MS}\n" for pool, port in self.pools.items())
-        template, hosts = self.write("nutcracker.yml", "".join(pools)), self.write("hosts", "127.0.0.1 localhost\n")
+    def start_proxy(self, name, pools, mapping=""):
+        sections = (f"{pool}:\n  listen: 127.0.0.1:{port}\n  redis: true\n  timeout: {TIMEOUT_MS}\n" for pool, port in pools.items())
+        template, hosts = self.write(f"{name}.yml", "".join(sections)), self.write(f"{name}.hosts", "127.0.0.1 localhost\n")
         run = ["unshare", "--mount", *(["--map-root-user"] if os.geteuid() else []), "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"',
                hosts, "nutcracker", "-c", "{file}", "-a", "127.0.0.1", "-s", str(self.workspace.port())]
-        config = self.write("agent.toml", f'nodes = {[f"127.0.0.1:{port}" for port in self.nodes]}\nstate-dir = "agent"\n[proxy]\n'
-                            f'kind = "nutcracker"\ntemplate = "{template}"\nnames = true\nhosts = "{hosts}"\nrun = {run}\n')
-        self.workspace.start("agent", [Cfgserver.binary, "agent", "--config", config], signal.SIGTERM)
-        wait_until("the proxy takes writes", 30, lambda: all(try_call(port, "SET", "k", 1) == "OK" for port in self.pools.values()))
+        config = self.write(f"{name}.toml", f'nodes = {[f"127.0.0.1:{port}" for port in self.nodes]}\nstate-dir = "{name}"\n[proxy]\n'
+                            f'kind = "nutcracker"\ntemplate = "{template}"\nnames = true\nhosts = "{hosts}"\nrun = {run}\n{mapping}')
+        self.workspace.start(f"{name}-agent", [Cfgserver.binary, "agent", "--config", config], signal.SIGTERM)
+        wait_until("the proxy serves", 30, lambda: all(try_call(port, "EXISTS", "k") in (0, 1) for port in pools.values()))
+
+    def read_through_drains(self, rounds):
+        """Drains the hosts in turn under a reader of a read pool. Returns the number of reads, and of errors."""
+        port = self.workspace.port()
+        self.start_proxy("reader", {"reads": port}, '[pools]\nreads = { pool = "pool0", reads = true }\n')
+        reader, reads, errors = Connection(port), 0, 0
+        keys = [group.key for group in self.groups if group.pool == "pool0"]
+        for host in (HOSTS[number % len(HOSTS)] for number in range(rounds)):
+            self.wait_whole()
+            running = self.cli("drain", host, "--for", "1h", "--full-copies", "--reason", "measured", "--yes")
+            while running.poll() is None:
+                reads, errors = reads + 1, errors + (reader.call("EXISTS", keys[reads % len(keys)]) not in (0, 1))
+                time.sleep(PAUSE_S)
+            if running.returncode:
+                raise RuntimeError(f"{host} could not be drained")
+            self.cli("undrain", host).wait()
+        return reads, errors
 
     def cli(self, *words):
         with open(os.path.join(self.workspace.folder, "commands.log"), "ab") as log:
@@ -192,5 +209,6 @@ def measure(planes, given, results):
             for figure, value in figures.items():
                 found.setdefault(name, {}).setdefault(figure, []).append(value)
         found["connections of clients closed"] = scene.closed()
+        found["reads in drains"], found["read errors in drains"] = scene.read_through_drains(given.scaled(ROUNDS))
     finally:
         workspace.close(keep_folder=bool(os.environ.get("CFGSERVER_BENCH_KEEP")))

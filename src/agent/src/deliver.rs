@@ -1,5 +1,5 @@
 //! The delivery loop: applies the routing table to the proxy and the hook, at the times that
-//! [`super::level_for`] allows.
+//! [`super::pace`] allows.
 //!
 //! Writing files and restarting the proxy is in `output`.
 
@@ -62,7 +62,8 @@ impl Delivery {
     pub fn new(config: &Config, board: Arc<Board>, clock: Clock) -> Self {
         let settle = match config.is_for_bdrp() {
             true => SettlePolicy::All,
-            false => SettlePolicy::Replicas,
+            false if config.pools.reads.is_empty() => SettlePolicy::Replicas,
+            false => SettlePolicy::AddedReplicas,
         };
         Self {
             table: board.table.subscribe(),
@@ -159,7 +160,7 @@ impl Delivery {
         if self.settling.release(clock.now()) {
             self.pacer.changed(clock.now());
         }
-        if clock.now() >= self.next_template_check {
+        if clock.now() >= self.next_template_check || output.needs_check() {
             self.next_template_check = clock.now().plus(TEMPLATE_CHECK_MS);
             if output.template_changed().await {
                 self.pacer.changed(clock.now());

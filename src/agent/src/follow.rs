@@ -30,7 +30,7 @@ pub use pools::query_pools;
 use recorder::Recorder;
 pub use recorder::{NodeFault, TrackerStatus};
 use replies::NodeInfo;
-pub use report::{ProxyReport, ProxyState, RestartPermit, deregister, report};
+pub use report::{ProxyReport, ProxyState, RestartPermit, deregister, forget_proxy, report};
 use session::Session;
 use tokio::sync::watch;
 
@@ -77,6 +77,7 @@ pub struct GroupTracker {
     avoided: BTreeMap<usize, Instant>,
     /// Whether healthy replicas must be tracked as well as primaries.
     needs_replicas: bool,
+    has_read_pools: bool,
     /// Interval at which all groups are looked up again.
     refresh_ms: u64,
     needed: watch::Receiver<NeededGroups>,
@@ -99,6 +100,7 @@ impl GroupTracker {
             nodes: config.nodes.clone(),
             connector: Arc::new(Connector::new(config)),
             avoided: BTreeMap::new(),
+            has_read_pools: !config.pools.reads.is_empty(),
             needs_replicas: config.is_for_bdrp() || config.hook.is_some() || !config.pools.reads.is_empty(),
             refresh_ms: config.pace.refresh_ms,
             needed: board.needed.subscribe(),

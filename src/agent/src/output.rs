@@ -10,6 +10,7 @@
 mod check;
 mod clients;
 mod command;
+mod follow_method;
 mod former;
 mod found;
 mod hook;
@@ -20,7 +21,9 @@ mod names;
 mod plan;
 mod pools;
 mod proxy;
+mod release;
 mod requests;
+mod routing;
 mod service;
 mod sockets;
 mod status;
@@ -41,6 +44,7 @@ use cfgserver_io::tasks::Tasks;
 pub use check::{MappingReport, check_mapping, missing_programs};
 use clients::BdrpAllowlist;
 use pools::TrackedPools;
+pub use release::release;
 pub use status::{AddressChange, ApplyOutcome, ChildStatus, HookStatus, OutputStatus, PoolStatus, UntrackedServer};
 use tokio::sync::Notify;
 
@@ -180,6 +184,13 @@ impl ProxyOutput {
             Some(proxy) => proxy.template_changed().await || clients_wait,
             None => false,
         }
+    }
+
+    /// Whether [`ProxyOutput::template_changed`] has something to report that must not wait for the next check.
+    pub fn needs_check(&self) -> bool {
+        self.proxy
+            .as_ref()
+            .is_some_and(proxy::ManagedProxy::must_leave_former_primary)
     }
 
     /// Waits until the status changes in the background, for example because the proxy exited.

@@ -26,6 +26,8 @@ const COORDINATED_MS_MAX: u64 = 2_000;
 /// Which changes are delayed until they have been stable for `settle-ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettlePolicy {
+    /// Only a replica that is added beside others: reads must not wait at one that is gone, or without any.
+    AddedReplicas,
     /// Only replica changes. A new primary is passed on immediately.
     Replicas,
     /// All changes, because the proxy tracks its primaries on its own.
@@ -81,9 +83,19 @@ impl SettleFilter {
         // Members do not settle: they only decide which servers belong to a group, and are never written to a file.
         let members_changed = self.settled.members != table.members;
         self.settled.members.clone_from(&table.members);
+        let members_changed = members_changed || self.settled.owners != table.owners;
+        self.settled.owners.clone_from(&table.owners);
         // The cluster decides about pools, and paces their changes.
         let pools_changed = self.settled.pools != table.pools;
         self.settled.pools.clone_from(&table.pools);
+        let shedding_changed = self.settled.shedding != table.shedding;
+        if shedding_changed {
+            // The reads need all replicas that they can move to.
+            self.settled.shedding.clone_from(&table.shedding);
+            self.settled
+                .routes
+                .retain(|group, _| !table.shedding.contains_key(group));
+        }
         for (group, route) in &table.routes {
             let held = self
                 .held
@@ -94,7 +106,7 @@ impl SettleFilter {
             self.held.insert(group.clone(), UnsettledRoute { route, since });
         }
         self.held.retain(|group, _| table.routes.contains_key(group));
-        self.release(now) || members_changed || pools_changed
+        self.release(now) || members_changed || pools_changed || shedding_changed
     }
 
     /// Releases the routes that have settled. Returns whether an address changed.
@@ -106,8 +118,11 @@ impl SettleFilter {
             let before = settled.get(group);
             let wait_ms = before.map_or(0, |before| match rule {
                 _ if has_same_addresses(before, &held.route) => 0,
-                SettlePolicy::Replicas if before.primary != held.route.primary => 0,
-                SettlePolicy::Replicas | SettlePolicy::All => settle_ms,
+                SettlePolicy::All => settle_ms,
+                _ if before.primary != held.route.primary => 0,
+                SettlePolicy::AddedReplicas if before.replicas.is_empty() => 0,
+                SettlePolicy::AddedReplicas if !before.replicas.is_subset(&held.route.replicas) => 0,
+                SettlePolicy::AddedReplicas | SettlePolicy::Replicas => settle_ms,
             });
             if now.since(held.since) < wait_ms {
                 return true;

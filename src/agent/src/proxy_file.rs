@@ -31,6 +31,8 @@ pub use pools::{FilePool, read_pools};
 use serde::{Deserialize, Serialize};
 pub use shape::{RingSpec, RingSpecServer, is_same_ring};
 
+const AUTO_EJECT: &str = "auto_eject_hosts";
+
 /// The proxy implementation, which determines the syntax of server entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -60,8 +62,8 @@ impl ProxyKind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProxyServer {
     pub pool: String,
-    /// The server's name. Without one the proxy hashes by address, so changing the address would
-    /// remap keys.
+    /// The server's name. Without one the proxy hashes by address, so a server gets its
+    /// [ring name](Self::ring_name) when its address is set.
     pub name: Option<String>,
     /// `host:port`, or the path of a Unix socket. Empty for NetEase's proxy.
     pub address: String,
@@ -90,19 +92,13 @@ impl ProxyServer {
 
     /// Returns why this server's address must not be changed; `None` if it may be.
     pub fn fixed_reason(&self) -> Option<String> {
-        let (address, name) = (&self.address, self.implied_name());
-        match (address.starts_with('/'), &self.name) {
-            (false, Some(_)) => None,
-            (true, Some(_)) => Some("a Unix socket cannot follow a group".to_owned()),
-            (true, None) => Some(format!(
-                "a Unix socket cannot follow a group (to replace it by host:port without moving its keys, add the name '{name}')"
-            )),
-            (false, None) => Some(format!(
-                "the server has no name, so that a new address would move its keys: add the name that the proxy uses now \
-                 ('{address}:{} {name}'), and give the group of '{name}' in [groups]",
-                self.weight
-            )),
-        }
+        self.address.starts_with('/').then(|| match &self.name {
+            Some(_) => "a Unix socket cannot follow a group".to_owned(),
+            None => format!(
+                "a Unix socket cannot follow a group (to replace it by host:port without moving its keys, add the name '{}')",
+                self.implied_name()
+            ),
+        })
     }
 
     /// Returns the name under which twemproxy hashes an unnamed server.
@@ -207,6 +203,37 @@ impl Template {
         Some(place.settings.get(name)?.text.as_str())
     }
 
+    /// Whether a pool speaks the protocol of Redis, and not that of memcached.
+    pub fn is_redis(&self, pool: &str) -> bool {
+        self.setting(pool, "redis") == Some("true")
+    }
+
+    /// Whether the proxy moves the keys of a pool's failing server to the other servers.
+    pub fn ejects(&self, pool: &str) -> bool {
+        self.setting(pool, AUTO_EJECT) == Some("true")
+    }
+
+    /// Returns the text with `auto_eject_hosts` turned off in these pools.
+    pub fn without_ejection(&self, pools: &BTreeSet<&str>) -> String {
+        let ejecting = self.scan.pools.iter();
+        let ejecting = ejecting.filter(|place| pools.contains(place.name.as_str()) && self.ejects(&place.name));
+        let turn_off = |place: &scan::PoolLayout| {
+            let start = place.settings.get(AUTO_EJECT)?.value;
+            let quotes = 2 * usize::from(self.text[start..].starts_with(['\'', '"']));
+            let end = start + "true".len() + quotes;
+            let rest = self.text[end..].lines().next().unwrap_or_default().trim_start();
+            let comment = match rest.is_empty() || rest.starts_with('#') {
+                true => " # cfgserver: was true, which sends keys to other shards in a failover",
+                false => "",
+            };
+            Some(edit::TextEdit {
+                bytes: start..end,
+                text: format!("false{comment}"),
+            })
+        };
+        edit::apply(&self.text, ejecting.filter_map(turn_off).collect())
+    }
+
     /// The servers, in the order of the file.
     pub fn servers(&self) -> &[ProxyServer] {
         &self.servers
@@ -219,14 +246,6 @@ impl Template {
         let others = (1..).zip(self.text.lines()).filter(|(line, _)| !servers.contains(line));
         let overlooked = others.filter_map(|(line, text)| Some((line, error::hidden_problem(text)?)));
         overlooked.chain(self.scan.empty_pools.iter().cloned()).collect()
-    }
-
-    /// Returns a line number and a warning for each pool in which the proxy remaps keys on its own
-    /// (`auto_eject_hosts`).
-    pub fn ejecting_pools(&self) -> Vec<(usize, String)> {
-        let pools = read_pools(self.text.as_bytes()).unwrap_or_default();
-        let remark = |pool: &FilePool| Some((pool.line, format!("pool {} {}", pool.name, pool.auto_eject_warning()?)));
-        pools.iter().filter_map(remark).collect()
     }
 
     pub fn text(&self) -> &str {
@@ -245,7 +264,7 @@ impl Template {
             let fixed = |of: &str, reason: &str| Err(format!("the address of '{of}' cannot change: {reason}"));
             let found = match (server.fixed_reason(), self.kind) {
                 (Some(reason), _) => fixed(&server.address, &reason),
-                (None, ProxyKind::Nutcracker) => Ok(edit::nutcracker(entry, server, placement).into_iter().collect()),
+                (None, ProxyKind::Nutcracker) => Ok(edit::nutcracker(entry, server, placement)),
                 (None, ProxyKind::Bdrp) => edit::bdrp(&self.text, entry, server, placement),
                 (None, ProxyKind::Netease) => fixed(&server.ring_name(), "the proxy asks a Sentinel for it"),
             };
@@ -266,7 +285,8 @@ impl Template {
             return wrong(1, "other lines than servers changed");
         }
         for (index, (before, after)) in self.servers.iter().zip(&result.servers).enumerate() {
-            let same_server = (&before.pool, &before.name, &before.weight) == (&after.pool, &after.name, &after.weight);
+            let same_server =
+                (&before.pool, before.ring_name(), &before.weight) == (&after.pool, after.ring_name(), &after.weight);
             let placed = match placements.get(&index) {
                 None => (&before.address, &before.replicas) == (&after.address, &after.replicas),
                 Some(wanted) => edit::is_placed(before, after, wanted, self.kind),

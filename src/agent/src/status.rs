@@ -7,6 +7,7 @@ use std::fmt::Write;
 
 use cfgserver_model::text::{count_with_verb, format_duration};
 use cfgserver_model::{Revision, Timestamp};
+use cfgserver_state::proxies::UnroutedReason;
 use serde::{Deserialize, Serialize};
 
 use crate::deliver::DeliveryStatus;
@@ -160,6 +161,15 @@ impl AgentStatus {
             faults.push(format!(
                 "servers have addresses instead of names, and new primaries restart the proxy: {fault}"
             ));
+        }
+        for unrouted in &output.unrouted {
+            let (server, address) = (&unrouted.server, &unrouted.address);
+            match unrouted.why {
+                UnroutedReason::NoReplica => faults.push(format!("reads of {server} fail: it has no replica")),
+                UnroutedReason::NotApplied => faults.push(format!("{server} stays with the former primary {address}")),
+                // It may be a Redis that the cluster is not meant to manage.
+                UnroutedReason::NoGroup => {}
+            }
         }
         for server in &output.stuck {
             faults.push(format!("{} keeps its address: {}", server.server, server.reason));

@@ -35,6 +35,9 @@ pub struct Route {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RoutingTable {
+    /// The replicas of each group that reads should move off. Not saved.
+    #[serde(skip)]
+    pub shedding: BTreeMap<String, BTreeSet<Address>>,
     /// ID of the tracked cluster; `None` before the first connection.
     pub cluster: Option<String>,
     /// The addresses of each group, by name.

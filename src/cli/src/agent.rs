@@ -101,6 +101,8 @@ pub enum AgentSubcommand {
     },
     /// Check the configuration, and print it with all defaults and with the group of each server
     Check,
+    /// Hand the proxy back after the agent was stopped: plain addresses in its file, and no names in the hosts file
+    Release,
 }
 
 /// Loads the agent's configuration file, named by `--config` or the environment, and applies the
@@ -145,6 +147,7 @@ pub(super) fn run(verb: Option<&AgentSubcommand>, config: &Config) -> u8 {
     let ended = match verb {
         None => return run_agent(config),
         Some(AgentSubcommand::Check) => check(config),
+        Some(AgentSubcommand::Release) => release(config),
         Some(AgentSubcommand::Status { json }) => status(config, *json),
     };
     ended.unwrap_or_else(|fault| cannot_start(&fault))
@@ -192,6 +195,13 @@ fn check(config: &Config) -> anyhow::Result<u8> {
         config.file.display(),
         count_with_verb(followed.unmatched as u64, "server", ["does", "do"])
     );
+    Ok(EXIT_OK)
+}
+
+fn release(config: &Config) -> anyhow::Result<u8> {
+    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let lines = runtime.block_on(cfgserver_agent::output::release(config))?;
+    print(&(lines.join("\n") + "\n"));
     Ok(EXIT_OK)
 }
 

@@ -78,6 +78,7 @@ pub use joined::{AppliedJoined, JOINED_LEVEL, JoinedChange};
 pub use members::{DesiredMembers, MembersChange};
 pub use outcome::{ApplyOutput, CommandOutcome, DirtyRecords, Rejection};
 pub use planned::{NewDrain, PlannedWorkChange};
+pub use reads::BEFORE_PROMOTION;
 pub use record::{RecordError, StateRecord, decode_exact};
 pub use redis_clusters::{AppliedRedisCluster, REDIS_CLUSTERS_LEVEL, RedisClusterChange, ShardGoalUpdates};
 pub use regions::Regions;

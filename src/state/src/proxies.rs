@@ -15,18 +15,20 @@ mod known;
 mod registry;
 mod report;
 mod ring_id;
+mod routing;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
 
 use cfgserver_model::{DAY_MS, DurationMs};
 pub use known::KnownProxies;
-pub use registry::{AllowlistSupport, ProxyRegistry, ProxyRow, RunningPool};
+pub use registry::{AllowlistSupport, ProxyRegistry, ProxyRow, RunningPool, UnroutedRow};
 pub use report::{
     COOLDOWN_MS_MAX, COOLDOWN_PREFIX, HANGS_FLAG, NAMED_FLAG, ObservedProxy, ProxyReport, ProxyRequest, ProxyState,
     ProxyUpdate, char_sign_flag, is_localhost,
 };
 pub use ring_id::{ring_id, ring_id_of_document};
+pub use routing::{ProxyRouting, ROUTING_PREFIX, UnroutedReason, UnroutedServer};
 
 /// An agent counts as unreachable after this long without a report (they report every minute). Its
 /// proxy keeps running with its current addresses, and misses any switch.

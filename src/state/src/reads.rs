@@ -3,10 +3,29 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::{Pool, PoolName};
-use cfgserver_model::{Address, GroupName, ReadOverride};
+use cfgserver_model::{Address, Group, GroupName, ReadOverride, Timestamp};
 
 use crate::apply::ApplyContext;
-use crate::{AppliedFile, Rejection};
+use crate::{AppliedFile, Rejection, State};
+
+/// The reason of the override with which the leader moves reads off a replica before it promotes it.
+pub const BEFORE_PROMOTION: &str = "about to be promoted";
+
+impl State {
+    /// Whether reads should move off a replica if they have anywhere else to go: its host is drained, it is leaving its
+    /// group, or an override says so.
+    pub fn sheds_reads(&self, group: &Group, replica: Address, wall: Timestamp) -> bool {
+        let decided = group.members.get(&replica).and_then(|member| member.reads.as_ref());
+        let is_leaving = || {
+            self.membership(group.id)
+                .is_some_and(|all| all.leaving.contains(&replica))
+        };
+        match decided.filter(|reads| reads.is_active(wall)) {
+            Some(reads) => !reads.serves,
+            None => self.is_on_drained_host(group, replica) || is_leaving(),
+        }
+    }
+}
 
 /// Stores the read replicas that the leader has chosen. Skips pools and replicas that were removed
 /// meanwhile.

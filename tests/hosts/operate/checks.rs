@@ -23,6 +23,10 @@ const WELL: Duration = Duration::from_secs(120);
 const EQUAL: Duration = Duration::from_secs(40);
 /// A node looks at an instance that seems well every ten seconds: so long the status may not know of a refusal.
 const KNOWN_MS: u64 = 15_000;
+/// For so long clients of a proxy may have errors while the status is OK.
+const PROXY_ERRORS_MS: u64 = super::fleet::DOWN_AFTER_MS + 5_000;
+/// A client of a proxy reaches every shard within this time, one timeout included.
+const ERROR_GAP_MS: u64 = 2_000;
 /// How far back writes are looked at again that were there before.
 const AGAIN_MS: u64 = 20_000;
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -143,9 +147,8 @@ impl Judge {
         for (door, book) in &clients.doors {
             let pages = book.read();
             let fails = |glance: &&Glance| {
-                pages
-                    .fails_since(glance.at)
-                    .is_some_and(|since| since + KNOWN_MS < glance.at)
+                let since = pages.has_errors_since(glance.at, ERROR_GAP_MS);
+                since.is_some_and(|since| since + PROXY_ERRORS_MS < glance.at)
             };
             if let Some(glance) = glances.iter().filter(fails).find(|glance| glance.is_ok()) {
                 return Some(format!(

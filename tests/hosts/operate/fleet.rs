@@ -34,7 +34,7 @@ const PROXIES: u8 = 2;
 const FIRST_PORT: u16 = 6_401;
 /// The last number in the address of a keeper, behind those of the hosts in its zone.
 const KEEPER: u8 = 9;
-const DOWN_AFTER_MS: &str = "1500";
+pub(crate) const DOWN_AFTER_MS: u64 = 1_500;
 /// Nodes know a group that was just made as well as an old one when they have seen each instance again.
 const INFO_EVERY_MS: &str = "2000";
 /// Keys that all groups have: before Redis 7.0, only their number shows that a primary came back with less.
@@ -74,7 +74,7 @@ pub(crate) struct Fleet {
 
 impl Fleet {
     /// Starts everything, and has the operator apply the first fleet file.
-    pub(crate) fn open(has_joined: bool) -> Self {
+    pub(crate) fn open(has_joined: bool, seed: u64) -> Self {
         network::open();
         fs::create_dir_all(operator::folder()).unwrap();
         operator::write_secret("password", PASSWORD);
@@ -138,7 +138,7 @@ impl Fleet {
             let primary = fleet.primary(group).unwrap_or(0);
             fleet.groups[group].members[primary].call(&["EVAL", FIRST_KEYS, "0"]);
         }
-        fleet.proxies = (1..=PROXIES).map(|number| Proxy::start(number, &fleet)).collect();
+        fleet.proxies = (1..=PROXIES).map(|number| Proxy::start(number, &fleet, seed)).collect();
         fleet
     }
 
@@ -214,7 +214,7 @@ impl Fleet {
             let zones = quoted(zones.map(|(name, ..)| (*name).to_owned()));
             self.file.regions.insert(region.name().to_owned(), zones);
         }
-        let down_after = ("down-after-milliseconds".to_owned(), DOWN_AFTER_MS.to_owned());
+        let down_after = ("down-after-milliseconds".to_owned(), DOWN_AFTER_MS.to_string());
         self.file.defaults.settings.extend([down_after]);
         for (name, distribution) in POOLS {
             let groups = self.groups.iter().filter(|group| group.name.starts_with(name));

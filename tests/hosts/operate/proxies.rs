@@ -7,6 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cfgserver_test_support::chance::Chance;
 use cfgserver_test_support::checkers::writes::Outcome;
 use cfgserver_test_support::client::{Client, Value};
 
@@ -42,6 +43,38 @@ pub(crate) struct Proxy {
     pub(crate) host: Host,
     folder: PathBuf,
     pub(crate) agent: Service,
+    pub(crate) options: PoolOptions,
+}
+
+/// The options of a proxy's pools that the seed decides.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PoolOptions {
+    auto_eject_hosts: bool,
+    server_failure_limit: u64,
+    pub(crate) server_connections: u64,
+    preconnect: bool,
+    timeout_ms: u64,
+}
+
+impl PoolOptions {
+    fn draw(number: u8, seed: u64) -> Self {
+        let mut chance = Chance::new(seed.wrapping_mul(1_000).wrapping_add(number.into()));
+        Self {
+            auto_eject_hosts: chance.permille(500),
+            server_failure_limit: chance.within(1, 3),
+            // The first proxy shows that none is restarted needlessly.
+            server_connections: if number == 1 { 1 } else { *chance.pick(&[1, 2, 8]) },
+            preconnect: chance.permille(500),
+            timeout_ms: *chance.pick(&[600, 1_000]),
+        }
+    }
+
+    fn lines(self) -> String {
+        format!(
+            "  auto_eject_hosts: {}\n  server_failure_limit: {}\n  server_connections: {}\n  preconnect: {}\n  timeout: {}\n",
+            self.auto_eject_hosts, self.server_failure_limit, self.server_connections, self.preconnect, self.timeout_ms
+        )
+    }
 }
 
 /// A pool as the clients of a proxy see it.
@@ -56,7 +89,7 @@ pub(crate) struct Door {
 
 impl Proxy {
     /// Starts the agent of proxy number `number`, with the pools and primaries as they are now.
-    pub(crate) fn start(number: u8, fleet: &Fleet) -> Self {
+    pub(crate) fn start(number: u8, fleet: &Fleet, seed: u64) -> Self {
         let host = Host::new(&format!("proxy-{number}"), ip(number));
         let folder = PathBuf::from(format!("{FOLDER}/{}", host.name));
         fs::create_dir_all(&folder).unwrap();
@@ -64,7 +97,9 @@ impl Proxy {
             host,
             folder,
             agent: Service::default(),
+            options: PoolOptions::draw(number, seed),
         };
+        println!("{}: {:?}", proxy.host.name, proxy.options);
         fs::write(proxy.folder.join("nutcracker.yml"), proxy.pools(fleet)).unwrap();
         let nodes: Vec<String> = fleet
             .nodes
@@ -84,13 +119,13 @@ impl Proxy {
     }
 
     fn pools(&self, fleet: &Fleet) -> String {
-        let mut text = String::new();
+        let (mut text, options) = (String::new(), self.options.lines());
         for (place, (name, pool)) in (0..).zip(&fleet.file.pools) {
             let distribution = pool.section.settings["distribution"].trim_matches('"');
             _ = write!(
                 text,
-                "{name}:\n  listen: {}:{}\n  hash: fnv1a_64\n  distribution: {distribution}\n  redis: true\n  timeout: 1000\n  \
-                 server_retry_timeout: 200\n  auto_eject_hosts: false\n",
+                "{name}:\n  listen: {}:{}\n  hash: fnv1a_64\n  distribution: {distribution}\n  redis: true\n  \
+                 server_retry_timeout: 200\n{options}",
                 self.host.ip,
                 FIRST_PORT + place
             );
@@ -106,7 +141,7 @@ impl Proxy {
         if fleet.joined.exists() {
             _ = write!(
                 text,
-                "{}:\n  listen: {}:{}\n  redis: true\n  timeout: 1000\n  auto_eject_hosts: false\n",
+                "{}:\n  listen: {}:{}\n  redis: true\n{options}",
                 joined::NAME,
                 self.host.ip,
                 joined::PROXY_PORT
@@ -114,7 +149,7 @@ impl Proxy {
         }
         _ = write!(
             text,
-            "{READ_POOL}-read:\n  listen: {}:{READ_PORT}\n  redis: true\n  timeout: 1000\n  auto_eject_hosts: false\n",
+            "{READ_POOL}-read:\n  listen: {}:{READ_PORT}\n  redis: true\n{options}",
             self.host.ip
         );
         text

@@ -46,6 +46,28 @@ impl Pages {
         failed.last().map(|write| write.at)
     }
 
+    /// Since when some writes keep failing, with at most `gap_ms` between two failures; `None` if none fails within that
+    /// time after `at`. Behind a proxy, one shard may fail while the others acknowledge.
+    pub(crate) fn has_errors_since(&self, at: u64, gap_ms: u64) -> Option<u64> {
+        let end = self.writes.partition_point(|write| write.at <= at);
+        let mut later = self.writes[end..].iter().take_while(|write| write.at <= at + gap_ms);
+        later.find(|write| !write.outcome.is_done())?;
+        // Before its first write, a new pool may not exist yet.
+        let first = self.writes[..end].iter().position(|write| write.outcome.is_done())?;
+        let failed = self.writes[first..end]
+            .iter()
+            .rev()
+            .filter(|write| !write.outcome.is_done());
+        let mut since = at;
+        for write in failed {
+            if write.at + gap_ms < since {
+                break;
+            }
+            since = write.at;
+        }
+        Some(since)
+    }
+
     pub(crate) fn error(&self) -> &str {
         &self.error
     }

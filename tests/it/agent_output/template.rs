@@ -136,7 +136,7 @@ async fn servers_without_a_group_are_listed_with_the_reason() {
         .collect();
     let expected = [
         "alpha/three: a Unix socket cannot follow a group",
-        "alpha/10.0.0.4:6379: the server has no name, so that a new address would move its keys",
+        "alpha/10.0.0.4:6379: no group has its primary at this address",
         "four: [groups] names it, but the file has no such server",
     ];
     assert_eq!(unfollowed.len(), expected.len(), "{unfollowed:?}");

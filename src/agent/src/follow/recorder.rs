@@ -1,4 +1,4 @@
-//! Records the nodes' replies: persists them to disk, then publishes them to the rest of the agent.
+//! Records the nodes' replies: persists them to disk, and publishes them to the rest of the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -297,6 +297,11 @@ impl Recorder {
                 }
             }
         }
+        self.publish();
+    }
+
+    /// Publishes the table without saving it.
+    pub(super) fn publish(&mut self) {
         // Before the table, so that the status never shows a new address without the time of its change.
         self.publish_status();
         let table = &self.saved.table;

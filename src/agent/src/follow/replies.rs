@@ -22,6 +22,8 @@ pub(super) struct NodeInfo {
     pub(super) contact_ms: Option<DurationMs>,
     /// Whether the node answers lookups.
     pub(super) ready: bool,
+    /// Revision of the replicated state on the node.
+    pub(super) revision: Option<Revision>,
 }
 
 impl NodeInfo {
@@ -37,6 +39,7 @@ impl NodeInfo {
                 .number("raft_node_id")
                 .ok_or(ReplyError::NotANode("its INFO has no raft_node_id"))?,
             contact_ms: info.number("raft_contact_ms"),
+            revision: info.number("revision"),
         })
     }
 }
@@ -99,6 +102,16 @@ pub(super) fn read_members(primary: Address, reply: &Reply) -> BTreeSet<Address>
         address(&fields).filter(|_| !is_quarantined(&fields))
     };
     entries.iter().filter_map(member).chain([primary]).collect()
+}
+
+/// Parses a SENTINEL REPLICAS reply into the replicas that reads should move off.
+pub(super) fn read_shedding(reply: &Reply) -> BTreeSet<Address> {
+    let Reply::Array(entries) = reply else {
+        return BTreeSet::new();
+    };
+    let entries = entries.iter().filter_map(|entry| Fields::parse(entry).ok());
+    let shedding = entries.filter(|fields| fields.get("sheds-reads") == Some("1"));
+    shedding.filter_map(|fields| address(&fields)).collect()
 }
 
 fn is_unknown_group(error: &str) -> bool {
@@ -238,6 +251,7 @@ mod tests {
             id: 2,
             contact_ms: Some(12),
             ready: true,
+            revision: None,
         };
         assert_eq!(read, expected);
         let without_contact = info.replace("contact_ms:12", "contact_ms:-1");

@@ -15,8 +15,10 @@ use cfgserver_client::replies::printable;
 use cfgserver_io::clock::Clock;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::ring::CharSign;
-use cfgserver_model::{Instant, Revision, Timestamp};
-use cfgserver_state::proxies::{COOLDOWN_PREFIX, HANGS_FLAG, NAMED_FLAG, char_sign_flag, is_localhost};
+use cfgserver_model::{HostPort, Instant, Revision, Timestamp};
+use cfgserver_state::proxies::{
+    COOLDOWN_PREFIX, HANGS_FLAG, NAMED_FLAG, ProxyRouting, ROUTING_PREFIX, char_sign_flag, is_localhost,
+};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use tracing::{debug, info, warn};
 
@@ -57,6 +59,7 @@ pub struct ProxyReport {
     pub chars: Option<CharSign>,
     /// Requests per second that the proxy sends to each cluster pool, where known.
     pub requests: BTreeMap<String, u64>,
+    pub routing: ProxyRouting,
     /// End of the cooldown after a recent restart. The proxy may not restart again before then.
     pub cooldown_until: Option<Instant>,
 }
@@ -174,12 +177,24 @@ struct LocalAddresses {
     of_connection: IpAddr,
 }
 
-async fn forget(connector: &Connector, node: &str, proxy: impl FnOnce(LocalAddresses) -> String) {
-    let request = |hosts| request(&["CFG", "PROXY", "FORGET", &proxy(hosts)]);
-    match tokio::time::timeout(DEREGISTER_TIMEOUT, send(connector, node, request)).await {
-        Ok(Ok(Reply::Simple(_))) => {}
-        _ => debug!(target: "cfgserver::agent", node, "the cluster does not know that the proxy has ended"),
+/// Deregisters the proxy with this listen address through any node. Returns whether one confirmed that.
+pub async fn forget_proxy(connector: &Connector, nodes: &[HostPort], listen: &str) -> bool {
+    for node in nodes {
+        if forget(connector, &node.to_string(), |hosts| address(listen, hosts.own)).await {
+            return true;
+        }
     }
+    false
+}
+
+async fn forget(connector: &Connector, node: &str, proxy: impl FnOnce(LocalAddresses) -> String) -> bool {
+    let request = |hosts| request(&["CFG", "PROXY", "FORGET", &proxy(hosts)]);
+    let reply = tokio::time::timeout(DEREGISTER_TIMEOUT, send(connector, node, request)).await;
+    let is_done = matches!(reply, Ok(Ok(Reply::Simple(_))));
+    if !is_done {
+        debug!(target: "cfgserver::agent", node, "the cluster does not know that the proxy has ended");
+    }
+    is_done
 }
 
 async fn send(
@@ -217,6 +232,12 @@ impl ProxyReport {
             .map(|until| format!("{COOLDOWN_PREFIX}{}", until.since(now)));
         let mut words = vec!["CFG", "PROXY", "REPORT", address, self.kind, state];
         words.extend(versions.iter().flat_map(|(pool, version)| [*pool, version.as_str()]));
+        // Before the other options, so that an older node sees an odd number of words and replies with a syntax error.
+        let routing = serde_json::to_string(&self.routing)
+            .ok()
+            .filter(|_| !self.routing.is_empty());
+        let routing = routing.map(|json| format!("{ROUTING_PREFIX}{json}"));
+        words.extend(routing.as_deref());
         words.extend(self.ejects.then_some("EJECTS"));
         words.extend(self.hangs.then_some(HANGS_FLAG));
         words.extend(self.named.then_some(NAMED_FLAG));
@@ -235,11 +256,14 @@ impl ProxyReport {
 
     /// Downgrades the report by one step for an older node; `None` if there is nothing to send.
     ///
-    /// Nodes before 0.4.0 do not know ring IDs, request rates, `char` signedness or hung proxies,
+    /// Nodes before 0.5.0 do not know the routing. Nodes before 0.4.0 do not know ring IDs, request rates, `char` signedness or hung proxies,
     /// and nodes before 0.3.0 do not know `EJECTS`. Older nodes would count new versions
     /// immediately, so they receive them only after the restart cooldown.
     fn for_earlier_nodes(&self) -> Option<Self> {
         let mut report = self.clone();
+        if !std::mem::take(&mut report.routing).is_empty() {
+            return Some(report);
+        }
         if report.cooldown_until.take().is_some() && report.state != ProxyState::Fails {
             return None;
         }

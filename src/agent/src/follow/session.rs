@@ -9,13 +9,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_client::ask::request;
 use cfgserver_client::replies::ReplyError;
-use cfgserver_model::Instant;
+use cfgserver_model::{Instant, Revision};
 
 use crate::NeededGroups;
 use crate::follow::pools::{ProxyLocation, query_owners, query_pool};
 use crate::follow::replies::{
     COORDINATED_CHANNEL, NodeInfo, POOL_CHANNELS, PRIMARY_CHANNELS, REPLICA_CHANNELS, SWITCH_CHANNEL,
-    SubscriptionMessage, read_group, read_healthy_replicas, read_members, read_message,
+    SubscriptionMessage, read_group, read_healthy_replicas, read_members, read_message, read_shedding,
 };
 use crate::follow::{CandidateNode, Connection, Connector, GroupTracker, HANDSHAKE_TIMEOUT, OpenSwitch, in_contact};
 
@@ -52,6 +52,8 @@ pub(super) struct Session<'f> {
     refresh: Instant,
     tick: Instant,
     ticks: u64,
+    /// The revision at the last tick.
+    revision: Option<Revision>,
 }
 
 impl<'f> Session<'f> {
@@ -97,6 +99,7 @@ impl<'f> Session<'f> {
             refresh: now.plus(follower.refresh_ms),
             tick: now.plus(TICK_MS),
             ticks: 0,
+            revision: info.revision,
             follower,
         })
     }
@@ -175,6 +178,14 @@ impl<'f> Session<'f> {
             self.refresh = now.plus(self.follower.refresh_ms);
             self.look_up_all();
         }
+        if self.follower.has_read_pools {
+            // No event announces that a replica sheds its reads, or that it is in sync again.
+            let has_changed = std::mem::replace(&mut self.revision, info.revision) != info.revision;
+            let routes = &self.follower.recorder.saved.table.routes;
+            let is_due =
+                |group: &&String| has_changed || routes.get(*group).is_some_and(|route| route.replicas.is_empty());
+            self.due.extend(self.needed.groups.iter().filter(is_due).cloned());
+        }
         self.due.extend(self.follower.recorder.ignored());
         // Tries again to save what could not be saved.
         self.follower.recorder.commit();
@@ -215,6 +226,9 @@ impl<'f> Session<'f> {
         for groups in due.chunks(GROUPS_AT_ONCE) {
             self.look_up(groups).await?;
         }
+        // Clients wait for the new address, and the two fsyncs of a save would take most of that time.
+        self.follower.recorder.publish();
+        tokio::task::yield_now().await;
         self.follower.recorder.commit();
         // After the commit, so that the delivery never sees a switch ended without its new address.
         self.follower.board.open_switches.send_if_modified(|switching| {
@@ -276,6 +290,11 @@ impl<'f> Session<'f> {
                 if self.follower.needs_replicas {
                     route.replicas = healthy;
                 }
+                let shedding = &mut self.follower.recorder.saved.table.shedding;
+                match read_shedding(&replicas) {
+                    found if found.is_empty() || !self.follower.has_read_pools => shedding.remove(group),
+                    found => shedding.insert(group.clone(), found),
+                };
                 if needs_members(group) {
                     let members = read_members(route.primary, &replicas);
                     self.follower

@@ -21,7 +21,7 @@ use crate::config::ReadFallback;
 use crate::follow::query_pools;
 use crate::proxy_file::{ProxyServer, Template};
 use crate::state::read_state;
-use crate::{Config, NeededGroups, ProxyConfig, RestartMethod, RoutingTable};
+use crate::{Config, NeededGroups, ProxyConfig, ProxyKind, RestartMethod, RoutingTable};
 
 /// Lists the configured commands whose program does not exist. They would otherwise fail only at
 /// the first failover.
@@ -141,7 +141,7 @@ pub async fn check_mapping(config: &Config) -> anyhow::Result<MappingReport> {
             servers: discovery_candidates(&template, &named, &hosts),
             ..NeededGroups::default()
         };
-        let known = match needed.groups.is_empty() {
+        let known = match needed.groups.is_empty() && needed.servers.is_empty() {
             true => None,
             // Why no node replies is said above.
             false => query_pools(config, &needed).await.ok(),
@@ -196,8 +196,21 @@ pub async fn check_mapping(config: &Config) -> anyhow::Result<MappingReport> {
             }
         }
         lines.extend(way.lines(&template).into_iter().map(|line| format!("{path}: {line}")));
-        for (line, remark) in source.remarks().into_iter().chain(source.ejecting_pools()) {
+        for (line, remark) in source.remarks() {
             lines.push(format!("{path} line {line}: {remark}"));
+        }
+        for pool in source.pools().filter(|pool| source.ejects(pool)) {
+            let is_tracked = resolved
+                .groups
+                .keys()
+                .any(|index| template.servers()[*index].pool == pool);
+            let consequence = match is_tracked && proxy.kind == ProxyKind::Nutcracker {
+                true => "The agent turns it off",
+                false => "Set it to false",
+            };
+            lines.push(format!(
+                "{path}: pool {pool} has auto_eject_hosts: when a server fails, this proxy moves its keys by itself. {consequence}"
+            ));
         }
         for UntrackedServer { server, reason } in &resolved.untracked {
             lines.push(format!("{path}: {server} is not followed: {reason}"));

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | The instance responds | CLIENT KILL, using the proxy's password. |
 //! | It rejects CLIENT KILL | Restart the proxy, as a last resort. |
-//! | It does not respond | The pool's `timeout` closes them on the next request. Without one, restart the proxy. |
+//! | It does not respond | The pool's `timeout` closes one. For more, or without a `timeout`, restart the proxy. |
 //! | It has already closed them | The next request closes them: the close was lost in a partition. |
 //! | They keep being reopened | Restart the proxy, and switch by restarts from then on. |
 //! | They are not visible | Likewise. |
@@ -31,6 +31,7 @@ use futures_util::future::join_all;
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
+use super::follow_method::FollowMethod;
 use super::sockets::SocketOwner;
 
 /// How long to keep scanning for connections to a former primary, since one may be opened while the
@@ -54,8 +55,7 @@ pub(super) struct FormerPrimary {
     pub(super) address: Address,
     /// The pool's `redis_auth`; empty if unset.
     pub(super) password: String,
-    /// The pool's `timeout`; 0 if unset.
-    pub(super) timeout_ms: DurationMs,
+    pub(super) method: FollowMethod,
     /// The connections to close, if other host names still resolve to this address; `None` closes
     /// all.
     pub(super) connections: Option<BTreeSet<SocketAddr>>,
@@ -97,6 +97,10 @@ impl FormerConnections {
         let shared = Arc::<FormerPrimaryState>::default();
         tasks.spawn_until_stopped("former connections", shared.clone().run(clock, changed));
         Self(shared)
+    }
+
+    pub(super) fn must_restart(&self) -> bool {
+        lock(&self.0.must_restart).is_some()
     }
 
     /// Returns and clears the reason for a proxy restart, if one arose since the last call.
@@ -214,7 +218,6 @@ impl FormerPrimaryState {
         });
         for (former, since) in formers {
             let (address, age) = (former.address, now.since(since));
-            let late = age >= former.timeout_ms + WATCH_WINDOW_MS;
             let why = match killed.get(&address) {
                 None => {
                     // The proxy opens a connection only for a request, so that many looks find none.
@@ -240,8 +243,14 @@ impl FormerPrimaryState {
                 Some(KillOutcome::Refused(why)) => Some((RestartReason::Open, why.clone())),
                 Some(KillOutcome::Ended) => None,
                 // Its next request ends an idle connection.
-                Some(KillOutcome::Unreachable) => (late && former.timeout_ms == 0)
-                    .then(|| (RestartReason::Open, "it hangs, and the pool has no timeout".to_owned())),
+                Some(KillOutcome::Unreachable) => {
+                    let left = open.get(&address).map_or(0, BTreeSet::len);
+                    let why = || format!("it hangs, and {left} connections to it are left");
+                    former
+                        .method
+                        .restarts_for_hung(left)
+                        .then(|| (RestartReason::Open, why()))
+                }
             };
             if let Some((stay, why)) = why.filter(|_| known.remove(&address).is_some()) {
                 warn!(target: "cfgserver::agent", %address, why, "the proxy stays connected to a former primary, restarting it");

@@ -87,7 +87,7 @@ impl DiscoveredGroups {
                 info!(target: "cfgserver::agent", server = full, address = server.address, group, "group found by the address");
             }
             let found = DiscoveredGroup {
-                server: server.name.clone().unwrap_or_default(),
+                server: server.ring_name(),
                 group,
                 address: server.address.clone(),
             };
@@ -122,7 +122,7 @@ fn find(
     table: &RoutingTable,
 ) -> Option<String> {
     let owner = owner(addresses, table).filter(|owner| *owner != named)?;
-    let made = format!("{}-{}", server.pool, server.name.as_deref().unwrap_or_default());
+    let made = format!("{}-{}", server.pool, server.ring_name());
     // A file that is older than a move has the address of an instance that belongs to another group by now.
     let is_open = is_shared || !table.routes.contains_key(named);
     let is_meant = *owner == made || is_open && for_writes.contains(server.pool.as_str());
@@ -146,7 +146,7 @@ fn pools_for_writes<'t>(
     servers.filter(is_primary).map(|server| server.pool.as_str()).collect()
 }
 
-fn addresses(server: &ProxyServer, hosts: &ResolvedHosts) -> Vec<Address> {
+pub(super) fn addresses(server: &ProxyServer, hosts: &ResolvedHosts) -> Vec<Address> {
     match hosts.endpoint(server) {
         ServerEndpoint::Resolved(addresses) => addresses,
         ServerEndpoint::Unresolved(_) | ServerEndpoint::Pending | ServerEndpoint::NoHost => Vec::new(),

@@ -153,7 +153,7 @@ pub(super) fn condition(server: &ProxyServer) -> String {
 }
 
 fn hint(server: &ProxyServer) -> String {
-    let name = server.name.as_deref().unwrap_or_default();
+    let name = server.ring_name();
     let full_name = full_name(server);
     format!("other pools have a server {name} too (to set its group: \"{full_name}\" = \"GROUP\" in [groups])")
 }

@@ -9,7 +9,7 @@
 //! `proxy/named` decides which servers get names, and `former` closes connections that are already
 //! open.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
 use std::net::IpAddr;
@@ -24,6 +24,7 @@ use rustix::fs::{FlockOperation, flock};
 use tracing::{info, warn};
 
 use crate::config::{HOSTS_FILE, digest};
+use crate::proxy_file::Template;
 
 /// Maximum size of a hosts file. Anything larger is rejected.
 const BYTES_MAX: u64 = 8 << 20;
@@ -111,18 +112,15 @@ impl HostsBlock {
         // Another agent may write its own block.
         flock(&file, FlockOperation::LockExclusive).map_err(|error| failed(error.into()))?;
         let old = read_whole(&file).map_err(failed)?;
-        let (before, after) = self.around_block(&old);
-        if let Some(name) = taken(&[before, after].concat(), wanted) {
-            return Err(format!("{path} has another line for {name}: remove it"));
-        }
-        let mut new = before.to_vec();
+        let HostsParts { before, own, after } = self.split(&old);
+        let mut new = before;
         if !new.is_empty() && !new.ends_with(b"\n") {
             new.push(b'\n');
         }
         new.extend(self.block(wanted).into_bytes());
         new.extend(after);
         // A change of other lines, such as the block of another agent, concerns no server.
-        let found = &old[before.len()..old.len() - after.len()];
+        let found = own.as_slice();
         if self
             .written
             .as_ref()
@@ -136,16 +134,20 @@ impl HostsBlock {
         Ok(())
     }
 
+    /// Whether the file has any line of this agent.
+    pub(super) fn exists(&self) -> bool {
+        !self.split(&fs::read(&self.path).unwrap_or_default()).own.is_empty()
+    }
+
     /// Removes the block from the file.
     pub(super) fn remove(&self) -> io::Result<()> {
-        let text = fs::read(&self.path).unwrap_or_default();
-        if !String::from_utf8_lossy(&text).contains(&self.first_line()) {
+        if !self.exists() {
             return Ok(());
         }
         let file = OpenOptions::new().read(true).write(true).open(&self.path)?;
         flock(&file, FlockOperation::LockExclusive)?;
         let old = read_whole(&file)?;
-        let (before, after) = self.around_block(&old);
+        let HostsParts { before, after, .. } = self.split(&old);
         replace(&file, &old, &[before, after].concat())?;
         info!(target: "cfgserver::agent", file = %self.path.display(), "names of servers removed");
         Ok(())
@@ -171,30 +173,52 @@ impl HostsBlock {
         )
     }
 
-    /// Returns the bytes before and after the block; without a block, all are before it. A block
-    /// that lacks its end marker extends over the agent's own entries.
-    fn around_block<'bytes>(&self, bytes: &'bytes [u8]) -> (&'bytes [u8], &'bytes [u8]) {
-        let own_name = format!(".{}{}", self.id, crate::proxy_file::DOMAIN);
-        let (mut at, mut begin, mut end) = (0, None, bytes.len());
+    /// Separates the agent's lines from the others. They are recognised by the ending of their names, because tools that
+    /// rewrite the file drop comments, reorder lines, and merge the names of an address into one line.
+    fn split(&self, bytes: &[u8]) -> HostsParts {
+        let ending = format!(".{}{}", self.id, crate::proxy_file::DOMAIN);
+        let is_own = |name: &&[u8]| name.to_ascii_lowercase().ends_with(ending.as_bytes());
+        let markers = [self.first_line(), self.last_line()];
+        let (mut parts, mut is_in_block) = (HostsParts::default(), false);
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
-            let text = String::from_utf8_lossy(line);
-            let text = text.trim_end();
-            if begin.is_none() {
-                begin = (text == self.first_line()).then_some(at);
-            } else if text == self.last_line() {
-                end = at + line.len();
-                break;
-            } else if !text.ends_with(&own_name) && line.ends_with(b"\n") {
-                end = at;
+            let end = line.iter().position(|byte| b"#\r\n".contains(byte));
+            let (entry, rest) = line.split_at(end.unwrap_or(line.len()));
+            let words = entry.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+            let (own, others): (Vec<&[u8]>, Vec<&[u8]>) = words.partition(is_own);
+            let is_marker = markers.iter().any(|marker| marker.as_bytes() == line.trim_ascii_end());
+            // The file ends in the middle of the block.
+            if is_in_block && !line.ends_with(b"\n") {
+                parts.own.extend(line);
                 break;
             }
-            at += line.len();
+            is_in_block = markers[0].as_bytes() == line.trim_ascii_end() || is_in_block && !own.is_empty();
+            let kept = match (own.is_empty() && !is_marker, others.len()) {
+                (true, _) => line.to_vec(),
+                (false, others_count) => {
+                    parts.own.extend(line);
+                    // The first word is the address.
+                    let gap: &[u8] = if rest.starts_with(b"#") { b" " } else { b"" };
+                    match others_count {
+                        0 | 1 => continue,
+                        _ => [&others.join(&b' ')[..], gap, rest].concat(),
+                    }
+                }
+            };
+            match parts.own.is_empty() {
+                true => parts.before.extend(kept),
+                false => parts.after.extend(kept),
+            }
         }
-        match begin {
-            Some(begin) => (&bytes[..begin], &bytes[end..]),
-            None => (bytes, &[]),
-        }
+        parts
     }
+}
+
+/// The content of a hosts file: the agent's lines, and the others before and after the first of them.
+#[derive(Default)]
+struct HostsParts {
+    before: Vec<u8>,
+    own: Vec<u8>,
+    after: Vec<u8>,
 }
 
 /// Reads the whole file. An oversized file is an error rather than truncated.
@@ -232,17 +256,6 @@ fn replace(file: &File, old: &[u8], new: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns one of the desired names that a line outside the block already defines.
-fn taken(lines: &[u8], wanted: &HostEntries) -> Option<String> {
-    let text = String::from_utf8_lossy(lines).to_ascii_lowercase();
-    let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default());
-    let known: BTreeSet<&str> = lines.flat_map(|line| line.split_whitespace().skip(1)).collect();
-    let mut names = wanted.keys();
-    names
-        .find(|name| known.contains(name.to_ascii_lowercase().as_str()))
-        .cloned()
-}
-
 /// Returns an error message if `/etc/nsswitch.conf` consults another source before the hosts file.
 pub(super) fn lookup_fault(path: &Path) -> Option<String> {
     let text = fs::read_to_string(path).ok()?;
@@ -266,20 +279,53 @@ pub(super) async fn cache_fault(meanings: HostEntries) -> Option<String> {
     faults.into_iter().flatten().next()
 }
 
-/// Returns the host name for a server; `None` if the server or pool name is not valid in a host
-/// name.
-///
-/// The name includes the port, so a new port yields a new name. Until it is restarted the proxy
-/// keeps connecting to the old port, where the new host may run an instance of another group.
-pub(super) fn host_name(pool: &str, server: &str, port: u16, id: &str) -> Option<String> {
-    let is_usual = |text: &str| {
-        let letters = text
-            .bytes()
-            .all(|letter| letter.is_ascii_alphanumeric() || b"-_.".contains(&letter));
-        letters && !text.is_empty() && !text.starts_with(['-', '.']) && !text.ends_with('.') && !text.contains("..")
-    };
-    let name = format!("{server}.{pool}.{port}.{id}{}", crate::proxy_file::DOMAIN);
-    (is_usual(server) && is_usual(pool) && name.len() <= 253).then_some(name)
+/// Assigns a distinct host name to each server of a proxy's config.
+pub(super) struct HostNamer<'a> {
+    id: &'a str,
+    /// How many servers have each readable prefix, in lower case.
+    users: BTreeMap<String, usize>,
+}
+
+impl<'a> HostNamer<'a> {
+    pub(super) fn new(template: &Template, id: &'a str) -> Self {
+        let mut users = BTreeMap::new();
+        for server in template.servers() {
+            let prefix = format!("{}.{}", server.ring_name(), server.pool).to_ascii_lowercase();
+            *users.entry(prefix).or_default() += 1;
+        }
+        Self { id, users }
+    }
+
+    /// Returns `SERVER.POOL.PORT.ID.cfgserver`. Where that is no host name or not unique, a single label with a digest
+    /// takes the place of server and pool.
+    ///
+    /// The name includes the port, so a new port yields a new name. Until it is restarted the proxy keeps connecting to
+    /// the old port, where the new host may run an instance of another group.
+    pub(super) fn name(&self, pool: &str, server: &str, port: u16) -> String {
+        let is_usual = |text: &str| {
+            let letters = text
+                .bytes()
+                .all(|letter| letter.is_ascii_alphanumeric() || b"-_.".contains(&letter));
+            letters && !text.is_empty() && !text.starts_with(['-', '.']) && !text.ends_with('.') && !text.contains("..")
+        };
+        let (prefix, ending) = (
+            format!("{server}.{pool}"),
+            format!("{port}.{}{}", self.id, crate::proxy_file::DOMAIN),
+        );
+        let is_unique = self
+            .users
+            .get(&prefix.to_ascii_lowercase())
+            .is_none_or(|users| *users == 1);
+        if is_usual(server) && is_usual(pool) && is_unique && prefix.len() + ending.len() < 253 {
+            return format!("{prefix}.{ending}");
+        }
+        let letters = prefix.chars().take(40);
+        let label: String = letters
+            .map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' })
+            .collect();
+        let hash = digest(&format!("{pool}\0{server}"));
+        format!("h{}-{}.{ending}", &hash[..12], label.trim_end_matches('-')).replace("-.", ".")
+    }
 }
 
 #[cfg(test)]
@@ -288,7 +334,7 @@ mod tests {
     use super::*;
 
     fn meanings(last: u8) -> HostEntries {
-        let name = |server: &str| host_name("sigma", server, 6401, "3fa9").unwrap();
+        let name = |server: &str| format!("{server}.sigma.6401.3fa9.cfgserver");
         [
             (name("s1"), IpAddr::from([10, 1, 0, last])),
             (name("s2"), IpAddr::from([10, 1, 0, 2])),
@@ -381,19 +427,43 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_taken_and_a_file_that_cannot_be_written_are_faults() {
+    fn own_names_are_recognised_without_comments_and_on_the_lines_of_others() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("hosts");
-        fs::write(&path, "10.0.0.1 x S1.Sigma.6401.3fa9.cfgserver # mine\n").unwrap();
-        let fault = block(&path).write(&meanings(7)).unwrap_err();
-        assert!(
-            fault.ends_with("has another line for s1.sigma.6401.3fa9.cfgserver: remove it"),
-            "{fault}"
-        );
+        let rewritten =
+            "10.1.0.2\ts2.sigma.6401.3fa9.cfgserver\n::1 localhost\n10.0.0.1 x S1.Sigma.6401.3fa9.cfgserver # mine\n";
+        fs::write(&path, rewritten).unwrap();
+        let mut hosts = block(&path);
+        hosts.write(&meanings(7)).unwrap();
+        let others = "::1 localhost\n10.0.0.1 x # mine\n";
+        assert_eq!(fs::read_to_string(&path).unwrap(), hosts.block(&meanings(7)) + others);
+        hosts.remove().unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), others);
         let fault = block(&folder.path().join("none")).write(&meanings(7)).unwrap_err();
         assert!(fault.starts_with("cannot write "), "{fault}");
-        assert_eq!(host_name("sigma", "s 1", 6401, "3fa9"), None);
-        assert_eq!(host_name("a#b", "s1", 6401, "3fa9"), None);
+    }
+
+    #[test]
+    fn every_server_gets_a_host_name_of_its_own() {
+        let pool = |name: &str, servers: &[&str]| {
+            let lines = servers.iter().map(|name| format!("   - 10.0.0.1:6401:1 {name}\n"));
+            format!("{name}:\n  servers:\n{}", lines.collect::<String>())
+        };
+        let long = "x".repeat(300);
+        let text = pool(
+            "c",
+            &["s1", "a.b", "S2", "s2", "10.0.0.1:6401", "10.0.0.1-6401", "ü", &long],
+        ) + &pool("b.c", &["a"]);
+        let template = Template::parse(&text, crate::ProxyKind::Nutcracker).unwrap();
+        let namer = HostNamer::new(&template, "3fa9");
+        let name = |server: &crate::proxy_file::ProxyServer| namer.name(&server.pool, &server.ring_name(), 6401);
+        let names: Vec<String> = template.servers().iter().map(name).collect();
+        assert_eq!(names[0], "s1.c.6401.3fa9.cfgserver", "as release 0.4.0 wrote it");
+        let distinct: std::collections::BTreeSet<_> = names.iter().map(|name| name.to_ascii_lowercase()).collect();
+        assert_eq!(distinct.len(), names.len(), "{names:?}");
+        for name in &names {
+            assert!(cfgserver_model::HostName::new(name).is_ok(), "{name}");
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use cfgserver_model::{Address, GroupName};
 
 use super::status::{AddressChange, UntrackedServer};
-use crate::config::ReadFallback;
+use crate::config::{ReadFallback, digest};
 use crate::proxy_file::{ProxyKind, ProxyServer, ServerAddresses, Template};
 use crate::{PoolMapping, Route, RoutingTable};
 
@@ -24,6 +24,8 @@ pub(super) struct ServerGroups {
     /// Servers in `groups` that are matched by name alone, not through `[groups]` or a cluster
     /// pool.
     only_named: BTreeSet<usize>,
+    /// Unnamed servers whose group has not been discovered, with their ring names.
+    unnamed: BTreeMap<usize, String>,
     /// Servers in `shared` that `[groups]` maps by bare server name, without the pool.
     pub(super) mapped: BTreeSet<usize>,
     /// Servers in `shared` that keep their address until the members of the group are known.
@@ -38,7 +40,7 @@ pub(super) struct ServerGroups {
 
 /// The servers in the proxy's current config, indexed by pool and name.
 #[derive(Debug, Default)]
-pub(super) struct CurrentServers<'t>(BTreeMap<(&'t str, Option<&'t str>), &'t ProxyServer>);
+pub(super) struct CurrentServers<'t>(BTreeMap<(String, String), &'t ProxyServer>);
 
 impl<'t> CurrentServers<'t> {
     pub(super) fn new(present: Option<&'t Template>) -> Self {
@@ -52,8 +54,17 @@ impl<'t> CurrentServers<'t> {
     }
 }
 
-fn key(server: &ProxyServer) -> (&str, Option<&str>) {
-    (&server.pool, server.name.as_deref())
+fn key(server: &ProxyServer) -> (String, String) {
+    (server.pool.clone(), server.ring_name())
+}
+
+/// How a proxy's read pools choose among replicas.
+#[derive(Debug, Default)]
+pub(super) struct ReadSpread {
+    /// Distinguishes this proxy from others, so that they choose different replicas.
+    pub(super) proxy_id: String,
+    /// Whether reads can move to another replica on the same port without a restart.
+    pub(super) uses_names: bool,
 }
 
 /// The planned content of the proxy's config, and how it differs from the current one.
@@ -69,7 +80,10 @@ pub(super) struct OutputPlan {
 
 /// Returns `pool/server`, or `pool/address` for an unnamed server.
 pub(super) fn full_name(server: &ProxyServer) -> String {
-    format!("{}/{}", server.pool, server.name.as_deref().unwrap_or(&server.address))
+    match server.name.is_none() && server.address.starts_with('/') {
+        true => format!("{}/{}", server.pool, server.address),
+        false => format!("{}/{}", server.pool, server.ring_name()),
+    }
 }
 
 impl ServerGroups {
@@ -81,13 +95,13 @@ impl ServerGroups {
             return found;
         }
         let mut unused: BTreeSet<&String> = names.keys().collect();
-        let mut pools: BTreeMap<Option<&str>, BTreeSet<&str>> = BTreeMap::new();
+        let mut pools: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
         for server in template.servers() {
-            pools.entry(server.name.as_deref()).or_default().insert(&server.pool);
+            pools.entry(server.ring_name()).or_default().insert(&server.pool);
         }
         for (index, server) in template.servers().iter().enumerate() {
             let full = full_name(server);
-            let name = server.name.clone().unwrap_or_default();
+            let name = server.ring_name();
             let mapped = [&full, &name].into_iter().find(|key| names.contains_key(*key));
             unused.retain(|key| Some(*key) != mapped && **key != name);
             // Only names with the pool are unique: `pool/server` in the mapping, and the groups of BDRP.
@@ -100,9 +114,18 @@ impl ServerGroups {
             };
             let reason = match (server.fixed_reason(), GroupName::new(&group)) {
                 (Some(why), _) => why,
+                (None, _) if server.name.is_none() && !is_mapped && !template.is_redis(&server.pool) => {
+                    "its pool is for memcached".to_owned()
+                }
+                (None, _) if server.name.is_none() && !is_mapped => {
+                    found.unnamed.insert(index, group);
+                    format!(
+                        "no group has its primary at this address (to set its group: \"{full}\" = \"GROUP\" in [groups])"
+                    )
+                }
                 (None, Err(error)) => format!("'{group}' is not a valid group name: {error}"),
                 (None, Ok(_)) => {
-                    if without_pool && pools[&server.name.as_deref()].len() > 1 {
+                    if without_pool && pools[&server.ring_name()].len() > 1 {
                         found.shared.insert(index);
                         found.mapped.extend(is_mapped.then_some(index));
                     }
@@ -121,10 +144,12 @@ impl ServerGroups {
         found
     }
 
-    /// Returns the servers that are matched to a group by name alone, with the group's name.
+    /// Returns the servers whose group may be discovered by address, with their names: those that are matched to a group
+    /// by name alone, and the unnamed ones.
     pub(super) fn named(&self) -> impl Iterator<Item = (usize, &str)> {
         let groups = self.groups.iter().filter(|(index, _)| self.only_named.contains(index));
-        groups.map(|(index, group)| (*index, group.as_str()))
+        let all = groups.chain(&self.unnamed);
+        all.map(|(index, group)| (*index, group.as_str()))
     }
 
     /// Whether `[groups]` suffices to make a server track its group although its address is not a
@@ -159,6 +184,14 @@ impl ServerGroups {
         self.shared.retain(follows);
         self.mapped.retain(follows);
         self.only_named.retain(follows);
+        self.unnamed.retain(|index, _| follows(index));
+        let pinned: BTreeSet<String> = template
+            .servers()
+            .iter()
+            .filter(|server| for_reads.contains(&server.pool))
+            .map(full_name)
+            .collect();
+        self.untracked.retain(|untracked| !pinned.contains(&untracked.server));
         self
     }
 }
@@ -181,8 +214,10 @@ pub(super) fn plan(
     groups: &ServerGroups,
     present: Option<&Template>,
     table: &RoutingTable,
+    spread: &ReadSpread,
 ) -> Result<OutputPlan, String> {
-    let present = CurrentServers::new(present);
+    let is_off = |pool: &str| present.is_some_and(|present| !present.ejects(pool));
+    let (mut managed, present) = (BTreeSet::new(), CurrentServers::new(present));
     let mut placements = BTreeMap::new();
     let mut stuck = Vec::new();
     for (index, group) in &groups.groups {
@@ -190,13 +225,15 @@ pub(super) fn plan(
         let new = match (groups.undecided.contains(index), groups.reads.get(index)) {
             (true, _) => Ok(None),
             (false, Some(without_replica)) => {
-                let present = present.get(server).and_then(ProxyServer::primary);
-                Ok(read_placement(
-                    *without_replica,
-                    table.routes.get(group),
-                    groups.readable.get(index),
-                    present,
-                ))
+                let choice = ReadChoice {
+                    fallback: *without_replica,
+                    readable: groups.readable.get(index),
+                    shedding: table.shedding.get(group),
+                    present: present.get(server).and_then(ProxyServer::primary),
+                    uses_names: spread.uses_names,
+                    seed: format!("{} {}", spread.proxy_id, full_name(server)),
+                };
+                Ok(table.routes.get(group).map(|route| choice.placement(route)))
             }
             (false, None) => group_placement(kind, group, table, groups.readable.get(index)),
         };
@@ -204,12 +241,22 @@ pub(super) fn plan(
             let server = full_name(server);
             stuck.push(UntrackedServer { server, reason });
         });
+        // Without a node and a saved table, a pool stays as the agent has left it.
+        if matches!(new, Ok(Some(_))) || table.routes.is_empty() && is_off(&server.pool) {
+            managed.insert(server.pool.as_str());
+        }
         let old = || present.get(server).and_then(|server| present_placement(kind, server));
         if let Some(placement) = new.ok().flatten().or_else(old) {
             placements.insert(*index, placement);
         }
     }
-    let text = render(template, &mut placements, &mut stuck)?;
+    let mut text = render(template, &mut placements, &mut stuck)?;
+    // twemproxy counts every closed connection as a failure, so even a switchover would eject a healthy shard.
+    managed.retain(|pool| kind == ProxyKind::Nutcracker && template.ejects(pool));
+    if !managed.is_empty() {
+        let rendered = Template::parse(&text, kind).map_err(|error| error.to_string())?;
+        text = rendered.without_ejection(&managed);
+    }
     let mut moves = Vec::new();
     let mut differs = false;
     for (index, placement) in &placements {
@@ -238,31 +285,45 @@ pub(super) fn plan(
     })
 }
 
-/// Selects the replica that serves a server's reads, keeping the current one while it is eligible.
-fn read_placement(
-    without_replica: ReadFallback,
-    route: Option<&Route>,
-    readable: Option<&BTreeSet<Address>>,
+/// The address of a read server without a replica. Connecting to it fails without sending anything.
+pub(super) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
+
+/// Selects the replica that serves the reads of one server.
+struct ReadChoice<'a> {
+    fallback: ReadFallback,
+    /// The replicas that may serve reads, where the cluster decides that.
+    readable: Option<&'a BTreeSet<Address>>,
+    /// The replicas that planned work is about to take away.
+    shedding: Option<&'a BTreeSet<Address>>,
+    /// The server's address in the current config.
     present: Option<Address>,
-) -> Option<ServerAddresses> {
-    /// An address to which connecting fails without sending anything.
-    const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
-    let route = route?;
-    let replicas = readable.unwrap_or(&route.replicas);
-    let is_replica = |address: &Address| *address != route.primary && replicas.contains(address);
-    let stays = present.filter(is_replica);
-    let replica = stays.or_else(|| replicas.iter().copied().find(is_replica));
-    let primary = replica.unwrap_or(match without_replica {
-        ReadFallback::Primary => route.primary,
-        ReadFallback::Unreachable => Address {
-            ip: NOWHERE,
-            port: route.primary.port,
-        },
-    });
-    Some(ServerAddresses {
-        primary,
-        replicas: None,
-    })
+    uses_names: bool,
+    /// Input of the rendezvous hash, which spreads proxies over the replicas.
+    seed: String,
+}
+
+impl ReadChoice<'_> {
+    fn placement(&self, route: &Route) -> ServerAddresses {
+        let replicas = self.readable.unwrap_or(&route.replicas).iter().copied();
+        let sheds = |replica: &Address| self.shedding.is_some_and(|shedding| shedding.contains(replica));
+        let rank = |replica: &Address| {
+            let keeps_proxy = |present: Address| present == *replica || self.uses_names && present.port == replica.port;
+            let restarts = !self.present.is_some_and(keeps_proxy);
+            (sheds(replica), restarts, digest(&format!("{} {replica}", self.seed)))
+        };
+        let best = replicas.filter(|replica| *replica != route.primary).min_by_key(rank);
+        let primary = match self.fallback {
+            ReadFallback::Primary => best.filter(|best| !sheds(best)).unwrap_or(route.primary),
+            ReadFallback::Unreachable => best.unwrap_or(Address {
+                ip: NOWHERE,
+                port: route.primary.port,
+            }),
+        };
+        ServerAddresses {
+            primary,
+            replicas: None,
+        }
+    }
 }
 
 /// Returns a group's addresses from `table`, or an error if the proxy cannot use them.

@@ -15,7 +15,9 @@ use std::time::Duration;
 use cfgserver_client::pending_file;
 use cfgserver_client::pending_file::{PendingFile, Signature};
 use cfgserver_io::clock::Clock;
+use cfgserver_model::Address;
 use cfgserver_model::ring::CharSign;
+use cfgserver_state::proxies::ProxyRouting;
 use named::NamedServers;
 pub(super) use named::names_fault;
 use serde::{Deserialize, Serialize};
@@ -27,10 +29,11 @@ use super::found::{DiscoveredGroups, discovery_candidates};
 use super::hosts::BackgroundResolver;
 use super::liveness::Liveness;
 use super::members::MemberHistory;
-use super::plan::{CurrentServers, OutputPlan, ServerGroups, full_name, plan};
+use super::plan::{CurrentServers, OutputPlan, ReadSpread, ServerGroups, full_name, plan};
 use super::pools::TrackedPools;
 use super::read_template;
 use super::requests::RequestRates;
+use super::routing::RoutingInput;
 use super::service::ServiceMonitor;
 use super::status::{ApplyOutcome, OutputStatus};
 use super::supervisor::{ChildSpec, Supervisor};
@@ -81,7 +84,10 @@ pub(super) struct ManagedProxy {
     is_fallback: bool,
     /// Why the template file's current content is unusable.
     template_fault: Option<String>,
-    /// Whether a pool in the template enables `auto_eject_hosts`. Cached, because every report
+    /// The address of each `pool/server` in the running proxy.
+    running_addresses: BTreeMap<String, Address>,
+    routing: ProxyRouting,
+    /// Whether a pool of the running proxy enables `auto_eject_hosts`. Cached, because every report
     /// needs it and the file can be large.
     ejects: bool,
     /// Whether an edit was picked up while writing the file and [`ManagedProxy::template_changed`] has
@@ -128,7 +134,6 @@ impl ManagedProxy {
                 _ => return Err(error),
             },
         };
-        let ejecting = source.ejecting_pools();
         let running_file = SavedFile::new(&config.state_dir, "running.json");
         let supervisor = match &proxy.process {
             RestartMethod::Restart(_) => None,
@@ -155,7 +160,10 @@ impl ManagedProxy {
             members: MemberHistory::open(&config.state_dir),
             found: DiscoveredGroups::open(&config.state_dir),
             pools_of_replicas: BTreeSet::new(),
-            ejects: !ejecting.is_empty(),
+            ejects: false,
+            running_addresses: BTreeMap::new(),
+            routing: ProxyRouting::default(),
+            requests: RequestRates::start(proxy.stats.as_ref(), source.listen(), clock, &commands.tasks),
             source,
             template,
             pools,
@@ -174,7 +182,6 @@ impl ManagedProxy {
             supervisor,
             service: ServiceMonitor::new(&proxy.process, commands, clock),
             liveness: Liveness::start(&commands.tasks, status_changed.clone()),
-            requests: RequestRates::start(proxy.stats.as_ref(), clock, &commands.tasks),
             clock,
             commands: commands.clone(),
             status: OutputStatus {
@@ -184,9 +191,7 @@ impl ManagedProxy {
             },
         };
         file.find_groups();
-        for (line, remark) in ejecting {
-            warn!(target: "cfgserver::agent", line, "{remark}");
-        }
+        file.note_running_config();
         Ok(file)
     }
 
@@ -224,6 +229,7 @@ impl ManagedProxy {
             ejects: self.ejects,
             chars: Some(CharSign::NATIVE),
             requests: self.pools.sum_by_cluster_pool(&self.requests.per_second()),
+            routing: self.routing.clone(),
             cooldown_until: None,
         })
     }
@@ -257,6 +263,7 @@ impl ManagedProxy {
         let mut status = self.status.clone();
         status.child = self.supervisor.as_ref().map(Supervisor::status);
         status.pools = self.pools.status();
+        status.unrouted.clone_from(&self.routing.unrouted);
         self.add_names_status(&mut status);
         status.service_fault = self.service.fault.clone().or_else(|| self.liveness.fault());
         let child_fault = status.child.as_ref().filter(|child| child.pid.is_none());
@@ -296,17 +303,43 @@ impl ManagedProxy {
                 proxy_down_ms: started?,
             })
         });
-        self.record(outcome)
+        self.record(outcome, table)
     }
 
     pub(super) async fn apply(&mut self, table: &RoutingTable) -> ApplyOutcome {
         let outcome = self.try_apply(table).await;
-        self.record(outcome)
+        self.record(outcome, table)
     }
 
-    fn record(&mut self, outcome: Result<ApplyOutcome, String>) -> ApplyOutcome {
+    fn record(&mut self, outcome: Result<ApplyOutcome, String>, table: &RoutingTable) -> ApplyOutcome {
         self.status.fault = outcome.as_ref().err().cloned();
+        if self.running.as_ref().is_none_or(|running| !running.restart_pending) {
+            self.note_running_config();
+        }
+        for server in self.template.servers() {
+            if let Some(address) = self.named_address(server) {
+                self.running_addresses.insert(full_name(server), address);
+            }
+        }
+        let input = RoutingInput {
+            template: &self.template,
+            groups: &self.groups,
+            pools: &self.pools.names,
+            hosts: &self.members.hosts,
+            running: &self.running_addresses,
+            is_blocked: outcome.is_err() || !self.status.stuck.is_empty(),
+        };
+        self.routing = input.routing(table);
         outcome.unwrap_or_else(|reason| ApplyOutcome::Refused { reason })
+    }
+
+    /// Takes the proxy's file as what the proxy runs with, unless it cannot be read.
+    fn note_running_config(&mut self) {
+        let Ok(Some(present)) = self.present() else { return };
+        let addresses = present.servers().iter();
+        let addresses = addresses.filter_map(|server| Some((full_name(server), server.primary()?)));
+        self.running_addresses = addresses.collect();
+        self.ejects = present.pools().any(|pool| present.ejects(pool));
     }
 
     /// Whether the proxy is supervised by the agent and has not been started yet.
@@ -455,7 +488,12 @@ impl ManagedProxy {
     }
 
     fn plan(&self, present: Option<&Template>, table: &RoutingTable) -> Result<OutputPlan, String> {
-        let planned = plan(&self.template, self.proxy.kind, &self.groups, present, table);
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let spread = ReadSpread {
+            proxy_id: format!("{host} {}", self.template.listen().unwrap_or_default()),
+            uses_names: self.uses_names(),
+        };
+        let planned = plan(&self.template, self.proxy.kind, &self.groups, present, table, &spread);
         planned.map_err(|error| format!("{}: {error}", self.proxy.template.display()))
     }
 
@@ -598,7 +636,6 @@ impl ManagedProxy {
                     info!(target: "cfgserver::agent", %file, "template edited");
                 }
                 if changed {
-                    self.ejects = !source.ejecting_pools().is_empty();
                     self.source = source;
                     self.template = template;
                     self.find_groups();
@@ -638,7 +675,7 @@ impl ManagedProxy {
     fn find_groups(&mut self) {
         self.by_name = self.groups_by(&self.found.merged_with(&self.given_names()));
         for (index, server) in self.template.servers().iter().enumerate() {
-            let name = server.name.as_deref().unwrap_or_default();
+            let name = &server.ring_name();
             if let Some(replicas) = self.pools.readable(&server.pool, name) {
                 self.by_name.readable.insert(index, replicas.clone());
             }
@@ -675,7 +712,7 @@ fn update_untracked(known: &mut Vec<UntrackedServer>, now: &[UntrackedServer], m
 }
 
 /// Timeout for the restart command. A service manager may wait for the old process to exit.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Restarts the proxy to load a new config file.
 impl ManagedProxy {

@@ -17,7 +17,9 @@ use cfgserver_io::{lock, net};
 use cfgserver_model::{DurationMs, HostPort, Instant};
 use serde_json::{Map, Value};
 use tokio::io::AsyncReadExt;
-use tracing::info;
+use tracing::{info, warn};
+
+use super::sockets::SocketOwner;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay between the two queries, which gives a busy proxy time to aggregate its counters.
@@ -40,11 +42,16 @@ pub(super) struct RequestRates {
 
 impl RequestRates {
     /// Reads the statistics at this address until the tasks stop.
-    pub(super) fn start(address: Option<&HostPort>, clock: Clock, tasks: &Tasks) -> Arc<Self> {
+    pub(super) fn start(address: Option<&HostPort>, listen: Option<&str>, clock: Clock, tasks: &Tasks) -> Arc<Self> {
         let known = Mutex::default();
         let requests = Arc::new(Self { known, clock });
         if let Some(address) = address {
-            tasks.spawn_until_stopped("statistics", requests.clone().run(address.to_string()));
+            tasks.spawn_until_stopped(
+                "statistics",
+                requests
+                    .clone()
+                    .run(address.to_string(), listen.unwrap_or_default().to_owned()),
+            );
         }
         requests
     }
@@ -58,7 +65,9 @@ impl RequestRates {
         }
     }
 
-    async fn run(self: Arc<Self>, address: String) {
+    async fn run(self: Arc<Self>, address: String, listen: String) {
+        // Whether the process that started at this time is another proxy. Finding out scans all processes.
+        let mut neighbour: Option<(i64, bool)> = None;
         let (mut readings, mut is_missing) = (CounterSamples::default(), false);
         loop {
             tokio::time::sleep(SAMPLE_INTERVAL).await;
@@ -66,7 +75,13 @@ impl RequestRates {
             let was_missing = std::mem::replace(&mut is_missing, read.is_err());
             match read {
                 Ok((counted, at)) => {
-                    if let Some(per_second) = readings.add(counted, at) {
+                    let known = neighbour.filter(|(started, _)| *started == counted.started);
+                    let found = known.unwrap_or_else(|| (counted.started, is_of_another_process(&address, &listen)));
+                    neighbour = Some(found);
+                    if found.1 && known.is_none() {
+                        warn!(target: "cfgserver::agent", address, "the statistics are those of another proxy: set stats in [proxy]");
+                    }
+                    if let Some(per_second) = readings.add(counted, at).filter(|_| !found.1) {
                         *lock(&self.known) = (per_second, at);
                     }
                 }
@@ -85,6 +100,17 @@ impl RequestRates {
         tokio::time::sleep(REQUERY_DELAY).await;
         let counted = ProxyCounters::read(&ask(address).await?);
         Ok((counted.ok_or(io::Error::other("no statistics of twemproxy"))?, at))
+    }
+}
+
+/// Whether the statistics port belongs to another process than the proxy's listen address.
+fn is_of_another_process(stats: &str, listen: &str) -> bool {
+    match (SocketOwner::of(stats), SocketOwner::of(listen)) {
+        (Some(SocketOwner::Processes(one)), Some(SocketOwner::Processes(other))) => {
+            !one.iter().any(|pid| other.contains(pid))
+        }
+        (Some(SocketOwner::User(one)), Some(SocketOwner::User(other))) => one != other,
+        _ => false,
     }
 }
 
@@ -218,7 +244,7 @@ mod tests {
         assert_eq!(ask(&address).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
 
         let clock = Clock::start();
-        let requests = RequestRates::start(None, clock, &Tasks::default());
+        let requests = RequestRates::start(None, None, clock, &Tasks::default());
         assert!(requests.per_second().is_empty());
         let known = BTreeMap::from([("shop".to_owned(), 7)]);
         *lock(&requests.known) = (known.clone(), clock.now());

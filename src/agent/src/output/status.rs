@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use cfgserver_model::{Revision, Timestamp};
+use cfgserver_state::proxies::UnroutedServer;
 use serde::{Deserialize, Serialize};
 
 /// A change of a server's address.
@@ -65,6 +66,9 @@ pub struct OutputStatus {
     pub unfollowed: Vec<UntrackedServer>,
     /// Servers that track a group whose address the proxy cannot use.
     pub stuck: Vec<UntrackedServer>,
+    /// Servers that the running proxy does not route to their group, as reported to the cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unrouted: Vec<UnroutedServer>,
     /// Proxy pools that track a cluster pool, or could.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pools: BTreeMap<String, PoolStatus>,

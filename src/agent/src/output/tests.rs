@@ -1,5 +1,6 @@
 //! Tests of the planned file, on literal files.
 
+use super::plan::ReadSpread;
 use std::collections::BTreeMap;
 
 use super::plan::{OutputPlan, ServerGroups, plan};
@@ -46,7 +47,15 @@ fn make(text: &str, kind: ProxyKind, present: Option<&str>, table: &RoutingTable
     let template = Template::parse(text, kind).unwrap();
     let present = present.map(|text| Template::parse(text, kind).unwrap());
     let groups = ServerGroups::by_name(&template, kind, &BTreeMap::new());
-    plan(&template, kind, &groups, present.as_ref(), table).unwrap()
+    plan(
+        &template,
+        kind,
+        &groups,
+        present.as_ref(),
+        table,
+        &ReadSpread::default(),
+    )
+    .unwrap()
 }
 
 #[test]
@@ -76,6 +85,7 @@ fn a_pool_for_reads_keeps_its_addresses() {
         &by_name,
         None,
         &table(&[("x", "10.9.9.9:1")]),
+        &ReadSpread::default(),
     )
     .unwrap();
     assert_eq!(plan.text, TEXT.replace("10.0.0.1:1", "10.9.9.9:1"));
@@ -95,7 +105,15 @@ fn a_pool_that_reads_gets_a_replica_and_never_the_primary_by_itself() {
         let groups = ServerGroups::by_name(&template, ProxyKind::Nutcracker, &BTreeMap::new());
         let groups = groups.with_reads(&pools, &template);
         let present = Template::parse(&TEXT.replace("10.0.0.3:1", present), ProxyKind::Nutcracker).unwrap();
-        let plan = plan(&template, ProxyKind::Nutcracker, &groups, Some(&present), &table).unwrap();
+        let plan = plan(
+            &template,
+            ProxyKind::Nutcracker,
+            &groups,
+            Some(&present),
+            &table,
+            &ReadSpread::default(),
+        )
+        .unwrap();
         assert!(plan.text.contains("10.9.9.9:1:1 x"), "the other pool has the primary");
         let read = Template::parse(&plan.text, ProxyKind::Nutcracker).unwrap();
         read.servers()[2].address.clone()
@@ -128,6 +146,7 @@ fn all_servers_of_a_group_get_its_new_address() {
         &groups,
         None,
         &table(&[("x", "10.9.9.9:1")]),
+        &ReadSpread::default(),
     )
     .unwrap();
     let moves: Vec<_> = plan

@@ -37,13 +37,21 @@ pub(super) fn apply(original: &str, mut edits: Vec<TextEdit>) -> String {
     text
 }
 
-/// The edit for twemproxy: replaces `host:port` in the first word.
-pub(super) fn nutcracker(entry: &ServerEntry, server: &ProxyServer, placement: &ServerAddresses) -> Option<TextEdit> {
-    let start = entry.words.first()?.bytes.start;
-    (server.primary() != Some(placement.primary)).then(|| TextEdit {
+/// The edits for twemproxy: replace `host:port` in the first word, and give an unnamed server the name that keeps its
+/// keys in place.
+pub(super) fn nutcracker(entry: &ServerEntry, server: &ProxyServer, placement: &ServerAddresses) -> Vec<TextEdit> {
+    let Some(Range { start, end }) = entry.words.first().map(|word| word.bytes.clone()) else {
+        return Vec::new();
+    };
+    let address = (server.primary() != Some(placement.primary)).then(|| TextEdit {
         bytes: start..start + server.address.len(),
         text: nutcracker_address(placement.primary),
-    })
+    });
+    let name = server.name.is_none().then(|| TextEdit {
+        bytes: end..end,
+        text: format!(" {}", server.ring_name()),
+    });
+    address.into_iter().chain(name).collect()
 }
 
 /// Formats `host:port` for twemproxy, which does not accept brackets around IPv6 addresses. `::1`

@@ -87,7 +87,9 @@ fn render(template: &Template, placements: &[(&str, &str, ServerAddresses)]) -> 
 fn own(template: &Template) -> BTreeMap<usize, ServerAddresses> {
     let placement = |server: &ProxyServer| {
         Some(ServerAddresses {
-            primary: server.primary().filter(|_| server.fixed_reason().is_none())?,
+            primary: server
+                .primary()
+                .filter(|_| server.fixed_reason().is_none() && server.name.is_some())?,
             replicas: Some(server.replica_addresses()),
         })
     };
@@ -210,37 +212,25 @@ fn an_equal_address_keeps_its_spelling() {
 }
 
 #[test]
-fn the_reason_has_the_name_that_keeps_the_keys_in_place() {
-    let text = "a:\n  servers:\n   - 10.0.0.1:6379:2\n   - cache:11211:1\n   - ::1:06379:1\n   - /run/a.sock:1\n";
+fn an_unnamed_server_gets_the_name_that_keeps_its_keys_in_place() {
+    let text =
+        "a:\n  servers:\n   - 10.0.0.1:6379:2\n   - 'cache:11211:1' # old\n   - ::1:06379:1\n   - /run/a.sock:1\n";
     let template = nutcracker(text);
-    let reasons: Vec<String> = template
-        .servers()
-        .iter()
-        .filter_map(ProxyServer::fixed_reason)
-        .collect();
+    let moved = template.render(&(0..3).map(|index| (index, to("10.9.9.9:1"))).collect());
     // As twemproxy lists them in its statistics.
-    let names = [
-        "'10.0.0.1:6379:2 10.0.0.1:6379'",
-        "'cache:11211:1 cache'",
-        "'::1:06379:1 ::1:06379'",
-        "the name '/run/a.sock:'",
-    ];
-    for (reason, name) in reasons.iter().zip(names) {
-        assert!(reason.contains(name), "{reason}");
-    }
-    assert_eq!(reasons.len(), names.len());
+    let expected = "a:\n  servers:\n   - 10.9.9.9:1:2 10.0.0.1:6379\n   - '10.9.9.9:1:1 cache' # old\n   - 10.9.9.9:1:1 ::1:06379\n   \
+                    - /run/a.sock:1\n";
+    assert_eq!(moved.unwrap(), expected);
+    let reason = template.servers()[3].fixed_reason().unwrap();
+    assert!(reason.contains("the name '/run/a.sock:'"), "{reason}");
 }
 
 #[test]
-fn a_socket_and_a_server_without_a_name_keep_their_address() {
+fn a_socket_keeps_its_address() {
     let template = nutcracker(NUTCRACKER);
-    for (place, why) in [(4, "a Unix socket"), (6, "the server has no name")] {
-        let error = template
-            .render(&BTreeMap::from([(place, to("10.9.9.9:1"))]))
-            .unwrap_err();
-        assert!(error.to_string().contains(why), "{error}");
-        assert_eq!(error.line, template.servers()[place].line);
-    }
+    let error = template.render(&BTreeMap::from([(4, to("10.9.9.9:1"))])).unwrap_err();
+    assert!(error.to_string().contains("a Unix socket"), "{error}");
+    assert_eq!(error.line, template.servers()[4].line);
     assert!(template.render(&BTreeMap::from([(99, to("10.9.9.9:1"))])).is_err());
 }
 

@@ -58,6 +58,7 @@ impl Session {
             named: false,
             rings: BTreeMap::new(),
             chars: None,
+            routing: Default::default(),
             requests: BTreeMap::new(),
         })
     }

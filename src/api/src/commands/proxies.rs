@@ -10,8 +10,8 @@ use cfgserver_model::resp::Reply;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{Address, DurationMs};
 use cfgserver_state::proxies::{
-    COOLDOWN_PREFIX, HANGS_FLAG, NAMED_FLAG, ProxyRegistry, ProxyReport, ProxyRequest, ProxyRow, ProxyState,
-    RunningPool, char_sign_flag, is_localhost,
+    COOLDOWN_PREFIX, HANGS_FLAG, NAMED_FLAG, ProxyRegistry, ProxyReport, ProxyRequest, ProxyRouting, ProxyRow,
+    ProxyState, ROUTING_PREFIX, RunningPool, UnroutedRow, char_sign_flag, is_localhost,
 };
 use cfgserver_state::sentinel::errors;
 
@@ -47,7 +47,7 @@ fn groups_of(view: &View<'_>, instances: &[Bytes]) -> Result<Effect, Reply> {
 }
 
 /// Handles CFG PROXY: `FORGET address`, `GROUPS ip:port ...`, or `REPORT address kind
-/// runs|waits|fails [pool version[:ring[:requests]] ...] [EJECTS] [HANGS] [NAMED] [RESTS=ms]
+/// runs|waits|fails [pool version[:ring[:requests]] ...] [ROUTING=json] [EJECTS] [HANGS] [NAMED] [RESTS=ms]
 /// [SIGNED-CHARS|UNSIGNED-CHARS]`.
 ///
 /// The node records a report. An agent that is waiting to restart its proxy gets the leader's
@@ -108,7 +108,7 @@ fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, DurationMs), Reply> {
         return Err(shape());
     };
     let (mut pools, mut ejects, mut hangs, mut named, mut chars) = (pools, false, false, false, None);
-    let mut rest_ms = 0;
+    let (mut rest_ms, mut routing) = (0, ProxyRouting::default());
     // No version is such a word.
     while let [rest @ .., last] = pools {
         let is_named = |known: &CharSign| last.eq_ignore_ascii_case(char_sign_flag(*known).as_bytes());
@@ -122,6 +122,10 @@ fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, DurationMs), Reply> {
             named = true;
         } else if let Some(ms) = last.to_ascii_lowercase().strip_prefix(COOLDOWN_PREFIX.as_bytes()) {
             rest_ms = parse_unsigned(ms).ok_or_else(shape)?;
+        } else if let Some((prefix, json)) = last.split_at_checked(ROUTING_PREFIX.len())
+            && prefix.eq_ignore_ascii_case(ROUTING_PREFIX.as_bytes())
+        {
+            routing = ProxyRouting::parse(json).ok_or_else(shape)?;
         } else {
             break;
         }
@@ -165,6 +169,7 @@ fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, DurationMs), Reply> {
         rings,
         chars,
         requests,
+        routing,
     };
     Ok((report, rest_ms))
 }
@@ -210,15 +215,31 @@ fn rows(rows: &[ProxyRow]) -> Reply {
         fields.extend(requests.map(|number| ("requests-per-second", number)));
         Reply::map(fields)
     };
-    let row = |row: &ProxyRow| {
+    let unrouted = |one: &UnroutedRow| {
         Reply::map([
+            ("server", Reply::bulk(&one.server)),
+            ("address", Reply::bulk(&one.address)),
+            ("why", Reply::bulk(&one.why)),
+            ("group", Reply::bulk(&one.group)),
+            ("fails", Reply::bulk(u8::from(one.fails).to_string())),
+        ])
+    };
+    let row = |row: &ProxyRow| {
+        let mut fields = vec![
             ("address", Reply::bulk(&row.address)),
             ("kind", Reply::bulk(&row.kind)),
             ("state", Reply::bulk(row.state_label())),
             ("node", Reply::bulk(row.node.to_string())),
             ("silent-ms", Reply::bulk(row.silent_ms.to_string())),
             ("pools", Reply::Array(row.pools.iter().map(pool).collect())),
-        ])
+        ];
+        let lists: [(_, Vec<Reply>); 2] = [
+            ("reads", row.reads.iter().map(Reply::bulk).collect()),
+            ("unrouted", row.unrouted.iter().map(unrouted).collect()),
+        ];
+        let lists = lists.into_iter().filter(|(_, list)| !list.is_empty());
+        fields.extend(lists.map(|(name, list)| (name, Reply::Array(list))));
+        Reply::map(fields)
     };
     Reply::Array(rows.iter().map(row).collect())
 }

@@ -103,6 +103,7 @@ pub(super) fn replicas(session: &mut Session, view: &View<'_>, args: &[Bytes]) -
         address: *address,
         naming: view.naming(session.listener_mode()),
         member,
+        sheds_reads: view.state.sheds_reads(group, *address, moment(view).times.wall),
         sighting: seen.get(address),
         moment: moment(view),
     };

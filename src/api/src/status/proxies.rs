@@ -1,9 +1,9 @@
 //! Proxies in the fleet status. Only the leader knows all of them, so they are fetched separately
 //! and added afterwards.
 
-use cfgserver_model::text::{count_are, format_duration};
+use cfgserver_model::text::{count_are, format_duration, shell};
 use cfgserver_model::{DurationMs, NodeId, Revision};
-use cfgserver_state::proxies::{self, AGENT_TIMEOUT_MS};
+use cfgserver_state::proxies::{self, AGENT_TIMEOUT_MS, UnroutedReason, UnroutedRow};
 use serde::{Deserialize, Serialize};
 
 use super::drains::DRAINED;
@@ -27,6 +27,12 @@ pub struct ProxyRow {
     /// Milliseconds since the agent's last report.
     pub silent_ms: DurationMs,
     pub pools: Vec<ProxyPool>,
+    /// The replicas that the proxy's read pools use.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reads: Vec<String>,
+    /// The servers that the proxy's agent does not or cannot route.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unrouted: Vec<UnroutedRow>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +67,8 @@ impl From<proxies::ProxyRow> for ProxyRow {
             node: row.node,
             silent_ms: row.silent_ms,
             pools: row.pools.into_iter().map(pool).collect(),
+            reads: row.reads,
+            unrouted: row.unrouted,
         }
     }
 }
@@ -162,8 +170,9 @@ impl FleetStatus {
             .unwrap_or_default();
         let text = format!(
             "{} the ring of pool {pool}, which is later than the backup: apply the present fleet file (cfgserver apply FILE \
-             --allow-key-moves {pool})",
-            if outrunning.len() == 1 { "keeps" } else { "keep" }
+             {})",
+            if outrunning.len() == 1 { "keeps" } else { "keep" },
+            shell::option("--allow-key-moves", pool)
         );
         let later = finding("proxy-ahead", &outrunning, text, "ahead of the backup");
         let silent = finding("proxy-silent", &silent, silent_agents(&silent), "silent");
@@ -178,9 +187,45 @@ impl FleetStatus {
             };
             findings::note("proxy-away", "drain", text, &[])
         }));
-        self.add_problems(failing.into_iter().chain(later).chain(behind).chain(silent).chain(busy));
+        let unrouted = unrouted_finding(&known, "proxy-unrouted", |one| one.fails);
+        let untracked = unrouted_finding(&known, "proxy-untracked", |one| !one.fails && !one.group.is_empty());
+        self.notes.extend(untracked.map(|found| Finding {
+            what: "note".to_owned(),
+            text: format!("{}: {}", found.what, found.text),
+            brief: String::new(),
+            ..found
+        }));
+        self.add_problems(
+            failing
+                .into_iter()
+                .chain(unrouted)
+                .chain(later)
+                .chain(behind)
+                .chain(silent)
+                .chain(busy),
+        );
         self.proxies = Some(proxies);
     }
+}
+
+/// Reports the running proxies that have such servers, and describes the first server.
+fn unrouted_finding(proxies: &[&ProxyRow], kind: &str, is_meant: fn(&&UnroutedRow) -> bool) -> Option<Finding> {
+    let has_one = |proxy: &&ProxyRow| !proxy.fails() && proxy.unrouted.iter().any(|one| is_meant(&one));
+    let proxies: Vec<&ProxyRow> = proxies.iter().copied().filter(has_one).collect();
+    let mut servers = proxies.first()?.unrouted.iter().filter(is_meant);
+    let one = servers.next()?;
+    let (server, address, group) = (&one.server, &one.address, &one.group);
+    let what = match one.fails {
+        false => format!("{server} stays with {address} if group {group} fails over"),
+        true if one.why == UnroutedReason::NoReplica.word() => format!("reads of {server} fail: it has no replica"),
+        true => format!("writes to {server} fail: it stays with the former primary {address}"),
+    };
+    let more = match servers.count() {
+        0 => String::new(),
+        more => format!(" (and {more} more)"),
+    };
+    let text = format!("{what}{more}. On its host: cfgserver agent status");
+    finding(kind, &proxies, text, "not routing all servers")
 }
 
 /// Sums the known request rates; `None` if none is known.
@@ -196,7 +241,7 @@ fn silent_agents(proxies: &[&ProxyRow]) -> String {
         [proxy] => format!(
             "agent silent for {}, it follows no switch: start the agent, or, if the proxy is gone, cfgserver forget-proxy {}",
             format_duration(longest),
-            proxy.address
+            shell::operand(&proxy.address)
         ),
         _ => format!(
             "agents silent for up to {}, they follow no switch: start the agents, or, where a proxy is gone, cfgserver \

@@ -4,6 +4,8 @@
 use cfgserver_leader::planned_work::DrainPlan;
 use cfgserver_model::resp::{Reply, Request};
 use cfgserver_state::keepers::KeeperRow;
+use cfgserver_state::proxies::UnroutedRow;
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use serde::{Deserialize, Serialize};
 
 use super::{RedisClusterStatus, SnapshotOrigin};
@@ -82,7 +84,12 @@ impl Document for GroupStatus {
         let Some(reply) = replies.first() else { return };
         self.explained = Some(match reply {
             Reply::Array(lines) => lines.iter().filter_map(Reply::as_text).map(str::to_owned).collect(),
-            Reply::Error(refusal) => vec![refusal.to_string()],
+            Reply::Error(refusal) => vec![match refusal.to_string() {
+                text if ErrorReplyKind::of(&text) == ErrorReplyKind::NotPermitted => {
+                    "not shown: this user lacks the permission +cfg|explain".to_owned()
+                }
+                text => text,
+            }],
             _ => Vec::new(),
         });
     }
@@ -145,6 +152,10 @@ fn proxy(row: &Reply) -> Option<ProxyRow> {
         return None;
     };
     let word = |name: &str| row.value(name)?.as_text().map(str::to_owned);
+    let list = |name: &str| match row.value(name) {
+        Some(Reply::Array(list)) => list.iter(),
+        _ => [].iter(),
+    };
     Some(ProxyRow {
         address: word("address")?,
         kind: word("kind")?,
@@ -152,6 +163,19 @@ fn proxy(row: &Reply) -> Option<ProxyRow> {
         node: number(row, "node")?,
         silent_ms: number(row, "silent-ms")?,
         pools: pools.iter().map(pool).collect::<Option<_>>()?,
+        reads: Vec::from_iter(list("reads").filter_map(|one| Some(one.as_text()?.to_owned()))),
+        unrouted: list("unrouted").filter_map(unrouted).collect(),
+    })
+}
+
+fn unrouted(row: &Reply) -> Option<UnroutedRow> {
+    let word = |name: &str| row.value(name)?.as_text().map(str::to_owned);
+    Some(UnroutedRow {
+        server: word("server")?,
+        address: word("address")?,
+        why: word("why")?,
+        group: word("group")?,
+        fails: word("fails")? == "1",
     })
 }
 
@@ -209,6 +233,7 @@ mod tests {
                 behind_ms: 12,
                 ..ProxyPool::default()
             }],
+            ..ProxyRow::default()
         };
         for row in [Reply::Array(resp2), Reply::Map(resp3)] {
             assert_eq!(proxies(&Reply::Array(vec![row])), Some(vec![expected.clone()]));

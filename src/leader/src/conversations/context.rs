@@ -149,6 +149,14 @@ impl FleetObservations for LeaderObservations<'_> {
         rows.into_iter().map(row).collect()
     }
 
+    fn readers(&self, replica: Address) -> BTreeMap<String, bool> {
+        self.registry(|registry| registry.readers(replica))
+    }
+
+    fn pinned_proxies(&self, primary: Address) -> BTreeMap<String, String> {
+        self.registry(|registry| registry.pinned_to(primary))
+    }
+
     fn restarting_proxies(&self, groups: &BTreeSet<GroupId>) -> u64 {
         // A proxy that follows names is restarted for another port.
         let has_other_ports = |id: &&GroupId| {

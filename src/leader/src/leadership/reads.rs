@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::{Pool, PoolName, ReadEligibility, read_eligibility};
 use cfgserver_model::{Address, GroupId, GroupName, Instant, Sighting, Timestamp};
-use cfgserver_state::State;
+use cfgserver_state::{BEFORE_PROMOTION, State};
 
 /// Tracks the replicas that are waiting to serve reads again. A new leader restarts the wait.
 #[derive(Debug, Default)]
@@ -38,6 +38,8 @@ enum ReadRole {
     In,
     /// Does not serve reads.
     Out,
+    /// Sheds its reads for planned work, and serves them only if no other replica does.
+    Last,
     /// Serves reads only if there are too few others. Holds the rank (lowest first) and the lag in
     /// bytes.
     Spare(FallbackRank, u64),
@@ -62,8 +64,11 @@ impl ReadReplicaTracker {
         'groups: for group in groups {
             let (committed, seen) = (pool.readable.of(&group.name), sightings(group.id));
             let (mut serving, mut spares) = (BTreeSet::new(), BTreeSet::new());
+            let mut last = None;
             for (address, member) in group.replicas() {
                 let decided = member.reads.as_ref().filter(|reads| reads.is_active(wall));
+                let decided = decided.filter(|reads| *reads.reason != *BEFORE_PROMOTION);
+                let sheds = state.sheds_reads(group, *address, wall);
                 let serves = committed.is_some_and(|committed| committed.contains(address));
                 let place = match (
                     decided.map(|reads| reads.serves),
@@ -73,6 +78,7 @@ impl ReadReplicaTracker {
                     (Some(true), _) => ReadRole::In,
                     // The first look waits until all can be judged.
                     (None, ReadEligibility::Unknown) if committed.is_none() => continue 'groups,
+                    (None, ReadEligibility::Eligible) if sheds => ReadRole::Last,
                     (None, ReadEligibility::Eligible) if serves || committed.is_none() => ReadRole::In,
                     (None, ReadEligibility::Eligible) => {
                         let since = known_since.get(address).copied().unwrap_or(now);
@@ -97,10 +103,17 @@ impl ReadReplicaTracker {
                 match place {
                     ReadRole::In => _ = serving.insert(*address),
                     ReadRole::Spare(rank, behind) => _ = spares.insert((rank, behind, *address)),
+                    ReadRole::Last => last = last.filter(|_| !serves).or(Some(*address)),
                     ReadRole::Out => {}
                 }
             }
-            let missing = (rules.min_replicas_to_read as usize).saturating_sub(serving.len());
+            // An eligible replica does not wait for its turn while another one sheds its reads.
+            let has_successor = last.is_some() && matches!(spares.first(), Some((FallbackRank::Fit, ..)));
+            if serving.is_empty() && !has_successor {
+                serving.extend(last);
+            }
+            let least = (rules.min_replicas_to_read as usize).max(has_successor.into());
+            let missing = least.saturating_sub(serving.len());
             serving.extend(spares.into_iter().take(missing).map(|(.., address)| address));
             if committed != Some(&serving) {
                 changes.insert(group.name.clone(), serving);

@@ -88,6 +88,7 @@ pub fn check_drain(
     let groups: BTreeSet<GroupId> = request.hosts.iter().flat_map(|host| state.groups_on(*host)).collect();
     for group in groups.iter().filter_map(|id| state.group(*id)) {
         check.group(group, &seen.sightings(group.id), seen.foreign_sentinel(group.id));
+        check.routing(group, seen);
     }
     check.redis_clusters(seen);
     check.plan.proxies = seen.proxies(&groups).len() as u64;
@@ -273,6 +274,27 @@ impl DrainCheck<'_> {
             self.restart(group, address, seen);
         }
         self.copies.insert(group.id, copies);
+    }
+
+    /// Checks that every proxy would follow the group's primary, and that read pools keep a replica.
+    fn routing(&mut self, group: &Group, seen: &dyn FleetObservations) {
+        let request = self.request;
+        let is_awaited = |proxy: &String| !request.ignored_proxies.contains(proxy);
+        if self.takes_away(group, group.primary) {
+            let pinned = seen.pinned_proxies(group.primary).into_iter();
+            for (proxy, server) in pinned.filter(|(proxy, _)| is_awaited(proxy)) {
+                let why = format!("its server {server} tracks no group, and stays with {}", group.primary);
+                self.note(DrainBlockerKind::UntrackedServer, proxy, why);
+            }
+        }
+        // One of the copies is the primary.
+        if self.copies.get(&group.id).is_some_and(|copies| copies.len() == 1) {
+            let mut readers = group.replicas().flat_map(|(replica, _)| seen.readers(*replica));
+            if let Some((proxy, _)) = readers.find(|(proxy, has_fallback)| !has_fallback && is_awaited(proxy)) {
+                let why = format!("proxy {proxy} reads from its replicas, and none would be left");
+                self.note(DrainBlockerKind::NoReadReplica, &group.name, why);
+            }
+        }
     }
 
     /// Checks that the next primary will accept writes while the host is away, and that its backlog

@@ -9,7 +9,7 @@ use cfgserver_failover::planner::{
     promotion_blocker, promotion_risk, select, stranded_replica,
 };
 use cfgserver_model::{Address, ClockReading, Group, InstanceInfo, Instant, Member, Role, Sighting, Verdict};
-use cfgserver_state::State;
+use cfgserver_state::{BEFORE_PROMOTION, State};
 
 use crate::planned_work::FleetObservations;
 use crate::planned_work::placement::GroupSightings;
@@ -117,6 +117,12 @@ impl<'a> GroupView<'a> {
                 None => successors.eligible.push(address),
             }
         }
+        // Offsets change all the time, and the choice must hold while reads move off the chosen replica.
+        let is_chosen = |address: &Address| {
+            let reads = self.group.members.get(address).and_then(|member| member.reads.as_ref());
+            reads.is_some_and(|reads| reads.is_active(self.times.wall) && *reads.reason == *BEFORE_PROMOTION)
+        };
+        successors.eligible.sort_by_key(|address| !is_chosen(address));
         successors
     }
 

@@ -81,6 +81,10 @@ pub enum DrainBlockerKind {
     /// A proxy's agent is unreachable, so the proxy would keep sending requests to the former
     /// primary.
     SilentProxy,
+    /// A proxy has a server that tracks no group, and would stay with the former primary.
+    UntrackedServer,
+    /// A read pool would have no replica of a group.
+    NoReadReplica,
     /// The primary's Redis version cannot pause writes during the switchover.
     OldRedis,
     /// An instance would need a full resync when it returns.
@@ -101,7 +105,9 @@ impl DrainBlockerKind {
             | Self::FailedSnapshot
             | Self::MissingUsers
             | Self::UnreadSettings
-            | Self::SilentProxy => false,
+            | Self::SilentProxy
+            | Self::UntrackedServer
+            | Self::NoReadReplica => false,
         }
     }
 }
@@ -152,6 +158,8 @@ impl DrainPlan {
             DrainBlockerKind::MissingUsers => format!("{} would refuse clients.", is("group")),
             DrainBlockerKind::UnreadSettings => format!("{} could refuse writes.", is("group")),
             DrainBlockerKind::SilentProxy => format!("{} would not follow.", is("proxy")),
+            DrainBlockerKind::UntrackedServer => format!("{} of proxies would not follow.", is("server")),
+            DrainBlockerKind::NoReadReplica => format!("reads of {} would fail.", is("group")),
             DrainBlockerKind::OldRedis => format!("{} could lose acknowledged writes.", is("group")),
             DrainBlockerKind::FullCopies => format!("{} would need a full copy after a reboot.", is("instance")),
         };
@@ -186,6 +194,12 @@ impl DrainPlan {
             }
             DrainBlockerKind::SilentProxy => {
                 "Start its agent. If the proxy is gone: cfgserver forget-proxy ADDRESS. To drain all the same: --ignore-proxy ADDRESS"
+            }
+            DrainBlockerKind::UntrackedServer => {
+                "Name its group in [groups] of agent.toml. To drain all the same: --ignore-proxy ADDRESS"
+            }
+            DrainBlockerKind::NoReadReplica => {
+                "Add a replica, or give the read pool or-primary = true in agent.toml. To drain all the same: --ignore-proxy ADDRESS"
             }
             DrainBlockerKind::OldRedis => "If the last writes may be lost: --allow-write-loss",
             DrainBlockerKind::FullCopies => "If they may copy all their data: --full-copies",

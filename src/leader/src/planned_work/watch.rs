@@ -88,6 +88,14 @@ pub trait FleetObservations {
     fn proxies(&self, _groups: &BTreeSet<GroupId>) -> BTreeMap<String, bool> {
         BTreeMap::new()
     }
+    /// Returns the proxies that read from a replica, each with whether it can read from the primary instead.
+    fn readers(&self, _replica: Address) -> BTreeMap<String, bool> {
+        BTreeMap::new()
+    }
+    /// Returns the proxies that would stay with a primary if it moved, each with the server that tracks no group.
+    fn pinned_proxies(&self, _primary: Address) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
     /// Returns how many of these groups' proxies restart for a new primary.
     fn restarting_proxies(&self, _groups: &BTreeSet<GroupId>) -> u64 {
         0
@@ -374,6 +382,8 @@ impl PlannedWorkReconciler {
                 let fault = fault.or(group.failover.is_some().then_some("a failover is in progress".into()));
                 let fault = fault
                     .or(is_needed_as_bridge(state, group, &seen, *address).then_some("other replicas copy it".into()));
+                let reader = fleet.lingering_reader(group, &seen, *address, &drain.ignored_proxies);
+                let fault = fault.or(reader.filter(|_| !is_down).map(Into::into));
                 let Some(fault) = fault else { continue };
                 is_ready = false;
                 if drain.stage == DrainStage::Moving {

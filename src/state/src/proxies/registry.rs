@@ -9,9 +9,10 @@ use std::net::SocketAddr;
 
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
 use cfgserver_model::ring::CharSign;
-use cfgserver_model::{DurationMs, Instant, NodeId, Revision, Term};
+use cfgserver_model::{Address, DurationMs, Instant, NodeId, Revision, Term};
 use serde::{Deserialize, Serialize};
 
+use super::{UnroutedReason, UnroutedServer};
 use crate::State;
 use crate::proxies::report::state_word;
 use crate::proxies::{AGENT_TIMEOUT_MS, FORGET_AFTER_MS, ObservedProxy, ProxyReport, ProxyState, ProxyUpdate};
@@ -86,6 +87,43 @@ pub struct ProxyRow {
     /// Time since the proxy's agent last reported.
     pub silent_ms: DurationMs,
     pub pools: Vec<RunningPool>,
+    /// The replicas that the proxy's read pools use.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reads: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unrouted: Vec<UnroutedRow>,
+}
+
+/// A server that a proxy's agent does not route, and the consequence.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UnroutedRow {
+    /// `pool/server`.
+    pub server: String,
+    pub address: String,
+    /// The name of an [`UnroutedReason`].
+    pub why: String,
+    /// The group that has an instance at the address; empty if none has.
+    pub group: String,
+    /// Whether the server's requests fail now.
+    pub fails: bool,
+}
+
+impl UnroutedRow {
+    fn new(server: &UnroutedServer, state: &State) -> Self {
+        let address = server.address.parse::<Address>().ok();
+        let member = address.and_then(|address| Some((state.group_at(address)?, address)));
+        // A replica that never was the primary is in the file on purpose, for reads.
+        let is_demoted = member
+            .is_some_and(|(group, address)| group.primary != address && group.switches_from(address).next().is_some());
+        Self {
+            server: server.server.clone(),
+            address: server.address.clone(),
+            why: server.why.word().to_owned(),
+            group: member.map(|(group, _)| group.name.to_string()).unwrap_or_default(),
+            fails: server.why != UnroutedReason::NoGroup || is_demoted,
+        }
+    }
 }
 
 /// The version of one pool that a proxy runs.
@@ -270,6 +308,29 @@ impl ProxyRegistry {
         let proxies = self.proxies.iter().filter(|(_, known)| may_use(&known.report, pools));
         let silent = proxies.filter_map(|(address, known)| Some((address.clone(), known.silent_ms(now)?)));
         silent.filter(|(_, ms)| *ms >= AGENT_TIMEOUT_MS).collect()
+    }
+
+    /// Returns the running proxies that read from a replica, each with whether it can read from the primary instead.
+    pub fn readers(&self, replica: Address) -> BTreeMap<String, bool> {
+        let replica = replica.to_string();
+        let running = self
+            .proxies
+            .iter()
+            .filter(|(_, known)| known.report.state != ProxyState::Fails);
+        running
+            .filter_map(|(address, known)| Some((address.clone(), *known.report.routing.reads.get(&replica)?)))
+            .collect()
+    }
+
+    /// Returns the proxies that would stay with a primary if it moved, each with the server that tracks no group.
+    pub fn pinned_to(&self, primary: Address) -> BTreeMap<String, String> {
+        let primary = primary.to_string();
+        let is_pinned = |one: &&UnroutedServer| one.why == UnroutedReason::NoGroup && one.address == primary;
+        let pinned = |(address, known): (&String, &RegisteredProxy)| {
+            let server = known.report.routing.unrouted.iter().find(is_pinned)?;
+            Some((address.clone(), server.server.clone()))
+        };
+        self.proxies.iter().filter_map(pinned).collect()
     }
 
     /// Whether an agent may restart its proxy now; if so, a restart slot is reserved. A proxy that
@@ -466,6 +527,14 @@ impl RegisteredProxy {
             node: self.node,
             silent_ms,
             pools: self.report.pools.iter().map(pool).collect(),
+            reads: self.report.routing.reads.keys().cloned().collect(),
+            unrouted: Vec::from_iter(
+                self.report
+                    .routing
+                    .unrouted
+                    .iter()
+                    .map(|one| UnroutedRow::new(one, state)),
+            ),
         }
     }
 }

@@ -9,6 +9,7 @@ use cfgserver_model::ring::CharSign;
 use cfgserver_model::{DurationMs, NodeId, Revision};
 use serde::{Deserialize, Serialize};
 
+use super::ProxyRouting;
 use crate::State;
 use crate::proxies::ring_id;
 
@@ -44,6 +45,8 @@ pub struct ProxyReport {
     /// Requests per second that the proxy sends to each pool's servers, if its agent knows.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub requests: BTreeMap<PoolName, u64>,
+    #[serde(default, skip_serializing_if = "ProxyRouting::is_empty")]
+    pub routing: ProxyRouting,
 }
 
 /// Marks a proxy that is running but does not reply to clients, both in its report and in listings.

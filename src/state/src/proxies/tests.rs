@@ -83,6 +83,7 @@ fn report(number: usize, state: ProxyState, version: Revision) -> ProxyReport {
         named: false,
         rings: BTreeMap::new(),
         chars: None,
+        routing: Default::default(),
         requests: BTreeMap::new(),
     }
 }

@@ -194,6 +194,8 @@ pub struct ReplicaEntry<'a> {
     pub naming: AnnounceMode,
     /// The replica's record in the replicated state.
     pub member: &'a Member,
+    /// See [`State::sheds_reads`](crate::State::sheds_reads).
+    pub sheds_reads: bool,
     pub sighting: Option<&'a Sighting>,
     pub moment: RenderTime,
 }
@@ -264,6 +266,9 @@ impl ReplicaEntry<'_> {
         fields.put("not-promoted", fault.map_or("", |fault| fault));
         fields.put("last-error", self.sighting.map_or("", Sighting::last_error));
         fields.host_name(self.group, self.address);
+        if self.sheds_reads {
+            fields.put("sheds-reads", 1);
+        }
     }
 }
 

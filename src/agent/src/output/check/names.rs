@@ -8,7 +8,7 @@ use cfgserver_model::Address;
 
 use crate::config::HOSTS_FILE;
 use crate::output::command::CommandRunner;
-use crate::output::names::host_name;
+use crate::output::follow_method::FollowMethod;
 use crate::output::proxy::names_fault;
 use crate::proxy_file::{ProxyServer, Template};
 use crate::state::read_status;
@@ -59,12 +59,17 @@ impl SwitchMethod {
             Self::ProxyNative => return Vec::new(),
         };
         let pools: BTreeSet<&str> = template.servers().iter().map(|server| server.pool.as_str()).collect();
-        let waits = |pool: &&str| matches!(self, Self::Names) && template.setting(pool, "timeout").is_none();
-        let without_limit = pools.into_iter().filter(waits).map(|pool| {
-            format!(
-                "pool {pool} has no timeout: when a primary hangs, its clients wait until the agent restarts the proxy. With timeout: 400 \
-                 they wait for 0.4 s"
-            )
+        let without_limit = pools.into_iter().filter(|_| matches!(self, Self::Names)).filter_map(|pool| {
+            let FollowMethod::Name { hung_connections_max } = FollowMethod::of(template, pool) else {
+                return None;
+            };
+            Some(match hung_connections_max? {
+                0 => format!(
+                    "pool {pool} has no timeout: when a primary hangs, its clients wait until the agent restarts the proxy. With \
+                     timeout: 400 they wait for 0.4 s"
+                ),
+                _ => format!("pool {pool} has several server_connections: when a primary hangs, the agent restarts the proxy"),
+            })
         });
         all.into_iter().chain(without_limit).collect()
     }
@@ -81,13 +86,10 @@ impl SwitchMethod {
         if !matches!(self, Self::Names) {
             return String::new();
         }
-        if !template.supports_host_names(&server.pool) {
+        if FollowMethod::of(template, &server.pool) == FollowMethod::Restart {
             return ", by restarts: servers in brackets have no names, write one a line".to_owned();
         }
         let port = server.primary().map(|address| address.port);
-        if host_name(&server.pool, &server.ring_name(), port.unwrap_or(0), "").is_none() {
-            return ", by restarts: its name or that of its pool has letters that no host name may have".to_owned();
-        }
         let members = table.members.get(group).into_iter().flatten();
         let others: BTreeSet<u16> = members.map(|address: &Address| address.port).collect();
         match others.iter().find(|other| Some(**other) != port) {

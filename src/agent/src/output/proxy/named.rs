@@ -22,8 +22,9 @@ use tracing::warn;
 use super::ManagedProxy;
 use crate::config::{HOSTS_FILE, HostNamesConfig, ProxyConfig, RestartMethod, digest};
 use crate::output::command::{CommandInvocation, CommandRunner};
+use crate::output::follow_method::FollowMethod;
 use crate::output::former::{FormerConnections, FormerPrimary, RestartReason, connections};
-use crate::output::names::{HostsBlock, cache_fault, host_name, lookup_fault};
+use crate::output::names::{HostNamer, HostsBlock, cache_fault, lookup_fault};
 use crate::output::plan::{OutputPlan, ServerGroups, full_name};
 use crate::output::status::OutputStatus;
 use crate::proxy_file::{ProxyServer, ServerNames, Template, strip_address_comments};
@@ -97,16 +98,18 @@ impl NamedServers {
     fn give(&mut self, groups: &ServerGroups, planned: &Template, table: &RoutingTable) {
         let (mut places, mut servers, mut others) = (NameTargets::new(), ServerNames::new(), PoolInstances::new());
         self.other_ports.clear();
+        let namer = HostNamer::new(planned, &self.hosts.id);
         let decided = groups
             .groups
             .iter()
             .filter(|(index, _)| !groups.undecided.contains(index));
         for (index, group) in decided {
             let server = planned.servers().get(*index);
-            let Some(server) = server.filter(|server| planned.supports_host_names(&server.pool)) else {
+            let Some(server) = server.filter(|server| FollowMethod::of(planned, &server.pool) != FollowMethod::Restart)
+            else {
                 continue;
             };
-            let Some((name, address)) = self.name_of(server) else {
+            let Some((name, address)) = name_of(&namer, server) else {
                 continue;
             };
             places.insert(name.clone(), address);
@@ -181,13 +184,6 @@ impl NamedServers {
         fault
     }
 
-    /// Returns a server's host name and address.
-    fn name_of(&self, server: &ProxyServer) -> Option<(String, Address)> {
-        let address = server.primary()?;
-        let name = host_name(&server.pool, &server.ring_name(), address.port, &self.hosts.id)?;
-        Some((name, address))
-    }
-
     /// Records that the proxy now runs with the current config.
     fn restarted(&mut self) {
         self.former.forget();
@@ -196,6 +192,12 @@ impl NamedServers {
             _ = self.hosts.write(&meanings(self.places.iter()));
         }
     }
+}
+
+/// Returns a server's host name and address.
+fn name_of(namer: &HostNamer<'_>, server: &ProxyServer) -> Option<(String, Address)> {
+    let address = server.primary()?;
+    Some((namer.name(&server.pool, &server.ring_name(), address.port), address))
 }
 
 /// Builds the former primaries from the instances that names no longer point to. If another server
@@ -213,7 +215,7 @@ fn formers(left: PoolInstances, present: &BTreeSet<Address>, planned: &Template)
         FormerPrimary {
             address,
             password: setting("redis_auth").to_owned(),
-            timeout_ms: setting("timeout").parse().unwrap_or(0),
+            method: FollowMethod::of(planned, &pool),
             connections: shared
                 .contains(&address)
                 .then(|| open.get(&address).cloned().unwrap_or_default()),
@@ -264,10 +266,11 @@ impl ManagedProxy {
     pub(super) async fn check_names(&mut self) {
         let present = self.present().ok().flatten();
         let Some(named) = &mut self.named else { return };
-        let servers = present.iter().flat_map(Template::servers);
-        let known = servers.filter_map(|server| named.name_of(server));
-        let names = present.as_ref().map(Template::names).unwrap_or_default();
-        named.places = known.filter(|(name, _)| names.contains(name)).collect();
+        if let Some(present) = &present {
+            let namer = HostNamer::new(present, &named.hosts.id);
+            let known = present.servers().iter().filter_map(|server| name_of(&namer, server));
+            named.places = known.filter(|(name, _)| present.names().contains(name)).collect();
+        }
         if let Some(fault) = names_fault(&self.proxy, &self.commands).await {
             warn!(target: "cfgserver::agent", fault, "servers have addresses instead of names");
             named.fault = Some(fault);
@@ -324,6 +327,27 @@ impl ManagedProxy {
     pub(super) fn changes_no_more_than_comments(&self, digest: &str) -> bool {
         let running = self.running.as_ref().filter(|running| !running.restart_pending);
         self.named.is_some() && running.is_some_and(|running| running.digest.as_deref() == Some(digest))
+    }
+
+    /// Returns the address that a server's host name stands for, if the running proxy uses that name.
+    pub(super) fn named_address(&self, server: &ProxyServer) -> Option<Address> {
+        let named = self.named.as_ref()?;
+        let address = *named
+            .places
+            .get(named.servers.get(&(server.pool.clone(), server.ring_name()))?)?;
+        let running = self.running_addresses.get(&full_name(server));
+        running
+            .is_some_and(|running| running.port == address.port)
+            .then_some(address)
+    }
+
+    pub(super) fn uses_names(&self) -> bool {
+        self.named.as_ref().is_some_and(|named| named.fault.is_none())
+    }
+
+    /// Whether connections to a former primary need a restart, which [`Self::poll_names`] then schedules.
+    pub(crate) fn must_leave_former_primary(&self) -> bool {
+        self.named.as_ref().is_some_and(|named| named.former.must_restart())
     }
 
     pub(super) fn server_names(&self) -> ServerNames {

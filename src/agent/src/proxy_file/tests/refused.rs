@@ -175,14 +175,15 @@ fn addresses_that_bdrp_cannot_store_are_refused() {
 }
 
 #[test]
-fn a_proxy_that_moves_keys_by_itself_is_named() {
+fn ejection_is_turned_off_in_the_given_pools_only() {
     let pool =
-        |name: &str, ejects: bool| format!("{name}:\n  auto_eject_hosts: {ejects}\n  servers:\n   - 10.0.0.1:1:1 x\n");
-    let text = pool("shop", true) + &pool("other", false);
-    let found = Template::parse(&text, ProxyKind::Nutcracker).unwrap().ejecting_pools();
-    assert_eq!(found.len(), 1, "{found:?}");
-    assert!(
-        found[0].0 == 1 && found[0].1.starts_with("pool shop has auto_eject_hosts"),
-        "{found:?}"
-    );
+        |name: &str, value: &str| format!("{name}:\n  auto_eject_hosts: {value}\n  servers:\n   - 10.0.0.1:1:1 x\n");
+    let flow = "flow: { auto_eject_hosts: true, servers: ['10.0.0.1:1:1 x'] }\n";
+    let text = pool("shop", "true") + &pool("quoted", "\"true\" # why") + &pool("other", "true") + flow;
+    let template = Template::parse(&text, ProxyKind::Nutcracker).unwrap();
+    let text = template.without_ejection(&["shop", "quoted", "flow"].into());
+    let edited = Template::parse(&text, ProxyKind::Nutcracker).unwrap();
+    let ejects = ["shop", "quoted", "other", "flow"].map(|pool| edited.ejects(pool));
+    assert_eq!(ejects, [false, false, true, false], "{text}");
+    assert!(text.contains("# why"), "{text}");
 }

@@ -4,14 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, ClockReading, Group, GroupId, Instant};
+use cfgserver_model::{Address, ClockReading, DurationMs, Group, GroupId, Instant, ReadOverride, Timestamp};
 use cfgserver_redis_cluster::HostShards;
-use cfgserver_state::State;
+use cfgserver_state::{BEFORE_PROMOTION, Command, State};
 
 use super::{FleetObservations, LAGS, PlannedStep, SILENT, own_on};
 use crate::planned_work::DrainRow;
-use crate::planned_work::instances::{GroupView, is_dead};
+use crate::planned_work::instances::{GroupView, is_dead, out_of_sync};
 use crate::planned_work::placement::GroupSightings;
+
+/// How long reads stay off a replica that is about to be promoted.
+const SHED_READS_MS: DurationMs = 15_000;
+/// Longest wait for the proxies to move those reads. After that the replica is promoted under them.
+const SHED_READS_TIMEOUT_MS: DurationMs = 10_000;
 
 /// Inputs and accumulated steps of one planned-work poll.
 pub(crate) struct ReconcilePass<'a> {
@@ -96,6 +101,69 @@ impl<'a> ReconcilePass<'a> {
         !silent.is_empty()
     }
 
+    /// Returns the proxies that read from a replica and have somewhere else to go.
+    fn movable_readers(&self, group: &Group, seen: &GroupSightings, replica: Address) -> impl Iterator<Item = String> {
+        let is_alternative = |other: Address| {
+            let sheds = self.state.sheds_reads(group, other, self.times.wall);
+            other != replica && !sheds && out_of_sync(group, seen, other).is_none()
+        };
+        let has_alternative = group.replicas().any(|(other, _)| is_alternative(*other));
+        let readers = self.seen.readers(replica).into_iter();
+        readers.filter_map(move |(proxy, has_fallback)| (has_fallback || has_alternative).then_some(proxy))
+    }
+
+    /// Returns a wait reason if a proxy has yet to move its reads off a replica that is drained or leaving.
+    pub(crate) fn lingering_reader(
+        &self,
+        group: &Group,
+        seen: &GroupSightings,
+        replica: Address,
+        ignored: &BTreeSet<String>,
+    ) -> Option<String> {
+        let mut readers = self.movable_readers(group, seen, replica);
+        let proxy = readers.find(|proxy| !ignored.contains(proxy))?;
+        let sheds = self.state.sheds_reads(group, replica, self.times.wall);
+        sheds.then(|| format!("proxy {proxy} still reads from it"))
+    }
+
+    /// Moves reads off a replica before its promotion, which would disconnect them and let read pools write. Returns
+    /// whether the promotion may begin.
+    fn shed_reads(&mut self, id: GroupId, replica: Address) -> bool {
+        let (state, wall) = (self.state, self.times.wall);
+        let Some(group) = state.group(id).filter(|_| !self.seen.readers(replica).is_empty()) else {
+            return true;
+        };
+        if self
+            .movable_readers(group, &self.seen.sightings(id), replica)
+            .next()
+            .is_none()
+        {
+            return true;
+        }
+        let decided = group.members.get(&replica).and_then(|member| member.reads.as_ref());
+        match decided.filter(|reads| reads.is_active(wall)) {
+            Some(reads) if *reads.reason == *BEFORE_PROMOTION => {
+                let left_ms = reads.until.map_or(0, |until| until.0.saturating_sub(wall.0));
+                left_ms <= SHED_READS_MS - SHED_READS_TIMEOUT_MS
+            }
+            // An operator's override stays.
+            Some(_) => true,
+            None => {
+                let reads = ReadOverride {
+                    serves: false,
+                    until: Some(Timestamp(wall.0.saturating_add(SHED_READS_MS))),
+                    reason: BEFORE_PROMOTION.into(),
+                };
+                self.steps.push(PlannedStep::Commit(Command::OverrideReads {
+                    name: group.name.clone(),
+                    address: replica,
+                    reads: Some(reads),
+                }));
+                false
+            }
+        }
+    }
+
     /// Returns the lagging and unreachable proxies that block the next move of these groups.
     pub(crate) fn proxy_blockers(&self, groups: &BTreeSet<GroupId>) -> GroupedReasons {
         let ignored = BTreeSet::new();
@@ -110,6 +178,8 @@ pub(crate) fn begin_move(fleet: &mut ReconcilePass<'_>, group: GroupId, to: Addr
     let moves = |step: &PlannedStep| matches!(step, PlannedStep::Move { group: known, .. } if *known == group);
     if fleet.move_budget > 0 && !fleet.steps.iter().any(moves) {
         fleet.move_budget -= 1;
-        fleet.steps.push(PlannedStep::Move { group, to, write_loss });
+        if fleet.shed_reads(group, to) {
+            fleet.steps.push(PlannedStep::Move { group, to, write_loss });
+        }
     }
 }

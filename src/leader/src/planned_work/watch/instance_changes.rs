@@ -436,6 +436,11 @@ impl PlannedWorkReconciler {
         if let Some((proxy, _)) = proxies.iter().find(|(_, follows)| !**follows) {
             return row.waits.push(format!("proxy {proxy} {LAGS}"));
         }
+        for address in &membership.leaving {
+            if let Some(why) = fleet.lingering_reader(group, seen, *address, &BTreeSet::new()) {
+                return row.waits.push(format!("{address}: {why}"));
+            }
+        }
         if !self.knows_proxies(fleet.now) {
             return;
         }

@@ -95,6 +95,7 @@ pub(super) fn proxy_requests() -> [ProxyRequest; 6] {
         named: false,
         rings: BTreeMap::new(),
         chars: None,
+        routing: Default::default(),
         requests: BTreeMap::new(),
     };
     let seen = ObservedProxy {
