@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use cfgserver_failover::planner::{SelectionPurpose, promotion_blocker};
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::text::{count, count_with_verb, data_size, format_duration};
+use cfgserver_model::text::{count, count_with_verb, data_size, format_duration, shell};
 use cfgserver_model::{
     Address, ClockReading, DurationMs, Group, Instant, RegionTakeover, Timestamp, Verdict, is_default,
 };
@@ -156,7 +156,7 @@ pub fn check_takeover(
             count(answering.len() as u64, "primary"),
             request.lost,
             if answering.len() == 1 { "answers" } else { "answer" },
-            request.to
+            shell::operand(&request.to)
         ));
     }
     (plan, takeover)

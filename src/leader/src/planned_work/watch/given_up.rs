@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use cfgserver_model::text::until;
+use cfgserver_model::text::{shell, until};
 use cfgserver_model::{ClockReading, DurationMs, FailoverAbortReason, Group, GroupId, GroupName, Timestamp};
 use cfgserver_state::State;
 
@@ -104,7 +104,8 @@ impl fmt::Display for MoveBackoff {
         let (next, group) = (until(self.next, self.wall), &self.group);
         write!(
             f,
-            "{attempts} moves were given up ({why}); it rests {next}. To try it now: cfgserver changes resume {group}"
+            "{attempts} moves were given up ({why}); it rests {next}. To try it now: cfgserver changes resume {}",
+            shell::operand(group)
         )
     }
 }
