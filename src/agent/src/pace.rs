@@ -88,6 +88,8 @@ impl SettleFilter {
         // The cluster decides about pools, and paces their changes.
         let pools_changed = self.settled.pools != table.pools;
         self.settled.pools.clone_from(&table.pools);
+        let remote_changed = self.settled.remote != table.remote;
+        self.settled.remote.clone_from(&table.remote);
         let shedding_changed = self.settled.shedding != table.shedding;
         if shedding_changed {
             // The reads need all replicas that they can move to.
@@ -106,7 +108,7 @@ impl SettleFilter {
             self.held.insert(group.clone(), UnsettledRoute { route, since });
         }
         self.held.retain(|group, _| table.routes.contains_key(group));
-        self.release(now) || members_changed || pools_changed || shedding_changed
+        self.release(now) || members_changed || pools_changed || remote_changed || shedding_changed
     }
 
     /// Releases the routes that have settled. Returns whether an address changed.

@@ -38,6 +38,9 @@ pub struct RoutingTable {
     /// The replicas of each group that reads should move off. Not saved.
     #[serde(skip)]
     pub shedding: BTreeMap<String, BTreeSet<Address>>,
+    /// The replicas of each group that are in another region than this host. Not saved.
+    #[serde(skip)]
+    pub remote: BTreeMap<String, BTreeSet<Address>>,
     /// ID of the tracked cluster; `None` before the first connection.
     pub cluster: Option<String>,
     /// The addresses of each group, by name.

@@ -104,14 +104,14 @@ pub(super) fn read_members(primary: Address, reply: &Reply) -> BTreeSet<Address>
     entries.iter().filter_map(member).chain([primary]).collect()
 }
 
-/// Parses a SENTINEL REPLICAS reply into the replicas that reads should move off.
-pub(super) fn read_shedding(reply: &Reply) -> BTreeSet<Address> {
+/// Parses a SENTINEL REPLICAS reply into the replicas whose field `flag` is 1.
+pub(super) fn read_flagged(reply: &Reply, flag: &str) -> BTreeSet<Address> {
     let Reply::Array(entries) = reply else {
         return BTreeSet::new();
     };
     let entries = entries.iter().filter_map(|entry| Fields::parse(entry).ok());
-    let shedding = entries.filter(|fields| fields.get("sheds-reads") == Some("1"));
-    shedding.filter_map(|fields| address(&fields)).collect()
+    let flagged = entries.filter(|fields| fields.get(flag) == Some("1"));
+    flagged.filter_map(|fields| address(&fields)).collect()
 }
 
 fn is_unknown_group(error: &str) -> bool {

@@ -15,7 +15,7 @@ use crate::NeededGroups;
 use crate::follow::pools::{ProxyLocation, query_owners, query_pool};
 use crate::follow::replies::{
     COORDINATED_CHANNEL, NodeInfo, POOL_CHANNELS, PRIMARY_CHANNELS, REPLICA_CHANNELS, SWITCH_CHANNEL,
-    SubscriptionMessage, read_group, read_healthy_replicas, read_members, read_message, read_shedding,
+    SubscriptionMessage, read_flagged, read_group, read_healthy_replicas, read_members, read_message,
 };
 use crate::follow::{CandidateNode, Connection, Connector, GroupTracker, HANDSHAKE_TIMEOUT, OpenSwitch, in_contact};
 
@@ -290,11 +290,13 @@ impl<'f> Session<'f> {
                 if self.follower.needs_replicas {
                     route.replicas = healthy;
                 }
-                let shedding = &mut self.follower.recorder.saved.table.shedding;
-                match read_shedding(&replicas) {
-                    found if found.is_empty() || !self.follower.has_read_pools => shedding.remove(group),
-                    found => shedding.insert(group.clone(), found),
-                };
+                let table = &mut self.follower.recorder.saved.table;
+                for (flag, groups) in [("sheds-reads", &mut table.shedding), ("remote", &mut table.remote)] {
+                    match read_flagged(&replicas, flag) {
+                        found if found.is_empty() || !self.follower.has_read_pools => groups.remove(group),
+                        found => groups.insert(group.clone(), found),
+                    };
+                }
                 if needs_members(group) {
                     let members = read_members(route.primary, &replicas);
                     self.follower

@@ -264,7 +264,7 @@ impl FormerPrimaryState {
 /// The result of sending CLIENT KILL to a former primary.
 enum KillOutcome {
     Some(usize),
-    /// The instance has none of the connections, and no NAT gateway hides their addresses.
+    /// The instance has exited, or has none of the connections and no NAT gateway hides their addresses.
     Ended,
     Refused(String),
     Unreachable,
@@ -305,6 +305,7 @@ async fn kill(former: &FormerPrimary, open: &BTreeSet<SocketAddr>) -> KillOutcom
             }
         }
         Err(error @ (LinkError::Auth(_) | LinkError::Certificate(_))) => KillOutcome::Refused(error.to_string()),
+        Err(LinkError::Refused) => KillOutcome::Ended,
         Err(_) => KillOutcome::Unreachable,
     }
 }

@@ -66,7 +66,7 @@ impl DiscoveredGroups {
         hosts: &ResolvedHosts,
     ) -> bool {
         let mut known = BTreeMap::new();
-        let for_writes = pools_for_writes(template, by_name, table, hosts);
+        let trackable = trackable_pools(template, by_name, table, hosts);
         for (index, named) in by_name.named() {
             let server = &template.servers()[index];
             let (full, addresses) = (full_name(server), addresses(server, hosts));
@@ -79,7 +79,7 @@ impl DiscoveredGroups {
                 Some(found) => Some(found.group.clone()),
                 None => {
                     let named = (named, by_name.shared.contains(&index));
-                    find(server, named, &addresses, &for_writes, table)
+                    find(server, named, &addresses, &trackable, table)
                 }
             };
             let Some(group) = group else { continue };
@@ -118,20 +118,20 @@ fn find(
     server: &ProxyServer,
     (named, is_shared): (&str, bool),
     addresses: &[Address],
-    for_writes: &BTreeSet<&str>,
+    trackable: &BTreeSet<&str>,
     table: &RoutingTable,
 ) -> Option<String> {
     let owner = owner(addresses, table).filter(|owner| *owner != named)?;
     let made = format!("{}-{}", server.pool, server.ring_name());
     // A file that is older than a move has the address of an instance that belongs to another group by now.
     let is_open = is_shared || !table.routes.contains_key(named);
-    let is_meant = *owner == made || is_open && for_writes.contains(server.pool.as_str());
+    let is_meant = *owner == made || is_open && trackable.contains(server.pool.as_str());
     is_meant.then(|| owner.clone())
 }
 
-/// Returns the pools in which some server is currently a primary. A pool of only replicas may be a
-/// read pool, so its addresses are left alone.
-fn pools_for_writes<'t>(
+/// Returns the declared read pools, and the pools in which some server is currently a primary. Any other
+/// pool has only replicas, which its operator may have chosen, so its addresses are left alone.
+fn trackable_pools<'t>(
     template: &'t Template,
     by_name: &ServerGroups,
     table: &RoutingTable,
@@ -142,8 +142,9 @@ fn pools_for_writes<'t>(
         let route = owner(&addresses, table).and_then(|owner| table.routes.get(owner));
         route.is_some_and(|route| addresses.contains(&route.primary))
     };
-    let servers = by_name.named().map(|(index, _)| &template.servers()[index]);
-    servers.filter(is_primary).map(|server| server.pool.as_str()).collect()
+    let servers = by_name.named().map(|(index, _)| (index, &template.servers()[index]));
+    let trackable = servers.filter(|(index, server)| by_name.reads.contains_key(index) || is_primary(server));
+    trackable.map(|(_, server)| server.pool.as_str()).collect()
 }
 
 pub(super) fn addresses(server: &ProxyServer, hosts: &ResolvedHosts) -> Vec<Address> {

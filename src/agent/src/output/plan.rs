@@ -229,6 +229,7 @@ pub(super) fn plan(
                     fallback: *without_replica,
                     readable: groups.readable.get(index),
                     shedding: table.shedding.get(group),
+                    remote: table.remote.get(group),
                     present: present.get(server).and_then(ProxyServer::primary),
                     uses_names: spread.uses_names,
                     seed: format!("{} {}", spread.proxy_id, full_name(server)),
@@ -295,6 +296,8 @@ struct ReadChoice<'a> {
     readable: Option<&'a BTreeSet<Address>>,
     /// The replicas that planned work is about to take away.
     shedding: Option<&'a BTreeSet<Address>>,
+    /// The replicas in other regions, which the hash must not spread reads to.
+    remote: Option<&'a BTreeSet<Address>>,
     /// The server's address in the current config.
     present: Option<Address>,
     uses_names: bool,
@@ -309,7 +312,13 @@ impl ReadChoice<'_> {
         let rank = |replica: &Address| {
             let keeps_proxy = |present: Address| present == *replica || self.uses_names && present.port == replica.port;
             let restarts = !self.present.is_some_and(keeps_proxy);
-            (sheds(replica), restarts, digest(&format!("{} {replica}", self.seed)))
+            let is_remote = self.remote.is_some_and(|remote| remote.contains(replica));
+            (
+                sheds(replica),
+                restarts,
+                is_remote,
+                digest(&format!("{} {replica}", self.seed)),
+            )
         };
         let best = replicas.filter(|replica| *replica != route.primary).min_by_key(rank);
         let primary = match self.fallback {

@@ -136,6 +136,38 @@ fn a_pool_that_reads_gets_a_replica_and_never_the_primary_by_itself() {
 }
 
 #[test]
+fn reads_spread_over_the_replicas_of_the_own_region() {
+    let template = Template::parse(TEXT, ProxyKind::Nutcracker).unwrap();
+    let pools = PoolMapping {
+        reads: [("b".to_owned(), ReadFallback::Unreachable)].into(),
+        ..PoolMapping::default()
+    };
+    let groups = ServerGroups::by_name(&template, ProxyKind::Nutcracker, &BTreeMap::new());
+    let groups = groups.with_reads(&pools, &template);
+    let chosen = |replicas: &[&str]| -> std::collections::BTreeSet<String> {
+        let mut table = table(&[("x", "10.9.9.9:1")]);
+        table.routes.get_mut("x").unwrap().replicas = replicas.iter().map(|text| text.parse().unwrap()).collect();
+        table
+            .remote
+            .insert("x".to_owned(), ["10.2.1.1:1".parse().unwrap()].into());
+        let of_proxy = |proxy: u32| {
+            let spread = ReadSpread {
+                proxy_id: proxy.to_string(),
+                uses_names: true,
+            };
+            let plan = plan(&template, ProxyKind::Nutcracker, &groups, None, &table, &spread).unwrap();
+            Template::parse(&plan.text, ProxyKind::Nutcracker).unwrap().servers()[2]
+                .address
+                .clone()
+        };
+        (0..40).map(of_proxy).collect()
+    };
+    let near = ["10.1.1.1:1".to_owned(), "10.1.1.2:1".to_owned()];
+    assert_eq!(chosen(&["10.1.1.1:1", "10.1.1.2:1", "10.2.1.1:1"]), near.into());
+    assert_eq!(chosen(&["10.2.1.1:1"]), ["10.2.1.1:1".to_owned()].into());
+}
+
+#[test]
 fn all_servers_of_a_group_get_its_new_address() {
     let template = Template::parse(TEXT, ProxyKind::Nutcracker).unwrap();
     let groups = ServerGroups::by_name(&template, ProxyKind::Nutcracker, &names(&[("a/x", "x"), ("b/x", "x")]));

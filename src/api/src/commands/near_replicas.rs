@@ -13,6 +13,9 @@ use crate::commands::reads::strictest_rules;
 use crate::view::View;
 
 /// Keeps only the entries in the client's region, provided that one of them can serve reads.
+///
+/// An agent gets all entries, with those of other regions marked: it recognises the servers of a proxy's file by the
+/// members of their groups.
 pub(super) fn keep_near(
     session: &Session,
     view: &View<'_>,
@@ -20,8 +23,7 @@ pub(super) fn keep_near(
     seen: &BTreeMap<Address, Sighting>,
     entries: &mut Vec<ReplicaEntry<'_>>,
 ) {
-    // Agents recognise the servers of a proxy's file by the members of their groups.
-    if group.config.replicas_listed == ReplicasListed::All || session.is_agent {
+    if group.config.replicas_listed == ReplicasListed::All && !session.is_agent {
         return;
     }
     let Some(regions) = Regions::of(&view.state) else {
@@ -31,8 +33,14 @@ pub(super) fn keep_near(
     if home.is_empty() {
         return;
     }
-    let rules = strictest_rules(view, group);
     let is_near = |entry: &ReplicaEntry<'_>| regions.of_ip(entry.address.ip) == home;
+    if session.is_agent {
+        for entry in entries {
+            entry.is_remote = !is_near(entry);
+        }
+        return;
+    }
+    let rules = strictest_rules(view, group);
     // While the primary is down, no replica can be judged, and none gets older.
     let may_serve = |entry: &ReplicaEntry<'_>| {
         let fitness = read_eligibility(group, entry.address, &rules, seen);

@@ -104,6 +104,7 @@ pub(super) fn replicas(session: &mut Session, view: &View<'_>, args: &[Bytes]) -
         naming: view.naming(session.listener_mode()),
         member,
         sheds_reads: view.state.sheds_reads(group, *address, moment(view).times.wall),
+        is_remote: false,
         sighting: seen.get(address),
         moment: moment(view),
     };

@@ -196,6 +196,8 @@ pub struct ReplicaEntry<'a> {
     pub member: &'a Member,
     /// See [`State::sheds_reads`](crate::State::sheds_reads).
     pub sheds_reads: bool,
+    /// Whether the client is an agent in another region than the replica.
+    pub is_remote: bool,
     pub sighting: Option<&'a Sighting>,
     pub moment: RenderTime,
 }
@@ -268,6 +270,9 @@ impl ReplicaEntry<'_> {
         fields.host_name(self.group, self.address);
         if self.sheds_reads {
             fields.put("sheds-reads", 1);
+        }
+        if self.is_remote {
+            fields.put("remote", 1);
         }
     }
 }
