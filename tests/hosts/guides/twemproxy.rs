@@ -68,6 +68,18 @@ pub(crate) fn follow() {
         proxy.types("systemctl restart cfgserver-agent");
         proxy.until(WRITES, "8 OK");
     }
+
+    // Back.
+    let stop = page.take("systemctl disable --now cfgserver-agent");
+    let release = page.take("cfgserver agent release");
+    for proxy in &proxies {
+        proxy.types(&stop);
+        proxy.types(&release);
+        let files = proxy.types("cat /etc/nutcracker/nutcracker.yml /etc/hosts");
+        assert!(files.contains("10.1.0.2:6402:1 server001"), "{files}");
+        assert!(!files.contains(".cfgserver"), "{files}");
+        proxy.until(WRITES, "8 OK");
+    }
     let masters = person.types(&page.take("redis-cli -h 10.0.0.1 -p 26379 SENTINEL MASTERS"));
     assert!(masters.contains("10.1.0.2"), "{masters}");
     page.end();

@@ -67,15 +67,16 @@ impl PendingResync<'_> {
         let primary = context.sightings().sighting(self.group.id, self.group.primary);
         let primary = primary.and_then(|sighting| sighting.last_info);
         if info.role == Role::Replica {
-            // A member that it is linked to has all that it has, and is accounted for in its turn. That may never come for an
-            // unreachable one, which an operator may have demoted. A keeper is reset without accounting.
-            let is_up = |source| {
-                context
-                    .sightings()
-                    .sighting(self.group.id, source)
-                    .is_some_and(|seen| seen.verdict == Verdict::Up)
+            // Its source has all that it has, and is accounted for in its turn. That turn never comes for a keeper, nor for a
+            // member that an operator has pointed at the primary, as may have happened to an unreachable one.
+            let is_accounted_later = |source| {
+                let seen = context.sightings().sighting(self.group.id, source);
+                let info = seen
+                    .filter(|seen| seen.verdict == Verdict::Up)
+                    .and_then(|seen| seen.last_info);
+                info.is_some_and(|info| info.primary != Some(self.group.primary))
             };
-            let is_covered = info.primary_link_up && info.primary.is_none_or(is_up);
+            let is_covered = info.primary_link_up && info.primary.is_none_or(is_accounted_later);
             let surplus = surplus_of_replica(self.group, &info, primary.as_deref());
             if let Some(surplus) = surplus.filter(|_| !is_covered) {
                 self.report_surplus(surplus).await;
