@@ -251,7 +251,7 @@ mod tests {
             id: 2,
             contact_ms: Some(12),
             ready: true,
-            revision: None,
+            revision: Some(77),
         };
         assert_eq!(read, expected);
         let without_contact = info.replace("contact_ms:12", "contact_ms:-1");
