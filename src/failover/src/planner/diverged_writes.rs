@@ -6,7 +6,7 @@ use cfgserver_model::{
 };
 
 use crate::planner::data::estimate::LONG_AGO_MS;
-use crate::planner::data::missing_keys::is_only_pings;
+use crate::planner::data::missing_keys::PING_BYTES;
 
 /// The reason given when diverged writes are unknown because the process is gone.
 const RESTARTED: &str = "it was restarted";
@@ -149,7 +149,8 @@ pub fn surplus_of_replica(group: &Group, own: &InstanceInfo, primary: Option<&In
         });
     // Servers without run ids show no forks at all.
     let may_have_some = own.run_id.is_real() && end.offset > InstanceInfo::NO_OFFSET;
-    let has_some = bytes.map_or(may_have_some, |bytes| !is_only_pings(bytes, 0));
+    // No write is as short as one PING, but many are as long as two or three.
+    let has_some = bytes.map_or(may_have_some, |bytes| bytes > PING_BYTES);
     let switch = switch.map(|switch| switch.revision);
     has_some.then_some(ReplicaSurplus { switch, bytes })
 }
@@ -282,6 +283,7 @@ mod tests {
         assert_eq!(surplus(switch(), "restarted", 150), Some((None, None)));
         assert_eq!(surplus(switch(), "first", 100), None, "the primary has it all");
         assert_eq!(surplus(switch(), "first", 114), None, "one PING");
+        assert_eq!(surplus(switch(), "first", 128), Some((Some(5), Some(28))), "SET a bc");
         assert_eq!(surplus(switch(), "second", 600), None, "its INFO is newer");
         assert_eq!(surplus(switch(), "from an append-only file", 0), None);
     }

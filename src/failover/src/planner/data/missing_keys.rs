@@ -19,7 +19,7 @@ use crate::planner::plan_builder::PlanBuilder;
 pub(super) const KEY_BYTES: u64 = 12;
 /// Size of a PING in the replication stream. No command that deletes all keys has a multiple of
 /// this size.
-const PING_BYTES: u64 = 14;
+pub(crate) const PING_BYTES: u64 = 14;
 /// Default interval at which a primary sends PING to its replicas.
 const PING_EVERY_MS: DurationMs = 10_000;
 
