@@ -48,6 +48,8 @@ pub struct SettleFilter {
 struct UnsettledRoute {
     route: Route,
     since: Instant,
+    /// Whether the settled route has this primary already, with the replicas of the previous one.
+    keeps_replicas: bool,
 }
 
 impl SettleFilter {
@@ -91,21 +93,18 @@ impl SettleFilter {
         let remote_changed = self.settled.remote != table.remote;
         self.settled.remote.clone_from(&table.remote);
         let shedding_changed = self.settled.shedding != table.shedding;
-        if shedding_changed {
-            // The reads need all replicas that they can move to.
-            self.settled.shedding.clone_from(&table.shedding);
-            self.settled
-                .routes
-                .retain(|group, _| !table.shedding.contains_key(group));
-        }
+        self.settled.shedding.clone_from(&table.shedding);
         for (group, route) in &table.routes {
             let held = self
                 .held
                 .get(group)
                 .filter(|held| has_same_addresses(&held.route, route));
-            let since = held.map_or(now, |held| held.since);
-            let route = route.clone();
-            self.held.insert(group.clone(), UnsettledRoute { route, since });
+            let held = UnsettledRoute {
+                route: route.clone(),
+                since: held.map_or(now, |held| held.since),
+                keeps_replicas: held.is_some_and(|held| held.keeps_replicas),
+            };
+            self.held.insert(group.clone(), held);
         }
         self.held.retain(|group, _| table.routes.contains_key(group));
         self.release(now) || members_changed || pools_changed || remote_changed || shedding_changed
@@ -115,11 +114,24 @@ impl SettleFilter {
     pub fn release(&mut self, now: Instant) -> bool {
         let mut changed = false;
         let (rule, settle_ms) = (self.rule, self.settle_ms);
-        let settled = &mut self.settled.routes;
+        let (settled, shedding) = (&mut self.settled.routes, &self.settled.shedding);
         self.held.retain(|group, held| {
+            // Right after a switch no replica is in sync with the new primary yet. Reads stay where they are meanwhile.
+            let is_switched = |known: &&mut Route| known.primary != held.route.primary;
+            if let Some(known) = settled.get_mut(group).filter(is_switched)
+                && rule == SettlePolicy::AddedReplicas
+                && held.route.replicas.is_empty()
+            {
+                known.replicas.remove(&held.route.primary);
+                (known.primary, known.version) = (held.route.primary, held.route.version);
+                (held.keeps_replicas, changed) = (true, true);
+            }
             let before = settled.get(group);
             let wait_ms = before.map_or(0, |before| match rule {
                 _ if has_same_addresses(before, &held.route) => 0,
+                _ if held.keeps_replicas => settle_ms,
+                // The reads need all replicas that they can move to.
+                _ if shedding.contains_key(group) => 0,
                 SettlePolicy::All => settle_ms,
                 _ if before.primary != held.route.primary => 0,
                 SettlePolicy::AddedReplicas if before.replicas.is_empty() => 0,
@@ -295,6 +307,18 @@ mod tests {
             routes: routes.iter().map(route).collect(),
             ..RoutingTable::default()
         }
+    }
+
+    #[test]
+    fn reads_keep_their_replica_while_it_reconnects_after_a_switch() {
+        let before = table(&[("a", 1, 1, &[2, 3])]);
+        let mut filter = SettleFilter::new(SettlePolicy::AddedReplicas, &PACE, before);
+        let switched = table(&[("a", 2, 2, &[])]);
+        assert!(filter.update(&switched, Instant(0)));
+        assert!(!filter.update(&switched, Instant(4_999)));
+        assert_eq!(filter.take().routes, table(&[("a", 2, 2, &[3])]).routes);
+        assert!(filter.release(Instant(5_000)), "it has not reconnected");
+        assert_eq!(filter.take().routes, switched.routes);
     }
 
     #[test]
