@@ -325,6 +325,7 @@ impl ManagedProxy {
             template: &self.template,
             groups: &self.groups,
             pools: &self.pools.names,
+            topology_groups: &self.pools.groups(),
             hosts: &self.members.hosts,
             running: &self.running_addresses,
             is_blocked: outcome.is_err() || !self.status.stuck.is_empty(),

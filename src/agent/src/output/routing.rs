@@ -18,6 +18,8 @@ pub(super) struct RoutingInput<'a> {
     pub(super) template: &'a Template,
     pub(super) groups: &'a ServerGroups,
     pub(super) pools: &'a PoolMapping,
+    /// The group of each `pool/server` of the cluster's pools. It exists, even if it has not been looked up yet.
+    pub(super) topology_groups: &'a BTreeMap<String, String>,
     pub(super) hosts: &'a ResolvedHosts,
     /// The address of each `pool/server` in the running proxy.
     pub(super) running: &'a BTreeMap<String, Address>,
@@ -35,6 +37,7 @@ impl RoutingInput<'_> {
             let group = group.filter(|_| !self.groups.undecided.contains(&index));
             let route = group.and_then(|group| table.routes.get(group));
             let (why, address) = match (route, running, self.groups.reads.get(&index)) {
+                (None, ..) if self.topology_groups.contains_key(&full_name(server)) => continue,
                 (None, ..) if !self.is_expected_to_track(server) => continue,
                 (None, ..) => (
                     UnroutedReason::NoGroup,
