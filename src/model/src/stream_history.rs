@@ -29,7 +29,7 @@ struct OffsetSamples {
 }
 
 impl StreamHistory {
-    /// Whether an INFO reply has anything new to [record](Self::note).
+    /// Whether an INFO reply has anything new to [record](Self::record).
     pub fn needs_sample(&self, info: &InstanceInfo, now: Instant) -> bool {
         if self.counts.needs_sample(info, now) {
             return true;

@@ -40,7 +40,7 @@ impl Deref for InstanceTarget {
     }
 }
 
-/// A TLS target still needs its certificates from [`Target::with_tls`].
+/// A TLS target still needs its certificates from [`InstanceTarget::with_tls`].
 impl From<InstanceConnectInfo> for InstanceTarget {
     fn from(login: InstanceConnectInfo) -> Self {
         let tls = login.tls_name.as_deref();
@@ -89,7 +89,7 @@ struct FallbackAuth {
 
 impl InstanceTarget {
     /// Creates the target for an instance from its group's settings. A TLS target still needs its
-    /// certificates from [`Target::with_tls`].
+    /// certificates from [`InstanceTarget::with_tls`].
     pub fn new(address: Address, config: &GroupConfig) -> Self {
         InstanceConnectInfo::new(address, config).into()
     }
@@ -152,7 +152,7 @@ impl Link {
         self.renamed.clone_from(&target.renamed);
     }
 
-    /// Connects to a node or a Sentinel, and pipelines `login` ([`auth`]) with the first request.
+    /// Connects to a node or a Sentinel, and pipelines `login` ([`auth_request`]) with the first request.
     /// Unlike an instance, the server may have a host name, and its replies may be larger because
     /// they can list a thousand groups.
     pub async fn dial(
@@ -191,7 +191,7 @@ impl Link {
         })
     }
 
-    /// Queues an AUTH request ([`auth`]) to be sent with the next request.
+    /// Queues an AUTH request ([`auth_request`]) to be sent with the next request.
     pub fn queue_auth(&mut self, login: Option<Vec<Bytes>>) {
         self.authenticate(login.into_iter().collect());
     }

@@ -83,7 +83,7 @@ pub(super) async fn exchange(link: &mut impl Pipeline, requests: &[Vec<Bytes>]) 
     Ok(replies)
 }
 
-/// [`exchange`] with a timeout, after which the connection is unusable.
+/// Exchanges requests and replies with a timeout, after which the connection is unusable.
 pub async fn call<T: Transport>(
     transport: &T,
     link: &mut T::Connection,

@@ -1,6 +1,6 @@
 //! The audit log: who changed what, when and why, and how long each switch took.
 //!
-//! [`record`] compares the state before and after each entry, so no command can be missed. The
+//! [`record()`] compares the state before and after each entry, so no command can be missed. The
 //! leader's own discoveries are not recorded. Nothing is recorded below [`HISTORY_LEVEL`], because
 //! older nodes cannot read the records.
 

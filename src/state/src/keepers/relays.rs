@@ -25,7 +25,7 @@ pub struct RelayPair {
     pub joined: String,
     pub server: String,
     pub sides: [PairSide; 2],
-    /// This and the following fields are copied from [`Joined`](cfgserver_model::pools::Joined).
+    /// This and the following fields are copied from [`cfgserver_model::pools::JoinedPair`].
     pub decider: usize,
     pub epoch: u64,
     pub fill: Option<(usize, u64)>,
