@@ -350,8 +350,15 @@ fn a_founder_with_another_secret_ends_and_the_others_wait_for_it() {
     let secrets = ["one", "one", "another"].map(|secret| world.secret(secret, secret));
     for (node, secret) in cluster.nodes.iter_mut().zip(secrets) {
         node.add_words(&["--cluster-secret-file", &secret]);
-        node.start();
     }
+    // An empty node that is refused while it starts cannot tell whose secret is wrong, and ends.
+    for node in &mut cluster.nodes[..2] {
+        node.start();
+        wait_until("it waits for the others", SOON, || {
+            node.log_text().contains("waiting for the other founders")
+        });
+    }
+    cluster.nodes[2].start();
     let status = cluster.nodes[2].wait_ended(SOON);
     let log = cluster.nodes[2].log_text();
     assert_eq!(status.code(), Some(1), "{log}");
