@@ -114,6 +114,7 @@ class Proxied:
         """Drains the hosts in turn under a reader of a read pool. Returns the number of reads, and of errors."""
         port = self.workspace.port()
         self.start_proxy("reader", {"reads": port}, '[pools]\nreads = { pool = "pool0", reads = true }\n')
+        wait_until("the agent has reported its reads", 30, lambda: '"reads":[' in try_call(self.nodes[0], "CFG", "STATUS"))
         reader, reads, errors = Connection(port), 0, 0
         keys = [group.key for group in self.groups if group.pool == "pool0"]
         for host in (HOSTS[number % len(HOSTS)] for number in range(rounds)):

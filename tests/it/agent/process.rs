@@ -1,16 +1,16 @@
 //! An agent with its folder: `agent.toml`, state, log.
 
 use std::path::PathBuf;
-use std::process::{ExitStatus, Output};
+use std::process::{Command, ExitStatus, Output};
 
-use cfgserver_test_support::{Lab, Process, SOON, cfgserver, wait_for};
+use cfgserver_test_support::{Lab, Process, SOON, cfgserver, program, wait_for, without_settings};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value as Json;
 
 /// The configuration of an agent that reads statistics only where the test has told the proxy to have them (`-s`). At the default port may
 /// be a proxy of others.
 pub(crate) fn with_own_statistics(sections: &str) -> String {
-    match sections.contains("\"-s\"") {
+    match sections.contains("\"-s\"") || sections.contains("\nstats = ") {
         true => sections.to_owned(),
         false => sections.replace("\ntemplate = ", "\nstats = false\ntemplate = "),
     }
@@ -66,8 +66,20 @@ impl Agent {
 
     #[track_caller]
     pub(crate) fn start(&mut self) {
+        self.start_with(cfgserver());
+    }
+
+    /// Starts the agent through a program that limits it.
+    #[track_caller]
+    pub(crate) fn start_under(&mut self, prefix: &[String]) {
+        let mut command = without_settings(&prefix[0]);
+        command.args(&prefix[1..]).arg(program());
+        self.start_with(command);
+    }
+
+    #[track_caller]
+    fn start_with(&mut self, mut command: Command) {
         assert!(self.process.is_none(), "the agent still runs");
-        let mut command = cfgserver();
         command.arg("agent").arg("--config").arg(self.file("agent.toml"));
         self.process = Some(Process::start(&mut command, &self.log));
     }

@@ -310,7 +310,8 @@ pub fn shown(output: &Output) -> (i32, String) {
     (output.status.code().unwrap(), String::from_utf8(text).unwrap())
 }
 
-fn without_settings(program: &str) -> Command {
+/// A command that inherits no `CFGSERVER_` variable.
+pub fn without_settings(program: &str) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("CFGSERVER_") {

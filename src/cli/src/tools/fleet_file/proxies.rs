@@ -135,7 +135,10 @@ impl<'a> Importer<'a> {
         }
         let option = |name: &str| pool.options.get(name).map(String::as_str);
         if pool.groups.is_empty() && option("redis") != Some("true") {
-            return Err("it is for memcached (redis: true is not set)".to_owned());
+            return Err(match option("redis").filter(|value| *value != "false") {
+                Some(value) => format!("twemproxy refuses redis: {value}: it takes only true or false, in lower case"),
+                None => "it is for memcached (redis: true is not set)".to_owned(),
+            });
         }
         let hash = |text| KeyHash::from_name(text).ok_or_else(|| format!("its hash '{text}' is unknown"));
         let distribution =
